@@ -5,8 +5,8 @@
 //   commands  <- run-command.ts   every command except `agent daemon`; 1 MB
 //   daemon    <- run-daemon.ts    2 MB, compressed to a quarter
 //
-// The first two programs have a code cache that was warmed by running common commands at build
-// time. Node can create its own cache for the main file of a single executable. That cache is not
+// The first two programs have a code cache that was filled by running common commands at build
+// time. Node can create its own cache for the main file of a single executable. Node's cache is not
 // enough, because it lacks the functions that V8 compiles only when they are first called.
 
 import { getRawAsset } from 'node:sea'
@@ -23,8 +23,8 @@ function load(program: string, code: Uint8Array): unknown {
   const source = Buffer.from(code.buffer, code.byteOffset, code.byteLength).toString('latin1')
   const cache = Buffer.from(getRawAsset(`${program}.cache`))
   const filename = `${program}.cjs`
-  // The daemon has no V8 code cache. The other programs have none either if they were built for
-  // another architecture without an emulator.
+  // The daemon has no V8 code cache. The other programs also lack a cache if they were cross-built
+  // for another architecture and no emulator was available.
   const script = new Script(source, cache.length === 0 ? filename : { filename, cachedData: cache })
   if (script.cachedDataRejected === true) process.emitWarning(`code cache of ${filename} rejected`)
   const module = { exports: {} }
@@ -41,7 +41,10 @@ function requireModule(name: string): unknown {
   return found
 }
 
-/** Loads node:zlib only here, because commands do not need it. */
+/**
+ * Decompresses the daemon's code. node:zlib is loaded only here, because CLI commands do not need
+ * that module.
+ */
 function unpackedDaemon(): Uint8Array {
   const { zstdDecompressSync } = process.getBuiltinModule('node:zlib')
   return zstdDecompressSync(assetOf('daemon.cjs.zst'))

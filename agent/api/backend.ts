@@ -41,7 +41,7 @@ export interface ControlApi {
    */
   readonly stale: () => { readonly view: View; readonly ageMs: number }
   /**
-   * Returns two clock values of the leader, as of the last call to `read`. `nowMs` is the cluster
+   * Returns the leader's two clock values from the last call to `read`. `nowMs` is the cluster
    * time, which is used in object timestamps. `wallMs` is the wall-clock time. Throws the same
    * errors as `stale`.
    */
@@ -72,8 +72,8 @@ export interface ControlApi {
   readonly backup: (unlockKey: string) => Promise<BackupAnswer>
   /**
    * Implements POST /skep/restore. This node takes the identity of the manager that is saved in the
-   * backup, and becomes the only manager. The cluster's epoch, which identifies each recovery,
-   * changes.
+   * backup, and becomes the only manager. The cluster starts a new epoch, as it does after every
+   * recovery.
    */
   readonly restore: (request: RestoreCall) => Promise<NodeId>
   /** Implements POST /swarm/leave. */
@@ -83,7 +83,7 @@ export interface ControlApi {
    * manager is not locked.
    */
   readonly unlock: (key: string) => Promise<void>
-  /** Returns the unlock key as text, or '' if autolock is disabled. */
+  /** Returns the unlock key as text, or an empty string if autolock is disabled. */
   readonly unlockKey: () => Promise<string>
   /** Returns the worker and manager join tokens, as of the last read of the cluster state. */
   readonly joinTokens: () => Promise<{ readonly worker: string; readonly manager: string }>
@@ -245,8 +245,8 @@ export interface LogFollower {
 export interface UnavailableLog {
   readonly nodeId: NodeId
   /**
-   * One task on the node whose logs are missing. The warning about the missing logs is sent as a
-   * log line of this task.
+   * The ID of one task on the node that failed to provide its logs. The warning about the missing
+   * logs is sent as a log line of this task.
    */
   readonly taskId: TaskId
   readonly reason: string
@@ -270,8 +270,8 @@ export interface RecoverCall {
   readonly isDryRun: boolean
   /**
    * Whether to force the recovery. A forced recovery runs even if the cluster has a leader. It also
-   * lets nodes reconnect regardless of their epoch, which identifies the last recovery that they
-   * know of.
+   * lets nodes reconnect regardless of their epoch. A node's epoch identifies the last recovery
+   * that the node knows about.
    */
   readonly isForced: boolean
   /**

@@ -19,9 +19,9 @@ import { readFlag } from './http/request-context.ts'
 const lineBytesMax = 1024 * 1024
 
 /**
- * How long the engine must be silent before its replay of past events counts as finished. Until
- * then, past cluster events are held back, so that the two sets of events can be merged in time
- * order.
+ * The engine's replay of past events counts as finished when the engine has been silent for this
+ * long. Past cluster events are held back until the replay has finished, so that the two sets of
+ * events can be merged in time order.
  */
 const replayQuietMs = 100
 
@@ -222,8 +222,8 @@ async function copyOnce(
       return
     }
     copyLines(answer, merge).then(
-      // Without `until`, the engine's stream ends only when the engine stops, so its end counts as
-      // a failure.
+      // Without `until`, the engine's stream ends only when the engine stops, so the end of the
+      // stream counts as a failure.
       () => resolve(call.query.get('until') ? 'ended' : 'broken'),
       () => resolve('broken'),
     )

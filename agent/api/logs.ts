@@ -203,8 +203,8 @@ async function follow(call: ClusterRequestContext, asked: LogRequest): Promise<v
   const warned = new Set<string>()
   const reader: Reader = {
     signal: AbortSignal.any([call.signal, stop.signal]),
-    // With `follow`, the stream may never end, so a node whose logs are missing is reported
-    // immediately instead of at the end.
+    // With `follow`, a node whose logs are missing is reported immediately instead of at the end of
+    // the stream, because the stream may never end.
     onMissed: (missed) => {
       if (warned.has(missed.nodeId)) return
       warned.add(missed.nodeId)
@@ -283,8 +283,8 @@ function fixedTime(time: string): string {
 }
 
 /**
- * Formats the log entry's node, service and task IDs and the log driver's attributes. The result is
- * a sorted list of URL-escaped key=value pairs.
+ * Formats the details of a log entry as a sorted list of URL-escaped key=value pairs. The details
+ * are the IDs of the node, the service and the task, and the log driver's attributes.
  */
 function formatDetails(entry: TaskLogEntry, serviceId: string): string {
   if (entry.details === undefined) {

@@ -66,8 +66,9 @@ export async function inspectNetwork(call: ClusterRequestContext): Promise<void>
 }
 
 /**
- * From this API version on, engines always reject duplicate network names. Older engines check only
- * if the request sets CheckDuplicate, which newer clients no longer send.
+ * The first API version in which engines always reject duplicate network names. Older engines check
+ * for duplicates only if the request sets CheckDuplicate, and newer clients no longer send that
+ * field.
  */
 const checkingVersion = '1.44'
 
@@ -213,8 +214,8 @@ type Found =
 
 /**
  * Finds a network by ID, name or ID prefix. Throws `not-found`, or `bad-request` if several
- * networks match. For a request that changes something, `no-leader` replaces these errors if this
- * manager's copy of the cluster state may be out of date.
+ * networks match. Throws `no-leader` instead of these errors if the request changes something and
+ * this manager's copy of the cluster state may be out of date.
  */
 async function findNetwork(call: ClusterRequestContext, scope: string): Promise<Found> {
   const term = param(call)

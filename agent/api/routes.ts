@@ -56,8 +56,8 @@ import { inspectTask, listTasks } from './tasks.ts'
 type Shared = { readonly api: ApiContext }
 
 /**
- * The modules for HTTP host names (`agent host`) are loaded on demand. An agent never loads them if
- * its cluster does not use that feature.
+ * The modules for HTTP host names (`agent host`) are loaded on demand. An agent never loads these
+ * modules if its cluster does not use host names.
  */
 const hosts = () => import('./skep/hosts.ts')
 const acme = () => import('./skep/acme.ts')
@@ -120,7 +120,8 @@ export const routes: readonly Route<Shared>[] = [
     path: '/skep/alerts/{secret}/test',
     handle: async (call) => (await alerts()).sendTestAlert(call),
   },
-  // This is the former path of the route above. Clients from earlier releases still use this path.
+  // This is the former path of the route above. Clients from earlier releases still use the former
+  // path.
   {
     method: 'POST',
     path: '/skep/alerts/{secret}/tell',

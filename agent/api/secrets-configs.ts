@@ -93,7 +93,7 @@ function handlersOf<Found extends Secret | Config>(kind: Kind<Found>): Handlers 
       const { backend } = call.api
       const body = await readJson(call)
       // This call throws if the node is not a manager. It runs before the request is validated, so
-      // that the client learns about the wrong node first.
+      // that the client first learns that it has contacted the wrong node.
       backend.stale()
       const { id } = await backend.submit(kind.create(body))
       sendJson(call, 201, { ID: id })

@@ -269,7 +269,7 @@ async function networkId(
 }
 
 /**
- * Returns the ID that the service's image has on this node. The result is empty if the image is
+ * Returns the ID that the service's image has on this node. Returns an empty object if the image is
  * pinned to a digest or is not found.
  */
 async function localImage(

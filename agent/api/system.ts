@@ -59,8 +59,8 @@ async function pingEngine(call: ClusterRequestContext): Promise<EnginePing> {
   const { engine } = call.api
   if (engine.socketPath === undefined) return {}
   try {
-    // Use HEAD, so that there is no response body to wait for. Docker supports HEAD /_ping from
-    // version 18.09 on.
+    // Use HEAD, so that there is no response body to wait for. Docker 18.09 and later support HEAD
+    // /_ping.
     const answer = await engine.json(
       {},
       { method: 'HEAD', path: '/_ping', timeoutMs: pingTimeoutMs },
@@ -131,7 +131,10 @@ function goArchitecture(): string {
   return process.arch === 'x64' ? 'amd64' : process.arch
 }
 
-/** GET /info returns the engine's response with the Swarm section replaced by this cluster's. */
+/**
+ * GET /info returns the engine's response, but replaces its Swarm section with the information
+ * about this cluster.
+ */
 export async function info(call: ClusterRequestContext): Promise<void> {
   const document = (await engineInfo(call)) ?? ownInfo(call)
   const { swarm, warnings } = await swarmInfo(call)
@@ -152,9 +155,9 @@ export async function info(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * Returns a warning if this node lacks private keys for HTTPS. That happens on a manager that is
- * still locked. It also happens after a restart if the node is not allowed to store the keys on
- * disk.
+ * Returns a warning if this node lacks private keys for HTTPS. The keys are missing on a manager
+ * that is still locked. They are also missing after a restart if the node is not allowed to store
+ * them on disk.
  */
 function missingKeyWarnings(backend: ControlApi): readonly string[] {
   const [first, ...more] = backend.namesWithoutKey().toSorted()

@@ -46,7 +46,10 @@ export function nodeTls(
   return { ...current, trustRoot: '', issuerPublicKey }
 }
 
-/** Reports whether any ready node still has a certificate from an earlier cluster key. */
+/**
+ * Reports whether any ready node still has a certificate that was signed with an earlier cluster
+ * key.
+ */
 export function isRotating(view: View, cluster: Cluster): boolean {
   const { formerKeys = [] } = cluster
   if (formerKeys.length === 0) return false

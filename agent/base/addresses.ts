@@ -59,9 +59,9 @@ function resolveInterface(name: string): string {
 }
 
 /**
- * Returns the default address to advertise. It prefers the interface with the default route, then
- * any external interface. A machine without a network uses loopback and can form only a single-node
- * cluster.
+ * Returns the default address to advertise. The interface with the default route is preferred.
+ * Otherwise any external interface is used. A machine without a network uses the loopback address
+ * and can form only a single-node cluster.
  */
 export function defaultAddress(): string {
   const outward = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) =>

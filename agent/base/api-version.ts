@@ -2,8 +2,8 @@
 // versions.
 
 /**
- * The oldest API version that the agent serves. An engine must also support at least this version.
- * The version is still needed because older releases of Traefik always use it.
+ * The oldest API version that the agent serves. An engine must support this API version or a newer
+ * one. Support for this version is still needed, because older releases of Traefik always use it.
  */
 export const apiVersionMin = '1.24'
 
@@ -13,7 +13,7 @@ export const apiVersionMin = '1.24'
  */
 export const apiVersionFloor = '1.46'
 
-/** The newest version that the agent's own routes support. */
+/** The newest API version that the agent's own routes support. */
 export const apiVersionNewest = '1.52'
 
 /** The API version of the built-in engine. */
@@ -33,8 +33,8 @@ export const commandVersionMax = '1.50'
  * `b`. "1.9" is older than "1.41".
  */
 export function compareVersions(a: string, b: string): number {
-  // Scan the strings instead of splitting them, which is faster. Speed matters because every API
-  // request compares versions several times.
+  // Scanning the strings is faster than splitting them. Speed matters because every API request
+  // compares versions several times.
   for (let left = 0, right = 0; left < a.length || right < b.length; ) {
     const [leftEnd, rightEnd] = [endOfPart(a, left), endOfPart(b, right)]
     const difference = Number(a.slice(left, leftEnd)) - Number(b.slice(right, rightEnd))

@@ -21,8 +21,8 @@ export interface Clock {
   /**
    * Defers a callback until all events of this event loop iteration have been handled, so that work
    * from many sockets can be batched. Deferred callbacks run in order, before the event loop waits
-   * for new events. There is one exception. If the first of them was deferred by the callback of an
-   * `after` timer, they all run as soon as that callback returns.
+   * for new events. There is one exception. If an `after` timer has deferred the first callback,
+   * all deferred callbacks run as soon as the timer's own callback returns.
    */
   readonly soon: (callback: () => void) => void
   /**
@@ -76,13 +76,13 @@ function runTimer(callback: () => void): void {
 }
 
 /**
- * How far the wall clock and the boot clock (CLOCK_BOOTTIME) were ahead of the monotonic clock when
- * the system uptime was last read.
+ * The offsets of the wall clock and of the boot clock (CLOCK_BOOTTIME) from the monotonic clock.
+ * They were measured when the system uptime was last read.
  */
 const aheadMs = { date: Number.NaN, boot: -Infinity }
 /**
- * The wall clock counts as having jumped only if it shifts by more than this against the monotonic
- * clock. Small shifts are normal, because Date.now() is rounded and is read slightly after the
+ * The maximum shift of the wall clock, relative to the monotonic clock, that does not count as a
+ * jump. Small shifts are normal, because Date.now() is rounded and is read slightly after the
  * monotonic clock.
  */
 const sameDateMs = 5

@@ -31,8 +31,8 @@ export interface DaemonConfig {
   readonly listenAddress: string
   readonly advertiseAddress: string
   /**
-   * Says whether the listen address and the advertised address were set by flags. An address that
-   * is not listed here has a default value, which depends on this machine.
+   * Lists which of the two addresses (listen and advertise) were set by flags. An address that is
+   * not listed here has a default value, which depends on this machine.
    */
   readonly given: readonly ('listen' | 'advertise')[]
   /**
@@ -142,8 +142,8 @@ function parseMark(value: string): number {
 }
 
 /**
- * Parses --metrics-addr. `taken` holds the socket path and the port that the agent already uses,
- * and that the metrics server therefore cannot use.
+ * Parses --metrics-addr. `taken` holds the socket path and the port that the agent already uses.
+ * The metrics server cannot use either of them.
  */
 function parseMetricsAddress(
   value: string,
@@ -188,7 +188,8 @@ function checked(flag: DaemonFlag, value: string, port?: number): string {
 }
 
 /**
- * Parses a flag's value, which is '' if the flag is absent, and adds the flag's name to any error.
+ * Parses a flag's value, and adds the flag's name to any error. An absent flag is parsed as the
+ * empty string.
  */
 function read<T>(
   given: Partial<Record<DaemonFlag, string>>,

@@ -9,8 +9,8 @@ export function isContainerdStore(driverStatus: readonly (readonly unknown[])[])
 }
 
 /**
- * Searches the output of an image load for an error in unpacking the image. Returns the line with
- * the error and its "IMAGE: reason" part. The search is needed because Docker's containerd image
+ * Searches the output of an image load for an unpacking error. Returns both the whole error line
+ * and the "IMAGE: reason" part of that line. The search is needed because Docker's containerd image
  * store reports success even if unpacking failed. The error appears only in the text output (see
  * LoadImage in moby).
  */

@@ -1,5 +1,5 @@
-// Creates the directories that the daemon's command-line flags name, including their parents. It
-// fails early if a directory is unusable.
+// Creates the directories that are given in the daemon's command-line flags, and any missing parent
+// directories. The daemon fails early if a directory is unusable.
 //
 // mkdir's `recursive` option is not used. With that option, Node retries forever if the kernel
 // returns ENOENT although the parent exists. The kernel behaves that way in /proc.

@@ -1,7 +1,7 @@
 // Maps the hard-to-understand names of some log events to clearer, standard names. Other programs
-// may depend on the old names, so the logger (log.ts) still writes the old name. It appends the
-// standard name as the last field of the line. Give a new event a clear name instead of adding it
-// to this table.
+// may depend on the old names, so the logger (log.ts) still writes the old name. The logger appends
+// the standard name as the last field of the line. When you add an event, give it a clear name, so
+// that it needs no entry in this table.
 
 /** Maps the name that an event had in earlier releases to its standard name. */
 export const standardEventNames: ReadonlyMap<string, string> = new Map([

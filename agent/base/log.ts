@@ -27,8 +27,8 @@ export function createLog(options: LoggerOptions): Log {
     if (logLevels.indexOf(level) > most) return
     const atMs = options.nowMs()
     const time = formatTime(atMs)
-    // In JSON output, the key `event` keeps the event's name from earlier releases. The newer,
-    // standard name of the event therefore needs a separate key.
+    // In JSON output, the key `event` holds the name that the event had in earlier releases. The
+    // newer, standard name of the event therefore needs a separate key.
     const standardEvent = standardEventNames.get(event)
     const text =
       options.format === 'json'

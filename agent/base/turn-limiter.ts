@@ -12,7 +12,7 @@ export function createTurnLimiter(clock: Pick<Clock, 'after'>, most: number): ()
     const now = waiting.splice(0, most)
     passed = now.length
     // Run again in the next event loop iteration to reset the count of callers. Stop after an
-    // iteration in which no caller was let through.
+    // iteration in which no caller was allowed to proceed.
     if (passed > 0) clock.after(0, next)
     for (const go of now) go()
   }

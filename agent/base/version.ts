@@ -8,8 +8,8 @@ declare const SKEP_COMMIT: string | undefined
 export const version: string = typeof SKEP_VERSION === 'string' ? SKEP_VERSION : '0.0.0-source'
 
 /**
- * The first 12 digits of the git commit, with "-dirty" if there were uncommitted changes, or
- * "source".
+ * The first 12 digits of the git commit, followed by "-dirty" if there were uncommitted changes.
+ * The value is "source" when running from source.
  */
 export const commit: string = typeof SKEP_COMMIT === 'string' ? SKEP_COMMIT : 'source'
 
@@ -29,16 +29,17 @@ export function libraryVersions(): Readonly<Record<'NodeVersion' | 'OpenSSL' | '
 export const stateLevel: number = 3
 
 /**
- * Returns the feature name with which an agent announces, in its connection handshake, that it
- * supports a state level (a version of the cluster state's format). Level 1 needs no feature name.
+ * Returns the feature name for a state level (a version of the cluster state's format). An agent
+ * sends this name in its connection handshake to announce that it supports the level. Level 1 needs
+ * no feature name.
  */
 export function levelFeature(level: number): string {
   return `state-${level}`
 }
 
 /**
- * The feature names with which this agent announces the versions of the cluster state's format that
- * it supports.
+ * The feature names that this agent announces. Each name stands for one supported version of the
+ * cluster state's format.
  */
 export const levelFeatures: readonly string[] = Array.from({ length: stateLevel - 1 }, (_, index) =>
   levelFeature(index + 2),

@@ -170,8 +170,8 @@ export class ApiClient {
   }
 
   /**
-   * How long the manager that answered had been without a leader. The value is the largest
-   * Skep-Stale header of all responses, or undefined if all responses were up to date.
+   * How long the responding manager had been without a leader. The value is the largest Skep-Stale
+   * header of all responses, or undefined if all responses were up to date.
    */
   get staleMs(): number | undefined {
     return this.#staleMs

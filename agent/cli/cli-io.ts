@@ -90,8 +90,8 @@ export interface ArchivedLayer {
 }
 
 /**
- * Reads and writes image archives in the formats that common tools produce. An invalid archive
- * causes invalid-argument.
+ * Reads and writes image archives in the formats that common tools produce. The methods throw
+ * `invalid-argument` for an invalid archive.
  */
 export interface ImageArchives {
   /**
@@ -168,8 +168,8 @@ export interface CliIo {
   /** Calls the handler on Ctrl-C until the returned function is called. */
   readonly onInterrupt: (handler: () => void) => () => void
   /**
-   * Calls the handler with the name of any signal that would terminate this process, until the
-   * returned function is called.
+   * Calls the handler for each signal that would terminate this process, and passes the signal's
+   * name. Returns a function that removes the handler.
    */
   readonly onSignal: (handler: (signal: string) => void) => () => void
 }

@@ -4,8 +4,9 @@
 //   agent [global flags] group verb [flags] args     exit 125: a flag is invalid
 //                                                    exit 1: any other failure
 //
-// The commands that call the API are listed in commands.ts. The program adds the commands that act
-// on the local machine, such as `init` and `daemon`, from agent/local/local-commands.ts.
+// The commands that call the API are listed in commands.ts. The commands that act on the local
+// machine, such as `init` and `daemon`, are listed in agent/local/local-commands.ts. The main
+// program adds them to the other commands.
 
 import { CodedError } from '../../core/base/error.ts'
 import { ApiClient } from './api.ts'

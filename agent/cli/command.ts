@@ -43,8 +43,8 @@ export interface CliCommand {
   /** If true, running the command without flags prints its help. */
   readonly isHelpWithoutFlags?: boolean
   /**
-   * Whether the command starts the daemon when necessary. For such a command, the check that the
-   * daemon's API version supports the given flags is delayed until the daemon is running.
+   * Whether the command starts the daemon when necessary. Such a command waits until the daemon is
+   * running before it checks that the daemon's API version supports the given flags.
    */
   readonly isAgentStarter?: boolean
   /** Throws if the arguments are invalid. The number of arguments is checked elsewhere. */

@@ -1,6 +1,7 @@
-// Shell completion. `agent completion bash` prints a script that runs `agent __complete --
-// WORDS...` whenever the user presses Tab. That command prints one candidate per line, followed by
-// a tab and a description, or ":files" if the shell should complete a file name.
+// Implements shell completion. `agent completion bash` prints a script that runs `agent __complete
+// -- WORDS...` whenever the user presses Tab. `agent __complete` prints one line for each
+// candidate, consisting of the candidate, a tab and a description. If the shell should complete a
+// file name, the command prints ":files" instead.
 //
 // Completion needs no table of its own. Argument types come from usage lines ("SERVICE"), flag
 // values come from help texts ("worker", "manager"), and object names come from the API.
@@ -225,8 +226,8 @@ function flagValues(
 }
 
 /**
- * Returns the candidates for an argument. Its type is read from the usage line, as in `[OPTIONS]
- * SERVICE [SERVICE...]`.
+ * Returns the completion candidates for an argument. The argument's type is read from the usage
+ * line, as in `[OPTIONS] SERVICE [SERVICE...]`.
  */
 async function argumentsOf(
   { args }: CursorPosition,

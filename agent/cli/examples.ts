@@ -1,6 +1,6 @@
-// The examples in the help of each command, without the leading "agent".
-// test/agent/cli/examples.test.ts parses every example as a command line, so that none becomes
-// outdated.
+// The examples that each command's help shows. They are stored without the leading word "agent".
+// test/agent/cli/examples.test.ts parses every example as a command line, so that no example
+// becomes outdated.
 
 const token = 'SWMTKN-1-4f2...-8k1...'
 const image = 'nginx:1.27'

@@ -90,8 +90,8 @@ function outputOf(fd: number, open: () => NodeJS.WriteStream): CliOutput {
 
 /**
  * Writes to the file descriptor, and returns the number of bytes written, or 0 on an error. After
- * an error, the caller repeats the write through the Node stream. That write gets the same error,
- * and then either waits or exits the process.
+ * an error, the caller repeats the write through the Node stream. The stream gets the same error,
+ * and then either waits or terminates the process.
  */
 function tryWrite(fd: number, text: string | Uint8Array): number {
   try {

@@ -1,5 +1,6 @@
-// Builds the error for an unknown command. A command that users know from Docker, Compose or kubectl
-// gets a hint from the table below, and a misspelled command gets a list of similar names.
+// Builds the error for an unknown command. If the command exists in Docker, Compose or kubectl, the
+// error includes a hint from the table below. If the command is misspelled, the error lists similar
+// names.
 
 import type { CodedError } from '../../core/base/error.ts'
 import { similarNames } from '../../core/base/similar.ts'

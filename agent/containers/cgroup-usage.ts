@@ -21,7 +21,7 @@ export interface CgroupDirectory {
 
 export interface MemoryUse {
   readonly bytes: number
-  /** The part of `bytes` that is page cache which the kernel can reclaim. */
+  /** The amount of page cache that the kernel can reclaim. It is included in `bytes`. */
   readonly cacheBytes: number
 }
 

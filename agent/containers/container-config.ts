@@ -1,12 +1,12 @@
 // Defines the requested configuration of a container. Both runtimes receive the same type, whether
-// it comes from a task or from an API request.
+// the configuration comes from a task or from an API request.
 //
 //   task of a service         --task-container.ts----------------------+                    +--> docker/
 //                                                                      +-> ContainerConfig -+
 //   POST /containers/create   --agent/api/embedded/container-create----+                    +--> runtime/
 //
-// Every field of a service's container spec is inherited automatically. The image's defaults are
-// not included, because each runtime merges them according to Docker's rules.
+// The type automatically inherits every field of a service's container spec. The image's defaults
+// are not included, because each runtime merges them according to Docker's rules.
 
 import type { NetworkId } from '../../core/base/id.ts'
 import type { Labels } from '../../core/object/meta.ts'
@@ -88,8 +88,8 @@ export interface ContainerLimits {
 export interface ContainerEndpoint {
   readonly networkId?: NetworkId
   /**
-   * The addresses without prefix length, IPv4 first. On the default network, an empty list lets the
-   * runtime choose.
+   * The addresses without prefix length, IPv4 first. On the default network, an empty list means
+   * that the runtime chooses the addresses.
    */
   readonly addresses: readonly string[]
   /** The MAC address, or '' to let the runtime choose. */

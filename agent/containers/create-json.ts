@@ -68,7 +68,10 @@ export const requestFields: Readonly<
   isDisposable: 'omitted', // Only the embedded runtime uses this field.
 }
 
-/** Returns the body of the request, without the network endpoints. */
+/**
+ * Returns the body of the request that creates the container. The body does not include the network
+ * endpoints.
+ */
 export function formatCreateRequest(config: ContainerConfig): JsonRecord {
   const { health, ports } = config
   return defined({

@@ -44,7 +44,7 @@ export interface Executor {
   readonly wait: (id: TaskId, signal: AbortSignal) => Promise<Exit>
   /**
    * Sends the stop signal, and SIGKILL after the grace period. Resolves when the container has
-   * exited, or immediately if it already has.
+   * exited, or immediately if it had already exited.
    */
   readonly stop: (task: Task, graceNs: number, signal: AbortSignal) => Promise<void>
   /**
@@ -193,7 +193,7 @@ export interface StandaloneContainer {
   readonly resolvers: readonly string[]
   /**
    * The container's endpoints. `addresses` is set even while the container is stopped, but `mac` is
-   * '' until the container first runs.
+   * the empty string until the container first runs.
    */
   readonly endpoints: readonly TaskEndpoint[]
 }

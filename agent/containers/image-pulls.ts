@@ -45,7 +45,7 @@ export function createImagePulls(options: {
 }): ImagePulls {
   const { source, neighbors } = options
   const registries = new RegistryPulls(options)
-  /** The searches for an image on other nodes that are in progress, keyed by image. */
+  /** The searches in progress for images on other nodes, keyed by image. */
   const searches = new Map<string, Promise<boolean>>()
 
   /**
@@ -139,9 +139,9 @@ function sentCredentials(header: string | undefined): RegistryLogin | undefined 
 }
 
 /**
- * Finds an image without using a registry. It looks for the image that had this name when the
- * service was created, and fetches that image from another node if necessary. Returns undefined if
- * the caller should use whichever local image has this name.
+ * Finds an image without using a registry. The function looks for the image that had this name when
+ * the service was created, and fetches that image from another node if necessary. If the result is
+ * undefined, the caller should use the local image that currently has this name.
  */
 async function withoutRegistry(
   image: ImageReference,

@@ -18,7 +18,9 @@ export interface LocalImages {
   readonly has: (image: ImageReference, signal: AbortSignal) => Promise<boolean>
   /** Protects the given images from automatic removal until the next call, even across restarts. */
   readonly keep: (ids: ReadonlySet<string>) => Promise<void>
-  /** Returns the digests of the layers that this node already has, which a sender can omit. */
+  /**
+   * Returns the digests of the layers that this node already has. A sender can omit these layers.
+   */
   readonly layers: () => readonly string[]
   /**
    * Returns an archive in the format of `docker save`, or undefined if this node lacks the image.

@@ -1,6 +1,7 @@
-// Coordinates pulls from registries. Tasks that need the same image share one pull. If a registry
-// is unreachable, it is not queried during the next minute for images that are already on this
-// node. Otherwise each task on an offline node would wait several seconds for a lookup that fails.
+// Coordinates pulls from registries. Tasks that need the same image share one pull. After a
+// registry was found unreachable, images that are already on this node are used for one minute
+// without querying that registry. Otherwise each task on an offline node would wait several seconds
+// for a lookup that fails.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -10,8 +11,8 @@ import type { Clock } from '../base/clock.ts'
 import type { PullResult, PullSource, WantedImage } from './pull-source.ts'
 
 /**
- * After a registry was found unreachable, local copies of its images are used for this long without
- * querying it.
+ * How long an unreachable registry is not queried again. During this time, local copies of its
+ * images are used.
  */
 const unreachableMs = 60_000
 /** How long to wait for a registry's first response before using the local image. */

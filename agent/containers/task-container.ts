@@ -14,8 +14,8 @@ import type { ContainerConfig, ContainerLimits, PlacedFile } from './container-c
 import { nodeLabel, taskLabel } from './labels.ts'
 
 /**
- * The user and group IDs on the host to which root in a container is mapped. The container's other
- * IDs are mapped relative to these IDs.
+ * The host's user ID and group ID that correspond to root in a container. The container's other IDs
+ * are mapped relative to these two IDs.
  */
 export interface ContainerRoot {
   readonly uid: number
@@ -25,7 +25,10 @@ export interface ContainerRoot {
 export const resolvConfPath = '/etc/resolv.conf'
 
 export interface PlaceOptions {
-  /** The host user that root in a container maps to, if user namespaces are in use. */
+  /**
+   * The user on the host that corresponds to the container's root user, if user namespaces are in
+   * use.
+   */
   readonly root?: ContainerRoot | undefined
   /** The content of a resolv.conf that replaces the engine's file. */
   readonly resolvConf?: string | undefined
@@ -40,7 +43,7 @@ export interface TaskFiles {
    * behind.
    */
   readonly place: (task: Task, options?: PlaceOptions) => Promise<readonly PlacedFile[]>
-  /** Removes the files of a task whose container has exited, if there are any. */
+  /** Removes any files that belong to a task whose container has exited. */
   readonly remove: (id: TaskId) => Promise<void>
   /**
    * Removes the secret and config files that a previous run of the agent left behind. Keeps the
@@ -112,7 +115,8 @@ function labelsOf(task: Task, nodeId: NodeId): Labels {
 
 /**
  * Converts a task's resources to container limits. The memory reservation becomes a soft limit.
- * When memory is scarce, the kernel first reclaims it from containers that exceed their soft limit.
+ * When memory is scarce, the kernel first reclaims memory from containers that exceed their soft
+ * limit.
  */
 export function limitsOf(resources: TaskSpec['resources'] = {}): ContainerLimits {
   const { limits = {}, reservations = {}, swapBytes, memorySwappiness = -1 } = resources

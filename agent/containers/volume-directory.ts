@@ -1,6 +1,6 @@
-// Detects that the disk of a named volume is not mounted, in which case the volume's directory is
-// empty or missing. To do so, this file compares the directory's inode number and creation time
-// with the values that the agent stored earlier.
+// Detects when the disk of a named volume is not mounted. The volume's directory is then empty or
+// missing. This file compares the directory's inode number and creation time with the values that
+// the agent stored earlier.
 
 import { lstat, opendir, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
@@ -18,8 +18,8 @@ export interface KnownVolume {
   readonly rootId: string
   readonly hadFiles: boolean
   /**
-   * The managers can permit a task to create the volume once. This lists the tasks that have
-   * already used that permission.
+   * The tasks that have already used their permission to create the volume. The managers can give a
+   * task this permission, and the task may use it only once.
    */
   readonly tasks: readonly string[]
   /**

@@ -7,17 +7,17 @@
 //   not listed, and the parent directory is gone too        missing, because a disk is not mounted
 //   not listed, but the parent directory exists             removed externally or new; needs permission to be created
 //
-// A small file lists the volumes that tasks have used. Each volume is added before any container
-// can write to it. Even without managers, the node can therefore tell a volume whose disk is
-// missing after a reboot from a volume that is used for the first time. The managers can permit a
-// task to create a volume, and that permission is valid only once. A volume is removed from the
-// file only at a user's request on the agent's socket. Unclaimed volumes, which no task has used,
-// are recorded too, because a task may need their data later. Their owner may still remove them
-// freely.
+// A small file lists the volumes that tasks have used. Each volume is added to the file before any
+// container can write to the volume. Even without managers, the node can therefore distinguish two
+// cases: a volume whose disk is missing after a reboot, and a volume that is used for the first
+// time. The managers can permit a task to create a volume, and that permission is valid only once.
+// A volume is removed from the file only when a user requests this through the agent's socket.
+// Unclaimed volumes, which no task has used, are recorded too, because a task may need their data
+// later. Users may still remove unclaimed volumes freely.
 //
 // A volume is identified by its name and the creation time of its directory. The creation time that
-// engines report is not used. It is really the time of the last change, in whole seconds, so it
-// could be equal on two nodes.
+// engines report is not used. That value is really the time of the last change, in whole seconds,
+// so it could be equal on two nodes.
 
 import { dirname } from 'node:path'
 import { defined } from '../../core/base/defined.ts'
@@ -73,8 +73,8 @@ export interface FoundVolume {
    */
   readonly directory?: string
   /**
-   * Whether the files are not on this node's disks, because they are on the network, in memory or
-   * managed by another driver.
+   * True if the volume's files are not on this node's disks. They are then on the network, in
+   * memory, or managed by another volume driver.
    */
   readonly isRemote?: boolean
 }
@@ -88,8 +88,8 @@ export interface NewVolume {
 export interface VolumeKeeperOptions {
   readonly source: VolumeSource
   /**
-   * The file that records the volumes that tasks have used. By default, the record is kept only in
-   * memory.
+   * The file that records which volumes tasks have used. By default, this information is kept only
+   * in memory.
    */
   readonly memory?: VolumeMemory
   readonly clock: Clock
@@ -103,7 +103,7 @@ export interface VolumeMemory {
 /** The volumes that a task's container mounts. */
 export type PlacedVolumes = ReadonlyMap<string, KnownVolume>
 
-/** The combined result of the engine's list and the directories on disk. */
+/** The volumes that were found by listing both the engine's volumes and the directories on disk. */
 interface Survey {
   readonly listed: ReadonlyMap<string, FoundVolume>
   readonly there: ReadonlySet<string>
@@ -200,8 +200,9 @@ export class VolumeKeeper implements NamedVolumes {
   }
 
   /**
-   * Ensures that the task's volumes exist and are recorded, before its container is created or
-   * started. If a volume is missing, throws `unavailable` with its name and creates nothing.
+   * Ensures that the task's volumes exist and are recorded. Call this before the task's container
+   * is created or started. If a volume is missing, throws `unavailable` with the volume's name and
+   * creates nothing.
    */
   async place(task: Task, signal: AbortSignal): Promise<PlacedVolumes> {
     const { volumes = [] } = task
@@ -210,9 +211,9 @@ export class VolumeKeeper implements NamedVolumes {
   }
 
   /**
-   * Checks the volumes again after the container was created. This is necessary because the engine
-   * silently creates an empty volume in place of a volume that has disappeared. Throws
-   * `unavailable` if that happened since `place` was called.
+   * Checks the volumes again after the container was created. The check is necessary because the
+   * engine silently creates an empty volume in place of a volume that has disappeared. Throws
+   * `unavailable` if the engine has replaced a volume in this way since `place` was called.
    */
   async confirm(placed: PlacedVolumes): Promise<void> {
     const others = await this.#replaced(placed)
@@ -282,9 +283,9 @@ export class VolumeKeeper implements NamedVolumes {
     for (const { name, isNew } of volumes) {
       if (survey.there.has(name) || this.#removedByUser.has(name)) continue
       if (!isNew || isDiskAway || missing.includes(name)) throw missingError(name)
-      // A task is permitted to create a volume only once, so it fails if it has already done so and
-      // the volume is gone. The managers do not grant the permission again, so the replacement task
-      // waits until the volume is back.
+      // A task is permitted to create a volume only once. If the task has already created the
+      // volume and the volume is now missing, the task fails. The managers do not grant the
+      // permission again, so the replacement task waits until the volume is back.
       const isUsed = this.#known.get(name)?.tasks.includes(id) === true
       if (isUsed) throw missingError(name, 'failed-precondition')
     }
@@ -444,8 +445,8 @@ export class VolumeKeeper implements NamedVolumes {
   async #sync(directory: string): Promise<void> {
     const { memory } = this.#options
     for (const each of [directory, dirname(directory), dirname(dirname(directory))]) {
-      // Errors are ignored. If the agent cannot access a directory, it never reports that volume as
-      // missing, so the sync is not needed.
+      // Errors are ignored. If the agent cannot access a volume's directory, the agent never
+      // reports that volume as missing, so the sync is not needed.
       await memory?.files.disk.syncDirectory(each).catch(() => undefined)
     }
   }

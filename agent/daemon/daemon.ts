@@ -153,7 +153,7 @@ async function startParts(
         log('info', 'machine.stopping', {})
         const signal = AbortSignal.timeout(stopMsMax)
         await local.shutDown(signal)
-        // Stop standalone containers, which also exist when the machine is not in a cluster.
+        // Stop standalone containers. They can exist even if the machine is not in a cluster.
         await embedded?.stopAll(signal)
       }
       await local.close()

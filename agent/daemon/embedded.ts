@@ -1,5 +1,5 @@
-// Opens the built-in container runtime and its image store. They are opened before the cluster node
-// is opened, because containers run whether or not this machine is in a cluster.
+// Opens the built-in container runtime and its image store. Both are opened before the cluster
+// node, because containers must run even if this machine is not in a cluster.
 
 import { join } from 'node:path'
 import type { NodeId } from '../../core/base/id.ts'
@@ -30,8 +30,8 @@ export interface Embedded {
   /** Returns a message for each feature that containers need and that this machine lacks. */
   readonly lacks: () => readonly string[]
   /**
-   * Restores the host's network settings after the node has left its cluster, unless containers are
-   * still running.
+   * Restores the host's network settings after the node has left its cluster. Does nothing if
+   * containers are still running.
    */
   readonly rest: () => void
   /** Restores kernel settings that other programs have removed, and returns their names. */

@@ -7,7 +7,10 @@ import { formatHostPort, parseHostPort } from '../base/addresses.ts'
 import type { Addresses } from '../keys/identity.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
 
-/** The addresses given in a request or command. An address that was not given is absent or ''. */
+/**
+ * The addresses given in a request or command. If an address was not given, its field is absent or
+ * is the empty string.
+ */
 export interface OwnAddressFlags {
   readonly listenAddress?: string
   readonly advertiseAddress?: string

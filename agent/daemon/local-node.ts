@@ -72,8 +72,8 @@ export class LocalNode {
   }
 
   /**
-   * Calls the listener with each committed batch of changes, even after this machine has left a
-   * cluster and joined again. Returns a function that unsubscribes.
+   * Calls the listener with each committed batch of changes. The subscription stays active if this
+   * machine leaves a cluster and joins again. Returns a function that unsubscribes.
    */
   watch(listener: (applied: readonly Applied[]) => void): () => void {
     this.#watchers.add(listener)
@@ -185,8 +185,8 @@ export class LocalNode {
       else if (this.#failure === undefined) {
         throw new CodedError('not-in-swarm', swarmTexts.notPart)
       } else {
-        // Require --force, because this node may be the cluster's only manager. Its state is
-        // unreadable, so that cannot be checked.
+        // Require --force, because this node may be the cluster's only manager. The agent cannot
+        // check whether it is, because the node's state is unreadable.
         if (!force) throw new CodedError('unavailable', this.#failure)
         await discardUnreadableState(stateDirectory, damages)
       }
@@ -209,8 +209,8 @@ export class LocalNode {
   }
 
   /**
-   * Throws `unavailable` if this machine is already in a cluster, even if its node could not be
-   * opened.
+   * Throws `unavailable` if this machine is already in a cluster, even if the stored node state
+   * could not be opened.
    */
   #checkFree(): void {
     if (this.#failure !== undefined) throw new CodedError('unavailable', this.#failure)

@@ -38,7 +38,7 @@ export function boundLogFile(options: LogFileOptions): (bytes: number) => void {
     try {
       copyFileSync(path, `${path}.1`)
     } catch {
-      rmSync(`${path}.1`, { force: true }) // Remove the partial copy if the disk is full.
+      rmSync(`${path}.1`, { force: true }) // If the disk is full, remove the partial copy.
     }
     ftruncateSync(fd)
     size = 0

@@ -114,7 +114,7 @@ export function releaseMemory(): Trimmed {
 }
 
 /**
- * Parses /proc/PID/smaps and returns the mappings of `path` that are private, read-only and have no
+ * Parses /proc/PID/smaps and returns the private, read-only mappings of `path` that have no
  * anonymous pages. Throws `damaged-data` for unexpected input, because dropping the wrong mapping
  * would crash the process.
  */

@@ -20,8 +20,8 @@ export interface RepairLoopOptions {
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
   readonly log: Log
   /**
-   * Returns the functions that currently repair kernel settings. If one function fails, the others
-   * still run.
+   * Returns the current list of functions that repair kernel settings. If one function fails, the
+   * others still run.
    */
   readonly repairers: () => readonly Repairer[]
   /**
@@ -43,9 +43,10 @@ const lookMsMax = 60_000
  */
 const pauseMsMin = 1_000
 /**
- * The pause between checks is at least the last check's duration times this factor, up to
- * `restMsMax`. This limits the CPU time spent on checks. A limit is needed because the agent's own
- * changes also trigger checks, and checks get slower with each container and network.
+ * The minimum pause between checks is this factor times the duration of the last check, but no more
+ * than `restMsMax`. The pause limits the CPU time spent on checks. A limit is needed because the
+ * agent's own changes also trigger checks, and because each container and network makes a check
+ * slower.
  */
 const pauseFactor = 50
 const restMsMax = 10_000

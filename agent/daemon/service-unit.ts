@@ -37,7 +37,10 @@ const wantsPath = `${dirname(unitPath)}/multi-user.target.wants`
  */
 export const daemonEnvironment = { MALLOC_ARENA_MAX: '1' } as const
 
-/** The SHA-256 digests of the units that earlier releases wrote, excluding the ExecStart line. */
+/**
+ * The SHA-256 digests of the systemd units that earlier releases wrote. The ExecStart line is not
+ * included in the digest.
+ */
 const formerDigests: readonly string[] = [
   '98512f8168ca0d175fcea7fa90bc9cb76ac76a934e09f713ff5091ac2ef86f1c',
 ]
@@ -48,8 +51,8 @@ export function unitText(command: readonly string[]): string {
 }
 
 /**
- * Converts a unit written by an earlier release to the current version, keeping its command line.
- * Returns undefined if the unit is current or the user has edited it.
+ * Converts a systemd unit from an earlier release to the current version, and keeps the unit's
+ * command line. Returns undefined if the unit is current or the user has edited it.
  */
 export function renewedUnit(text: string): string | undefined {
   const start = /^ExecStart=.*$/m.exec(text)?.[0]

@@ -55,8 +55,8 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
 }
 
 /**
- * Returns a shell command that starts the daemon in the same way as it is running now, either in
- * the background with a log file or in the foreground.
+ * Returns a shell command that starts the daemon again in its current mode: either in the
+ * background with a log file, or in the foreground.
  */
 function startLineOf(pid: number): string {
   const line = formatShellWords(commandLine(pid).split('\0').slice(0, -1))
@@ -145,8 +145,8 @@ function visiblePid(stateDirectory: string): number | undefined {
 
 /**
  * Returns the ID of the process that holds the state directory's lock, or 0 if that process is in
- * another PID namespace. The kernel is asked for the ID. A PID file would be unreliable, because
- * its ID may have been reused by another process.
+ * another PID namespace. The ID comes from the kernel. A PID file would be unreliable, because
+ * another process may have reused the ID in the file.
  */
 function daemonPid(stateDirectory: string): number | undefined {
   const fd = openLock(stateDirectory)

@@ -14,16 +14,16 @@ import type { Clock } from '../base/clock.ts'
  * restarts the agent. Only slow machines get a longer timeout.
  */
 const silenceMsMin = 30_000
-/** The maximum timeout, which equals the time that the unit allows for startup. */
+/** The maximum timeout, which equals the time that the systemd unit allows for startup. */
 const silenceMsMax = 300_000
 /**
- * The watchdog timeout is the CPU time of the agent's startup times this factor, so that slow
- * machines get a longer timeout.
+ * The watchdog timeout is this factor multiplied by the CPU time that the agent needed to start.
+ * Slow machines therefore get a longer timeout.
  */
 const silenceStarts = 5
 /**
- * The interval between notifications. The interval is added to the timeout, because a hang can
- * begin up to one interval after the last notification.
+ * The interval between notifications. This interval is added to the watchdog timeout, because the
+ * agent may start to hang up to one interval after the last notification.
  */
 const notifyIntervalMs = 5_000
 

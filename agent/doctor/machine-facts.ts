@@ -48,8 +48,8 @@ export async function readMachineFacts(at: MachinePaths): Promise<MachineFacts> 
 }
 
 /**
- * Reads the facts about this machine that depend neither on the current user nor on running
- * processes. A running agent reads them periodically.
+ * Reads the facts about this machine that are independent of the current user and of running
+ * processes. A running agent reads these facts periodically.
  */
 export function readStaticFacts(
   stateDirectory: string,

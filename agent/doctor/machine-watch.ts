@@ -1,7 +1,7 @@
-// Provides the findings of `agent doctor` and the disk usage for the description that a node sends
-// to the managers. This code has no timer, and is called whenever the description is checked. Every
-// change to the description costs a Raft log entry. To avoid needless entries, the same object is
-// returned until something significant changes.
+// Provides the findings of `agent doctor` and the disk usage. Both are part of the description that
+// a node sends to the managers. This code has no timer, and is called whenever the description is
+// checked. Every change to the description costs a Raft log entry. To avoid needless entries, the
+// same object is returned until something significant changes.
 
 import { existsSync, statfsSync } from 'node:fs'
 import { defined } from '../../core/base/defined.ts'

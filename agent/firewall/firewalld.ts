@@ -1,7 +1,8 @@
 // Adds container bridges to firewalld's "trusted" zone. This is necessary because firewalld rejects
-// traffic forwarded from interfaces that are in no zone, and other programs cannot add rules to its
-// table. Docker uses a similar zone (moby, daemon/libnetwork/iptables/firewalld.go). Firewalld
-// forgets the setting when it reloads, so the caller must call `trust` periodically.
+// traffic forwarded from interfaces that are in no zone, and other programs cannot add rules to
+// firewalld's nftables table. Docker uses a similar zone (moby,
+// daemon/libnetwork/iptables/firewalld.go). Firewalld forgets the setting when it reloads, so the
+// caller must call `trust` periodically.
 
 import { CodedError } from '../../core/base/error.ts'
 import { Nftables, type NftTable } from '../../net/linux/netlink/nftables.ts'
@@ -27,8 +28,8 @@ export class Firewalld {
   #isAsked = false
 
   /**
-   * If firewalld is running, makes it trust exactly these Skep bridges. Returns false if a change
-   * was necessary. The change then continues in the background.
+   * If firewalld is running, makes firewalld trust these Skep bridges and no other Skep bridges.
+   * Returns false if a change is necessary. The change is then made in the background.
    */
   trust(bridges: readonly string[]): boolean {
     this.#wanted = bridges

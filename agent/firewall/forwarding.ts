@@ -202,7 +202,7 @@ export class Forwarding {
     this.#others = describeForwarding()
   }
 
-  /** Replaces Skep's forwarding rules and returns their number. */
+  /** Replaces Skep's forwarding rules and returns the number of rules. */
   #replaceRules(): number {
     const [bridges, closed] = [this.#bridges, this.#ours()]
     if (bridges.length === 0 && closed.length === 0) {
@@ -285,8 +285,8 @@ function ownRules(version: IpVersion): readonly NftOperation[] {
 }
 
 /**
- * Returns the rules that drop forwarded traffic unrelated to containers. They are used on a host
- * that was not a router before Skep enabled forwarding.
+ * Returns the rules that drop forwarded traffic that is unrelated to containers. These rules are
+ * used on a host that was not a router before Skep enabled forwarding.
  */
 function outsideRules(
   version: IpVersion,
@@ -305,8 +305,9 @@ function outsideRules(
 }
 
 /**
- * Sorts all bridges except `own` into LAN bridges and bridges of container or VM engines. A bridge
- * with a physical port belongs to the LAN, and its traffic counts as external.
+ * Divides all bridges except `own` into two groups: LAN bridges, and bridges of container engines
+ * or VM engines. A bridge with a physical port belongs to the LAN, and its traffic counts as
+ * external.
  */
 function otherBridges(own: readonly string[]): Record<'ofLan' | 'ofEngines', readonly Link[]> {
   const names = new Set(own)

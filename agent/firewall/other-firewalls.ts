@@ -25,8 +25,8 @@ const comment = 'skep'
 const knownTables = /^(skep-|s[kt]-|firewalld)/
 
 /**
- * Accepts traffic from and to these bridges in every chain that would drop it, replacing Skep's
- * earlier rules.
+ * Adds rules that accept traffic from and to these bridges. The rules go into every chain that
+ * would drop the traffic, and replace Skep's earlier rules there.
  */
 export function acceptForwarded(bridges: readonly string[]): void {
   withNftables((nftables) => {
@@ -114,9 +114,9 @@ function commandFor(nftables: Nftables, [first, ...more]: readonly NftBaseChain[
 }
 
 /**
- * Returns other programs' chains at this netfilter hook that reject all traffic that no rule
- * accepts. A chain does this either through its default policy or with a final catch-all rule.
- * RHEL's iptables service uses such a rule.
+ * Returns the chains of other programs at this netfilter hook that block traffic by default. Such a
+ * chain rejects every packet that is not explicitly accepted, either through its default policy or
+ * with a final catch-all rule. RHEL's iptables service uses such a rule.
  */
 function strictChains(nftables: Nftables, hook: 'forward' | 'input'): readonly NftBaseChain[] {
   const refusesAll = (chain: NftBaseChain): boolean =>

@@ -46,9 +46,9 @@ const retryAfterMsMax = 30_000
  */
 const patientPolls = 12
 /**
- * The ACME problem types after which the `core` layer retries the same order. An invalid order
- * cannot be retried. If one of these problems has made the order invalid, the failure is therefore
- * reported as `order-lost`.
+ * The ACME problem types after which the `core` layer retries the same order. If such a problem has
+ * made the order invalid, the failure is reported as `order-lost`, because an invalid order cannot
+ * be retried.
  */
 const transientProblems = ['serverInternal', 'rateLimited', 'badNonce']
 

@@ -35,7 +35,7 @@ export class AuthorityHttp {
 
   /**
    * Returns the response, whatever its status. Throws the OrderFailure `unreachable` if there is no
-   * response, or the signal's reason.
+   * response. If the signal is aborted, throws the abort reason.
    */
   async send(url: URL, asked: AuthorityRequest): Promise<AuthorityAnswer> {
     // RFC 8555, 6.1 requires HTTPS.

@@ -63,7 +63,8 @@ export class AuthorityJobs {
   }
 
   /**
-   * Runs a step and returns the command that records its result. Throws only the signal's reason.
+   * Runs a step and returns the command that records its result. Throws only if the signal aborts,
+   * and then throws the abort reason.
    */
   async step(job: StepJob, stopped: AbortSignal): Promise<CertificateCommand> {
     const { clock, log } = this.#options

@@ -2,9 +2,9 @@
 // are no longer listed. All persistent state is in the Raft log.
 //
 // A job starts only after the leader has confirmed that this manager's view is current. A manager
-// therefore never contacts the CA while it is replaying its log, is disconnected or cannot commit.
-// To avoid duplicate orders, each job runs once. Only the command that records the job's result is
-// retried until a leader accepts it.
+// therefore never contacts the CA while the manager is replaying its log, is disconnected or cannot
+// commit. To avoid duplicate orders, each job runs only once. The command that records the job's
+// result is retried until a leader accepts it.
 
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -36,8 +36,7 @@ export interface CertificateJobsOptions {
 /** The retry interval while there is no leader or the disk is full. */
 const againMs = 1_000
 /**
- * If a job has finished but the cluster state still lists it as needed after this time, the job
- * runs again.
+ * A finished job runs again if, after this time, the cluster state still lists the job as needed.
  */
 const repeatMs = 30_000
 /**

@@ -41,7 +41,7 @@ export function makeProblem(words: { readonly problem: string; readonly detail: 
   return { type: 'problem', problem, detail: sanitizeText(words.detail, detailMax) }
 }
 
-/** Returns the ACME problem type of an error, or undefined for any other error. */
+/** Returns the ACME problem type of an error, or undefined if the error is not an ACME problem. */
 export function problemOf(error: unknown): string | undefined {
   const fault = error instanceof OrderFailure ? error.fault : undefined
   return fault?.type === 'problem' ? fault.problem : undefined

@@ -19,7 +19,7 @@ export function certify(
     readonly nowMs: number
     /**
      * Whether the key to certify is the new key of a key rotation. No member table lists that key
-     * yet, so its certificate marks it as newer than the node's existing keys.
+     * yet, so the certificate must state that the key is newer than the node's existing keys.
      */
     readonly isNext?: boolean
     /**

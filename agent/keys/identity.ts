@@ -171,15 +171,15 @@ export async function eraseUnfinished(directory: string): Promise<boolean> {
 }
 
 /**
- * Reports whether the node's state was written long after the marker file for an unfinished node
- * was created. This can happen after a downgrade to Skep's first release. That release ignores the
- * marker, so it can create a valid cluster and leave the marker in place.
+ * Reports whether the node's state was written long after the creation of the marker file, which
+ * marks a node as unfinished. This can happen after a downgrade to Skep's first release. That
+ * release ignores the marker, so it can create a valid cluster and leave the marker in place.
  */
 function wasUsedSinceMarker(directory: string): boolean {
   const begunMs = statSync(unfinishedPathOf(directory)).mtimeMs
   const log = join(directory, 'raft')
   const files = existsSync(log) ? readdirSync(log).map((name) => join(log, name)) : []
-  // A worker has no Raft log, so the identity file and the worker's files are checked too.
+  // A worker has no Raft log, so the identity file and the worker's files are also checked.
   const written = [...files, pathOf(directory), ...workerFiles.map((name) => join(directory, name))]
   return written.some((path) => existsSync(path) && statSync(path).mtimeMs > begunMs + initMsMax)
 }

@@ -51,7 +51,10 @@ export interface KeyRotationOptions {
   readonly nodeKeys: NodeKeys
   /** Returns the manager's keys, even if they are locked, or undefined on a worker. */
   readonly managerKeys: () => ManagerKeys | undefined
-  /** Returns the certificates in node.state, which determine the keys in use. */
+  /**
+   * Returns the certificates from the file node.state. These certificates determine which keys are
+   * in use.
+   */
   readonly certificates: () => KeyCertificates
   /** Saves new certificates to node.state. */
   readonly saveCertificates: (certificates: Partial<KeyCertificates>) => Promise<void>
@@ -80,7 +83,8 @@ const checkMsMax = 3_600_000
 const retryMsMin = 5_000
 const retryMsMax = 3_600_000
 /**
- * The delay before reconnecting, which lets all managers receive the member table with the new key.
+ * The delay before reconnecting. It gives all managers time to receive the member table that has
+ * the new key.
  */
 const redialMs = 2_000
 
@@ -256,7 +260,8 @@ export class KeyRotation {
   }
 
   /**
-   * Performs step 4 by switching to the new certificates once the member table lists the new keys.
+   * Switches to the new certificates once the member table lists the new keys. This is step 4 in
+   * the list at the top of this file.
    */
   async #followTable(): Promise<void> {
     const { nodeKeys, member, saveCertificates, redial, clock, log } = this.#options
@@ -279,7 +284,8 @@ export class KeyRotation {
   }
 
   /**
-   * Performs step 5 by erasing the old keys. It also completes a rotation that a crash interrupted.
+   * Erases the old keys (step 5 at the top of this file). This method also completes a rotation
+   * that a crash interrupted.
    */
   async #eraseOld(): Promise<void> {
     const { nodeKeys, clock } = this.#options
@@ -299,7 +305,7 @@ interface KeyPairs {
   readonly manager?: KeyPair | undefined
 }
 
-/** Returns the next key's certificate if the cluster has recorded that key. */
+/** Returns the certificate for this node's new key, if the cluster has recorded that key. */
 function certificateFor(
   recorded: Uint8Array | undefined,
   next: NextKey | undefined,

@@ -118,9 +118,9 @@ export class ManagerKeys {
   }
 
   /**
-   * Saves the new manager key of a key rotation. If a new key was saved earlier, that key is kept,
-   * because the cluster may already have recorded it. It is kept even if it was stored unencrypted,
-   * in which case a second rotation replaces it. Throws `disk-full`.
+   * Saves the new manager key of a key rotation. If a new key was saved earlier, the caller passes
+   * that key again, because the cluster may already have recorded it. If that key was once stored
+   * unencrypted, it still counts as exposed, and a second rotation replaces it. Throws `disk-full`.
    */
   saveNext(next: NextKey): Promise<void> {
     return this.#put((keys) => {
@@ -147,7 +147,7 @@ export class ManagerKeys {
     return done
   }
 
-  /** Writes the keys to disk before using them. Throws `disk-full`. */
+  /** Writes the keys to disk, and then starts to use them. Throws `disk-full`. */
   async #save(keys: StoredManagerKeys, unlockKey: Uint8Array | undefined): Promise<void> {
     await saveManagerKeys(this.#place, { keys, unlockKey })
     const { hiddenKey: _open, ...rest } = keys

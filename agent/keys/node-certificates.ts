@@ -29,7 +29,7 @@ export interface NodeCertificatesOptions {
 }
 
 /**
- * The delay before retrying the request for a certificate that is signed with the new cluster key.
+ * The delay before this node asks again for a certificate that is signed with the new cluster key.
  */
 const retryMs = 1_000
 
@@ -72,9 +72,9 @@ export class NodeCertificates {
         ? {}
         : { manager: { ...before, certificate: manager ?? before.certificate } }),
     }
-    // A manager signs its own certificates again. They now contain the log index of the member
-    // table that lists the new key. A peer with an older table can see that its table is outdated,
-    // and accepts the new key.
+    // A manager signs its own certificates again, so that they contain the log index of the member
+    // table that lists the new key. From this index, a peer with an older table can see that its
+    // table is outdated. The peer then accepts the new key.
     await this.setIdentity({ ...next, ...this.#signOwn(next.clusterKey, next) })
   }
 
@@ -105,7 +105,7 @@ export class NodeCertificates {
 
   /**
    * Accepts the certificate that a manager sent when the session opened. If that manager did not
-   * know the new cluster key yet, the certificate is requested again later.
+   * yet know about the cluster's new key, the certificate is requested again later.
    */
   async takeCertificate(certificate: Uint8Array | undefined): Promise<void> {
     const { machine, nodeKeys, renewSession, clock } = this.#options
@@ -126,7 +126,7 @@ export class NodeCertificates {
     this.#cancelRetry?.()
   }
 
-  /** Reports whether this node is a manager whose log already contains that cluster key. */
+  /** Reports whether this node is a manager whose Raft log already contains `clusterKey`. */
   #canSign(clusterKey: Uint8Array, { manager }: NodeIdentity): boolean {
     const cluster = this.#options.machine()?.view.cluster()
     return (

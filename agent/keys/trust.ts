@@ -1,6 +1,6 @@
-// Decides which peers this node accepts as members, and in which role. It holds the newest member
-// table that the node has seen, and notifies listeners of changes. The table comes from the node's
-// own Raft log or from a manager.
+// Decides which peers this node accepts as members, and in which role. This file holds the newest
+// member table that the node has seen, and notifies listeners of changes. The table comes from the
+// node's own Raft log or from a manager.
 
 import { hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -34,12 +34,16 @@ export interface Trust extends TrustPolicy {
   /** Adopts the cluster keys from this manager's own Raft log. */
   readonly adopt: (cluster: Pick<Cluster, 'key' | 'formerKeys'>) => void
   /**
-   * Accepts a signed table if it is newer than the current table, and reports whether it was
-   * accepted. Set `isOwn` for the table from this node's disk, which may be signed with an earlier
-   * cluster key. Throws `permission-denied` if another cluster signed the table.
+   * Accepts a signed member table if it is newer than the current table, and reports whether it was
+   * accepted. Set `isOwn` if the table comes from this node's disk, because that table may be
+   * signed with an earlier cluster key. Throws `permission-denied` if another cluster signed the
+   * table.
    */
   readonly take: (signed: Uint8Array, options?: { readonly isOwn?: boolean }) => boolean
-  /** Accepts a table that this manager has just built and signed, if it is newer. */
+  /**
+   * Accepts a member table that this manager has just built and signed, if that table is newer than
+   * the current table.
+   */
   readonly takeMade: (table: MemberTable, signed: Uint8Array) => void
   /**
    * Applies an incremental change to the table. Returns false if that fails and the complete table
@@ -51,8 +55,8 @@ export interface Trust extends TrustPolicy {
 }
 
 /**
- * Creates a Trust that has no member table yet. The cluster keys must be given newest first. A
- * newer cluster key is accepted later if the key before it has signed it.
+ * Creates a Trust that has no member table yet. The cluster keys must be given newest first. Later,
+ * a new cluster key is accepted if it is signed with the previous cluster key.
  */
 export function createTrust(
   clusterKeys: readonly Uint8Array[],

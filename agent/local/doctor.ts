@@ -47,8 +47,8 @@ export async function findingsWithoutAgent(places: DoctorPlaces): Promise<readon
 }
 
 /**
- * Returns a warning about the most severe problem, if any, for commands that start an agent on this
- * machine.
+ * Returns a warning about the most severe problem, if there is one. Commands that start an agent on
+ * this machine use this function.
  */
 export async function worstProblem(places: DoctorPlaces): Promise<string | undefined> {
   const facts = await readMachineFacts({ ...places, agentWarnings: [] })
@@ -91,8 +91,8 @@ export function formatFindings(findings: readonly Finding[]): string {
 }
 
 /**
- * The API requests for the report. Their responses contain neither secrets nor the environment
- * variables of tasks.
+ * The API requests whose responses go into the report. The responses contain neither secrets nor
+ * the environment variables of tasks.
  */
 const questions: Readonly<Record<string, string>> = {
   'version.json': '/version',
@@ -104,8 +104,8 @@ const questions: Readonly<Record<string, string>> = {
 }
 
 /**
- * Builds the report as a gzipped tar archive. If a request fails, its file contains the error
- * message.
+ * Builds the report as a gzipped tar archive. If a request for data fails, the corresponding file
+ * in the archive contains the error message.
  */
 async function packReport(
   api: ApiClient,

@@ -354,7 +354,10 @@ function daemonValues(flags: FlagValues): DaemonFlagValues {
 
 interface StartingCommand {
   readonly run: CliCommand['run']
-  /** Throws for errors that can be detected without an agent. In that case, no agent is started. */
+  /**
+   * Checks for errors that can be detected without an agent. If this function throws, no agent is
+   * started.
+   */
   readonly check: (call: CommandContext) => Promise<void>
   /**
    * Whether the command fails if the cluster port is in use. A worker can run without that port.
@@ -472,8 +475,8 @@ function socketValues(call: CommandContext): DaemonFlagValues {
 }
 
 /**
- * Works like `socketValues` for commands that stop an agent. It also makes sure that the state
- * directory and the socket belong to the same agent.
+ * Works like `socketValues`, but is used by commands that stop an agent. This function also checks
+ * that the state directory and the socket belong to the same agent.
  */
 async function selectedAgentFlags(call: CommandContext): Promise<DaemonFlagValues> {
   const values = socketValues(call)

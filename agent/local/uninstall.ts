@@ -100,8 +100,8 @@ function removeAll(path: string): void {
 }
 
 /**
- * Restores the host's network settings. A node that left the cluster has already done this, but a
- * killed agent has not.
+ * Restores the host's network settings. An agent restores them when its node leaves the cluster,
+ * but not if the agent is killed.
  */
 function eraseHostNetwork(stateDirectory: string, say: (line: string) => void): void {
   const runtimeDirectory = join(stateDirectory, 'runtime')
@@ -136,8 +136,8 @@ async function eraseTaskFiles(stateDirectory: string, socketDirectory: string): 
 }
 
 /**
- * Removes the socket's directory only if it is empty, because other programs may have started to
- * use it.
+ * Removes the socket's directory only if the directory is empty, because other programs may have
+ * stored files there.
  */
 function removeIfEmpty(directory: string): void {
   try {

@@ -62,8 +62,8 @@ export function startAlerts({ machine, host, clock, log, onFatal }: AlertsOption
 
 /**
  * Reports whether the object is an alert target or holds leftover state about alert deliveries.
- * Such state is left over if the targets were removed while an older agent was the leader. The
- * alert code must then be loaded to clear it.
+ * Such state is left over if the targets were removed while an agent of an older version was the
+ * leader. The code for alerts must then be loaded to clear that state.
  */
 function needsAlerts(object: ClusterObject | undefined): boolean {
   if (object?.kind === 'cluster') return object.told !== undefined

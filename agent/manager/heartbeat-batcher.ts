@@ -1,10 +1,10 @@
 // Batches the workers' heartbeats that a manager relays to the leader. Such a manager is called a
-// gateway. It sends at most one request every 50 ms, so the leader's cost is the same whether the
-// gateway has ten workers or a thousand.
+// gateway. A gateway sends at most one request every 50 ms, so the leader's cost is the same
+// whether the gateway has ten workers or a thousand.
 //
 // The first heartbeat after a pause is sent immediately. Otherwise a gateway with few workers would
-// set a timer to wait for further heartbeats that never come. There is one exception. The leader
-// can ask all nodes to send their heartbeats at the same moment (core/dispatch/heartbeat-slot.ts).
+// set a timer to wait for further heartbeats that never come. The exception is when the leader has
+// asked all nodes to send their heartbeats at the same moment (core/dispatch/heartbeat-slot.ts).
 // The heartbeats then arrive together, so the batcher waits briefly to collect them.
 
 import { CodedError } from '../../core/base/error.ts'
@@ -35,9 +35,9 @@ interface Waiting {
  */
 const intervalMs = 50
 /**
- * The leader can ask for heartbeats at a fixed moment in each period. Workers' heartbeats should
- * reach the relaying manager this long before it must send them on. A smaller margin would not
- * work, because timers are not precise enough.
+ * The margin by which workers' heartbeats should reach the relaying manager before that manager
+ * must forward them. The margin is needed because the leader can ask for heartbeats at a fixed
+ * moment in each period. A smaller margin would not work, because timers are not precise enough.
  */
 const gatherMs = 4
 

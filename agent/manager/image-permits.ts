@@ -1,13 +1,13 @@
 // Decides whether a node may copy an image from other nodes. A node may do so only if one of its
-// tasks needs the image. Without this rule, any member could request any image by name, although
-// images from private registries can be confidential. Only managers know which tasks a node has, so
+// tasks needs the image. Without this rule, any member could request any image by name, including
+// confidential images from private registries. Only managers know which tasks a node has, so
 // workers ask a manager.
 //
 //   worker --image request--> worker --permit request--> manager
 //   worker --image request--> manager (decides itself, even if it only relays the stream)
 //
 // A manager of an older version does not support the permit request. The image is then served
-// without a check, as that version did.
+// without a check, as it was in that older version.
 
 import { hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -23,7 +23,7 @@ const kind = 'image.permit'
 const nameTextMax = 512
 /**
  * The timeout for asking a manager whether a node is allowed to copy an image. It must be shorter
- * than 4 s, because the node that wants the image then gives up and tries another node.
+ * than 4 s, because after 4 s the node that wants the image gives up and tries another node.
  */
 const askMsMax = 2_000
 

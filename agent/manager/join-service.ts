@@ -80,7 +80,7 @@ export const readGrant = struct<JoinGrant>('grant', {
 export interface JoinService {
   /**
    * Returns the role that a token's secret grants. Throws `no-leader`, or an error with Swarm's
-   * text.
+   * message.
    */
   readonly admitGuest: (secret: string) => Promise<CertificateRole>
   /** The handlers for the requests that joining nodes send to a manager. */
@@ -171,8 +171,8 @@ async function checkReachable(managerAddress: string, { peers }: JoinServicePart
 }
 
 /**
- * Waits for the leader's response. The wait ends before the joining node's own timeout, so that the
- * node learns the reason for the failure.
+ * Waits for the leader's response, with a timeout. This timeout is shorter than the joining node's
+ * own timeout, so that the node learns the reason for the failure.
  */
 function withLeaderTimeout<T>(clock: Clock, answer: Promise<T>): Promise<T> {
   return new Promise((resolve, reject) => {

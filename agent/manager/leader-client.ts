@@ -109,7 +109,8 @@ export class LeaderClient {
         const request = { body: { command }, timeoutMs: answerMsMax }
         const reply = await this.#request(leaderId, 'command', request)
         const { index, ...answer } = readAnswer(reply)
-        // Wait for the local store, so that the caller can read its own write from this manager.
+        // Wait until the local store has applied the write, so that the caller can read its own
+        // write from this manager.
         await host.applied(index)
         return answer
       },

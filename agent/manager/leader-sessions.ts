@@ -33,8 +33,8 @@ export interface LeaderSessionsOptions {
   /** Returns the interval at which nodes must send heartbeats. */
   readonly heartbeatMs: () => number
   /**
-   * Returns a time (Clock.steadyMs) at which the leader wakes to send a Raft heartbeat, or
-   * undefined if it sends none.
+   * Returns one of the times (Clock.steadyMs) at which the leader wakes to send a Raft heartbeat.
+   * Returns undefined if the leader sends no heartbeats.
    */
   readonly slotAtMs: () => number | undefined
   readonly clock: Pick<Clock, 'nowMs' | 'steadyMs'>
@@ -112,7 +112,8 @@ export class LeaderSessions {
   }
 
   /**
-   * Handles a batch of heartbeats from a gateway. The sequence number is -1 for a closed session.
+   * Handles a batch of heartbeats that a manager (the gateway) has relayed. The reply has one
+   * sequence number for each heartbeat, and that number is -1 for a closed session.
    */
   heartbeats(beats: RelayedHeartbeats['beats']): RelayedHeartbeatReplies {
     const seqs = beats.map(({ nodeId, session }) => this.#heartbeat(nodeId, session) ?? -1)
@@ -179,9 +180,10 @@ export class LeaderSessions {
 }
 
 /**
- * Returns the IDs of the previous runs of this node's agent. Throws `permission-denied` if
+ * Returns the IDs of the previous runs of the node's agent. Throws `permission-denied` if
  * `incarnation` is one of them. In that case, an old agent process is still running although a
- * newer one has replaced it. This means that two agents use copies of the same state directory.
+ * newer one has replaced it. The two processes must then be using copies of the same state
+ * directory.
  */
 function earlierStarts(
   session: LeaderSession | undefined,

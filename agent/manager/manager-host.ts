@@ -46,7 +46,8 @@ export interface ManagerHostOptions {
   readonly assign: (nodeId: NodeId, assignments: Assignments) => void
   readonly endSession: (nodeId: NodeId) => void
   /**
-   * Sends an alert notification. Required once alert handling has been added to the state machine.
+   * Sends an alert notification. This option is required if alert handling has been added to the
+   * state machine.
    */
   readonly tell?: (effect: NotifyEffect) => void
   /** Called when the leader changes or is lost, and when this manager becomes ready to lead. */
@@ -72,14 +73,14 @@ interface Request {
 /** How long a request may wait for a quorum. */
 const requestMsMax = 10_000
 /**
- * Appends are merged into one storage operation up to this size. The write-ahead log can also put
- * several operations into one record.
+ * Log appends are merged into one storage operation until the operation reaches this size. The
+ * write-ahead log can also put several operations into one record.
  */
 const joinedBytesMax = 64 * 1024
 /**
  * This margin is added to each timer. Node counts whole milliseconds from the start of the event
  * loop iteration, so a timer can fire slightly early. Without the margin, half of the timers would
- * do so and cause a useless wake-up.
+ * fire early and cause a useless wake-up.
  */
 const timerSlackMs = 1
 
@@ -141,9 +142,9 @@ export class ManagerHost {
   }
 
   /**
-   * The leader wakes up for Raft periodically, once every `ticks` ticks. Returns the monotonic time
-   * of those wake-ups modulo the period. The result is constant as long as the period does not
-   * change.
+   * Returns the phase of the leader's periodic Raft wake-ups, which happen once every `ticks`
+   * ticks. The phase is the monotonic time of a wake-up modulo the period. It is constant as long
+   * as the period does not change.
    */
   phaseMs(ticks: number): number {
     const tickMs = this.#tickMs
@@ -192,8 +193,8 @@ export class ManagerHost {
   }
 
   /**
-   * Returns a log index that covers everything committed before this call. The local view has
-   * already reached the returned index. Works only on the leader.
+   * Returns a log index that is at least as high as the index of every entry committed before this
+   * call. The local view has already reached the returned index. Works only on the leader.
    */
   async readIndex(): Promise<number> {
     await this.#request('read', (requestId, nowMs) => ({ type: 'readRequested', nowMs, requestId }))
@@ -347,8 +348,8 @@ export class ManagerHost {
   }
 
   /**
-   * Starts all pending storage operations. Must be called after the last event, and before any
-   * effect that depends on earlier writes.
+   * Starts all pending storage operations. Call this after the last event has been handled, and
+   * before running any effect that depends on earlier writes.
    */
   #saveAll(): void {
     if (this.#unsaved.length === 0) return
@@ -414,14 +415,17 @@ export class ManagerHost {
       },
       (error: unknown) => {
         // A read error is fatal only if the state machine is still waiting for this snapshot.
-        // Otherwise the error is harmless, because a newer snapshot may have replaced this one and
-        // caused its deletion.
+        // Otherwise the error is harmless. The snapshot may have been deleted because a newer
+        // snapshot replaced it.
         if (!this.#isClosed && this.#readingId === id) this.#options.onFatal(error)
       },
     )
   }
 
-  /** Resolves the callers that wait for an applied index, and reports a change of leader. */
+  /**
+   * Resolves the promises of callers that wait for a log index to be applied. Also reports a change
+   * of leader.
+   */
   #announce(): void {
     const { isReady, raft, appliedIndex } = this.#options.machine
     for (const waiter of this.#indexWaiters) {
@@ -435,9 +439,9 @@ export class ManagerHost {
 
   /**
    * Sets the single timer for the state machine's next deadline. If the deadline has moved to a
-   * later time, the existing timer is kept. Each heartbeat postpones a follower's election timeout
-   * in this way. Replacing the timer every time would cause extra wake-ups, because Node also wakes
-   * up for cancelled timers.
+   * later time, the existing timer is kept. This is common, because each heartbeat postpones a
+   * follower's election timeout. Replacing the timer every time would cause extra wake-ups, because
+   * Node also wakes up for cancelled timers.
    */
   #setTimer(): void {
     const dueMs = this.#dueMs()

@@ -30,8 +30,8 @@ import {
 } from './manager.ts'
 
 /**
- * Loads the manager keys from the state directory. If they are unreadable, it reports the damage
- * and returns undefined. The node then does not vote and acts only as a worker.
+ * Loads the manager keys from the state directory. If the keys are unreadable, this function
+ * reports the damage and returns undefined. The node then does not vote and acts only as a worker.
  */
 export async function findManagerKeys(
   place: KeyLocation,
@@ -96,7 +96,8 @@ export interface ManagerLifecycleOptions
 }
 
 /**
- * Options for opening a manager that has no log yet, or that is recovering the cluster on its own.
+ * Options for opening a manager in two special cases: the manager has no Raft log yet, or it is
+ * recovering the cluster without the other managers.
  */
 export interface ManagerStart {
   readonly initialState?: Restored | undefined
@@ -132,7 +133,10 @@ export class ManagerLifecycle {
     return this.#manager
   }
 
-  /** The manager keys. A promoted node has them before its manager opens. */
+  /**
+   * The manager keys. After a promotion, the node has these keys even before its `Manager` is
+   * opened.
+   */
   get keys(): ManagerKeys | undefined {
     return this.#keys
   }
@@ -154,8 +158,8 @@ export class ManagerLifecycle {
   }
 
   /**
-   * Creates manager keys after a promotion. A manager sends their certificate when this node next
-   * opens a session.
+   * Creates manager keys after a promotion. This node receives the certificate for these keys from
+   * a manager when it next opens a session.
    */
   async makeKeys(): Promise<void> {
     if (this.#keys !== undefined) return
@@ -232,8 +236,8 @@ export class ManagerLifecycle {
   }
 
   /**
-   * Applies the cluster's autolock setting to the manager keys and the data that they encrypt.
-   * Resolves when the result is on disk. If the disk is full, it throws `disk-full` and keeps
+   * Applies the cluster's autolock setting to the manager keys and to the data that these keys
+   * encrypt. Resolves when the result is on disk. If the disk is full, throws `disk-full` and keeps
    * retrying in the background.
    */
   followLock(): Promise<void> {

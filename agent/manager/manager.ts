@@ -1,6 +1,7 @@
-// Assembles a manager from its parts: the Raft log on disk, the manager state machine, the host that runs
-// the machine, and the handlers for other nodes. A node opens a manager when it creates a cluster,
-// starts with readable manager keys, is unlocked, or is promoted.
+// Assembles a manager from its parts: the Raft log on disk, the manager state machine, the code
+// that runs that machine (manager-host.ts), and the handlers for requests from other nodes. A node
+// opens a manager when the node creates a cluster, starts with readable manager keys, is unlocked,
+// or is promoted.
 
 import { rmSync } from 'node:fs'
 import { defined } from '../../core/base/defined.ts'
@@ -192,8 +193,9 @@ export class Manager {
       dispatch: (event) => this.host.dispatch(event),
       ...sessionWelcome({ nodeId, trust, machine, peers, clock, tables: this.#tableUpdates }),
     })
-    // Nodes compute their lease and key lifetime from cluster settings. They receive these settings
-    // only when they open a session, so all sessions must be reopened when the settings change.
+    // Nodes compute the duration of their lease and the lifetime of their keys from cluster
+    // settings. A node receives these settings only when it opens a session, so all sessions must
+    // be reopened when the settings change.
     this.host.watch((applied) => {
       if (changesWelcome(applied)) this.router.leaderChanged()
     })
@@ -328,7 +330,8 @@ async function restore(storage: RaftStorage, options: ManagerOptions): Promise<R
 }
 
 /**
- * Opens the log of a manager that is not running, so that the caller can write to it and close it.
+ * Opens the Raft log of a manager that is not running. The caller can write to the log and then
+ * close it.
  */
 export function openIdleLog(
   directory: string,

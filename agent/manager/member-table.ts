@@ -46,19 +46,21 @@ export interface MemberTablePublisher {
 const sendDelayMs = 100
 /**
  * The maximum delay before a member table is published. Only the largest tables reach this limit.
- * It must be shorter than the time that the leader waits for a newly joined node to appear in the
- * table.
+ * The leader waits a limited time for a newly joined node to appear in the table, and this delay
+ * must be shorter than that time.
  */
 const publishDelayMsMax = 500
 const rowsPerMs = 4
 /**
- * While workers are joining, the pause between two tables is this value times the square root of
- * the row count: 25 ms for 10 rows, 250 ms for 1,000.
+ * While workers are joining, the member table is published with a pause between two versions. The
+ * pause is this value multiplied by the square root of the row count: 25 ms for 10 rows, 250 ms for
+ * 1,000.
  */
 const publishPauseMsPerRoot = 8
 /**
- * While workers are joining, the pause between two table updates is this value times the row count.
- * Updates are spaced out because each one costs every member a signature check and a disk write.
+ * While workers are joining, the pause between two updates of the member table is this value
+ * multiplied by the number of rows. The pause is needed because each update costs every member a
+ * signature check and a disk write.
  */
 const sendPauseMsPerRow = 4
 const sendPauseMsMax = 2_000
@@ -73,7 +75,10 @@ export function createMemberTablePublisher(
   let nextSend: { readonly atMs: number; readonly cancel: () => void } | undefined
   let cancelPublish: (() => void) | undefined
   let publishedAtMs = -Infinity
-  /** True while publishing a table whose only change is additional workers. */
+  /**
+   * True while a member table is being published that differs from the previous table only by new
+   * workers.
+   */
   let isPublishingJoins = false
 
   const rowCount = (): number => trust.table()?.rows.length ?? 0
@@ -81,10 +86,10 @@ export function createMemberTablePublisher(
   const publish = ({ isAnyRemoved } = { isAnyRemoved: false }): void => {
     cancelPublish?.()
     cancelPublish = undefined
-    // Send pending changes first, so that the removal is sent as a separate change. Otherwise a
-    // join and a removal of the same node would cancel out. Other nodes may already know that node
-    // from the table that they received when their session opened, and they would never see its
-    // removal.
+    // Send the pending changes first, so that the removal is sent as a separate change. Otherwise a
+    // join and a removal of the same node would cancel out, and the removal would never be sent.
+    // But other nodes may already know the removed node, because each node receives the member
+    // table when its session opens.
     if (isAnyRemoved) send()
     const machine = manager()?.machine
     if (machine !== undefined) publishTable(machine, trust, { isAnyRemoved })
@@ -121,8 +126,8 @@ export function createMemberTablePublisher(
     manager()?.router.sendToAll('session.table', tableChange(before, { table, signed }))
   }
   /**
-   * Schedules `send`. While workers are joining, their table updates are sent after a longer pause.
-   * Changes that revoke a node's permissions never wait for that pause.
+   * Schedules `send`. While workers are joining, the table updates that add them are sent after a
+   * longer pause. Changes that revoke a node's permissions never wait for that pause.
    */
   const sendSoon = (): void => {
     const nowMs = clock.steadyMs()
@@ -169,8 +174,8 @@ export interface SignedTable {
 }
 
 /**
- * Returns the signed table for everything that this manager has applied. Throws `unavailable` if
- * the cluster state is not loaded.
+ * Returns the signed member table, which reflects all log entries that this manager has applied.
+ * Throws `unavailable` if the cluster state is not loaded.
  */
 export function signTableOf(machine: ManagerMachine): SignedTable {
   const last = lastSigned.get(machine)
@@ -182,7 +187,10 @@ export function signTableOf(machine: ManagerMachine): SignedTable {
   return made
 }
 
-/** Passes the current table to this node's `trust`, whose listeners distribute it. */
+/**
+ * Passes the current member table to this node's `trust`. The listeners of `trust` then distribute
+ * the table.
+ */
 function publishTable(
   machine: ManagerMachine,
   trust: Trust,
@@ -195,9 +203,9 @@ function publishTable(
   const [newest] = trust.clusterKeys()
   const isSigned = newest !== undefined && equal(newest, cluster.key.publicKey)
   if (known !== undefined) {
-    // If a node both joined and was removed since the last member table, the rows are unchanged,
-    // but a new table is still needed. The last table is older than the node's certificate, so
-    // peers could assume that the node is missing only because it is new.
+    // A new member table is needed if a node has joined and has been removed again since the last
+    // table, although the rows are unchanged. The last table is older than the node's certificate.
+    // Peers could therefore assume that the node is a new member that the table does not list yet.
     const isSame = !isAnyRemoved && known.epoch === table.epoch && equal(known.rows, table.rows)
     if ((isSame && isSigned) || !isNewerTable(table, known)) return
   }

@@ -10,7 +10,7 @@ import type { View } from '../../core/store/view.ts'
 import { nodeTag } from '../../net/overlay/data-plane.ts'
 
 export interface NodeTags {
-  /** Throws `already-exists` if another member has the same tag as this ID. */
+  /** Throws `already-exists` if the node with this ID would have the same tag as another member. */
   readonly check: (id: NodeId) => void
   /** Updates the cached tags after the cluster state has changed. */
   readonly follow: (applied: readonly Applied[]) => void

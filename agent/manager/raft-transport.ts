@@ -10,10 +10,11 @@
 // again. The connection authenticates the node. A message addressed to an earlier generation of
 // this node is dropped.
 //
-// An agent that does not understand everything in the log would drop the unknown data, and would
-// spread that loss if it became the leader. Each agent therefore lists its supported state levels
-// in its hello message (core/store/level.ts). If it lacks the level in use, the transport neither
-// sends to it nor accepts its messages until it is upgraded.
+// An agent that does not understand everything in the log would drop the unknown data. If that
+// agent became the leader, the other managers would lose the data too. Each agent therefore lists
+// the state levels that it supports in its hello message. A state level is a version of the cluster
+// state's format (core/store/level.ts). If an agent does not support the level in use, the
+// transport exchanges no messages with that agent until the agent is upgraded.
 
 import { parseNodeAddress } from '../../core/base/address.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'

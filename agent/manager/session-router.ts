@@ -1,6 +1,6 @@
 // The manager's side of worker sessions. Each node has one session with one manager, which is
-// called its gateway. Gateways relay sessions to the leader, whose machine must know about all of
-// them:
+// called the node's gateway. Gateways relay sessions to the leader, because the leader's state
+// machine must know about all sessions:
 //
 //   node --session--> gateway --relay--> leader      (the gateway may be the leader, and a
 //                                                     manager may be its own gateway)
@@ -85,7 +85,10 @@ const opensOfNode = { what: 'opens sessions', most: 30, perMinute: 60 }
  * limit is high because hundreds of containers can start together, and each is reported separately.
  */
 const reportsOfNode = { most: 3_000, perMinute: 3_000 }
-/** Reports that list volumes have a lower limit, because each one can write a thousand objects. */
+/**
+ * The limit is lower for reports that list volumes, because each such report can write a thousand
+ * objects.
+ */
 const volumeReportsOfNode = { most: 300, perMinute: 240 }
 const relayTimeoutMs = 3_000
 const members: readonly PeerRole[] = ['manager', 'worker']
@@ -97,8 +100,8 @@ const anybody: readonly PeerRole[] = ['manager', 'worker', 'newcomer']
 const managers: readonly PeerRole[] = ['manager']
 
 /**
- * Older agents omit this field. They send the request only when they leave the cluster permanently,
- * so the default is false.
+ * Older agents omit this field. They send the `leave` request only when they leave the cluster
+ * permanently, so the default is false.
  */
 const isShutDown = withDefault(flag, false)
 const readIsShutDown = field('leave', 'isShutDown', isShutDown)
@@ -165,8 +168,8 @@ export class SessionRouter {
   }
 
   /**
-   * Handles a node's heartbeat. Throws `conflict` if the session is closed, `no-leader` or
-   * `unavailable`.
+   * Handles a node's heartbeat. Throws `no-leader` or `unavailable`, or `conflict` if the session
+   * is closed.
    */
   heartbeat(nodeId: NodeId, session: string): HeartbeatReply | Promise<HeartbeatReply> {
     return this.#atLeader(

@@ -85,9 +85,9 @@ function managerCertificate(
 }
 
 /**
- * Reports whether this key is allowed to get a manager certificate. The member table must list the
- * node as a manager. This matters because joining nodes trust any holder of such a certificate with
- * their join token. A node that already has a different manager key must rotate that key through
+ * Reports whether a manager certificate can be issued for this key. The member table must list the
+ * node as a manager. This matters because a joining node sends its join token to any holder of a
+ * manager certificate. A node that already has a different manager key must rotate that key through
  * certificate-service.ts.
  */
 function mayHaveManagerCertificate(id: NodeId, key: Uint8Array, trust: Trust): boolean {
@@ -112,8 +112,8 @@ function renewedCertificate(
 }
 
 /**
- * Reports whether the member table has the node's current role. Returns false if the table may be
- * too old to list the node as a manager.
+ * Reports whether the member table lists the node with its current role. Returns false if the table
+ * may be too old to list the node as a manager.
  */
 function isRoleKnown(id: NodeId, { manager, tableIndex }: SessionOpen, trust: Trust): boolean {
   const role = trust.member(id)?.role
@@ -134,9 +134,9 @@ function nextTable(ms: number, { trust, clock }: SessionWelcomeOptions): Promise
 }
 
 /**
- * Brings a node's member table up to date when its session opens. An incremental update is sent as
- * a separate `session.table` message. If the node needs the full table, that table is returned.
- * Otherwise the result is an empty array.
+ * Brings a node's member table up to date when the node's session opens. Returns the full table if
+ * the node needs it, and an empty byte array otherwise. An incremental update is sent as a separate
+ * `session.table` message.
  */
 function sendTable(
   id: NodeId,
@@ -151,10 +151,11 @@ function sendTable(
 
 /**
  * Checks that the node's epoch is compatible with this manager's epoch. Each recovery of the
- * cluster starts a new epoch. A worker is allowed to move from its epoch to the one that
- * immediately follows it. A manager that was left out of the recovery is not, because it might have
- * acknowledged log entries that the recovery discarded. Throws `conflict`, or `permission-denied`
- * with `isExpelled` for such a manager.
+ * cluster starts a new epoch. A worker is allowed to move from its epoch to the immediately
+ * following epoch. A manager that was left out of the recovery is not allowed to move, because it
+ * might have acknowledged log entries that the recovery discarded. For such a manager, this
+ * function throws `permission-denied` with `isExpelled`. If the epochs are incompatible, it throws
+ * `conflict`.
  */
 function checkEpoch(
   id: NodeId,

@@ -25,17 +25,19 @@ export interface TableUpdates {
   readonly close: () => void
 }
 
-/** A sequence of tables that differ only by added workers. */
+/** A sequence of member tables in which each table only adds workers to the previous table. */
 interface Run {
   readonly firstIndex: number
   readonly clusterKey: Uint8Array
   last: MemberTable
-  /** The added rows in order, each with the index of the first table that contains it. */
+  /**
+   * The rows that were added, in order. Each has the index of the first member table that contains
+   * the row.
+   */
   readonly joined: { readonly index: number; readonly row: MemberRow }[]
   /**
-   * For each node, the index of the member table that the node had when it was last sent an
-   * incremental update. If the node reconnects with the same index, it has failed to apply that
-   * update.
+   * Maps each node to the index of the member table that the node had before its latest incremental
+   * update. If the node reconnects with the same index, it has failed to apply that update.
    */
   readonly offered: Map<NodeId, number>
 }
@@ -72,8 +74,8 @@ export function createTableUpdates(
 }
 
 /**
- * Appends the table to the sequence `run`. Returns false if the table differs from the previous one
- * by more than added workers.
+ * Appends the member table to the sequence `run`. Returns false if the table has any change other
+ * than added workers, compared with the previous table.
  */
 function extend(run: Run, table: MemberTable): boolean {
   const rows = joinedWorkers(run.last, table)

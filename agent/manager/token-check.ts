@@ -1,10 +1,11 @@
-// Determines the role that a join token grants. The tokens may just have been rotated, so this
-// manager synchronizes with the leader before it admits or rejects a node.
+// Determines the role that a join token grants. The tokens may have been rotated a moment ago, so
+// this manager synchronizes with the leader before it admits or rejects a node.
 //
-//   handshake   contacts the leader, so that the node tries another manager if there is no leader;
-//               skipped if the token is valid locally and the leader has just responded
-//   request     always contacts the leader, once for all requests within 20 ms; these requests
-//               then continue together and share one commit
+// - During the handshake, this manager contacts the leader, so that the joining node tries
+//   another manager if there is no leader. This step is skipped if the token is valid locally and
+//   the leader has just responded.
+// - For a join request, this manager always contacts the leader. All requests that arrive within
+//   20 ms share one call to the leader. These requests then continue together and share one commit.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { View } from '../../core/store/view.ts'
@@ -14,8 +15,8 @@ import type { Clock } from '../base/clock.ts'
 import type { LeaderClient } from './leader-client.ts'
 
 /**
- * Checks a join token during the handshake and again for the join request. Both checks throw
- * `no-leader`, or an error with Swarm's text.
+ * Checks a join token twice: during the handshake, and again for the join request. Both checks can
+ * throw `no-leader`, or an error with Swarm's message.
  */
 export interface TokenCheck {
   readonly atHandshake: (secret: string) => Promise<CertificateRole>
@@ -49,8 +50,8 @@ export function createTokenCheck(
     return read()
   }
   /**
-   * Reads the cluster state for several join requests at once. A request never shares a read that
-   * has already started, because the join token may have been rotated since then.
+   * Reads the cluster state once for several join requests. A request never uses a read that
+   * started before the request arrived, because the join token may have been rotated in between.
    */
   const sharedRead = (): Promise<View | undefined> => {
     const leftMs = askedAtMs + gatherMs - clock.steadyMs()

@@ -1,7 +1,7 @@
 // Reports to the managers that a user has removed a volume through a node's own socket (`docker
 // volume rm`). The data was deleted on purpose, so tasks that use the volume no longer have to run
-// on that node. A lost report is harmless, because the node also remembers the removal and creates
-// a new volume for the next task.
+// on that node. It is harmless if a report is lost, because the node also remembers the removal and
+// creates a new volume for the next task.
 //
 //   node --volume.remove--> manager --command--> leader
 
@@ -26,8 +26,9 @@ export interface VolumeRemovalsOptions {
 
 export interface VolumeRemovals {
   /**
-   * Reports the removal. Throws `not-found` if no task has used the volume on this node, `conflict`
-   * while a task uses it, `unavailable` or `no-leader`.
+   * Reports the removal of a volume. Throws `not-found` if no task has used the volume on this
+   * node, and `conflict` while a task uses the volume. It can also throw `unavailable` or
+   * `no-leader`.
    */
   readonly remove: (name: string) => Promise<void>
   /** The requests that a manager handles for other nodes. */

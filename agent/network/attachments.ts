@@ -1,7 +1,7 @@
-// A node gets an address for a standalone container on a cluster network by asking any manager,
-// which forwards the request to the leader. The response has everything needed to join the network.
-// A repeated request for the same container returns the same address, so a lost response is
-// harmless.
+// Gets addresses for standalone containers on cluster networks. The node asks any manager, and that
+// manager forwards the request to the leader. The response has everything needed to join the
+// network. A repeated request for the same container returns the same address, so a lost response
+// is harmless.
 //
 //   node --network.attach--> manager --command--> leader
 //        <-- ID, addresses, network configuration --'
@@ -36,7 +36,10 @@ export interface AttachRequest {
   readonly network: string
   /** The engine's container ID, or any stable string if the container does not exist yet. */
   readonly containerId: string
-  /** The name by which other containers resolve this one, or '' if it has none yet. */
+  /**
+   * The DNS name under which other containers find this container, or an empty string if it has no
+   * name yet.
+   */
   readonly name: string
   readonly aliases: readonly string[]
   /** The addresses that the user requested, without a prefix length. */
@@ -82,7 +85,7 @@ export interface Attachments {
 }
 
 const timeoutMs = 10_000
-/** Changes are rate-limited for each node, because each one adds a log entry. */
+/** Each node's changes are rate-limited, because every change adds an entry to the Raft log. */
 const changesOfNode = { what: 'connects or disconnects containers', most: 500, perMinute: 1_200 }
 const textMax = 256
 const listMax = 64

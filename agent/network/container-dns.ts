@@ -54,9 +54,9 @@ export interface ContainerNetworkConfig {
   readonly netns: string
   readonly networks: readonly NetworkId[]
   /**
-   * The container's own resolvers for external names (`--dns`). They are queried from its
-   * namespace. The host's resolvers are used if there are none, or if all of them point back to
-   * this agent.
+   * The container's own resolvers for external names (`--dns`). They are queried from the
+   * container's network namespace. The host's resolvers are used instead if the container has no
+   * resolvers, or if all of its resolvers point back to this agent.
    */
   readonly resolvers?: readonly string[]
   /** The search domains for short names (`--dns-search`). The default is the host's list. */
@@ -370,8 +370,8 @@ function openNetfilter(): NetlinkSocket | undefined {
 }
 
 /**
- * Opens the UDP and TCP sockets in the thread's current namespace. The address does not have to
- * exist yet. On failure it throws with the errno and leaves nothing open.
+ * Opens the UDP and TCP sockets in the thread's current network namespace. The address does not
+ * have to exist yet. On failure, throws an error with the errno and leaves no socket open.
  */
 export function openDnsSockets(at: SocketAddress): DnsSockets {
   const address = { ...at, isFreeBind: true }

@@ -32,17 +32,17 @@ import { hostResolvConf } from './host-resolvers.ts'
 /** The interval at which failed kernel operations are retried if nothing else changes. */
 const retryMs = 5_000
 /**
- * After deleting conntrack entries for this long, the loop yields to other work before it continues
- * with the next network namespace.
+ * The maximum time for deleting conntrack entries without a break. After this time, the loop lets
+ * other work run before it continues with the next network namespace.
  */
 const forgettingMsMax = 2
 
 export interface ContainerServices {
   /**
    * Installs DNS and VIPs in a container's namespace, replacing anything that an earlier agent left
-   * there. Call it again if the task's namespace or networks change. On failure it throws with the
-   * errno and attaches nothing. If descriptors or memory ran out, it also retries every few
-   * seconds.
+   * there. Call this function again if the task's namespace or networks change. On failure, it
+   * throws with the errno and attaches nothing. If the cause was a lack of descriptors or memory,
+   * the installation is also retried every few seconds.
    */
   readonly attach: (place: ContainerNetworkConfig) => Promise<void>
   /** Removes DNS and VIPs from a container. Does nothing if the task is not attached. */
@@ -247,8 +247,9 @@ class NodeServices {
 
   /**
    * Returns the upstream resolvers for a container. The engine's resolver comes first if the
-   * container is also on engine networks. The container's own resolvers follow, or the host's if it
-   * has none. This agent's addresses are excluded to prevent loops.
+   * container is also on engine networks. The container's own resolvers come next. If the container
+   * has none, the host's resolvers are used instead. This agent's addresses are excluded to prevent
+   * loops.
    */
   #resolversFor({ taskId, resolvers = [], hasEngineNames = false }: Asking): readonly Resolver[] {
     const gateways = allGateways(this.#state)

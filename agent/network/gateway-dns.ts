@@ -1,8 +1,8 @@
-// Serves DNS at this host's gateway address on each overlay network. Docker's resolver sends
-// queries there for containers that are not attached yet or cannot be attached.
+// Serves DNS at this host's gateway address on each overlay network. Docker's resolver sends a
+// container's queries to that address if the container is not attached yet or cannot be attached.
 //
-// The server responds only to endpoints of the network. It identifies them by source address, which
-// the bridge protects against spoofing.
+// The server responds only to endpoints of the network. It identifies an endpoint by its source
+// address. The bridge prevents spoofing of that address.
 
 import { formatIp, parseIp } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'

@@ -174,7 +174,7 @@ class Keeper {
       const ensure = (): Promise<void> =>
         this.#inOrder(id, async () => {
           // Wait for the network's devices as part of this queued operation. Waiting earlier would
-          // not be enough, because the previous operation in the queue may remove them.
+          // not be enough, because the previous operation in the queue may remove the devices.
           await this.#followed(id)
           await this.#ensure(id, signal)
         })
@@ -432,8 +432,8 @@ class Keeper {
   }
 
   /**
-   * Removes the networks that are not in the desired state, including those that an earlier agent
-   * created.
+   * Removes the networks that are not part of the desired state, including networks that a previous
+   * run of the agent created.
    */
   async #sweep(): Promise<void> {
     const { executor, links, log } = this.#options

@@ -265,7 +265,7 @@ class Remotes {
     this.#netlink = netlink
     this.#bridge = links.bridge
     this.#port = links.port
-    // Adopt the entries that an earlier agent wrote.
+    // Adopt the entries that a previous run of the agent wrote.
     this.#read()
   }
 

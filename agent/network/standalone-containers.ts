@@ -63,7 +63,9 @@ export interface StandaloneContainersOptions {
   readonly log: Log
 }
 
-/** How long to wait for the network to reach this node after the leader has responded. */
+/**
+ * How long to wait, after the leader has responded, for this node to receive the network's state.
+ */
 const knownMsMax = 5_000
 const pollMs = 20
 const lookDelayMs = 50
@@ -93,8 +95,8 @@ class Keeper {
    */
   readonly #pending = new Set<AttachmentId>()
   /**
-   * The attachments whose containers currently get DNS from this agent, each with the container's
-   * process ID and networks.
+   * The attachments for whose containers this agent currently serves DNS. Each value holds the
+   * container's process ID and networks.
    */
   readonly #served = new Map<string, string>()
   /**
@@ -211,8 +213,8 @@ class Keeper {
   }
 
   /**
-   * Waits until this node has received the network's configuration. It arrives with the node's
-   * assignments, after the leader has responded to the attach request.
+   * Waits until this node has received the network's configuration. The configuration arrives with
+   * the node's assignments, after the leader has responded to the attach request.
    */
   async #known({ id, name }: OverlayNetwork): Promise<void> {
     const { clock } = this.#options

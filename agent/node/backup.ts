@@ -156,9 +156,9 @@ async function writeManager(
 }
 
 /**
- * Returns the unlock key of the cluster in the backup. With autolock, the restored keys must be
- * encrypted with it from the first write. Overwriting them later would not be safe, because
- * overwritten data can be recovered from a disk.
+ * Returns the cluster's unlock key from the backup. With autolock, the restored keys must already
+ * be encrypted with the unlock key when they are first written. Overwriting them later would not be
+ * safe, because overwritten data can be recovered from a disk.
  */
 function unlockKeyIn(objects: readonly unknown[]): Uint8Array | undefined {
   const all = objects as readonly ClusterObject[]

@@ -73,7 +73,8 @@ export function makeJoiningNode(clock: Clock): JoiningNode {
 
 /**
  * Joins the cluster, and leaves no files behind on failure. Throws `bad-request` for a malformed
- * token, the manager's error in Swarm's wording, or unavailable or timeout if no manager responds.
+ * token. Throws the manager's error, in Swarm's wording, if the manager rejects the request. Throws
+ * `unavailable` or `timeout` if no manager responds.
  */
 export async function joinCluster(
   options: NodeOptions,
@@ -153,8 +154,8 @@ async function requestToJoin(
   const { request, joining } = of
   const { address, availability } = request
   // Listen before sending the request, because managers test whether they can reach a new manager.
-  // A failure to listen is not fatal yet. It does not matter for a worker, and the node's role is
-  // unknown until the response arrives.
+  // A failure to listen is not fatal yet, because a worker does not need to listen, and the node's
+  // role is unknown until the response arrives.
   const listenError = await listenBefore(peers, request.listenOn)
   const body: JoinRequestMessage = {
     nodeId: joining.nodeId,
@@ -201,7 +202,7 @@ function identityOf(
   }
 }
 
-/** Starts listening, and returns the error if the address is unavailable. */
+/** Starts listening. If the address is unavailable, returns the error instead of throwing it. */
 async function listenBefore(peers: Peers, address: string): Promise<CodedError | undefined> {
   try {
     await peers.listen(parseHostPort(address))
@@ -213,8 +214,8 @@ async function listenBefore(peers: Peers, address: string): Promise<CodedError |
 }
 
 /**
- * Sends the join request, and retries with the same identity after a lost response until the
- * deadline.
+ * Sends the join request. If the response is lost, the request is repeated with the same identity
+ * until the deadline passes.
  */
 async function askUntilAnswered(
   peers: Peers,

@@ -51,7 +51,7 @@ export class ManagerRecovery {
     this.#options = options
   }
 
-  /** Starts the manager when the node starts. A locked manager waits for its unlock key. */
+  /** Starts this node's manager during node startup. A locked manager waits for its unlock key. */
   async start(initialState: Restored | undefined): Promise<void> {
     const { stateDirectory, lifecycle, membership, certificates, openManager, log } = this.#options
     const { nodeId, manager } = certificates.identity
@@ -89,8 +89,9 @@ export class ManagerRecovery {
   }
 
   /**
-   * Makes this node the only manager of a new epoch after quorum is lost, keeping its whole log.
-   * Unless forced, throws `failed-precondition` if there is a leader.
+   * Recovers from a loss of quorum by making this node the only manager of a new epoch. The node
+   * keeps its whole log. Throws `failed-precondition` if there is a leader and the recovery is not
+   * forced.
    */
   async recover(machine: ManagerMachine, request: RecoverRequest): Promise<RecoveryPlan> {
     const plan = planRecovery(machine, request)

@@ -1,5 +1,6 @@
 // Tracks this node's role in the cluster and carries out role changes. It reacts to the member
-// table, to the manager that holds the node's session and, on a manager, to Raft.
+// table and to the manager with which the node has its session. If this node is a manager, it also
+// reacts to Raft.
 //
 //   worker --promoted in the table--> has keys --certificate in a session welcome--> manager
 //     ^                                                                                |
@@ -93,7 +94,10 @@ export class Membership {
     this.#isLeaving = true
   }
 
-  /** Runs a change after all earlier changes have finished. An error terminates the process. */
+  /**
+   * Runs a change after all earlier changes have finished. If the change throws, the process
+   * terminates.
+   */
   change(run: () => Promise<void>): Promise<void> {
     const { isClosing, onFatal } = this.#options
     this.#lastChange = this.#lastChange.then(run).catch((error: unknown) => {
@@ -159,8 +163,8 @@ export class Membership {
     const { rotation, lifecycle, log } = this.#options
     if (isFinal) return this.#expel(error.message)
     if (rotation.hasNext()) {
-      // A key rotation is in progress, so try the other key. The cluster may already have recorded
-      // the next key, although this node has not received that member table yet.
+      // A key rotation is in progress, so try this node's other key. The cluster may already have
+      // recorded the new key, although this node has not yet received the updated member table.
       const isAnother = rotation.refused()
       this.#disconnectAll()
       if (isAnother) return
@@ -212,8 +216,8 @@ export class Membership {
   }
 
   /**
-   * Creates manager keys after a promotion. A manager sends their certificate when this node next
-   * opens a session.
+   * Creates this node's manager keys after a promotion. The node receives the certificate for these
+   * keys from a manager when it next opens a session.
    */
   async #prepareManager(): Promise<void> {
     await this.#options.lifecycle.makeKeys()

@@ -1,7 +1,7 @@
 // Maintains the description that a node sends when it opens a session. The description covers the
-// node's engine, its networks, the published ports that it cannot listen on, whether its disk is
-// full, and the findings of `agent doctor`. Any change reopens the session, so the managers always
-// have a consistent description.
+// node's engine, the node's networks, the published ports that the node cannot listen on, whether
+// the node's disk is full, and the findings of `agent doctor`. Any change reopens the session, so
+// the managers always have a consistent description.
 
 import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'

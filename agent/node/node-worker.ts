@@ -1,5 +1,6 @@
-// Assembles the worker, which runs on every node. It connects tasks to the executor, the overlay
-// networks, the published ports, and the local store that lets tasks start without a manager.
+// Assembles the worker, which runs on every node. The worker connects tasks to the executor, the
+// overlay networks, the published ports and the local store. The local store lets tasks start
+// without a manager.
 
 import { join } from 'node:path'
 import { reasonOf } from '../../core/base/error.ts'
@@ -161,8 +162,8 @@ export class NodeWorker {
   }
 
   /**
-   * Stops all tasks after the node has been expelled. The cluster has rescheduled them on other
-   * nodes.
+   * Stops all tasks after this node has been removed from the cluster. The cluster has rescheduled
+   * the tasks on other nodes.
    */
   dropTasks(): void {
     const nothing = { tasks: [], removed: [], files: [], removedFiles: [] }
@@ -180,8 +181,8 @@ export class NodeWorker {
   }
 
   /**
-   * Stops the worker and leaves containers running. The caller closes the executor later, after the
-   * peer connections.
+   * Stops the worker and leaves containers running. The caller closes the executor later, after it
+   * has closed the peer connections.
    */
   async close(): Promise<void> {
     this.lease.close()
@@ -215,7 +216,10 @@ export class NodeWorker {
     await Promise.allSettled(containers.map((container) => remove(container.taskId)))
   }
 
-  /** Removes the worker's files outside the state directory. Call it after `close`. */
+  /**
+   * Removes the worker's files that are outside the state directory. Call this method after
+   * `close`.
+   */
   async erase(): Promise<void> {
     await this.#files.erase()
     this.lease.erase()

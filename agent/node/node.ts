@@ -1,5 +1,5 @@
 // Assembles this machine's cluster node from its components, which the README lists. A node is
-// always a worker. It is also a manager while it has that role and its keys are unlocked.
+// always a worker. It also runs as a manager if it has the manager role and its keys are unlocked.
 //
 //   manager <-> raft storage                 worker <-> executor, published ports
 //     ^   session router <----- session client -----^
@@ -219,8 +219,8 @@ export class ClusterNode {
   }
 
   /**
-   * Starts the worker, and the manager unless it is locked. `initialState` is the Raft state of a
-   * new manager.
+   * Starts the worker. Also starts the manager, unless the manager is locked. `initialState` is the
+   * Raft state of a new manager.
    */
   async open(initialState?: Restored): Promise<void> {
     await this.#worker.open({ isLocked: this.isLocked })
@@ -268,8 +268,8 @@ export class ClusterNode {
   }
 
   /**
-   * Returns the leader's clocks, as measured during the last read request to the leader. Throws an
-   * error with the code `locked` or `not-a-manager`.
+   * Returns the leader's cluster time and wall clock time, as measured during the last read request
+   * to the leader. Throws an error with the code `locked` or `not-a-manager`.
    */
   leaderTime(): LeaderTime {
     return this.#openedManager().leaderClient.leaderTime()
@@ -331,8 +331,8 @@ export class ClusterNode {
   }
 
   /**
-   * Applies the cluster's autolock setting to this manager's files. Resolves when that is done and
-   * any key that was stored unencrypted has been rotated. Throws `disk-full`.
+   * Applies the cluster's autolock setting to this manager's files. Resolves after the files have
+   * been updated and every key that was stored unencrypted has been rotated. Throws `disk-full`.
    */
   async followLock(): Promise<void> {
     await this.#lifecycle.followLock()
@@ -346,8 +346,9 @@ export class ClusterNode {
   }
 
   /**
-   * Makes this node the only manager of a new epoch after quorum is lost, keeping its whole log.
-   * Throws an error with the code `locked` or `not-a-manager`. Unless forced, throws `failed-precondition` if there is a leader.
+   * Recovers from a loss of quorum by making this node the only manager of a new epoch. The node
+   * keeps its whole log. Throws an error with the code `locked` or `not-a-manager`. Unless the
+   * recovery is forced, throws `failed-precondition` if there is a leader.
    */
   async recover(request: RecoverRequest): Promise<RecoveryPlan> {
     return this.#recovery.recover(this.#openedManager().machine, request)
@@ -378,8 +379,8 @@ export class ClusterNode {
   }
 
   /**
-   * Waits until the session is open and, on a manager, the log has caught up. Returns false on
-   * timeout.
+   * Waits until the session is open. On a manager, also waits until the Raft log is up to date.
+   * Returns false on timeout.
    */
   async ready(timeoutMs: number): Promise<boolean> {
     const { clock } = this.#options
@@ -432,8 +433,8 @@ export class ClusterNode {
   async leave(): Promise<void> {
     const { images, log, stateDirectory } = this.#options
     this.#membership.leave()
-    // Remove the containers first, because the managers start replacements as soon as they are
-    // notified.
+    // Remove the containers before notifying the managers, because the managers then start
+    // replacement tasks immediately.
     await this.#worker.removeContainers()
     if (this.trouble === undefined) {
       try {
@@ -687,8 +688,8 @@ export class ClusterNode {
   }
 
   /**
-   * Returns the index of this node's member table, or 0 if that table belongs to a different epoch
-   * than the node.
+   * Returns the index of this node's member table, or 0 if the table's epoch differs from the
+   * node's epoch.
    */
   #tableIndex(): number {
     const table = this.trust.table()

@@ -10,7 +10,7 @@ import type { Trust } from '../keys/trust.ts'
 export interface PeerAddresses {
   /** Updates the addresses after the member table has changed. */
   readonly followTable: () => void
-  /** Sets the list of worker nodes that accept peer connections. */
+  /** Sets the list of those worker nodes that accept peer connections. */
   readonly setNodes: (nodes: readonly MeshNode[]) => void
 }
 

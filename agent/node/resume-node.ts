@@ -49,10 +49,10 @@ export function addressesOf({ configured }: Pick<NodeOptions, 'configured'>): Ad
 }
 
 /**
- * Returns the node's identity, updated with the daemon's current addresses. A changed address flag
- * always takes effect. Without a flag, the node's address changes when the machine's address
- * changes. The exception is an address that was explicitly set to a different value at init or
- * join.
+ * Returns the node's identity, updated with the daemon's current addresses. If the value of an
+ * address flag has changed, the new value always takes effect. Without a flag, the node's address
+ * changes when the machine's address changes. The exception is a node whose address was explicitly
+ * set, at init or join, to a value other than the machine's address.
  */
 export function followConfiguration(
   identity: NodeIdentity,
@@ -86,7 +86,8 @@ export function followConfiguration(
 
 /**
  * Returns the address to use after the machine's own address has changed from `before` to `now`.
- * `inUse` is updated only if its host is the same as in `before`. A custom port is preserved.
+ * The address `inUse` is changed only if it has the same host as `before`. A custom port is
+ * preserved.
  */
 function followMachine(inUse: string, before: string, now: string): string {
   const [own, old, fresh] = [parseHostPort(inUse), parseHostPort(before), parseHostPort(now)]

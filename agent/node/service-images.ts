@@ -1,10 +1,10 @@
-// Keeps copies on every manager of images that are in no registry, such as those from `agent image
-// push` and `load`. New nodes can then fetch these images even if the node that first received them
-// is gone.
+// Copies images that are in no registry to every manager. Such images come from `agent image push`
+// and `load`, for example. New nodes can then fetch these images even if the node that first
+// received them is gone.
 //
-// Once a minute, each manager retains the images that services and their previous specs refer to
-// (Service.imageIds), and fetches missing images from other nodes. This file stores no state of its
-// own.
+// Once a minute, each manager retains the images that the current and previous specs of services
+// refer to (Service.imageIds). The manager fetches missing images from other nodes. This file
+// stores no state of its own.
 
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -31,7 +31,7 @@ export function createServiceImages(options: {
    * starting manager keeps the images that it retained earlier.
    */
   readonly isManager: () => boolean
-  /** Returns this manager's local view, whether or not there is a leader. */
+  /** Returns this manager's local view of the cluster state, even if there is no leader. */
   readonly view: () => Services | undefined
   readonly images: Pick<LocalImages, 'has' | 'keep'>
   readonly neighbors: Neighbors

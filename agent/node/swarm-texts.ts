@@ -11,7 +11,7 @@ export const swarmTexts = {
     'data path address must be a non-zero IP address or network interface (without a port number)',
   /** Used with the code `not-in-swarm` for a request to leave the cluster. */
   notPart: 'This node is not part of a swarm',
-  /** Used with the code `not-in-swarm` for all other requests. */
+  /** Used with the code `not-in-swarm` for all requests except a request to leave the cluster. */
   notManager:
     'This node is not a swarm manager. Use "docker swarm init" or "docker swarm join" to connect this node to swarm and try again.',
   /** Used with the code `not-a-manager` on a worker. */
@@ -20,7 +20,7 @@ export const swarmTexts = {
   /** Used with the code `forbidden` on a worker. */
   networkOnWorker:
     'Cannot create a multi-host network from a worker node. Please create the network from a manager node.',
-  /** Used with the code `not-a-manager` on a manager that is not ready yet. */
+  /** A manager that is not ready yet returns this message with the code `not-a-manager`. */
   isPreparing:
     'This node is not a swarm manager. Manager is being prepared or has trouble connecting to the cluster.',
   /** Used with the code `unavailable` (status 503) for init and join. */

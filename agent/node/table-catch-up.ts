@@ -1,9 +1,10 @@
 // Lets a manager obtain a newer member table while there is no leader. Tables normally arrive
 // through the Raft log or a session, and both need a leader.
 //
-// A manager that was offline while other managers were promoted or rotated their keys does not
-// recognize them and rejects their votes. If quorum depends on that manager, no leader can be
-// elected. It therefore requests their signed table directly.
+// Other managers may have been promoted, or may have rotated their keys, while this manager was
+// offline. This manager then does not recognize them and rejects their votes. If quorum depends on
+// this manager, no leader can be elected. This manager therefore requests the signed table directly
+// from those managers.
 //
 //   outdated manager                           unknown peer with a manager certificate
 //     | -- members.table: own epoch ---------> |

@@ -22,7 +22,7 @@ export interface ConnectionSettings {
   readonly certificatesDirectory?: string
 }
 
-/** The connection settings that differ between the callers that create a connection pool. */
+/** The connection settings that each creator of a connection pool chooses for itself. */
 export interface ConnectionPolicy {
   readonly isKeptAlive: boolean
   /** A socket is closed after it has been idle for this long, because a router may have silently dropped it. */
@@ -83,8 +83,8 @@ export class ConnectionPool {
   }
 
   /**
-   * Makes the next request to this origin resolve the address and read the certificates again. The existing sockets
-   * close when they have been idle.
+   * Makes the next request to this origin resolve the address and read the certificates again. The
+   * existing sockets stay open until their idle timeout.
    */
   forget(url: URL): void {
     this.#byOrigin.delete(url.origin)
@@ -148,7 +148,8 @@ export async function sendRequest(
     call.on('socket', ignoreErrors).on('response', resolve).on('error', reject).end(body)
   })
   try {
-    // Watch the signal here too, because Node ignores it while the request is waiting for a socket.
+    // Watch the signal here too, because Node ignores the signal while the request is waiting for a
+    // socket.
     return await untilAborted(response, signal)
   } catch (error) {
     // A server may close an idle socket at any time, so the request is retried if a reused socket

@@ -72,8 +72,8 @@ export class OutboundHttp {
   }
 
   /**
-   * Returns the response, whatever its status. Throws `unavailable` with a short reason if there is no response, or the
-   * signal's reason.
+   * Returns the response, whatever its status. If there is no response, throws `unavailable` with a
+   * short explanation. If the signal aborts, throws the signal's reason.
    */
   async send(url: URL, request: OutboundRequest): Promise<OutboundResponse> {
     const { answerMsMax, answerBytesMax } = this.#limits

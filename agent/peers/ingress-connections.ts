@@ -1,7 +1,7 @@
-// Manages the tunnels of the routing mesh. For each node that runs tasks behind this node's
-// published ports, one connection carries all clients using only system calls
-// (net/balance/mesh/tunnel.ts). Clients never wait for a tunnel. Until one is open, or if none can
-// be opened, they use multiplexer streams (ingress-mesh.ts).
+// Manages the tunnels of the routing mesh. A tunnel is one connection to another node that runs
+// tasks behind this node's published ports. The tunnel carries the traffic of all clients, and uses
+// system calls directly (net/balance/mesh/tunnel.ts). Clients never wait for a tunnel. While no
+// tunnel is open, they use multiplexer streams (ingress-mesh.ts).
 //
 //   none --a client arrives--> dialing --> open --idle for a minute, or timeout--> none
 //                                 |  ^
@@ -9,8 +9,8 @@
 //                                 v  |
 //                       ask the other node to dial
 //
-// Both nodes use a tunnel, regardless of which one dialed. If both dial concurrently, both tunnels
-// are used.
+// Both nodes use a tunnel, regardless of which node dialed. If both nodes dial concurrently, both
+// tunnels are used.
 
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -58,14 +58,15 @@ const pauseMs = 3_000
 const refusedPauseMs = 60_000
 const checkMs = 2_000
 /**
- * A tunnel is pinged after this many periodic checks without incoming data, which take 4 s. It is
- * closed after 12 s without data. Other connections between nodes use the same timeouts.
+ * A tunnel is pinged after this many periodic checks (4 s in total) have found no incoming data.
+ * The tunnel is closed after 12 s without data. Other connections between nodes use the same
+ * timeouts.
  */
 const silentChecksToPing = 2
 const silentChecksMax = 6
 /**
- * The node that dialed a tunnel closes it after this many periodic checks without a client. These
- * checks take one minute.
+ * A tunnel is closed if it has had no client for this many periodic checks, which is one minute in
+ * total. The node that dialed the tunnel closes it.
  */
 const idleChecksMax = 30
 /**
@@ -107,8 +108,8 @@ export function createIngressConnections(options: IngressConnectionsOptions): In
 }
 
 /**
- * Opens tunnels to the nodes that clients of published ports need to reach. It makes one attempt at
- * a time for each node, and pauses after a failure.
+ * Opens tunnels to other nodes when clients of published ports need to reach those nodes. The
+ * dialer makes one attempt at a time for each node, and pauses after a failure.
  */
 class TunnelDialer {
   readonly dial: (nodeId: NodeId) => Promise<void>
@@ -138,8 +139,8 @@ class TunnelDialer {
   }
 
   /**
-   * Dials the node. If that fails but the node has a control connection, asks the node to dial this
-   * node instead.
+   * Dials the other node. If that fails but a control connection to the other node exists, asks the
+   * other node to dial this node instead.
    */
   async #dialOrCall(nodeId: NodeId): Promise<void> {
     const { peers } = this.#options
@@ -210,8 +211,8 @@ class TunnelPool {
   }
 
   /**
-   * Closes the tunnels whose peer authenticated with a key that no longer belongs to a cluster
-   * member. If the peer has merely rotated its key, existing clients are allowed to finish first.
+   * Closes a tunnel if its peer authenticated with a key that no longer belongs to a cluster
+   * member. If the peer has only rotated its key, existing clients are allowed to finish first.
    */
   recheck(): void {
     const { trust, clock } = this.#options
@@ -223,7 +224,8 @@ class TunnelPool {
         tunnel.close(lost(`node ${nodeId} is no longer a member with that key`))
         continue
       }
-      // Existing clients may finish, but new clients use a tunnel with the new key.
+      // Existing clients keep using this tunnel until they finish. New clients use a tunnel with
+      // the new key.
       pooled.supersededAtMs ??= clock.steadyMs()
       this.#replace(pooled)
     }

@@ -57,8 +57,8 @@ const lineBytes = 200
 
 /**
  * Yields the newest `count` lines of a finite log. If the buffered lines exceed the memory limit,
- * this function stops discarding lines and yields everything from there on. The result may
- * therefore have more lines than requested, but never fewer.
+ * this function stops discarding lines, and yields the buffered lines and all later lines. The
+ * result may therefore have more lines than requested, but never fewer.
  */
 export async function* newestOf(
   log: AsyncIterable<readonly TaskLog[]>,

@@ -1,6 +1,7 @@
 // Opens the stream on which a node sends its task logs to a manager. The manager sends a request
-// with a random ticket, and the node opens a stream back and presents that ticket. A manager that
-// is not connected to the node goes through a manager that is:
+// with a random ticket. The node then opens a stream to the manager and presents that ticket. A
+// manager that is not connected to the node uses another manager (the gateway) that has a
+// connection:
 //
 //   manager --request--> node                  manager --stream--> gateway --request--> node
 //           <--stream---                               <---copy---         <--stream---
@@ -45,7 +46,10 @@ const readNodeId = field('header', 'nodeId', id<NodeId>)
 
 export class LogStreams {
   readonly #options: LogStreamsOptions
-  /** The pending requests by ticket, each with the node whose stream is expected. */
+  /**
+   * The pending requests, keyed by ticket. Each entry names the node from which the log stream is
+   * expected.
+   */
   readonly #awaited = new Map<string, { nodeId: NodeId; take: (stream: MuxStream) => void }>()
 
   constructor(options: LogStreamsOptions) {

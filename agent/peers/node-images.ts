@@ -1,6 +1,6 @@
 // Copies images between nodes. A node that lacks an image asks a few other nodes at a time, and
-// downloads it from the first that has it. The image is sent as a compressed `docker save` archive
-// without the layers that the requester already has.
+// downloads the image from the first node that has it. The image is sent as a compressed `docker
+// save` archive without the layers that the requester already has.
 //
 //   requester -- image, layers already present --> node     (closes the stream if it lacks the image)
 //             <-- 1 | zstd-compressed archive ----
@@ -9,9 +9,11 @@
 //
 // An image requested by ID is accepted from any node, because the ID is a digest that can be
 // verified. Only managers are trusted to resolve a name or a registry digest, so that a compromised
-// worker cannot run its own images on other nodes. To keep a worker from stalling downloads, a node
-// that offers an image but does not send it is asked last from then on, and each worker receives
-// only one image at a time.
+// worker cannot run its own images on other nodes.
+//
+// Two rules keep a worker from stalling downloads. If a node offers an image but does not send it,
+// that node is asked last in later searches. In addition, each worker receives only one image at a
+// time.
 
 import { Readable } from 'node:stream'
 import { constants, createZstdCompress } from 'node:zlib'
@@ -52,11 +54,17 @@ export interface NodeImagesOptions {
 
 export interface NodeImages extends Neighbors {
   readonly handlers: { readonly streams: Readonly<Record<string, StreamHandler>> }
-  /** Throws `permission-denied` unless the node may receive the image that the header names. */
+  /**
+   * Throws `permission-denied` unless the node is allowed to receive the image that is specified in
+   * the header.
+   */
   readonly check: NonNullable<RelayRow['check']>
 }
 
-/** The maximum numbers of nodes that are asked for an image: concurrently, and in total. */
+/**
+ * The maximum number of nodes that are asked for an image at the same time, and the maximum number
+ * in total.
+ */
 const askedMax = 8
 const askedInAllMax = 64
 /** How long a node may take to report whether it has the image. */
@@ -67,9 +75,9 @@ const answerMsMax = 4_000
  */
 const sentMax = 3
 /**
- * Limits how long an image download from a worker can be delayed. Time that the request spends in
- * the worker's queue counts toward this limit. So does time that is lost while data arrives more
- * slowly than `bytesPerMsMin`.
+ * The maximum total delay of an image download from a worker. The delay includes the time that the
+ * request spends in the worker's queue. It also includes the time that is lost while data arrives
+ * more slowly than `bytesPerMsMin`.
  */
 const waitMsMax = 60_000
 const bytesPerMsMin = 4
@@ -107,8 +115,8 @@ interface ImageOffer {
   readonly role: 'manager' | 'worker'
   readonly stream: MuxStream
   /**
-   * The image data that arrived together with the stream's first byte, which only confirms that the
-   * node has the image.
+   * The image data that arrived together with the stream's first byte. That first byte only
+   * confirms that the node has the image.
    */
   readonly head: Uint8Array
 }
@@ -285,7 +293,8 @@ async function send(archive: AsyncIterable<Uint8Array>, stream: MuxStream): Prom
 }
 
 /**
- * Yields the data after the first byte. If a clock is given, a stream that is too slow is reset.
+ * Yields the image data, which follows the first byte of the stream. If a clock is given, a stream
+ * that is too slow is reset.
  */
 async function* contentOf(
   { stream, head }: { readonly stream: MuxStream; readonly head: Uint8Array },

@@ -74,7 +74,10 @@ export interface NodeLogs {
 
 /** The timeout for receiving the next log line. It does not apply with `--follow`. */
 const silentMsMax = 15_000
-/** The delay before reconnecting to a node that was lost while its logs were being followed. */
+/**
+ * The delay before reconnecting to a node if the connection broke while the node's logs were being
+ * followed.
+ */
 const retryMs = 1_000
 
 export function createNodeLogs(options: NodeLogsOptions): NodeLogs {
@@ -106,9 +109,9 @@ interface NodeRead {
 }
 
 /**
- * Reads and merges the logs of all nodes. Each node can apply `tail` only to its own tasks. With
- * `tail`, this function therefore first selects the newest lines across all nodes, and then follows
- * the logs from that point.
+ * Reads and merges the logs of all nodes. If `tail` is set, this function first selects the newest
+ * lines across all nodes, and then follows the logs from that point. The selection is needed
+ * because each node can apply `tail` only to its own tasks.
  */
 async function* readNodes(
   context: ReadContext,
@@ -129,7 +132,7 @@ async function* readNodes(
   if (log.follow && !signal.aborted) yield* read(log)
 }
 
-/** Reads one node's logs. While following, it retries a lost node until the node returns. */
+/** Reads one node's logs. With `--follow`, a lost node is retried until it is reachable again. */
 async function* readNode(
   context: ReadContext,
   node: NodeRead,
@@ -190,8 +193,8 @@ async function* readOnce(
 }
 
 /**
- * Yields the items of a stream. If the next item takes too long, it resets the stream and throws
- * `timeout`.
+ * Yields the items of a stream. If the next item does not arrive in time, this function resets the
+ * stream and throws `timeout`.
  */
 async function* withIdleTimeout<T>(
   items: AsyncIterable<T>,
@@ -217,7 +220,9 @@ async function* withIdleTimeout<T>(
   }
 }
 
-/** Reports whether the client received this line before the node was lost. */
+/**
+ * Reports whether the client already received this line before the connection to the node was lost.
+ */
 function isSeen(entry: TaskLog, seen: ReadonlyMap<TaskId, string>): boolean {
   const time = seen.get(entry.taskId)
   return time !== undefined && !isBefore({ time }, entry)

@@ -41,8 +41,8 @@ export interface NodeStreams {
    */
   readonly open: (nodeId: NodeId, request: StreamRequest) => Promise<MuxStream>
   /**
-   * Dials a disconnected node, so that it reconnects even if it has an outdated address for this
-   * manager.
+   * Dials a disconnected node, so that the node reconnects even if its address for this manager is
+   * outdated.
    */
   readonly call: (nodeId: NodeId, addresses: readonly Address[]) => void
   readonly nodeHandlers: { readonly requests: Readonly<Record<string, RequestHandler>> }
@@ -58,9 +58,9 @@ export interface NodeStreams {
 export interface RelayRow {
   readonly from: StreamHandler['from']
   /**
-   * Checks that the node that opened the stream is authorized. The relaying manager must do this,
-   * because the destination sees only that manager as the sender. An error that this function
-   * throws is sent back to the node.
+   * Checks the authorization of the node that opened the stream. The relaying manager must do this,
+   * because the destination sees only that manager as the sender. If this function throws, the
+   * error is sent back to the node that opened the stream.
    */
   readonly check?: (peer: MemberPeer, header: unknown) => Promise<void>
 }

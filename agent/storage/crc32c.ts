@@ -5,8 +5,8 @@
 const polynomial = 0x82f63b78
 
 /**
- * Lookup tables for processing eight bytes at a time. `tables[k][byte]` is the CRC contribution of
- * a byte that is followed by k more of those eight bytes.
+ * Lookup tables for processing blocks of eight bytes. `tables[k][byte]` is the CRC contribution of
+ * a byte that is followed by k more bytes in its block.
  */
 const tables: readonly Int32Array[] = makeTables()
 

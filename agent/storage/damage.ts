@@ -50,7 +50,10 @@ interface SetAsideFile {
 export interface DamagesOptions {
   readonly disk: Disk
   readonly log: Log
-  /** The file that lists the renamed files. Without it, the list is kept only in memory. */
+  /**
+   * The path of the file that stores the list of renamed files. If this option is absent, the list
+   * is kept only in memory.
+   */
   readonly recordPath?: string
 }
 

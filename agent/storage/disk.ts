@@ -45,8 +45,8 @@ export interface DiskFile {
 }
 
 /**
- * A file system. Files are created with mode 0600, and directories with 0700 by default. Errors are
- * node:fs errors with a `code`.
+ * A file system. Files are created with mode 0600. The default mode for directories is 0700. Errors
+ * are node:fs errors with a `code`.
  */
 export interface Disk {
   /**
@@ -66,7 +66,9 @@ export interface Disk {
   readonly makeDirectory: (path: string, mode?: number) => Promise<void>
   /** Renames a file, replacing `to` if it exists. */
   readonly rename: (from: string, to: string) => Promise<void>
-  /** Removes a file, or a directory recursively. Does nothing if the path does not exist. */
+  /**
+   * Removes a file, or a directory with all its contents. Does nothing if the path does not exist.
+   */
   readonly remove: (path: string) => Promise<void>
   /** Resolves when the directory's entries are durable. */
   readonly syncDirectory: (path: string) => Promise<void>

@@ -53,7 +53,7 @@ export class DurableFiles {
     }
   }
 
-  /** Reads a file without renaming it if it is damaged. The caller must handle the damage. */
+  /** Reads a file. A damaged file is not renamed, so the caller must handle the damage. */
   look<T>(path: string, parse: Parse<T>): Found<T> {
     let bytes: Uint8Array | undefined
     try {
@@ -104,7 +104,7 @@ export class DurableFiles {
     await this.#put(path, Buffer.from(text))
   }
 
-  /** Like `write`, but runs in the background and logs a failure. */
+  /** Works like `write`, but runs in the background. If the write fails, the error is logged. */
   writeSoon(path: string, text: string): void {
     this.write(path, text).catch((error: unknown) => {
       this.#log('warn', 'storage.not-written', { path, reason: reasonOf(error) })

@@ -9,8 +9,9 @@
 //           +----------+------------+-----------+---------------------------------------+
 //           the CRC covers everything after it; kind 0: plain, 1: encrypted (nacl.secretbox)
 //
-// Other code must not write durable files directly, which scripts/test/tidy.ts checks. Files that
-// another program or the next start recreates can be written with `writeVolatile` from agent/base.
+// Other code must not write durable files directly. scripts/test/tidy.ts enforces this rule.
+// `writeVolatile` from agent/base can be used for files that are recreated by another program or at
+// the next startup.
 
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { open, seal } from '../../net/secure/crypto.ts'
@@ -44,8 +45,8 @@ export async function replaceFile(disk: Disk, path: string, bytes: Uint8Array): 
 }
 
 /**
- * Replaces several files in one directory, waiting for the disk only once. The files are renamed in
- * order, so if the last one exists, all of them do.
+ * Replaces several files in one directory, and waits for the disk only once. The files are renamed
+ * in the given order, so if the last file exists, all of them exist.
  */
 export async function replaceFiles(
   disk: Disk,
@@ -131,7 +132,8 @@ export class LatestFile {
 }
 
 /**
- * Reads a whole file, or returns undefined if it does not exist. Throws `too-large` above 64 MiB.
+ * Reads a whole file, or returns undefined if it does not exist. Throws `too-large` if the file
+ * exceeds 64 MiB.
  */
 export async function readWhole(disk: Disk, path: string): Promise<Uint8Array | undefined> {
   try {

@@ -40,7 +40,10 @@ const unlockKeyPrefix = 'SWMKEY-1-'
 const nodeKeyName = 'node.key'
 const managerKeyName = 'manager.key'
 
-/** The key that will replace the current key, with the cluster's certificate for it. */
+/**
+ * The key that will replace the current key, together with the certificate that the cluster has
+ * issued for the new key.
+ */
 export interface NextKey {
   readonly keys: KeyPair
   /** The encoded and signed certificate. */
@@ -68,8 +71,8 @@ export interface StoredManagerKeys {
    */
   readonly hiddenKey?: Uint8Array
   /**
-   * The Ed25519 key that signs member tables. It is undefined until this manager has received it,
-   * either in its initial Raft log or from a leader.
+   * The Ed25519 key that signs member tables. It is undefined until this manager has received the
+   * key, either in the initial Raft log or from a leader.
    */
   readonly clusterKey: KeyPair | undefined
   /** The data keys, newest first. */

@@ -1,9 +1,9 @@
 // Ensures that only one agent uses a state directory. The kernel holds the lock and releases it
 // when the process exits for any reason, so a crash or power failure leaves no stale lock. The lock
-// belongs to the file, so it also excludes agents in other containers or namespaces that share the
-// directory and may have the same process ID.
+// belongs to the file and not to a process ID. It therefore also excludes agents that share the
+// directory from other containers or namespaces, even if they have the same process ID.
 //
-// Node has no file locking API, but its built-in SQLite takes an fcntl lock when it opens a
+// Node has no file locking API, but Node's built-in SQLite takes an fcntl lock when it opens a
 // database exclusively. The database file stays empty.
 //
 // An fcntl lock is lost if this process opens and closes the same file in any other way, so code
@@ -44,8 +44,8 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
     database = lockFile(path)
   }
   try {
-    // Record which process holds the lock. This file is used only for the error message that
-    // another agent shows, so it may name a process that has exited.
+    // Record which process holds the lock. The file may name a process that has exited. That is
+    // harmless, because the file is used only for the error message of another agent.
     writeVolatile(holderPath, `process ${process.pid} on ${hostname()}\n`)
   } catch {
     // A full disk must not keep the agent from starting.

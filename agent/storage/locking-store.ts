@@ -1,10 +1,11 @@
-// Stores a worker's assignments on a node whose manager may have autolock enabled.
+// Stores a worker's assignments on a node that may also be a manager with autolock enabled.
 //
 // With autolock, the disk holds only non-confidential data (core/dispatch/redact-task.ts), because
-// the worker's key is stored next to it. The complete data is kept on a tmpfs until the machine
-// shuts down. An agent that restarts in the locked state can therefore run all tasks. After a
-// reboot, it can run only the tasks that need no confidential data. The TLS keys of host names are
-// kept in neither place, so other nodes serve those names until this node is unlocked.
+// the worker's key is stored on the same disk. The complete data is kept on a tmpfs until the
+// machine shuts down. An agent that restarts in the locked state can therefore run all tasks. After
+// a reboot, it can run only the tasks that need no confidential data. The TLS keys of host names
+// are stored neither on the disk nor on the tmpfs, so other nodes serve those names until this node
+// is unlocked.
 //
 //   autolock off   disk:  everything
 //   autolock on    disk:  redacted tasks, networks, ports, host names

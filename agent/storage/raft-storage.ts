@@ -81,7 +81,7 @@ export interface RaftStorage {
   /**
    * Re-encrypts all stored data with the first key in `keys`. A snapshot that is being received
    * stays encrypted with its old key. The caller must therefore keep each old key for as long as
-   * `stats` lists it. Throws `disk-full`, after which the call can be retried.
+   * `stats` lists that key. Throws `disk-full`, after which the call can be retried.
    */
   readonly changeKey: (keys: DataKeys) => Promise<void>
   /**
@@ -123,8 +123,8 @@ class MemberStorage implements RaftStorage {
   /** The state level (data format version) that is currently recorded in the state directory. */
   #markedLevel = 0
   /**
-   * The index of the snapshot that was installed in place of the earlier log, if the log still
-   * starts there. The log cannot be reopened without that snapshot.
+   * The index of the snapshot that was installed to replace the earlier log. It is set only while
+   * the log still starts at this index. The log cannot be reopened without that snapshot.
    */
   #installedIndex: number | undefined
   /** The first bytes of the snapshot that is being received. */
@@ -316,9 +316,9 @@ class MemberStorage implements RaftStorage {
   }
 
   /**
-   * The log depends on the installed snapshot at which it starts. Once a newer snapshot exists,
-   * this method compacts the log past the installed snapshot, so that the installed snapshot can be
-   * deleted.
+   * Compacts the log past the installed snapshot once a newer snapshot exists, so that the
+   * installed snapshot can be deleted. Until then, the log starts at the installed snapshot and
+   * depends on it.
    */
   async #leaveInstalled(): Promise<void> {
     const index = this.#installedIndex
@@ -328,8 +328,8 @@ class MemberStorage implements RaftStorage {
   }
 
   /**
-   * Records the current state level (data format version) in the state directory, before data of
-   * that level is stored. Throws `not-supported` or `disk-full`.
+   * Records the current state level (data format version) in the state directory. This must happen
+   * before data of that level is stored. Throws `not-supported` or `disk-full`.
    */
   async #mark(): Promise<void> {
     const { known, mark } = this.#options.levels
@@ -361,7 +361,7 @@ class MemberStorage implements RaftStorage {
     throw unknownLevel(`snapshot ${snapshotId}`, format, known)
   }
 
-  /** Runs `write`, and while the disk is full, retries it on each call of `retrySpace`. */
+  /** Runs `write`. While the disk is full, `write` is retried on each call of `retrySpace`. */
   async #retryWhileDiskFull(write: () => Promise<void>): Promise<void> {
     for (;;) {
       try {
@@ -387,9 +387,9 @@ class MemberStorage implements RaftStorage {
   }
 
   /**
-   * Returns the log entries and the newest intact snapshot that covers the compacted part of the
-   * log. If the log has lost its tail (`acceptLossAtTail`), the snapshot may be ahead of the log.
-   * Raft then installs the snapshot at startup.
+   * Returns the log entries and a snapshot. The snapshot is the newest intact one that covers the
+   * compacted part of the log. If the log has lost its tail (`acceptLossAtTail`), the snapshot may
+   * be ahead of the log. Raft then installs the snapshot at startup.
    */
   async #restore(log: LogState): Promise<Restored | undefined> {
     const { hardState, installed, compactedTo, entries } = log
@@ -399,10 +399,12 @@ class MemberStorage implements RaftStorage {
       this.#installedIndex = installed.index
       const isNewer = snapshots.list().some(({ snapshot }) => snapshot.index > installed.index)
       if (!this.#has(installed.id)) {
-        // The installed snapshot can be missing for two reasons. If a newer snapshot exists, the
-        // installed snapshot was deleted by Skep's first release. That release deleted it once two
-        // newer snapshots existed, and then failed to start. If no newer snapshot exists, a crash
-        // occurred after the log recorded the snapshot but before the file was renamed.
+        // The installed snapshot can be missing for two reasons:
+        //
+        // - If a newer snapshot exists, Skep's first release deleted the installed snapshot. That
+        //   release did so once two newer snapshots existed, and then failed to start.
+        // - If no newer snapshot exists, a crash occurred after the log recorded the snapshot but
+        //   before the file was renamed.
         if (isNewer) await this.#leaveInstalled()
         else await snapshots.adopt(installed.id)
       }

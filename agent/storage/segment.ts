@@ -1,8 +1,9 @@
 // The format of a write-ahead log segment, which is a 4 MiB file divided into 512-byte sectors.
 //
 // After a power failure, each sector is assumed to hold either its old or its new contents. A
-// partly written sector is reported as damage. Each sector has a checksum and a generation number
-// that identifies old contents, which lets wal.ts distinguish a torn tail from damage.
+// partly written sector is reported as damage. Each sector has a checksum and a generation number.
+// The generation number identifies old contents, so that wal.ts can distinguish an interrupted last
+// write (a torn tail) from damage.
 //
 //   sector  +-----------+----------------+------------+--------------+
 //           | CRC32C, 4 | generation, 4  | record, 4  | body, 500    |   all little-endian

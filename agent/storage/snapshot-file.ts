@@ -273,8 +273,8 @@ function parseFrame(bytes: Uint8Array, want: WantedFrame): Uint8Array {
 }
 
 /**
- * Reads the metadata of a finished snapshot file from the start and the end of the file. Throws
- * `damaged-data` or `not-supported`.
+ * Reads the metadata of a finished snapshot file. The metadata is stored at the start and at the
+ * end of the file. Throws `damaged-data` or `not-supported`.
  */
 export async function readSnapshotEnds(
   disk: Disk,

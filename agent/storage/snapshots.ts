@@ -77,8 +77,8 @@ export interface SnapshotStore {
   readonly stage: (piece: StagedPiece) => Promise<void>
   /**
    * Finishes and syncs the received snapshot, but does not add it to `list` yet. If the received
-   * data does not match `snapshot`, discards the data and throws `damaged-data`. Throws
-   * `disk-full`, after which the call can be retried.
+   * data does not match `snapshot`, discards the data and throws `damaged-data`. If the disk is
+   * full, throws `disk-full`, and the call can be retried.
    */
   readonly complete: (snapshot: Snapshot) => Promise<void>
   /**
@@ -89,8 +89,8 @@ export interface SnapshotStore {
   /** Yields a snapshot's bytes in verified chunks. Throws `damaged-data`. */
   readonly read: (snapshotId: string) => AsyncGenerator<Uint8Array>
   /**
-   * Reads a range of a snapshot's bytes for sending to a follower. The result is shorter at the end
-   * of the snapshot.
+   * Reads a range of a snapshot's bytes for sending to a follower. The result is shorter than the
+   * range if the snapshot ends first.
    */
   readonly readAt: (snapshotId: string, range: ByteRange) => Promise<Uint8Array>
   /** Reports whether all bytes of the snapshot are intact. */

@@ -33,8 +33,8 @@ export interface StateDirectory {
 }
 
 /**
- * Opens or creates a state directory and locks it. Throws `conflict` if another agent is using it,
- * `not-supported` for a newer version, or `disk-full`.
+ * Opens or creates a state directory and locks it. Throws `conflict` if another agent is using the
+ * directory, `not-supported` if the directory has a newer format version, or `disk-full`.
  */
 export async function openStateDirectory(
   disk: Disk,

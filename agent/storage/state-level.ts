@@ -1,5 +1,6 @@
-// Determines the state level (core/store/level.ts) of Raft entries and snapshots. The level is a
-// field of the cluster object. The first entry that needs a new level also updates that field.
+// Determines the state level of Raft entries and snapshots. The state level is the version of the
+// cluster's data format (core/store/level.ts), and is stored in a field of the cluster object. The
+// first entry that needs a new level also updates that field.
 
 import type { Cluster } from '../../core/object/cluster.ts'
 import type { Entry } from '../../core/raft/types.ts'
@@ -11,17 +12,20 @@ import type { Change } from '../../core/store/change.ts'
  */
 export interface LevelKeeper {
   /**
-   * The highest state level that this agent supports. Data of a higher level is neither stored nor
-   * read.
+   * The highest state level (data format version) that this agent supports. Data of a higher level
+   * is neither stored nor read.
    */
   readonly known: number
-  /** Records the level and resolves when it is durable. Throws `disk-full`. */
+  /**
+   * Records the state level (data format version), and resolves when the record is durable. Throws
+   * `disk-full`.
+   */
   readonly mark: (level: number) => Promise<void>
 }
 
 /**
- * Returns the highest state level to which any of these Raft entries raises the cluster, or 1 if no
- * entry sets a level.
+ * Returns the highest state level (data format version) that any of these Raft entries sets for the
+ * cluster. Returns 1 if no entry sets a level.
  */
 export function levelOfEntries(entries: readonly Entry[] = []): number {
   let level = 1
@@ -35,7 +39,9 @@ export function levelOfEntries(entries: readonly Entry[] = []): number {
   return level
 }
 
-/** Returns the cluster's current state level, given all objects of the store. */
+/**
+ * Returns the cluster's current state level (data format version), given all objects of the store.
+ */
 export function levelOfObjects(objects: readonly unknown[]): number {
   return objects.reduce<number>((level, object) => Math.max(level, levelOfObject(object)), 1)
 }

@@ -96,8 +96,8 @@ interface OpenedSegment extends Found {
 }
 
 /**
- * Loads the log in a directory without modifying it. Returns undefined if there is no log yet.
- * Throws `damaged-data` with the file and offset, or `not-supported` for a newer format.
+ * Loads the log from a directory without modifying any file. Returns undefined if there is no log
+ * yet. Throws `damaged-data` with the file and offset, or `not-supported` for a newer format.
  */
 export async function loadLog(options: LoadOptions): Promise<LoadedLog | undefined> {
   const { files, leftovers } = await readFiles(options)
@@ -221,7 +221,8 @@ function openSegment(
 /**
  * Decrypts a record, or returns undefined if no key works. All keys are tried, because a segment
  * written by an older agent can contain records with different keys. After a crash during key
- * rotation, such agents used the new key to append to the existing segment.
+ * rotation, older agents encrypted new records with the new key but appended them to the existing
+ * segment.
  */
 function openRecord(
   sealed: Uint8Array,
@@ -305,8 +306,8 @@ function replaySegments(live: readonly OpenedSegment[]): Omit<LoadedLog, 'spares
       lastIndex = Math.max(lastIndex, reader.lastIndex())
       if (record.piece?.number === 0) pieceStart = segments.length
       if (record.piece?.isLast === true) {
-        // The first fragments of the operation may be in earlier segments. Those segments must be
-        // kept for as long as this segment is kept.
+        // The first fragments of the operation may be in earlier segments. Those segments must not
+        // be freed before this segment.
         for (let at = pieceStart; at < segments.length; at++) {
           const before = present(segments[at], 'the segment of a piece')
           segments[at] = { ...before, lastIndex: Math.max(before.lastIndex, lastIndex) }

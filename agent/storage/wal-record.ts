@@ -29,7 +29,7 @@ export type LogOperation = Pick<
   readonly commit?: number
 }
 
-/** The log's state, except for its entries, at the start of a segment. */
+/** The state of the log at the start of a segment. It does not include the log entries. */
 export interface Checkpoint {
   readonly hardState: HardState | undefined
   /** The last installed snapshot, which replaced the log. */
@@ -80,7 +80,10 @@ export function encodeRecord(record: WalRecord): Uint8Array {
   return encodeView(record)
 }
 
-/** Decodes a decrypted record. Throws `damaged-data` with the location if it is invalid. */
+/**
+ * Decodes a decrypted record. If the record is invalid, throws `damaged-data` with the record's
+ * location.
+ */
 export function decodeRecord(bytes: Uint8Array, place: WalLocation): WalRecord {
   const record = fieldsOf(decodeAt(bytes, place), place)
   const { checkpoint, operations, piece, firstGeneration } = record
@@ -222,7 +225,8 @@ function wholeEpoch(epoch: HardState['epoch']): HardState['epoch'] {
 }
 
 /**
- * The state of a replayed log. `entries` are consecutive and start no later than `compactedTo + 1`.
+ * The state of a replayed log. `entries` are consecutive, and the index of the first entry is at
+ * most `compactedTo + 1`.
  */
 export interface LogState extends Checkpoint {
   readonly entries: readonly Entry[]

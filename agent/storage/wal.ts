@@ -139,9 +139,9 @@ export interface Wal {
 }
 
 /**
- * Opens the log in a directory, or creates it. Throws `not-supported` for a newer format,
- * `disk-full` if there is no space for a new log, or `damaged-data` with the file, offset and
- * remedy. Damaged files are left unchanged.
+ * Opens the log in a directory, or creates a new log if there is none. Throws `not-supported` for a
+ * newer format, `disk-full` if there is no space for a new log, or `damaged-data` with the file,
+ * offset and remedy. Damaged files are left unchanged.
  */
 export async function openWal(options: WalOptions): Promise<Wal> {
   const loaded = await loadLog(options)
@@ -174,7 +174,10 @@ class LogWriter implements Wal {
   /** The older segments that are still needed, oldest first. */
   #older: readonly LiveSegment[] = []
   #current: Current | undefined
-  /** The number of sectors after the last record that a failed write may have modified. */
+  /**
+   * The number of sectors that a failed write may have modified. These sectors follow the last
+   * record.
+   */
   #dirtySectors = 0
   #spares: string[] = []
   #preparing: Promise<void> | undefined
@@ -570,7 +573,7 @@ class LogWriter implements Wal {
       log('warn', 'wal.no-space', { path, error: reasonOf(error) })
       await disk.remove(path).catch(() => undefined)
       // Normally, queued writes wait until the disk has space. A log that is still being created
-      // has no queue, so fail instead.
+      // has no queue, so an error is thrown instead.
       if (this.#current === undefined) {
         throw isNoSpace(error) ? this.#noSpace(reasonOf(error)) : ioError(path, error)
       }

@@ -63,8 +63,8 @@ export interface StoredWorkerMemory {
   /** The routing mesh state. Pass the same object while it is unchanged, to avoid a write. */
   readonly mesh: MeshChange
   /**
-   * The host names that the cluster serves, if there are any. Pass the same object while they are
-   * unchanged, to avoid a write.
+   * The host names that the cluster serves, if there are any. To avoid a disk write, pass the same
+   * object as long as the host names are unchanged.
    */
   readonly sites?: SiteState
 }

@@ -61,7 +61,7 @@ export function chart(view: View, plan: Chart): Tree {
   const highest = Math.max(0, ...points.map((point) => point ?? 0))
   const most = Math.max(highest, now ?? 0)
   // If the resource limit is far above the data, the vertical axis does not extend to the limit.
-  // Otherwise the line would look flat.
+  // Extending the axis that far would make the line look flat.
   const top = roundUp(
     Math.max(most, unit.axisMin, limit !== undefined && limit < most * 3 ? limit : 0),
   )

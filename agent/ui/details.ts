@@ -1,7 +1,10 @@
 // Defines the responses that supplement the overview: a service's configuration, schedules, stacks,
 // volumes and domains. Like protocol.ts, this file is imported by both the web UI and `agent ui`.
 
-/** Maps each HTTP route that supplements the cluster overview to its response type. */
+/**
+ * Maps HTTP routes to their response types. These routes provide details that are not in the
+ * cluster overview.
+ */
 export interface Details {
   readonly config: ServiceConfig
   readonly schedules: readonly Schedule[]
@@ -45,7 +48,10 @@ export interface Volume {
   readonly driver: string
   readonly nodeId: string
   readonly node: string
-  /** "used", "unused", "unreachable" (its node did not respond) or "missing" (its node lost it). */
+  /**
+   * The volume's state: "used", "unused", "unreachable" (its node did not respond) or "missing"
+   * (its node no longer has the volume).
+   */
   readonly state: string
   /** The names of the tasks that use the volume or are waiting for it. */
   readonly tasks: readonly string[]

@@ -63,7 +63,7 @@ export function displayEventOf(event: EventJson): DisplayEvent | undefined {
     return { key, atMs, tone, subject: name, message, service, bend }
   }
   const said = describeEvent(type, event.Action, attributes)
-  // A joining node has no name yet, so it is first mentioned when it becomes ready.
+  // A joining node has no name yet, so no event is shown for the node until it becomes ready.
   if (said === undefined || name === '') return undefined
   const [tone, predicate, bend] = said
   const isOwnKind = type === 'service' || type === 'node'

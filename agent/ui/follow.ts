@@ -105,8 +105,8 @@ export function pollFor(place: Place, poller: Poller): void {
 }
 
 /**
- * Returns the names of the additional responses (see details.ts) that a screen needs. A worker node
- * cannot provide any of them.
+ * Returns the names of the additional API responses (see details.ts) that a screen needs. A worker
+ * node cannot provide any of these responses.
  */
 export function detailsFor(
   place: Place,
@@ -125,7 +125,10 @@ export function detailsFor(
   ]
 }
 
-/** Starts polling for one of the details that `detailsFor` has returned. */
+/**
+ * Starts polling for one kind of detail data. `name` is one of the names that `detailsFor` has
+ * returned.
+ */
 export function pollDetail(name: keyof Details, place: Place, poller: Poller): void {
   const query = 'name' in place && name === 'config' ? { service: place.name } : {}
   void poll(

@@ -3,8 +3,8 @@
 // the text direction, are shown as escape codes.
 
 /**
- * Matches control characters other than tab and newline, Unicode's bidirectional controls, and its
- * line and paragraph separators.
+ * Matches all control characters except tab and newline. It also matches Unicode's bidirectional
+ * controls, line separator and paragraph separator.
  */
 const unseen = /[^\P{Cc}\t\n]|[\p{Bidi_Control}\u2028\u2029]/gu
 

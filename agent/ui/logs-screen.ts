@@ -21,8 +21,8 @@ import { formatTimeOfDay } from './words.ts'
  */
 const endPixels = 3
 /**
- * How far before the first log line events are still shown. The events that started a task occur
- * slightly before the task's first log line.
+ * Events are shown if they occurred at most this long before the first log line. The events that
+ * started a task occur slightly before the task's first log line.
  */
 const eventsBeforeMs = 10_000
 
@@ -117,8 +117,8 @@ function sourceOf({ task, node }: NumberedLine): string {
 }
 
 /**
- * Returns the log lines that contain the filter text, ignoring case, merged with the service's
- * events since the first line.
+ * Returns the log lines that contain the filter text, ignoring case. The service's events since the
+ * first log line are merged into the result.
  */
 export function logEntries(
   { log, events }: Pick<StreamState, 'log' | 'events'>,

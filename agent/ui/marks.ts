@@ -4,9 +4,9 @@
 import { h, type Tree } from './tree.ts'
 
 /**
- * The severity of a status. `bad` means that something should be running but is not, `warn` and
- * `wait` mean that it needs attention or is pending, and `move` means that it is changing. `well`
- * (healthy) and `told` (an alert was sent) have no colour.
+ * The severity of a status. `bad` means that something should be running but is not. `warn` and
+ * `wait` mean that something needs attention or is pending. `move` means that something is
+ * changing. `well` (healthy) and `told` (an alert was sent) have no colour.
  */
 export type Tone = 'bad' | 'warn' | 'wait' | 'move' | 'well' | 'told'
 

@@ -15,8 +15,8 @@ import { formatPercent } from './words.ts'
 
 const unfoldedNodesMax = 12
 /**
- * The number of squares, one per task, that fit into a node's box. A node with more tasks shows a
- * count instead.
+ * The maximum number of squares in a node's box. Each square represents one task. A node with more
+ * tasks shows a count instead.
  */
 const squaresMax = 12
 

@@ -101,8 +101,8 @@ function drawNow(): void {
 }
 
 /**
- * Selects the service with the most severe status if the Logs screen was opened without a service.
- * The choice is stored in the URL, so that it does not change later.
+ * If the Logs screen was opened without a service, selects the service with the most severe status.
+ * The choice is stored in the URL, so that the selection does not change later.
  */
 function chooseLogs({ services }: Statuses): void {
   const [worst] = services.values()

@@ -64,12 +64,13 @@ export interface KeyResponse {
  */
 export interface StreamQuery {
   /**
-   * The name of a service whose log is sent: the last `logLinesMax` lines, followed by new lines.
+   * The name of the service whose log is requested. The last `logLinesMax` lines are sent first,
+   * followed by new lines.
    */
   readonly logs?: string
   /**
-   * The name of a service. The usage data then includes `Tasks`, with the resource usage of each
-   * task of that service.
+   * The name of a service. If it is set, the usage data includes `Tasks`, which lists the resource
+   * usage of each task of that service.
    */
   readonly service?: string
 }
@@ -82,7 +83,7 @@ export const logLinesMax = 400
  */
 export const beatEveryMs = 20_000
 
-/** The data sources whose updates are merged into one stream to the browser. */
+/** The data sources for the browser. Their updates are merged into one stream. */
 export type Source = 'overview' | 'usage' | 'events' | 'logs'
 
 /**

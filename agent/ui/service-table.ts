@@ -101,8 +101,8 @@ export function portTable(view: View): Content {
     (row.Ports ?? [])
       .filter(({ IsHostMode }) => !IsHostMode)
       .map(({ Published, Protocol }) => `${Published}/${Protocol}`)
-  // Rows are sorted by the order of magnitude of their rate, not by the exact rate. This makes it
-  // unlikely that a row moves just before the user clicks it.
+  // Rows are sorted by the order of magnitude of their rate, not by the exact rate. A row is
+  // therefore unlikely to move just before the user clicks it.
   const classOf = (service: ServiceStatus): number =>
     Math.floor(Math.log10(1 + (rateOf(service) ?? 0)))
   const open = [...view.statuses.services.values()].filter((service) => portsOf(service).length > 0)

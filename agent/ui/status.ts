@@ -137,8 +137,8 @@ function taskStatus(
   if (State === 'failed' || State === 'rejected' || State === 'orphaned')
     return { tone: 'bad', word: State }
   if (error === undefined) return { tone: 'move', word: State }
-  // A task in a crash loop is also waiting, between its restarts. It counts as failed instead of
-  // pending, because waiting will not fix the problem.
+  // A task in a crash loop also waits between its restarts. However, the task counts as failed
+  // instead of pending, because waiting will not fix the problem.
   return keepsFailing && NodeID !== ''
     ? { tone: 'bad', word: 'restarting' }
     : { tone: 'wait', word: State }

@@ -10,8 +10,8 @@ export interface Tree {
 
 /**
  * The HTML attributes of an element, with three extensions. `key` identifies an element among its
- * siblings, so that it keeps its focus and selection across redraws. Names that start with `on` are
- * event handlers, and names that start with `--` are CSS custom properties.
+ * siblings, so that the element keeps its focus and selection across redraws. Names that start with
+ * `on` are event handlers, and names that start with `--` are CSS custom properties.
  */
 export type Props = Readonly<
   Record<string, string | number | boolean | undefined | ((event: never) => void)>

@@ -39,7 +39,8 @@ export function updateOutcome(
   if (!State.startsWith('rollback')) return undefined
   const verb = State === 'rollback_completed' ? 'was' : 'is being'
   const time = StartedMs === undefined ? '' : ` (${formatClock(StartedMs, clock)})`
-  // An automatic rollback discards the previous spec, whereas a manual rollback keeps it.
+  // An automatic rollback discards the previous spec, whereas a manual rollback keeps the previous
+  // spec.
   if (row.PreviousImage !== undefined && !Message.startsWith('update rolled back'))
     return `The last update ${verb} rolled back on request${time}.`
   const reason =

@@ -30,7 +30,10 @@ export interface Local extends AskedDetails {
   readonly history?: Fetched<History>
   readonly trends?: Fetched<ServiceTrends>
   readonly ports?: Fetched<readonly PortRates[]>
-  /** The ID of the service whose tasks are highlighted because the pointer is over one of them. */
+  /**
+   * The ID of the service whose tasks are highlighted. They are highlighted while the mouse pointer
+   * is over one of them.
+   */
   readonly kin?: string | undefined
   /** The name of the chart under the pointer, and the pointer's horizontal position from 0 to 1. */
   readonly pointed?: { readonly chart: string; readonly at: number } | undefined

@@ -1,6 +1,7 @@
 // Collects the resource usage of all nodes into one response. A manager queries the other nodes
-// concurrently, and lists those that are down, are slow or run too old a version. A node that is
-// not a manager reports only its own usage. Nodes are queried only while a client is waiting.
+// concurrently. It also lists the nodes that are down, are slow, or run a version of Skep that is
+// too old. A node that is not a manager reports only its own usage. Nodes are queried only while a
+// client is waiting.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'

@@ -157,9 +157,10 @@ export class Kernel {
 }
 
 /**
- * Parses /proc/PID/cgroup, and maps each controller ('' for cgroup v2) to the cgroup whose name
- * contains the container ID. The process may be in a child of that cgroup. A controller is omitted
- * if the container has no cgroup of its own for that controller.
+ * Parses /proc/PID/cgroup, and maps each controller to the cgroup whose name contains the container
+ * ID. For cgroup v2, the controller name is the empty string. The process may be in a child of the
+ * container's cgroup. A controller is omitted if the container has no cgroup of its own for that
+ * controller.
  */
 function containerCgroups(text: string, id: string): ReadonlyMap<string, string> {
   const paths = new Map<string, string>()

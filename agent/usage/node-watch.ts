@@ -9,7 +9,7 @@ export type NodeAnswer<Report> = { readonly report: Report } | { readonly reason
 
 export interface NodeWatchOptions<Report> {
   readonly reports: (signal: AbortSignal) => AsyncIterable<Report>
-  /** The expected interval between reports. If it is absent, only one report is read. */
+  /** The expected interval between reports. If this option is absent, only one report is read. */
   readonly everyMs?: number
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
 }
@@ -18,7 +18,7 @@ export const noAnswerYet = { reason: 'no response yet' }
 
 /** The timeout for a node's first report. */
 const firstMsMax = 5_000
-/** A report times out when it is this much overdue. */
+/** The maximum time by which a report may be late before it times out. */
 const lateMsMax = 3_000
 /**
  * The number of extra reports that a node is allowed to send beyond the expected rate. Some

@@ -123,7 +123,7 @@ export class Recorder {
   /**
    * Records the usage history every minute, and stops at the end of a minute if no container is
    * running. Times come from the boot clock, which advances even while the machine is suspended.
-   * The ages of the samples therefore stay correct after a suspend.
+   * The ages of the samples therefore stay correct after the machine resumes.
    */
   async #record(): Promise<void> {
     const { clock, running } = this.#options

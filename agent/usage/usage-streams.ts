@@ -56,7 +56,8 @@ export async function serveUsage(recorder: Recorder, stream: MuxStream): Promise
 
 /**
  * Yields the unvalidated messages of a node's response. The generator never returns normally. It
- * throws either the node's error or `unavailable`, even when the signal aborts.
+ * always ends by throwing either the node's error or `unavailable`. This is also true when the
+ * signal aborts.
  */
 export async function* requestUsage(
   streams: Pick<NodeStreams, 'open'>,

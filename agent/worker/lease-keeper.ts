@@ -44,9 +44,9 @@ export interface LeaseKeeper {
 }
 
 /**
- * The longest time between two checks of whether the lease has expired. A single timer is not
- * enough, because timers stop while the machine is suspended. Each lease renewal also counts as a
- * check. An idle agent whose lease is renewed every second therefore needs no extra wake-ups.
+ * The maximum interval between checks for an expired lease. A single timer is not enough, because
+ * timers stop while the machine is suspended. Each lease renewal also counts as a check, so an idle
+ * agent needs no extra wake-ups if its lease is renewed every second.
  */
 const lookMsMax = 1_500
 

@@ -118,8 +118,8 @@ const pauseMsMax = 2_000
  */
 const silenceMsMin = 1_500
 /**
- * On a slow network, the node waits this multiple of the recent round-trip time before it gives up
- * on a silent manager.
+ * On a slow network, the timeout for a silent manager is the recent round-trip time multiplied by
+ * this factor.
  */
 const silenceRoundTrips = 4
 /** The timeout for a heartbeat response while other data is still arriving from the manager. */
@@ -336,9 +336,9 @@ export class SessionClient {
     const heldReports = new Map<TaskId, TaskReport>()
     this.#session = { id, gateway, seq: 0, heldReports }
     let sent: SentAt | undefined
-    // Build the request only once the connection is open, so that the request is up to date. A task
-    // may exit and be restarted locally while the node is dialing. An older request would report
-    // that task as exited, and the managers would replace it.
+    // Build the request only after the connection is open, so that the request is up to date. A
+    // task may exit and be restarted locally while the node is dialing. A request that was built
+    // earlier would report that task as exited, and the managers would replace the task.
     const welcome = await this.#requestOpen(gateway, () => {
       sent = this.#now()
       heldReports.clear()
@@ -437,8 +437,8 @@ export class SessionClient {
   }
 
   /**
-   * Sends one heartbeat. A response that is late only because the connection is busy does not cause
-   * a switch to another manager.
+   * Sends one heartbeat. The node does not switch to another manager if the response is late only
+   * because the connection is busy.
    */
   async #heartbeat({ gateway, id }: Session, heartbeatMs: number): Promise<HeartbeatReply> {
     const { ownId, peers } = this.#options

@@ -43,7 +43,9 @@ export interface HostedTaskFiles extends TaskFiles {
  */
 const secretDirectory = '/run/secrets'
 const configDirectory = '/'
-/** The name prefix of a directory that is still being written. No task ID starts with it. */
+/**
+ * The name prefix of a directory that is still being written. No task ID starts with this prefix.
+ */
 const unfinished = '.'
 
 interface WantedFile {
@@ -143,8 +145,8 @@ function resolverFile(text: string): FilledFile {
 }
 
 /**
- * Returns the files with their contents, expanding templates. A template refers to the task's other
- * files by target name, and sees their unexpanded contents.
+ * Returns the files with their contents, and expands the templates in them. A template can refer to
+ * the task's other files by their target names. It gets the unexpanded contents of those files.
  */
 function filledFiles(
   task: Task,
@@ -204,8 +206,8 @@ function number(what: string, field: 'UID' | 'GID', text: string): number {
 }
 
 /**
- * Reports whether a path exists. An error that does not mean "not found" is thrown, because the
- * path may exist in that case.
+ * Reports whether a path exists. Any error other than "not found" is thrown, because the path may
+ * exist in that case.
  */
 async function exists(path: string): Promise<boolean> {
   try {

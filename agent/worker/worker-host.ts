@@ -39,8 +39,8 @@ export interface IngressPort {
 /** The component that measures the resource usage of containers. */
 export interface UsagePort {
   /**
-   * Called when a task's container has started. Without an ID, it means that the whole list of
-   * containers should be reread.
+   * Called when a task's container has started. A call without an ID means that the whole list of
+   * containers should be read again.
    */
   readonly started: (id?: TaskId) => void
   readonly stopping: (id: TaskId) => void
@@ -54,13 +54,13 @@ export interface WorkerHostOptions {
   readonly overlay: Pick<OverlayKeeper, 'setState' | 'ready' | 'started' | 'ended' | 'engineFound'>
   readonly clock: Clock
   readonly log: Log
-  /** Sends reports to the manager. It may drop them while there is no session. */
+  /** Sends reports to the manager. Reports may be dropped while there is no session. */
   readonly report: (reports: readonly TaskReport[], volumes?: NodeVolumes) => void
   /** Saves the assignments, so that the node can restart without a manager. */
   readonly store: (memory: WorkerMemory) => void
   /** Returns the node information that is available to templates. */
   readonly node: () => TemplateHost
-  /** Returns the time since this node's lease expired, or 0 while it is valid. */
+  /** Returns the time since this node's lease expired, or 0 if the lease is still valid. */
   readonly leaseOverMs: () => number
   /** Called whenever the engine becomes reachable. Its version may have changed. */
   readonly onEngine: () => void
@@ -433,9 +433,9 @@ export class WorkerHost {
   /** Watches a running container for its exit, and provides DNS and virtual IPs on its networks. */
   #follow(id: TaskId, started: Started | undefined): void {
     if (started === undefined || this.#closing.signal.aborted) return
-    // Only Docker containers need to be watched, to prevent traffic from going to a reused IP
-    // address. The built-in runtime frees a container's address only after it has seen the
-    // container exit.
+    // The container is watched for its exit, so that no traffic goes to its IP address after the
+    // address is reused. This is necessary only with Docker. The built-in runtime frees an address
+    // only after it has seen the container exit.
     if (this.#options.executor.kind === 'docker') this.#ends.watch(id, started.container)
     if (started.endpoints.length === 0) return
     const networks = started.endpoints.map(({ networkId }) => networkId)

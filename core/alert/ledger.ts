@@ -39,14 +39,14 @@ export interface Observed {
 /** A scheduled change of an alert's state. */
 interface Due {
   readonly atMs: number
-  /** The earliest time to send the change, so that other changes can be batched with it. */
+  /** The change is not sent before this time, so that it can be batched with other changes. */
   readonly heldUntilMs: number
   readonly make: (turnMs: number) => Alert
 }
 
 /**
- * Sets the current alert targets. All active alerts are marked as undelivered for a newly added
- * target. `listeners` are the targets that receive messages instead of heartbeats.
+ * Sets the current alert targets. For a newly added target, all active alerts are marked as
+ * undelivered. `listeners` are the targets that receive messages instead of heartbeats.
  */
 export function withTargets(
   told: AlertState,
@@ -64,9 +64,8 @@ export function withTargets(
     owed: [...kept(alert.owed), ...(alert.state === 'over' ? [] : fresh)],
     missed: kept(alert.missed),
   }))
-  // A failed delivery is not retried if the target has no undelivered messages left. Normally a
-  // successful delivery clears the target's error. No delivery will follow in this case, so the
-  // error is cleared here.
+  // Clear the error of a target that has no undelivered messages left. Normally the next successful
+  // delivery clears the error, but the failed delivery to such a target is not retried.
   const isIdle = (id: SecretId) =>
     listeners.includes(id) && !alerts.some(({ owed }) => owed.includes(id))
   const targets = ids.map((id) => statusOf(id) ?? { id })
@@ -115,8 +114,9 @@ export function advance(
 }
 
 /**
- * Returns the time at which an alert can be deleted. A resolved alert is kept for a while to detect
- * flapping, and also until all targets have received it.
+ * Returns the time at which an alert can be deleted. A resolved alert is kept for a while, so that
+ * a problem that keeps returning (flapping) can be detected. An alert is also kept until all
+ * targets have received it.
  */
 function forgottenAtMs({ state, owed, turnMs }: Alert): number {
   return state === 'over' && owed.length === 0 ? turnMs + flappingMs : Infinity
@@ -158,8 +158,8 @@ function beginningOf(
     const atMs = (before.againAtMs ?? before.turnMs) + flappingMs
     return { atMs, heldUntilMs, make: (turnMs) => begin(turnMs, [turnMs]) }
   }
-  // A problem that comes back counts toward flapping only if its alert rule has a delay. Otherwise
-  // each restart of a failing task would count.
+  // A problem that comes back counts as flapping (repeatedly starting and ending) only if its alert
+  // rule has a delay. Otherwise each restart of a failing task would count as flapping.
   const { againAtMs, ...rest } = before
   if (againAtMs === undefined || delayMs === 0) return undefined
   const count = (turnMs: number): Alert => {
@@ -186,8 +186,8 @@ function factsOf(condition: Condition) {
 
 function endOf(alert: Alert, listeners: readonly SecretId[]): Due | undefined {
   const { state, goneAtMs, kind } = alert
-  // If only a newer Skep version knows this kind of alert, the alert is left unchanged. This leader
-  // cannot determine whether it is resolved.
+  // An alert is left unchanged if its kind is known only to a newer Skep version, because this
+  // leader cannot determine whether the alert is resolved.
   if (state === 'over' || goneAtMs === undefined || ruleOf(kind) === undefined) return undefined
   const atMs = goneAtMs + (state === 'flapping' ? flappingMs : quietMs)
   const make = (turnMs: number): Alert => {
@@ -223,7 +223,10 @@ function keep(alerts: Map<string, Alert>, alert: Alert): void {
   if (oldest !== undefined) alerts.delete(oldest.id)
 }
 
-/** Returns the alerts of the oldest message that a target has not received yet. */
+/**
+ * Finds the oldest message that a target has not received yet, and returns the alerts in that
+ * message.
+ */
 export function undeliveredAlerts({ alerts }: AlertState, target: SecretId): readonly Alert[] {
   const owed = alerts.filter((alert) => alert.owed.includes(target))
   const turnMs = Math.min(...owed.map((alert) => alert.turnMs))

@@ -18,7 +18,7 @@ import { formatAge, formatClock, formatHeadline } from '../status/wording.ts'
 import type { View } from '../store/view.ts'
 import { ruleOf } from './rules.ts'
 
-/** Identifies the sender of a message and its current time. */
+/** Identifies the sender of a message, and holds the sender's current time. */
 export interface Sender {
   /** An ID that is unique among senders. */
   readonly id: string
@@ -34,7 +34,7 @@ export interface Sender {
 const sentencesBytesMax = 900
 const commandBytesMax = 300
 const titleCharactersMax = 200
-/** A message that is delayed by more than this includes the reason for the delay. */
+/** If a message is delayed for longer than this time, it includes the reason for the delay. */
 const lateMs = minuteMs
 
 /**
@@ -53,7 +53,10 @@ export function textOf({ message, follows, help, command }: Condition): string {
   return isWhole ? `${text}\n${sanitizeText(command, commandBytesMax)}` : text
 }
 
-/** Builds the message to one target for alerts that changed together (with the same `turnMs`). */
+/**
+ * Builds one message that tells a target about a group of alerts. The alerts changed together, so
+ * they have the same `turnMs`.
+ */
 export function messageOf(
   alerts: readonly Alert[],
   options: {

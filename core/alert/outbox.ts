@@ -1,6 +1,6 @@
-// Combines the stored alert state with the state that a manager keeps only in memory. That state
-// consists of the deliveries in progress, the retry times, and the time at which each problem was
-// first seen. Each alert target has its own retry schedule.
+// Combines the stored alert state with the state that a manager keeps only in memory. The in-memory
+// state consists of the deliveries in progress, the retry times, and the time at which each problem
+// was first seen. Each alert target has its own retry schedule.
 
 import type { SecretId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
@@ -108,8 +108,8 @@ export class Outbox {
   }
 
   /**
-   * Returns the deliveries that are due. Their targets receive nothing more until `settle` is
-   * called.
+   * Returns the deliveries that are due. The targets of these deliveries get no further deliveries
+   * until `settle` is called.
    */
   take(view: View, sender: Sender): readonly Delivery[] {
     const due = this.#targets.filter((target) => this.#sendAtMs(target) <= sender.nowMs)

@@ -48,7 +48,7 @@ function ntfyRequest({ cluster, title, text, isUrgent }: AlertMessage): AlertReq
 function encodeHeader(text: string): string {
   if (/^[ -~]*$/.test(text) && !text.includes('=?')) return text
   // An RFC 2047 encoded word must contain whole characters (section 5.3) and is at most 75 bytes
-  // long (section 2). After base64 encoding, that is enough for eleven 4-byte characters.
+  // long (section 2). In base64, eleven characters of 4 bytes each fit within this limit.
   const words = text.match(/.{1,11}/gsu) ?? []
   return words.map((word) => `=?UTF-8?B?${encodeBase64(encodeText(word))}?=`).join(' ')
 }

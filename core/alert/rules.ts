@@ -1,5 +1,5 @@
-// Defines which cluster problems (conditions) trigger an alert, and after what delay. It also
-// defines the text that announces the end of each problem.
+// Defines which cluster problems (conditions) trigger an alert, and after what delay. This file
+// also defines the text that announces the end of each problem.
 
 import { hourMs, minuteMs } from '../base/time.ts'
 import { shutDownMessage } from '../object/node.ts'

@@ -1,10 +1,11 @@
 // Allocates the subnets, gateways and virtual network identifier (VNI) of a new network. Subnets
-// that the user specifies are checked against all other networks and the managers' routes.
-// Otherwise a free subnet is taken from the cluster's address pools.
+// that the user specifies are checked against all other networks and the managers' routes. If the
+// user specifies no subnet, a free subnet is taken from the cluster's address pools.
 //
-// Workers are not trusted and could report a route to any address. Their routes are therefore
-// avoided only while other subnets are free. If a worker's route does overlap a network, only that
-// worker is excluded from the network (see conflictingRoute).
+// The allocator avoids subnets that overlap a worker's routes, but only while other subnets are
+// free. The reason is that workers are not trusted and could report a route to any address. If a
+// worker's route does overlap a network, only that worker is excluded from the network (see
+// conflictingRoute).
 //
 //   pool      10.0.0.0/8
 //             |-- other networks, routes of nodes --|  free  |-- ...
@@ -104,8 +105,8 @@ function obstaclesOf(view: View): readonly Obstacle[] {
 }
 
 /**
- * Returns the subnets of removed networks that tasks still use. Such a subnet stays reserved until
- * its last task has stopped.
+ * Returns the subnets that tasks still use although the network has been removed. Such a subnet
+ * stays reserved until its last task has stopped.
  */
 function subnetsHeldByTasks(view: View): readonly Obstacle[] {
   return view.all('task').flatMap((task) =>
@@ -150,8 +151,8 @@ function pick(
     const found = firstFree(pool, {
       prefix,
       obstacles,
-      // The first subnet of a pool is used last, because Swarm's ingress network and many LANs use
-      // it.
+      // The first subnet of a pool is allocated last, because Swarm's ingress network and many LANs
+      // use that subnet.
       fromValue: isFirst && start !== undefined ? start : skipped,
     })
     if (found !== undefined) return found
@@ -190,8 +191,9 @@ function poolsOf(view: View, version: Ip['version']): readonly Cidr[] {
 }
 
 /**
- * Returns the cluster's unique local prefix within fd00::/8 (RFC 4193). Its 40 bits are derived
- * from the random cluster ID, so two clusters that are connected later have different prefixes.
+ * Returns the cluster's unique local IPv6 prefix within fd00::/8 (RFC 4193). The 40-bit global ID
+ * in the prefix is derived from the random cluster ID. Two clusters therefore have different
+ * prefixes, which matters if they are connected later.
  */
 function localPool(id: ClusterId | undefined): Cidr {
   let bits = 0n
@@ -200,8 +202,8 @@ function localPool(id: ClusterId | undefined): Cidr {
 }
 
 /**
- * Returns the first subnet of the pool, at or after `fromValue`, that does not overlap any subnet
- * that is already in use.
+ * Returns the first subnet in the pool that does not overlap any subnet in use. The search starts
+ * at `fromValue`.
  */
 function firstFree(
   pool: Cidr,
@@ -261,8 +263,8 @@ function allocateVni(view: View, spec: NetworkSpec): number {
 }
 
 /**
- * Returns the subnet's configuration with the requested gateway, or with the first host address as
- * the gateway.
+ * Returns the subnet's configuration, including its gateway. If no gateway was requested, the first
+ * host address is used.
  */
 function withGateway(subnet: Cidr, { range, gateway, reserved }: IpamConfig): IpamConfig {
   const asked = gateway === undefined ? undefined : parseIp(gateway)

@@ -1,6 +1,6 @@
 // Finds the routes of a node that conflict with an overlay network. A node must not join an overlay
-// network that overlaps one of its local networks. Otherwise it could not reach either the
-// containers or the other machines on that local network.
+// network that overlaps one of the node's local networks. Otherwise the node would lose access
+// either to the containers or to the other machines on that local network.
 
 import { type Cidr, overlaps, parseCidr } from '../base/address.ts'
 import { limits } from '../base/limits.ts'
@@ -30,7 +30,7 @@ const unroutable = ['127.0.0.0/8', '169.254.0.0/16', '224.0.0.0/4', '::1/128', '
  */
 const known = new WeakMap<NetworkDescription, readonly OccupiedSubnet[]>()
 
-/** Returns the routes of a node that an overlay network must not overlap. */
+/** Returns the node's routes with which no overlay network may overlap. */
 export function routesOf(node: Node): readonly OccupiedSubnet[] {
   const network = node.description?.network
   if (network === undefined) return []

@@ -25,8 +25,8 @@ export function emptied<Empty>(name: string, empty: Empty): EmptiedRule<Empty> {
 export const dropped = { type: 'dropped' } as const
 
 /**
- * Returns a rule for a record with user-defined keys. Matching keys are kept, and `name` describes
- * the omitted keys.
+ * Returns a rule for a record with user-defined keys. Only keys that match `pattern` are kept. If
+ * any key is omitted, `name` is added to the list of omitted parts.
  */
 export function clearKeys(pattern: RegExp, name?: string): KeysRule {
   return { type: 'keys', pattern, ...defined({ name }) }
@@ -49,7 +49,10 @@ type LeafRule = typeof clear | typeof dropped | HiddenRule | EmptiedRule<unknown
 type IsOptional<T, Field extends keyof T> =
   Partial<Pick<T, Field>> extends Pick<T, Field> ? true : false
 
-/** The rules that are allowed for a field. A required field can be emptied but not omitted. */
+/**
+ * The rules that are allowed for a field. A rule can make a required field empty, but cannot omit
+ * the field.
+ */
 type RuleOf<T, IsLeftOut> =
   | typeof clear
   | (IsLeftOut extends true ? typeof dropped | HiddenRule : EmptiedRule<T>)

@@ -5,7 +5,7 @@
 
 const base64Pattern = /^[A-Za-z0-9+/]*={0,2}$/
 
-/** Encodes bytes with the standard alphabet and padding (section 4). */
+/** Encodes bytes with the standard alphabet and padding (RFC 4648, section 4). */
 export function encodeBase64(data: Uint8Array): string {
   return data.toBase64()
 }

@@ -70,7 +70,8 @@ const dayMs = 86_400_000
 const daysSearched = 8 * 366 + 1
 
 /**
- * Parses a cron expression. Throws `invalid-argument` with the invalid field and its allowed values.
+ * Parses a cron expression. Throws `invalid-argument` with a message that names the invalid field
+ * and lists its allowed values.
  */
 export function parseCron(text: string): Cron {
   const [, zone, line = ''] = /^\s*(?:(?:CRON_)?TZ=(\S+)\s+)?(.*?)\s*$/s.exec(text) ?? []
@@ -129,7 +130,8 @@ function parseField(text: string, field: CronField, part: string): Set<number> {
       /^(\*|([^-/]+)(?:-([^-/]+))?)(?:\/(\d{1,2}))?$/.exec(item) ?? []
     if (range === '' || step === '0' || step === '00') throw refuse()
     const first = range === '*' ? least : read(from)
-    // A value with a step, such as "5/15", runs from 5 to the field's maximum.
+    // A single value with a step starts a range. For example, "5/15" covers the range from 5 to the
+    // field's maximum, in steps of 15.
     const last = to !== undefined ? read(to) : range !== '*' && step === undefined ? first : most
     if (last < first) throw refuse()
     for (let value = first; value <= last; value += Number(step ?? 1)) values.add(value)
@@ -142,8 +144,9 @@ function invalidCron(text: string, why: string): CodedError {
 }
 
 /**
- * Returns the first time after `afterMs` at which the expression fires. Returns undefined if it
- * never fires (30 February), or if `zoneOffset` does not know its time zone.
+ * Returns the first time after `afterMs` at which the expression fires. Returns undefined if the
+ * expression never fires (for example, on 30 February), or if `zoneOffset` does not know the
+ * expression's time zone.
  */
 export function nextTime(
   cron: Cron,
@@ -155,7 +158,8 @@ export function nextTime(
   if (offsetMs === undefined) return undefined
   const offsetAt = (atMs: number): number =>
     typeof zone === 'number' ? offsetMs : (zoneOffset(zone, atMs) ?? offsetMs)
-  // Start one day early, because a time skipped by yesterday's clock change may still be due.
+  // Start the search one day early. Yesterday's clock change may have skipped a scheduled time, and
+  // that run may still be due.
   const firstDay = Math.floor((afterMs + offsetMs) / dayMs) - 1
   for (let day = firstDay; day <= firstDay + daysSearched; day++) {
     const found = firstOf(cron, { day, afterMs, offsetAt })
@@ -167,8 +171,8 @@ export function nextTime(
 }
 
 /**
- * Returns the first time after `afterMs` at which the expression fires on a local day, or Infinity
- * if there is none.
+ * Returns the first time after `afterMs` at which the expression fires on the given day in local
+ * time. Returns Infinity if there is no such time.
  */
 function firstOf(
   cron: Cron,

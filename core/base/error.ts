@@ -1,9 +1,10 @@
 // Defines CodedError, the class for all failures that are not bugs, and the table of its codes.
 // Callers branch on `code`, never on the message.
 //
-// `rpc` is the name of the gRPC code that Docker Swarm puts in front of its control API errors.
-// Users and scripts rely on these texts, so the HTTP API returns `rpc error: code = RPC desc =
-// MESSAGE` for codes that have `rpc`, and MESSAGE for the other codes.
+// In that table, `rpc` is the name of a gRPC code. Docker Swarm puts this name in front of its
+// control API errors, and users and scripts rely on these texts. The HTTP API therefore returns
+// `rpc error: code = RPC desc = MESSAGE` for codes that have `rpc`, and only MESSAGE for the other
+// codes.
 
 import { codeOf, describeErrorCode, describeFault } from './system-faults.ts'
 

@@ -51,8 +51,8 @@ export class FairShare<Item> {
     assert(!row.items.has(item), 'an item is in the table once')
     row.items.add(item)
     row.group.count++
-    // The new item is counted before an item is chosen for eviction. The owner of the new item may
-    // therefore be the owner that loses an item.
+    // The new item is counted before an item is chosen for eviction. The evicted item may therefore
+    // have the same owner as the new item.
     return ++this.#size > this.#max ? this.#removeOldest() : undefined
   }
 

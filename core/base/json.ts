@@ -15,8 +15,8 @@ export function readJson(source: string): unknown {
 
 const halfPair = /\\u[dD][89a-fA-F]/
 /**
- * Matches a surrogate pair, a lone surrogate, or any other escape, so that an escaped backslash is
- * skipped correctly.
+ * Matches an escaped surrogate pair, an escaped lone surrogate, or any other escape. Other escapes
+ * are matched so that an escaped backslash is skipped correctly.
  */
 const escapes =
   /\\u[dD][89abAB][\da-fA-F]{2}\\u[dD][c-fC-F][\da-fA-F]{2}|\\u[dD][89a-fA-F][\da-fA-F]{2}|\\./gs

@@ -1,21 +1,21 @@
-// Lists every limit that a user or a client can reach, with its unit in the name and its reason in
-// the comment. The first group comes from the Docker API, and clients rely on it. The remaining
-// limits are Skep's own. They are far above normal use, and prevent a single request from filling
-// the log, the memory or the disk.
+// Lists every limit that a user or a client can reach. The name of each limit includes its unit,
+// and the comment gives its reason. The first group of limits comes from the Docker API, and
+// clients rely on these limits. The remaining limits are Skep's own. They are far above normal use,
+// and prevent a single request from filling the log, the memory or the disk.
 
 import { assert } from './assert.ts'
 
 export const limits = {
   /** The name of a service or network must be a DNS label (RFC 1035). */
   nameCharactersMax: 63,
-  /** The Docker API's limit for the names of secrets and configs. */
+  /** The Docker API's limit on the length of secret and config names. */
   secretNameCharactersMax: 64,
   /**
-   * A secret must be smaller than this, because it is replicated in one log entry and stored on
-   * tmpfs.
+   * A secret must be smaller than this size, because the secret is replicated in one log entry and
+   * stored on tmpfs.
    */
   secretBytesMax: 500 * 1024,
-  /** A config must be smaller than this. */
+  /** The size limit of a config's data. The data must be smaller than this value. */
   configBytesMax: 1000 * 1024,
   /** The Docker engine does not start a container with less memory than this. */
   memoryBytesMin: 4 * 1024 * 1024,
@@ -30,14 +30,23 @@ export const limits = {
   portMax: 65_535,
   /** The largest user or group ID. The next value is reserved to mean "no ID". */
   userIdMax: 0xff_ff_ff_fe,
-  /** The mode bits of chmod(2): the permissions, plus setuid, setgid and sticky. */
+  /**
+   * The largest file mode, in which all bits of chmod(2) are set: the permissions, setuid, setgid
+   * and sticky.
+   */
   fileModeMax: 0o7777,
   /** The data path port must be in IANA's range of registered ports. */
   dataPathPortMin: 1_024,
   dataPathPortMax: 49_151,
-  /** A /29 has 8 addresses. A smaller subnet would have none left for tasks. */
+  /**
+   * The maximum prefix length of a subnet. A /29 has 8 addresses, and a smaller subnet would have
+   * none left for tasks.
+   */
   subnetSizeMax: 29,
-  /** The number of routes that the managers store for one node. A typical host has only a few. */
+  /**
+   * The maximum number of routes that the managers store for one node. A typical host has only a
+   * few.
+   */
   nodeRoutesMax: 500,
   /** The smallest MTUs that IPv4 hosts and IPv6 links must support (RFC 791, RFC 8200). */
   mtuMin: 576,
@@ -60,27 +69,37 @@ export const limits = {
   /** The maximum number of labels on one object. */
   labelsMax: 1_000,
   /**
-   * The length of a label key. DNS-style keys have at most 253 characters, but some users put paths
-   * in keys.
+   * The maximum length of a label key. DNS-style keys have at most 253 characters, but some users
+   * put paths in keys.
    */
   labelKeyCharactersMax: 1_024,
-  /** The length of a label value. Proxies are configured through labels, so values can be long. */
+  /**
+   * The maximum length of a label value. Proxies are configured through labels, so values can be
+   * long.
+   */
   labelValueCharactersMax: 64 * 1024,
-  /** The number of items in any list of a spec, such as mounts, ports, variables or constraints. */
+  /**
+   * The maximum number of items in any list of a spec, such as mounts, ports, variables or
+   * constraints.
+   */
   listItemsMax: 10_000,
   /**
-   * The number of services that one service may depend on. Each dependency is checked while tasks
-   * are waiting.
+   * The maximum number of services that one service can depend on. Each dependency is checked while
+   * tasks are waiting.
    */
   dependenciesMax: 100,
-  /** The number of published ports of one service. Each port needs a socket on every node. */
+  /**
+   * The maximum number of published ports of one service. Each port needs a socket on every node.
+   */
   portsMax: 1_000,
   /**
-   * The number of host names in a cluster. Every node holds the certificate and key of every host
-   * name.
+   * The maximum number of host names in a cluster. Every node holds the certificate and key of
+   * every host name.
    */
   hostNamesMax: 1_000,
-  /** The number of routes (host name plus path) in a cluster. Every node holds all routes. */
+  /**
+   * The maximum number of routes (host name plus path) in a cluster. Every node holds all routes.
+   */
   hostRoutesMax: 4_000,
   /**
    * The maximum number of listening ports that a node reports for a container. A long list is not
@@ -96,27 +115,30 @@ export const limits = {
    */
   snapshotIntervalMin: 1,
   /**
-   * The number of standalone containers that one node may attach to cluster networks. Each
+   * The maximum number of standalone containers that one node can attach to cluster networks. Each
    * container takes an address from a subnet that all nodes share.
    */
   attachmentsPerNodeMax: 1_000,
-  /** The number of named volumes that one node reports to the managers. */
+  /** The maximum number of named volumes that one node reports to the managers. */
   volumesPerNodeMax: 1_000,
-  /** A volume's name is used as a directory name, which has this length limit. */
+  /**
+   * The maximum length of a volume's name. The name is used as a directory name, so the same limit
+   * applies.
+   */
   volumeNameCharactersMax: 255,
   /**
    * The maximum number of task slots (service replicas) that are recorded as users of a volume.
    * Without a limit, the slots of removed services would accumulate.
    */
   volumeSlotsMax: 1_000,
-  /** The number of registries for which the cluster stores credentials. */
+  /** The maximum number of registries for which the cluster stores credentials. */
   loginsMax: 1_000,
   /**
-   * The length of registry credentials in base64. Some cloud tokens have thousands of characters,
-   * but credentials must fit in an HTTP header.
+   * The maximum length of registry credentials in base64. Some cloud tokens have thousands of
+   * characters, but credentials must fit in an HTTP header.
    */
   loginCharactersMax: 32 * 1024,
-  /** The number of combinations of host name and path in one Traefik rule. */
+  /** The maximum number of combinations of host name and path in one Traefik rule. */
   ruleMatchesMax: 100,
   /**
    * The maximum number of Traefik or Caddy routers and paths for one host name. Each is compared
@@ -124,8 +146,8 @@ export const limits = {
    */
   claimsPerNameMax: 200,
   /**
-   * The number of basic auth users of one route. Every node holds their hashes and searches them
-   * for each request.
+   * The maximum number of basic auth users of one route. Every node holds the password hashes of
+   * these users, and searches them for each request.
    */
   basicAuthUsersMax: 200,
   /**
@@ -134,8 +156,8 @@ export const limits = {
    */
   bcryptCostMax: 17,
   /**
-   * The number of concurrent certificate orders. Let's Encrypt accepts 20 requests per second from
-   * one address.
+   * The maximum number of concurrent certificate orders. Let's Encrypt accepts 20 requests per
+   * second from one address.
    */
   ordersAtOnceMax: 10,
   /**
@@ -143,52 +165,62 @@ export const limits = {
    * name after five failures in an hour.
    */
   retriesPerHourMax: 3,
-  /** The number of certificates that are kept for host names that no service uses any more. */
+  /**
+   * The maximum number of unused certificates that are kept. A certificate is unused if no service
+   * uses its host name any more.
+   */
   unusedCertificatesMax: 1_000,
   /**
-   * The length of a certificate chain or a key. Three certificates with 4096-bit RSA keys take 6
-   * kB.
+   * The maximum length of a certificate chain or a key. Three certificates with 4096-bit RSA keys
+   * take 6 kB.
    */
   pemCharactersMax: 64 * 1024,
   /**
-   * The length of an ACME directory, order or account URL, and of an external account's ID and key.
+   * The maximum length of an ACME URL (directory, order or account), and of an external account's
+   * ID and key.
    */
   acmeUrlCharactersMax: 2_048,
-  /** The number of alert targets. Every alert causes one request to each target. */
+  /** The maximum number of alert targets. Every alert causes one request to each target. */
   alertTargetsMax: 16,
-  /** The number of alerts that the cluster stores. The whole list is rewritten on every change. */
+  /**
+   * The maximum number of alerts that the cluster stores. The whole list is rewritten on every
+   * change.
+   */
   alertsMax: 200,
   /**
-   * The length of an alert target's URL. Teams and Power Automate URLs have several hundred
+   * The maximum length of an alert target's URL. Teams and Power Automate URLs have several hundred
    * characters.
    */
   alertUrlCharactersMax: 2_048,
-  /** The length of an alert target's template, and of the request body that it produces. */
+  /**
+   * The maximum length of an alert target's template, and of the request body that the template
+   * produces.
+   */
   alertTemplateCharactersMax: 4_096,
   alertBodyCharactersMax: 32 * 1024,
   /**
-   * The size of an alert's text. Discord accepts 2,000 characters, and ntfy turns more than 4,096
-   * bytes into an attachment.
+   * The maximum size of an alert's text. Discord accepts 2,000 characters, and ntfy turns a text of
+   * more than 4,096 bytes into an attachment.
    */
   alertTextBytesMax: 1_800,
-  /** The number of finished tasks that are kept per slot. Each task takes a few kB. */
+  /** The maximum number of finished tasks that are kept per slot. Each task takes a few kB. */
   taskHistoryMax: 1_000,
-  /** The longest heartbeat period, chosen so that a lost node is noticed within about an hour. */
+  /** The maximum heartbeat period. With this period, a lost node is noticed after about three hours. */
   heartbeatPeriodNsMax: 3_600_000_000_000,
   /**
-   * The maximum number of previous cluster keys that are kept for nodes that were offline during a
-   * key rotation. Each manual key rotation adds one key.
+   * The maximum number of previous cluster keys to keep. Nodes that were offline during a key
+   * rotation need these keys. Each manual key rotation adds one key.
    */
   formerKeysMax: 16,
   /**
-   * The limits on the nesting depth and on the total number of included or extended Compose files.
+   * The maximum nesting depth and the maximum total number of included or extended Compose files.
    * Typical projects have only a few such files.
    */
   composeDepthMax: 20,
   composeFilesMax: 200,
   /**
-   * The number of browsers that are logged in to one `agent ui`, and the number of unused login
-   * links.
+   * The maximum number of browsers that are logged in to one `agent ui`. The same limit applies to
+   * unused login links.
    */
   uiBrowsersMax: 8,
   /**
@@ -198,7 +230,9 @@ export const limits = {
   uiLinkMs: 10 * 60_000,
   /** `agent ui` exits when no browser tab has been visible for this long. */
   uiUnseenMs: 60 * 60_000,
-  /** The number of visible browser tabs. Each tab holds up to five connections to the agent. */
+  /**
+   * The maximum number of visible browser tabs. Each tab holds up to five connections to the agent.
+   */
   uiStreamsMax: 16,
   /**
    * The limits on the number of concurrent commands from the web UI, and on how long each command
@@ -214,25 +248,33 @@ export const limits = {
   uiRequestsMax: 48,
   uiConnectionsMax: 128,
   /**
-   * The number of tasks and slots for which one node reports resource usage. Measuring a task reads
-   * five files.
+   * The maximum number of tasks and slots for which one node reports resource usage. To measure a
+   * task, the node reads five files.
    */
   measuredTasksMax: 4_000,
-  /** The number of services in one node's usage history. Each service takes 4 to 5 kB. */
+  /** The maximum number of services in one node's usage history. Each service takes 4 to 5 kB. */
   historyServicesMax: 64,
   /**
-   * The maximum number of problems that the cluster status lists, and of consequences for each
-   * problem. Any others are only counted.
+   * The maximum number of problems in the cluster status, and the maximum number of consequences
+   * for each problem. Further problems and consequences are counted but not listed.
    */
   conditionsMax: 100,
   consequencesMax: 10,
-  /** The length of a task's error when it is quoted in a problem description. */
+  /** The maximum length of a task's error when the error is quoted in a problem description. */
   reasonCharactersMax: 500,
-  /** The number of `agent doctor` findings for one machine. There are about a dozen checks. */
+  /**
+   * The maximum number of `agent doctor` findings for one machine. There are about a dozen checks.
+   */
   findingsMax: 16,
-  /** The number of connections to --metrics-addr. Each Prometheus server needs one. */
+  /**
+   * The maximum number of connections to --metrics-addr. Each Prometheus server needs one
+   * connection.
+   */
   scrapersMax: 32,
-  /** The number of validation problems that one error lists. Further problems are only counted. */
+  /**
+   * The maximum number of validation problems that one error lists. Further problems are only
+   * counted.
+   */
   problemsMax: 20,
 } as const
 

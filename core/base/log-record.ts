@@ -5,8 +5,8 @@ export type Level = 'error' | 'warn' | 'info' | 'debug'
 export type LogFields = Readonly<Record<string, string | number | boolean | undefined>>
 
 /**
- * A log record. An error needs the operator's action, a warning may need it, info reports a change,
- * and debug covers the rest.
+ * A log record. The level `error` means that the operator must act, and `warn` means that the
+ * operator may have to act. `info` reports a change, and `debug` is for everything else.
  */
 export interface LogRecord {
   readonly level: Level

@@ -1,5 +1,5 @@
-// Creates the error for a cluster without a leader. It uses Swarm's message, because users and
-// scripts rely on it.
+// Creates the error for a cluster without a leader. The error has Swarm's message, because users
+// and scripts rely on that text.
 
 import { CodedError } from './error.ts'
 

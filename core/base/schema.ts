@@ -30,7 +30,10 @@ export interface Codec<T> {
   readonly format: (value: T) => unknown
 }
 
-/** One entry of an object's field table. `Absent` is undefined for an optional field. */
+/**
+ * One entry of an object's field table. For an optional field, the type parameter `Absent` is
+ * `undefined`.
+ */
 export interface Field<V, Absent = undefined> {
   /** The field's name in JSON. */
   readonly name: string
@@ -137,7 +140,7 @@ export function int(bounds: { readonly min: number; readonly max: number }): Cod
 
 /**
  * Formats a minimum or maximum with all of its digits. A double cannot represent 2^63 - 1 or 2^64 -
- * 1, so these limits are passed as 2^63 and 2^64.
+ * 1, so callers pass these two limits as 2^63 and 2^64.
  */
 function formatBound(bound: number): string {
   if (bound === 2 ** 63 || bound === 2 ** 64) return String(BigInt(bound) - 1n)
@@ -280,8 +283,8 @@ export function object<T extends object>(fields: FieldMap<T>): Codec<T> {
 }
 
 /**
- * Returns the values of the known keys, indexed by their position in the field table. Null counts
- * as absent.
+ * Returns the values of the known keys. Each value has the same index as its key has in the table
+ * of fields. Null counts as absent.
  */
 function pick(
   source: Readonly<Record<string, unknown>>,
@@ -333,8 +336,8 @@ export function unlessZero<V>(name: string, codec: Codec<V>): Field<V> {
 }
 
 /**
- * Returns a required field that defaults to `zero`. The field is omitted from the JSON when its
- * value is zero.
+ * Returns a required field whose default is `zero`. When JSON is written, the field is omitted if
+ * its value is zero.
  */
 export function omitZero<V>(name: string, codec: Codec<V>, zero: V): Field<V, never> {
   return {
@@ -344,7 +347,10 @@ export function omitZero<V>(name: string, codec: Codec<V>, zero: V): Field<V, ne
   }
 }
 
-/** Returns a required field that defaults to `fallback` and is always written. */
+/**
+ * Returns a field that always has a value and is always written. If the input omits the field, its
+ * value is `fallback`.
+ */
 export function always<V>(name: string, codec: Codec<V>, fallback: V): Field<V, never> {
   return {
     name,
@@ -374,14 +380,17 @@ type CaseMap<T extends { readonly type: string }> = {
 }
 
 /**
- * Returns a codec for a union. In Skep, `type` identifies the member of the union. In JSON, the key
- * that is present identifies it. For example, { type: 'replicated', replicas: 3 } corresponds to {
- * "Replicated": { "Replicas": 3 } }.
+ * Returns a codec for a union. In Skep's objects, the field `type` identifies the member of the
+ * union. In JSON, the member is identified by which key is present. For example, { type:
+ * 'replicated', replicas: 3 } corresponds to { "Replicated": { "Replicas": 3 } }.
  */
 export function choice<T extends { readonly type: string }>(
   cases: CaseMap<T>,
   options: {
-    /** Returns the value to use when none of the keys is present. It may throw instead. */
+    /**
+     * Returns the value to use when none of the keys is present. The function can also throw an
+     * error instead.
+     */
     readonly none: (path: Path) => T
     /** The error message for JSON that contains more than one of the keys. */
     readonly several: string

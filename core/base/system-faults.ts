@@ -54,9 +54,9 @@ const unreached: Readonly<Record<string, string>> = {
 }
 
 /**
- * Describes a failure to reach a host or the proxy in front of it. Returns undefined if the code is
- * not a connection error. The message starts with the failing host, because tables show only the
- * first thirty characters of an error.
+ * Describes a failure to reach a host, or to reach the proxy that is used for the host. Returns
+ * undefined if the code is not a connection error. The message starts with the failing host,
+ * because tables show only the first thirty characters of an error.
  */
 export function describeUnreachable(
   code: string,
@@ -74,7 +74,7 @@ export function describeErrorCode(code: string): string | undefined {
   return Object.hasOwn(system, code) ? system[code] : undefined
 }
 
-/** Returns the code of a Node or kernel error, or '' for any other error. */
+/** Returns the code of a Node or kernel error, or the empty string for any other error. */
 export function codeOf(error: unknown): string {
   const { code } = (error ?? {}) as { readonly code?: unknown }
   return typeof code === 'string' ? code : ''

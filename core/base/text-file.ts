@@ -50,8 +50,8 @@ function decodeAs(encoding: string, bytes: Uint8Array): string {
 }
 
 /**
- * Returns an error that names the first invalid byte. A U+FFFD that is correctly encoded in the
- * file is skipped.
+ * Returns an error that names the first invalid byte. A U+FFFD character that is correctly encoded
+ * in the file does not count as invalid.
  */
 function notUtf8(bytes: Uint8Array, text: string): CodedError {
   let [from, offset] = [0, 0]

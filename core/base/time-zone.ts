@@ -23,8 +23,8 @@ const hourMs = 3_600_000
 const dayMs = 24 * hourMs
 
 /**
- * Returns the UTC offsets around a local day, counted from 1 January 1970. `offsetAt` gives the
- * offset at any time.
+ * Returns the UTC offsets around a local day. `day` is the number of days since 1 January 1970.
+ * `offsetAt` returns the offset at a given time.
  */
 export function wallClock(day: number, offsetAt: (atMs: number) => number): WallClock {
   // This UTC interval contains the local day in every zone from UTC-12 to UTC+14, with a margin of

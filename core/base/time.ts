@@ -1,5 +1,5 @@
-// Parses and formats times and durations. Internally, times are milliseconds since 1970.
-// Externally, they use RFC 3339, and durations use Go's syntax.
+// Parses and formats times and durations. Internally, times are milliseconds since 1970. As text,
+// times use RFC 3339 and durations use Go's syntax.
 
 import { CodedError } from './error.ts'
 
@@ -65,8 +65,8 @@ function unit(name: 'h' | 'm'): number {
 }
 
 /**
- * The bounds of the years 1 to 9999. RFC 3339 allows only four digits for the year, and clients
- * cannot parse more.
+ * The start of the year 1 and the end of the year 9999. RFC 3339 allows only four digits for the
+ * year, and clients cannot parse longer years.
  */
 const [timeMsMin, timeMsMax] = [-62_135_596_800_000, 253_402_300_799_999]
 

@@ -91,7 +91,8 @@ export function storeAccountUrl(
 
 /**
  * Raises the cluster's state level (data format version) and returns the cluster. The higher level
- * excludes managers with an older version, which would drop the certificate fields.
+ * excludes managers that run an older version of Skep, because they would drop the certificate
+ * fields.
  */
 function clusterOf(draft: Draft): Cluster {
   if (draft.cluster() !== undefined) requireLevel(draft, levelOfKind.certificate)

@@ -32,8 +32,8 @@ type Of<Step extends string> = Extract<Command, { type: `certificate.${Step}` }>
 type Attempted = Certificate & Required<Pick<Certificate, 'manager'>>
 
 /**
- * The number of certificate attempts that are retried immediately after a DNS change. Later retries
- * wait for `dnsPauseMs`, because CAs allow only five failures per hour.
+ * The maximum number of certificate attempts that are retried immediately after a DNS change. Later
+ * retries wait for `dnsPauseMs`, because CAs allow only five failures per hour.
  */
 const promptTries = 3
 const dnsPauseMs = 15 * minuteMs
@@ -205,7 +205,8 @@ export function storeRenewalWindow(
     throw new CodedError('conflict', `the certificate of ${name} has been replaced in the meantime`)
   if (equal(issued.window, window)) return { id: certificate.id, warnings: [] }
   const drawnMs = startMs + Math.floor(((endMs - startMs) * below(random, 1_000)) / 1_000)
-  // Whatever the CA suggests, a tenth of the certificate's lifetime is reserved for retries.
+  // A tenth of the certificate's lifetime is reserved for retries, regardless of the renewal time
+  // that the CA suggests.
   const latestMs = issued.endMs - Math.ceil((issued.endMs - issued.startMs) / 10)
   return put(draft, {
     ...certificate,
@@ -275,8 +276,9 @@ function faultOf(
 }
 
 /**
- * Orders a certificate immediately, even if the current certificate is valid, or reads the
- * certificate secret again. Throws `not-found`, `failed-precondition` or `resource-exhausted`.
+ * Orders a certificate immediately, even if the current certificate is valid. If the certificate
+ * comes from a secret, reads the secret again instead. Throws `not-found`, `failed-precondition` or
+ * `resource-exhausted`.
  */
 export function retryCertificate(
   draft: Draft,
@@ -318,7 +320,8 @@ export function retryCertificate(
 }
 
 /**
- * Returns the certificate if the given attempt is its current attempt. Otherwise throws `conflict`.
+ * Returns the certificate, provided that the given attempt is the certificate's current attempt.
+ * Otherwise throws `conflict`.
  */
 function attempted(draft: Draft, { name, turn }: AttemptRef): Attempted {
   const { manager, ...certificate } = certificateOf(draft, name)

@@ -71,7 +71,10 @@ export function updateCluster(
   return { id: cluster.id, warnings: [] }
 }
 
-/** The first state level (data format version) that supports the label with the cluster's name. */
+/**
+ * The first state level (data format version) that supports the label that holds the cluster's
+ * name.
+ */
 const nameLevel = 3
 
 /**

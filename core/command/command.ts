@@ -114,7 +114,10 @@ export type Command =
       readonly managerAddress?: string
       readonly address: string
       readonly availability: NodeSpec['availability']
-      /** The highest state level that the node's agent supports. The default is 1. */
+      /**
+       * The highest state level (data format version) that the node's agent supports. The default
+       * is 1.
+       */
       readonly stateLevel?: number
     }
   /** Replaces a node's keys. The previous keys in `from` prove the node's identity. */
@@ -258,7 +261,7 @@ export interface AttemptRef {
 }
 
 /**
- * Users submit the first two commands. Each other command reports the result of a job from
+ * Users submit the first two commands. Each of the other commands reports the result of a job from
  * core/control/certificate-work.ts.
  */
 export type CertificateCommand =
@@ -283,7 +286,8 @@ export type CertificateCommand =
       /** A newly generated P-256 key in PEM format. */
       readonly key: string
       /**
-       * The `Date` header of the ACME server's response, which is used to check the leader's clock.
+       * The time from the `Date` header of the ACME server's response. It is used to check the
+       * leader's clock.
        */
       readonly authorityMs?: number
     } & AttemptRef)

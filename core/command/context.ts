@@ -7,11 +7,11 @@ import type { Random } from '../base/random.ts'
 
 export interface CommandContext {
   readonly random: Random
-  /** Reports whether the reachable managers would still form a quorum without this manager. */
+  /** Reports whether the reachable managers would still form a quorum without the manager `id`. */
   readonly hasQuorumWithout: (id: NodeId) => boolean
   /**
-   * The leader and its wall clock time, which is used to date certificates. If absent, the draft's
-   * time is used.
+   * The leader's ID and wall clock time. The time is used for the dates in certificates. If this
+   * field is absent, the draft's time is used.
    */
   readonly leader?: { readonly id: NodeId; readonly wallMs: number }
 }

@@ -21,8 +21,8 @@ export function readHostLabels(value: unknown): HostLabels | 'none' {
 }
 
 /**
- * Changes the setting. Throws `failed-precondition` if a service publishes port 80 or 443, or if a
- * manager is too old for host names.
+ * Sets whether the cluster reads Traefik or Caddy labels. Throws `failed-precondition` if a service
+ * publishes port 80 or 443, or if a manager is too old to support host names.
  */
 export function setHostLabels(
   draft: Draft,

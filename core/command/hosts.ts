@@ -19,8 +19,8 @@ import { checkWebPorts } from './host-labels.ts'
 
 /**
  * Checks the host names of a spec before the spec is stored in a service. `id` is undefined for a
- * new service. Throws `already-exists` if another service has one of the same routes. Throws
- * `invalid-argument` for too many routes or a missing secret, and `failed-precondition` if a
+ * new service. Throws `already-exists` if another service already has one of the spec's routes.
+ * Throws `invalid-argument` for too many routes or a missing secret, and `failed-precondition` if a
  * manager's version is too old.
  */
 export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | undefined): void {

@@ -1,6 +1,6 @@
 // Implements the commands for cluster networks and attachments. A network gets its subnets,
-// gateways and virtual network identifier when it is created. It never changes afterwards, and
-// cannot be removed while it is in use. An attachment is an address that a node requests for a
+// gateways and virtual network identifier when it is created. The network never changes afterwards,
+// and cannot be removed while it is in use. An attachment is an address that a node requests for a
 // standalone container.
 
 import { createAddressBook } from '../allocate/addresses.ts'
@@ -47,8 +47,8 @@ export function createNetwork(
 }
 
 /**
- * Returns a warning that lists the nodes that cannot use the network because one of their routes
- * overlaps it.
+ * Returns a warning about the nodes that cannot use the network. A node cannot use the network if
+ * one of the node's routes overlaps it.
  */
 function nodesWithout(draft: Draft, network: Network): readonly string[] {
   const without = draft.all('node').flatMap((node) => {
@@ -161,8 +161,8 @@ export function updateAttachment(
   const { containerId = attachment.containerId, name = attachment.name, mac } = command
   const isOwn = mac !== undefined && mayUseMac(draft, attachment, mac)
   const updated = { ...attachment, containerId, name, ...(isOwn ? { mac } : {}) }
-  // Write the attachment only if it has changed, because a node keeps repeating this command while
-  // its MAC is not accepted.
+  // Write the attachment only if it has changed, because a node keeps repeating this command as
+  // long as the MAC address that it reports is not accepted.
   if (!equal(updated, attachment)) draft.put<Attachment>(updated)
   return { id: attachment.id, warnings: [] }
 }

@@ -65,8 +65,9 @@ const statusRules: Rules<TaskStatus, TaskContext> = {
       ),
     ),
   addresses: own,
-  // Other nodes send this port number to the worker when they forward client connections to it. A
-  // false port is harmless, because the worker itself chooses the destination address.
+  // Other nodes send this port number to the worker when they forward client connections to the
+  // worker. An incorrect port number is harmless, because the worker itself chooses the destination
+  // address.
   listening: own,
   endpoints: (endpoints, { draft, task }) =>
     endpoints.flatMap((endpoint) => ownEndpoint(draft, task, endpoint)),
@@ -85,13 +86,13 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   // The supported state level (data format version) matters only if the node is a manager
   // (core/store/level.ts).
   stateLevel: own,
-  // Other nodes connect to this port. A false port is harmless, because the handshake verifies the
-  // node's identity (core/dispatch/node-hosts.ts).
+  // Other nodes connect to this port. It is harmless if a node reports a wrong port, because the
+  // handshake verifies the node's identity (core/dispatch/node-hosts.ts).
   listenPort: own,
-  // False routes can exclude only the reporting node from a network, never another node
+  // A node that reports false routes can exclude only itself from a network, never another node
   // (core/allocate/networks.ts).
   network: condensedRoutes,
-  // These fields are used only for display, as information that the node reported about itself.
+  // These fields are only displayed, and are presented as the node's own report about itself.
   fullDisk: own,
   findings: own,
   deafPorts: (ports, draft) => {
@@ -116,7 +117,10 @@ export function acceptedStatus(
   return isPlaced && isItsOwn ? restrict(report, statusRules, { draft, task }) : undefined
 }
 
-/** Returns the accepted part of a node's description of itself. */
+/**
+ * Takes the description that a node has sent of itself, and returns the part that the cluster
+ * accepts.
+ */
 export function acceptedDescription(draft: Draft, report: NodeDescription): NodeDescription {
   return restrict(report, descriptionRules, draft)
 }
@@ -136,8 +140,8 @@ function restrict<Report extends object, Subject>(
 }
 
 /**
- * Clamps a reported time to the range from the task's creation to the current time on the leader's
- * clock.
+ * Clamps a reported time so that it is neither before the task's creation nor after the current
+ * time on the leader's clock.
  */
 function sinceCreation(atMs: number, { draft, task }: TaskContext): number {
   return Math.min(draft.nowMs, Math.max(task.createdAtMs, atMs))

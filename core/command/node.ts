@@ -120,8 +120,8 @@ export function rekeyNode(
 }
 
 /**
- * Clears a node's manager state after Raft has removed the node from its membership, regardless of
- * the role in the node's spec.
+ * Clears a node's manager state after the node has been removed from Raft's membership. The role in
+ * the node's spec does not matter.
  */
 export function retireManager(
   draft: Draft,
@@ -142,7 +142,10 @@ export function demoted(node: Node): Node {
   return { ...rest, keys: { worker: node.keys.worker }, generation: node.generation + 1 }
 }
 
-/** Rejects a demotion that would lose the last manager or the quorum, with Swarm's messages. */
+/**
+ * Rejects a demotion that would leave the cluster without a manager or without a quorum. The error
+ * messages are the same as Swarm's.
+ */
 function checkDemotion(draft: Draft, node: Node, context: CommandContext): void {
   if (managersOf(draft).length === 1) {
     throw new CodedError(

@@ -105,7 +105,10 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'certificate.inspected': storeSecretFinding,
 }
 
-/** Runs one command on the draft. If it throws CodedError, the caller must discard the draft. */
+/**
+ * Runs one command on the draft. If the command throws a CodedError, the caller must discard the
+ * draft.
+ */
 export function runCommand(draft: Draft, command: Command, context: CommandContext): CommandAnswer {
   // A manager that runs a newer version may forward a command that this version does not have.
   if (!Object.hasOwn(runners, command.type)) {

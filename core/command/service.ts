@@ -199,7 +199,7 @@ export function removeService(
 }
 
 /**
- * Requests that the service's tasks be spread evenly over the nodes, once. Throws
+ * Requests a single rebalancing, which spreads the service's tasks evenly over the nodes. Throws
  * `invalid-argument` for global services, jobs and services with volumes.
  */
 export function rebalanceService(

@@ -28,8 +28,8 @@ export function reportTasks(
 }
 
 /**
- * Keeps the stored start time if the report lacks it, because an agent forgets the start time when
- * its machine is powered off.
+ * Keeps the stored start time if the report has no start time, because an agent forgets start times
+ * when its machine is powered off.
  */
 function withStart(had: TaskStatus, said: TaskStatus): TaskStatus {
   const { runningSinceMs, container } = had

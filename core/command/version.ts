@@ -4,8 +4,9 @@
 import { CodedError } from '../base/error.ts'
 
 /**
- * Throws `out-of-sequence`, with Swarm's message, if the object has changed since that version. For a
- * service, only spec changes count, so the progress of a rolling update causes no conflict.
+ * Throws `out-of-sequence`, with Swarm's message, if the object has changed since the given
+ * version. For a service, only changes to the spec count, so the progress of a rolling update
+ * causes no conflict.
  */
 export function checkVersion(
   object: { readonly version: number; readonly specVersion?: number },

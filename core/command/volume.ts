@@ -27,10 +27,12 @@ export function startVolumeTracking(draft: Draft): CommandAnswer {
 /**
  * Updates the stored volume locations from a node's report.
  *
- * A volume in the report is marked as created. If a volume was only planned for the node, is not in
- * the report, and can no longer be created by any task, its record is deleted. Otherwise its tasks
- * would wait forever. A volume that existed and is now missing stays recorded, because its disk may
- * be mounted again. A volume that no task has used is recorded only while the node reports it.
+ * - A volume in the report is marked as created.
+ * - The record of a planned volume is deleted if the volume is not in the report and no task can
+ *   create it any more. If the record stayed, the volume's tasks would wait forever.
+ * - A volume that existed and is now missing stays recorded, because its disk may be mounted
+ *   again.
+ * - A volume that no task has used is recorded only while the node reports it.
  */
 export function reportVolumes(
   draft: Draft,
@@ -127,8 +129,8 @@ function isGone(view: View, nodeId: NodeId): boolean {
 }
 
 /**
- * Reports whether the task may still create its volumes. This includes orphaned tasks, whose
- * progress is unknown.
+ * Reports whether the task might still create its volumes. The result is also true for an orphaned
+ * task, because its progress is unknown.
  */
 function mayMakeVolumes({ status: { state } }: Task): boolean {
   return !isEnded(state) || state === 'orphaned'
@@ -139,8 +141,9 @@ function volumeNames({ volumes = [] }: Task): readonly string[] {
 }
 
 /**
- * Removes the managers' record of where a volume is stored. The node clears its own record when the
- * volume is removed through its agent's socket. Throws `not-found` or `conflict`.
+ * Removes the managers' record of where a volume is stored. The node has a separate record, which
+ * it clears when a user removes the volume through the socket of that node's agent. Throws
+ * `not-found` or `conflict`.
  */
 export function removeVolume(
   draft: Draft,
@@ -162,7 +165,8 @@ export function removeVolume(
     const text = `remove ${name}: volume is in use by ${slotName(user)} on ${where === undefined ? user.nodeId : nodeName(where)}: first remove the service or scale it to 0`
     throw new CodedError('conflict', text)
   }
-  // Tasks that are waiting for the volume on a reachable node may now create an empty volume there.
+  // Allow the tasks that are waiting for the volume to create an empty volume, provided that their
+  // node is reachable.
   const waiting = tasks.filter((task) => isWanted(task) && !isNodeDownOrRemoved(draft, task.nodeId))
   for (const task of waiting) draft.put<Task>({ ...task, volumes: allowCreation(task, name) })
   const places = volume.places.flatMap((place) => {

@@ -71,8 +71,8 @@ function* checkObject(place: DocumentPath, check: () => void): Findings {
     if (!(error instanceof CodedError)) throw error
     const own = placeOf(error)
     const there = own ?? [...place, ...fieldOf(String(error.detail['path'] ?? ''))]
-    // If the message starts with a command-line flag, remove the flag. The location in the Compose
-    // file is shown instead.
+    // If the message starts with a command-line flag, remove the flag. The user is shown the
+    // location in the Compose file instead of the flag.
     const text = error.message.replace(/^--[^:]+: /, '')
     yield { place: there, message: own === undefined ? `${formatPlace(there)}: ${text}` : text }
   }

@@ -6,8 +6,8 @@
 //   { db: { condition: ..., required } }  mapping form of Compose
 //
 // Existing stack files may list missing services or contain cycles, so those cases normally cause
-// only a warning. As in Compose, they are errors if a service would have to wait forever for a
-// required dependency to become healthy or to complete.
+// only a warning. They cause an error if a service would have to wait forever for a required
+// dependency to become healthy or to complete. Compose reports an error in that situation too.
 
 import type { Dependency, DependencyCondition } from '../object/dependency.ts'
 import type { ComposeDependency, ComposeFile } from './compose-file.ts'
@@ -116,8 +116,8 @@ export function startOrder({ services }: Pick<ComposeFile, 'services'>): StartOr
 }
 
 /**
- * Sorts the services so that each follows its dependencies, and otherwise keeps the given order. If
- * there is a cycle, its edges are returned as `circle`.
+ * Sorts the services so that each service comes after its dependencies. Apart from that, the given
+ * order is kept. If there is a cycle, its edges are returned as `circle`.
  */
 function inOrder(
   names: readonly string[],
@@ -152,8 +152,8 @@ function inOrder(
 }
 
 /**
- * Reports whether another service waits for this service to complete. Such a service runs as a job
- * even if the file sets no mode.
+ * Reports whether another service waits for this service to complete. If so, this service runs as a
+ * job, even if the Compose file sets no mode.
  */
 export function isAwaitedToComplete(
   { services }: Pick<ComposeFile, 'services'>,

@@ -15,9 +15,9 @@ import { limits } from '../base/limits.ts'
 import { type Environment, substitute } from './interpolate.ts'
 
 /**
- * Returns the variables of an env file. A value can refer to variables defined earlier in the file,
- * but `env` takes precedence over those definitions. `earlier` holds the variables of `env` and of
- * the preceding env files. Definitions in `text` override those of the preceding files. Throws
+ * Returns the variables of an env file. A value can refer to other variables. Such a reference is
+ * looked up first in `env`, then in the earlier lines of `text`, and then in the preceding env
+ * files. `earlier` holds the variables of `env` and of the preceding env files. Throws
  * `invalid-argument` with the line number.
  */
 export function parseDotenv(

@@ -1,5 +1,5 @@
-// Lists the Compose options that are accepted but ignored because they have no meaning in a
-// cluster. A deployment names these options in a warning that uses Docker's wording.
+// Lists the Compose options that have no meaning in a cluster. They are accepted but ignored. A
+// deployment names these options in a warning that uses Docker's wording.
 
 import type { ComposeFile, ComposeService } from './compose-file.ts'
 import { isAwaitedToComplete } from './depends-on.ts'
@@ -31,8 +31,8 @@ const deprecated: Readonly<Record<string, string>> = {
 }
 
 /**
- * Returns the warnings about ignored options for deploying the file as `stack`, or '' if no option
- * is ignored.
+ * Returns warnings about the options that are ignored when the file is deployed as `stack`. Returns
+ * an empty string if no option is ignored.
  */
 export function ignoredOptions(file: ComposeFile, stack = ''): string {
   const services = Object.values(file.services)

@@ -84,7 +84,7 @@ function shortText(text: string): string {
   return JSON.stringify(text.length > textMax ? `${text.slice(0, textMax)}...` : text)
 }
 
-/** The maximum number of characters of a value that a message quotes. */
+/** A message quotes at most this many characters of a value. */
 const textMax = 80
 
 function notSet(names: readonly string[]): string {

@@ -26,7 +26,9 @@ const longEnvFile = table(
   { kept: ['required'], required: ['path'] },
 )
 
-/** Reads `env_file`, which is a path or a list of paths and mappings. */
+/**
+ * Reads `env_file`, which is a single path or a list. Each item of the list is a path or a mapping.
+ */
 export const envFiles: Reader<readonly (string | ComposeEnvFile)[]> = (value, spot) => {
   if (!Array.isArray(value)) return textOrList(value, spot)
   return list((item, here) => {

@@ -1,5 +1,6 @@
-// Identifies a location in a Compose file by the keys and indices that lead to it. Code in core
-// works only with these paths. The CLI, which parsed the text, maps them to line numbers.
+// Identifies a location in a Compose file by a path, which consists of the keys and indices that
+// lead to the location. Code in core works only with these paths. The CLI, which parsed the text,
+// maps the paths to line numbers.
 
 import { CodedError } from '../base/error.ts'
 

@@ -13,7 +13,7 @@ export interface ShortPort {
 }
 
 export interface ShortPorts {
-  /** The host address to listen on, or '' if none is given. */
+  /** The host address to listen on, or an empty string if none is given. */
   readonly ip: string
   readonly ports: readonly ShortPort[]
 }

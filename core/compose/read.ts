@@ -10,13 +10,17 @@ import { mergeFiles } from './merge.ts'
 import { type Finding, noFindings } from './place.ts'
 import { Cursor } from './reader.ts'
 
-/** A parsed file and its findings. The file must not be used if there are problems. */
+/**
+ * A parsed file, with the problems and warnings that were found in it. The file must not be used if
+ * there are problems.
+ */
 export interface ReadFile {
   readonly file: ComposeFile
   readonly problems: readonly Finding[]
   readonly warnings: readonly Finding[]
   /**
-   * Notes about the variables used at each path, which are appended to messages about that path.
+   * For each path, a note about the variables that are used there. The note is appended to messages
+   * about that path.
    */
   readonly variables: ReadonlyMap<string, string>
 }

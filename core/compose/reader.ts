@@ -220,7 +220,10 @@ export interface TableOptions {
    */
   readonly kept?: readonly string[]
   readonly required?: readonly string[]
-  /** Maps each unsupported field to the alternative that its error message suggests. */
+  /**
+   * Maps each unsupported field to an alternative. The error message for the field suggests that
+   * alternative.
+   */
   readonly refused?: Readonly<Record<string, string>>
   /**
    * Whether unknown fields cause a warning instead of an error. This is set for mappings in which
@@ -230,9 +233,9 @@ export interface TableOptions {
 }
 
 /**
- * Creates a reader for a mapping with a fixed set of fields. The result has the fields in the
- * table's order and omits empty fields. Extension fields (x-...) are allowed anywhere, and are kept
- * unchanged in sorted order.
+ * Creates a reader for a mapping with a fixed set of fields. The result omits empty fields, and has
+ * the other fields in the order in which they are defined. Extension fields (x-...) are allowed
+ * anywhere. They are sorted, and their values are kept unchanged.
  */
 export function table(
   fields: Readonly<Record<string, Reader>>,

@@ -21,8 +21,8 @@ interface Located {
 }
 
 /**
- * Removes from the earlier files every value that the file `later` resets. Returns the earlier
- * files followed by `later`.
+ * Finds the values that the file `later` resets, and removes them from the earlier files. Returns
+ * the earlier files followed by `later`.
  */
 export function applyResets<T extends Located>(
   earlier: readonly T[],
@@ -52,7 +52,7 @@ export function applyResets<T extends Located>(
   return [...rest, { ...later, file }]
 }
 
-/** Returns the paths below `top`, relative to `top`. */
+/** Returns the paths that are nested under `top`, with the prefix `top` removed. */
 export function placesBelow(
   places: readonly DocumentPath[],
   top: DocumentPath,
@@ -70,8 +70,8 @@ export function withoutPlaces<T>(value: T, places: readonly DocumentPath[]): Par
 function without(value: unknown, places: readonly DocumentPath[]): unknown {
   if (places.length === 0) return value
   const keys = new Set(places.filter(({ length }) => length === 1).flat())
-  // Some options can be written as a mapping but are stored as a list, so a key in the path must be
-  // matched against list items. Examples of such items are "db" in depends_on and "db:10.0.0.1" in
+  // Some options can be written as a mapping but are stored as a list. In that case, a key in the
+  // path must be matched against the list's items, such as "db" in depends_on or "db:10.0.0.1" in
   // extra_hosts.
   if (Array.isArray(value)) {
     return value.filter((item) => typeof item !== 'string' || !keys.has(item.replace(/:.*/, '')))
@@ -85,8 +85,8 @@ function without(value: unknown, places: readonly DocumentPath[]): unknown {
 
 /**
  * Returns the paths at which a document has false, 0, "" or an empty command. In Compose, these
- * values replace the value from an earlier file. Skep drops these values while parsing, so it gets
- * the same result by treating their paths as if they were tagged with !reset.
+ * values replace the value from an earlier file. Skep drops these values while parsing. To get the
+ * same result as Compose, Skep treats their paths as if they were tagged with !reset.
  */
 export function emptiedPlaces(written: unknown, read: unknown = {}): readonly DocumentPath[] {
   if (!isMapping(written) || !isMapping(read)) return []

@@ -21,8 +21,8 @@ export interface ResolveContext {
   readonly env: Environment
   /**
    * The process environment, without the variables from any env file. Defaults to `env`. If a
-   * service has a variable with an empty value, the value is looked up only in this environment.
-   * The result then matches `docker stack`, even if a `.env` file exists.
+   * service sets a variable to an empty string, that variable is looked up only in this
+   * environment. The result is then the same as with `docker stack`, even if a `.env` file exists.
    */
   readonly outside?: Environment
   /** The `NAME=value` lines of each env file and label file, by the file's `key`. */
@@ -35,8 +35,8 @@ export interface EnvFile {
   /** The absolute path of the file. */
   readonly path: string
   /**
-   * With `lines` and `raw`, each line is taken literally, as in `docker stack`. With `dotenv`,
-   * Compose's rules apply.
+   * With `lines` and `raw`, each line is taken literally, as in `docker stack`. With `dotenv`, the
+   * file is parsed with Compose's rules.
    */
   readonly syntax: 'lines' | 'raw' | 'dotenv'
   readonly isRequired: boolean
@@ -47,8 +47,8 @@ export function envFilesOf(file: ComposeFile, directory: string): readonly EnvFi
   const files = Object.values(file.services).flatMap(({ env_file = [], label_file = [] }) =>
     [...env_file, ...label_file.map(labelFile)].map((each) => envFileOf(each, directory)),
   )
-  // Required entries are sorted last, so they override optional entries for the same file. A file
-  // is therefore required if any service requires it.
+  // Required entries are moved to the end, so that they override optional entries for the same
+  // file. A file is therefore required if any service requires it.
   const sorted = files.toSorted((one, other) => Number(one.isRequired) - Number(other.isRequired))
   return [...new Map(sorted.map((each) => [each.key, each])).values()]
 }

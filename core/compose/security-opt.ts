@@ -65,7 +65,10 @@ export function securityPrivileges(
   return privileges
 }
 
-/** Returns the path of the seccomp profile that an option names, if it names one. */
+/**
+ * Returns the path of the seccomp profile in an option, or undefined if the option specifies no
+ * profile.
+ */
 export function profilePath(option: string): string | undefined {
   const wish = parseSecurityOption(option)
   return wish.type === 'seccomp' && wish.mode === 'custom' ? wish.path : undefined

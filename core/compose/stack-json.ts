@@ -23,7 +23,10 @@ export function stackLabels(stack: string, labels: Texts = {}): Texts {
   return { ...labels, [namespaceLabel]: stack }
 }
 
-/** Returns an object's name in the cluster, which is its explicit `name` or else "STACK_KEY". */
+/**
+ * Returns an object's name in the cluster. This is the object's explicit `name` if it has one.
+ * Otherwise it is the stack name and the key, joined by an underscore.
+ */
 export function scopedName(
   stack: string,
   key: string,

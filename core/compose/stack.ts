@@ -50,8 +50,8 @@ export interface StackObject {
 }
 
 /**
- * Returns the networks that the services use, split into networks to create and names of external
- * networks.
+ * Returns the networks that the services use, in two groups: the networks that must be created, and
+ * the names of the external networks.
  */
 export function stackNetworks(
   stack: string,
@@ -133,7 +133,7 @@ export interface ServiceContext {
   readonly stack: string
   readonly file: ComposeFile
   /**
-   * The names and IDs that the secrets and configs have in the cluster, by their keys in the
+   * The name and ID that each secret or config has in the cluster, indexed by its key in the
    * Compose file.
    */
   readonly secrets: ReadonlyMap<string, NamedId>
@@ -246,9 +246,9 @@ function dependencies(key: string, { stack, file }: ServiceContext): string {
 }
 
 /**
- * Translates an HTTPS label of the form `secret:KEY` to use the secret's name in the cluster. That
- * name refers to the newest version of the secret. Returns '' if the label does not name a secret
- * that the Compose file defines.
+ * Translates an HTTPS label of the form `secret:KEY`, replacing KEY with the name that the secret
+ * has in the cluster. That name refers to the newest version of the secret. Returns an empty string
+ * if the label does not name a secret that the Compose file defines.
  */
 function hostSecret({ deploy }: ComposeService, { stack, file }: ServiceContext): string {
   const https = hostRoutesOf(deploy?.labels ?? {})[0]?.https
@@ -402,7 +402,7 @@ function healthCheck(check: HealthCheck, place: DocumentPath): Json {
 
 /**
  * Returns the restart policy from `deploy.restart_policy`, or else from `restart`. As in Compose, a
- * job that other services wait for is not restarted by default. If such a job were restarted
+ * job is not restarted by default if other services wait for it. If such a job were restarted
  * indefinitely, its failure would never be reported.
  */
 function restartPolicy(

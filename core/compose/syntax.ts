@@ -212,8 +212,8 @@ function warnOfAddress(
 const fileMode: Reader<number> = (value, spot) => {
   if (typeof value === 'string') {
     // A file mode that comes from a variable is a string, and `docker stack` parses that string as
-    // a decimal number. Existing setups therefore use 256 for 0400 and 420 for 0644, and these
-    // values must keep working.
+    // a decimal number. Existing setups therefore write 256 to mean 0400, and 420 to mean 0644.
+    // These values must keep working.
     const isDecimal = /^[2-5]\d\d$/.test(value) && !/^[45][04-7]{2}$/.test(value)
     if (isDecimal && Number(value) >= 0o400 && Number(value) <= 0o777) return Number(value)
     const digits = /^(?:0o)?([0-7]{1,5})$/.exec(value)?.[1]

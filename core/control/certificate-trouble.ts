@@ -167,8 +167,8 @@ function formatHours(hours: number): string {
 }
 
 /**
- * Diagnoses a failed ACME challenge. Returns undefined for other problems, or if DNS and the node
- * addresses do not explain the failure.
+ * Diagnoses a failed ACME challenge. Returns undefined if the problem is not a failed challenge.
+ * Also returns undefined if DNS and the node addresses do not explain the failure.
  */
 function failedChallenge(view: View, name: string, fault: Problem): Diagnosis | undefined {
   const { problem, detail } = fault

@@ -49,8 +49,8 @@ export type CertificateJob = { readonly id: string } & (
    */
   | ({ readonly type: 'sign'; readonly name: string; readonly root: HostRoot } & Validity)
   /**
-   * Parses a certificate secret and submits `certificate.inspected`. Core then checks the names and
-   * dates.
+   * Parses a certificate secret and submits `certificate.inspected`. The code in core/ then checks
+   * the certificate's names and dates.
    */
   | {
       readonly type: 'inspect-secret'

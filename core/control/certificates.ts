@@ -27,8 +27,8 @@ export interface CertificateContext {
   /** The managers that the leader can reach, including the leader itself. */
   readonly managers: readonly NodeId[]
   /**
-   * Reports whether the manager has the log entry with this index. If absent, all managers are
-   * assumed to have it.
+   * Reports whether the manager has the log entry with this index. If this function is absent, all
+   * managers are assumed to have the entry.
    */
   readonly hasEntry?: (manager: NodeId, index: number) => boolean
   /**
@@ -50,12 +50,16 @@ interface Pass extends CertificateContext {
  */
 export const silenceMs = stepTimeoutMs + 30_000
 /**
- * Another manager takes over a certificate attempt if the assigned manager has not stored the
- * attempt's Raft log entry after this long. The assigned manager's disk may be full or stuck.
+ * The time limit for the assigned manager to store the Raft log entry of a certificate attempt.
+ * After this time, another manager takes over the attempt, because the assigned manager's disk may
+ * be full or stuck.
  */
 const lagMs = 5_000
 const rootLifeMs = 365 * dayMs
-/** Certificates are backdated by this much, for clients whose clocks are behind. */
+/**
+ * The validity period of a certificate starts this far in the past, so that clients whose clocks
+ * are behind accept the certificate.
+ */
 const backdatedMs = dayMs
 /** A clock that shows a time before 2026-01-01 has not been set. */
 const plausibleMsMin = 1_767_225_600_000
@@ -150,10 +154,10 @@ function followTrouble({ draft, wallMs }: Pass, certificate: Certificate): Certi
 }
 
 /**
- * Marks a certificate for an IP address as expired. These certificates last six days, so they can
- * expire while the cluster is offline. Nodes stop serving an expired certificate only after a
- * renewal has also failed. If the clock turns out to have been wrong, the certificate is served
- * again.
+ * Marks the certificate of an IP address as expired. Such certificates are valid for six days, so
+ * they can expire while the cluster is offline. Nodes stop serving an expired certificate only
+ * after a renewal has also failed. If the clock turns out to have been wrong, the certificate is
+ * served again.
  */
 function followEnd({ wallMs, wake }: Pass, certificate: Certificate): Certificate {
   const { name, issued, trouble } = certificate
@@ -207,7 +211,10 @@ function wholeSeconds(ms: number): number {
   return Math.max(0, Math.floor(ms / 1000) * 1000)
 }
 
-/** Restarts the assigned manager's progress timeout, because the manager has new work. */
+/**
+ * Restarts the progress timeout of the manager that is assigned to the certificate, because that
+ * manager has new work.
+ */
 function withNewWork({ wallMs }: Pass, certificate: Certificate): Certificate {
   const { manager } = certificate
   return manager === undefined
@@ -308,8 +315,8 @@ export function dueAtMs(
 }
 
 /**
- * Cleans up certificates that no service uses. Data from the CA is kept until it expires, in case a
- * service uses the host name again.
+ * Cleans up certificates that no service uses. Data from the CA is kept until that data expires, in
+ * case a service uses the host name again.
  */
 function retire({ draft, wallMs, wake }: Pass, certificates: readonly Certificate[]): void {
   const byEnd = certificates

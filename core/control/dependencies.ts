@@ -1,6 +1,6 @@
 // Decides whether a service's dependencies (label skep.depends-on) are satisfied, and what the
-// service's tasks are waiting for. slots.ts uses this for new tasks, handover.ts for waiting tasks,
-// and order.ts for rolling updates.
+// service's tasks are waiting for. slots.ts uses this file for new tasks, handover.ts for waiting
+// tasks, and order.ts for rolling updates.
 //
 // A service version that has never run waits for its required dependencies indefinitely. In all
 // other cases, a task waits only while the dependency is about to become ready, so the dependency
@@ -43,8 +43,8 @@ interface DependencyState {
  */
 const patienceMs = 60_000
 /**
- * How long dependent services wait for a task that is starting or is waiting for its own
- * dependencies. The task's health check or dependencies normally finish sooner.
+ * How long dependent services wait for a task that is starting, or that is waiting for its own
+ * dependencies. Normally the task becomes healthy, or its dependencies become ready, in less time.
  */
 const longPatienceMs = 600_000
 /** After this many consecutive failures, a task is no longer expected to start. */
@@ -159,8 +159,8 @@ function dependencyStateOf(
   )
   if (condition === 'completed' ? isComplete(service, tasks, reached) : reached.length > 0) {
     if (condition === 'completed' || reached.some((task) => isCertain(pass, task))) return undefined
-    // The task's node may have rebooted without having reported that to this leader yet, so check
-    // again soon.
+    // Check again soon. The task's node may have rebooted, and this leader may not have received
+    // that report yet.
     pass.wake(pass.draft.nowMs + lookMs)
     return { isComing: true, isFailing: false }
   }
@@ -185,8 +185,8 @@ function hasReached(service: Service, task: Task, condition: DependencyCondition
 }
 
 /**
- * Reports whether an update is about to replace the task. Dependent services wait for the
- * replacement. For example, a migration must not start against a database task that is about to be
+ * Reports whether an update is about to replace the task. Services that depend on the task wait for
+ * its replacement. For example, a migration must not start while its database task is about to be
  * stopped.
  */
 function isBeingReplaced({ spec, updateStatus }: Service, task: Task): boolean {
@@ -263,8 +263,8 @@ function activeUntilMs({ createdAtMs, status: { state }, hold, restarts }: Task)
 }
 
 /**
- * Returns the time at which other services stop waiting for this task, if their dependency on it is
- * optional. Returns 0 for a task that keeps failing.
+ * Returns the time at which services with an optional dependency on this task stop waiting for it.
+ * Returns 0 for a task that keeps failing.
  */
 export function expectedUntilMs(task: {
   readonly sinceMs: number

@@ -25,8 +25,8 @@ export function evictTasks(pass: ControlPass, service: Service): void {
 }
 
 /**
- * The number of replacements that can fail on other nodes (for example, because the image is
- * missing) before the evicted task is stopped anyway.
+ * The evicted task is stopped anyway after this many replacements have failed on other nodes, for
+ * example because the image is missing.
  */
 const triesMax = 3
 
@@ -44,8 +44,8 @@ function evict(
   // evicted global task therefore stops without waiting for a replacement.
   const working = slot.number === 0 ? undefined : servingOf(service, unwelcome, pass.draft.nowMs)
   const welcome = slot.active.filter((task) => !unwelcome.includes(task) && !isHeldNewVersion(task))
-  // A task of a newer version does not count as a replacement if it cannot be scheduled, because
-  // the cause may be a mistake in the new spec.
+  // An unschedulable task of a newer spec version does not count as a replacement, because the new
+  // spec may contain a mistake.
   const next =
     welcome.findLast((task) => !isUnschedulable(pass, task)) ??
     welcome.findLast((task) => working === undefined || task.specVersion === last?.specVersion)
@@ -82,9 +82,9 @@ function orphanLost(pass: ControlPass, service: Service): void {
     const node = pass.draft.get('node', task.nodeId)
     if (node !== undefined && node.status.state !== 'down') continue
     if (node !== undefined && isLeased(task)) {
-      // The node is connected but cannot stop containers. This task must stop when the node's lease
-      // expires, but it may still be running. It must therefore not be marked as orphaned and
-      // replaced.
+      // Do not mark this task as orphaned, and do not replace it, because it may still be running.
+      // The task must stop when the node's lease expires, but the node cannot stop containers,
+      // although it is connected.
       if (node.status.downAtMs === undefined) continue
       const dueMs = replaceableAtMs(task, node.status.downAtMs)
       if (pass.draft.nowMs < dueMs) {

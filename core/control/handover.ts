@@ -38,8 +38,8 @@ import { nextStateOf, provedAtMs, servingOf, updateConfigOf } from './update-set
 
 /**
  * The longest time that a replacement task waits for other tasks. There are two reasons to wait.
- * Other tasks may be about to free resources, or they may need time to start serving before this
- * task's predecessor is stopped.
+ * Other tasks may be about to free resources. They may also need time to start serving before the
+ * predecessor of the waiting task is stopped.
  */
 const otherTasksWaitMsMax = 15_000
 
@@ -118,13 +118,14 @@ function isHeld(
   const wait = findWait(pass, service, task.hold.isAgain)
   const { hold, status, ...rest } = task
   if (wait !== undefined) {
-    // Until the task is ready, its status shows its own progress instead of the wait message.
+    // Until the task is ready, its status shows the task's own progress. The message that says what
+    // the task is waiting for is shown only afterwards.
     if (status.state === 'ready' && status.error !== wait.text) {
       pass.draft.put<Task>({ ...task, status: { ...status, error: wait.text } })
     }
-    // If the previous task could not be prepared, this task's preparation (pulling the image and
-    // creating the container) is delayed until `startAtMs`. After that time, let the preparation
-    // begin even though the task is still waiting for dependencies.
+    // Once `startAtMs` has passed, let the task's preparation (pulling the image and creating the
+    // container) begin, even though the task is still waiting for dependencies. The preparation was
+    // delayed until `startAtMs` if the previous task could not be prepared.
     const { isHeldBack, startAtMs = 0, ...due } = task
     if (isHeldBack === true && startAtMs > pass.draft.nowMs) pass.wake(startAtMs)
     else if (isHeldBack === true) pass.draft.put<Task>(due)
@@ -166,7 +167,7 @@ function waitsForOtherSlot(
 }
 
 /**
- * Reports whether `other` is a successor of the task that does not conflict with it. There is no
+ * Reports whether `other` is a successor of `task` and does not conflict with `task`. There is no
  * conflict if `other` is not running yet, or if both tasks are allowed to run at the same time.
  */
 function isAhead(service: Service, { tasks }: TaskSlot, other: Task, task: Task): boolean {
@@ -203,8 +204,8 @@ function endReplaced(
 }
 
 /**
- * Stops tasks that were still waiting for dependencies when a newer version arrived. Returns true
- * if there were any.
+ * Stops tasks that were still waiting for dependencies when a newer version of the service arrived.
+ * Returns true if there were any such tasks.
  */
 function dropOutdated(pass: ControlPass, { active }: TaskSlot, newest: Task): boolean {
   const outdated = active.filter((task) => task !== newest && isHeldNewVersion(task))
@@ -229,8 +230,8 @@ function dropUnschedulable(pass: ControlPass, { active }: TaskSlot, newest: Task
 }
 
 /**
- * Removes an unschedulable replacement if the old task is running or starting again, and therefore
- * needs no replacement.
+ * Removes a replacement task that cannot be scheduled, if the old task is running or starting
+ * again. The old task then no longer needs a replacement.
  */
 function dropNeedless(pass: ControlPass, slot: TaskSlot, newest: Task): boolean {
   const { specVersion } = newest

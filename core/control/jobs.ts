@@ -5,8 +5,8 @@
 //   replicated-job  slots 1 to totalCompletions, at most maxConcurrent of them at a time
 //   global-job      one task on every eligible node
 //
-// A slot is finished when its task has completed, or has failed and may not be restarted. Tasks of
-// an earlier iteration are stopped before their slots are reused.
+// A slot is finished when its task has completed, or when its task has failed and is not allowed to
+// restart. Tasks of an earlier iteration are stopped before their slots are reused.
 
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
@@ -60,7 +60,8 @@ export function runSchedule(pass: ControlPass, service: Service): void {
     pass.wake(job.nextRunMs)
     return
   }
-  // The previous run is still active. This controller runs again when one of its tasks finishes.
+  // The job's previous run is still active. This controller is called again when a task of that run
+  // finishes.
   if (pass.draft.tasksOfService(service.id).some(isActive)) return
   const next = nextRunMs(spec.labels, pass.draft)
   // This leader does not know the job's time zone. The job is not started until a manager with

@@ -15,8 +15,9 @@ import { isActive, isDirty } from './slots.ts'
 import { isUnderWay, pauseUpdate, stopUpdate } from './update.ts'
 
 /**
- * Runs one controller pass for a service. It does nothing unless the service has tasks that are
- * waiting for dependencies, which is rare.
+ * Halts the service's update if one of its dependencies is failing, and resumes the update when the
+ * dependency no longer fails. This is rarely needed, because it concerns only services whose tasks
+ * are waiting for dependencies.
  */
 export function haltOnFailedDependency(pass: ControlPass, service: Service): void {
   const { updateStatus: status, ...rest } = service

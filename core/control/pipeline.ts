@@ -49,8 +49,7 @@ export function runControllers(
     readonly random: Random
     readonly wake: (service: ServiceId, atMs: number) => void
     /**
-     * Reports whether this leader has heard from the node. By default, every node counts as heard
-     * from.
+     * Reports whether this leader has heard from the node. The default returns true for every node.
      */
     readonly isHeard?: (node: NodeId) => boolean
   },

@@ -12,7 +12,7 @@ import { hasCompleted, isActive, slotsOf, type TaskSlot } from './slots.ts'
 import { isUnderWay } from './update.ts'
 
 /**
- * Deletes the finished tasks of a service that are no longer needed. It also handles removed
+ * Deletes a service's finished tasks if those tasks are no longer needed. Also handles removed
  * services whose tasks are still stopping.
  */
 export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
@@ -46,8 +46,8 @@ function hasLostSlot(view: View, service: Service | undefined, task: Task): bool
 }
 
 /**
- * The number of tasks that are kept for a slot (replica) while controllers still need to count its
- * failures. This number applies even if the history limit is lower.
+ * The number of tasks that are kept for a slot (replica) while controllers still need to count the
+ * slot's failures. This number applies even if the history limit is lower.
  */
 const triesKept = 5
 
@@ -69,9 +69,9 @@ function isCounted(service: Service | undefined, task: Task): boolean {
 }
 
 /**
- * Reports whether no node can be running the task, because it has finished, was never scheduled, or
- * its node was removed. A task that may still run on an unreachable node is kept, so that its
- * network addresses stay reserved.
+ * Reports whether it is certain that no node is running the task. This is the case if the task has
+ * finished, if it was never scheduled, or if its node was removed. A task that might still run on
+ * an unreachable node is kept, so that its network addresses stay reserved.
  */
 function isGone(view: View, task: Task): boolean {
   if (task.networks.length > 0 && holdsAddresses(view, task)) return false

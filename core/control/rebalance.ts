@@ -1,6 +1,6 @@
-// This controller moves a service's tasks to nodes that have fewer of them, after a node has joined
-// or returned. The controller runs continuously for services with the label skep.rebalance=true.
-// For other services, it runs once for each request.
+// After a node has joined or returned, this controller moves a service's tasks to nodes that have
+// fewer tasks of that service. The controller runs continuously for services with the label
+// skep.rebalance=true. For other services, it runs once for each request.
 //
 //   n1: 1 2 3 4   n2: -      ->   n1: 1 2 3   n2: 4   ->   n1: 1 2   n2: 3 4
 //
@@ -24,8 +24,8 @@ import { nextStateOf } from './update-settings.ts'
 const settledMs = 30_000
 
 /**
- * Runs the rebalancing controller once for a replicated service that has rebalancing enabled or
- * requested.
+ * Runs the rebalancing controller once for a replicated service for which rebalancing is enabled or
+ * has been requested.
  */
 export function rebalanceTasks(pass: ControlPass, service: Service): void {
   if (service.spec.mode.type !== 'replicated' || !isRebalanced(service)) return

@@ -15,7 +15,10 @@ import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { hasCompleted, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
 
-/** A task that ran for this long counts as stable, and its failure resets the backoff. */
+/**
+ * A task that has run for at least this long counts as stable. The failure of a stable task resets
+ * the backoff.
+ */
 export const stableMs = 30_000
 /** The maximum backoff delay. A restart policy may still specify a longer delay. */
 export const delayMsMax = 60_000
@@ -47,9 +50,9 @@ export function restartTasks(pass: ControlPass, service: Service): void {
 }
 
 /**
- * Reports whether the exited task needs no restart because the task `other` is serving or about to
- * serve. A task that was serving is restarted even while a newer version is pending, because that
- * version may never start.
+ * Reports whether the exited task needs no restart, which is the case if the task `other` is
+ * serving or about to serve. A task that was serving is restarted even while a task of a newer
+ * version is pending, because the newer task may never start.
  */
 function canFollow(other: Task, task: Task): boolean {
   const { state } = other.status
@@ -59,15 +62,15 @@ function canFollow(other: Task, task: Task): boolean {
   // replacement may have a newer version. The creation time is therefore checked too.
   const isReplacement =
     other.specVersion <= task.specVersion || other.createdAtMs >= task.status.atMs
-  // A new service version that waits for dependencies may never start, so the exited task must be
-  // restarted to serve requests in the meantime.
+  // The new version of a service may never start if it is waiting for dependencies. The exited task
+  // must therefore be restarted, so that it serves requests in the meantime.
   if (isHeldNewVersion(other)) return isHeldNewVersion(task)
   return !hasServed || isReplacement || state === 'ready' || state === 'running'
 }
 
 /**
- * Creates a replacement for an exited task if its restart policy allows it. Returns true if a task
- * was created.
+ * Creates a replacement for an exited task if the restart policy allows a restart. Returns true if
+ * a task was created.
  */
 function replaceTask(
   pass: ControlPass,
@@ -129,15 +132,15 @@ export interface RestartDecision {
 }
 
 /**
- * Applies an exited task's restart policy (RestartPolicy in the Docker API) to its slot's restart
- * history.
+ * Decides whether to restart an exited task, based on its restart policy (RestartPolicy in the
+ * Docker API) and the restart history of its slot.
  */
 export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const policy = fullRestart(task.spec.restart)
   const before = task.restarts ?? { count: 0, failures: 0 }
   const ranMs = task.status.atMs - (task.status.runningSinceMs ?? task.status.atMs)
-  // It does not count as a failure of the task if its node was lost, or if the task was stopped
-  // because the node's lease expired.
+  // A task does not count as failed if its node was lost, or if the task was stopped because the
+  // node's lease expired.
   const isLost = task.status.state === 'orphaned' || task.status.state === 'shutdown'
   const inARow = ranMs >= stableMs ? 0 : before.failures
   const failures = isLost ? 0 : inARow

@@ -20,9 +20,9 @@ export interface SlotSummary {
    */
   readonly isProvedElsewhere: (task: Task) => boolean
   /**
-   * Reports whether this slot (replica) is the last one that can serve requests. This is the case
-   * if its task is serving or starting, and no other slot will keep serving. The task must then not
-   * stop until the other slots are serving again.
+   * Reports whether this slot (replica) is the last one that can serve requests. A slot is the last
+   * one if its task is serving or starting, and no other slot will keep serving. In that case, the
+   * task must not stop until the other slots are serving again.
    */
   readonly isLastToStay: (slot: TaskSlot) => boolean
   /** Records that the slot's task will stop before its successor starts. */

@@ -29,7 +29,10 @@ export interface TaskSlot {
    * therefore precedes its successor.
    */
   readonly tasks: readonly Task[]
-  /** The tasks that should be alive and have not finished, in the same order as `tasks`. */
+  /**
+   * The tasks that are meant to be running and have not finished. They are in the same order as in
+   * `tasks`.
+   */
   readonly active: readonly Task[]
 }
 
@@ -67,7 +70,7 @@ function byAge(a: Task, b: Task): number {
   return a.specVersion - b.specVersion || a.createdAtMs - b.createdAtMs || (a.id < b.id ? -1 : 1)
 }
 
-/** Reports whether the task should be alive and has not finished. */
+/** Reports whether the task has not finished and is not supposed to stop. */
 export function isActive(task: Task): boolean {
   return isWanted(task) && !isEnded(task.status.state)
 }
@@ -187,8 +190,9 @@ function holdOf(
   const isBack = /^rollback/.test(service.updateStatus?.state ?? '')
   const isSame = (task: Task): boolean =>
     specVersion === undefined ? !isDirty(service, task) : task.specVersion === specVersion
-  // A service version counts as having run once one of its containers has started, even if the
-  // container never became healthy. By then, the version has already replaced the previous version.
+  // A service version is considered to have run as soon as one of its containers has started, even
+  // if the container never became healthy. At that point, the version has already replaced the
+  // previous version.
   const hasRun = ({ status, hold }: Task): boolean =>
     status.container !== undefined || hold?.isAgain === true
   const iteration = service.job?.iteration

@@ -43,11 +43,11 @@ export function putSpec(
       }),
     },
     ...defined({ previousSpec }),
-    // If the change affects no existing task (labels, replica count), the status of an unfinished
-    // update is kept. The status of a finished update is cleared, because waiting clients would
-    // mistake that status for the result of this change. The status of a paused update is also
-    // cleared if the spec is identical, because Docker users resume an update by sending the same
-    // spec again.
+    // Keep the status of an unfinished update if the change affects no existing task, for example
+    // if only labels or the replica count change. The status of a finished update is cleared,
+    // because waiting clients would mistake that status for the result of this change. The status
+    // of a paused update is also cleared if the spec is identical, because Docker users resume an
+    // update by sending the same spec again.
     ...(!isTaskChange(service.spec, spec) &&
     isOpen(service.updateStatus) &&
     !(/paused$/.test(service.updateStatus.state) && equal(service.spec, spec))

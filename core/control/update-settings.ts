@@ -43,9 +43,9 @@ export function servingOf(
 }
 
 /**
- * Returns the desired state for a replacement task: `running` to start it alongside its
- * predecessor, or `ready` to make it wait for the predecessor to stop. A task always waits if it
- * depends on its node's lease or writes to volumes.
+ * Returns the desired state for a replacement task. With `running`, the task starts alongside its
+ * predecessor. With `ready`, the task waits for its predecessor to stop. The result is always
+ * `ready` if the task needs its node's lease or needs exclusive write access to its volumes.
  */
 export function nextStateOf(service: Service): 'running' | 'ready' {
   const { labels: serviceLabels, task: spec } = service.spec

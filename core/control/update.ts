@@ -41,17 +41,18 @@ interface Progress {
    */
   readonly moving: readonly TaskSlot[]
   /**
-   * The tasks of the newest spec that exited within the monitoring period, at most one per slot.
+   * The tasks that have the newest spec and exited within the monitoring period. At most one task
+   * per slot is listed.
    */
   readonly failed: readonly Task[]
   /**
-   * The tasks of the slots in which a task of the newest spec is still within its monitoring
-   * period.
+   * The tasks of all slots that are being monitored. A slot is monitored while it has a task with
+   * the newest spec whose monitoring period has not ended.
    */
   readonly watched: readonly Task[]
   /**
-   * Unschedulable tasks of the newest spec whose slot has no running task. They do not block the
-   * update.
+   * The tasks that have the newest spec, cannot be scheduled, and are in a slot without a running
+   * task. They do not block the update.
    */
   readonly placeless: readonly Task[]
   readonly slotCount: number
@@ -64,8 +65,8 @@ interface Progress {
  */
 const placeMsMax = 30_000
 /**
- * How long a replacement task may stay unschedulable if it will fit on a node as soon as the old
- * task stops. This limit is longer than `placeMsMax`.
+ * The maximum time that a replacement task may stay unschedulable while it is only waiting for the
+ * old task to stop and free its place on a node. This limit is longer than `placeMsMax`.
  */
 const turnMsMax = 300_000
 
@@ -364,7 +365,7 @@ export function stopUpdate(pass: ControlPass, service: Service, reason: StopReas
   pass.wake(pass.draft.nowMs)
 }
 
-/** Pauses the update, regardless of the failure action. */
+/** Pauses the update, regardless of the service's configured failure action. */
 export function pauseUpdate(
   pass: ControlPass,
   service: Service,
@@ -384,9 +385,9 @@ export function pauseUpdate(
 }
 
 /**
- * Stops the tasks of the failed spec in slots where an older task is still serving. They must be
- * stopped immediately. Otherwise the rollback would judge them by its own monitoring period, and
- * might count them as healthy.
+ * Stops the tasks of the failed spec in slots where an older task is still serving. The tasks of
+ * the failed spec must stop immediately. Otherwise they would be judged by the rollback's
+ * monitoring period, and might count as healthy.
  */
 function endTrials(pass: ControlPass, service: Service): void {
   for (const { active } of slotsOf(pass.draft.tasksOfService(service.id))) {

@@ -1,5 +1,5 @@
 // Maintains the managers' record of where volumes are stored. Until all managers support this
-// record, tasks are scheduled without regard to their volumes.
+// record, the scheduler ignores the volumes of tasks.
 
 import { limits } from '../base/limits.ts'
 import type { Node } from '../object/node.ts'
@@ -64,10 +64,10 @@ export function endOtherWriters(pass: ControlPass, service: Service): void {
 }
 
 /**
- * Updates volume locations when a node is removed. Volumes that tasks have used stay recorded,
- * because their data may still be needed. If the same machine has rejoined the cluster as a new
- * node, its volumes are recorded on the new node. Volumes used only by global services are
- * forgotten, because a global service's slot is removed together with its node.
+ * Updates volume locations when a node is removed. A volume that tasks have used stays recorded,
+ * because its data may still be needed. If the same machine has rejoined the cluster as a new node,
+ * the machine's volumes are recorded on the new node. Volumes that only global services have used
+ * are forgotten, because the slot of a global service is removed together with the node.
  */
 export function releaseNodeVolumes(draft: Draft, node: Node): void {
   const isOnlyGlobal = globalPlacesOn(draft, node)
@@ -93,15 +93,15 @@ export function releaseNodeVolumes(draft: Draft, node: Node): void {
 }
 
 /**
- * Returns a predicate that selects the node's volumes that only global services use or are waiting
- * to use.
+ * Returns a predicate that selects the node's volumes that belong only to global services. A volume
+ * also belongs to a service that is still waiting to use it.
  */
 function globalPlacesOn(view: View, node: Node): (name: string, place: VolumePlace) => boolean {
   const namesOf = (tasks: readonly Task[]): ReadonlySet<string> =>
     new Set(tasks.flatMap((task) => volumesOn(node, task).map(({ name }) => name)))
   const ofGlobal = namesOf(view.tasksOfNode(node.id).filter(({ slot }) => slot === 0))
-  // A volume's `slots` field lists only writers. To find the tasks that only read the volume too,
-  // check the tasks themselves.
+  // A volume's `slots` field lists only the slots that write to the volume. Check the tasks
+  // themselves, so that read-only users of the volume are also found.
   const ofReplicas = namesOf(view.all('task').filter(({ slot }) => slot !== 0))
   const ownSlot = `.${slotKey({ slot: 0, nodeId: node.id })}`
   return (name, { slots }) =>

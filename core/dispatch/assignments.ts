@@ -42,8 +42,8 @@ export function completeAssignments(
 
 /**
  * Returns the incremental assignments for each node that has a session. `view` must already include
- * the applied changes. The given changes to overlay networks and to sites (host names) are merged
- * into the result.
+ * the applied changes. The caller also passes the changes to overlay networks and sites (host
+ * names), and these are merged into the result.
  */
 export function assignmentChanges(
   view: View,

@@ -40,7 +40,9 @@ export function fileReferences(
   ]
 }
 
-/** Returns the IDs of the secrets and configs that the starting and running tasks need. */
+/**
+ * Returns the IDs of the secrets and configs that are needed by tasks that are starting or running.
+ */
 export function neededFiles(tasks: Iterable<Task>): ReadonlySet<FileId> {
   const needed = new Set<FileId>()
   for (const task of tasks) {

@@ -7,13 +7,13 @@
 //            slot                                              slot
 //   node          beat ------------------------------------> beat        later heartbeats are sent earlier
 //
-// This is only an optimization, and a node that does not support it keeps its own schedule. Large
-// clusters have no slot. Their many heartbeats keep the caches warm anyway, and would stall the
-// leader if they arrived together.
+// The alignment is only an optimization, and a node that does not support it keeps its own
+// schedule. Large clusters have no slot. Their many heartbeats keep the caches warm anyway, and
+// would stall the leader if they arrived together.
 
 /**
- * The leader asks nodes to send their heartbeats at a common moment (the slot) only while at most
- * this many nodes have a session.
+ * The maximum number of node sessions for which the leader asks nodes to send their heartbeats at a
+ * common moment (the slot). With more sessions, there is no slot.
  */
 export const slotSessionsMax = 32
 
@@ -36,8 +36,9 @@ export function sinceSlotMs(nowMs: number, slotAtMs: number, heartbeatMs: number
 /**
  * Returns the delay, in whole milliseconds, between a heartbeat sent now and the next heartbeat.
  * The delay moves the heartbeats toward the slot, which is the moment that the leader has
- * requested. A node that sends slightly too early waits a little longer. Any other node shortens
- * its interval, because a much longer interval could get the node marked down.
+ * requested. A node that sends slightly before the slot waits a little longer. Any other node
+ * shortens its interval, because the leader could mark a node as down if its interval were much
+ * longer.
  */
 export function heartbeatPauseMs(nowMs: number, slotAtMs: number, heartbeatMs: number): number {
   const lateMs = sinceSlotMs(nowMs, slotAtMs, heartbeatMs)

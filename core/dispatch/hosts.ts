@@ -32,8 +32,8 @@ import type { View } from '../store/view.ts'
 import { packSites, type RouteToService, type Site, type SiteChange } from './sites.ts'
 
 /**
- * A site (host name) with all its routes, and the constraints that select the nodes that serve
- * them.
+ * A site (host name) with all its routes. It includes the constraints that select which nodes serve
+ * these routes.
  */
 interface PlacedSite {
   readonly site: Site
@@ -45,7 +45,7 @@ interface PlacedSite {
 
 type PlacedSites = ReadonlyMap<string, PlacedSite>
 
-/** The object kinds for which a change to one object can affect every site (host name). */
+/** A change to a single object of one of these kinds can affect every site (host name). */
 const commonKinds: ReadonlySet<string> = new Set(['cluster', 'secret'])
 const noChanges: ReadonlyMap<NodeId, SiteChange> = new Map()
 
@@ -137,8 +137,8 @@ function changedNames(before: PlacedSites, after: PlacedSites): readonly string[
 }
 
 /**
- * Returns the changed nodes as they were before these changes. The value is undefined for a new
- * node.
+ * Returns the earlier version of each node that these changes modify. The value is undefined for a
+ * new node.
  */
 function firstStates(applied: readonly Applied[]): ReadonlyMap<NodeId, Node | undefined> {
   const first = new Map<NodeId, Node | undefined>()
@@ -151,8 +151,8 @@ function firstStates(applied: readonly Applied[]): ReadonlyMap<NodeId, Node | un
 }
 
 /**
- * Builds the sites for all host names. If `only` is given, only the host names listed there are
- * rebuilt, and the other sites in `only` are reused.
+ * Builds the sites for all host names. If `only` is given, only the sites for `only.names` are
+ * rebuilt, and the other sites are taken from `only.sites`.
  */
 function placeSites(
   view: View,

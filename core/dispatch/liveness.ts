@@ -33,7 +33,10 @@ export interface LivenessVerdict {
 }
 
 const graceMsMax = 60_000
-/** The time in which an extension of a node's grace period shrinks by half. */
+/**
+ * The half-life of an extension of a node's grace period. After this time, the extension has shrunk
+ * by half.
+ */
 const forgiveMs = 30 * 60_000
 /**
  * Nodes that stop responding within this time of each other are treated as part of the same
@@ -43,9 +46,10 @@ const togetherMs = 3_000
 const unknownMs = 15_000
 /**
  * When one node's grace period expires, other silent nodes may be part of the same failure. A node
- * is counted if it has been silent for this many heartbeat periods. The value allows for nodes that
- * were disconnected at the same moment: their last heartbeats can be up to one period apart, or
- * slightly more on a busy machine.
+ * counts as part of that failure if it has been silent for this many heartbeat periods. The value
+ * takes into account that nodes send heartbeats at different times. If two nodes were disconnected
+ * at the same moment, their last heartbeats can be up to one period apart, or slightly more on a
+ * busy machine.
  */
 const lostHeartbeats = 1.75
 /**
@@ -99,7 +103,7 @@ interface Watched {
 
 /** Describes one run of a node's agent. */
 export interface AgentStart {
-  /** An ID that is the same for all sessions of this run. */
+  /** An ID that is the same for all sessions of one run of the agent. */
   readonly incarnation: string
   /** The CPU time that the agent needed to start. */
   readonly startCpuMs?: number
@@ -116,12 +120,11 @@ export class Liveness {
    */
   #dueAtMs: number | undefined
   #usualMs = 0
-  /**
-   * The time of the most recent reconnection among the nodes that this new leader was waiting for.
-   */
+  /** The last time at which an awaited node reconnected to this new leader. */
   #cameAtMs = -Infinity
   /**
-   * The earliest time at which the next batch of nodes in the state `unknown` can be marked down.
+   * Nodes in the state `unknown` are marked down in batches. This is the earliest time for the next
+   * batch.
    */
   #nextBatchAtMs = -Infinity
 
@@ -160,8 +163,8 @@ export class Liveness {
     const silentMs = nowMs - watched.heardAtMs
     const lateMs = Math.max(0, silentMs - this.#options.heartbeatMs())
     const part = lateMs > watched.latenessMs ? latenessRise : latenessFall
-    // A gap between heartbeats that lasts a whole grace period is an outage. It is not included in
-    // the node's average lateness.
+    // If no heartbeat arrives for a whole grace period, the gap counts as an outage. An outage is
+    // not included in the average delay of the node's heartbeats.
     if (watched.state === 'heard' && silentMs < this.graceMs(id, nowMs)) {
       watched.latenessMs += (lateMs - watched.latenessMs) * part
     }
@@ -255,8 +258,8 @@ export class Liveness {
   }
 
   /**
-   * Returns the next batch of nodes that have been in the state `unknown` for long enough to be
-   * marked down.
+   * Returns the next batch of nodes to mark down. These nodes have been in the state `unknown` for
+   * long enough.
    */
   #batch(nowMs: number): readonly (readonly [NodeId, Watched])[] {
     if (nowMs < this.#nextBatchAtMs) return []
@@ -291,8 +294,9 @@ export class Liveness {
   }
 
   /**
-   * Reports whether many nodes have failed together. This requires that at least a third of all
-   * nodes, and at least two nodes, have overdue heartbeats or stopped responding recently.
+   * Reports whether many nodes have failed together. A node counts as failed if its heartbeat is
+   * overdue or if it has recently stopped responding. At least a third of all nodes, and at least
+   * two nodes, must have failed.
    */
   #isMassFailure(silentCount: number, nowMs: number): boolean {
     if (silentCount === 0) return false

@@ -40,8 +40,8 @@ export function nextMemberStep(
   }
   const wanted = new Set<string>()
   // An unreachable learner is promoted last, so that it does not delay the promotion of other
-  // learners. If the learner has never connected, its promotion also waits until all pending
-  // removals of members are done.
+  // learners. A learner that has never connected is promoted only after all pending removals of
+  // members are done.
   let silent: MemberStep | undefined
   let neverCame: MemberStep | undefined
   for (const { spec, description, memberId: id, managerAddress: address } of view.all('node')) {

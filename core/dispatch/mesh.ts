@@ -43,9 +43,9 @@ export interface MeshServiceChange {
   readonly name: string
   /** The service's ingress ports, each with its published port number. */
   readonly ports: readonly PortConfig[]
-  /** The container ports that host names route to, if there are any. */
+  /** The container ports that are the targets of host name routes, if there are any. */
   readonly routePorts?: readonly number[]
-  /** The ingress policy settings that the service's labels override. */
+  /** The ingress policy settings from the service's labels. They override the default settings. */
   readonly policy: Partial<IngressPolicy>
   readonly tasks: readonly MeshTask[]
   readonly removedTasks: readonly TaskId[]
@@ -58,7 +58,8 @@ export interface MeshServiceChange {
 export interface MeshNode {
   readonly id: NodeId
   /**
-   * The node's addresses as host:port. If there are none, it is reachable only through a manager.
+   * The node's addresses as host:port. If there are none, the node is reachable only through a
+   * manager.
    */
   readonly addresses: readonly string[]
   /** Set if the node's agent is too old to accept requests for host names. */
@@ -107,7 +108,8 @@ export function completeMesh(view: View): MeshChange {
 }
 
 /**
- * Returns the mesh change that results from the applied changes, which `view` must already include.
+ * Returns the mesh change that results from the applied changes. `view` must already include the
+ * applied changes.
  */
 export function meshChanges(view: View, applied: readonly Applied[]): MeshChange {
   const whole = new Set<ServiceId>()
@@ -248,8 +250,8 @@ function taskKey(object: Applied['before']): string | undefined {
 type ServiceFacts = Pick<MeshServiceChange, 'id' | 'name' | 'ports' | 'routePorts' | 'policy'>
 
 /**
- * Returns the service's fields that the mesh needs, or undefined if it has neither an ingress port
- * nor a host name.
+ * Returns the service's fields that the routing mesh needs, or undefined if the service has neither
+ * an ingress port nor a host name.
  */
 function factsOf(view: View, object: Applied['before']): ServiceFacts | undefined {
   if (object?.kind !== 'service') return undefined
@@ -268,7 +270,8 @@ function factsOf(view: View, object: Applied['before']): ServiceFacts | undefine
 
 /**
  * Returns the services whose routes may have changed although the services themselves have not.
- * Each service is returned as a change that creates it.
+ * Each service is returned as a `before`/`after` pair in which `before` is undefined, as for a new
+ * service.
  *
  * Routes from Traefik or Caddy labels depend on a cluster setting and on the labels of all
  * services. Returns undefined if neither that setting nor those labels have changed.

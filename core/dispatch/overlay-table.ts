@@ -71,7 +71,9 @@ export class OverlayTable {
     this.#settle(deltas)
   }
 
-  /** Returns a node's complete overlay state. From then on, `take` returns updates for the node. */
+  /**
+   * Returns a node's complete overlay state. After this call, `take` returns updates for the node.
+   */
   open(nodeId: NodeId): OverlayChange {
     const networks = [...(this.#memberships.get(nodeId) ?? [])].flatMap((id) => this.#whole(id))
     const sent = this.#wantedNodes(nodeId)
@@ -169,8 +171,9 @@ export class OverlayTable {
   }
 
   /**
-   * Recomputes the marked parts of each network from the view, and removes the parts that did not
-   * change from `deltas`. Returns the networks that each node has joined or left.
+   * `deltas` lists the parts of each network that may have changed. This method recomputes those
+   * parts from the view, and removes the unchanged parts from `deltas`. Returns the networks that
+   * each node has joined or left.
    */
   #settle(deltas: Map<NetworkId, Delta>): ReadonlyMap<NodeId, ReadonlySet<NetworkId>> {
     const moved = new Map<NodeId, Set<NetworkId>>()
@@ -223,8 +226,8 @@ export class OverlayTable {
   }
 
   /**
-   * Takes the networks on which each node gained or lost endpoints, and returns only the networks
-   * that the node actually joined or left.
+   * Returns the networks that each node actually joined or left. The input is the networks on which
+   * each node gained or lost endpoints.
    */
   #settleMembers(
     moved: ReadonlyMap<NodeId, ReadonlySet<NetworkId>>,
@@ -317,7 +320,10 @@ export class OverlayTable {
     }
   }
 
-  /** Returns a network as a complete change, or nothing if its configuration is no longer known. */
+  /**
+   * Returns a change that contains the network's complete state. Returns an empty list if the
+   * network's configuration is no longer known.
+   */
   #whole(id: NetworkId): readonly NetworkChange[] {
     const entry = this.#networks.get(id)
     if (entry?.network === undefined) return []

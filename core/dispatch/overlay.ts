@@ -65,8 +65,8 @@ export interface OverlayService {
   /** The virtual IPs without a prefix length. The list is empty for DNS round robin. */
   readonly vips: readonly string[]
   /**
-   * If set, the service's names resolve to all of its tasks, including starting ones, and never to
-   * the VIP.
+   * If set, the service's DNS names resolve to all of its tasks, including tasks that are still
+   * starting. The names never resolve to the virtual IP.
    */
   readonly isNamingAll?: true
 }
@@ -193,7 +193,8 @@ function withOwnMac(endpoint: OverlayEndpoint, { subnets }: OverlayNetwork): Ove
 }
 
 /**
- * Returns a copy of the map with items removed and set, or the same map if there are no changes.
+ * Returns a copy of the map in which the given items have been removed or set. Returns the original
+ * map if there are no changes.
  */
 function withChanges<Id extends string, Item extends { readonly id: Id }>(
   before: ReadonlyMap<Id, Item> | undefined,
@@ -216,7 +217,7 @@ export interface ServingChange {
   readonly isServing: boolean
 }
 
-/** Returns the network state with these overrides applied. */
+/** Returns the network state in which the given changes override `isServing` of the endpoints. */
 export function withServing(state: NetworkState, changes: readonly ServingChange[]): NetworkState {
   const endpoints = changes.flatMap(({ id, isServing }) => {
     const endpoint = state.endpoints.get(id)
@@ -228,8 +229,8 @@ export function withServing(state: NetworkState, changes: readonly ServingChange
 }
 
 /**
- * Returns the state as one complete change. This format is stored on disk and is sent at the start
- * of a session.
+ * Converts the state to one change that contains the whole state. This format is stored on disk and
+ * is sent at the start of a session.
  */
 export function overlayOf(state: OverlayState): OverlayChange {
   return {

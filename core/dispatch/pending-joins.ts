@@ -1,14 +1,14 @@
 // Finds pending joins that have expired. A pending join is a node that is recorded in the log but
-// has not sent its description yet. Most nodes send their description immediately. A node never
-// sends it if the node was switched off or was told that the join had failed. Without an expiry,
-// such a node would stay in the node list forever.
+// has not sent its description yet. Most nodes send their description immediately. However, a node
+// never sends its description if it was switched off or was told that the join had failed. Without
+// an expiry, such a node would stay in the node list forever.
 
 import type { NodeId } from '../base/id.ts'
 import type { View } from '../store/view.ts'
 
 /**
  * How long a join may stay pending. A node needs a container engine before it opens a session, so
- * this limit leaves enough time to install one.
+ * this limit leaves enough time to install an engine.
  */
 export const pendingJoinMsMax = 15 * 60_000
 /**

@@ -15,17 +15,20 @@ export interface Assignments {
   readonly isComplete: boolean
   readonly tasks: readonly Task[]
   readonly removed: readonly TaskId[]
-  /** The contents of the secrets and configs that this node's tasks need. Each is sent once. */
+  /**
+   * The contents of the secrets and configs that this node's tasks need. Each secret or config is
+   * sent only once.
+   */
   readonly files: readonly FileContent[]
   /** The secrets and configs that no task on this node needs any more. */
   readonly removedFiles: readonly FileId[]
   /** This node's overlay networks, their endpoints, and the nodes that carry their traffic. */
   readonly overlay: OverlayChange
-  /** The tasks behind all published ports and host names in the cluster. */
+  /** The tasks that serve the published ports and host names of the whole cluster. */
   readonly mesh: MeshChange
   /**
-   * The host names that this node serves. If absent, there are none or, in an incremental message,
-   * they are unchanged.
+   * The host names that this node serves. In a complete message, an absent field means that there
+   * are no host names. In an incremental message, it means that they are unchanged.
    */
   readonly sites?: SiteChange
 }

@@ -1,6 +1,6 @@
 // Remembers the manager keys of demoted nodes. A node that is demoted and then promoted again may
-// present its old key, because it has not yet learned of the demotion. The old key must be
-// rejected, because the node is about to delete it.
+// present its old key, if the node has not yet learned of the demotion. The old key must be
+// rejected, because the node is about to delete that key.
 
 import { equal } from '../base/equal.ts'
 import type { NodeId } from '../base/id.ts'

@@ -24,7 +24,10 @@ export interface Site<Keys = SiteKeys> {
      * can serve HTTPS after a restart while no manager is reachable.
      */
     readonly isOffline: boolean
-    /** Absent if the keys are withheld from a locked manager or must not be stored on disk. */
+    /**
+     * Absent if the recipient is a locked manager, from which the keys are withheld. Also absent
+     * from the copy on disk if the keys must not be stored there.
+     */
     readonly keys?: Keys
   }
 }
@@ -40,7 +43,7 @@ interface SiteKeys {
   readonly key: string
 }
 
-/** A certificate chain and its private key as indexes into `SiteChange.blocks`. */
+/** A certificate chain and its private key, represented as indexes into `SiteChange.blocks`. */
 interface PackedKeys {
   readonly chain: readonly number[]
   readonly key: number
@@ -118,15 +121,15 @@ export function siteForDisk(site: Site): Site {
     : withKeys<SiteKeys, never>(site, () => undefined)
 }
 
-/** Returns the state as one complete change. */
+/** Converts the state to a single change that contains the whole state. */
 export function sitesOf({ sites, accountThumbprint }: SiteState): SiteChange {
   return packSites({ sites: sites.values(), removedSites: [], accountThumbprint })
 }
 
 /**
- * Removes private keys and password hashes from a change. A locked manager receives changes in this
- * form, and a manager with autolock stores them on disk in this form. A route that requires a
- * password rejects every client while its password hashes are missing.
+ * Removes private keys and password hashes from a change. A locked manager receives only redacted
+ * changes, and a manager with autolock stores only redacted changes on disk. A route that requires
+ * a password rejects every client while its password hashes are missing.
  */
 export function redactSites(change: SiteChange): SiteChange {
   const sites = change.sites.map((site) => ({

@@ -137,8 +137,8 @@ export function isNewerTable(table: MemberTable, other: MemberTable): boolean {
 
 /**
  * Returns the role of a certificate's holder, or undefined if the holder is not a member. The role
- * depends on which of the member's keys the holder uses, not on what the certificate says. A
- * demoted manager is therefore accepted only with its worker key.
+ * is determined by the key that the holder uses (worker key or manager key), not by the role that
+ * the certificate states. A demoted manager is therefore accepted only with its worker key.
  */
 export function roleInTable(
   table: MemberTable,

@@ -5,11 +5,12 @@
 //
 // A notification is sent only after it has been committed to the log. The next notification is sent
 // only after the delivery of the previous one has been committed. A new leader therefore repeats at
-// most one notification for each target, with the same ID. Without a leader nothing can be written
-// to the log, so each manager tracks alerts about the lost quorum in a separate in-memory ledger.
+// most one notification for each target, and the repeated notification keeps its ID. Without a
+// leader nothing can be written to the log, so each manager tracks alerts about the lost quorum in
+// a separate in-memory ledger.
 //
-// The host adds this component when the first alert target exists (ManagerMachine.addAlerts).
-// Without targets, the component needs no timer.
+// The state machine's caller adds this component when the first alert target exists
+// (ManagerMachine.addAlerts). Without targets, the component needs no timer.
 
 import { emptyAlertState } from '../alert/ledger.ts'
 import type { Sender } from '../alert/message.ts'
@@ -234,9 +235,8 @@ export class AlertRunner {
   }
 
   /**
-   * Returns the alert conditions that report that there is no leader. Their messages include this
-   * manager's name, because this manager might just be disconnected from an otherwise healthy
-   * cluster.
+   * Returns the alert conditions for a cluster without a leader. Their messages include this
+   * manager's name, because the cluster might be healthy and only this manager disconnected.
    */
   #noLeader(nowMs: number): readonly Condition[] {
     const node = this.#view.get('node', nodeOfMember(this.#context.raft.id))

@@ -46,8 +46,8 @@ export class CertificateRunner {
    */
   #changed: Set<string> | undefined
   /**
-   * The inputs of the last controller pass, and the wall clock time that the pass requested for the
-   * next pass. Undefined while there are no host names.
+   * The inputs of the last controller pass, and the wall clock time at which the next pass is due.
+   * Undefined while there are no host names.
    */
   #last: LastPass | undefined
 

@@ -16,8 +16,8 @@ export class ClusterClock {
   }
 
   /**
-   * Advances the cluster clock to follow the host's clock, and returns the cluster time. If the
-   * host's clock was set back, the cluster time stays where it was.
+   * Advances the cluster clock to follow this machine's clock, and returns the cluster time. If the
+   * machine's clock was set back, the cluster time does not change.
    */
   advance(hostMs: number): number {
     const nowMs = hostMs + this.#aheadMs

@@ -81,8 +81,8 @@ export class ControllerRunner {
   }
 
   /**
-   * Schedules the services that these changes affect for processing by the controllers. Call this
-   * method before the changes are applied to the store's `newest` view.
+   * Schedules the controllers to run for the services that these changes affect. Call this method
+   * before the changes are applied to the store's `newest` view.
    */
   follow(
     changes: readonly Change[],

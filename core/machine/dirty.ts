@@ -1,5 +1,5 @@
-// Determines which services the controllers must process after a set of changes, so that the cost
-// of a pass depends on the changes rather than on the size of the cluster.
+// Determines which services the controllers must process after a set of changes. As a result, the
+// cost of a controller pass depends on the changes and not on the size of the cluster.
 
 import { equal } from '../base/equal.ts'
 import type { ServiceId } from '../base/id.ts'
@@ -67,8 +67,8 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
 
 /**
  * Marks the services whose tasks are waiting for a dependency that has changed
- * (core/control/dependencies.ts). Tasks that are still being prepared are skipped. The controllers
- * process their service anyway when the preparation finishes.
+ * (core/control/dependencies.ts). Tasks that are still being prepared are skipped. When the
+ * preparation of such a task finishes, the controllers process the task's service anyway.
  */
 function markDependents(view: View, changes: readonly Change[], dirty: Set<ServiceId>): void {
   const held = view.readyTasks().filter(({ hold }) => hold !== undefined)
@@ -80,7 +80,10 @@ function markDependents(view: View, changes: readonly Change[], dirty: Set<Servi
   }
 }
 
-/** Returns the name of the service that has changed or whose task has changed state. */
+/**
+ * Returns the name of the affected service if the change is to a service or to the state of one of
+ * its tasks.
+ */
 function changedService(view: View, change: Change): string | undefined {
   const before = change.type === 'put' ? undefined : view.get(change.kind, change.id)
   const object = change.type === 'put' ? change.object : before
@@ -112,7 +115,7 @@ function markNode(view: View, { id }: Node, dirty: Set<ServiceId>): void {
   markPending(view, dirty)
 }
 
-/** Marks the services with pending tasks, which may now be schedulable. */
+/** Marks the services that have pending tasks, because those tasks may now be schedulable. */
 function markPending(view: View, dirty: Set<ServiceId>): void {
   for (const task of view.pendingTasks()) dirty.add(task.serviceId)
 }

@@ -1,5 +1,5 @@
-// The inputs and outputs of the manager state machine. Events describe things that have happened, and
-// effects are instructions to the host (agent/manager/manager-host.ts).
+// The inputs and outputs of the manager state machine. Events describe things that have happened.
+// Effects are instructions to the code that runs the state machine (agent/manager/manager-host.ts).
 
 import type { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
@@ -80,8 +80,8 @@ export type ManagerEvent =
   /** A heartbeat or any other message arrived on the node's session. */
   | { readonly type: 'heard'; readonly nowMs: number; readonly nodeId: NodeId }
   /**
-   * A session has closed. A broken connection does not mark the node down, because it may reconnect
-   * within its grace period.
+   * A session has closed. A broken connection does not mark the node as down, because the node may
+   * reconnect within its grace period.
    */
   | {
       readonly type: 'sessionClosed'
@@ -96,7 +96,7 @@ export type ManagerEvent =
       readonly nowMs: number
       readonly nodeId: NodeId
       readonly reports: readonly TaskReport[]
-      /** The named volumes on the node. It is absent if they are unchanged. */
+      /** The named volumes on the node. The field is absent if the volumes are unchanged. */
       readonly volumes?: NodeVolumes
       readonly sentAtMs?: number
     }
@@ -157,8 +157,8 @@ export type ManagerEffect =
   | NotifyEffect
 
 /**
- * Tells the host to make one attempt, with a timeout, to deliver a notification to an alert target.
- * The host reports the result with a `told` event.
+ * Tells the code that runs this state machine to deliver a notification to an alert target. That
+ * code makes one attempt with a timeout, and reports the result with a `told` event.
  */
 export interface NotifyEffect {
   readonly type: 'tell'

@@ -166,8 +166,8 @@ export class ManagerMachine {
   }
 
   /**
-   * Whether this leader has heard from a quorum so recently that no other leader can have been
-   * elected since. While this is true, the leader can safely grant leases to nodes.
+   * Whether this leader has recently heard from a quorum, so that no other leader can have been
+   * elected yet. While this is true, the leader can safely grant leases to nodes.
    */
   get isQuorate(): boolean {
     return this.#isReady && this.#members.isQuorate
@@ -182,7 +182,7 @@ export class ManagerMachine {
   }
 
   /**
-   * The time on this host's clock at which one of the manager's components must run next, or
+   * The next time at which one of the manager's components must run, on the caller's clock. It is
    * undefined if no timer is needed.
    */
   get wakeAtMs(): number | undefined {
@@ -318,7 +318,7 @@ export class ManagerMachine {
     this.#readyAtIndex = undefined
     if (this.#isReady) this.#stopLeading()
     // Reject only the queued commands. Commands that are already in the log may still be committed.
-    // They get their response when the entry at their log index is applied.
+    // Such a command gets its response when the entry at its log index is applied.
     this.#proposer.refuseQueued()
   }
 
@@ -371,7 +371,7 @@ export class ManagerMachine {
     this.#considerReady()
   }
 
-  /** Notifies the host and the components of changes to the store. */
+  /** Reports changes in the store to the state machine's components and to its caller. */
   #publish(applied: readonly Applied[]): void {
     if (applied.length === 0) return
     this.#effects.push({ type: 'applied', applied })

@@ -26,8 +26,8 @@ export class Members {
   /** The time of the next check for overdue joins, or Infinity if no joins are pending. */
   #joinsAtMs = Infinity
   /**
-   * The inputs of the last comparison of Raft's membership with the nodes' roles, if that
-   * comparison found nothing to change.
+   * The inputs of the last comparison between Raft's membership and the nodes' roles. They are
+   * stored only if that comparison found nothing to change.
    */
   #agreed: { readonly nodesIndex: number; readonly raft: readonly Membership[] } | undefined
   /** The index of the last log entry that changed a node that is, or used to be, a Raft member. */
@@ -153,8 +153,8 @@ export class Members {
   }
 
   /**
-   * Whether a quorum has responded to this leader so recently that no other leader can have been
-   * elected since.
+   * Whether this leader has heard from a quorum recently enough to be sure that no other leader has
+   * been elected.
    */
   get isQuorate(): boolean {
     const { id, membership, followers, electionTicksMin } = this.#context.raft

@@ -22,8 +22,8 @@ export class OverlayView {
   /** Whether each of this node's tasks is ready to receive traffic, grouped by network. */
   readonly #own = new Groups<NetworkId, TaskId, ServingChange>()
   /**
-   * The last result of `next`, and the status of the local tasks that `next` applied to each
-   * network.
+   * `#last` is the last result of `next`. `#laid` holds the status of the local tasks that `next`
+   * applied to each network.
    */
   #last: OverlayState = emptyOverlay
   readonly #laid = new Map<NetworkId, readonly ServingChange[]>()
@@ -35,8 +35,8 @@ export class OverlayView {
   #isAssignedAnew = false
 
   /**
-   * The state from the managers, for storing on disk. The same object is returned until the state
-   * changes.
+   * The overlay state that the managers have sent, in the form that is stored on disk. The same
+   * object is returned until the state changes.
    */
   get memory(): OverlayState {
     return this.#assigned

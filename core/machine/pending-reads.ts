@@ -1,10 +1,10 @@
 // Holds read requests until Raft has confirmed them (ReadIndex, section 6.4 of the Raft thesis) and
 // the store has applied the log up to their read index.
 //
-// A command that is rejected or changes nothing is also treated as a read. Its outcome may be wrong
-// if it was based on uncommitted entries, or if this manager is no longer the leader. The response
-// therefore waits here until the store has reached both the read index and the last entry that the
-// command saw.
+// A command that is rejected or changes nothing is also treated as a read. The command's outcome
+// may be wrong if the outcome was based on uncommitted entries, or if this manager is no longer the
+// leader. The response therefore waits here until the store has reached both the read index and the
+// last entry that the command saw.
 
 import { CodedError } from '../base/error.ts'
 import { noLeader } from '../base/no-leader.ts'
@@ -28,8 +28,8 @@ export class PendingReads {
    */
   readonly #confirmed = new Map<number, number>()
   /**
-   * The command responses that are waiting to be sent, by request ID. `index` is the last log entry
-   * in the state on which the command ran.
+   * The command responses that are waiting to be sent, keyed by request ID. `index` is the last log
+   * entry that was part of the state when the command ran.
    */
   readonly #outcomes = new Map<number, { readonly index: number; readonly outcome: Outcome }>()
 
@@ -72,7 +72,7 @@ export class PendingReads {
   }
 
   /**
-   * Returns an error for a read that Raft has rejected, or that Raft has dropped because this
+   * Responds with an error to a read that Raft has rejected or dropped. Raft drops a read when this
    * manager is no longer the leader.
    */
   refuse(requestId: number): void {
@@ -82,13 +82,14 @@ export class PendingReads {
   }
 
   /**
-   * Called after this manager's Raft role has changed. Returns errors for the commands whose
-   * responses Raft has confirmed but that are still waiting. Those responses depend on log entries
+   * Called after this manager's Raft role has changed. Sends an error for each command that Raft
+   * has confirmed but whose response has not been sent yet. Those responses depend on log entries
    * that a new leader might overwrite.
    */
   dropOutcomes(): void {
     for (const requestId of this.#outcomes.keys()) {
-      // If Raft has not confirmed the request yet, Raft rejects the request itself.
+      // Only the requests that Raft has already confirmed are rejected here. Raft rejects the other
+      // requests.
       if (this.#confirmed.delete(requestId)) this.refuse(requestId)
     }
   }

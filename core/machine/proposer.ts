@@ -188,7 +188,10 @@ export class Proposer {
   }
 }
 
-/** Runs the function and returns its result, or the CodedError that it throws. */
+/**
+ * Runs the function and returns its result. If the function throws a CodedError, returns that error
+ * instead.
+ */
 function outcomeOf<T>(run: () => T): T | CodedError {
   try {
     return run()

@@ -33,7 +33,10 @@ export class PublishedPorts {
   /** The mesh from the managers, and its cached form for storing on disk. */
   #mesh: MeshState = emptyMesh
   #stored: MeshChange | undefined
-  /** The local tasks and the services that publish each port, keyed by `portKey`. */
+  /**
+   * These two maps hold the local tasks and the services that publish each port. They are keyed by
+   * `portKey`.
+   */
   readonly #tasks = new Groups<number, TaskId, Claim<TaskId>>()
   readonly #services = new Groups<number, ServiceId, Claim<MeshService>>()
   /**
@@ -52,8 +55,8 @@ export class PublishedPorts {
   }
 
   /**
-   * The mesh from the managers, for storing on disk. The same object is returned until the mesh
-   * changes.
+   * The routing mesh that the managers sent, in the form that is stored on disk. The same object is
+   * returned until the mesh changes.
    */
   get memory(): MeshChange {
     this.#stored ??= meshOf(this.#mesh)
@@ -78,9 +81,9 @@ export class PublishedPorts {
     const [had, has] = [this.#touch(was?.task.ports), this.#touch(is?.task.ports)]
     for (const key of had.keys()) if (!has.has(key)) this.#tasks.set(key, id, undefined)
     for (const [key, ports] of has) this.#tasks.set(key, id, { owner: id, ports })
-    // For a task on this node, the local state takes precedence over the routing mesh from the
-    // managers. Adding or removing a local task can therefore also affect every port that the mesh
-    // lists for the task's service.
+    // For a task on this node, the local state takes precedence over the routing mesh that the
+    // managers sent. Adding or removing a local task can therefore affect all ports of the task's
+    // service in the mesh.
     const serviceId = (is ?? was)?.task.serviceId
     if (serviceId !== undefined) this.#touch(this.#mesh.services.get(serviceId)?.ports)
   }

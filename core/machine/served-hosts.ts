@@ -38,7 +38,7 @@ interface Target {
 export class ServedHosts {
   /**
    * The sites (host names) that the managers have sent. The next two fields hold the same sites in
-   * two other forms: one for saving to disk, and one for the table that the web server uses.
+   * other forms: one for saving to disk, and one for the web server's routing table.
    */
   #state: SiteState = noSites
   #stored: SiteState = noSites
@@ -55,7 +55,7 @@ export class ServedHosts {
   readonly #watched = new SortedRows<ServiceId, readonly WatchedContainer[]>()
   /** The services whose upstreams must be recomputed. */
   readonly #stale = new Set<ServiceId>()
-  /** The input and the results of the last call of `next`. */
+  /** The next three fields hold the input and the results of the last call of `next`. */
   #mesh: MeshState = emptyMesh
   #table: HostTable = { sites: this.#sites.list, upstreams: this.#upstreams.list }
   #lastWatched = this.#watched.list
@@ -113,8 +113,8 @@ export class ServedHosts {
   }
 
   /**
-   * Returns the effects that update the table of host names and the list of containers that are
-   * watched for listening ports. An effect is included only if its data has changed.
+   * Returns the effects that update two things: the table of host names, and the list of containers
+   * that are watched for listening ports. An effect is included only if its data has changed.
    */
   next(drivers: Drivers, mesh: MeshState): readonly WorkerEffect[] {
     for (const id of changedKeys(this.#mesh.services, mesh.services)) this.#stale.add(id)
@@ -170,8 +170,8 @@ function isWithoutKey({ certificate }: Site): boolean {
 
 /**
  * Reports whether this node can serve a site (host name). Without the site's private key, this node
- * could offer only plain HTTP on port 80. It therefore serves such a site only if the nodes that
- * have the key also serve the site over plain HTTP.
+ * could offer only plain HTTP on port 80. A node without the key therefore serves the site only if
+ * the nodes with the key also allow plain HTTP for it.
  */
 function isServable(site: Site): boolean {
   if (!isWithoutKey(site) || site.certificate?.isStandIn === true) return true

@@ -39,7 +39,7 @@ const skewMsMin = 2_000
 export class Sessions {
   readonly #context: ManagerContext
   readonly #open = new Set<NodeId>()
-  /** The nodes with open sessions that are locked managers and receive no secrets. */
+  /** The locked managers that have an open session. They receive no secrets. */
   readonly #locked = new Set<NodeId>()
   /** The overlay state that was sent to the nodes. This field is set only on the leader. */
   #overlay: OverlayTable | undefined
@@ -156,9 +156,10 @@ export class Sessions {
   }
 
   /**
-   * Records the postponed volume reports just before the first service with volumes is scheduled.
-   * Older releases cannot read volume records, so recording them earlier would needlessly prevent a
-   * downgrade. `due` lists the services that the controllers process next.
+   * Records the postponed volume reports. The reports are postponed until just before the first
+   * service with volumes is scheduled. Older releases cannot read volume records, so recording the
+   * reports earlier would needlessly prevent a downgrade. `due` lists the services that the
+   * controllers process next.
    */
   releaseVolumes(due: readonly ServiceId[], nowMs: number): void {
     const { store, runOwn } = this.#context
@@ -214,8 +215,9 @@ export class Sessions {
       sites: this.#hosts.take(applied, this.#open),
     }
     if (changesOffline(applied)) {
-      // The rule for which secrets may be stored on disk has changed. This is rare, and incremental
-      // assignments cannot express it, so resend everything.
+      // The setting that decides which secrets may be stored on disk has changed. Incremental
+      // assignments cannot express this change, so all assignments are sent again. Such a change is
+      // rare.
       for (const nodeId of this.#open) this.#assignAll(nodeId)
       return
     }

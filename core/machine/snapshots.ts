@@ -16,7 +16,10 @@ const entriesKeptMax = 100_000
  * tenth of a second.
  */
 const smallObjectsMax = 10_000
-/** A store has stopped growing if it has not reached a new maximum size for this long. */
+/**
+ * The store is considered to have stopped growing if it has not reached a new maximum size for this
+ * long.
+ */
 const growthPauseMs = 5_000
 
 interface Stored {
@@ -37,8 +40,8 @@ export class Snapshots {
    */
   #indexMin = 0
   /**
-   * The highest number of objects that the store has had while a snapshot is postponed, and the
-   * time at which that number was reached.
+   * While a snapshot is postponed, this field holds the highest number of objects that the store
+   * has had, and the time at which that number was reached.
    */
   #peak: { readonly objectsCount: number; readonly atMs: number } | undefined
   /**
@@ -73,8 +76,8 @@ export class Snapshots {
   }
 
   /**
-   * Checks whether it is time to take a postponed snapshot. This method needs no timer, because
-   * heartbeats and Raft ticks cause it to be called often enough.
+   * Checks whether it is time to take a postponed snapshot. No timer is needed, because heartbeats
+   * and Raft ticks already trigger this method often enough.
    */
   takeIfPostponed(nowMs: number): void {
     if (this.#peak !== undefined) this.takeIfDue(nowMs)
@@ -136,8 +139,9 @@ export class Snapshots {
   /**
    * Reports whether to postpone a snapshot because a large store is still growing. During such
    * growth, most log entries create new objects, so a snapshot would be almost as large as the
-   * entries that it replaces. It would also add work while the managers are busiest. The snapshot
-   * is postponed at most until the log has as many new entries as the store has objects.
+   * entries that it replaces. A snapshot would also add work while the managers are busiest. The
+   * postponement ends at the latest when the number of new log entries reaches the number of
+   * objects in the store.
    */
   #isPostponed(nowMs: number): boolean {
     const { objectsCount, appliedIndex } = this.#context.store
@@ -148,8 +152,8 @@ export class Snapshots {
   }
 
   /**
-   * The number of log entries between snapshots. It is at least the number of objects, because a
-   * snapshot of more objects costs more and should be taken less often.
+   * The number of log entries between snapshots. The interval is at least the number of objects,
+   * because a larger snapshot costs more and should be taken less often.
    */
   get #interval(): number {
     const cluster = this.#context.store.committed.cluster()

@@ -94,7 +94,9 @@ export interface TaskDriver {
    * container is removed before the restart.
    */
   readonly isRenewed?: boolean
-  /** The history of local restarts while no manager was reachable. */
+  /**
+   * The history of the restarts that this node performed on its own while no manager was reachable.
+   */
   readonly restarts?: RestartHistory
   /**
    * True if the task is allowed to run only while the node holds a lease, and that lease has
@@ -250,8 +252,8 @@ export function exited(driver: TaskDriver, exit: ExitFacts, nowMs: number): Task
 }
 
 /**
- * Handles a container that something other than the agent restarted before the container's exit was
- * reported. The container's addresses may have changed.
+ * Handles a container that was restarted before its exit was reported. The restart came from
+ * outside the agent. The container's addresses may have changed.
  */
 export function restarted(driver: TaskDriver, started: StartedFacts): TaskDriver {
   return isRunning(driver) ? { ...driver, started } : driver
@@ -416,7 +418,8 @@ function move(
 }
 
 /**
- * Resets the driver to restart the same task on this node, after its container has been removed.
+ * Resets the driver so that the same task restarts on this node. Call this after the task's
+ * container has been removed.
  */
 export function renew(driver: TaskDriver, nowMs: number): TaskDriver {
   const fresh = newDriver(driver.task)

@@ -8,8 +8,8 @@ import { isRunning, type TaskDriver } from './task-driver.ts'
 import type { ListedVolumes } from './worker-events.ts'
 
 /**
- * Returns a status message if the task must wait for a missing volume. Returns '' if each of its
- * volumes exists or the node is allowed to create it.
+ * Returns a status message if the task must wait for a missing volume. Returns an empty string if
+ * every volume of the task either exists or is allowed to be created on this node.
  */
 export function missingVolume({ volumes = [] }: Task, listed: ListedVolumes): string {
   const there = new Set([...listed.names, ...(listed.remote ?? [])])
@@ -28,8 +28,9 @@ export function missingVolume({ volumes = [] }: Task, listed: ListedVolumes): st
 }
 
 /**
- * Returns a status message if the task must wait for another task that still writes to one of its
- * volumes, or '' otherwise. A second writer from any service could corrupt a database.
+ * Returns a status message if the task must wait because another task still writes to one of the
+ * same volumes. Returns an empty string otherwise. A second writer from any service could corrupt a
+ * database.
  */
 export function lastWriter({ task }: TaskDriver, drivers: Iterable<TaskDriver>): string {
   const { volumes = [], serviceLabels } = task
@@ -37,9 +38,9 @@ export function lastWriter({ task }: TaskDriver, drivers: Iterable<TaskDriver>):
   const names = new Set(volumes.map(({ name }) => name))
   for (const other of drivers) {
     if (other.task.id === task.id || !mayWrite(other)) continue
-    // A task does not have to wait for other tasks that share its volume and are meant to keep
-    // running. The exception is a task that needs exclusive write access, which never runs at the
-    // same time as another task of its own slot.
+    // A task normally does not wait for another task that shares its volume and is meant to keep
+    // running. However, a task that needs exclusive write access always waits for the other tasks
+    // of its own slot.
     if (!isEnding(other) && !(isOfSlot(other.task, task) && isSoleWriter(task))) continue
     const written = other.task.volumes?.find((each) => !each.isReadOnly && names.has(each.name))
     if (written !== undefined) {

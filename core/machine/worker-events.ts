@@ -1,5 +1,5 @@
-// The inputs and outputs of the worker state machine. Events describe things that have happened, and
-// effects are instructions to the host (agent/worker/worker-host.ts).
+// The inputs and outputs of the worker state machine. Events describe things that have happened.
+// Effects are instructions to the code that runs the state machine (agent/worker/worker-host.ts).
 
 import type { TaskId } from '../base/id.ts'
 import type { LogRecord } from '../base/log-record.ts'
@@ -26,7 +26,7 @@ export type WorkerEvent =
   | ({ readonly type: 'restored'; readonly nowMs: number } & WorkerMemory)
   /** A manager has become reachable. */
   | { readonly type: 'sessionOpened'; readonly nowMs: number }
-  /** No manager has been reachable since `nowMs`. */
+  /** This node lost contact with all managers at `nowMs`. */
   | { readonly type: 'sessionLost'; readonly nowMs: number }
   /** The node's lease was renewed, so the tasks that need the lease are allowed to run again. */
   | { readonly type: 'leaseRenewed'; readonly nowMs: number }
@@ -144,15 +144,15 @@ export type WorkerEffect =
 
 /**
  * The named volumes of this node. A task is allowed to create a volume only once (see
- * `Task.volumes`). The executor records the volume's name on disk before it reports `prepared`. The
+ * `Task.volumes`). The executor writes the volume's name to disk before reporting `prepared`. The
  * name stays recorded, even across reboots, until a user removes the volume. This record lets the
  * node distinguish a volume on an unmounted disk from a volume that was never created.
  */
 export interface ListedVolumes extends NodeVolumes {
   /**
-   * Volumes that the node once had, but that were removed outside Skep or have lost their files. A
-   * task that needs such a volume waits until the volume is listed in `names` again. If all volumes
-   * are missing, the disk is assumed to be unmounted and no new volume is created.
+   * The volumes that the node once had, but that were removed outside Skep or have lost their
+   * files. A task that needs such a volume waits until the volume is listed in `names` again. If
+   * all volumes are missing, Skep assumes that the disk is not mounted, and creates no new volume.
    */
   readonly missing: readonly string[]
 }
@@ -167,8 +167,8 @@ export interface WorkerMemory {
   /** The routing mesh state. The same object is reused until the state changes. */
   readonly mesh: MeshChange
   /**
-   * The sites (host names), with only the private keys that may be stored on disk. Absent if there
-   * are no sites.
+   * The sites (host names). A site's private key is included only if the key may be stored on disk.
+   * The field is absent if there are no sites.
    */
   readonly sites?: SiteState
 }

@@ -97,8 +97,8 @@ export class WorkerMachine {
   /** True if the node has been disconnected for so long that it restarts its tasks itself. */
   #isAlone = false
   /**
-   * True while the assignments are those that were read from disk. A manager could replace them at
-   * any moment.
+   * True while the worker uses the assignments that it restored from disk. A manager could replace
+   * them at any moment.
    */
   #isRestored = false
   #restartAtMs: number | undefined
@@ -303,7 +303,9 @@ export class WorkerMachine {
 
   // Operating without a manager
 
-  /** The time at which the machine needs a `ticked` event, or undefined if no timer is needed. */
+  /**
+   * The time at which the state machine needs a `ticked` event, or undefined if no timer is needed.
+   */
   get wakeAtMs(): number | undefined {
     const since = this.#cutOffSinceMs
     if (since === undefined || this.#drivers.size === 0) return this.#orderUntilMs
@@ -401,9 +403,9 @@ export class WorkerMachine {
   }
 
   #takeFiles({ isComplete, tasks, files, removedFiles }: Assignments): void {
-    // Complete assignments normally replace everything, but the secrets and configs that are still
-    // needed are kept. If this node is a locked manager, it would not receive them again. Keeping
-    // them is safe, because their contents never change.
+    // Keep the secrets and configs that are still needed, although complete assignments normally
+    // replace everything. If this node is a locked manager, it would not receive the secrets and
+    // configs again. Keeping them is safe, because their contents never change.
     const needed = new Set(tasks.flatMap(({ spec }) => fileReferences(spec).map(({ id }) => id)))
     const gone = isComplete ? [...this.#files.keys()].filter((id) => !needed.has(id)) : removedFiles
     for (const id of gone) this.#files.delete(id)
@@ -422,8 +424,8 @@ export class WorkerMachine {
   }
 
   /**
-   * Reports whether the task has everything that this operation needs. If not, its status is set to
-   * the reason for waiting.
+   * Reports whether the task has everything that this operation needs. If not, the reason for
+   * waiting is written to the task's status.
    */
   #isReady(
     driver: TaskDriver,
@@ -554,8 +556,8 @@ export class WorkerMachine {
 }
 
 function storedTask({ task, status, isUnassigned }: TaskDriver): Task {
-  // Keep an unassigned task on disk until it is removed, so that a restarted agent still knows
-  // about the task and the volumes that the task writes to.
+  // Keep an unassigned task on disk until the task is removed. A restarted agent then still knows
+  // the task, and knows which volumes the task writes to.
   return { ...task, status, ...(isUnassigned ? { desiredState: 'remove' } : {}) }
 }
 
@@ -574,8 +576,8 @@ function makesVolumes(task: Task | undefined): boolean {
 }
 
 /**
- * Reports whether the report should be sent without delay, because a controller on the leader is
- * waiting for the task to reach this state.
+ * Reports whether a task report should be sent without delay. This is the case if a controller on
+ * the leader is waiting for the task to reach the reported state.
  */
 function isUrgent(report: TaskReport): boolean {
   const { state } = report.status

@@ -1,6 +1,6 @@
 // Defines alerts and the notification state that the cluster stores in `Cluster.told`. An alert is
-// a problem that is reported to the alert targets, which are the secrets with the label
-// `skep.alert`.
+// a problem that is reported to the alert targets. Each target is defined by a secret with the
+// label `skep.alert`.
 //
 //              outlasts its delay       5 quiet minutes          an hour
 //   (nothing) ----------------> begun -----------------> over ----------> (nothing)
@@ -78,7 +78,7 @@ export interface TargetStatus {
    * been sent.
    */
   readonly lateReason?: string
-  /** The last message that the target accepted, which is shown in the event stream. */
+  /** The last message that an alert target accepted. This message is shown in the event stream. */
   readonly last?: Pick<AlertMessage, 'id' | 'title'> & { readonly secretName: string }
 }
 

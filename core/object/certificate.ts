@@ -46,10 +46,16 @@ export interface Certificate extends Meta<CertificateId> {
   readonly retriesAtMs?: readonly number[]
 
   readonly signed?: KeyedChain
-  /** Present while the manager should create a new `signed` certificate with these dates. */
+  /**
+   * The validity dates for a new `signed` certificate. The field is present while the manager still
+   * has to create that certificate.
+   */
   readonly signing?: Validity
 
-  /** The certificate from the most recent secret that was valid for this host name. */
+  /**
+   * The certificate from a secret. It comes from the last secret that held a valid certificate for
+   * this host name.
+   */
   readonly supplied?: KeyedChain
   /**
    * The secret that the service's `skep.host.https` label currently names. `verdict` is absent
@@ -123,7 +129,7 @@ export interface Trouble {
   readonly detail: string
   /** The number of consecutive attempts that failed with this kind of problem. */
   readonly tries: number
-  /** The time of the first of these failures. `atMs` is the time of the last failure. */
+  /** The time of the first of the consecutive failures. `atMs` is the time of the last failure. */
   readonly sinceMs: number
   readonly atMs: number
   readonly nextTryAtMs: number
@@ -171,8 +177,8 @@ export type OrderFault =
       /** The value of the Retry-After header. */
       readonly retryAfterMs?: number
       /**
-       * After a failed challenge, the host name's A and AAAA records, or [] if there are none.
-       * Absent if DNS did not respond.
+       * The host name's A and AAAA records, which are looked up after a failed challenge. The list
+       * is empty if there are no records, and absent if DNS did not respond.
        */
       readonly addresses?: readonly string[]
     }

@@ -47,7 +47,7 @@ export interface ClusterKey {
   readonly privateKey: Uint8Array
 }
 
-/** A previous cluster key, and the signature with which that key signed the next cluster key. */
+/** A previous cluster key, and the signature that this key made for the next cluster key. */
 export interface FormerKey {
   readonly publicKey: Uint8Array
   /** The 64-byte Ed25519 signature over the next public key. */
@@ -111,7 +111,7 @@ export interface HostRoot {
   readonly key: string
 }
 
-/** The reverse proxy whose labels also define HTTP routes, in addition to Skep's own labels. */
+/** The kind of reverse proxy whose labels define HTTP routes in addition to Skep's own labels. */
 export type HostLabels = 'traefik' | 'caddy'
 
 export interface Cluster extends Meta<ClusterId> {

@@ -24,8 +24,8 @@ export interface Dependency {
   readonly service: string
   readonly condition: DependencyCondition
   /**
-   * True if tasks wait for the dependency only while it is starting, and otherwise start without
-   * it. A dependency with the condition `started` is always optional.
+   * True if tasks wait for the dependency only while the dependency is starting. At other times,
+   * the tasks start without waiting. A dependency with the condition `started` is always optional.
    */
   readonly isOptional: boolean
 }

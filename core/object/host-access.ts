@@ -1,6 +1,6 @@
-// Parses the labels that give a service's containers access to their node, such as access to
-// devices, which Swarm's spec cannot express. These options are labels so that Docker's CLI and
-// stack files can set them.
+// Parses the labels that give a service's containers access to their node, for example to its
+// devices. Swarm's spec has no fields for such access. These options are labels so that Docker's
+// CLI and stack files can set them.
 //
 //   skep.devices     /dev/ttyUSB0,/dev/snd:/dev/snd:rw     PATH[:PATH IN CONTAINER[:rwm]], ...
 //   skep.privileged  true                                  all devices and capabilities

@@ -1,5 +1,5 @@
-// Parses a service's `skep.host*` labels into routes. The same table is used for parsing and for
-// validation. A label with an empty value is treated as absent.
+// Parses a service's `skep.host*` labels into routes. Parsing and validation use the same table of
+// labels. A label with an empty value is treated as absent.
 //
 //   skep.host           NAME[:PORT][/PATH], ...
 //   skep.host.https     auto | local | off | secret:NAME
@@ -32,8 +32,8 @@ const defaults: Options = {
 }
 
 /**
- * Maps each option label to a parser whose result applies to all routes of the service. The parsers
- * throw `invalid-argument`.
+ * Maps each option label to its parser. The parsed option applies to all routes of the service. The
+ * parsers throw `invalid-argument`.
  */
 export const hostOptionReaders: Readonly<Record<string, (text: string) => Partial<Options>>> = {
   [hostHttpsLabel]: (text) => ({ https: readHttps(text) }),
@@ -69,8 +69,8 @@ export function isHostLabel(label: string): boolean {
 }
 
 /**
- * Normalizes a host name, wildcard or IP address as in `HostRoute.name`. Returns undefined if the
- * text is invalid.
+ * Converts a host name, wildcard or IP address to the normal form that `HostRoute.name` uses.
+ * Returns undefined if the text is invalid.
  */
 export function parseHostName(text: string): string | undefined {
   return unlessInvalid(() => readHostName(text))

@@ -14,8 +14,8 @@ const nameCharactersMax = 253
 const wildcard = '*.'
 
 /**
- * Normalizes a host name, wildcard or IP address as in `HostRoute.name`. Throws `invalid-argument`
- * with the reason if it is invalid.
+ * Normalizes a host name, wildcard or IP address to the format of `HostRoute.name`. Throws
+ * `invalid-argument` with the reason if the text is invalid.
  */
 export function readHostName(text: string): string {
   const ip = parseIp(/^\[(.*:.*)\]$/.exec(text)?.[1] ?? text)

@@ -4,7 +4,7 @@
 
 /** The source of a host name's certificate. */
 export type HttpsMode =
-  /** Uses a public CA, or the internal CA for private names and addresses. */
+  /** Uses a public CA. For private host names and IP addresses, uses the internal CA instead. */
   | { readonly type: 'auto' }
   /** Always uses the internal CA. */
   | { readonly type: 'local' }
@@ -46,8 +46,8 @@ export interface HostRoute {
    */
   readonly path: string
   /**
-   * If present, requests are matched by this prefix instead of `path`, so that a password protects
-   * the same requests as in Traefik or Caddy.
+   * If present, requests are matched against this prefix instead of `path`. A password then
+   * protects the same requests as it would in Traefik or Caddy.
    */
   readonly prefix?: PlainPrefix
   /** The container's port. If absent, the port on which the container listens is used. */

@@ -1,5 +1,6 @@
-// Parses a service's `skep.ingress.*` labels into an ingress policy. The same table is used for
-// parsing and for validation, so an update is rejected exactly when nodes would not understand it.
+// Parses a service's `skep.ingress.*` labels into an ingress policy. Parsing and validation use the
+// same table of labels. An update is therefore rejected if, and only if, the nodes would not
+// understand its labels.
 
 import { formatCidr, ipBits, parseCidr, parseIp, subnetOf } from '../base/address.ts'
 import { nsPerMs, parseDuration } from '../base/time.ts'

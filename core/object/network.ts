@@ -10,8 +10,8 @@ export const vniOption = 'com.docker.network.driver.overlay.vxlanid_list'
 /** The driver option that sets the MTU of containers. */
 export const mtuOption = 'com.docker.network.driver.mtu'
 /**
- * The driver option that requests encryption. It changes nothing, because traffic between nodes is
- * always encrypted.
+ * The driver option that requests encryption. The option has no effect, because traffic between
+ * nodes is always encrypted.
  */
 export const encryptedOption = 'encrypted'
 

@@ -8,7 +8,7 @@ export type NodeRole = 'worker' | 'manager'
 export type NodeAvailability = 'active' | 'pause' | 'drain'
 
 /**
- * The state of a node. `disconnected` exists only because Swarm's clients know it.
+ * The state of a node. `disconnected` exists only for compatibility with Swarm's clients.
  *
  *   (created) -> unknown -> ready <-> down (unreachable, or left the cluster)
  */
@@ -87,7 +87,7 @@ export const unavailablePortsMax = 32
  * its images are considered.
  */
 export interface FullDisk {
-  /** The percentage in use, computed as df does. */
+  /** The percentage of the disk that is in use, computed in the same way as by df(1). */
   readonly percent: number
   readonly freeBytes: number
 }
@@ -153,7 +153,7 @@ export interface NodeDescription {
   readonly network?: NetworkDescription
   /** The published ports on which the node cannot listen. Absent if there are none. */
   readonly deafPorts?: readonly UnavailablePort[]
-  /** Absent if the disks have enough space, or if the agent is too old to report it. */
+  /** Absent if the disks have enough space, or if the agent is too old to report a full disk. */
   readonly fullDisk?: FullDisk
   /**
    * The machine's problems, most severe first. Absent if there are none, or if the agent is too old
@@ -224,7 +224,8 @@ export interface Node extends Meta<NodeId> {
    */
   readonly troublesSinceMs?: Readonly<Record<string, number>>
   /**
-   * The cluster public key that signed the node's certificate, as reported in the node's session.
+   * The public key of the cluster key pair that signed the node's certificate. The node reports
+   * this key in its session.
    */
   readonly trustedKey?: Uint8Array
   /** The host:port at which this manager is reached. Absent on workers. */
@@ -239,7 +240,7 @@ export function nodeName(node: Pick<Node, 'id' | 'description'>): string {
 }
 
 /**
- * Returns a node's Raft member ID. The node gets a different member ID whenever it becomes a
+ * Returns a node's Raft member ID. The node gets a new member ID each time that it becomes a
  * manager.
  */
 export function memberIdOf(node: Pick<Node, 'id' | 'generation'>): string {

@@ -51,7 +51,7 @@ export interface PortTotals {
 /** The statistics of one task that serves the port. */
 export interface BackendReport {
   readonly taskId: TaskId
-  /** The container's address, or the ID of the node on which it runs. */
+  /** The container's address, or the ID of the node on which the container runs. */
   readonly place: string
   readonly isHere: boolean
   readonly connections: number

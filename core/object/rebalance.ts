@@ -1,4 +1,4 @@
-// Determines which services want their tasks spread evenly over the nodes.
+// Determines which services have requested that their tasks be spread evenly over the nodes.
 // core/control/rebalance.ts moves the tasks.
 
 import type { Service } from './service.ts'

@@ -243,7 +243,10 @@ export interface ConfigReference {
   readonly configId: ConfigId
   readonly configName: string
   readonly file?: FileTarget
-  /** True if the config is the container's Windows credential spec. This is rejected on Linux. */
+  /**
+   * True if the config is the container's Windows credential spec. Such a config is rejected on
+   * Linux.
+   */
   readonly isRuntime?: boolean
 }
 
@@ -310,8 +313,9 @@ export interface Service extends Meta<ServiceId> {
   readonly previousRegistryAuth?: string
   /**
    * Maps each image name to an image ID ("sha256:..."). The IDs come from the node on which the
-   * service was created or updated. Another node uses the ID only if no registry has the image. In
-   * addition, the name must be unknown on that node or refer to a different image there.
+   * service was created or updated. Another node uses an ID only if both of these conditions hold:
+   * - No registry has the image.
+   * - On that other node, the name is unknown or refers to a different image.
    */
   readonly imageIds?: Readonly<Record<string, string>>
 }
@@ -329,7 +333,10 @@ export function specsInUse(service: Service): readonly ServiceSpec[] {
 
 const portProtocols: readonly PortProtocol[] = ['tcp', 'udp', 'sctp']
 
-/** Returns a unique number for a published port and its protocol. The numbers sort by port. */
+/**
+ * Returns a unique number for a published port and its protocol. Sorting these numbers orders them
+ * by port.
+ */
 export function portKey({
   protocol,
   publishedPort = 0,

@@ -93,8 +93,9 @@ export interface Listening {
 }
 
 /**
- * For this long after a container starts, a second port that the container opens is still recorded.
- * With two listening ports, a route that specifies no port cannot tell which one to use.
+ * If a container opens a second listening port, that port is recorded only within this time after
+ * the container's start. The limit exists because a route that specifies no port cannot choose
+ * between two listening ports.
  */
 export const listeningSettleMs = 60_000
 
@@ -135,8 +136,8 @@ export interface RestartHistory {
    */
   readonly failures: number
   /**
-   * The time of the first of these failures. Absent if the failures were counted by a leader from
-   * an older release.
+   * The time of the first failure that is counted in `failures`. Absent if the failures were
+   * counted by a leader from an older release.
    */
   readonly failingSinceMs?: number
   /**
@@ -212,8 +213,8 @@ export interface Task extends Meta<TaskId> {
   /** The earliest time at which a waiting task (desired state `ready`) may be started. */
   readonly startAtMs?: number
   /**
-   * True if the slot's previous task failed during preparation. In that case, this task is not even
-   * prepared until `startAtMs`.
+   * True if the slot's previous task failed during preparation. In that case, even the preparation
+   * of this task is delayed until `startAtMs`.
    */
   readonly isHeldBack?: boolean
   /** Present while the task (desired state `ready`) is waiting for other services. */
@@ -250,7 +251,8 @@ type SlotOwner = Pick<Task, 'slot' | 'nodeId'> & Partial<Pick<Task, 'jobIteratio
 /**
  * Returns the slot number that the API shows. For jobs, Swarm numbers slots from 0, and Docker's
  * CLI expects those numbers when it waits for a job. When the slot number is 0, a task's name
- * contains the node ID instead. The name of a job's first task therefore contains its node ID.
+ * contains the node ID instead of the number. The name of a job's first task therefore contains a
+ * node ID.
  */
 export function shownSlot({ slot, jobIteration }: SlotOwner): number {
   return jobIteration === undefined ? slot : Math.max(0, slot - 1)

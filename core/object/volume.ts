@@ -88,7 +88,7 @@ export interface PresentVolume {
 export interface TaskVolume {
   readonly name: string
   /**
-   * True if the node is allowed to create the volume empty. Otherwise the task waits until the
+   * True if the node is allowed to create a new, empty volume. Otherwise the task waits until the
    * existing volume is available.
    */
   readonly isNew: boolean

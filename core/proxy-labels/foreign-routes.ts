@@ -1,11 +1,12 @@
 // Decides which claims from Traefik or Caddy labels become routes, and explains why the remaining
-// claims are not served.
+// claims are not served. A claim describes the requests that a Traefik router or Caddy directive
+// matches, and how they are handled.
 //
 // The main invariant is that no access restriction is lost. A request goes to the route with the
-// longest matching prefix. It is therefore enough to check, for each claim, the route that would
-// receive the requests for the claim's own prefix. That route must not admit any client that the
-// claim rejects. If it does, the route is not served either, and the route with the next shorter
-// prefix is checked.
+// longest matching prefix. It is therefore enough to check one route for each claim: the route that
+// would receive the requests for the claim's own prefix. That route must not admit any client that
+// the claim rejects. If the route admits such a client, the route is not served either, and the
+// route with the next shorter prefix is checked.
 
 import { equal } from '../base/equal.ts'
 import type { ServiceId } from '../base/id.ts'
@@ -160,8 +161,8 @@ function whyFull(counts: Record<'claims' | 'names' | 'routes', number>): string 
 }
 
 /**
- * Returns the routes of one host name. `others` holds the Traefik or Caddy rules that have a
- * different host name, or none, but still match some requests for this host name.
+ * Returns the routes of one host name. `others` holds the Traefik or Caddy rules that match some
+ * requests for this host name, although they name a different host or no host.
  */
 function settle(site: {
   name: string
@@ -190,9 +191,9 @@ function settle(site: {
     }
   }
   const left = candidates()
-  // The route with the shortest path determines a host name's certificate and nodes. A route from
-  // Traefik or Caddy labels might have the shortest path. These routes therefore copy both settings
-  // from the `skep.host` routes, so that the `skep.host` settings stay in effect.
+  // Routes from Traefik or Caddy labels copy the certificate and node settings from the `skep.host`
+  // routes. This keeps the `skep.host` settings in effect. A host name takes both settings from the
+  // route with the shortest path, which might be a Traefik or Caddy route.
   const [first] = ours.map(({ route }) => route).sort((a, b) => a.path.length - b.path.length)
   const shared = { name, https: first?.https ?? httpsOf(left), nodes: first?.nodes ?? [] }
   return [...Map.groupBy(left, ({ prefix }) => prefix).values()].flatMap((rivals) =>
@@ -201,9 +202,9 @@ function settle(site: {
 }
 
 /**
- * Takes the Traefik or Caddy rules (claims) that match one path, and finds a route that keeps all
- * of their access restrictions. Candidate routes are checked from the longest prefix to the
- * shortest. A candidate that would lose a restriction is dropped.
+ * Finds a route that keeps all access restrictions of the Traefik or Caddy rules (`claims`) that
+ * match one path. Candidate routes are checked from the longest prefix to the shortest. A candidate
+ * that would bypass a restriction is dropped.
  */
 function keepGuards(claims: readonly Entry[], name: string): void {
   let taken = 0
@@ -222,8 +223,9 @@ function isSecure({ schemes }: Claim): boolean {
 }
 
 /**
- * Returns a reason not to serve this candidate route if a rule with a higher priority, such as a
- * maintenance page, takes all of its requests. A password-protected route is served anyway.
+ * Returns a reason not to serve this candidate route if a rule with a higher priority takes all of
+ * the route's requests. A maintenance page is an example of such a rule. A password-protected route
+ * is served anyway.
  */
 function whyOutranked(entry: Candidate, rivals: readonly Candidate[]): string | undefined {
   const above = rivals.find(
@@ -263,9 +265,9 @@ const takenByOwn = `${hostLabel} already uses its name and path`
 function wouldLose(claim: Entry, taker: Candidate): boolean {
   if (claim === taker || claim.schemes.length === 0) return false
   // An HTTPS-only route answers HTTP requests only with a redirect, so it cannot bypass the
-  // restrictions of an HTTP-only rule. The reverse is not assumed. A Traefik entry point may have
-  // redirected all HTTP requests to HTTPS, so an HTTP-only route could bypass the restrictions of
-  // an HTTPS rule.
+  // restrictions of an HTTP-only rule. In contrast, an HTTP-only route could bypass the
+  // restrictions of an HTTPS rule, because a Traefik entry point may have redirected all HTTP
+  // requests to HTTPS.
   if (!isSecure(claim) && !taker.schemes.includes('http')) return false
   const isFirst = claim.priority >= taker.priority
   const isReached =
@@ -330,9 +332,9 @@ function merge(
 }
 
 /**
- * Returns the explanation for a Traefik or Caddy rule that is not served. If the rule restricted
- * access to requests that a `skep.host` route now receives, the explanation includes a warning. The
- * `skep.host` route is still served.
+ * Returns the explanation for a Traefik or Caddy rule that is not served. The explanation includes
+ * a warning if the rule had access control and a `skep.host` route now receives the rule's
+ * requests. The `skep.host` route is still served.
  */
 function sentenceOf(entry: Entry, own: ReadonlyMap<string, readonly Routed[]>): string | undefined {
   const { title, name = '', prefix, why, service } = entry

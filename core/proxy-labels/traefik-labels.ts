@@ -78,7 +78,7 @@ function lowered(labels: Labels): { all: Settings; twice: string | undefined } {
   return { all, twice }
 }
 
-/** Parses a boolean like Go's strconv.ParseBool, but case-insensitively. */
+/** Parses a boolean as Go's strconv.ParseBool does, but ignores case. */
 export function parseBoolean(text: string | undefined): boolean | undefined {
   if (/^(1|t|true)$/i.test(text ?? '')) return true
   return /^(0|f|false)$/i.test(text ?? '') ? false : undefined

@@ -99,8 +99,9 @@ function claimsOfService(labels: TraefikLabels, middlewares: Middlewares): reado
  * is true if any router of the service uses TLS.
  */
 function onlyRedirects(router: Router, hasTls: boolean): boolean {
-  // A router with access control is never treated as a pure redirect. The redirect is only inferred
-  // from the labels, so under Traefik the router may really have passed requests to the service.
+  // A router with access control is never treated as a pure redirect. Skep only infers the redirect
+  // from the labels. With Traefik, the same router may actually have passed requests to the
+  // service.
   if (!router.isRedirected || (router.basicAuth ?? router.fault) !== undefined) return false
   if (router.entryPoints.length > 0) return schemesOf(router).join() === 'http'
   return hasTls && !router.hasTls
@@ -182,8 +183,8 @@ function targetOf({
 
 /**
  * Returns the frontends that Traefik v1 labels define. Labels without a segment name provide the
- * defaults for the named segments. They define a frontend of their own only if there are no named
- * segments.
+ * defaults for the named segments. If there are no named segments, these labels define a frontend
+ * of their own.
  */
 function frontendsOf({ segments }: TraefikLabels): readonly Router[] {
   const shared = segments.get('') ?? []
@@ -232,8 +233,8 @@ function frontendAuth(settings: Settings): Effects {
 
 /**
  * Infers the scheme (http or https) of a Traefik entry point from its name, because labels do not
- * include the port. Returns undefined for other names, such as "internal" or "vpn", because access
- * to such an entry point might be restricted.
+ * include the port. Returns undefined for names that do not indicate a scheme, such as "internal"
+ * or "vpn", because access to such an entry point might be restricted.
  */
 function schemeOfEntryPoint(name: string): Scheme | undefined {
   if (/^(http|web|web[-_]?insecure)$/i.test(name)) return 'http'
@@ -261,8 +262,8 @@ function claimsOfRouter(router: Router, fault: CodedError | undefined): readonly
   const matches = rule instanceof CodedError ? [] : rule.matches
   return (matches.length > 0 ? matches : [{ prefix: '/' }]).map((match): Claim => {
     const handling = handlingOf({ ...router, ...defined({ fault }) }, match)
-    // A router with access control on an unknown entry point is assumed to cover both port 80 and
-    // port 443.
+    // If a router has access control and its entry point is unknown, the router is assumed to cover
+    // both port 80 and port 443.
     const isUnsure = listened.length === 0 && handling.type === 'unserved' && handling.isGuarded
     const schemes =
       router.isRedirected && handling.type === 'served' ? (['https'] as const) : listened

@@ -1,5 +1,5 @@
 // Builds the initial state of a member that bootstraps a cluster, joins a cluster, or recovers
-// alone after quorum is permanently lost. The host writes this state to disk atomically before it
+// alone after quorum is permanently lost. The caller writes this state to disk atomically before it
 // calls `createRaft`.
 
 import { assert } from '../base/assert.ts'
@@ -49,7 +49,7 @@ export function joinState(epoch: Epoch): Restored {
 /**
  * Starts a new epoch from this member's state (`agent recover`). The member's whole log counts as
  * committed. The member becomes the only member of the cluster, and rejects messages from the
- * former members. Entries that only the other members had are lost.
+ * former members. Entries that existed only on the other members are lost.
  */
 export function recoverState(
   restored: Restored,

@@ -35,8 +35,8 @@ import type {
 } from './types.ts'
 
 /**
- * Reports whether this member is the leader or has recently heard from the leader. If so, it grants
- * no votes.
+ * Reports whether this member is the leader or has recently heard from the leader. In both cases,
+ * this member grants no votes.
  */
 function hasLiveLeader(state: RaftState): boolean {
   if (state.leader !== undefined) return true

@@ -30,8 +30,8 @@ import {
 import type { MemberId, Message, Refused } from './types.ts'
 
 /**
- * Reports whether the message may be handled now. If not, the message has been rejected, deferred
- * or dropped.
+ * Reports whether the message may be handled now. If the result is false, this function has already
+ * rejected, deferred or dropped the message.
  */
 export function admit(state: RaftState, from: MemberId, message: Message): boolean {
   if (message.type === 'refused') {
@@ -73,9 +73,10 @@ function isKnownIncarnation(state: RaftState, from: MemberId, message: Message):
   } else if (message.incarnation.counter > known.counter && message.type !== 'introduction') {
     refuseSender(state, from, message, 'unknown')
   } else {
-    // The sender's incarnation does not follow from the recorded one. This means that its disk was
-    // copied, wiped or restored, so the sender is permanently rejected. The exception is a message
-    // with a lower incarnation counter, which might just be an old message that arrived late.
+    // The sender's incarnation is not a continuation of the recorded incarnation. This means that
+    // the sender's disk was copied, wiped or restored, so the sender is permanently rejected. The
+    // exception is a message with a lower incarnation counter, which might just be an old message
+    // that arrived late.
     if (incarnation.counter >= known.counter) distrust(state, from)
     refuseSender(state, from, message, 'outdated')
   }

@@ -1,5 +1,5 @@
-// Merges consecutive append-only storage operations, so that the host can save many of them with
-// one write. This is safe because the host reports only the last operation of a group to Raft.
+// Merges consecutive append-only storage operations, so that the caller can save many of them with
+// one write. Merging is safe because the caller reports only the last operation of a group to Raft.
 
 import type { Entry, StorageOperation } from './types.ts'
 
@@ -13,8 +13,8 @@ export function mergeOperations(
 ): readonly StorageOperation[] {
   const joined: StorageOperation[] = []
   /**
-   * The entry list of the last merged storage operation, as long as more entries can be added to
-   * that operation.
+   * The entries of the last operation in `joined`. The entries of the following operations are
+   * added to this list if possible.
    */
   let open: Entry[] = []
   let openBytes = 0

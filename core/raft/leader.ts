@@ -2,8 +2,8 @@
 // commit index and checks that it still has a quorum.
 //
 // The state of each follower is tracked in progress.ts and followers.ts, and replication.ts sends
-// the missing entries. Requests from the host are handled in proposals.ts, transfer.ts and
-// reads.ts.
+// the missing entries. Requests from the code that runs the state machine are handled in
+// proposals.ts, transfer.ts and reads.ts.
 
 import { assert, present } from '../base/assert.ts'
 import {
@@ -135,8 +135,8 @@ function broadcastHeartbeat(state: RaftState): void {
       commit: Math.min(progress.match, state.commit),
       round: leader.round,
       // The follower returns this time in its response, so that the leader can measure the round
-      // trip. If no response is expected, 0 is sent instead. Messages are delta-encoded, so a
-      // constant value makes them smaller.
+      // trip. If no response is expected, 0 is sent instead, because a constant value makes the
+      // delta-encoded messages smaller.
       sentAtTicks: isQuiet ? 0 : state.now,
       electionTicks: state.electionTicks,
       // The promises (each member's acknowledged term and index) are omitted if the follower has
@@ -165,8 +165,8 @@ function mayBeQuiet(state: RaftState, progress: FollowerProgress): boolean {
 }
 
 /**
- * Collects the durable term and index of every member for the next heartbeat. Members use them to
- * detect a disk that was restored from an older image.
+ * Collects the durable term and index of every member for the next heartbeat. Members use these
+ * values to detect a disk that was restored from an older image.
  */
 function gatherPromises(state: RaftState): void {
   const leader = leaderOf(state)
@@ -218,8 +218,8 @@ export function onAppendRefusal(state: RaftState, from: MemberId, message: Appen
   } else {
     if (progress.next - 1 !== message.prevIndex) return
     const meet = lastAtMost(state.log, message.hintIndex, message.hintTerm)
-    // If the logs diverge before the first entry that the leader still has, `next` points to a
-    // compacted entry. The follower is then sent a snapshot.
+    // If the two logs diverge at an entry that the leader has already compacted, `next` points to a
+    // compacted entry. The leader then sends a snapshot to the follower.
     const next = Math.min(message.prevIndex, Math.min(meet.index, message.hintIndex) + 1)
     becomeProbe(progress, next)
   }
@@ -309,8 +309,8 @@ function leaveIfRemoved(state: RaftState): void {
 }
 
 /**
- * Sends a new round of heartbeats if pending reads are waiting for that round to confirm this
- * member's leadership.
+ * Sends a new round of heartbeats if pending reads need that round. The round confirms that this
+ * member is still the leader.
  */
 export function pushReads(state: RaftState): void {
   if (roundOfNewestRead(state) > leaderOf(state).round) broadcastHeartbeat(state)

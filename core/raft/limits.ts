@@ -21,7 +21,7 @@ export interface RaftLimits {
   /** The maximum size of a snapshot chunk. Each follower has one chunk in flight at a time. */
   readonly chunkBytesMax: number
   /**
-   * The number of entries that compaction keeps before the snapshot index, so that a slightly
+   * The number of entries before the snapshot index that compaction keeps, so that a slightly
    * lagging follower needs no snapshot.
    */
   readonly entriesKept: number
@@ -35,11 +35,11 @@ export interface RaftLimits {
    */
   readonly deferredMax: number
   /**
-   * The number of its earlier runs (incarnations) that a member lists in its `introduction`
+   * The maximum number of earlier runs (incarnations) that a member lists in its `introduction`
    * message.
    */
   readonly startsKept: number
-  /** The election timeout grows to at most this multiple of the configured timeout. */
+  /** The maximum factor by which the election timeout can grow beyond the configured timeout. */
   readonly electionStretchMax: number
 }
 

@@ -34,8 +34,8 @@ export interface FollowerProgress {
   /** The time of the follower's last response, in the leader's ticks. */
   heardAt: number
   /**
-   * The time of the last heartbeat that required no response. Only silence after this time counts
-   * when the leader decides whether the follower is still responding.
+   * The time of the last heartbeat that required no response. When the leader decides whether the
+   * follower is still responding, it ignores any silence before this time.
    */
   excusedAt: number
   /**

@@ -1,4 +1,5 @@
-// Handles the host's proposals on the leader, both for normal entries and for membership changes.
+// On the leader, handles proposals of normal entries and of membership changes. The proposals come
+// from the state machine's caller.
 
 import { present } from '../base/assert.ts'
 import { isResponding, leaderOf, syncProgress } from './followers.ts'

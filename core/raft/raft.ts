@@ -1,5 +1,5 @@
-// One member of a Raft cluster. The host calls `createRaft(config, restored)` once, and then calls
-// `step(event)` for every event.
+// Implements one member of a Raft cluster. The caller calls `createRaft(config, restored)` once,
+// and then calls `step(event)` for every event.
 //
 // This file contains startup, the rules that apply to messages in every role, and the dispatch of
 // events to their handlers. The algorithm follows Ongaro's thesis ("Consensus: Bridging Theory and
@@ -194,8 +194,8 @@ function restoreLog(restored: Restored): RaftLog {
   if (first === undefined || first.index === 1) return makeLog(zero, entries)
   assert(snapshot !== undefined, `a log that starts at entry ${first.index} has a snapshot`)
   if (first.index > snapshot.index) return makeLog(snapshot, entries)
-  // The term before the first stored entry is unknown, so the first entry becomes the base of the
-  // log.
+  // The first stored entry becomes the base of the log, because the term of the entry before it is
+  // unknown.
   return makeLog(first, entries.slice(1))
 }
 
@@ -270,9 +270,11 @@ function start(state: RaftState): void {
   }
   state.out.isHardStateDirty = true
   state.startOperation = state.operationNext
-  // A stale stored log must be discarded on disk too, or the next append would leave a gap.
+  // If the stored log is stale, it must also be discarded on disk. Otherwise the next append would
+  // leave a gap in the log.
   if (state.isLogStale) state.out.install = state.snapshot
-  // Entries that were known to be committed can be applied again before a leader is found.
+  // Entries that were known to be committed before the restart can be applied again without waiting
+  // for a leader.
   commitTo(state, Math.max(state.commit, state.restoredCommit))
   logEvent(state, 'raft.started', { incarnation: state.incarnation.counter })
 }
@@ -399,8 +401,8 @@ function isCurrent(state: RaftState, message: Message): boolean {
 }
 
 /**
- * Completes all storage operations up to `operation`, and releases the messages that waited for
- * them.
+ * Completes all storage operations up to and including `operation`, and releases the messages that
+ * were waiting for those operations.
  */
 function persisted(state: RaftState, operation: number): void {
   while (state.pending.length > 0) {

@@ -1,9 +1,9 @@
 // Implements linearizable reads that bypass the log (ReadIndex, Raft thesis 6.4).
 //
-// A read waits for three conditions. The leader must have committed an entry in its own term,
-// because its commit index may be outdated until then. A quorum must respond to a heartbeat sent
-// after the read arrived, which proves that the leader has not been deposed. Finally, the host must
-// apply all entries up to the read index.
+// A read waits for three conditions. First, the leader must have committed an entry in its own
+// term, because its commit index may be outdated until then. Second, a quorum must respond to a
+// heartbeat that was sent after the read arrived. This proves that the leader has not been
+// replaced. Finally, the application must apply all entries up to the read index.
 //
 // Reads that arrive while a heartbeat round is in flight share the next round.
 

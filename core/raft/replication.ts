@@ -1,5 +1,5 @@
-// Replicates the log. The leader sends each follower its missing entries, or a snapshot if those
-// entries are compacted.
+// Replicates the log. The leader sends each follower the entries that the follower lacks. If those
+// entries have been compacted, the leader sends a snapshot instead.
 
 import { assert } from '../base/assert.ts'
 import { leaderOf } from './followers.ts'

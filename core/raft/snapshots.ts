@@ -1,5 +1,5 @@
-// Handles snapshots. The host takes them, the leader sends them in chunks, and the follower
-// installs them.
+// Handles snapshots. The code that runs the state machine creates them, the leader sends them in
+// chunks, and the follower installs them.
 //
 //   leader                                     follower
 //     |-- chunk {id, head, offset 0} ------------> |  acknowledges at once if its log covers the snapshot
@@ -54,8 +54,8 @@ export function snapshotHead(state: RaftState, index: number): SnapshotHead {
 }
 
 /**
- * Compacts the log after the host has stored a snapshot. The most recent entries before the
- * snapshot's index are kept, although the snapshot includes them.
+ * Compacts the log after the state machine's caller has stored a snapshot. The most recent entries
+ * before the snapshot's index are kept, although the snapshot includes them.
  */
 export function onSnapshotTaken(
   state: RaftState,
@@ -81,7 +81,10 @@ export function onSnapshotTaken(
   state.out.compactTo = to
 }
 
-/** Starts sending the newest snapshot to a follower that needs compacted entries. */
+/**
+ * Starts sending the newest snapshot to a follower that needs entries that compaction has removed
+ * from the log.
+ */
 export function sendSnapshot(state: RaftState, progress: FollowerProgress): void {
   const snapshot = present(state.snapshot, `the snapshot that covers entry ${progress.next}`)
   becomeSnapshot(progress, snapshot, state.now)

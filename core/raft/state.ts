@@ -35,15 +35,13 @@ export interface PendingOperation {
   readonly startedAt: number
   /**
    * The index up to which the log is durable when this operation completes. If the log is truncated
-   * before then, this index is lowered.
+   * before the operation completes, this index is lowered.
    */
   lastIndex: number
   /** The term in which this member voted for itself, if this operation persists that vote. */
   readonly selfVoteTerm: number | undefined
   readonly withheld: readonly Outgoing[]
-  /**
-   * The peers that have restarted and whose new incarnations this storage operation saves to disk.
-   */
+  /** The peers that have restarted. This storage operation saves their new incarnations to disk. */
   readonly introduced: readonly MemberId[]
 }
 
@@ -51,14 +49,14 @@ export interface PendingOperation {
 export interface LeaderState {
   readonly progress: Map<MemberId, FollowerProgress>
   /**
-   * The index of the no-op that starts this term. The leader's commit index may be outdated until
-   * that entry is committed.
+   * The index of the no-op entry that starts this term. The leader's commit index may be outdated
+   * until that entry is committed.
    */
   readonly firstIndex: number
   round: number
   /**
-   * The term and log index that each member has acknowledged, as sent in heartbeats. The next field
-   * is the first heartbeat round that carried the current values.
+   * The term and log index that each member has acknowledged, as sent in heartbeats.
+   * `promisesRound` is the first heartbeat round that carried the current values.
    */
   promises: Promises
   promisesRound: number
@@ -74,7 +72,7 @@ export interface LeaderState {
 
 /**
  * A membership configuration and its index in the log. The last configuration in the log is the
- * current one.
+ * current configuration.
  */
 export interface IndexedMembership {
   readonly index: number
@@ -152,7 +150,7 @@ export interface RaftState {
   campaignsLost: number
   votes: Map<MemberId, boolean>
   leader: LeaderState | undefined
-  /** The role, term and leader that were last reported to the host. */
+  /** The role, term and leader that were last reported to the code that runs this state machine. */
   reportedRole: RoleState
   isSupersededReported: boolean
   out: Out
@@ -207,7 +205,10 @@ function address(state: RaftState, body: MessageBody): Message {
   return { ...body, term, epoch: state.epoch.id, incarnation } as Message
 }
 
-/** Sends a message that does not depend on durable state. It is included in this step's update. */
+/**
+ * Sends a message that does not depend on durable state. The message is included in this step's
+ * update.
+ */
 export function send(state: RaftState, to: MemberId, body: MessageBody): void {
   state.out.send.push({ to, message: address(state, body) })
 }
@@ -221,8 +222,8 @@ export function sendWhenDurable(state: RaftState, to: MemberId, body: MessageBod
 }
 
 /**
- * Reports whether the disk is healthy, which means that it is not full and no write has been
- * pending for `ticksMax`.
+ * Reports whether the disk is healthy. A healthy disk is not full, and has no write that has been
+ * pending for `ticksMax` ticks.
  */
 export function isDiskHealthy(state: RaftState, ticksMax = state.config.electionTicks): boolean {
   if (state.isDiskFull) return false
@@ -273,7 +274,10 @@ export function forgetDurable(state: RaftState, from: number): void {
   }
 }
 
-/** Advances the commit index and passes the newly committed entries to the host. */
+/**
+ * Advances the commit index and passes the newly committed entries to the code that runs the state
+ * machine.
+ */
 export function commitTo(state: RaftState, index: number): void {
   assert(
     index <= lastIndex(state.log),
@@ -323,8 +327,8 @@ export function isSameIncarnation(a: Incarnation, b: Incarnation): boolean {
 }
 
 /**
- * Reports whether a member's disk has lost data. This is the case if the member started with a
- * lower term or log index than it had acknowledged in an earlier run.
+ * Reports whether a member's disk has lost data. Data was lost if the member started with a lower
+ * term or log index than it had acknowledged in an earlier run.
  */
 export function isPromiseBroken(promised: Promised | undefined, start: Incarnation): boolean {
   if (promised === undefined || promised.counter >= start.counter) return false
@@ -341,7 +345,7 @@ export function mergePromises(state: RaftState, others: Promises): void {
     const start = id === state.id ? state.incarnation : state.seen[id]
     // Ignore an acknowledged term and index if they come from an unknown incarnation (run) of the
     // member. There is no way to tell whether that incarnation came before or after the recorded
-    // one.
+    // incarnation.
     if (start === undefined || start.counter < promised.counter) continue
     const before = state.promises[id]
     if (before !== undefined && !isFurther(promised, before)) continue
@@ -366,8 +370,8 @@ export function recordPromise(state: RaftState, id: MemberId, index: number): vo
 }
 
 /**
- * Copies a follower's acknowledged index into the record of promises, which is kept after this
- * leader steps down.
+ * Records the log index that a follower has acknowledged as the follower's promise (see
+ * identity.ts). Promises are kept after this leader steps down.
  */
 export function recordAcknowledged(state: RaftState, id: MemberId): void {
   const index = state.leader?.progress.get(id)?.match ?? 0
@@ -450,7 +454,7 @@ export function becomeFollower(
   state.votes = new Map()
 }
 
-/** Stops the member permanently and reports the reason to the host. */
+/** Stops the member permanently and reports the reason to the code that runs this state machine. */
 export function stop(state: RaftState, reason: StopReason): void {
   if (state.leader !== undefined) leaveLeadership(state)
   state.role = 'stopped'
@@ -471,8 +475,8 @@ function leaveLeadership(state: RaftState): void {
 }
 
 /**
- * Rejects the request of the current event. The state is unchanged, so the host may retry the
- * request.
+ * Rejects the request that the current event carries. The state is unchanged, so the caller may
+ * retry the request.
  */
 export function refuse(state: RaftState, refusal: Omit<RaftRefusal, 'leaderId'>): void {
   state.out.refused.push({ ...refusal, leaderId: state.leaderId })

@@ -71,9 +71,9 @@ export interface Incarnation {
 export type Incarnations = Readonly<Record<MemberId, Incarnation>>
 
 /**
- * The term and log index that a member has promised to keep on its disk. During incarnation
- * `counter` or an earlier one, the member stored this term. It also acknowledged the log up to
- * `index` to that term's leader.
+ * The term and log index that a member has promised to keep on its disk. The member stored `term`
+ * during incarnation (run) `counter` or earlier. The member also acknowledged the log up to `index`
+ * to the leader of that term.
  *
  * Terms never decrease, and acknowledged entries are not truncated within the term. If the member
  * later starts with a lower term or index, its disk must therefore have been restored from an older
@@ -94,7 +94,7 @@ interface EntryBase {
 }
 export interface NormalEntry extends EntryBase {
   readonly type: 'normal'
-  /** Plain data that is opaque to Raft and is interpreted by the host. */
+  /** Plain data that Raft does not interpret. Only the code that embeds Raft knows its meaning. */
   readonly data: unknown
 }
 export interface ConfigEntry extends EntryBase {
@@ -117,7 +117,7 @@ export interface HardState {
   readonly votedFor: MemberId | undefined
   /**
    * A lower bound of the commit index. Each storage operation also has a `commit` value. When the
-   * host restores the state, it uses the highest of all these values.
+   * state is restored from storage, the highest of all these values is used.
    */
   readonly commit: number
   readonly epoch: Epoch
@@ -127,15 +127,15 @@ export interface HardState {
   /** The highest known incarnation of each peer. Messages from lower incarnations are rejected. */
   readonly seen: Incarnations
   /**
-   * The highest term and log index that each peer is known to have acknowledged. This record can be
-   * out of date, because it is saved only when the hard state changes for another reason.
+   * The highest term and log index that each peer is known to have acknowledged. These values can
+   * be out of date, because they are saved only when the hard state changes for another reason.
    */
   readonly promises: Promises
 }
 
 /**
- * The Raft metadata that a snapshot stores alongside the host's data. It describes the state at the
- * snapshot's index.
+ * The Raft metadata that a snapshot stores alongside the application's data. The metadata describes
+ * the state at the snapshot's index.
  */
 export interface SnapshotHead {
   readonly index: number
@@ -148,8 +148,8 @@ export interface SnapshotHead {
   readonly requests: readonly unknown[]
 }
 /**
- * A snapshot that the host has stored. `id` is a digest of its bytes, so equal IDs mean equal
- * contents.
+ * A snapshot that the application has stored. `id` is a digest of the snapshot's bytes, so equal
+ * IDs mean equal contents.
  */
 export interface Snapshot extends SnapshotHead {
   readonly id: string
@@ -163,38 +163,41 @@ export interface Snapshot extends SnapshotHead {
 export interface Restored {
   readonly hardState: HardState
   readonly snapshot: Snapshot | undefined
-  /** Consecutive entries that start no later than `snapshot.index + 1`. */
+  /** Consecutive entries. The index of the first entry is at most `snapshot.index + 1`. */
   readonly entries: readonly Entry[]
 }
 
 /**
- * One write to storage. The host performs operations in the order of their IDs. It may sync several
- * operations together, and then reports only the last one with `persisted`. The parts of an
- * operation are applied in this order: `chunk`, `install`, `hardState`, `entries`. After a crash,
- * either all parts or none of them must be on disk.
+ * One write to storage. The host (the code that embeds Raft) performs operations in the order of
+ * their IDs. It may sync several operations together, and then reports only the last one with
+ * `persisted`. The parts of an operation are applied in this order: `chunk`, `install`,
+ * `hardState`, `entries`. After a crash, either all parts or none of them must be on disk.
  */
 export interface StorageOperation {
   readonly id: number
   /**
-   * A lower bound of the commit index. The host stores it together with the operation's other data.
-   * A change of this value alone never causes a write or a sync.
+   * A lower bound of the commit index. The code that performs the storage operation stores this
+   * value together with the operation's other data. A change of this value alone never causes a
+   * write or a sync.
    */
   readonly commit: number
   readonly hardState?: HardState
   /** The entries to append, after removing every stored entry from `entries[0].index` onward. */
   readonly entries?: readonly Entry[]
   /**
-   * A chunk of an incoming snapshot, which the host writes to a staging file at `offset`. Offset 0
-   * starts a new staging file.
+   * A chunk of an incoming snapshot. The state machine's caller writes the chunk to a staging file
+   * at `offset`. Offset 0 starts a new staging file.
    */
   readonly chunk?: SnapshotPiece
   /**
-   * A completely received snapshot that replaces the whole stored log. If this operation results
-   * from the `started` event, the snapshot is already stored, and the host only discards the stale
-   * log.
+   * A fully received snapshot that replaces the whole stored log. If this operation results from
+   * the `started` event, the snapshot is already stored, and only the stale log must be discarded.
    */
   readonly install?: Snapshot
-  /** The host may delete the entries up to this index, because a durable snapshot covers them. */
+  /**
+   * The caller may delete the stored entries up to this index, because a durable snapshot covers
+   * them.
+   */
   readonly compactTo?: number
 }
 export interface SnapshotPiece {
@@ -205,8 +208,8 @@ export interface SnapshotPiece {
 }
 
 /**
- * The settings of a member. The host chooses the length of a tick, which must be the same on all
- * members.
+ * The settings of a member. The state machine's caller chooses the length of a tick, which must be
+ * the same on all members.
  */
 export interface RaftConfig {
   readonly id: MemberId
@@ -311,8 +314,8 @@ export interface HeartbeatReply extends Header {
   readonly lastIndex: number
 }
 /**
- * One chunk of a snapshot. The host fills in `data` before sending it. Only the chunk at offset 0
- * carries the `snapshot` metadata.
+ * One chunk of a snapshot. The code that runs the Raft state machine fills in `data` before it
+ * sends the chunk. Only the chunk at offset 0 carries the `snapshot` metadata.
  */
 export interface SnapshotChunk extends Header {
   readonly type: 'snapshotChunk'
@@ -387,21 +390,28 @@ export interface Proposal {
 }
 
 export type RaftEvent =
-  /** Must be the first event. No message is sent until its storage operation is durable. */
+  /**
+   * This must be the first event. It causes a storage operation, and no message is sent until that
+   * operation is durable.
+   */
   | { readonly type: 'started' }
   | { readonly type: 'ticked'; readonly ticks: number }
   | { readonly type: 'received'; readonly from: MemberId; readonly message: Message }
   /** Reports that every storage operation up to this ID is durable. */
   | { readonly type: 'persisted'; readonly operation: number }
   | { readonly type: 'proposed'; readonly entries: readonly Proposal[] }
-  /** Requests a linearizable read. Raft returns `context` to the host unchanged. */
+  /** Requests a linearizable read. Raft returns `context` unchanged to the caller. */
   | { readonly type: 'readRequested'; readonly context: number }
   | { readonly type: 'membershipProposed'; readonly change: MembershipChange }
   | { readonly type: 'transferRequested'; readonly to?: MemberId }
   /**
-   * Reports that the host has stored a snapshot with the metadata from `raft.snapshotHead(index)`.
+   * Reports that the caller has stored a snapshot with the metadata from
+   * `raft.snapshotHead(index)`.
    */
-  /** `entriesKept` asks compaction to keep more entries than usual for lagging followers. */
+  /**
+   * If `entriesKept` is set, compaction keeps more entries than usual, so that lagging followers
+   * can still receive them.
+   */
   | {
       readonly type: 'snapshotTaken'
       readonly snapshot: Snapshot
@@ -484,22 +494,30 @@ export interface Outgoing {
   readonly message: Message
 }
 
-/** The actions that the host must perform after a step, in the order of these fields. */
+/**
+ * The actions that the caller must perform after a step. They must be performed in the order in
+ * which the fields are declared.
+ */
 export interface RaftUpdate {
   readonly save: StorageOperation | undefined
-  /** The messages to send immediately. The host fills in the `data` of `snapshotChunk` messages. */
+  /**
+   * The messages to send immediately. The caller fills in the `data` of `snapshotChunk` messages.
+   */
   readonly send: readonly Outgoing[]
   /**
-   * A completely received snapshot. The host must replace its application state with this snapshot
-   * before it applies `committed`.
+   * A snapshot that has been received completely. The code that calls Raft must replace its
+   * application state with this snapshot before it applies `committed`.
    */
   readonly restore: Snapshot | undefined
-  /** The newly committed entries, in order and without gaps. The host applies them now. */
+  /** The newly committed entries, in order and without gaps. The caller must apply them now. */
   readonly committed: readonly Entry[]
-  /** The log position of each entry of the `proposed` event, or of the membership change. */
+  /**
+   * The log positions of the accepted entries. There is one position for each entry of the
+   * `proposed` event, or one for a membership change.
+   */
   readonly accepted: readonly Accepted[]
   /**
-   * The confirmed reads. The host may serve each read once it has applied all entries up to
+   * The confirmed reads. The caller may serve a read after applying all entries up to that read's
    * `index`.
    */
   readonly reads: readonly { readonly context: number; readonly index: number }[]
@@ -549,7 +567,10 @@ export interface Raft {
   readonly committedMembership: Membership
   /** The newest snapshot that was taken or installed. */
   readonly snapshot: Snapshot | undefined
-  /** The IDs of the snapshots that are being sent. The host must keep their files. */
+  /**
+   * The IDs of the snapshots that are being sent. The state machine's caller must keep the files of
+   * these snapshots.
+   */
   readonly snapshotsInUse: readonly string[]
   readonly followers: readonly FollowerStatus[]
   /**
@@ -558,7 +579,8 @@ export interface Raft {
    */
   readonly electionTicksMin: number
   /**
-   * The current election timeout, which exceeds `electionTicksMin` on links with a long round trip.
+   * The current election timeout. On links with a long round trip, it is higher than
+   * `electionTicksMin`.
    */
   readonly electionTicks: number
   readonly votedFor: MemberId | undefined

@@ -57,7 +57,7 @@ function makeOperation(state: RaftState): RaftUpdate['save'] {
 }
 
 /**
- * Handles the messages that must wait for durable writes, in a step that itself wrote nothing. The
+ * Handles messages that must wait for durable writes, if the current step wrote nothing itself. The
  * messages wait for the newest write in progress, or are sent now if no write is in progress.
  */
 function releaseOrAttach(state: RaftState): void {

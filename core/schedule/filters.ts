@@ -150,8 +150,8 @@ function matches(wanted: Partial<Platform>, has: Platform): boolean {
 }
 
 /**
- * Explains a shortage by comparing the task's reservation with the largest free amount of that
- * resource on the excluded nodes.
+ * Explains that a resource is insufficient. The message compares the amount that the task reserves
+ * with the largest amount that is free on any excluded node.
  */
 function explainShortage(out: readonly NodeUsage[], task: Task): string {
   const { nanoCpus = 0, memoryBytes = 0, generic = [] } = task.spec.resources?.reservations ?? {}

@@ -1,6 +1,6 @@
 // Keeps track of generic resources, which are the resources of a node other than CPUs and memory. A
-// generic resource is either counted (ssd=3) or named (gpu=GPU-a). A task reserves a number of
-// units or one named unit, and is informed which units it received.
+// generic resource is either counted (ssd=3) or named (gpu=GPU-a). A task reserves either a number
+// of units or one named unit. The task is told which units it has received.
 
 import type { GenericResource } from '../object/node.ts'
 

@@ -1,4 +1,4 @@
-// Checks whether a node can attach a task to its overlay networks.
+// Checks whether a node can attach a task to the task's overlay networks.
 
 import { conflictingRoute } from '../allocate/routes.ts'
 import { isNodeNetwork } from '../object/network.ts'

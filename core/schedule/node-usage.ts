@@ -60,7 +60,7 @@ export function withTask(usage: NodeUsage, task: Task): NodeUsage {
 }
 
 /**
- * Returns the node's resource usage for scheduling a task that replaces an older task in the same
+ * Returns the node's resource usage, adjusted for a task that replaces an older task in the same
  * slot. The older task's ports and resources count as free, because the older task stops first.
  */
 export function forTask(usage: NodeUsage, task: Task): NodeUsage {
@@ -70,8 +70,8 @@ export function forTask(usage: NodeUsage, task: Task): NodeUsage {
 }
 
 /**
- * Returns the resource usage that the node will have after the tasks that `isGone` selects have
- * exited.
+ * Returns the resource usage that the node will have after some of its tasks have exited. `isGone`
+ * selects those tasks.
  */
 export function without(usage: NodeUsage, isGone: (task: Task) => boolean): NodeUsage {
   if (!usage.tasks.some(isGone)) return usage

@@ -22,8 +22,8 @@ export interface Ranking {
   readonly task: Task
   readonly candidates: Candidate[]
   /**
-   * Chooses the next node if the service has placement preferences. Otherwise the first candidate
-   * is used.
+   * Chooses the next node if the service has placement preferences. Without preferences, this field
+   * is undefined and the first candidate is used.
    */
   readonly spread: Spread | undefined
   readonly troubled: ReadonlySet<NodeId>
@@ -183,7 +183,8 @@ export function explainUnschedulable(
 }
 
 /**
- * Orders nodes by recent failures, then by tasks of the service, then by total tasks, then by ID.
+ * Orders nodes by recent failures, then by the number of the service's tasks, then by the total
+ * number of tasks, and then by ID.
  */
 function compare(a: Candidate, b: Candidate): number {
   return (

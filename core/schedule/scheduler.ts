@@ -1,9 +1,10 @@
 // Assigns pending tasks to nodes, or records why no node is suitable.
 //
-// Equivalent tasks share one ranking of the eligible nodes (ranking.ts). This avoids filtering the
-// nodes again for each task, which would be most of the work with a thousand nodes. The best node
-// receives a task and is reinserted at its new rank. A node that cannot accept one of these tasks
-// cannot accept the next either, so that node is not checked again.
+// Equivalent tasks share one ranking of the eligible nodes (ranking.ts). Without this sharing, the
+// nodes would be filtered again for each task, and in a cluster of a thousand nodes that filtering
+// would be most of the work. The best node receives a task and is reinserted at its new rank. A
+// node that cannot accept one of these tasks cannot accept the next task either, so that node is
+// not checked again.
 
 import { createAddressBook } from '../allocate/addresses.ts'
 import { defined } from '../base/defined.ts'
@@ -38,9 +39,9 @@ export function scheduleTasks(draft: Draft): void {
     draft.all('node').map((node) => [node.id, usageOf(draft, node)]),
   )
   const nodes = internInputs([...usages.values()])
-  // A scheduling decision must be repeated when its inputs change. The nodes' resource usage does
-  // not include the locations of volumes, so these locations are added to the inputs if any pending
-  // task uses volumes.
+  // A scheduling decision must be repeated when its inputs change. If any pending task uses
+  // volumes, the volume locations are added to the inputs, because the nodes' resource usage does
+  // not include them.
   const withVolumes = waiting.some(({ spec }) => hasVolumes(spec))
     ? internInputs([...draft.all('volume'), ...nodes])
     : nodes

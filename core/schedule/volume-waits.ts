@@ -101,11 +101,10 @@ function explainPlace(
 }
 
 /**
- * Returns advice for a task whose volumes are unavailable. The remedy that loses no data comes
- * first, followed by the command that abandons the volumes. The text states when to use the
- * command, and warns about data loss, before it shows the command. Truncated text therefore never
- * shows the command without the warning. The command must not delete a volume of the same name on
- * another node.
+ * Returns advice for a task whose volumes are unavailable. The advice starts with the remedy that
+ * loses no data. It then warns about data loss, and states when to use the command that abandons
+ * the volumes. That command comes last, so that truncated text never shows the command without the
+ * warning. The command must not delete a volume of the same name on another node.
  */
 function explainRemedies(
   view: NodeLookup,

@@ -100,8 +100,8 @@ export function choosePlaces(
     const node = view.get('node', nodeId)
     return node === undefined || matchesNode(constraints, node)
   })
-  // If no task has ever used the existing volume, its location is ignored when the task's
-  // constraints require another node.
+  // The volume's location is ignored if no task has ever used the volume and the task's constraints
+  // require another node.
   if (allowed.length === 0 && places.every(({ isUnclaimed }) => isUnclaimed === true))
     return undefined
   const slot = slotOf(task)
@@ -114,9 +114,9 @@ export function choosePlaces(
 }
 
 /**
- * Looks for a volume that exists on several eligible nodes and that no task has used yet. For such
- * a volume, the scheduler cannot know which copy holds the newest data. Returns undefined if there
- * is no such volume.
+ * Looks for a volume that has never been used by a task and that exists on several eligible nodes.
+ * For such a volume, the scheduler cannot know which copy holds the newest data. Returns undefined
+ * if there is no such volume.
  */
 export function findAmbiguous(
   view: Pick<View, 'get'>,
@@ -164,8 +164,8 @@ export function successorOf(
 }
 
 /**
- * Returns the name of the task's slot. It contains the service's name instead of its ID, so that a
- * service that is removed and recreated finds its volumes again.
+ * Returns the name of the task's slot. The slot name contains the service's name instead of the
+ * service's ID, so that a service that is removed and recreated finds its volumes again.
  */
 export function slotOf(task: Task): string {
   return `${task.serviceName}.${task.slot || slotKey(task)}`
@@ -184,9 +184,9 @@ export function mayHaveVolumes(view: Pick<View, 'get'>, node: Node, task: Task):
 }
 
 /**
- * Records that the task's volumes are now on the node, and returns the volumes. `isNew` marks those
- * that the node is allowed to create. Returns undefined if the task has no volumes, or if some
- * managers do not support volume tracking.
+ * Records that the task's volumes are now on the node, and returns the volumes. `isNew` marks the
+ * volumes that the node is allowed to create. Returns undefined if the task has no volumes, or if
+ * some managers do not support volume tracking.
  */
 export function claimVolumes(
   draft: Draft,
@@ -202,15 +202,15 @@ export function claimVolumes(
     const isMade = place?.isMade === true
     const slot = volume.isReadOnly === true ? undefined : slotOf(task)
     putPlace(draft, { name: volume.name, nodeId: node.id, slot, isMade })
-    // If no task has used the volume yet, the node is allowed to create it, because a user might
-    // have just removed it. This cannot lose any task's data.
+    // If no task has used the volume yet, the node is allowed to create the volume, which a user
+    // might have just removed. No task's data can be lost in this case.
     return [{ ...volume, isNew: !isMade || place.isUnclaimed === true }]
   })
 }
 
 /**
- * Records that the task's volumes are on the task's node again. This applies when the task is the
- * only one left in its slot. It is needed if the volumes were recorded on another node for a
+ * Records the task's node as the location of the task's volumes again. Call this when the task is
+ * the only one left in its slot. The volumes may have been recorded on another node, for a
  * replacement task that never ran.
  */
 export function reclaimVolumes(draft: Draft, task: Task): void {
@@ -262,9 +262,9 @@ function putPlace(draft: Draft, { name, nodeId, slot, isMade }: Claim): void {
 }
 
 /**
- * Deletes one volume record if the node has reached the maximum number of recorded volumes. The
- * oldest volume that no current task uses is chosen. Volumes that no task has ever used are chosen
- * first.
+ * Deletes one volume record if the node has reached the maximum number of recorded volumes. Only a
+ * volume that no current task uses can be chosen. Volumes that no task has ever used come first,
+ * and then older volumes come before newer ones.
  */
 function makeRoom(draft: Draft, nodeId: NodeId): void {
   const isHere = (place: VolumePlace): boolean => place.nodeId === nodeId
@@ -285,8 +285,8 @@ function makeRoom(draft: Draft, nodeId: NodeId): void {
 }
 
 /**
- * Records the locations of existing volumes from the last task that ran in each slot. No task is
- * restarted.
+ * Records where existing volumes are stored. The location is the node of the last task that ran in
+ * each slot. No task is restarted.
  */
 export function adoptVolumes(draft: Draft): void {
   const bySlot = Map.groupBy(

@@ -1,5 +1,5 @@
-// Validates the ACME settings from users, and the format of the data that agents receive from an
-// ACME server. Error messages never include a key.
+// Validates the ACME settings that users supply. Also checks the format of the data that agents
+// receive from an ACME server. Error messages never include a key.
 
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'

@@ -1,5 +1,5 @@
-// Validates alert targets. A target is a secret that contains a URL, with a label that selects the
-// message format. The URL is confidential, so error messages never include any part of it.
+// Validates alert targets. A target is a secret that contains a URL. A label on the secret selects
+// the message format. The URL is confidential, so error messages never include any part of the URL.
 
 import { parseIp } from '../base/address.ts'
 import { CodedError, reasonOf } from '../base/error.ts'
@@ -88,8 +88,8 @@ export function isJson(text: string): boolean {
 }
 
 /**
- * Returns a target's URL without the trailing newline that is added by `echo` and by editors.
- * Returns '' if the secret is not text.
+ * Returns a target's URL without the trailing newline that `echo` and editors add. Returns an empty
+ * string if the secret is not text.
  */
 export function urlOfTarget({ data }: Pick<SecretSpec, 'data'>): string {
   try {

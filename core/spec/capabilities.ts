@@ -12,8 +12,8 @@ export function normalCapability(text: string): string {
 }
 
 /**
- * The capabilities that a new service adds and drops. If a list contains ALL, its other items are
- * ignored. A capability that is in both lists is added.
+ * The capabilities to add and to drop for a new service. If a list contains ALL, its other items
+ * are ignored. A capability that is in both lists is added.
  */
 export interface Capabilities {
   readonly add: readonly string[]

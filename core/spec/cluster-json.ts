@@ -75,8 +75,8 @@ const specJson: Codec<ClusterSpec> = object<ClusterSpec>({
 })
 
 /**
- * Returns the codec for a JSON field that holds a nested object. A missing field is parsed as {},
- * so the parsed object is always present.
+ * Returns the codec for a JSON field that holds a nested object. A missing field is parsed as an
+ * empty object, so the parsed object is always present.
  */
 function whole<V>(name: string, codec: Codec<V>) {
   return {
@@ -146,9 +146,9 @@ const sentJson = object<Sent>({
 
 /**
  * Merges the body of POST /swarm/update into the current spec. Labels and autolock are always
- * replaced. Other fields are replaced only if the new value is not zero. Throws `bad-request`.
- * Throws `not-supported` for a custom CA, because nodes are identified by their keys and no CA is
- * involved.
+ * replaced. Other fields are replaced only if the new value is not zero. Throws `bad-request` for
+ * invalid input. Throws `not-supported` for a custom CA, because nodes are identified by their keys
+ * and no CA is involved.
  */
 export function parseClusterSpec(body: unknown, inForce: ClusterSpec): ClusterSpec {
   return mergeSpec(parseAs(sentJson, body, { name: 'Spec' }), inForce)

@@ -66,8 +66,8 @@ const labelsOf: Readonly<Record<string, (node: Node) => Labels>> = {
 
 /**
  * Returns the reason why a constraint can never match any node, or undefined if it can match. The
- * reason is either an unknown key or an invalid address. Swarm accepts such constraints and leaves
- * the tasks pending forever.
+ * reason is either an unknown key or an invalid address. Swarm accepts constraints that can never
+ * match, and leaves the tasks pending forever.
  */
 export function whyUnsatisfiable({ key, value }: Constraint): string | undefined {
   const folded = key.toLowerCase()
@@ -108,8 +108,8 @@ export function isNodeKey(key: string): boolean {
 }
 
 /**
- * Returns the node's value for a key. Returns '' for a missing label, and undefined for an unknown
- * key.
+ * Returns the node's value for a key. Returns an empty string for a missing label, and undefined
+ * for an unknown key.
  */
 export function valueOnNode(key: string, node: Node): string | undefined {
   const folded = key.toLowerCase()

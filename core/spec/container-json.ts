@@ -69,8 +69,8 @@ const seLinuxJson = object<PrivilegePart<'seLinux'>>({
 })
 
 /**
- * Returns the codec for a JSON field whose zero value is omitted from the parsed spec. The field is
- * always written to JSON, even if it is zero.
+ * Returns the codec for a field that is always written to JSON, even if its value is zero. When
+ * JSON is parsed, a zero value is omitted from the spec.
  */
 function emptyWritten<V>(name: string, codec: Codec<V>, zero: V): Field<V> {
   const field = unlessZero(name, codec)

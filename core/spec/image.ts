@@ -24,7 +24,7 @@ const pathPattern = new RegExp(`^${pathPart}(?:/${pathPart})*$`)
 const tagPattern = /^\w[\w.-]{0,127}$/
 const hexDigits: Readonly<Record<string, number>> = { sha256: 64, sha384: 96, sha512: 128 }
 
-/** The maximum length of a path that registries accept. */
+/** Registries accept paths of at most this length. */
 const pathCharactersMax = 255
 /** The maximum length of a DNS name followed by a port. */
 const domainCharactersMax = 253 + 6
@@ -50,8 +50,8 @@ export function parseImage(text: string): ImageReference | undefined {
 }
 
 /**
- * Returns Docker's error message for a reference that `parseImage` rejects, including the offending
- * text.
+ * Returns Docker's error message for an image reference that `parseImage` rejects. The message
+ * includes the invalid text.
  */
 export function imageFault(text: string): string {
   const { domain, rest } = splitDomain(text)

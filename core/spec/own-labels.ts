@@ -27,8 +27,8 @@ import { hostRules } from './host-rules.ts'
 import { invalid, type Problem } from './problem.ts'
 
 /**
- * Returns an error message for an invalid value, or undefined. It may throw `invalid-argument`
- * instead.
+ * Returns an error message if the value is invalid, and otherwise undefined. The function can also
+ * throw `invalid-argument` instead of returning a message.
  */
 type Refuse = (value: string) => string | undefined
 type Problems = Generator<Problem, void, undefined>
@@ -42,8 +42,8 @@ const isName: Refuse = (value) =>
     : `a name must be one line of at most ${limits.nameCharactersMax} characters, without leading or trailing spaces`
 
 /**
- * The valid labels for each kind of object. Service labels are in `serviceRules`, because they
- * depend on the rest of the spec.
+ * The valid labels for each kind of object. The rules for service labels are in `serviceRules`,
+ * because those rules depend on the rest of the spec.
  */
 const rules = {
   secret: { [offlineLabel]: isEither, [versionLabel]: isAny, [alertLabel]: alertLabelFault },

@@ -17,7 +17,10 @@ export function invalid(path: string, message: string): Problem {
   return { code: 'invalid-argument', path, message }
 }
 
-/** Throws the first problem, if there is any. The error lists all problems in `detail.problems`. */
+/**
+ * Throws an error for the first problem, if there is one. The error lists all problems in
+ * `detail.problems`.
+ */
 export function throwFirst(found: Iterable<Problem>): void {
   const problems = [...found]
   const [first] = problems

@@ -133,7 +133,7 @@ const refusals: readonly {
       `the pull rate limit of ${domain} has been reached: try again later${login === undefined ? `, or log in for a higher limit: ${logIn}` : ''}`,
   },
   {
-    // Only the built-in runtime lists the available platforms in its error.
+    // Only the built-in runtime lists the available platforms in its error message.
     said: /no matching manifest for (\S+) in the manifest list entries(?:: there is (.*))?/,
     text: ({ name }, machine, others) =>
       `${name} is not available for the platform ${machine}${others === undefined ? '' : ` (only for ${others})`}: push an image for that platform`,

@@ -1,5 +1,6 @@
-// Validates the secrets, configs and networks that a service spec refers to, in Swarm's order and
-// with Swarm's messages. The caller supplies the lookups. Ports are checked in core/allocate.
+// Validates the secrets, configs and networks that a service spec refers to. The checks run in the
+// same order as in Swarm, and produce Swarm's messages. The caller supplies the lookup functions.
+// Ports are checked in core/allocate.
 
 import type { ConfigId, NetworkId, SecretId } from '../base/id.ts'
 import type { Annotations } from '../object/meta.ts'

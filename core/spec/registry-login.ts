@@ -11,7 +11,7 @@ import { decodeText, encodeText } from '../base/text.ts'
 
 /**
  * The credentials that `docker login` stores: a user and password, or a token. Missing parts are
- * ''.
+ * empty strings.
  */
 export interface RegistryLogin {
   readonly user: string
@@ -134,7 +134,7 @@ export function findLogin<T>(logins: Readonly<Record<string, T>>, registry: stri
   return name === undefined ? undefined : logins[name]
 }
 
-/** Decodes base64 in either alphabet, with or without padding. */
+/** Decodes standard or URL-safe base64, with or without padding. */
 function decodeUrlBase64(text: string): Uint8Array | undefined {
   return decodeBase64(padAuth(text.trim()).replaceAll('-', '+').replaceAll('_', '/'))
 }

@@ -1,6 +1,6 @@
-// Lists the service options that this build does not support. A spec that uses one of them is
-// rejected with the flag and field name, and is never silently accepted. When you implement an
-// option, delete its row.
+// Lists the service options that this build does not support. A spec that uses such an option is
+// never silently accepted. It is rejected with an error that names the flag and the field. When you
+// implement an option, delete its row.
 
 import { CodedError } from '../base/error.ts'
 import type { ServiceSpec } from '../object/service.ts'

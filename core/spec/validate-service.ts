@@ -1,5 +1,6 @@
-// Validates a service spec, in Swarm's order and with Swarm's messages. The first problem is thrown
-// and all problems are listed, so that the user sees every mistake at once.
+// Validates a service spec, in Swarm's order and with Swarm's messages. The thrown error describes
+// the first problem. The error's detail lists all problems, so that the user sees every mistake at
+// once.
 //
 // Problems that Docker's daemon detects before Swarm sees the spec have the code bad-request (no
 // "rpc error" prefix). Problems that Swarm detects have the code invalid-argument. Checks that
@@ -126,8 +127,8 @@ function* checkTask(task: TaskSpec): Problems {
   yield* checkResources(task.resources?.reservations, `${template}.Resources.Reservations`)
   for (const { type, kind, value } of task.resources?.reservations?.generic ?? []) {
     const path = `${template}.Resources.Reservations.GenericResources`
-    // Swarm accepts a value below 1 and then never finds a node for the task, so Skep rejects the
-    // value here.
+    // Skep rejects a value below 1. Swarm accepts such a value, but then never finds a node for the
+    // task.
     if (type === 'discrete' && value < 1) {
       yield invalid(path, `resource ${kind}: ${value} requested, but the minimum is 1`)
     }
@@ -289,8 +290,8 @@ function* checkTemplates({ task, name, labels }: ServiceSpec): Problems {
 }
 
 /**
- * Checks the owner and mode of a secret or config file. The owner must be a numeric ID. Swarm
- * accepts a user name too, but the tasks of such a service never start.
+ * Checks the owner and mode of a secret or config file. The owner must be a numeric ID. Swarm also
+ * accepts a user name, but the service's tasks then never start.
  */
 function* checkFile(
   file: FileTarget,

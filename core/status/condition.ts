@@ -9,7 +9,7 @@
 import type { NodeId, ServiceId } from '../base/id.ts'
 
 export type ConditionKind =
-  /** A node is down, and it has neither been drained nor left the cluster. */
+  /** A node is down, although it has not been drained and has not left the cluster. */
   | 'node'
   /**
    * A manager is unreachable, which reduces the cluster's fault tolerance. This is usually a
@@ -34,7 +34,10 @@ export type ConditionKind =
   /** A node cannot listen on a published port. */
   | 'port'
   | 'backup'
-  /** A certificate has expired, or expires within ten days and is not being renewed. */
+  /**
+   * A certificate has expired, or a certificate that is not being renewed will expire within ten
+   * days.
+   */
   | 'certificate'
   /**
    * A host name has a problem other than an expiring certificate. Either no certificate can be
@@ -46,8 +49,8 @@ export type ConditionKind =
   /** Alerts cannot be delivered to an alert target. */
   | 'alert-target'
   /**
-   * The queried agent is locked, disconnected or unable to participate. Only that agent reports
-   * this condition.
+   * The agent that answered the request is locked, disconnected or unable to take part in the
+   * cluster. Only that agent reports this condition.
    */
   | 'agent'
 
@@ -67,26 +70,24 @@ export interface Condition extends Consequence {
    * other problems in amber.
    */
   readonly isUrgent: boolean
-  /**
-   * The other problems that this problem causes. They are listed only here, and not as separate
-   * problems.
-   */
+  /** The consequences of this problem. They are listed only here, and not as separate problems. */
   readonly follows: readonly Consequence[]
   /** The advice in complete sentences. It ends with a colon if it introduces `command`. */
   readonly help?: string
   /**
    * A suggested shell command, with names quoted as necessary. Users might run the command without
    * checking it, so it must never lose data. A destructive command is allowed only in the text of
-   * the advice. Before such a command, the text must give the safe advice, state the command's
-   * precondition and say which data would be lost (see test/core/status/safe-advice.test.ts).
+   * the advice. Before the destructive command, that text must give the safe advice, state the
+   * command's precondition and say which data would be lost (see
+   * test/core/status/safe-advice.test.ts).
    */
   readonly command?: string
 }
 
 export interface Consequence {
   /**
-   * An ID such as "node:ID" or "task-fails:ID". It is the same on every manager and each time the
-   * problem recurs.
+   * An ID such as "node:ID" or "task-fails:ID". It is the same on every manager, and it stays the
+   * same when the problem recurs.
    */
   readonly id: string
   readonly kind: ConditionKind
@@ -122,8 +123,8 @@ export interface StatusContext {
    */
   readonly leaderlessSinceMs?: number
   /**
-   * Maps each unreachable manager to the time at which it became unreachable. This cannot be read
-   * from the store, which does not show that a manager is locked.
+   * Maps each unreachable manager to the time at which it became unreachable. This information
+   * cannot be read from the store, because the store does not show that a manager is locked.
    */
   readonly silentManagers?: ReadonlyMap<NodeId, number>
   /** Set if the view contains only the queried node (see own-view.ts). */
@@ -146,8 +147,8 @@ export type Isolation =
  */
 export interface FoundCondition extends Condition {
   /**
-   * The IDs of other problems that could cause this problem. If any of them currently exist, this
-   * problem is listed as a consequence of the first one.
+   * The IDs of other problems that could cause this problem. This problem is listed as a
+   * consequence of the first of them that currently exists.
    */
   readonly causeIds?: readonly string[]
   /** The message to use when this problem is listed as a consequence of another problem. */

@@ -136,9 +136,9 @@ function byWeight(a: Condition, b: Condition): number {
 }
 
 /**
- * Scores the impact of a problem and its consequences. A threat to quorum outweighs any number of
- * affected services. If two problems affect the same number of services, a node failure scores
- * higher.
+ * Returns a score for the impact of a problem, including the problem's consequences. A threat to
+ * quorum outweighs any number of affected services. If two problems affect the same number of
+ * services, a node failure scores higher.
  */
 function impactOf(condition: Condition): number {
   const all = [condition, ...condition.follows]

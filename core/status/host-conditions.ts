@@ -20,8 +20,8 @@ export function findHostConditions(
   view: View,
   circumstances: StatusContext,
 ): readonly FoundCondition[] {
-  // A worker knows the host names from the labels of its tasks, but it has no certificate objects.
-  // It therefore cannot check the host names.
+  // A worker cannot check the host names. It knows them from the labels of its tasks, but it has no
+  // certificate objects.
   if (circumstances.alone !== undefined) return []
   return [
     ...[...hostsOf(view).values()].flatMap((host) => ofCertificate(view, host, circumstances)),

@@ -160,8 +160,8 @@ function noLeader(
 }
 
 /**
- * Explains a loss of quorum by counting and naming the managers, if it is known which of them are
- * reachable.
+ * Explains a loss of quorum. If it is known which managers are reachable, the explanation counts
+ * the reachable managers and names the unreachable managers.
  */
 function explainQuorum(
   managers: readonly Node[],

@@ -63,8 +63,8 @@ export function nodeRow(
 }
 
 /**
- * Shows an unreachable manager as down while the cluster has no leader. Only a leader can record in
- * the store that a node is down.
+ * Shows an unreachable manager as down while the cluster has no leader. This is needed because only
+ * a leader can record in the store that a node is down.
  */
 function withReachability(node: Node, { leaderlessSinceMs, silentManagers }: StatusContext): Node {
   const downAtMs = leaderlessSinceMs === undefined ? undefined : silentManagers?.get(node.id)

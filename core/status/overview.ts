@@ -1,13 +1,13 @@
-// Defines the overview, which is everything that the web UI and the CLI show about a cluster, and
-// the JSON lines in which `GET /skep/overview` sends it. This file also runs in browsers, so it
-// imports only types.
+// Defines the overview, which is everything that the web UI and the CLI show about a cluster. Also
+// defines the JSON lines in which `GET /skep/overview` sends the overview. This file also runs in
+// browsers, so it imports only types.
 //
 //   line 1             the full state   overview = applyChange(undefined, line)
 //   with ?follow=true  the changes      overview = applyChange(overview, line)
 //
-// A later line may contain the full state again. Rows that a line does not mention keep their
-// object identity. All IDs are shortened to 12 characters (`shortId`), which the API accepts. All
-// times use the leader's clock.
+// A later line may contain the full state again. If a line does not mention a row, that row remains
+// the same object. All IDs are shortened to 12 characters (`shortId`), and the API accepts these
+// short IDs. All times use the leader's clock.
 
 import type { NodeAvailability, NodeState } from '../object/node.ts'
 import type { PortProtocol, ServiceMode, UpdateState } from '../object/service.ts'
@@ -46,8 +46,8 @@ export interface ClusterRow {
   /** The name of the node that answered the overview request. */
   readonly AnsweredBy: string
   /**
-   * The offset from UTC of the local time on the node that answered. Times of day in messages use
-   * this offset.
+   * The UTC offset of the time zone of the node that answered the request. Times of day in messages
+   * use this offset.
    */
   readonly UtcOffsetMs: number
   /**
@@ -164,7 +164,7 @@ export interface TaskRow {
   readonly ID: string
   /** The slot number, such as 3 in shop_web.3. It is 0 for a global service. */
   readonly Slot: number
-  /** The ID of the node, or '' until the task is scheduled. */
+  /** The ID of the node, or the empty string until the task is scheduled. */
   readonly NodeID: string
   /** The time at which the task entered its state, rounded down to a second. */
   readonly SinceMs: number
@@ -172,8 +172,8 @@ export interface TaskRow {
   /** The text that `service ps` shows in the ERROR column. */
   readonly Error?: string
   /**
-   * The task's image. It is set only if the task runs an older spec of the service. It can equal
-   * the service's current image if another part of the spec has changed.
+   * The task's image. This field is set only if the task runs an older spec of the service. The
+   * value can equal the service's current image if another part of the spec has changed.
    */
   readonly OldImage?: string
 }
@@ -225,8 +225,8 @@ export interface OverviewChange {
   /** The tasks that are new or have changed, keyed by service ID. */
   readonly Tasks?: Readonly<Record<string, readonly PackedTask[]>>
   /**
-   * The error messages and image names that the tasks in this update refer to by index. Each text
-   * is listed once.
+   * The error messages and image names of the tasks in this update. Each text is listed once, and
+   * tasks refer to it by its index.
    */
   readonly Texts?: readonly string[]
   /** The IDs of removed objects. Removing a service also removes its tasks. */
@@ -234,8 +234,8 @@ export interface OverviewChange {
   readonly GoneServices?: readonly string[]
   readonly GoneTasks?: Readonly<Record<string, readonly string[]>>
   /**
-   * The complete list of problems, which is sent if any of them has changed. If this list is sent
-   * without `MoreConditions`, that count is 0.
+   * The complete list of problems. It is sent whenever any problem has changed. If this list is
+   * present and `MoreConditions` is absent, `MoreConditions` is 0.
    */
   readonly Conditions?: readonly ConditionRow[]
   readonly MoreConditions?: number

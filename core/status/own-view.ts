@@ -1,6 +1,6 @@
 // Builds a view of a single node for an agent that does not have the cluster state. A worker
-// receives tasks but no services, so each service is reconstructed from its local tasks. Rows and
-// messages can then be computed as on a manager.
+// receives tasks but no services, so each service is reconstructed from its local tasks. The
+// overview's rows and messages can then be computed in the same way as on a manager.
 
 import type { Node } from '../object/node.ts'
 import type { Service } from '../object/service.ts'

@@ -199,8 +199,8 @@ function waitIn({ active }: TaskSlot): string | undefined {
 
 /**
  * Returns the reason why a task is waiting. If the task waits for a volume, the explanation is
- * recomputed, because the stored one may be unsafe. A leader that runs an older version stores
- * advice whose first suggestion abandons the volume's data.
+ * recomputed, because the stored explanation may contain unsafe advice. An older leader stores an
+ * explanation whose first suggestion would abandon the volume's data.
  */
 function currentWait(view: View, task: Task): string {
   const stored = waitOf(task) ?? ''

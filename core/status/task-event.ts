@@ -84,7 +84,7 @@ export class TaskHistory {
   readonly #countMax: number
   /** The events, oldest first. */
   readonly #kept = new Set<TaskEventRecord>()
-  /** The latest kept event for each slot and action. */
+  /** The most recent event in `#kept` for each combination of slot and action. */
   readonly #last = new Map<string, TaskEventRecord>()
 
   constructor(countMax: number) {
@@ -108,8 +108,9 @@ export class TaskHistory {
     const atMs = action === 'wait' ? after.updatedAtMs : after.status.atMs
     const key = keyOf({ serviceId, slot, action, ...defined({ nodeId }) })
     const last = this.#last.get(key)
-    // A task that starts on a different node than its predecessor gets an event of its own. It
-    // counts as a repetition of the previous start only if the replica is failing repeatedly.
+    // A task that starts on a different node than its predecessor gets an event of its own. The
+    // exception is a replica that is failing repeatedly. Its start counts as a repetition of the
+    // previous start.
     const isMove =
       action === 'start' && last?.nodeId !== nodeId && (after.restarts?.failures ?? 0) === 0
     const isAgain = last?.specVersion === specVersion && atMs - last.atMs < repeatMs && !isMove
@@ -209,7 +210,7 @@ export function describeTaskEvent(
 }
 
 /**
- * Returns the node from which the task has moved, which is the node on which the same replica last
+ * Returns the node from which the task has moved. This is the node on which the same replica last
  * ran. Returns undefined if the node is unchanged or if a service update created the task.
  */
 function movedFrom(view: View, happening: TaskEventRecord): NodeId | undefined {

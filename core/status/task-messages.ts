@@ -16,8 +16,8 @@ export function shortName(
 }
 
 /**
- * Returns a suffix such as " on edge-3" for a task of a global service, because its name alone does
- * not identify it.
+ * Returns a suffix such as " on edge-3" for a task of a global service. The name of such a task is
+ * not enough to identify the task.
  */
 export function placeOf(view: View, { slot, nodeId }: Task): string {
   const node = slot !== 0 || nodeId === undefined ? undefined : view.get('node', nodeId)
@@ -31,7 +31,7 @@ export function imageOf({ container }: TaskSpec): string {
 
 /**
  * Returns the text of the ERROR column. A running task shows an error if its node cannot listen on
- * one of its published ports.
+ * one of the task's published ports.
  */
 export function shownError(view: View, { status, nodeId, ports }: Task): string | undefined {
   if (nodeId === undefined || status.state !== 'running') return status.error
@@ -63,8 +63,8 @@ export function failureReason(task: Task): string {
 }
 
 /**
- * Returns the reason why a task is waiting, as stored by the scheduler or the dependency check, or
- * undefined if it is not waiting.
+ * Returns the reason why a task is waiting, or undefined if the task is not waiting. The reason was
+ * stored by the scheduler or by the dependency check.
  */
 export function waitOf({ status, isHeldBack, hold, desiredState }: Task): string | undefined {
   if (desiredState === 'shutdown' || desiredState === 'remove' || isHeldBack === true)

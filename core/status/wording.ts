@@ -19,7 +19,7 @@ export function formatAge(ms: number): string {
 
 /**
  * Formats a time as "02:58". A time that is at least 20 hours old includes its date, so that it is
- * not mistaken for today's.
+ * not mistaken for a time on the current day.
  */
 export function formatClock(
   atMs: number,

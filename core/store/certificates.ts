@@ -22,8 +22,8 @@ export interface ServedCertificate {
 
 /**
  * Returns the certificate to serve for a host name. Returns undefined if HTTPS is off or the first
- * certificate is not ready yet. The result depends only on `hostsOf` and on the `certificate`
- * objects of the host name and of `wildcardOver(name)`.
+ * certificate is not ready yet. The result depends only on `hostsOf` and on two `certificate`
+ * objects: the object for the host name and the object for `wildcardOver(name)`.
  */
 export function certificateFor(view: View, name: string): ServedCertificate | undefined {
   const host = hostsOf(view).get(name)
@@ -53,9 +53,9 @@ export function servedOf({
 }
 
 /**
- * Returns the wildcard host name that covers the given host name. Returns undefined if the wildcard
- * certificate cannot be used, because its private key would reach nodes that the label
- * `skep.host.nodes` excludes.
+ * Returns the wildcard host name that covers the given host name. Returns undefined if using the
+ * wildcard certificate would send its private key to nodes that the label `skep.host.nodes`
+ * excludes.
  */
 export function wildcardFor(view: View, host: Host): Host | undefined {
   const wildcard = hostsOf(view).get(wildcardOver(host.name))

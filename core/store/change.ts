@@ -1,5 +1,5 @@
 // A Change is one write that a log entry makes to the store. Applying a change is deterministic and
-// cannot fail, because the leader validated it before proposing it.
+// cannot fail, because the leader validated the change before proposing it.
 
 import type { ClusterObject, ObjectKind } from '../object/object.ts'
 

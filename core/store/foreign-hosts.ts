@@ -11,12 +11,15 @@ import type { View } from './view.ts'
 export type ForeignReadings = ReadonlyMap<ServiceId, ForeignReading>
 
 const nothing: ForeignReadings = new Map()
-/** Caches the results in the same way as hosts.ts. */
+/**
+ * Caches the results of `foreignReadings` until its inputs change. hosts.ts uses the same kind of
+ * cache.
+ */
 const answers = new WeakMap<object, { basis: readonly unknown[]; readings: ForeignReadings }>()
 
 /**
- * Returns the routes from Traefik or Caddy labels, depending on which of them the cluster is
- * configured to read. The same map is returned until its inputs change.
+ * Returns the routes from Traefik labels or from Caddy labels, depending on which kind of label the
+ * cluster is configured to read. The same map is returned until its inputs change.
  */
 export function foreignReadings(view: View): ForeignReadings {
   const proxy = view.cluster()?.hostLabels
@@ -60,9 +63,9 @@ export function webPortOf(ports: readonly PortConfig[]): number | undefined {
 }
 
 /**
- * Returns the reason why the cluster cannot start to read Traefik or Caddy labels now, if any.
- * While a reverse proxy is still running, routes from these labels would let requests bypass that
- * proxy and its access control.
+ * Returns the reason why the cluster cannot start to read Traefik or Caddy labels now, or undefined
+ * if it can. While a reverse proxy is still running, routes from these labels would let requests
+ * bypass that proxy and its access control.
  */
 export function hostLabelsObstacle(view: View): string | undefined {
   for (const { spec, endpoint } of view.all('service')) {

@@ -1,9 +1,9 @@
 // Determines the container port that serves a route, or explains why there is none. A route without
 // a port uses the port on which the container listens. The node detects that port
-// (agent/worker/listener-watch.ts) and reports it in the task's status, so the port can change
-// during an update.
+// (agent/worker/listener-watch.ts) and reports it in the task's status. The port can therefore
+// change during an update.
 //
-// `routePorts` provides the port and the problem description that `host ls` shows.
+// `routePorts` provides the data that `host ls` shows: the port and the description of any problem.
 
 import { formatRoute, hasHostLabel, hostLabel } from '../object/host-labels.ts'
 import { nodeName } from '../object/node.ts'
@@ -57,8 +57,8 @@ export function routePorts(view: View, { route, service }: ServiceRoute): RouteP
 }
 
 /**
- * Returns the names of the nodes that run these tasks and have an agent that is too old for routing
- * by host name.
+ * Returns the names of the nodes that run these tasks but cannot route by host name, because their
+ * agent is too old.
  */
 function outdatedNodes(view: View, tasks: readonly Task[]): readonly string[] {
   const ids = new Set(tasks.flatMap(({ nodeId }) => nodeId ?? []))

@@ -1,7 +1,7 @@
 // Derives the cluster's host names and their routes from service labels. Host names are not stored
-// anywhere else. The store tracks which services have such labels and when those services change
-// (layer.ts). Repeated queries can therefore be served from a cache, regardless of the number of
-// services.
+// anywhere else. The store tracks which services have such labels, and it notices changes to those
+// services (layer.ts). Repeated queries can therefore be served from a cache, regardless of the
+// number of services.
 
 import type { ServiceId } from '../base/id.ts'
 import { changedKeys } from '../base/maps.ts'
@@ -44,9 +44,9 @@ export function routesOfService(
 
 const noHosts: Hosts = new Map()
 /**
- * Caches the results of `hostsOf`. The key is the cache token of the topmost store layer that has
- * changed a host name (see `turnOfHosts`). A draft that changes no host name has no token, so it
- * reuses the result of the layers below it.
+ * Caches the results of `hostsOf`. Each store layer that has changed a host name has a cache token
+ * (see `turnOfHosts`). The token of the topmost such layer is the key in this map. A draft that
+ * changes no host name has no token, so it reuses the result of the layers below it.
  */
 const answers = new WeakMap<object, { readonly basis: readonly object[]; readonly hosts: Hosts }>()
 
@@ -66,8 +66,8 @@ export function hostsOf(view: View): Hosts {
 }
 
 function collectHosts(view: View): Hosts {
-  // Validation prevents two services from claiming the same route. If that happens anyway, the
-  // older service gets the route.
+  // Validation prevents two services from claiming the same route. If two services claim it anyway,
+  // the older service gets the route.
   const services = view
     .servicesWithHosts()
     .toSorted((a, b) => a.createdAtMs - b.createdAtMs || compare(a.id, b.id))
@@ -136,8 +136,8 @@ export function nodesOfHost({ routes }: Host): readonly string[] {
 }
 
 /**
- * Checks whether the spec's `skep.host` label adds a route that already belongs to another service,
- * and returns that route.
+ * Returns a route that the spec's `skep.host` label adds but that already belongs to another
+ * service, if there is such a route.
  */
 export function findTakenRoute(
   view: View,
@@ -155,8 +155,8 @@ export function findTakenRoute(
 
 /**
  * Resolves `secret:NAME` to the secret with that name, or to the most recently deployed version of
- * a stack's secret. The most recently deployed version is not always the newest one. If earlier
- * content is deployed again, the old version with that content is reused.
+ * a stack's secret. That version is not always the most recently created one. If earlier content is
+ * deployed again, the old version with that content is reused.
  */
 export function hostSecret(view: View, name: string): Secret | undefined {
   return view

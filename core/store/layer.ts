@@ -40,8 +40,7 @@ export class Layer {
   readonly #turns = new Map<string, object>()
   #servicesWithHosts: Set<string> | undefined
   /**
-   * A cache token that is replaced whenever this layer changes a service whose labels define host
-   * names.
+   * A cache token. It is replaced whenever this layer changes a service that has host name labels.
    */
   #turnOfHosts: object | undefined
 
@@ -74,8 +73,8 @@ export class Layer {
   }
 
   /**
-   * Replaces all cache tokens of this layer. This invalidates the cached results about the tasks of
-   * each node and about host names.
+   * Replaces all cache tokens of this layer. This invalidates two kinds of cached results: those
+   * about each node's tasks, and those about host names.
    */
   invalidateTokens(): void {
     this.#turnOfHosts &&= {}
@@ -223,8 +222,8 @@ export function viewOf(layers: readonly Layer[]): View {
     servicesWithHosts: () => objectsOf('service', (layer) => layer.servicesWithHosts) as Service[],
     turnOfHosts: () => layers.flatMap((layer) => layer.turnOfHosts ?? []),
     cluster: () => {
-      // There is only one cluster object and it is never removed, so the topmost layer that has it
-      // wins.
+      // There is only one cluster object and it is never removed, so the object is taken from the
+      // topmost layer that contains it.
       for (const layer of layers) {
         const [mark] = layer.marks('cluster').values()
         if (mark !== undefined) return mark.object as ObjectOf<'cluster'> | undefined
@@ -239,7 +238,10 @@ function mayHaveHosts(object: ClusterObject | undefined): boolean {
   return object?.kind === 'service' && mayNameHosts(object.spec.labels)
 }
 
-/** Returns the 12-character container ID that lists show and users type. */
+/**
+ * Returns the short container ID, which has 12 characters. This is the form that appears in lists
+ * and that users type.
+ */
 function shortId({ id }: { readonly id: string }): string {
   return id.slice(0, 12)
 }

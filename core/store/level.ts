@@ -55,7 +55,7 @@ function managersBehind(view: Pick<View, 'all'>, level: number): readonly Node[]
 }
 
 /**
- * An agent whose supported version of the stored data is being checked, with the name to use in
+ * An agent, as needed to check which version of the stored data it supports. The name is used in
  * messages.
  */
 export interface LeveledAgent {
@@ -63,7 +63,10 @@ export interface LeveledAgent {
   readonly stateLevel: number | undefined
 }
 
-/** Returns the name and state level of a node's agent. */
+/**
+ * Returns the name of a node's agent, and the state level (data format version) that the agent
+ * supports.
+ */
 export function agentOf(node: Pick<Node, 'id' | 'description'>): LeveledAgent {
   return { name: `the agent of ${formatAgent(node)}`, stateLevel: node.description?.stateLevel }
 }

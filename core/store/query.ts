@@ -250,7 +250,8 @@ export function findNode(view: View, reference: string): Node {
   const meant = isThere ? nodes.filter((node) => !hasLeft(node)) : nodes
   const found = find({ kind: 'node', reference }, meant, hostnameOf)
   // A node could impersonate another node by setting its own hostname to a prefix of the other
-  // node's ID. A reference that matches both in this way is rejected as ambiguous.
+  // node's ID. A reference is therefore rejected as ambiguous if it is both one node's hostname and
+  // a prefix of another node's ID.
   const isMeant = ({ id }: Node): boolean => id !== found.id && id.startsWith(reference)
   if (reference.length < typedCharactersMin || !nodes.some(isMeant)) return found
   const text = `node ${reference} is ambiguous: it is both a hostname and a prefix of another node's ID`
@@ -258,8 +259,8 @@ export function findNode(view: View, reference: string): Node {
 }
 
 /**
- * A hostname that is shorter than this is not compared with node IDs, because it would match the
- * start of many IDs by chance.
+ * The minimum length of a hostname that is compared with node IDs. A shorter hostname would match
+ * the start of many IDs by chance.
  */
 const typedCharactersMin = 4
 

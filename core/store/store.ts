@@ -39,13 +39,16 @@ export class Store {
   /** A view that includes the leader's uncommitted proposals. */
   readonly newest: View = viewOf([this.#proposed, this.#committed])
 
-  /** Returns a draft on top of the newest view, for the log entry with this index. */
+  /**
+   * Returns a draft that collects the changes for the log entry with this index. The draft is based
+   * on the newest view.
+   */
   draft(options: { readonly index: number; readonly nowMs: number }): Draft {
     const { zoneOffset } = this
     return draftOver([this.#proposed, this.#committed], { ...options, zoneOffset })
   }
 
-  /** Records the changes that the leader has proposed as the log entry with this index. */
+  /** Records changes that the leader has proposed. `index` is the index of their log entry. */
   propose(index: number, changes: readonly Change[]): void {
     for (const change of changes) {
       const [kind, id] = keyOf(change)

@@ -33,8 +33,8 @@ export interface View {
   /** Returns the services whose labels may define host names. */
   readonly servicesWithHosts: () => readonly Service[]
   /**
-   * Returns cache tokens that stay identical until a service with host name labels changes. The
-   * list is empty if there has never been such a service.
+   * Returns cache tokens. The same token objects are returned until there is a change to a service
+   * that has host name labels. The list is empty if there has never been such a service.
    */
   readonly turnOfHosts: () => readonly object[]
   /** Returns the cluster object, or undefined before the cluster is initialized. */

@@ -65,8 +65,8 @@ export function formatGo(value: unknown): string {
 }
 
 /**
- * Formats a number like Go's %v. Numbers with more than 21 digits get an exponent, which has at
- * least two digits.
+ * Formats a number like Go's %v. A number with more than 21 digits is written with an exponent. The
+ * exponent has at least two digits.
  */
 export function formatNumber(value: number): string {
   return String(value).replace(/e([-+])(\d)$/, 'e$10$2')

@@ -11,7 +11,10 @@ export function decodeGoText(data: Uint8Array): string {
   return decodeText(data) ?? byteText(data).replace(sequences, decodeSequence)
 }
 
-/** Encodes a string as UTF-8, and maps the lone surrogates back to their original bytes. */
+/**
+ * Encodes a string as UTF-8. Lone surrogates, which stand for invalid UTF-8 bytes, are converted
+ * back to those bytes.
+ */
 export function encodeGoText(text: string): Uint8Array {
   if (text.isWellFormed()) return encodeText(text)
   const parts = text

@@ -21,8 +21,8 @@ export type Operand = { readonly at: number; readonly source: string } & (
 )
 
 /**
- * A sequence of operands, which is either a single value or a function or field followed by its
- * arguments.
+ * A sequence of operands. It is either a single value, or a call that consists of a function or
+ * field and its arguments.
  */
 export interface PipeCommand {
   readonly at: number
@@ -100,8 +100,8 @@ interface Token {
 }
 
 /**
- * A list of token patterns. `first` lists the characters that can start the token, and is absent if
- * there are too many to list.
+ * A list of token patterns. `first` lists the characters that can start the token. It is absent if
+ * there are too many such characters.
  */
 type TokenPatterns = readonly (readonly [type: Token['type'], pattern: RegExp, first?: string])[]
 
@@ -476,7 +476,10 @@ class Parser {
     return { type: 'function', name: text, at, source: text }
   }
 
-  /** Parses the field accesses that follow the current token without a space. */
+  /**
+   * Parses the field accesses, such as `.A.B`, that directly follow the current token. A space ends
+   * the sequence.
+   */
   #parsePath(): readonly string[] {
     const path: string[] = []
     for (let token = this.#peek(); token?.type === 'field'; token = this.#peek()) {

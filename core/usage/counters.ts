@@ -4,8 +4,8 @@
 import type { MissedNode } from './usage.ts'
 
 /**
- * All values except `memoryBytes` are counters that never decrease until the node's agent restarts.
- * A value that the kernel does not track is absent.
+ * All values except `memoryBytes` are counters. A counter can decrease only when the node's agent
+ * restarts. A value is absent if the kernel does not track it.
  */
 export interface Totals {
   readonly cpuSeconds?: number

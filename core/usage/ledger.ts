@@ -27,7 +27,10 @@ export interface SlotTotals {
   readonly totals: Amounts
 }
 
-/** Holds the counters since this agent began measuring, and the current values of the gauges. */
+/**
+ * Holds the current values of the gauges, and the counters that have accumulated since this agent
+ * began measuring.
+ */
 export interface TotalsReport {
   readonly capacity: Capacity
   readonly node: Amounts

@@ -18,7 +18,10 @@ export const counterMeasures = [
 ] as const
 /** The gauges, which measure the bytes in use at one moment. */
 export const levels = ['Memory', 'Disk'] as const
-/** All metrics, in the order in which nodes of every version send them. */
+/**
+ * All metrics, in the order in which nodes send them. This order is the same in every version of
+ * Skep.
+ */
 export const measures = [...counterMeasures, ...levels] as const
 
 export type Measure = (typeof measures)[number]
@@ -48,8 +51,8 @@ export function isLevel(measure: Measure): boolean {
 }
 
 /**
- * Encodes a metric's value as a 16-bit number. A value that is too large is encoded as the largest
- * number.
+ * Encodes a metric's value as a 16-bit code. A value that is too large gets the code for the
+ * largest value.
  */
 export function encodeAmount(measure: Measure, amount: number | undefined): number {
   if (amount === undefined) return absentCode

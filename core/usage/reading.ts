@@ -22,7 +22,7 @@ export interface TaskReading extends Counted {
   readonly slot: number
   /**
    * True if this agent started the container. In that case, all usage in the container's first
-   * measurement has occurred since the node was last measured.
+   * measurement occurred after the previous measurement of the node.
    */
   readonly isFresh: boolean
 }

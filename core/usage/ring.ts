@@ -1,11 +1,13 @@
 // Stores one day of usage history for a node and each of its services in fixed-size ring buffers.
-// Each metric stores 348 samples of 16 bits (measure.ts), and a new sample overwrites the oldest
-// one:
+// Each metric has 348 samples of 16 bits (measure.ts), and a new sample overwrites the oldest one:
 //
-//   | 60 points of one minute | 288 points of five minutes |     counters store the increase, levels the peak
+//   | 60 points of one minute | 288 points of five minutes |
+//
+// For a counter, a sample is the increase during its period. For a level, such as memory usage, a
+// sample is the peak.
 //
 // Minutes are numbered consecutively, and no dates are stored. The code that reads the history
-// computes the time of each sample from its age.
+// computes the time of each sample from the sample's age.
 
 import { limits } from '../base/limits.ts'
 import { minuteMs } from '../base/time.ts'
@@ -25,7 +27,7 @@ export const dayPoints = 288
 export const minutesPerDayPoint = 5
 const dayMinutes = dayPoints * minutesPerDayPoint
 /**
- * The usage of one minute can be recorded up to this much too late without causing a gap in the
+ * The maximum delay in recording the usage of one minute. A longer delay causes a gap in the
  * history.
  */
 const lateMsMax = 5_000
@@ -36,7 +38,10 @@ const lateMsMax = 5_000
  */
 export type Codes = Readonly<Partial<Record<Measure, Uint16Array>>>
 
-/** The time series of a node, or of one service on it, up to the time of the request. */
+/**
+ * The time series of a node, or of one service on that node. The series ends at the time of the
+ * request.
+ */
 export interface Excerpt {
   /** The time since this node began to record its usage history. */
   readonly ageMs: number
@@ -47,8 +52,8 @@ export interface Excerpt {
 
 export interface RecordedMinutes extends Collected {
   /**
-   * The end of the period that this record covers, on a monotonic clock. If the period starts later
-   * than the previous record ended, the history has a gap.
+   * The end of the period that this record covers, on a monotonic clock. The history has a gap if
+   * this period starts after the end of the previous record's period.
    */
   readonly atMs: number
   /**
@@ -74,8 +79,8 @@ export class Ring {
     this.#recordedMs = atMs
     const span = { last: this.#minute, minutes }
     this.#node.write(span, node)
-    // Services that already have a history are written first. This marks them as running, so that
-    // their histories are not evicted to make room for new services.
+    // Services that already have a history are written first. Writing marks these services as
+    // running, so that their histories are not evicted to make room for new services.
     const isKnown = ([name]: readonly [string, Amounts]): boolean => this.#services.has(name)
     const all = [...services]
     for (const [name, amounts] of [...all.filter(isKnown), ...all.filter((one) => !isKnown(one))]) {

@@ -21,7 +21,10 @@ const dayPointsPerTrendPoint = dayPoints / trendPoints
 const dayStepMs = minutesPerDayPoint * minuteMs
 export const trendStepMs = dayPointsPerTrendPoint * dayStepMs
 
-/** The CPU usage of a service on one node, encoded as a number of processors for each half hour. */
+/**
+ * The CPU usage of a service on one node. There is one encoded value for each half hour, which
+ * gives the number of processors in use.
+ */
 export interface Trend {
   readonly service: string
   readonly codes: Uint16Array

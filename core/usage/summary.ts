@@ -79,7 +79,7 @@ export function trendsOf(
   return { AtMs: atMs, StepMs: trendStepMs, Services: byName(rows), Missed: byName(missed) }
 }
 
-/** Builds the counters of all nodes, and of the slots of existing services. */
+/** Builds the counters for all nodes and for the task slots of services that still exist. */
 export function countersOf(
   { answered, missed }: Answers<TotalsReport>,
   services: ReadonlyMap<string, string>,

@@ -50,7 +50,8 @@ export interface UsageSnapshot {
   /** The nodes that responded, sorted by name. Every other node of the cluster is in `Missed`. */
   readonly Nodes: readonly NodeUsage[]
   /**
-   * The total usage of each service that has a container on a node that responded, sorted by name.
+   * The total usage of each service, sorted by service name. A service is listed only if one of the
+   * responding nodes has a container of that service.
    */
   readonly Services: readonly ServiceUsage[]
   /** The tasks that the request selected. */
@@ -68,8 +69,8 @@ export interface NodeUsage extends Usage {
   readonly Cpus: number
   readonly MemoryTotal: number
   /**
-   * The used and total bytes of the fullest disk that stores state or images. `Disk / DiskTotal`
-   * matches the percentage in `df`.
+   * The used bytes and total bytes of the fullest disk among the disks that store state or images.
+   * `Disk / DiskTotal` matches the percentage in `df`.
    */
   readonly Disk?: number
   readonly DiskTotal?: number
@@ -107,15 +108,15 @@ export interface MissedNode {
 export type Points = readonly (number | null)[]
 
 /**
- * Time series of equal length, in the units of `Usage`. A point is the mean of a rate, or the peak
- * of memory or disk usage. A series without any data is absent.
+ * Time series of equal length, in the units of `Usage`. For a rate, each point is the mean value.
+ * For memory or disk usage, each point is the peak value. A series without any data is absent.
  */
 export type UsageSeries = {
   readonly [Name in keyof Usage | 'Disk']?: Points
 } & {
   /**
-   * The interval between points. The nth point before the last one was taken at about `AtMs - n *
-   * StepMs`.
+   * The interval between data points. The point that is n positions before the last point was
+   * measured at about `AtMs - n * StepMs`.
    */
   readonly StepMs: number
 }
@@ -129,7 +130,7 @@ export interface History {
   /**
    * The time at which the history starts, if that is less than a day ago. The history is kept in
    * memory and is lost when the agent restarts. The first sample is recorded one minute after a
-   * node's first container starts. Until then, this field equals `AtMs`.
+   * node's first container starts. Before the first sample, this field equals `AtMs`.
    */
   readonly SinceMs?: number
   /** 60 points of one minute each. */
@@ -142,7 +143,9 @@ export interface History {
 
 export interface ServiceTrends {
   readonly AtMs: number
-  /** The interval between the 48 points of each series, which is half an hour. */
+  /**
+   * The interval between two points of a series, which is half an hour. Each series has 48 points.
+   */
   readonly StepMs: number
   /** The services that have run during the last day, sorted by name. */
   readonly Services: readonly { readonly ID: string; readonly Name: string; readonly Cpu: Points }[]

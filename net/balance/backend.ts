@@ -65,8 +65,8 @@ export interface TaskBackend {
   readonly place: BackendAddress
   readonly flows: Set<ClientFlow>
   /**
-   * Counts, for each reason, the connections in which the task saw the node's address instead of
-   * the client's address.
+   * Counts the connections in which the task saw the node's address instead of the client's
+   * address. There is one count for each reason.
    */
   readonly hidden: Map<HiddenReason, number>
   /**
@@ -264,8 +264,9 @@ export function isUnused(backend: TaskBackend): boolean {
 }
 
 /**
- * Filters out the backends that have recently refused connections or closed them without
- * responding. If all backends refuse connections, returns all of them.
+ * Filters out the backends that have recently refused connections. If all backends have done so,
+ * returns all of them. Also filters out the backends that have recently closed connections without
+ * responding, unless they are more than half of the remaining backends.
  */
 function healthiest(candidates: readonly TaskBackend[], nowMs: number): readonly TaskBackend[] {
   const taking = candidates.filter((backend) => backend.backoffUntilMs <= nowMs)

@@ -12,10 +12,10 @@
 //   nft   iifname BRIDGE  socket transparent 1  meta mark set mark | BIT
 //   rule  iif BRIDGE  fwmark BIT/BIT  lookup 21323        table 21323: local default dev lo
 //
-// This method cannot work if the replies bypass the gateway. They do so for a client on loopback or
-// in one of the container's subnets. Such a connection uses the node's own address, and a counter
-// records the reason. The rules are removed on shutdown. After a crash, the agent finds the
-// remaining rules by name.
+// This method cannot work if the replies bypass the gateway. Replies bypass it if the client is on
+// loopback or in one of the container's subnets. Such a connection uses the node's own address, and
+// a counter records the reason. The rules are removed on shutdown. After a crash, the agent finds
+// the remaining rules by name.
 
 import {
   type Cidr,
@@ -58,9 +58,9 @@ export interface ClientAddresses {
   readonly setTargets: (targets: readonly string[]) => void
   readonly sourceFor: (client: string, target: string) => SourceChoice
   /**
-   * Records that a task answered a connection from the node's address, but not one from the
-   * client's address. For the next minute, connections to that task use the node's address as their
-   * source.
+   * Records that a task answers connections from the node's address, but does not answer
+   * connections from the client's address. For the next minute, connections to that task use the
+   * node's address as their source.
    */
   readonly noteNoReturnRoute: (target: string) => void
   /**
@@ -121,8 +121,8 @@ class TransparentAddresses {
    */
   #targets: ReadonlySet<string> | undefined
   /**
-   * The addresses of the tasks whose replies can be routed back to the agent, because the rules for
-   * their bridge are installed.
+   * The addresses of the tasks whose replies can be routed back to the agent. An address is listed
+   * once the rules for the task's bridge are installed.
    */
   #ready: ReadonlySet<string> = new Set()
   /** The bridges for which rules are installed. */
@@ -225,7 +225,10 @@ class TransparentAddresses {
     this.#near.clear()
   }
 
-  /** Runs `act` and logs a failure once. After a failure, connections use the node's address. */
+  /**
+   * Runs `act`. A failure is logged only once. After a failure, connections use the node's address
+   * as their source.
+   */
   #attempt(act: () => void): void {
     try {
       act()

@@ -1,6 +1,6 @@
 // Decides whether a published TCP port accepts a client. It limits the total number of connections,
-// the number per client address, and the use of file descriptors. When the port is full, a new
-// client causes unused connections to be closed.
+// the number per client address, and the use of file descriptors. If a new client arrives when the
+// port is full, unused connections are closed.
 
 import { type Cidr, containsIp, parseCidr, parseIp } from '../../core/base/address.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
@@ -8,8 +8,8 @@ import type { ClientFlow } from './backend.ts'
 import type { PortOptions } from './published-port.ts'
 
 /**
- * When the port has reached its connection limit, connections that have been open for this long
- * without carrying any data are closed.
+ * The maximum time for which a connection may stay open without having carried any data. It is
+ * enforced only when the port has reached its connection limit.
  */
 const silentMsMax = 10_000
 
@@ -42,7 +42,7 @@ export class ClientAdmission {
   }
 
   /**
-   * Counts a new client. Returns false if a limit is reached, and the caller must then reject the
+   * Counts a new client. Returns false if a limit is reached. The caller must then reject the
    * client.
    */
   admit(address: string): boolean {

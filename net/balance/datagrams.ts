@@ -321,7 +321,10 @@ export interface PolledDatagramsPlan {
    * only during the call.
    */
   readonly onMessage: (data: Uint8Array, index: number) => void
-  /** Reports that the peer's port is closed or unreachable. The owner should then close the socket. */
+  /**
+   * Called when the peer's port is closed or unreachable. The code that opened the socket should
+   * then close it.
+   */
   readonly onFailed: () => void
 }
 

@@ -108,8 +108,8 @@ export class FastRelay extends FlowMeter implements ClientFlow, PolledDescriptor
     // On a busy node, the client may have sent data that has not been read yet.
     if (!this.#up.isBlocked) this.#pump(this.#up)
     if (!this.#isOpen || (this.isAwaited() && !wasAwaited)) return
-    // The relay is closed only if all data has been delivered. Otherwise the caller asks it to
-    // close again later.
+    // The relay is closed only if all data has been delivered. Otherwise the caller repeats the
+    // close request later.
     if (!this.#up.isBlocked && !this.#down.isBlocked) this.#close(false)
   }
 

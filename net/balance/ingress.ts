@@ -66,10 +66,10 @@ export interface Ingress {
   /** Replaces the table of host names. */
   readonly setHosts: (table: HostTable) => void
   /**
-   * Removes a task from the ingress table immediately and permanently, and closes each of its
-   * connections that has been idle for 2 s. Resolves when all connections of the task have closed,
-   * or at `deadlineMs` (Unix time) at the latest. TCP connections that are still busy at the
-   * deadline stay open until the task stops.
+   * Removes a task from the ingress table immediately and permanently. Each connection to the task
+   * is closed once it has been idle for 2 s. Resolves when all these connections have closed, or at
+   * `deadlineMs` (Unix time) at the latest. TCP connections that are still busy at the deadline
+   * stay open until the task stops.
    */
   readonly drain: (taskId: TaskId, deadlineMs: number) => Promise<void>
   /**
@@ -174,8 +174,8 @@ class NodeIngress {
   readonly #drained = new Set<TaskId>()
   readonly #closing = new AbortController()
   /**
-   * An index of the ports that can reach each local task. A change to the ingress table discards
-   * it, and it is rebuilt when another node next forwards a client.
+   * An index of the ports that can reach each local task. The index is discarded when the ingress
+   * table changes. It is rebuilt the next time that another node forwards a client.
    */
   #carriers: Carriers | undefined
   #sweeping: Promise<void> | undefined
@@ -342,8 +342,8 @@ class NodeIngress {
   }
 
   /**
-   * Returns the TCP connectors and UDP ports that can reach the target task, for a client that
-   * another node has forwarded.
+   * Returns the TCP connectors and UDP ports that can reach the target task. They are used for a
+   * client that another node has forwarded.
    */
   #carriersOf(to: MeshTarget): {
     readonly streams: readonly TaskConnector[]
@@ -365,8 +365,8 @@ class NodeIngress {
   }
 
   /**
-   * Forgets a drained task once neither the port table nor the host name table lists it and it has
-   * no connections.
+   * Forgets a drained task once it has no connections and is no longer listed in the port table or
+   * the host name table.
    */
   #forget(taskId: TaskId): void {
     if (backendsOf(taskId, this.#owners()).length === 0) this.#drained.delete(taskId)
@@ -455,8 +455,8 @@ interface Carriers {
 }
 
 /**
- * Groups TCP connectors or UDP ports by the local backends in their pools. A backend is identified
- * by its task and target port.
+ * Groups TCP connectors or UDP ports according to the local backends in their pools. A backend is
+ * identified by its task and target port.
  */
 function byTarget<Owner extends PoolOwner>(
   owners: readonly Owner[],

@@ -1,5 +1,5 @@
-// Opens the listening socket of a published TCP or UDP port for both IP versions. It retries after
-// a failure and explains the failure to the user.
+// Opens the listening socket of a published TCP or UDP port. The socket serves both IPv4 and IPv6.
+// After a failure, this file retries and explains the failure to the user.
 
 import { formatIp, parseIp } from '../../core/base/address.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
@@ -44,7 +44,10 @@ export function listenWithRetries(
   })
 }
 
-/** Opens a dual-stack socket, or an IPv4 socket on a host without IPv6. Throws with the errno. */
+/**
+ * Opens a dual-stack socket, or an IPv4 socket on a host without IPv6. On failure, throws an error
+ * that contains the errno.
+ */
 export function openDualStack(port: number, open: typeof openTcpListener): number {
   try {
     return open({ host: '::', port, hasBothVersions: true })

@@ -13,9 +13,12 @@ import { openDualStack } from './listen.ts'
 import type { RelayTools } from './relay-tools.ts'
 
 const backlog = 4_096
-/** The number of clients that one port accepts before other descriptors are served. */
+/** The maximum number of clients that one port accepts before other descriptors are served. */
 const acceptsPerTurn = 64
-/** How long accepting pauses when no descriptor is free. Clients wait in the kernel's queue meanwhile. */
+/**
+ * How long the listener stops accepting clients when no descriptor is free. Clients wait in the
+ * kernel's queue meanwhile.
+ */
 const pauseMs = 250
 
 export interface TcpListenerOptions {
@@ -23,7 +26,10 @@ export interface TcpListenerOptions {
   readonly port: number
   /** Takes ownership of an accepted client's descriptor. */
   readonly onClient: (fd: number, peer: SocketAddress) => void
-  /** Reports that accepting has paused for lack of descriptors, or has resumed. */
+  /**
+   * Called when the listener stops accepting clients because no file descriptor is free, and again
+   * when it resumes.
+   */
   readonly onExhausted: (isExhausted: boolean) => void
 }
 

@@ -19,7 +19,10 @@ export type HeaderResult =
 
 const endEvents = EPOLLRDHUP | EPOLLHUP | EPOLLERR
 
-/** Calls `settle` exactly once. At that point the descriptor is still open, and is no longer in the poller. */
+/**
+ * Reads the PROXY header and calls `settle` exactly once. When `settle` is called, the descriptor
+ * is still open, but is no longer in the poller.
+ */
 export function readProxyHeader(
   { calls, poller }: RelayTools,
   { fd, timeoutMs }: { readonly fd: number; readonly timeoutMs: number },

@@ -1,6 +1,6 @@
-// Encodes and parses the PROXY protocol, a header before a connection's first byte that identifies
-// the original client. Some load balancers send this header to the agent, and some servers expect
-// it from the agent.
+// Encodes and parses the header of the PROXY protocol. The header identifies the original client,
+// and is sent before any other data on a connection. Some load balancers send this header to the
+// agent, and some servers expect it from the agent.
 //
 //   v1   PROXY TCP4 203.0.113.7 10.0.0.1 51234 443 CR LF           text, up to 107 bytes
 //   v2   0D 0A 0D 0A 00 0D 0A 51 55 49 54 0A | 2x | family | length be16 | addresses, ports, more

@@ -41,7 +41,7 @@ const exhausted =
  */
 type Borrower = (fd: number) => void
 
-/** An admitted client that has no relay yet. */
+/** A client that has been admitted, but whose data is not yet being relayed to a task. */
 interface Arrival extends ConnectRequest {
   readonly fd: number
   /**
@@ -130,8 +130,9 @@ export class TcpPort implements ProtocolPort {
   }
 
   /**
-   * Serves a client that the web thread has accepted and handed back without consuming its data. If
-   * this returns false, the caller still owns the descriptor.
+   * Serves a client that the web thread has accepted and then handed back. The web thread has not
+   * consumed any of the client's data. If this method returns false, the caller still owns the
+   * descriptor.
    */
   takeBack(fd: number, peer: SocketAddress): boolean {
     if (this.#listener === undefined) return false

@@ -15,8 +15,8 @@ import { reset } from './mesh/mesh.ts'
 
 const keepAliveMs = 60_000
 /**
- * How long the client and the task have to close their sides of the connection after `end` is
- * called.
+ * After `end` is called, the client and the task must close their sides of the connection within
+ * this time.
  */
 const endMs = 1_000
 

@@ -1,6 +1,6 @@
 // The task connector owns the backends of one TCP port, or of one upstream that serves host names.
-// `connect` is the only code that chooses a backend, dials it and retries. While no backend
-// answers, `connect` holds the client, which means that the client's connection stays open and
+// `connect` is the only code that chooses a backend, dials it and retries. As long as no backend
+// answers, `connect` holds the client. This means that the client's connection stays open and
 // waits.
 //
 //   connect --> pick --> task on this node       a socket, from the client's address if possible, else from the node's
@@ -39,8 +39,8 @@ import { relayTools } from './relay-tools.ts'
 import { adoptSocket, StreamRelay } from './stream-relay.ts'
 
 /**
- * The interval at which the failed backends are retried for a waiting client. A backend that has
- * failed may be about to start listening.
+ * The interval at which the failed backends are retried for a waiting client. Retrying helps
+ * because a backend that has failed might start listening soon.
  */
 const retryMs = 250
 /**
@@ -50,13 +50,13 @@ const retryMs = 250
 const answerMs = 500
 /**
  * The number of attempts to connect to a task with the client's address as the source. A timeout
- * can mean that the task's replies are not routed back to the agent, but it can also mean that one
- * SYN was dropped. There is therefore a second attempt.
+ * can mean that the task's replies are not routed back to the agent. A second attempt is made
+ * because a timeout can also mean that just one SYN was dropped.
  */
 const clientAddressTries = 2
 /**
- * An explicit abort reason. Without it, each abort of a waiting client would create an error with a
- * stack trace.
+ * An explicit abort reason. Without this value, each abort of a waiting client would create an
+ * error with a stack trace.
  */
 const woken = 'woken'
 const noBackends: ReadonlySet<TaskBackend> = new Set()
@@ -131,8 +131,8 @@ interface HiddenDial {
   readonly reason: HiddenReason
   /**
    * Set if the task did not answer an earlier attempt that used the client's address as the source.
-   * If the task answers this attempt, its replies to the client's address are evidently not routed
-   * back to the agent.
+   * If the task answers the current attempt, this shows that packets from the task to the client's
+   * address are not routed back to the agent.
    */
   readonly isAfterSilence?: true
 }
@@ -159,10 +159,10 @@ export class TaskConnector {
   }
 
   /**
-   * Connects to a task and calls `settle` exactly once. That call can happen before this method
-   * returns, or in a callback of the poller. `settle` receives undefined if no task answered in
-   * time. Otherwise it receives the connection and owns it. Before `settle` returns, it must either
-   * close the connection or add it to the backend's `flows`.
+   * Connects to a task and calls `settle` exactly once, either before this method returns or in a
+   * callback of the poller. `settle` receives undefined if no task answered in time. Otherwise
+   * `settle` receives the connection and takes ownership of it. Before `settle` returns, it must
+   * either close the connection or add the connection to the backend's `flows`.
    */
   connect(request: ConnectRequest, settle: Settle): PendingConnect {
     const { clock, limits } = this.#options
@@ -200,9 +200,9 @@ export class TaskConnector {
     }
     await new Promise<void>((resolve, reject) => {
       this.connect({ client: from, only: backend }, (upstream) => {
-        // This code may run in a callback of the poller, after which Node does not run the
-        // `nextTick` callbacks that streams have queued. Calling `setImmediate` makes Node run
-        // them.
+        // This code may run in a callback of the poller. After such a callback, Node does not run
+        // the `nextTick` callbacks that streams have queued. Calling `setImmediate` makes Node run
+        // the queued callbacks.
         try {
           join(upstream)
           setImmediate(resolve)
@@ -276,9 +276,9 @@ export class TaskConnector {
     for (const backend of this.pool.all()) {
       for (const flow of [...backend.flows]) {
         if (nowMs - flow.activeAtMs() < idleMs) continue
-        // An idle connection whose client is still waiting counts as a failure of the task.
-        // Otherwise a task that never responds would have the fewest connections and be chosen
-        // first.
+        // If the client of an idle connection is still waiting for a response, the connection
+        // counts as a failure of the task. Otherwise a task that never responds would have the
+        // fewest connections and be chosen first.
         if (flow.isAwaited()) noteBreak(backend, nowMs)
         flow.destroy()
       }
@@ -290,7 +290,7 @@ export class TaskConnector {
     for (const hold of this.#held) hold.abort(woken)
   }
 
-  /** Stops letting clients wait for a backend. Established connections continue. */
+  /** After this call, clients no longer wait for a backend. Established connections continue. */
   close(): void {
     this.#isClosed = true
     this.wake()
@@ -323,7 +323,7 @@ export class TaskConnector {
     const isFull = this.#held.size >= limits.connectionsPerPortMax
     if (leftMs <= 0 || this.#isClosed || isFull) return search.settle(undefined)
     // If there is no backend at all, periodic retries are useless. The client then waits until the
-    // backend pool changes or its time runs out.
+    // backend pool changes or the client's timeout expires.
     const waitMs = search.failed === undefined ? leftMs : Math.min(leftMs, retryMs)
     const hold = new AbortController()
     const resume = (): void => {
@@ -384,8 +384,8 @@ export class TaskConnector {
   /**
    * Connects to a task on this node, with the client's address as the source if possible. The
    * task's replies to that address might not reach the agent, for example if the container has its
-   * own routes. If the task does not answer, the node's address is therefore tried as the source
-   * too.
+   * own routes. Therefore, if the task does not answer, another attempt uses the node's address as
+   * the source.
    */
   #dialLocal(search: Search, backend: TaskBackend, place: LocalBackend, tries: number): void {
     const client = search.request.client.address
@@ -465,8 +465,8 @@ export class TaskConnector {
 
   #dialMultiplexer(search: Search, backend: TaskBackend, place: RemoteBackend): void {
     const { client } = search.request
-    // The dial is deferred because the multiplexer uses promises, and promises make no progress in
-    // a callback of the poller.
+    // The dial is deferred because the multiplexer uses promises, and promise callbacks do not run
+    // during a callback of the poller.
     setImmediate(() => {
       this.#options.mesh.connect(place, { client, timeoutMs: this.#connectTimeoutMs }).then(
         (stream) => this.#succeed(search, { type: 'stream', backend, stream }),

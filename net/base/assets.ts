@@ -29,7 +29,10 @@ export function startWorker(path: string, options: WorkerOptions = {}): Worker {
   return new Worker(readAsset(path), { ...options, eval: true })
 }
 
-/** True in the executable, false when run from source. */
+/**
+ * Reports whether this code runs as part of the built executable. Returns false when the code runs
+ * from source.
+ */
 export function isExecutable(): boolean {
   return isSea()
 }

@@ -1,6 +1,6 @@
-// Reads byte streams into a buffer, into a string or line by line. If a function stops reading
-// early and its source is a Node stream, that stream is destroyed, because the iteration over it
-// ends.
+// Reads byte streams into a buffer, into a string or line by line. If a function stops reading a
+// Node stream early, the stream is destroyed, because Node destroys a stream when the iteration
+// over it ends.
 
 /** A limit on the size of the input, and the error to throw when the input exceeds it. */
 export interface SizeLimit {
@@ -43,8 +43,9 @@ export async function readText(
 }
 
 /**
- * Yields the lines of a UTF-8 stream without their line feeds, and skips blank lines. The last line needs no line
- * feed. The limit applies to the incomplete line that is buffered between chunks.
+ * Yields the lines of a UTF-8 stream without their line feeds, and skips blank lines. The last line
+ * needs no line feed. `limit` is the maximum size of an incomplete line that is buffered until the
+ * next chunk arrives.
  */
 export async function* readLines(
   source: AsyncIterable<Uint8Array>,

@@ -95,9 +95,9 @@ export function createAdmission(clock: SteadyClock, limits = admissionLimits): A
       waiting.delete(pending)
       resolve()
     }
-    // The token bucket is refilled by a timer instead of by the elapsed time. Otherwise a slow
-    // iteration of the event loop would gain tokens while it runs, and could perform even more
-    // handshakes.
+    // The token bucket is refilled by a timer, not according to the elapsed time. Otherwise new
+    // tokens would become available during a slow iteration of the event loop, and that iteration
+    // could perform even more handshakes.
     if (tokens >= limits.handshakesBurst || cancelTimer !== undefined) return
     cancelTimer = clock.after(1_000 / limits.handshakesPerSecond, () => {
       cancelTimer = undefined

@@ -46,8 +46,8 @@ export interface BulkRouting {
 }
 
 /**
- * A message counts as large if it exceeds this size together with the messages that are already
- * queued. The value is the size of one encrypted record.
+ * A message counts as large if its size plus the size of the already queued messages exceeds this
+ * value. The value is the size of one encrypted record.
  */
 export const bulkRoutingBytesMin = recordTargetBytes
 

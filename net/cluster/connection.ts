@@ -47,7 +47,8 @@ export interface Newcomer {
 export interface MessageHandler {
   readonly from: readonly PeerRole[]
   /**
-   * Handles a message. If it throws a CodedError, the error is logged and the message is dropped.
+   * Handles a message. If this function throws a CodedError, the error is logged and the message is
+   * dropped.
    */
   readonly handle: (peer: MemberPeer, body: unknown) => void
 }
@@ -219,7 +220,8 @@ function streamDispatcher(options: ConnectionOptions, peer: FindPeer): MuxHandle
 }
 
 /**
- * Returns the member if its role may call the handler. Throws `unimplemented` or `permission-denied`.
+ * Returns the member if the member's role is allowed to call the handler. Throws `unimplemented` or
+ * `permission-denied`.
  */
 function permitted(
   handler: { readonly from: readonly PeerRole[] } | undefined,

@@ -27,8 +27,8 @@ export interface DialedStream {
 }
 
 /**
- * Connects and performs the handshake. Rejects with a CodedError, which names the address if the
- * network failed.
+ * Connects and performs the handshake. Rejects with a CodedError. After a network failure, the
+ * error names the address.
  */
 export async function dialStream(
   address: Address,
@@ -49,8 +49,9 @@ export async function dialStream(
 }
 
 /**
- * Returns the result of the first successful attempt and cancels the other attempts. If all fail,
- * rejects with an error that a node sent, or else with the first failure.
+ * Returns the result of the first successful attempt and cancels the other attempts. If all
+ * attempts fail, rejects with an error that a node sent. If no node sent an error, rejects with the
+ * first failure.
  */
 export async function dialFirst<T>(
   addresses: readonly Address[],

@@ -8,14 +8,14 @@ import { type Connection, closeGraceMs } from './connection.ts'
 
 const checkMs = 2_000
 /**
- * A ping is sent after this many consecutive keepalive checks have found that nothing was received.
- * After `silentChecksMax` such checks, the connection is closed.
+ * A ping is sent if nothing was received for this many consecutive keepalive checks. If nothing was
+ * received for `silentChecksMax` checks, the connection is closed.
  */
 const silentChecksToPing = 2
 const silentChecksMax = 6
 /**
- * A bulk connection is closed after this many consecutive keepalive checks have found it unused.
- * This takes one minute.
+ * A bulk connection is closed after it has been unused for this many consecutive keepalive checks.
+ * These checks take one minute in total.
  */
 const idleChecksMax = 30
 /**
@@ -82,8 +82,8 @@ export class Keepalive {
     const dueAtMs = this.#clock.steadyMs() + checkMs
     this.#cancelCheck = this.#clock.after(checkMs, () => {
       this.#cancelCheck = undefined
-      // A late timer means that this process was suspended. The peers may have sent data in the
-      // meantime that is still unread, so they must not be considered dead.
+      // A late timer means that this process was suspended. The peers must not be considered dead
+      // in that case, because data that they sent in the meantime may still be unread.
       const wasStopped = this.#clock.steadyMs() - dueAtMs > checkMs
       for (const [connection, watch] of [...this.#watches]) {
         this.#update(connection, watch, wasStopped)

@@ -46,8 +46,8 @@ export interface Listener {
 }
 
 /**
- * The delay before an invalid token is rejected. Its purpose is to limit log output. It is not
- * needed against guessing, because the secret has 129 bits.
+ * The delay before an invalid token is rejected. The delay limits log output. It is not needed to
+ * prevent guessing, because the token's secret has 129 bits.
  */
 const wrongTokenDelayMs = 1_000
 /** The maximum number of log records per minute about rejected connections. */
@@ -55,7 +55,8 @@ const refusalsLoggedMax = 20
 const backlog = 1_024
 
 /**
- * Starts listening. Rejects with an unavailable error that names the address if it cannot be bound.
+ * Starts listening. If the address cannot be bound, rejects with an `unavailable` error that names
+ * the address.
  */
 export async function openListener(options: ListenerOptions): Promise<Listener> {
   const { clock, log } = options
@@ -138,7 +139,10 @@ export async function checkListening(address: Address): Promise<void> {
   await new Promise((resolve) => server.close(resolve))
 }
 
-/** Wraps `admitGuest` to count invalid tokens and to record which connection presented one. */
+/**
+ * Wraps `admitGuest` to count invalid tokens and to record which connections presented an invalid
+ * token.
+ */
 function countWrongTokens(admitGuest: ListenerOptions['admitGuest']) {
   let wrongCount = 0
   return {

@@ -47,8 +47,9 @@ export class PeerConnections {
   }
 
   /**
-   * Makes this the peer's current control or bulk connection, according to its class. If an
-   * existing connection takes precedence, closes the new connection and returns false.
+   * Makes the connection the peer's current control connection or bulk connection, depending on the
+   * connection's class. If an existing connection takes precedence, closes the new connection and
+   * returns false.
    */
   add(connection: Connection, ownId: () => NodeId): boolean {
     const { connectionClass, mux, proof } = connection

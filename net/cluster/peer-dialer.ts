@@ -97,7 +97,10 @@ export class PeerDialer {
     this.dialForMessages()
   }
 
-  /** Dials a control connection if messages are queued, either now or when the backoff expires. */
+  /**
+   * Dials a control connection if messages are queued. During a backoff, the dial is delayed until
+   * the backoff expires.
+   */
   dialForMessages(): void {
     const { clock, connections, sendQueue, signal } = this.#options
     if (!sendQueue.hasMessage(true) && !sendQueue.hasMessage(false)) return

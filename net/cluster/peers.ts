@@ -71,8 +71,8 @@ export interface PeersOptions {
 }
 
 /**
- * A connection between two nodes that carries the traffic of published ports. Its owner reads and
- * writes it without a multiplexer.
+ * A connection between two nodes that carries the traffic of published ports. It has no
+ * multiplexer, so the code that receives this connection reads and writes it directly.
  */
 export interface PortsConnection {
   readonly stream: SecureStream
@@ -100,9 +100,10 @@ export interface Peers {
    */
   readonly setAddresses: (nodeId: NodeId, addresses: readonly Address[]) => void
   /**
-   * Sends a one-way message, which may be lost. While the node is disconnected, up to 1,024
-   * messages (12 MiB) are queued, and then the oldest is dropped. If the node has neither a
-   * connection nor an address, the message is dropped immediately.
+   * Sends a one-way message, which may be lost. While the target node is disconnected, up to 1,024
+   * messages (12 MiB) are queued. When the queue is full, the oldest message is dropped. If there
+   * is neither a connection to the target node nor an address for it, the message is dropped
+   * immediately.
    */
   readonly send: (nodeId: NodeId, kind: string, body: unknown, options?: SendOptions) => void
   /** Sends the same one-way message to several nodes, and encodes it only once. */
@@ -132,17 +133,17 @@ export interface Peers {
    */
   readonly dialPorts: (nodeId: NodeId) => Promise<PortsConnection>
   /**
-   * Checks whether the address accepts TCP connections. Rejects with an unavailable or timeout
+   * Checks whether the address accepts TCP connections. Rejects with an `unavailable` or `timeout`
    * error that names the address and the reason.
    */
   readonly probe: (address: Address, timeoutMs: number) => Promise<void>
   /** Sends one request on behalf of a joining node, which authenticates with a join token. */
   readonly call: (options: CallOptions) => Promise<CallReply>
   /**
-   * Reports whether a stream to the given peer can be opened. This is true if a bulk connection is
-   * open. Otherwise the peer's address must be known, and the control connection must not have been
-   * dialed by the peer. A peer that dialed the control connection may be behind a NAT, but it can
-   * be asked to open the stream itself.
+   * Reports whether a stream to the given peer can be opened. This is always true if a bulk
+   * connection is open. Otherwise there are two conditions: the peer's address is known, and the
+   * peer did not dial the control connection. A peer that dialed the control connection might be
+   * behind a NAT. Such a peer can be asked to open the stream itself.
    */
   readonly isStreamable: (nodeId: NodeId) => boolean
   /** Returns the peer if a control connection to it is open. */
@@ -199,7 +200,10 @@ class PeerTable implements Peers {
   readonly #connections: OpenConnections
   readonly #closing = new AbortController()
   #listener: Listener | undefined
-  /** Messages dropped because the node had neither a connection nor an address. */
+  /**
+   * The number of messages that were dropped because this node had neither a connection to the
+   * recipient nor an address for it.
+   */
   #unaddressed = 0
 
   constructor(options: PeersOptions) {

@@ -1,6 +1,6 @@
 // Recognizes a second protocol on the cluster port by the first bytes of a connection. The data
-// plane of the overlay networks uses this to share the cluster port, because it has no TCP port of
-// its own.
+// plane of the overlay networks has no TCP port of its own, so it shares the cluster port in this
+// way.
 
 import type { Socket } from 'node:net'
 import { CodedError } from '../../core/base/error.ts'

@@ -24,13 +24,13 @@ const keepAliveMs = 10_000
 const userTimeoutMs = 12_000
 /**
  * The maximum amount of unsent data in the socket's kernel buffer. The limit is small because a new
- * heartbeat must wait behind that data, which takes long on a slow network.
+ * heartbeat must wait until that data has been sent. On a slow network, this wait can be long.
  */
 const unsentBytesMax = 64 * 1024
 
 /**
  * Returns a connected and configured socket. Rejects with `unavailable` (naming the address and the
- * reason), with timeout, or with `invalid-argument` if the port is invalid.
+ * reason), with `timeout`, or with `invalid-argument` if the port is invalid.
  */
 export function dial(
   address: Address,

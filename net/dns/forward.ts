@@ -77,8 +77,8 @@ export interface Resolver {
   /**
    * Opens a non-blocking UDP socket that is bound to `host` in a container's network namespace.
    * This is needed for a resolver that only the container can reach. Throws CodedError. If this
-   * function is absent, the agent's own namespace is used. A query that is repeated over TCP after
-   * a truncated response always uses the agent's namespace.
+   * function is absent, the agent's own namespace is used. TCP queries, which are sent after a
+   * truncated response, always use the agent's namespace.
    */
   readonly openDatagramFd?: (host: string) => number
 }
@@ -161,7 +161,10 @@ export class Forwarder {
     }
   }
 
-  /** Cancels all pending queries. Their calls of `ask` throw `unavailable`. */
+  /**
+   * Cancels all pending queries. The `ask` calls that are waiting for these queries throw
+   * `unavailable`.
+   */
   close(): void {
     for (const forwarded of this.#queries.all()) {
       forwarded.fail(new CodedError('unavailable', 'the forwarder was closed'))
@@ -269,7 +272,10 @@ class ForwardedQuery {
     )
   }
 
-  /** Queries the next resolver, if one is left, and starts a timer for the resolver after it. */
+  /**
+   * Queries the next resolver, if any remains. Also starts a timer that queries the following
+   * resolver.
+   */
   #startNext(): void {
     this.#cancelNext?.()
     const { clock, limits, onOutcome } = this.#options

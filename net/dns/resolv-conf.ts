@@ -7,7 +7,8 @@ import { formatIp, parseIp } from '../../core/base/address.ts'
 import { foldName, isDnsName } from './message.ts'
 
 /**
- * The maximum number of resolvers that are kept. It is generous, because the C library uses only 3.
+ * The maximum number of resolvers that are kept. This is more than enough, because the C library
+ * uses only 3.
  */
 const resolversMax = 8
 /** The maximum number of search domains that are kept. */

@@ -201,7 +201,7 @@ function answerReverse(view: ZoneView, question: Question, address: Ip): ZoneAns
   return { type: 'known', records: isAsked ? records : [], isVip: false }
 }
 
-// Indexes. All names in them are in lower case.
+// Lookup indexes. All names in these indexes are in lower case.
 
 /** Maps each service name and alias to its services. */
 const servicesByName = memoized((services: NetworkState['services']) =>

@@ -1,8 +1,8 @@
 // Detects which of the kernel features for overlay networks are available. Each feature is tried in
 // a temporary network namespace, so nothing on the host changes.
 //
-// `missing` lists the unavailable features that overlay networks require, and `limited` lists the
-// optional ones. Each entry is a message for the operator.
+// `missing` lists the required features that are unavailable, and `limited` lists the optional
+// features that are unavailable. Each entry is a message for the operator.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { hasErrno } from '../native/ffi.ts'

@@ -95,7 +95,8 @@ export function lockShared(fd: number): void {
  * there is no lock, and 0 if the holder is in another PID namespace.
  */
 export function lockOwner(fd: number): number | undefined {
-  // struct flock: type 2, whence 2, start 8, length 8 (0: to the end), pid 4
+  // The fields of struct flock and their sizes in bytes: type 2, whence 2, start 8, length 8, pid
+  // 4. A length of 0 means up to the end of the file.
   const lock = Buffer.alloc(32)
   lock.writeInt16LE(F_WRLCK)
   checked(`lock of descriptor ${fd}`, libc().fcntl(fd, F_GETLK, addressOf(lock)))
@@ -112,7 +113,7 @@ export function syncFileSystem(fd: number): void {
  * directory.
  */
 export function hasOpenat2(): boolean {
-  // The arguments are deliberately invalid, so a kernel that has the call returns EINVAL and opens
-  // nothing.
+  // The arguments are deliberately invalid, so a kernel that supports openat2 returns EINVAL and
+  // opens nothing.
   return libc().syscall(openat2Number, 0n, 0n, 0n, 0n, 0n, 0n) === -1n && errno() === EINVAL
 }

@@ -22,9 +22,9 @@ const MOUNT_ATTR_NOSUID_NODEV = 6n
 const containerLabel = 'context="system_u:object_r:container_file_t:s0"'
 
 /**
- * Mounts a tmpfs on an existing directory. Only root can access it, and it allows neither
- * executables nor devices. On Linux 6.4 and later it is never swapped out. Throws with the errno
- * (EPERM without CAP_SYS_ADMIN), and leaves the directory unchanged in that case.
+ * Mounts a tmpfs on an existing directory. Only root can access the tmpfs, and it allows neither
+ * executables nor devices. On Linux 6.4 and later, the tmpfs is never swapped out. On failure,
+ * throws with the errno (EPERM without CAP_SYS_ADMIN) and leaves the directory unchanged.
  */
 export function mountTmpfs(directory: string): void {
   const labels = existsSync('/sys/fs/selinux/enforce') ? [`,${containerLabel}`, ''] : ['']

@@ -1,6 +1,9 @@
 // Parses the CPU times since boot from the "cpu" lines of /proc/stat (proc_stat(5)).
 
-/** USER_HZ, the unit of the kernel's CPU times on all supported architectures. */
+/**
+ * USER_HZ, the number of ticks per second in the kernel's CPU times. The value is the same on all
+ * supported architectures.
+ */
 export const ticksPerSecond = 100
 
 /**

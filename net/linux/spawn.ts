@@ -15,8 +15,9 @@ const F_DUPFD_CLOEXEC = 1030
 const pidfdOpen = 434n
 const pidfdGetFd = 438n
 /**
- * The descriptors for the child are first duplicated to this number or higher. Assigning them to 0,
- * 1, 2 and so on then cannot overwrite a descriptor that is still needed.
+ * The descriptors for the child are first duplicated to this number or higher. The copies are then
+ * moved to 0, 1, 2 and so on. This order ensures that no descriptor is overwritten while it is
+ * still needed.
  */
 const copiesFrom = 64
 /** posix_spawn_file_actions_t has 80 bytes in glibc. */
@@ -25,8 +26,8 @@ const actionsBytes = 256
 export interface Spawned {
   readonly path: string
   /**
-   * The descriptors that the program gets as 0, 1, 2 and so on, at most 64. The caller still owns
-   * them.
+   * The descriptors to pass to the program, which receives them as descriptors 0, 1, 2 and so on.
+   * At most 64 are allowed. The caller still owns them.
    */
   readonly descriptors: readonly number[]
 }
@@ -123,8 +124,8 @@ export function openSocketPair(flags = 0): { readonly own: number; readonly othe
 }
 
 /**
- * Duplicates a descriptor of another process (Linux 5.6). Throws with ESRCH if the process has
- * exited, with EPERM without CAP_SYS_PTRACE, and with ENOSYS on older kernels.
+ * Duplicates a descriptor of another process (since Linux 5.6). Throws with ESRCH if the process
+ * has exited, with EPERM if the caller lacks CAP_SYS_PTRACE, and with ENOSYS on older kernels.
  */
 export function takeDescriptorOf(process: { readonly pid: number; readonly fd: number }): number {
   const what = `descriptor ${process.fd} of process ${process.pid}`

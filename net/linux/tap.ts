@@ -25,7 +25,7 @@ export interface Tap {
   readonly index: number
 }
 
-/** struct ifreq: the name at 0, flags (i16) at 16. */
+/** The size of struct ifreq. The name is at byte offset 0, and the flags (i16) are at offset 16. */
 const ifreqBytes = 40
 const ifreqFlagsAt = 16
 const IFF_TAP = 0x2

@@ -11,10 +11,10 @@ import { libc } from '../native/ffi.ts'
 const PRIO_PROCESS = 0
 const SCHED_OTHER = 0
 const SCHED_RESET_ON_FORK = 0x4000_0000
-/** This gives nine times the scheduling weight of a normal thread. */
+/** This nice value gives a thread nine times the scheduling weight of a normal thread. */
 const preferredNice = -10
 
-/** This gives a third of the scheduling weight of a normal thread. */
+/** A thread with this nice value has a third of the scheduling weight of a normal thread. */
 const yieldingNice = 5
 
 /** Lowers the priority of the calling thread relative to its current priority. */
@@ -24,9 +24,9 @@ export function deferThisThread(): void {
 }
 
 /**
- * Raises the priority of the calling thread. Threads and programs that it starts do not inherit the
- * priority. Does nothing without the necessary privilege, or if the agent was started with a custom
- * priority.
+ * Raises the priority of the calling thread. Threads and programs that this thread starts do not
+ * inherit the priority. Does nothing if the process lacks the necessary privilege, or if the agent
+ * was started with a custom priority.
  */
 export function preferThisThread(): void {
   const calls = libc()

@@ -31,8 +31,8 @@ export function overlayAttribute(name: string): string {
 }
 
 /**
- * Counts how many consecutive IDs, starting at 0, a uid_map or gid_map file covers. Each line of
- * the file has the first ID inside the namespace, the first ID outside it, and a count.
+ * Returns the number of consecutive IDs, starting at 0, that a uid_map or gid_map file covers. Each
+ * line of the file has the first ID inside the namespace, the first ID outside it, and a count.
  */
 function mappedFromZero(map: string): number {
   const ranges = map

@@ -1,9 +1,10 @@
-// Authenticated encryption with OpenSSL's EVP functions, which Node exports. It works in place and
-// uses a syscall batch. A small packet takes 0.3 us, compared with 4.5 us for node:crypto, whose
-// objects cost more than the encryption.
+// Implements authenticated encryption with OpenSSL's EVP functions, which Node exports. Data is
+// encrypted in place, and the calls run in a syscall batch. A small packet takes 0.3 us. With
+// node:crypto it takes 4.5 us, because the node:crypto objects cost more than the encryption
+// itself.
 //
-// Each key and direction has its own context, and each message sets a 12-byte nonce. The caller
-// must ensure that no nonce is used twice.
+// There is one context for each key and direction. The 12-byte nonce is set for each message. The
+// caller must ensure that no nonce is used twice.
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -20,8 +21,8 @@ const EVP_CTRL_AEAD_GET_TAG = 0x10
 const EVP_CTRL_AEAD_SET_TAG = 0x11
 
 /**
- * Encrypts with one key. Addresses come from `Memory.locate`, and the caller keeps that memory
- * alive. The owner must call `free`.
+ * Encrypts with one key. The methods take memory addresses from `Memory.locate`, and the caller
+ * must keep that memory alive. Call `free` when the object is no longer needed.
  */
 export class Sealer {
   readonly #syscalls = syscallBatch()
@@ -71,7 +72,7 @@ export class Sealer {
   }
 }
 
-/** Decrypts with one key. The owner must call `free`. */
+/** Decrypts with one key. The code that creates an `Opener` must call `free`. */
 export class Opener {
   readonly #syscalls = syscallBatch()
   readonly #callees = this.#syscalls.callees
@@ -169,7 +170,7 @@ export class MessageCipher {
   }
 }
 
-/** A key and a 12-byte nonce, which must never be used with that key again. */
+/** A key and a 12-byte nonce. The nonce must never be used again with the same key. */
 interface KeyUse {
   readonly key: Uint8Array
   readonly nonce: Uint8Array

@@ -74,7 +74,7 @@ const signatures = {
   syncfs: { arguments: ['int32'], return: 'int32' },
   prctl: { arguments: ['int32', 'uint64', 'uint64', 'uint64', 'uint64'], return: 'int32' },
   prlimit: { arguments: ['int32', 'int32', 'pointer', 'pointer'], return: 'int32' },
-  // This covers the system calls that older versions of libc do not wrap. Pass pointers with
+  // Used for the system calls that older versions of libc do not wrap. Pass pointers with
   // `addressOf`.
   syscall: {
     arguments: ['int64', 'uint64', 'uint64', 'uint64', 'uint64', 'uint64', 'uint64'],
@@ -164,8 +164,8 @@ const MAP_FAILED = 2n ** 64n - 1n
 const pollHandleBytes = 512
 const UV_READABLE = 1
 /**
- * Protects the objects that libuv and libffi use from garbage collection, for the lifetime of the
- * thread.
+ * Keeps references to the objects that libuv and libffi use, so that these objects are not
+ * garbage-collected while the thread exists.
  */
 const kept: unknown[] = []
 
@@ -281,7 +281,9 @@ export function watchPermanently(fd: number, onReadable: () => void): Watch {
   return watch
 }
 
-/** Pauses and resumes the watching of a descriptor. A new watch is already started. */
+/**
+ * Pauses and resumes the watching of a descriptor. A new watch is active without a call to `start`.
+ */
 export interface Watch {
   readonly start: () => void
   readonly stop: () => void
@@ -332,9 +334,10 @@ const remedies: Readonly<Record<string, string>> = {
 }
 
 /**
- * Creates the error for a failed system call. Its code is `unavailable` for a missing feature,
- * privilege or resource, and `internal` otherwise. `detail` contains `errno`, its `name` (such as
- * EEXIST), and the kernel's `text` from a netlink extended acknowledgement, if there is one.
+ * Creates the error for a failed system call. The error code is `unavailable` for a missing
+ * feature, privilege or resource, and `internal` otherwise. `detail` contains `errno` and its
+ * `name` (such as EEXIST). If the kernel sent a netlink extended acknowledgement, `detail` also
+ * contains its `text`.
  */
 export function systemError(what: string, number: number, text?: string): CodedError {
   const name = getSystemErrorName(-number)
@@ -396,7 +399,7 @@ function loadFfi(): LoadedFfi {
   }
   // A null path means this program itself: libc, and whatever else Node exports (OpenSSL, libuv).
   const { functions } = ffi.dlopen(null, signatures)
-  // Each thread has its own errno. Its address can be stored here, because each thread also has its
-  // own instance of this module.
+  // Each thread has its own errno. The address of errno can be cached here, because each thread
+  // also has its own instance of this module.
   return { ffi, functions, errnoAddress: functions.__errno_location() }
 }

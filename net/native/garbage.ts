@@ -1,7 +1,8 @@
 // Triggers garbage collection on request. V8 exposes its collector only to contexts that are
 // created while --expose-gc is set. Starting Node with that flag would invalidate all code caches,
-// including those of Node's own modules, and make a CLI command 25% slower. Each thread therefore
-// sets the flag on first use, creates one empty context, and clears the flag again.
+// including those of Node's own modules, and make a CLI command 25% slower. Therefore, when a
+// thread first needs the collector, it sets the flag, creates one empty context, and clears the
+// flag again.
 
 let collect: NodeJS.GCFunction | undefined = globalThis.gc
 
@@ -14,7 +15,8 @@ export function collectGarbage(type: 'major' | 'minor' = 'major'): void {
 
 /**
  * Returns V8's `gc` function, which requires the flag --expose-gc. All threads share V8's flags, so
- * the result is undefined if another thread has just cleared that flag. The next call tries again.
+ * this function returns undefined if another thread has just cleared that flag. The next call tries
+ * again.
  */
 function findCollector(): NodeJS.GCFunction | undefined {
   const { setFlagsFromString } = process.getBuiltinModule('node:v8')

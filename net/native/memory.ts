@@ -23,8 +23,8 @@ export class Memory {
       const block = new ArrayBuffer(size)
       const base = addressOf(block)
       const low = Number(base & 0xffff_ffffn)
-      // A block that crosses a 4 GiB boundary is rejected. It stays referenced until the loop ends,
-      // because the allocator would otherwise return the same address again.
+      // A block that crosses a 4 GiB boundary is rejected. Keep a reference to the block until the
+      // loop ends, because the allocator would otherwise return the same address again.
       tries.push(block)
       if (low + size > 2 ** 32) continue
       this.bytes = new Uint8Array(block)

@@ -38,11 +38,11 @@ export const batchCode: Readonly<Record<string, string>> = {
 }
 
 /**
- * The batch of one thread. All code on the thread shares this batch, so code that adds calls must
- * run them before other code uses the batch.
+ * The batch of system calls of one thread. All code on the thread shares this batch, so code that
+ * adds calls must run them before other code uses the batch.
  */
 export class SyscallBatch {
-  /** The addresses of the functions that can be added. */
+  /** The addresses of the functions whose calls can be added to the batch. */
   readonly callees: Readonly<Record<FastName, number>> = fastAddresses()
   readonly #twalk = fastLibc().twalk
   readonly #memory = new Memory((slotsMax + 1) * 8)
@@ -69,7 +69,10 @@ export class SyscallBatch {
     this.#code = loadCode(Buffer.from(code, 'hex'))
   }
 
-  /** Adds a call. Arguments are integers of 32 bits, or addresses as `Memory.locate` gives them. */
+  /**
+   * Adds a call to the batch. Each argument is a 32-bit integer, or an address that `Memory.locate`
+   * has returned.
+   */
   add(callee: number, a = 0, b = 0, c = 0, d = 0, e = 0, f = 0): void {
     const at = this.#end
     assert(at < slotsMax, tooMany)

@@ -1,6 +1,6 @@
 // A client connection to a Unix socket. It uses libuv's pipe handle directly, as node:net does
-// internally. This avoids loading node:net and its streams and running them for the first time,
-// which takes about a fifth of the time of `agent node ls`.
+// internally, so node:net and its streams are not needed. Loading those modules and running them
+// for the first time would take about a fifth of the run time of `agent node ls`.
 //
 // The handle comes from private bindings (DEP0111; see README.md). If `missingBindings` reports a
 // missing binding, callers use node:net instead. The code follows lib/net.js and

@@ -1,5 +1,6 @@
-// Recognizes data plane connections among those that the cluster's listener accepts. Their file
-// descriptors are then taken from Node and handled outside its event loop.
+// Recognizes data plane connections among the connections that the cluster's listener accepts. The
+// file descriptor of a data plane connection is taken from Node and handled outside Node's event
+// loop.
 
 import { tcpGreeting } from './wire.ts'
 

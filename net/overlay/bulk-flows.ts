@@ -13,8 +13,8 @@ import { ethernetBytes, etherType, ip6HeaderBytes, ipProtocol } from './ethernet
 /** The length of each interval in which a flow's bytes are counted. */
 export const countMs = 250
 /**
- * A TCP flow counts as a bulk transfer once it sends this many bytes in one measuring interval. It
- * stops counting as one when it sends less than `bulkBytesLeast` in an interval.
+ * A TCP flow counts as a bulk transfer once it sends this many bytes in one measuring interval. The
+ * flow stops being a bulk transfer when it sends less than `bulkBytesLeast` in an interval.
  */
 export const bulkBytes = 64 * 1024
 const bulkBytesLeast = 8 * 1024

@@ -18,7 +18,7 @@ const longMs = 3
 const lossyShare = 1 / 1_000
 /**
  * The minimum number of TCP segments in a sample. A smaller sample is unreliable, because its loss
- * and round-trip time may only show that both nodes were busy.
+ * and round-trip time may be caused by busy nodes rather than by the network.
  */
 const segmentsMin = 100
 /**

@@ -32,8 +32,8 @@ import {
 } from './ethernet.ts'
 
 /**
- * The forwarding table identifies the node of each endpoint by a number. This number means the
- * local node. The caller assigns the numbers of other nodes.
+ * The number that represents the local node. The forwarding table identifies the node of each
+ * endpoint by a number. The caller assigns the numbers of other nodes.
  */
 export const ownNode = 0
 
@@ -83,8 +83,8 @@ export class ForwardingTable {
    */
   target = ownNode
   /**
-   * The endpoint whose MAC address an ARP or neighbor discovery request asks for. It is set when a
-   * frame check returns 'answer'.
+   * The endpoint whose MAC address was requested by an ARP or neighbor discovery message. This
+   * field is set when the check of a frame returns 'answer'.
    */
   asked: TableEndpoint | undefined
   readonly #byMac = new Map<number, TableEndpoint>()
@@ -178,7 +178,7 @@ export class ForwardingTable {
     const source = this.#source(frame)
     if (typeof source === 'string') return source
     const type = view.getUint16(at + 12)
-    // Each node responds to ARP and neighbor discovery requests from its own forwarding table, so a
+    // Each node uses its own forwarding table to answer ARP and neighbor discovery requests, so a
     // peer has no reason to send such packets.
     if (type === etherType.arp) return 'not-forwarded'
     if (type === etherType.ip6 && isNeighborDiscovery(view, at, length)) return 'not-forwarded'

@@ -16,8 +16,8 @@ import type { TcpLinks } from './tcp-links.ts'
 import { datagramType, groupKind, handshakeBytes, relayHeadBytes, writeKind } from './wire.ts'
 
 /**
- * The maximum number of sent hello messages that are remembered in order to recognize their
- * responses. It exceeds the main thread's limit on pending handshakes.
+ * Sent hello messages are remembered so that their responses can be recognized. This is the maximum
+ * number of remembered messages. It exceeds the main thread's limit on pending handshakes.
  */
 const sentHellosMax = 8_192
 

@@ -32,13 +32,14 @@ const prologueText = encodeText('skep-overlay-1')
 const payloadBytes = 5
 const hasAesFlag = 1
 /**
- * The resolution of the timestamp in a hello message. Two hellos to the same node are always
- * further apart than this, so they have different timestamps.
+ * The resolution of the timestamp in a hello message. The interval between two hellos to the same
+ * node is always longer than this resolution, so they have different timestamps.
  */
 const clockMs = 500
 /**
- * The minimum interval between responses to hello messages that an attacker might have replayed. It
- * is shorter than the retry interval `attemptMs`, so a real peer's retry still gets a response.
+ * The minimum interval between responses to hello messages that an attacker might have replayed.
+ * This interval is shorter than the retry interval `attemptMs`, so a retry from a real peer still
+ * gets a response.
  */
 const oldHelloMs = 800
 /** The maximum number of hellos that await a response. Each takes about 300 bytes. */
@@ -57,8 +58,8 @@ export interface HandshakesOptions {
   readonly hasAes: boolean
   readonly steadyMs: () => number
   /**
-   * Returns milliseconds since 1970. The default is the monotonic clock, which restarts with the
-   * agent.
+   * Returns the time in milliseconds since 1970. By default, the monotonic clock is used, which
+   * starts again whenever the agent restarts.
    */
   readonly nowMs?: () => number
   /** Sends a message over the given route or, without a route, over all paths to the peer. */

@@ -1,14 +1,15 @@
-// Limits the rate of handshakes. A hello costs four elliptic-curve multiplications before its
-// sender is authenticated, and an attacker can forge both the source address and the node tag of a
-// datagram.
+// Limits the rate of handshakes. The first message of a handshake (a hello) costs four
+// elliptic-curve multiplications before its sender is authenticated. An attacker can forge both the
+// source address and the node tag of a datagram.
 //
-// Each second has a fixed budget of responses. A sender is refused once it has used as many
-// responses as remain in the budget. A flooding sender thus gets 200 of 400 responses, and each
-// further sender gets at most half of the rest.
+// There is a fixed budget of responses for each second. A sender is refused once it has used as
+// many responses as remain in the budget. A sender that floods this node thus gets 200 of 400
+// responses, and each further sender gets at most half of the rest.
 //
 // An attacker who keeps changing source addresses can exhaust the UDP budget. TCP connections and
-// relays have separate budgets, which this attack cannot exhaust because their source cannot be
-// forged. A node that gets no response over UDP tries TCP and relays next (path-manager.ts).
+// relays have separate budgets. The attack cannot exhaust those budgets, because the source of a
+// TCP connection or a relayed message cannot be forged. A node that gets no response over UDP tries
+// TCP and relays next (path-manager.ts).
 
 import type { HandshakeRoute } from './plane-messages.ts'
 

@@ -26,7 +26,10 @@ import {
   writeKind,
 } from './wire.ts'
 
-/** The free space that is reserved before a frame. It is large enough for the longest header. */
+/**
+ * The number of bytes that are kept free in front of a frame. This space is large enough for the
+ * longest header.
+ */
 export const frameRoomBytes = 64
 /**
  * A large frame is sent in slices, and each slice carries a copy of the frame's headers. This is
@@ -186,8 +189,8 @@ export class Outbound {
       const headAt = isFirst ? frame.at - sliceHeadBytes : this.#headAt
       const copied = isFirst ? 0 : shape.headerLength
       const least = sliceHeadBytes + copied + shape.gsoSize + shape.headerLength
-      // High packet loss reduces the size of messages. Even then, each slice of a large frame must
-      // hold at least one whole packet.
+      // Messages are made smaller when packet loss is high. Even then, each slice of a large frame
+      // must hold at least one whole packet.
       const room = Math.max(
         this.#roomOf(peer, pieces),
         Math.min(least, this.#roomOf(peer, piecesMax)),

@@ -45,13 +45,13 @@ const shortFrameBytes = 2_048
 /** The maximum number of batches read from the UDP socket before the TAP devices are served. */
 const receivesPerTurn = 4
 /**
- * The longest time that the thread sleeps. The sleep is limited because the process cannot exit
+ * The maximum time for which the thread sleeps. A limit is needed because the process cannot exit
  * while the thread is blocked.
  */
 const sleepMsMax = 1_000
 /**
- * While a congested TCP connection keeps the thread from reading container traffic, the thread
- * rechecks the congestion at this interval.
+ * The interval at which the thread checks whether a TCP connection is still congested. The thread
+ * does not read container traffic during the congestion.
  */
 const congestedWakeMs = 2
 
@@ -224,10 +224,10 @@ export class PacketEngine {
   }
 
   /**
-   * Reads frames from a TAP device. If the first frame is short, it is often latency-sensitive, so
-   * it is sent before the next read. Usually no other frame follows a short one, so this method
-   * then stops reading. It continues only if the previous event loop iteration also read frames
-   * (`isBurst`).
+   * Reads frames from a TAP device. A short first frame is often latency-sensitive, so it is sent
+   * before the next read. Usually no other frame follows a short frame, so this method then stops
+   * reading. The exception is a burst (`isBurst`), which means that the previous event loop
+   * iteration also read frames.
    */
   #readTap(network: AttachedNetwork, isBurst: boolean): void {
     const address = this.#memory.locate(this.#frameAt - vnetBytes)
@@ -298,7 +298,10 @@ export class PacketEngine {
     this.#pausedTaps.length = 0
   }
 
-  /** Forwards an encrypted message from one peer to another. This node acts as their relay. */
+  /**
+   * Forwards an encrypted message from one peer to another. This node acts as a relay between the
+   * two peers.
+   */
   #relay(from: OverlayPeer, tag: number, opened: OpenedDatagram): void {
     const to = this.#peers.withTag(tag)
     const { path } = to ?? {}

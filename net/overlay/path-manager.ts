@@ -254,8 +254,8 @@ export class PathManager {
   }
 
   /**
-   * Handles a datagram from a new address of the peer. Switches to that address, or only probes it
-   * if the current path is not UDP.
+   * Handles a datagram from a new address of the peer. Normally the peer's path switches to the new
+   * address. If the current path is not UDP, the new address is only probed.
    */
   #roam(peer: OverlayPeer, addressAt: number, nowMs: number): void {
     if (peer.path !== undefined && peer.path.type !== 'udp') {
@@ -348,8 +348,8 @@ export class PathManager {
   }
 
   /**
-   * Opens a TCP connection for bulk flows to a peer that is reached over UDP. Failed attempts are
-   * retried with backoff for as long as the bulk traffic continues.
+   * Opens a TCP connection to a peer that is normally reached over UDP. The connection carries bulk
+   * flows. Failed attempts are retried with backoff for as long as the bulk traffic continues.
    */
   openBulk(peer: OverlayPeer, nowMs: number): void {
     const state = this.#stateOf(peer)
@@ -360,7 +360,8 @@ export class PathManager {
   }
 
   /**
-   * Uses the TCP connection alongside UDP while the connection responds and there is bulk traffic.
+   * Decides whether to use the TCP connection in addition to UDP. The connection is used as long as
+   * it responds and there is bulk traffic.
    */
   #chooseBulk(peer: OverlayPeer, state: PeerState, nowMs: number): void {
     const { link } = state
@@ -391,8 +392,8 @@ export class PathManager {
     this.#choosePath(peer, state)
     this.#chooseBulk(peer, state, nowMs)
     state.link?.chooseCongestionControl(nowMs)
-    // The receiver of bulk traffic also tries to open the TCP connection, because the sender may be
-    // unable to connect if the receiver is behind a NAT.
+    // The receiver of bulk traffic also tries to open the TCP connection. If the receiver is behind
+    // a NAT, the sender may be unable to connect.
     const isFlooded = peer.receivedPieces - state.receivedAtTick > bulkPieces
     state.receivedAtTick = peer.receivedPieces
     if (isFlooded && state.link === undefined) this.openBulk(peer, nowMs)

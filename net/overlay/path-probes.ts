@@ -192,18 +192,21 @@ export class PathProbes {
     if (peer.path?.type === 'udp') peer.path = { ...peer.path, stride: peer.stride }
   }
 
-  /** Schedules the next MTU probe for the first call of `probeMtu` after `atMs`. */
+  /** Schedules the next MTU probe. The first call of `probeMtu` after `atMs` sends that probe. */
   probeMtuAt(peer: OverlayPeer, atMs: number): void {
     this.#probesOf(peer).mtuProbeAtMs = atMs
   }
 
-  /** Probes larger packet sizes if a probe is due, and then returns the time of the next probe. */
+  /**
+   * If an MTU probe is due, probes larger packet sizes and returns the time of the next probe.
+   * Otherwise returns undefined.
+   */
   probeMtu(peer: OverlayPeer, nowMs: number): number | undefined {
     const probes = this.#probesOf(peer)
     if (nowMs < probes.mtuProbeAtMs) return undefined
-    // The kernel can reject an MTU probe as too long, which must not lower the peer's path MTU.
-    // `shortenMtu` handles that error, and finds the peer by the memory offset of its address.
-    // Probes therefore use a copy of the address, which matches no peer.
+    // A probe uses a copy of the peer's address, so that a rejected probe does not lower the peer's
+    // path MTU. When the kernel rejects a datagram as too long, `shortenMtu` finds the peer by the
+    // memory offset of the address. The offset of the copy matches no peer.
     const address = this.#addresses.copy(peer.addressAt)
     for (const mtu of pathMtus) {
       if (mtu <= peer.pathMtu) continue

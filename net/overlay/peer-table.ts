@@ -61,8 +61,8 @@ export class PeerTable {
   }
 
   /**
-   * Returns the peer with this ID, and creates it if necessary. Throws `resource-exhausted` if the
-   * table is full.
+   * Returns the peer with this ID, and creates the peer if necessary. Throws `resource-exhausted`
+   * if the peer table is full.
    */
   take(id: string): OverlayPeer {
     const known = this.#byId.get(id)
@@ -127,7 +127,7 @@ export class PeerTable {
     this.#forgetUnused(peer)
   }
 
-  /** Removes a peer if it is not in the list of nodes and hosts no network endpoint. */
+  /** Removes a peer if it is not in the list of nodes and no network endpoint is located on it. */
   #forgetUnused(peer: OverlayPeer): void {
     if (peer.node !== undefined) return
     const { networks } = this.#options

@@ -50,7 +50,10 @@ export class OverlayPeer {
    */
   sentPieces = 0
   receivedPieces = 0
-  /** The numbers of sent and received datagrams that need more than the minimum MTU. */
+  /**
+   * The numbers of long datagrams that were sent and received. A datagram is long if it needs more
+   * than the minimum MTU.
+   */
   sentLong = 0
   receivedLong = 0
   loss = 0

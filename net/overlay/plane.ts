@@ -78,7 +78,10 @@ export interface PeerStats extends Counters {
 export interface PlaneStats {
   readonly peers: readonly PeerStats[]
   readonly networks: readonly (Counters & { readonly vni: number })[]
-  /** The number of dropped datagrams whose peer is unknown, grouped by the reason for the drop. */
+  /**
+   * The number of datagrams from unknown peers that were dropped, grouped by the reason for the
+   * drop.
+   */
   readonly dropped: Readonly<Record<string, number>>
 }
 

@@ -75,7 +75,7 @@ export class SendBatch {
   }
 
   /**
-   * The offset at which the caller must write the header of the next message (group), followed by
+   * The offset at which the caller must write the next message (group): first its header, and then
    * its encrypted bytes.
    */
   get groupAt(): number {

@@ -1,7 +1,7 @@
 // Chooses which of two sessions with a peer is used for encryption. Normally the newer session
-// wins. If both nodes start a handshake at the same time, they must agree on one of the two
-// sessions, because a node learns about paths only from traffic on its current session. In that
-// case, both nodes choose the session that was initiated by the node with the smaller ID.
+// wins. If both nodes start a handshake at the same time, both choose the session that was
+// initiated by the node with the smaller ID. The nodes must agree, because a node learns about
+// paths only from traffic on its current session.
 
 /** The properties of a session that affect the choice. */
 export interface SessionCandidate {
@@ -9,13 +9,16 @@ export interface SessionCandidate {
   readonly isInitiator: boolean
 }
 
-/** Two sessions that are created within this time may come from simultaneous handshakes. */
+/**
+ * If two sessions are created within this time of each other, they may come from simultaneous
+ * handshakes.
+ */
 export const crossingMs = 3_000
 
 /**
  * Reports whether this node should keep its current session (`rival`) although the peer has just
- * used another one (`session`). If the peer still uses `session` after `crossingMs`, it might have
- * restarted and lost its other sessions. This node then switches to `session`.
+ * used another session (`session`). If the peer still uses `session` after `crossingMs`, the peer
+ * might have restarted and lost its other sessions. This node then switches to `session`.
  */
 export function keepsCurrentSession(
   session: SessionCandidate,

@@ -40,8 +40,8 @@ export class OverlaySession {
   readonly #window = new ReplayWindow()
   readonly #linkWindow = new ReplayWindow()
   /**
-   * Whether the peer is known to have the keys. The responder does not use them until the initiator
-   * has used them.
+   * Whether the peer is known to have the session keys. The responder does not use these keys until
+   * the initiator has used them.
    */
   isConfirmed: boolean
   sentBytes = 0

@@ -64,8 +64,8 @@ export class SliceReassembly {
 
   /**
    * Adds a slice of a large frame. If `slot` is given, this object takes ownership of that buffer.
-   * If the slice does not continue the slices collected so far, they are written to the TAP device
-   * first. Returns false if the slice is inconsistent and was dropped.
+   * If the new slice does not continue the collected slices, the collected slices are first written
+   * to the TAP device. Returns false if the new slice is inconsistent and was dropped.
    */
   add(slice: Slice, slot: GroupSlot | undefined): boolean {
     if (!this.continues(slice)) {

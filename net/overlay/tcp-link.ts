@@ -17,7 +17,7 @@ import { syscallBatch } from '../native/syscall-batch.ts'
 import { needsBbr, noSamples, type PathSample, samplePath } from './congestion-control.ts'
 import { headerBytes, tcpGreeting, unitBytesMax } from './wire.ts'
 
-/** The high-water mark of the send queue. Above it, no frames are read from the containers. */
+/** While the send queue holds more than this many bytes, no frames are read from the containers. */
 export const queueBytesMax = 256 * 1024
 const lengthBytes = 4
 const outBytes = queueBytesMax + 4 * unitBytesMax
@@ -89,14 +89,14 @@ export class TcpLink<Peer> {
     return this.waiting + lengthBytes + unitBytesMax <= outBytes && !this.isBroken
   }
 
-  /** Whether the queue is above its high-water mark. */
+  /** Whether the amount of data in the queue exceeds the high-water mark. */
   get isOverMark(): boolean {
     return this.waiting > queueBytesMax
   }
 
   /**
-   * The offset at which the caller must write the header of the next message (unit). It is valid
-   * only if `hasRoom` is true.
+   * The offset at which the caller must write the header of the next message (unit). The offset is
+   * valid only if `hasRoom` is true.
    */
   get unitAt(): number {
     if (this.#outEnd + lengthBytes + unitBytesMax > outBytes) this.#compact()

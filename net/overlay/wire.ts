@@ -110,8 +110,8 @@ export function readCounter(view: DataView, at: number): number {
 }
 
 /**
- * Writes the 12-byte nonce of an encrypted message. The nonce is the message's header without the
- * index of the datagram and without the `receiver` field.
+ * Writes the 12-byte nonce of an encrypted message. The nonce is the message's header without two
+ * fields: the datagram's index and `receiver`.
  */
 export function writeNonce(view: DataView, headerAt: number, nonce: Int32Array): void {
   nonce[0] = view.getInt32(headerAt, true) & ~0xf000

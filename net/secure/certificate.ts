@@ -112,7 +112,10 @@ export function keyInCertificate(bytes: Uint8Array): Uint8Array {
   return readBody(decode(bodyBytes(body, 'body'), limits)).key
 }
 
-/** Records one rotation of the cluster key. It holds the new key, signed with the previous key. */
+/**
+ * The record of one rotation of the cluster key. It holds the new key, signed with the previous
+ * key.
+ */
 export interface Succession {
   readonly nextKey: Uint8Array
   /** The previous key's signature of `nextKey`. */

@@ -1,9 +1,9 @@
-// The cryptographic primitives, with one function for each operation. They take and return raw
-// bytes, except that the keys of websites are PEM.
+// Provides the cryptographic primitives, with one function for each operation. The functions take
+// and return raw bytes, except that the keys of websites are in PEM format.
 //
 // Data at rest (keys, logs and snapshots on disk) is encrypted with NaCl's secretbox, as in
-// SwarmKit. Data in transit (handshakes, frames and signed tables) uses OpenSSL through
-// node:crypto, whose signatures are a hundred times faster.
+// SwarmKit. Data in transit (handshakes, frames and signed member tables) uses OpenSSL through
+// node:crypto. OpenSSL's signatures are a hundred times faster than tweetnacl's.
 //
 //   encrypted   +-----------+-----------+------------+
 //   at rest     | nonce, 24 | MAC, 16   | ciphertext |
@@ -69,8 +69,8 @@ export function makeRandomBytes(count: number): Uint8Array {
 
 /**
  * Random nonces are generated in batches, because a request for 4 KiB of random bytes takes no
- * longer than a request for one 24-byte nonce. Each request takes 15 us, which is longer than
- * encrypting a record.
+ * longer than a request for one 24-byte nonce. Each request takes 15 us, which is more than the
+ * time needed to encrypt a record.
  */
 const noncesAtOnce = 160
 let nonces: Uint8Array = new Uint8Array(0)
@@ -229,8 +229,8 @@ export function sign(privateKey: Uint8Array, message: Uint8Array): Uint8Array {
 }
 
 /**
- * Reports whether an Ed25519 signature is valid. A key or signature of the wrong length gives
- * false.
+ * Reports whether an Ed25519 signature is valid. Returns false if the key or the signature has the
+ * wrong length.
  */
 export function verify(
   publicKey: Uint8Array,
@@ -367,8 +367,8 @@ export function readPrivateKey(pem: string): PrivateKeyInfo | undefined {
 }
 
 /**
- * Reports whether OpenSSL can parse the bytes as a certificate and, if a PEM key is given, whether
- * the key matches it.
+ * Reports whether OpenSSL can parse the bytes as a certificate. If a PEM key is given, the key must
+ * also match the certificate.
  */
 export function isCertificate(bytes: Uint8Array, key?: string): boolean {
   try {

@@ -1,5 +1,5 @@
-// Encodes and parses the subset of DER (X.690) that certificates need, and PEM (RFC 7468), which is
-// its text form.
+// Encodes and parses the subset of DER (X.690) that certificates need. This file also handles PEM
+// (RFC 7468), which is the text form of DER.
 //
 //   element   +--------+----------------------------------------+---------+
 //             | tag, 1 | length: below 128, or 0x8N and N bytes | content |

@@ -1,6 +1,6 @@
 // Defines the payloads of the three Noise handshake messages, and the checks that each side makes
 // before it continues. The responder authenticates first. Only then does the initiator send its
-// certificate or, if it is a newcomer, its token's secret.
+// certificate. An initiator that is joining the cluster sends the secret of its join token instead.
 //
 //   initiator                                    responder
 //     | -- 1: empty payload -------------------> |
@@ -53,7 +53,7 @@ export type ConnectionClass = (typeof connectionClasses)[number]
 
 /**
  * A peer's role according to the local member table. A `newcomer` has a certificate that is newer
- * than the table. It is allowed to use only overlay networks and relaying.
+ * than the table. A newcomer is allowed to use only overlay networks and relaying.
  */
 export type PeerRole = 'manager' | 'worker' | 'newcomer'
 
@@ -65,7 +65,7 @@ export interface Identity {
   readonly keys: KeyPair
   /** The node's encoded and signed certificate. */
   readonly certificate: Uint8Array
-  /** The newest public key of the cluster that this node knows. */
+  /** The cluster's newest public key, as far as this node knows. */
   readonly clusterKey: Uint8Array
   /** The chain of signatures that leads from earlier cluster keys to `clusterKey`. */
   readonly successions: readonly Succession[]
@@ -295,8 +295,8 @@ function checkResponder(
 }
 
 /**
- * Verifies the responder's certificate on behalf of a newcomer, using the digest of the cluster key
- * in its join token.
+ * Verifies the responder's certificate on a joining node. The check uses the digest of the cluster
+ * key, which is part of the join token.
  */
 function checkByToken(
   responder: Introduction,

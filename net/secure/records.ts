@@ -31,12 +31,12 @@ export const recordBytesMax = unitBytesMax - aeadTagBytes
 /** The size of a record's length prefix and tag. */
 export const unitOverheadBytes = lengthBytes + aeadTagBytes
 /**
- * The number of records that are encrypted before the key changes. It is far below the cipher's
- * limit, so that a compromised key exposes little data.
+ * The number of records that are encrypted before the key changes. This number is far below the
+ * cipher's limit, so that a compromised key exposes little data.
  */
 export const recordsPerKey = 2 ** 20
 
-/** Prepends the length prefix to a unit's body. */
+/** Returns a unit, which is the body preceded by its length. */
 export function encodeUnit(body: Uint8Array): Uint8Array {
   assert(body.length <= unitBytesMax, 'a unit fits into its length field')
   const unit = new Uint8Array(lengthBytes + body.length)

@@ -66,7 +66,7 @@ export interface AcceptOptions extends HandshakeOptions {
 
 /**
  * Performs the initiator's handshake on a connected socket. On failure, destroys the socket and
- * rejects with the peer's error, timeout, `bad-request` or `unavailable`.
+ * rejects with the peer's error, or with `timeout`, `bad-request` or `unavailable`.
  */
 export async function dialSecure(
   socket: Duplex,
@@ -226,7 +226,7 @@ export class SecureStream {
 
   /**
    * Encrypts and sends one record. `onSent` is called when the kernel has accepted the record,
-   * which can be before this method returns. It is never called if the record cannot be sent.
+   * which can be before this method returns. `onSent` is never called if the record cannot be sent.
    */
   send(plain: Uint8Array, onSent: () => void): void {
     if (this.#isClosing || plain.length === 0) return
@@ -317,7 +317,10 @@ class UnitSocket {
     socket.pause()
   }
 
-  /** Reads the next unit, and rejects if the socket closes first. Only one call may be pending. */
+  /**
+   * Reads the next length-prefixed unit (a handshake message or a record). Rejects if the socket
+   * closes first. Only one call may be pending at a time.
+   */
   read(bytesMax: number): Promise<Uint8Array> {
     return new Promise((resolve, reject) => {
       this.#waiting = { bytesMax, resolve, reject }
@@ -326,7 +329,7 @@ class UnitSocket {
     })
   }
 
-  /** Delivers all further units to the listener. */
+  /** Delivers all further units (length-prefixed messages, see records.ts) to the listener. */
   stream(listener: UnitListener): void {
     this.#listener = listener
     this.#deliver()

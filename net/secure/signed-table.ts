@@ -1,5 +1,5 @@
-// The member table, encoded and signed by the cluster. A node stores it on disk, and uses it to decide which peers to
-// trust when no manager is reachable.
+// The member table, encoded and signed by the cluster. A node stores the table on disk. When no
+// manager is reachable, the node uses the stored table to decide which peers to trust.
 //
 //   signed table  [ body, signature, chain ]  MessagePack; rows are sorted by ID
 //   chain         the successions from earlier cluster keys to the signing key
@@ -88,8 +88,8 @@ export function successionsOf({
 export interface SignedTable {
   readonly table: MemberTable
   /**
-   * The newest cluster key. It is found by following the key rotations that accompany the member
-   * table, starting from the first known key.
+   * The newest cluster key. The member table comes with a chain of key rotations, which leads from
+   * the first known key to this key.
    */
   readonly clusterKey: Uint8Array
   readonly chain: readonly Succession[]
@@ -106,7 +106,7 @@ export interface TableChange {
   readonly index: number
   readonly put: readonly MemberRow[]
   readonly removed: readonly NodeId[]
-  /** The signature of the whole newer table. */
+  /** The signature of the complete member table after the change. */
   readonly signature: Uint8Array
 }
 
@@ -197,8 +197,8 @@ export const readTableChange = struct<TableChange>('table change', {
 })
 
 /**
- * Decodes a signed member table. It must be signed with the newest cluster key, unless `isOld` is
- * set, which allows any known key. Throws `bad-request` if the table is malformed, and
+ * Decodes a signed member table. The table must be signed with the newest cluster key. If `isOld`
+ * is set, any known cluster key is accepted. Throws `bad-request` if the table is malformed, and
  * `permission-denied` if another cluster has signed it.
  */
 export function decodeTable(

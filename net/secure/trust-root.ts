@@ -37,8 +37,8 @@ const subject = der('sequence', [
 const algorithm = der('sequence', [der('objectId', objectIds.ed25519)])
 
 /**
- * Returns the issuer's name and public key. Unlike the certificate, they do not require the private
- * key.
+ * Returns the issuer's name and public key. The private key is not needed for these values,
+ * although it is needed for the certificate.
  */
 export function issuerOf(publicKey: Uint8Array): Omit<TrustRoot, 'certificate'> {
   const key = der('sequence', [algorithm, der('bitString', [0, ...publicKey])])

@@ -1,6 +1,7 @@
 // Parses the X.509 certificate chains of websites, including PEM files in which a user has combined
-// a chain with its private key. It does not check whether clients trust the chain. OpenSSL has
-// parsed everything that this module returns, so a TLS server can load it.
+// a chain with its private key. This module does not check whether clients trust the chain.
+// Everything that it returns has already been parsed by OpenSSL, so a TLS server is able to load
+// the results.
 
 import { encodeBase64Url } from '../../core/base/base64.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -64,7 +65,7 @@ export function fitsKey(site: { readonly chain: string; readonly key: string }):
 /**
  * Parses certificates and one private key in any order. The certificate that matches the key
  * becomes the website's certificate. Throws `invalid-argument` if the input is invalid. The error
- * message has no subject, so the caller must prepend the name of the input.
+ * message is a sentence without a subject, so the caller must prepend the name of the input.
  */
 export function readKeyedChain(text: string): KeyedChain {
   const certificates = certificatesIn(text)

@@ -33,14 +33,14 @@ export interface Validity {
 
 /**
  * A root certificate is valid from 1970 to 9999. It never expires, because users would have to
- * replace it manually. It starts in 1970, because the clock of the node that creates it might be
- * wrong.
+ * replace an expired certificate manually. The validity starts in 1970, because the node that
+ * creates the certificate might have a wrong clock.
  */
 const forever: Validity = { notBeforeMs: 0, notAfterMs: 253_402_300_799_000 }
 const keyIdBytes = 20
 const serialBytes = 16
 const commonNameMax = 64
-/** From this year on, dates are encoded with four-digit years (RFC 5280, 4.1.2.5). */
+/** The first year that is encoded with four digits in a date (RFC 5280, 4.1.2.5). */
 const longYearMin = 2050
 
 const algorithm = der('sequence', [der('objectId', objectIds.ecdsaWithSha256)])

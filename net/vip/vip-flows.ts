@@ -30,8 +30,8 @@ export function flowsToDelete(before: VipPlan, next: VipPlan): readonly FlowFilt
       }
     }
   }
-  // The conntrack entries for a new virtual IP are deleted. An entry that was created before the
-  // NAT rule existed would otherwise keep its packets from being translated.
+  // The conntrack entries for a new virtual IP are deleted. Otherwise, an entry that is older than
+  // the NAT rule would prevent the translation of its flow's packets.
   for (const row of next.values()) {
     if (!before.has(row.vip)) {
       filters.push({ originalDestination: row.vip, replySource: row.vip })

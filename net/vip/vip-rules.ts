@@ -1,5 +1,5 @@
-// Builds the nftables operations that atomically move a container's namespace from one VIP plan to
-// the next.
+// Builds the nftables operations that atomically update a container's namespace from one `VipPlan`
+// to the next. A plan maps virtual IPs (VIPs) to tasks.
 //
 //   table ip skep (and ip6 skep)
 //     map vips       10.0.1.2 -> goto of-3          one chain for each number of tasks
@@ -15,10 +15,7 @@ import { type VipPlan, type VipRow, vipDifference } from './vip.ts'
 
 const vipTable = 'skep'
 
-/**
- * This priority is earlier than that of Docker's NAT rules (dstnat, -100), so Skep's rules are
- * applied first.
- */
+/** With this priority, Skep's rules are applied before Docker's NAT rules (dstnat, -100). */
 const natPriority = -105
 
 const families = { 4: 'ip', 6: 'ip6' } as const
@@ -107,8 +104,8 @@ function makeNat(version: 4 | 6): readonly NftOperation[] {
 }
 
 /**
- * Builds the rules that reject packets to a VIP that has no task. Such packets are still addressed
- * to the VIP after NAT.
+ * Builds the rules that reject packets to a virtual IP (VIP) that has no task. Such packets are
+ * recognized because their destination is still the VIP after NAT.
  */
 function makeRefusal(): readonly NftOperation[] {
   const refusals = ([4, 6] as const).flatMap((version) => {

@@ -2,13 +2,13 @@
 // RFC 7617).
 //
 // Hashing a password can take seconds, so a separate thread hashes passwords one at a time and
-// exits when idle. Its queue is short, and clients with fewer failed attempts go first, so
+// exits when idle. The thread's queue is short, and clients with fewer failed attempts go first, so
 // attackers mostly delay each other.
 //
 // Results are cached per client, because a shared cache would let an attacker guess passwords
-// without waiting for the hash. While the queue is full, a wrong guess would get "busy"
-// immediately, and a password that another client has used would get "right" immediately. The
-// attacker could then test thousands of passwords per second.
+// without waiting for the hash. With a shared cache and a full queue, a wrong guess would
+// immediately get the result "busy". A password that another client has used would immediately get
+// the result "right". The attacker could then test thousands of passwords per second.
 //
 // If the user name is unknown, the password is checked against the hash of an existing user, so
 // that timing does not reveal which users exist.
@@ -31,7 +31,7 @@ export const passwordLimits = {
    * the password.
    */
   authorizationCharactersMax: 1_024,
-  /** The maximum number of passwords in the queue, in total and per client. */
+  /** The maximum number of passwords that wait to be checked, in total and per client. */
   waitingMax: 32,
   waitingPerClientMax: 4,
   /**
@@ -40,7 +40,8 @@ export const passwordLimits = {
    */
   requestsPerCheckMax: 256,
   /**
-   * The size of each cache: accepted passwords, rejected passwords, and failure counts per client.
+   * The maximum number of entries in each of the three caches: accepted passwords, rejected
+   * passwords, and failure counts per client.
    */
   rememberedMax: 4_096,
   /**
@@ -88,10 +89,10 @@ export class PasswordChecker {
   }
 
   /**
-   * Checks the password and calls `onVerdict` once. The call is synchronous if the result is cached
-   * or the queue is full, and otherwise comes from Node's event loop. `client` is an address
-   * without a port. It is safe to call this method from callbacks that run outside Node's event
-   * loop.
+   * Checks the password and calls `onVerdict` once. `onVerdict` is called synchronously if the
+   * result is cached or the queue is full. Otherwise it is called later, from Node's event loop.
+   * `client` is an address without a port. It is safe to call this method from callbacks that run
+   * outside Node's event loop.
    */
   check(
     auth: BasicAuth,
@@ -144,8 +145,8 @@ export class PasswordChecker {
 
   /**
    * Returns the htpasswd line to check. If several lines have the same user name, the last one is
-   * used, as in Traefik. For an unknown user name, the line of an existing user is returned, and it
-   * is always the same line for that name.
+   * used, as in Traefik. For an unknown user name, the line of an existing user is returned. The
+   * same unknown name always gets the same line.
    */
   #lineFor({ users }: BasicAuth, name: string): { line: string; isUser: boolean } {
     const start = `${name}:`
@@ -171,9 +172,9 @@ export class PasswordChecker {
   }
 
   /**
-   * Sorts the waiting password checks by priority. For each check, the failed attempts and the
-   * already queued attempts of its client are added up. The check with the lowest total goes first.
-   * Ties are broken by the order of arrival.
+   * Sorts the waiting password checks by priority. The score of a check is the number of its
+   * client's failed attempts plus the number of that client's already queued attempts. The check
+   * with the lowest score goes first. Checks with equal scores stay in their order of arrival.
    */
   #inPriorityOrder(): readonly Check[] {
     const counts = new Map<string, number>()

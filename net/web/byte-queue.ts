@@ -34,8 +34,8 @@ export class ByteQueue {
   }
 
   /**
-   * Returns at least one byte from the front of the queue. The bytes are valid until they are
-   * dropped.
+   * Returns at least one byte from the front of the queue. The returned bytes stay valid until they
+   * are dropped from the queue.
    */
   peek(sizeMax = blockBytes): Uint8Array {
     const size = Math.min(sizeMax, this.#size, blockBytes - this.#start)

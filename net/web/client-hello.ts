@@ -9,14 +9,16 @@
 export type ClientHello =
   | { readonly type: 'more' | 'not-tls' }
   /**
-   * The server name is absent if the hello has none or is malformed. OpenSSL reports a malformed
-   * hello later.
+   * The server name is absent if the ClientHello contains no name or is malformed. OpenSSL reports
+   * a malformed ClientHello later.
    */
   | { readonly type: 'hello'; readonly name?: string }
 
 const handshake = 22
 const recordHeadBytes = 5
-/** This limit is generous, because a browser's hello has about 2 kB. */
+/**
+ * The maximum size of a TLS ClientHello. The limit is generous, because a browser sends about 2 kB.
+ */
 const helloBytesMax = 32_768
 
 export function readClientHello(bytes: Buffer): ClientHello {

@@ -38,8 +38,8 @@ export interface ClientHost extends ExchangeHost {
   readonly descriptors: Descriptors
   readonly sites: () => Sites
   /**
-   * Reports whether a service also publishes the web proxy's port (80 or 443). That service
-   * receives the clients that request a host name that the proxy does not know.
+   * Reports whether a service also publishes the web proxy's port (80 or 443). If a client requests
+   * a host name that the proxy does not know, the client is passed to that service.
    */
   readonly isShared: (scheme: Scheme) => boolean
   readonly budget: HeadBudget

@@ -30,7 +30,7 @@ import type { TaskLink } from './task-links.ts'
 /** The functions and state of the web thread that an `Exchange` needs to proxy one request. */
 export interface ExchangeHost {
   readonly soon: (act: () => void) => void
-  /** Counts the status of each final response. */
+  /** Counts a final response by its HTTP status. */
   readonly countAnswer: (serviceName: string, status: number) => void
 }
 
@@ -39,8 +39,8 @@ const idempotent: ReadonlySet<string> = new Set(['GET', 'HEAD', 'OPTIONS', 'PUT'
 const exchangeBytes = 1_024
 /**
  * Request bodies up to this size are kept, so that the request can be retried. Most gRPC calls are
- * smaller than this. Without a retry, a call would fail if the task started to close its HTTP/2
- * connection (GOAWAY) at the same moment.
+ * smaller than this. Without a retry, a call would fail if it was sent just as the task started to
+ * close its HTTP/2 connection (GOAWAY).
  */
 const copiedBytesMax = 16 * 1024
 

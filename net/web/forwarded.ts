@@ -47,7 +47,7 @@ export function forwardedFields(
 }
 
 /**
- * Reports whether a client could use this header to claim an identity. `name` must be in lower
+ * Reports whether a client could use this header to claim a false identity. `name` must be in lower
  * case.
  */
 export function isForwardingHeader(name: string): boolean {

@@ -125,8 +125,8 @@ export class LinkPool {
   #hand(link: TaskLink | undefined): void {
     const waiting = this.#waiting
     while (link?.connection.hasRoom === true && waiting.length > 0) waiting.shift()?.onLink(link)
-    // There can be too few connection attempts in progress for the waiting requests. The loop
-    // starts more attempts, or fails requests, until there are enough.
+    // This loop runs while too few connection attempts are in progress for the waiting requests.
+    // Each iteration either starts another attempt or fails a request.
     for (
       let [user] = waiting;
       this.#dialing.size < this.#needed(waiting.length);

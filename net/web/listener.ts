@@ -1,6 +1,6 @@
-// Listens on port 80 or 443 in the web thread. It accepts clients, waits for their first bytes, and
-// creates a WebClient for each client that requests a configured host name. Other clients go to the
-// service that publishes the port, or get an error if there is no such service.
+// Listens on port 80 or 443 in the web thread. The listener accepts clients, waits for their first
+// bytes, and creates a WebClient for each client that requests a configured host name. Other
+// clients go to the service that publishes the port, or get an error if there is no such service.
 
 import type { Cidr } from '../../core/base/address.ts'
 import { hasCode, reasonOf } from '../../core/base/error.ts'
@@ -42,8 +42,8 @@ interface PendingClient extends LoopHandler {
 }
 
 /**
- * The maximum number of clients accepted before other descriptors are served. Each new client may
- * need a TLS handshake, and this many handshakes take about 5 ms.
+ * The maximum number of clients to accept before the event loop serves other descriptors. Each new
+ * client may need a TLS handshake, and this number of handshakes takes about 5 ms.
  */
 const acceptsPerTurn = 16
 /** TLS records that contain a fatal alert (RFC 8446, 6). */
@@ -59,8 +59,8 @@ export class Listener {
   readonly #clients = new Set<WebClient>()
   #socket: { readonly fd: number; isWatched: boolean } | undefined
   /**
-   * A service can publish the same port on which this listener accepts clients. This field lists
-   * the load balancers that this service trusts. It is undefined if there is no such service.
+   * The trusted load balancers of the service that publishes this listener's port. The field is
+   * undefined if no service publishes that port.
    */
   #publisher: readonly Cidr[] | undefined
 

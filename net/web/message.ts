@@ -85,8 +85,8 @@ export interface MessageSink {
    */
   readonly resume: () => void
   /**
-   * Signals that the caller has failed. The receiver must not let this look like a normal end of
-   * the message.
+   * Signals that the caller has failed. The receiver must not treat or forward the failure as a
+   * normal end of the message.
    */
   readonly abort: () => void
 }

@@ -1,5 +1,5 @@
-// Binds the TLS functions of OpenSSL, which Node exports, and defines the values of the macros from
-// openssl/ssl.h and bio.h.
+// Binds the OpenSSL TLS functions that the Node executable exports. Also defines the values of the
+// macros from openssl/ssl.h and bio.h.
 
 import { bindFunctions } from '../native/ffi.ts'
 

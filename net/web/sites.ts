@@ -119,8 +119,8 @@ export function isAmong(networks: readonly Cidr[], address: string): boolean {
 }
 
 /**
- * Normalizes the name from a Host header or from SNI for a site lookup. Returns '' if the name is
- * invalid.
+ * Normalizes the name from a Host header or from SNI, so that it can be used to look up a site.
+ * Returns an empty string if the name is invalid.
  */
 export function nameOf(authority: string): string {
   const [, name, ip6] = /^(?:([\w.-]+?)\.?|\[([\da-f:.]+)\])(?::\d*)?$/i.exec(authority) ?? []
@@ -219,7 +219,7 @@ function unwrap(path: string): string {
 
 /**
  * Decodes the percent-encoded characters that need no encoding (RFC 3986, 6.2.2). A "%" that does
- * not start a valid escape is itself escaped. Otherwise it could combine with the decoded
+ * not start a valid escape is itself escaped. Otherwise that "%" could combine with the decoded
  * characters to form a new escape.
  */
 function decodeUnreserved(path: string): string {

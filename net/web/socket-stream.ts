@@ -3,9 +3,9 @@
 //   open --close()--> closing: pending data is sent --> lingering: incoming data is discarded --> closed
 //     \--reset() or a failure----------------------------------------------------------------------^
 //
-// Only client connections linger. Closing a socket with unread data resets it, and the client could
-// then lose the error response. Epoll is edge-triggered here, so the stream remembers the events
-// that it has received.
+// Only client connections linger. Lingering is needed because closing a socket with unread data
+// resets the connection, and the client could then lose the error response. Epoll is edge-triggered
+// here, so the stream remembers the events that it has received.
 
 import { EAGAIN } from '../linux/constants.ts'
 import {
@@ -23,14 +23,14 @@ import type { LoopHandler } from './web-loop.ts'
 
 export const streamEvents = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET
 export const endEvents = EPOLLRDHUP | EPOLLHUP | EPOLLERR
-/** The number of reads before other descriptors are served. */
+/** The maximum number of reads from this socket before other descriptors are served. */
 const readsPerTurn = 4
 const smallBytesMax = 4_096
 const lingerMsMax = 5_000
 /**
- * Limits the data that OpenSSL sends automatically after the handshake. OpenSSL responds to every
- * renegotiation attempt with an alert, so these alerts would accumulate if the peer never reads
- * them.
+ * The limit on the data that OpenSSL sends on its own after the handshake. OpenSSL responds to
+ * every renegotiation attempt with an alert. Without a limit, these alerts would accumulate if the
+ * peer never reads them.
  */
 const repliedBytesMax = 16_384
 
@@ -305,7 +305,7 @@ export class SocketStream implements ByteStream, LoopHandler {
   }
 
   #hasRoom(): boolean {
-    // A large amount of buffered output is sent now, because only sending reveals whether the
+    // If a lot of output is buffered, send it now. Sending is the only way to find out whether the
     // socket is full.
     if (this.#tools.stagedCount >= 2 * recordBytesMax) this.flush()
     if (this.#backlog === undefined && this.#early === undefined) return true
@@ -340,7 +340,7 @@ export class SocketStream implements ByteStream, LoopHandler {
     this.#backlog.push(Buffer.from(area.bytes.subarray(sent, count)))
   }
 
-  /** Returns the number of bytes that the socket has accepted. */
+  /** Sends bytes from memory, and returns the number of bytes that the socket accepted. */
   #sendFrom(at: number, count: number): number {
     const { loop } = this.#tools
     const sent = loop.calls.sendFrom(this.#fd, at, count)

@@ -1,5 +1,5 @@
-// The loop, the TLS engine and the four buffers that all socket streams of the web thread share. An
-// idle connection therefore needs no buffer of its own.
+// Holds the resources that all socket streams of the web thread share: the event loop, the TLS
+// engine and four buffers. An idle connection therefore needs no buffer of its own.
 //
 //   socket --> received --TLS--> plain --> user        user --> staged --TLS--> sealed --> socket
 

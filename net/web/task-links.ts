@@ -20,7 +20,10 @@ export interface LinkRequest extends Pick<DialReport, 'upstream' | 'avoided'> {
   readonly pair: ProxiedPair
   readonly policy: IngressPolicy
   readonly protocol: TaskProtocol
-  /** The TLS server name for a task that uses HTTPS, or '' to send none. */
+  /**
+   * The TLS server name for a task that uses HTTPS. If it is the empty string, no server name is
+   * sent.
+   */
   readonly serverName: string
   /** Called once, asynchronously. The link is undefined if no task responded in time. */
   readonly onDialed: (link: TaskLink | undefined) => void
@@ -34,7 +37,7 @@ export interface TaskLink {
   /** True if the link has exceeded its service's idle timeout. */
   isTimedOut: boolean
   hasAnswered: boolean
-  /** True if the task aborted a request before it had sent any response on this connection. */
+  /** True if the task aborted a request before sending any response on this connection. */
   hasFailed: boolean
 }
 

@@ -1,5 +1,5 @@
-// Manages OpenSSL's TLS contexts. Each certificate gets a context when its first client arrives,
-// and one more context serves all tasks that use HTTPS.
+// Manages OpenSSL's TLS contexts. Each certificate gets a context when its first client arrives.
+// One additional context is used for all connections to tasks that use HTTPS.
 //
 // The contexts allow TLS 1.2 and 1.3 with the ECDHE ciphers of Mozilla's "intermediate" profile,
 // without renegotiation or early data. Sessions are resumed with tickets, which are valid only for
@@ -42,7 +42,7 @@ const noPassword = cString('')
 export class TlsContexts {
   readonly #hasAes: boolean
   /**
-   * The server contexts by certificate chain. The value is undefined if OpenSSL rejected the
+   * The server contexts, keyed by certificate chain. The value is undefined if OpenSSL rejected the
    * certificate.
    */
   readonly #servers = new Map<string, bigint | undefined>()
@@ -76,9 +76,9 @@ export class TlsContexts {
   }
 
   /**
-   * Frees the context of every certificate chain that is not in `chains`. Open connections keep
-   * their context until they close. Rejected certificates are forgotten too, so that a corrected
-   * key is tried again.
+   * Frees the TLS context of every certificate chain that is not in `chains`. Open connections keep
+   * their context until they close. The record of rejected certificates is cleared too, so that a
+   * certificate can be tried again with a corrected key.
    */
   keep(chains: ReadonlySet<string>): void {
     for (const [chain, context] of this.#servers) {

@@ -39,8 +39,8 @@ export class TlsEngine {
   readonly pending = Number(this.calls.BIO_ctrl_pending.pointer)
 
   /**
-   * Moves pending TLS output from OpenSSL's output buffer to the address `at`, and returns its
-   * size. Returns 0 if there is no output.
+   * Moves pending TLS output from OpenSSL's output buffer to the address `at`. Returns the number
+   * of bytes moved, or 0 if there is no output.
    */
   takeOutput(at: number, room: number): number {
     return Math.max(0, this.batch.call(this.take, this.outboxAt, at, room))

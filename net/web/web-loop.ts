@@ -71,16 +71,16 @@ export class WebLoop {
   }
 
   /**
-   * Runs `act` at the end of this loop iteration, or at the end of the next iteration if none is in
-   * progress.
+   * Runs `act` at the end of the current loop iteration. If no iteration is in progress, `act` runs
+   * at the end of the next iteration.
    */
   soon(act: Act): void {
     this.#soon.push(act)
   }
 
   /**
-   * Calls the handler's `onReady` once in the next loop iteration, without event flags. The call
-   * happens after the ready descriptors have been served.
+   * Schedules one call of the handler's `onReady`, without event flags. The call happens in the
+   * next loop iteration, after the ready descriptors have been served.
    */
   again(fd: number, served: LoopHandler): void {
     this.#again.set(fd, served)

@@ -10,7 +10,7 @@ import { CodedError } from '../../core/base/error.ts'
 import { asId, idLength, isId } from '../../core/base/id.ts'
 import { sanitizeText } from '../../core/base/text.ts'
 
-/** Validates a value and returns it with its type. Error messages refer to the value as `name`. */
+/** Validates a value and returns it as type `T`. Error messages refer to the value as `name`. */
 export type Schema<T> = (value: unknown, name: string) => T
 
 /**
@@ -34,7 +34,7 @@ interface OptionalMark {
 /** A record whose values have not been validated. */
 export type Fields = Readonly<Record<string, unknown>>
 
-/** ECMA-262, 21.4.1.1: 100 million days before or after 1970. */
+/** JavaScript dates are limited to 100 million days before or after 1970 (ECMA-262, 21.4.1.1). */
 const timeMsMax = 8.64e15
 
 /**
@@ -216,8 +216,8 @@ function wrongType(name: string, expected: string, value: unknown): CodedError {
 }
 
 // The functions below read one field at a time. They exist for raft-messages.ts, which must be fast
-// because it runs for every write to the cluster. That file builds its results as object literals.
-// Use `struct` for other messages.
+// because it runs for every write to the cluster. raft-messages.ts builds its results as object
+// literals. Use `struct` for other messages.
 
 export function readText(fields: Fields, name: string, charactersMax: number): string {
   return text(charactersMax)(fields[name], name)

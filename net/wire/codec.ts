@@ -59,13 +59,13 @@ export function encodeView(value: unknown): Uint8Array {
 
 /**
  * Decodes exactly one value. Byte strings are copied, so that a small value never keeps a large
- * buffer alive. Throws `bad-request` with the offset if the input is not plain data within the
- * limits.
+ * buffer alive. Throws `bad-request` if the input is not plain data or exceeds the limits. The
+ * error includes the offset.
  */
 export function decode(bytes: Uint8Array, limits: DecodeLimits = decodeLimits): unknown {
   validate(bytes, limits)
-  // msgpackr returns byte strings of the same type as its input, so a Buffer is converted to a
-  // Uint8Array first.
+  // msgpackr decodes byte strings to the same type as its input. A Buffer is therefore converted to
+  // a Uint8Array first.
   return unpackr.unpack(new Uint8Array(bytes.buffer, bytes.byteOffset, bytes.byteLength))
 }
 
@@ -80,8 +80,8 @@ export function decodeViews(bytes: Uint8Array, limits: DecodeLimits): unknown {
 }
 
 /**
- * Checks that the value is plain data, and reports whether any key has the value undefined. It
- * avoids allocations for speed, because it runs on everything that a manager writes.
+ * Checks that the value is plain data, and reports whether any key has the value undefined. This
+ * function runs on everything that a manager writes, so it avoids allocations to stay fast.
  */
 function checkPlain(value: unknown, depth: number): boolean {
   if (typeof value === 'string') {

@@ -1,7 +1,7 @@
 // Caches the MessagePack encoding of Raft log entries, so that each entry is encoded only once in
 // the cluster. A leader needs the same bytes for its disk and for each follower, and a follower can
 // store the bytes that it received. The cache holds the last few runs, which are sequences of
-// consecutive entries. They are keyed by object identity, which is safe because entries are
+// consecutive entries. The cache is keyed by object identity, which is safe because entries are
 // immutable.
 //
 //   leader     save --> encode and cache --> append to each follower --> cache hit

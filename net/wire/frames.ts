@@ -45,8 +45,8 @@ export interface MuxFrame {
 }
 
 /**
- * The maximum size of a record, which is a batch of frames that are encrypted together. Sending
- * this much takes 64 ms at 2 Mbit/s.
+ * The default maximum size of a record, which is a batch of frames that are encrypted together.
+ * Sending a record of this size takes 64 ms at 2 Mbit/s.
  */
 export const recordTargetBytes = 16 * 1024
 

@@ -11,8 +11,8 @@ import { viewBytesMin } from './mux-stream.ts'
  */
 const messagesMax = 8
 /**
- * The minimum size of a message part. Smaller parts are rejected, because their overhead exceeds
- * their data. A correct sender never produces parts of less than 57 bytes.
+ * The minimum size of a message part. Smaller parts are rejected, because their overhead would be
+ * larger than their data. A correct sender never produces parts of less than 57 bytes.
  */
 const partBytesMin = 32
 
@@ -30,8 +30,8 @@ export class MessageParts {
   }
 
   /**
-   * Adds a frame, and returns the message once its last part has arrived. Throws `bad-request` before
-   * buffering a frame that violates a limit.
+   * Adds a frame, and returns the message once its last part has arrived. If the frame violates a
+   * limit, throws `bad-request` without buffering the frame.
    */
   add({ id, isPart, payload }: MuxFrame): Uint8Array | undefined {
     const held = this.#byId.get(id)

@@ -13,9 +13,9 @@ import type { DecodeLimits } from './validation.ts'
 export const protocolVersions = { min: 1, max: 1 } as const
 
 /**
- * Announces that the processor has AES instructions. With these instructions, AES costs a quarter
- * as much as ChaCha20. Without them, AES costs four times as much as ChaCha20. Records are
- * encrypted with AES if both agents announce the feature.
+ * Announces that the processor has AES instructions. With these instructions, AES needs a quarter
+ * of the CPU time of ChaCha20. Without them, AES needs four times the CPU time of ChaCha20. Records
+ * are encrypted with AES if both agents announce the feature.
  */
 export const aesFeature = 'aes'
 
@@ -99,7 +99,10 @@ export function encodeError(error: CodedError): Uint8Array {
   return encode({ code, message: text })
 }
 
-/** An error code. A code that only a newer agent knows becomes `unavailable`. */
+/**
+ * Validates an error code. An unknown code, which a newer agent may send, is converted to
+ * `unavailable`.
+ */
 export const errorCode = refine(text(64), (code) =>
   Object.hasOwn(errorCodes, code) ? (code as ErrorCode) : 'unavailable',
 )

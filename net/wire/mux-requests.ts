@@ -124,14 +124,14 @@ export class MuxRequests {
   }
 
   /**
-   * Handles an incoming request. Throws `bad-request` if it is malformed or the peer far exceeds the
-   * request limit.
+   * Handles an incoming request. Throws `bad-request` if the request is malformed, or if the peer
+   * is far above the request limit.
    */
   serve(id: number, bytes: Uint8Array): void {
     const { kind, body, timeoutMs } = decodeEnvelope(bytes, decodeLimits)
     const { requestsMax, sender, timers } = this.#options
     // Unsent replies count toward the limit. Otherwise they could accumulate without bound if the
-    // peer never reads them.
+    // peer never reads from the connection.
     if (this.#served.size + sender.waitingCount >= requestsMax * 2) {
       throw protocolError('has too many open requests')
     }

@@ -55,7 +55,7 @@ interface OutgoingMessage {
   sentBytes: number
 }
 
-/** No frame is added to a record that has less free space than this. */
+/** The minimum free space that a record must have before another frame is added to it. */
 const roomBytesMin = 64
 /**
  * A request or reply up to this size counts as small and is sent with higher priority. Urgent
@@ -91,8 +91,8 @@ export class MuxSender {
   #isPumping = false
   #isPumpDue = false
   /**
-   * The timer of a message that is being delayed, so that it can be sent in the same encrypted
-   * record as later data.
+   * The timer of a delayed message. The delay allows the message to share an encrypted record with
+   * later data.
    */
   #wait: { readonly ms: number; readonly cancel: () => void } | undefined
   #isAesDue = false
@@ -300,7 +300,7 @@ export class MuxSender {
       }
       while (room >= roomBytesMin && add(this.#takeUrgent(room)));
       const share = this.#readyStreams.size > 0 ? recordBytes / 4 : 0
-      // Small requests have priority because the heartbeats of workers are sent as small requests.
+      // Small requests have priority because workers send their heartbeats as small requests.
       while (room > recordBytes / 2 && add(takeFrom(this.#small, room - share)));
       while (room - share >= roomBytesMin && add(this.#takeMessage(room - share)));
       while (room >= roomBytesMin && add(this.#takeData(room)));
@@ -333,7 +333,10 @@ export class MuxSender {
     return makeFrame('urgent', 0, bytes)
   }
 
-  /** Takes the next frame from the one-way, small and large messages in round-robin order. */
+  /**
+   * Takes the next frame. One-way messages, small messages and large messages take turns
+   * (round-robin).
+   */
   #takeMessage(room: number): MuxFrame | undefined {
     for (let tries = 0; tries < 3; tries++) {
       const turn = this.#turn++ % 3

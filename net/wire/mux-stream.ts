@@ -1,8 +1,8 @@
 // One bidirectional byte stream of a multiplexer, with credit-based flow control. Credit is the
 // number of bytes that the receiver is willing to buffer. The credit starts at the window size and
 // is replenished as the reader consumes data. A stalled reader therefore blocks the writer, and
-// memory stays bounded. The window grows if the reader has already consumed all data when new
-// credit is granted, because the window may then be limiting throughput.
+// memory stays bounded. If no unread data remains when new credit is granted, the window may be
+// limiting the throughput, so the window is enlarged.
 //
 //   write -> [unsent] --credit, frames--> peer --> [received] -> read
 //                ^                                      |
@@ -269,7 +269,10 @@ export class MuxStream {
     this.#reader = undefined
   }
 
-  /** Buffers a chunk, as a copy if it is small and as a view if it is large. */
+  /**
+   * Buffers a chunk. A small chunk is copied, and a large chunk is kept as a view of the original
+   * bytes.
+   */
   #keep(payload: Uint8Array): void {
     if (payload.length >= pieceBytes) {
       this.#tail = undefined

@@ -23,7 +23,7 @@ export interface MuxStreamsOptions {
 
 /**
  * The maximum number of bytes by which the flow-control windows of all streams can grow in total.
- * It lets a single stream reach 80 MB/s at a 100 ms round trip.
+ * With this limit, a single stream can reach 80 MB/s at a round-trip time of 100 ms.
  */
 const growthBytesMax = 8 * 1024 * 1024
 

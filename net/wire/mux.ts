@@ -50,7 +50,7 @@ export interface RecordLink extends RecordWriter {
   }) => void
   /** Switches one direction to AES-256-GCM, starting with the next record. */
   readonly useAes: (direction: 'send' | 'receive') => void
-  /** Closes the link gracefully, after the records that were already sent. */
+  /** Closes the link gracefully. Records that were already sent are delivered first. */
   readonly close: () => void
   readonly destroy: (error?: CodedError) => void
 }
@@ -98,8 +98,8 @@ export interface MuxOptions {
 }
 
 /**
- * The size of an encrypted record on connections for bulk data. It is slightly more than half of 64
- * KiB. The data of one 64 KiB socket read therefore fits into two records, with space left for
+ * The size of an encrypted record on connections for bulk data. The size is slightly more than 32
+ * KiB, so that the data of one 64 KiB socket read fits into two records, with space left for
  * flow-control frames.
  */
 export const bulkRecordBytes = 33 * 1024
@@ -117,7 +117,8 @@ export const muxLimits = {
   /** The initial window of a stream, which allows a little over 2 MB/s at a 100 ms round trip. */
   streamWindowBytes: 256 * 1024,
   /**
-   * The maximum size of a reassembled message, which is twice the size of the largest Raft entry.
+   * The maximum size of a reassembled message. The limit is twice the size of the largest Raft
+   * entry.
    */
   messageBytesMax: 8 * 1024 * 1024,
 } as const

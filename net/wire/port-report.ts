@@ -22,8 +22,8 @@ import {
 const textMax = 256
 const sentenceMax = 1_024
 /**
- * A report lists the reasons why tasks cannot see the real IP addresses of their clients. This is
- * the maximum length of that list. Skep currently defines five reasons.
+ * The maximum number of reasons in a report. Each reason explains why tasks cannot see the real IP
+ * addresses of their clients. Skep currently defines five reasons.
  */
 const reasonsMax = 32
 

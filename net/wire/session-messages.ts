@@ -84,7 +84,10 @@ export interface SessionOpen {
   /** The node's address, without a port. */
   readonly address: string
   readonly reports: readonly TaskReport[]
-  /** The node's named volumes. Absent if the agent is older or has not listed them yet. */
+  /**
+   * The node's named volumes. The field is absent if the agent is too old to report volumes, or has
+   * not listed them yet.
+   */
   readonly volumes?: NodeVolumes
   /**
    * The cluster key that signed the node's certificate. If the cluster has since rotated that key,
@@ -167,8 +170,8 @@ export interface SessionAssign {
 }
 
 /**
- * The heartbeats of several nodes. Another node, their gateway, has collected them and relays them
- * to the leader.
+ * The heartbeats of several nodes. The gateway node of these nodes collects the heartbeats and
+ * relays them to the leader.
  */
 export interface RelayedHeartbeats {
   readonly beats: readonly { readonly nodeId: NodeId; readonly session: string }[]
@@ -321,8 +324,8 @@ function checkSize(description: NodeDescription): NodeDescription {
 }
 
 /**
- * A container with a malformed ID is omitted, because the container engine would treat the ID as a
- * name, which might match another container.
+ * A container with a malformed ID is omitted. The container engine would treat such an ID as a
+ * name, and that name might match another container.
  */
 const container = refine(
   struct<ContainerStatus>('container', {
@@ -344,8 +347,8 @@ const portConfig = struct<PortConfig>('port', {
 const endpointAddresses = ipAddresses(16)
 
 /**
- * A network endpoint without a valid unicast MAC address is omitted, even if its IP addresses are
- * valid. The task then keeps the MAC address that was assigned to it.
+ * A network endpoint is omitted if it has no valid unicast MAC address, even if its IP addresses
+ * are valid. The task then keeps its assigned MAC address.
  */
 const endpoint = refine(
   struct<Omit<TaskEndpoint, 'addresses'> & { readonly addresses: unknown }>('endpoint', {
@@ -431,8 +434,8 @@ export const readWelcome = struct<SessionWelcome>('welcome', {
 })
 
 /**
- * How late a heartbeat was. The value is negative if the heartbeat has waited at the gateway node
- * that relayed it.
+ * The time by which a heartbeat was late. The value is negative if the heartbeat has waited at the
+ * gateway node that relayed it.
  */
 const lateMs = optional(count(Number.MIN_SAFE_INTEGER))
 

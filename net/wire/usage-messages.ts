@@ -47,8 +47,8 @@ export type UsageRequest =
   | { readonly type: 'trends' }
 
 /**
- * The size limit of a frame. It is twice the size of the largest `TotalsReport`, which covers the
- * maximum number of task slots.
+ * The size limit of a frame. The limit is twice the size of a `TotalsReport` with the maximum
+ * number of task slots.
  */
 export const usageFrameBytesMax = 2 * 1024 * 1024
 const nameMax = 256
@@ -196,7 +196,7 @@ export function writeTrends(trends: readonly Trend[]): unknown {
 
 const trend = struct<Trend>('trend', { service: text(nameMax), codes: packedCodes(trendPoints) })
 
-/** Reads the result of `writeTrends`. Throws `bad-request`. */
+/** Parses the output of `writeTrends`. Throws `bad-request`. */
 export const readTrends = field('trends', 'trends', list(trend, limits.historyServicesMax))
 
 function writeCodes(codes: Uint16Array): Uint8Array {

@@ -1,11 +1,11 @@
-// Validates MessagePack before it is decoded, in one pass that builds no values. It rejects input
-// that is too deep, too long, truncated or has too many items. It also rejects `__proto__` keys,
-// and extension types, from which msgpackr would construct class instances.
+// Validates MessagePack before it is decoded, in one pass that builds no values. Input is rejected
+// if it is nested too deeply, is too long, is truncated or has too many items. `__proto__` keys are
+// rejected too. So are extension types, because msgpackr would construct class instances from them.
 
 import { isUtf8 } from 'node:buffer'
 import { CodedError } from '../../core/base/error.ts'
 
-/** The limits of one message. They are checked before anything is allocated for it. */
+/** The limits of one message. They are checked before any memory is allocated for the message. */
 export interface DecodeLimits {
   readonly bytesMax: number
   /** The maximum nesting depth of arrays and maps. */
@@ -152,8 +152,8 @@ class OpenContainers {
 }
 
 /**
- * All calls share one stack, because allocating a new stack would add a fifth to the time for
- * decoding a small message.
+ * All calls share one stack, because allocating a new stack would make decoding a small message
+ * take 20% longer.
  */
 const open = new OpenContainers()
 

@@ -1,9 +1,9 @@
 // Implements `docker attach`. Output is read from the container's log as the log grows, so every
-// client sees all output. Input goes to the container's terminal, or to a pipe that becomes the
-// container's stdin when it starts.
+// client sees all output. Input goes to the container's terminal, or to a pipe that becomes stdin
+// when the container starts.
 //
-// `docker run -it` sends create, attach and start, in that order. The attach request waits for the
-// container to start, so the client does not miss the first output.
+// `docker run -it` sends a create request, then an attach request, and then a start request. The
+// attach request waits for the container to start, so the client does not miss the first output.
 
 import type { Socket } from 'node:net'
 import { encodeFrame } from '../../base/log-frames.ts'

@@ -148,7 +148,7 @@ export const findEngineRoute: Router<Shared> = createRouter(engineRoutes)
 
 /**
  * Always throws `not-found`, because the built-in engine has no plugins. The route exists because
- * `docker inspect` tries it when a name matches no other object.
+ * `docker inspect` looks for a plugin when a name matches no other object.
  */
 async function inspectPlugin(call: EngineRequestContext): Promise<void> {
   throw new CodedError('not-found', `plugin "${param(call)}" not found`)

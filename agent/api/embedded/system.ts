@@ -139,7 +139,7 @@ export async function streamEvents(call: EngineRequestContext): Promise<void> {
     const isWanted =
       matchesExactly(filters, 'type', 'container') &&
       matchesExactly(filters, 'scope', 'local') &&
-      // The filter `health_status` matches `health_status: healthy` and every other health status.
+      // The filter `health_status` matches all health events, such as `health_status: healthy`.
       (matchesExactly(filters, 'event', action) ||
         matchesExactly(filters, 'event', action.replace(/: .*/, ''))) &&
       matchesLabels(filters, 'label', config.labels)

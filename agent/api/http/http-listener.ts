@@ -1,7 +1,7 @@
 // Runs an HTTP server on a unix socket or a TCP port, and protects the server from misbehaving
-// clients. An error affects only the request or connection on which it occurs. That includes errors
-// on upgraded connections, which Node's HTTP server no longer manages. It also includes errors in
-// accepting a connection.
+// clients. An error affects only the request or connection on which it occurs. This rule also
+// applies to errors in accepting a connection, and to errors on upgraded connections, which Node's
+// HTTP server no longer manages.
 
 import {
   createServer,

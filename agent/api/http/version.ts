@@ -52,8 +52,8 @@ export function pathOf(url: string): string {
 }
 
 /**
- * Lists query parameters with the API version that introduced each. An engine that is older than
- * that version ignores the parameter.
+ * Lists query parameters, each with the API version that introduced it. An engine with an older API
+ * version ignores the parameter.
  */
 const parameterVersions = [
   { route: /^\/containers\/[^/]+\/(stop|restart)$/, name: 'signal', version: '1.42' },

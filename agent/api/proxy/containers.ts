@@ -66,8 +66,8 @@ export async function listContainers(call: ClusterRequestContext): Promise<void>
   const path = `/containers/json?${query}`
   const answer = await engine.json(call, { path, timeoutMs: listTimeoutMs })
   if (answer.status !== 200) return sendJsonText(call, answer.status, answer.body.trimEnd())
-  // If the engine's response is not valid JSON, JSON.parse throws. Otherwise the client would
-  // mistake the failure for an empty list.
+  // JSON.parse is called so that it throws if the engine's response is not valid JSON. Without this
+  // error, the client would mistake the failure for an empty list.
   const rows = list(answer.json ?? JSON.parse(answer.body)).filter((row) => {
     return taskLabel in record(record(row)['Labels']) === wantsTasks
   })
@@ -165,7 +165,7 @@ async function settle(
 function networkNames(spec: Json): readonly string[] {
   const mode = text(record(spec['HostConfig'])['NetworkMode'])
   const names = [mode, ...Object.keys(endpointsOf(spec))]
-  // The mode container:ID refers to another container's network namespace.
+  // The network mode `container:ID` refers to another container's network namespace.
   return [...new Set(names)].filter((name) => !modesOfEngine.has(name) && !name.includes(':'))
 }
 
@@ -189,8 +189,9 @@ interface OtherNetwork {
 }
 
 /**
- * Splits a create request into a request with one network and a list of networks to connect
- * afterwards. Clients of API 1.44 may name several networks, but older engines accept only one.
+ * Splits a create request into two parts: a request that names only one network, and a list of
+ * networks to connect afterwards. Clients of API 1.44 may name several networks, but older engines
+ * accept only one.
  */
 function onFirstNetwork(spec: Json): {
   readonly first: Json

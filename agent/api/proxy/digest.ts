@@ -1,6 +1,6 @@
-// Pins an image tag to its current digest, so that all nodes run the same image. From API 1.30 on,
-// clients pin the tag themselves through GET /distribution. The agent pins the tag only for older
-// clients.
+// Pins an image tag to its current digest, so that all nodes run the same image. Clients that use
+// API version 1.30 or later pin the tag themselves through GET /distribution. The agent pins the
+// tag only for older clients.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { record } from '../../../core/base/loose-json.ts'

@@ -45,7 +45,10 @@ export interface EngineProxyRequest {
   readonly headers: readonly string[]
 }
 
-/** The client on whose behalf a request is sent. A route passes its request context. */
+/**
+ * The client on whose behalf a request is sent. An API route handler passes its request context as
+ * this value.
+ */
 export interface EngineCaller {
   /** The client's API version. If this field is absent, the path gets no version prefix. */
   readonly version?: string
@@ -55,9 +58,12 @@ export interface EngineCaller {
 export interface EngineJsonRequest {
   /** The default is GET. */
   readonly method?: 'GET' | 'HEAD' | 'POST' | 'DELETE'
-  /** The path without a version prefix. If `filters` is set, the path must not contain a query. */
+  /**
+   * The path without the API version prefix. If `filters` is set, the path must not contain a
+   * query.
+   */
   readonly path: string
-  /** Docker's `filters` parameter as JSON text. An empty text is omitted. */
+  /** Docker's `filters` parameter as JSON text. If the text is empty, the parameter is omitted. */
   readonly filters?: string
   readonly headers?: Readonly<Record<string, string>>
   /** This value is sent as JSON. */
@@ -116,7 +122,7 @@ export class EngineProxy {
     return new CodedError('unavailable', message, { cause })
   }
 
-  /** Returns the engine's cached versions without sending a request. */
+  /** Returns the cached version information of the engine without sending a request. */
   known(): EngineFacts | undefined {
     return this.#known
   }
@@ -141,7 +147,10 @@ export class EngineProxy {
     throw this.unreachable(this.#failure ?? new Error('it did not report an API version'))
   }
 
-  /** Replaces the version prefix of a URL with the nearest version that the engine supports. */
+  /**
+   * Replaces the API version at the start of a URL with the nearest version that the engine
+   * supports.
+   */
   async adaptVersion(url: string): Promise<string> {
     const facts = await this.facts()
     return pathForEngine(url, facts && { min: facts.minApiVersion, max: facts.apiVersion })
@@ -254,7 +263,10 @@ const refusalCodes: Readonly<Record<number, ErrorCode>> = {
   409: 'conflict',
 }
 
-/** Converts an error response to an error with the engine's message, or with `fallback` if it has no message. */
+/**
+ * Converts an error response to an error with the engine's message. If the response has no message,
+ * `fallback` is used.
+ */
 export function engineErrorOf(
   { status, body, json }: EngineAnswer,
   fallback = body.trim(),

@@ -162,7 +162,7 @@ function faultOf({ statusCode }: Pick<IncomingMessage, 'statusCode'>): CodedErro
   )
 }
 
-/** Returns the reason phrase, with characters that are illegal in headers replaced. */
+/** Returns the HTTP reason phrase. Characters that are illegal in headers are replaced. */
 function reasonPhraseOf({ statusMessage = '' }: Pick<IncomingMessage, 'statusMessage'>): string {
   return statusMessage.replaceAll(/[^\t\x20-\x7e\x80-\xff]/g, '?')
 }
@@ -213,7 +213,7 @@ function requestHeaders(request: IncomingMessage): readonly string[] {
   return [...headers, 'Connection', 'close']
 }
 
-/** Returns the request headers to forward with a buffered body. */
+/** Returns the headers to use when a request is forwarded with a buffered body. */
 function withBody(request: IncomingMessage, bytes: Buffer): readonly string[] {
   const headers = without(headersForEngine(request), 'content-length', 'expect')
   return [...headers, 'Content-Length', String(bytes.length), 'Connection', 'close']

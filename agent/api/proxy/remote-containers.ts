@@ -31,7 +31,10 @@ export interface RemoteContainers {
 const containerPath =
   /^\/containers\/([^/]+)\/(json|logs|top|stats|exec|attach|resize|archive|changes|wait)$/
 const execPath = /^\/exec\/([0-9a-f]+)\/(start|resize|json)$/
-/** The number of remote exec instances to remember. Clients are unlikely to refer to older ones. */
+/**
+ * The maximum number of remote exec instances to remember. Clients are unlikely to refer to older
+ * instances.
+ */
 const execsMax = 1_024
 const nodesMax = 256
 

@@ -1,7 +1,7 @@
-// Serves GET and POST /skep/acme, which select the ACME server that issues certificates for public
-// host names. This file also warns the user when the cluster accepts that server's terms of
-// service. Clients can set the key for ACME external account binding (EAB), but the API never
-// returns that key.
+// Serves GET and POST /skep/acme. These routes read and select the ACME server that issues
+// certificates for public host names. This file also warns the user when the cluster accepts that
+// server's terms of service. Clients can set the key for ACME external account binding (EAB), but
+// the API never returns that key.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { record } from '../../../core/base/loose-json.ts'

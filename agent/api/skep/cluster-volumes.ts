@@ -47,7 +47,7 @@ interface Member {
   readonly id: NodeId | undefined
   readonly name: string
   readonly isOwn: boolean
-  /** Returns the node's engine. Throws `unavailable` if the node is known to be down. */
+  /** Returns the node's container engine. Throws `unavailable` if the node is known to be down. */
   readonly engine: () => EngineProxy
 }
 
@@ -128,7 +128,7 @@ async function askAny(
 function resultOf(answer: EngineAnswer): JsonRecord {
   if (answer.status < 400) return record(answer.json)
   const refusal = engineErrorOf(answer, `status ${answer.status}`)
-  // If a node responds with 403, these routes report the error as a failure of that node's engine.
+  // A 403 response from a node is reported as a failure of that node's engine.
   throw refusal.code === 'forbidden' ? new CodedError('engine', refusal.message) : refusal
 }
 
@@ -251,8 +251,8 @@ function volumeNames({ volumes, spec }: Task): readonly string[] {
 }
 
 /**
- * Returns the volumes that the managers have recorded for a node but that the node did not list.
- * This happens if the node is unreachable, or if the disk with the volume is missing.
+ * Returns the volumes that the managers have recorded for a node but that the node did not list. A
+ * volume is not listed if the node is unreachable, or if the volume's disk is missing.
  */
 function lostVolumes(
   view: View | undefined,
@@ -397,8 +397,8 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
       await call.api.backend.submit({ type: 'volume.remove', name, nodeId: member.id })
     } catch (error) {
       // `not-found` means that the node has already reported the removal to the managers.
-      // `conflict` means the same if the node responded to this request. For an unreachable node,
-      // `conflict` is a real failure.
+      // `conflict` has the same meaning, but only if the node responded to this request. For an
+      // unreachable node, `conflict` is a real failure.
       const isTold =
         hasCode(error, 'not-found') || (answers.has(member) && hasCode(error, 'conflict'))
       if (!isTold) throw error
@@ -426,8 +426,8 @@ function rejectIfUnavailable(
       reason === undefined
         ? 'previously had this volume, but it is missing there now (check that the disk is mounted)'
         : `has this volume but is unreachable (${reason})`
-    // If other nodes have a copy of the volume, the command that the error message suggests
-    // includes --node. Without that flag, a forced removal would delete those copies too.
+    // If other nodes have a copy of the volume, the suggested command includes --node. Without that
+    // flag, a forced removal would delete those copies too.
     const help =
       here.length === 0
         ? 'if the data is permanently lost, run "agent volume rm -f" to start its tasks WITHOUT THE EXISTING DATA'

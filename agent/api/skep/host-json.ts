@@ -109,7 +109,7 @@ function formatCertificate(status: CertificateStatus) {
 
 /**
  * Returns the warnings that are not specific to one host name. They report port conflicts on nodes,
- * and routing rules in Traefik or Caddy labels that Skep does not support.
+ * and unsupported routing rules in Traefik or Caddy labels.
  */
 export function formatWarnings(
   view: View,

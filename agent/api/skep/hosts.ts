@@ -1,5 +1,5 @@
-// Serves /skep/hosts and /skep/host-ca. A host name is accepted in any spelling that is valid in a
-// service label.
+// Serves /skep/hosts and /skep/host-ca. Requests may spell a host name in any way that is valid in
+// a service label.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
@@ -64,8 +64,8 @@ export async function retryHost(call: ClusterRequestContext): Promise<void> {
 }
 
 /**
- * Finds a Host object by name. A URL path after the name, as in "shop.example/api", is ignored. It
- * is accepted because `host ls` shows names in that form.
+ * Finds a Host object by name. A URL path after the name, as in "shop.example/api", is allowed but
+ * ignored, because `host ls` shows names in that form.
  */
 function findHost(view: View, text: string): Host {
   const host = hostsOf(view).get(parseHostName(text.replace(/\/.*/s, '')) ?? '')

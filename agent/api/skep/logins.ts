@@ -79,8 +79,8 @@ export async function removeLogin(call: ClusterRequestContext): Promise<void> {
 
 /**
  * Verifies registry credentials through this node's engine. If the registry returns a token, the
- * token is not stored. The token could expire within hours, and the cluster must keep pulling
- * images without a user who logs in again.
+ * token is not stored. It could expire within hours, and the cluster must be able to pull images
+ * without another login.
  */
 async function checkLogin(
   engine: EngineProxy,

@@ -25,8 +25,8 @@ export interface MetricsServer {
 }
 
 /**
- * The timeout for receiving a request and for idle or stalled clients. Prometheus reconnects
- * automatically.
+ * The timeout for receiving a request. It also applies to idle or stalled clients. Prometheus
+ * reconnects automatically.
  */
 const idleTimeoutMs = 10_000
 const keptMs = 1_000

@@ -36,7 +36,8 @@ type State =
   | 'end'
 
 /**
- * The size limit of a response head. Go servers allow 1 MiB, but known daemons send less than 1 kB.
+ * The size limit of a response head. Go servers allow 1 MiB, but the response heads of all known
+ * daemons are smaller than 1 kB.
  */
 const headBytesMax = 64 * 1024
 /** The length limit of a chunk size line with its extensions, and of a trailer line. */

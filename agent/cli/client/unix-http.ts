@@ -65,8 +65,8 @@ export class HttpClient {
 
   /**
    * Sends a request and waits for the response head. Throws `unavailable` if the server is not
-   * listening or the connection breaks, `timeout` if the signal is aborted, and `invalid-argument`
-   * if the request body cannot be read.
+   * listening or the connection breaks. Throws `timeout` if the signal is aborted, and
+   * `invalid-argument` if the request body cannot be read.
    */
   async send(request: HttpRequest): Promise<HttpResponse> {
     try {

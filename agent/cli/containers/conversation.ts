@@ -1,8 +1,10 @@
 // Connects the user's terminal to a process in a container. The exec, run and start commands use
 // this file after the daemon has upgraded the HTTP connection.
 //
-//   keys --> stdin ==upgraded HTTP==> process     output is one raw stream with a TTY, and frames without
+//   keys --> stdin ==upgraded HTTP==> process
 //   terminal size --> POST .../resize
+//
+// With a TTY, the output is one raw stream. Without a TTY, the output is sent in frames.
 
 import { CodedError } from '../../../core/base/error.ts'
 import { FrameDecoder } from '../../base/log-frames.ts'

@@ -319,9 +319,9 @@ async function withRunExitCodes<T>(
 }
 
 /**
- * Maps an error to exit code 125, 126 or 127. Codes 126 and 127 mean that the container's command
- * could not be run or found. Before the daemon has been called (`isAsked` is false), an error can
- * concern only a local file, so the code is always 125.
+ * Maps an error to exit code 125, 126 or 127. Code 126 means that the container's command could not
+ * be run, and 127 means that it was not found. If the daemon has not been called yet (`isAsked` is
+ * false), the error can only be about a local file, so the code is always 125.
  */
 function runError(
   { path }: CommandContext,

@@ -6,8 +6,8 @@ import type { CodedError } from '../../../core/base/error.ts'
 import { invalid } from './invalid.ts'
 
 /**
- * Splits a line into fields. Throws `invalid-argument` with Go's message, which is "EOF" for an empty
- * line.
+ * Splits a line into fields. Throws `invalid-argument` with the same message as Go's CSV parser.
+ * For an empty line, the message is "EOF".
  */
 export function parseCsv(text: string): readonly string[] {
   const line = text.split('\n')[0] ?? ''

@@ -27,8 +27,8 @@ export function parseDetachKeys(text: string): readonly number[] {
 }
 
 /**
- * Returns a stream that forwards input until it sees the whole detach sequence. The stream then
- * calls `onDetach` and drops all further input.
+ * Returns a stream that forwards its input. When the input contains the whole detach sequence, the
+ * stream calls `onDetach` and drops all further input.
  */
 export function withDetachKeys(keys: readonly number[], onDetach: () => void): Transform {
   let matched = 0

@@ -86,7 +86,7 @@ export interface Flag {
   readonly alias?: string
   readonly kind: FlagKind
   readonly help: string
-  /** The value when the flag is not given, as text. */
+  /** The default value as text. It is used when the flag is not given. */
   readonly default?: string
   /** The first API version that supports the flag. */
   readonly since?: string
@@ -108,7 +108,10 @@ export function shownKind(kind: FlagKind): string {
 /** Gives access to the parsed flags. Querying a flag that the command does not define is a bug. */
 export interface FlagValues {
   readonly isSet: (...names: readonly string[]) => boolean
-  /** Returns the flag's last value. Falls back to the flag's default, and then to ''. */
+  /**
+   * Returns the last value that was given for the flag. If none was given, returns the flag's
+   * default, or an empty string if there is no default.
+   */
   readonly text: (name: string) => string
   /** Returns all values of the flag in order, or an empty list if the flag was not given. */
   readonly all: (name: string) => readonly string[]

@@ -23,7 +23,7 @@ export interface RouteJson extends Progress {
 }
 
 interface Progress {
-  /** A sentence that describes the problem, or '' if there is no problem. */
+  /** A sentence that describes the problem, or an empty string if there is no problem. */
   readonly Trouble: string
   /**
    * Whether the cluster is still setting up the host name's certificate or routes. If so, the

@@ -42,8 +42,8 @@ export function problemsOf({ Hosts, Warnings }: HostListJson): readonly string[]
 }
 
 /**
- * Replaces the Punycode form of a host name, which the cluster uses in messages, with the name as
- * the user wrote it.
+ * Replaces the Punycode form of a host name with the name as the user wrote it. The cluster's
+ * messages use the Punycode form.
  */
 export function withDisplayName({ Name, DisplayName }: HostJson, text: string): string {
   return text.replaceAll(Name, () => DisplayName)

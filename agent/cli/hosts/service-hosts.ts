@@ -65,8 +65,8 @@ export async function formatHostSection(context: Context, service: string): Prom
 }
 
 /**
- * Polls the host list until `isDue` is false for every host. Returns the current list early on a
- * timeout or Ctrl-C.
+ * Polls the list of host names until `isDue` is false for every host name. On a timeout or Ctrl-C,
+ * stops polling and returns the current list.
  */
 export function waitOnHosts(
   { api, io }: Context,

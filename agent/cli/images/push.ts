@@ -29,8 +29,8 @@ import { type ImageJson, readProgress, splitTag } from './images.ts'
  */
 const partBytes = 32 * 1024 * 1024
 /**
- * The maximum number of images to inspect per group when searching for layers that the node already
- * has. There are three groups: temporary images from an earlier push, images with the same name,
+ * The search for layers that the node already has inspects at most this many images in each of
+ * three groups. The groups are temporary images from an earlier push, images with the same name,
  * and all other images. The layers are usually found in an image with the same name.
  */
 const inspectionsMax = 64
@@ -233,7 +233,7 @@ async function inspect(api: ApiClient, name: string): Promise<InspectedJson | un
   }
 }
 
-/** The layers of an image that the node already has. */
+/** The layers that the node already has, out of the layers of one image. */
 interface KnownLayers {
   /**
    * The number of consecutive layers that the node has, starting at the base. A layer is unusable
@@ -408,7 +408,7 @@ async function* withProgress(
 
 /**
  * Removes a temporary image. Its layers remain, because the final image uses them. Failures are
- * ignored, because the next push finds any temporary image that is left over.
+ * ignored, because the next push will find any leftover temporary image.
  */
 async function removePart(api: ApiClient, id: string): Promise<void> {
   try {

@@ -9,7 +9,7 @@ import { writeLine } from '../messages.ts'
 
 /**
  * Writes one warning to stderr for each unavailable port of the nodes. If `services` is given, only
- * their ports are reported.
+ * the ports of those services are reported.
  */
 export function warnOfUnavailablePorts(
   io: CliIo,

@@ -1,8 +1,8 @@
 // Describes the Go structs into which the Docker CLI decodes API objects. An `inspect` template
-// operates on these structs instead of the JSON. In a template, a field that the daemon omitted
-// therefore has Go's zero value, and a field that the struct lacks is an error. Each row of the
-// table lists the fields and types of one struct, in their order in the Go source. `@T` embeds the
-// struct T.
+// operates on these structs instead of the JSON. If the daemon omitted a field, the template
+// therefore sees Go's zero value. Using a field that the struct does not have is an error. Each row
+// of the table lists the fields and types of one struct, in the same order as the Go source. `@T`
+// embeds the struct T.
 
 import { formatDuration } from '../../../core/base/time.ts'
 import { isMap, makeStruct, type Struct } from '../../../core/template/go-print.ts'

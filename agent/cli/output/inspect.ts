@@ -20,7 +20,7 @@ export interface InspectedObject {
 
 /**
  * Prints each of the named objects. If some objects are missing or cannot be printed, throws one
- * combined error at the end. `format` is '', "json" or a template.
+ * combined error at the end. `format` is an empty string, "json" or a template.
  */
 export async function inspectAll(
   output: CliOutput,
@@ -30,8 +30,8 @@ export async function inspectAll(
     /** The Go type on which a template operates. */
     readonly type: string
     /**
-     * Whether to retry a template on the raw JSON if it fails on the Go struct that Docker decodes
-     * from the JSON.
+     * Whether a failed template is retried on the raw JSON. The first attempt uses the Go struct
+     * that Docker decodes from the JSON.
      */
     readonly isRawToo?: boolean
     readonly find: (name: string) => Promise<InspectedObject>

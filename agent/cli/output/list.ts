@@ -13,7 +13,7 @@ import { compileTemplate, runTemplate, withTemplateError } from './template.ts'
  * formats.
  */
 export interface ListForm {
-  /** The name of the row's type in template errors. */
+  /** The name of the row's type, as shown in error messages about templates. */
   readonly typeName: string
   /** Maps each field name to its column heading. */
   readonly headings: Readonly<Record<string, string>>

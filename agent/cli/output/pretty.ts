@@ -15,8 +15,8 @@ export function inspectFormat(flags: FlagValues): string {
 }
 
 /**
- * Formats labels under a title, sorted by key and one on each line. Returns '' if there are no
- * labels.
+ * Formats labels under a title, one per line and sorted by key. Returns an empty string if there
+ * are no labels.
  */
 export function formatLabelRows(
   title: string,

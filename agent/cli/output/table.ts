@@ -6,7 +6,10 @@
 //     ID \t NAME \t PORTS        ->  ID        NAME      PORTS
 //     k1 \t web  \t                  k1        web
 
-/** The minimum width of a column, including its padding, and the padding between columns. */
+/**
+ * The layout of a table: the minimum column width and the padding between columns. The width
+ * includes the padding.
+ */
 export interface TableShape {
   readonly widthMin: number
   readonly padding: number

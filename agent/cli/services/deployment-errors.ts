@@ -51,7 +51,10 @@ export function jobError(
   return exitError(`${summary}\n${advice}`, 1)
 }
 
-/** Returns the error for a repeated deployment whose tasks fail as they did before the pause. */
+/**
+ * Returns the error for the case that the user repeats a paused deployment and its tasks fail
+ * again.
+ */
 export function retryError(service: ServiceJson, task: TaskJson): CodedError {
   const name = nameOf(service)
   const advice = `The tasks of ${name} still fail with this version. ${inspectAdvice(name)}.`

@@ -77,8 +77,9 @@ function encodePath(image: string): string {
 }
 
 /**
- * Returns the image's platforms, excluding duplicates and attestation manifests. The architecture
- * name "arm" is omitted. Nodes report a specific ARM variant, so no node would match "arm".
+ * Returns the image's platforms, excluding duplicates and attestation manifests. If a platform's
+ * architecture is "arm", the architecture field is omitted. Nodes report a specific ARM variant, so
+ * no node would match "arm".
  */
 function platformsOf(answer: DistributionJson): readonly PlatformJson[] {
   const platforms = new Map<string, PlatformJson>()

@@ -33,7 +33,7 @@ const reportMsMax = 3000
 export interface ServiceChange {
   /** The name or ID by which the service is polled and shown. */
   readonly name: string
-  /** The version of the service that the change replaced. It is absent for a new service. */
+  /** The service as it was before the change. The field is absent for a new service. */
   readonly before?: ServiceJson | undefined
   /** Whether the user requested a rollback, in which case a completed rollback is a success. */
   readonly isRollback?: boolean
@@ -205,7 +205,7 @@ function isOutdated(service: ServiceJson, { before }: ServiceChange): boolean {
 
 /**
  * Reports whether the CLI's change to the service is being rolled back or has been rolled back. A
- * rollback whose start time is before the change does not count, because it belongs to an earlier
+ * rollback that started before the change does not count, because it belongs to an earlier
  * deployment.
  */
 function isRolledBack({ UpdateStatus: status }: ServiceJson, change: ServiceChange): boolean {
@@ -215,9 +215,9 @@ function isRolledBack({ UpdateStatus: status }: ServiceJson, change: ServiceChan
 }
 
 /**
- * Throws if a task fails again after the user has repeated a deployment that was paused. If every
- * replica already has the broken version, the manager starts no new update. It then never reports
- * another pause, so the command would wait forever.
+ * Throws if the user has repeated a paused deployment and a task fails again. Without this check,
+ * the command could wait forever. If every replica already has the broken version, the manager
+ * starts no new update, and therefore never reports another pause.
  */
 function checkRetry(
   service: ServiceJson,

@@ -31,8 +31,8 @@ const equivalents: readonly (readonly [runFlags: string, flag: string, value: st
 
 /**
  * Returns the service flag together with its equivalent `docker run` flags, which are used for
- * hints in error messages. In `service update`, a flag `--x-add` has the same equivalents as `--x`
- * has in `service create`.
+ * hints in error messages. The flag `--x-add` of `service update` has the same equivalents as the
+ * flag `--x` of `service create`.
  */
 export function withRunFlagHints(flag: Flag): Flag {
   const name = flag.name.replace(/-add$/, '')

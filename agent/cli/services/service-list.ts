@@ -138,8 +138,8 @@ function joins(
 ): boolean {
   const [first, last] = run.target
   if (port.protocol !== run.protocol || port.published - run.published[1] > 1) return false
-  // A range either maps all published ports to one target port or maps them to consecutive target
-  // ports. It cannot mix the two.
+  // In a range, either all published ports map to the same target port, or they map to consecutive
+  // target ports. A range cannot mix these two forms.
   if (port.target < last || port.target - last > 1) return false
   return first === last || port.target > last
 }

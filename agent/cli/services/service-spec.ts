@@ -83,8 +83,8 @@ export function buildServiceSpec(sources: SpecSources): ServiceSpecJson {
 export type Pruned<T> = { [K in keyof T]?: Exclude<T[K], undefined> }
 
 /**
- * Removes fields that are undefined, '' or an empty list, because the API's JSON omits such fields.
- * Numbers, booleans and objects are kept.
+ * Removes fields whose value is undefined, an empty string or an empty list, because the API's JSON
+ * omits such fields. Numbers, booleans and objects are kept.
  */
 export function prune<T extends object>(object: T): Pruned<T> {
   const kept = Object.entries(object).filter(
@@ -186,7 +186,7 @@ export function swarmHost(text: string): string {
   return `${after} ${before}`
 }
 
-/** Parses --ulimit values and sorts them by name. The last value of each name wins. */
+/** Parses --ulimit values and sorts them by name. If a name is repeated, its last value is used. */
 export function ulimitsOf(texts: readonly string[]) {
   const byName = new Map(texts.map(parseUlimit).map((limit) => [limit.Name, limit]))
   return [...byName.values()].toSorted((one, other) => compareText(one.Name, other.Name))

@@ -82,8 +82,8 @@ export async function createService(context: CommandContext): Promise<undefined>
 }
 
 /**
- * Waits for a changed service unless --detach is given, and then reports the state of its host
- * names.
+ * Waits for a changed service to converge, unless --detach is given. Then reports the state of the
+ * service's host names.
  */
 async function follow(
   context: CommandContext,
@@ -181,8 +181,8 @@ interface Update {
 }
 
 /**
- * Submits a new spec together with the version number of the service that was fetched earlier.
- * Prints any warnings from the daemon.
+ * Submits a new spec, and prints any warnings from the daemon. The request includes the version
+ * number that the service had when it was fetched.
  */
 async function sendUpdate({ api, io }: CommandContext, update: Update): Promise<void> {
   const { auth = '' } = update
@@ -288,8 +288,8 @@ interface Named {
 }
 
 /**
- * Reports whether any argument that the user typed refers to the secret or config `one`. An
- * argument is matched as a name if any object has that name, and otherwise as an ID or ID prefix.
+ * Reports whether the user typed an argument that refers to the secret or config `one`. An argument
+ * is treated as a name if any object has that name. Otherwise it is treated as an ID or ID prefix.
  */
 function matchesArgument(typed: readonly string[], one: Named, all: readonly Named[]): boolean {
   return typed.some((word) => {

@@ -26,7 +26,8 @@ import { formatYaml } from './yaml.ts'
 /** The merged result of all Compose files of a command. */
 export interface LoadedFiles {
   /**
-   * The stack name from the command line, or else from the file. It is '' if neither gives a name.
+   * The stack name from the command line, or else from the file. It is an empty string if neither
+   * gives a name.
    */
   readonly stack: string
   readonly file: ComposeFile
@@ -45,7 +46,9 @@ export interface LoadedFiles {
    * such as `services.web.image`.
    */
   readonly explain: (error: unknown) => unknown
-  /** Combines problems into one error that gives the file name and line number of each. */
+  /**
+   * Combines problems into one error, which gives the file name and line number of each problem.
+   */
   readonly refuse: (problems: readonly Finding[]) => CodedError
 }
 
@@ -112,8 +115,8 @@ export async function loadFiles(
 
 /**
  * Records the contents of secrets and configs that come from environment variables. If a later
- * Compose file redefines the secret or config, the recorded contents are discarded. That also
- * happens if the new definition does not use a variable.
+ * Compose file redefines the secret or config, the recorded contents are discarded, even if the new
+ * definition does not use a variable.
  */
 function takeValues(values: Map<string, string>, file: ComposeFile, env: Environment): void {
   for (const kind of ['secrets', 'configs'] as const) {

@@ -48,8 +48,8 @@ interface Inclusion {
   /** The chain of files whose `include` entries led to this file. */
   readonly chain: readonly string[]
   /**
-   * One `include` entry can list several files. This is the index, in `files`, of the first file
-   * that the entry lists. A `!reset` tag does not affect the files before that index.
+   * The index in `files` of the first file that the `include` entry lists. One entry can list
+   * several files. A `!reset` tag does not affect the files before this index.
    */
   readonly firstIndex: number
 }
@@ -151,8 +151,8 @@ export class ProjectFiles {
   /** Returns the YAML paths of the settings that this Compose file removes from earlier files. */
   #resetsOf({ data, resets }: Source, file: ComposeFile): readonly DocumentPath[] {
     // When Compose files are merged, `docker stack` normally ignores a `false` in a later file.
-    // `privileged: false` is an exception here, and removes the earlier value. The reason is that
-    // the service would not be privileged with either `docker stack` or Compose.
+    // Skep makes an exception for `privileged: false`, which removes the earlier value. The reason
+    // is that neither `docker stack` nor Compose would run this service as privileged.
     const privileges = emptiedPlaces(data, file).filter((place) => place[2] === 'privileged')
     // By default, the name of an external object is its key in the Compose file. If `!reset`
     // removes `external`, this default name is removed too. A name that a file sets explicitly is
@@ -212,7 +212,8 @@ export class ProjectFiles {
     const source =
       this.#extended.get(path) ??
       (await this.#read(path).catch((error: unknown) => {
-        // A missing file is reported as a missing service, at the line of the `extends` key.
+        // If the file is missing, the error says that the service is missing, and points to the
+        // line of the `extends` key.
         if (!isMissing(error)) throw error
       }))
     if (source === undefined) return undefined

@@ -24,7 +24,7 @@ export type FoundVariables = Map<string, Set<string>>
 
 /**
  * Returns `env` extended with the variables of an env file. A variable from the file is used only
- * if `env` lacks it, and each such use is recorded in `found`. If the user named the file
+ * if `env` lacks it, and each such use is recorded in `found`. If the user specified the file
  * (`isNamed`), a missing or invalid file is an error. If the default `.env` file is invalid, only a
  * warning is printed.
  */

@@ -81,7 +81,10 @@ export async function readContents(
 interface DeployedFiles {
   /** The current version of each object, by its key in the Compose file. */
   readonly current: ReadonlyMap<string, NamedId>
-  /** The older versions of the secrets or configs, which the Compose file no longer refers to. */
+  /**
+   * The older versions of the secrets or configs. The Compose file no longer refers to these
+   * versions.
+   */
   readonly superseded: readonly Version[]
 }
 
@@ -150,8 +153,8 @@ export async function deployFiles(
 }
 
 /**
- * Returns the secrets or configs with these names. The result also includes their other versions,
- * such as "shop_motd.3f2a9c1b07" for "shop_motd", because the API matches names by prefix.
+ * Returns the secrets or configs with these names. The API matches names by prefix, so the result
+ * also includes other versions of these objects, such as "shop_motd.3f2a9c1b07" for "shop_motd".
  */
 export function findObjects(
   { api }: CommandContext,

@@ -15,7 +15,7 @@ import { exitError } from '../command.ts'
 import { writeWarning } from '../messages.ts'
 import { parseYaml, type YamlText } from './yaml.ts'
 
-/** The size limit of a Compose file. Handwritten files are far smaller. */
+/** The maximum size of a Compose file. Handwritten files are far smaller. */
 const fileBytesMax = 4 * 1024 * 1024
 
 /** A parsed Compose file and its path. */
@@ -67,7 +67,7 @@ export function uniqueFindings(findings: readonly Finding[]): readonly Finding[]
 
 /**
  * Combines problems into one error. If there are too many, the message lists the first problems and
- * gives only the number of the rest.
+ * says how many were left out.
  */
 export function combineProblems(problems: readonly string[]): CodedError {
   const rest = problems.length - limits.problemsMax

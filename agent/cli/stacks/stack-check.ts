@@ -76,8 +76,8 @@ async function checkExternal({ api }: CommandContext, name: string): Promise<voi
 
 /**
  * Finds port conflicts. A port conflicts if a service outside the stack has published it, or if two
- * services in the file both request it. A port that the stack already uses may move from one of the
- * stack's services to another.
+ * services in the file both request it. It is not a conflict if a port moves from one service of
+ * the stack to another.
  */
 async function findTakenPorts(
   { api }: CommandContext,

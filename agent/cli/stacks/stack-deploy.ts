@@ -185,7 +185,8 @@ async function deployServices(
   const changes: DeployedService[] = []
   for (const key of startOrder(file).keys) {
     const old = existing.get(scopedName(stack, key))
-    // `existing` keeps only the services that this deployment has not updated yet.
+    // Remove the service from `existing`, so that only the services that this deployment has not
+    // updated yet remain.
     existing.delete(scopedName(stack, key))
     const release = (): Promise<void> => releaseRoutes(context, { stack, file, key, existing })
     changes.push(await deployService(context, { ...options, key, old, release }))
@@ -199,7 +200,7 @@ async function deployService(
     readonly key: string
     readonly old: ServiceJson | undefined
     /**
-     * Removes the host names that this service requests from the other services of the stack. Call
+     * Makes the other services of the stack give up the host names that this service requests. Call
      * this function just before this service is updated, because no service handles those host
      * names between this call and the update.
      */
@@ -283,8 +284,8 @@ const newLabels: Readonly<Record<string, string>> = {
 }
 
 /**
- * Handles the error of an older leader that rejects labels as unknown, by returning the spec
- * without those labels. Returns undefined if the error had another cause.
+ * Handles the error that an older leader returns for labels that it does not know. Returns the spec
+ * without those labels, or undefined if the error had another cause.
  */
 function withoutNewLabels(
   body: Json,

@@ -156,8 +156,8 @@ async function findSame(
 /**
  * Reports whether an existing secret or config has the desired contents. The API never reveals a
  * secret, so the contents cannot be compared here. Instead, this function sends an update with the
- * version number 0, which always fails. The error message shows whether the contents differ or only
- * the version number is wrong.
+ * version number 0. That update always fails, and the error message shows whether the contents
+ * differ or only the version number is wrong.
  */
 async function hasContent(
   { api }: CommandContext,

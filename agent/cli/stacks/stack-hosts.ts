@@ -61,8 +61,8 @@ export async function findHostProblems(
 }
 
 /**
- * Returns the name of the secret in the service's `skep.host.https` label, if that secret exists in
- * neither the file nor the cluster.
+ * Returns the name of the secret in the service's `skep.host.https` label, if that secret is
+ * missing from both the Compose file and the cluster.
  */
 async function findMissingSecret(
   context: CommandContext,
@@ -86,9 +86,9 @@ async function findMissingSecret(
 }
 
 /**
- * Removes the HTTP routes that service `key` requests from the other services of the stack. Nothing
- * else about those services changes. `existing` holds the other services by name, and is updated in
- * place.
+ * Removes HTTP routes from the stack's other services if the service `key` now claims those routes.
+ * Nothing else about the other services changes. `existing` holds the other services by name, and
+ * is updated in place.
  */
 export async function releaseRoutes(
   { api, io }: CommandContext,

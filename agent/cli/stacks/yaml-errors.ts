@@ -3,8 +3,8 @@
 // from it.
 
 /**
- * The maximum nesting depth. It is deeper than any handwritten file, and shallow enough to avoid a
- * stack overflow.
+ * The maximum nesting depth. The limit is high enough for any handwritten file, and low enough to
+ * avoid a stack overflow.
  */
 export const depthMax = 100
 export const tooDeep = `nested more than ${depthMax} levels deep`

@@ -30,7 +30,7 @@ export interface YamlText {
   readonly data: unknown
   /**
    * Returns the line number of the value at a path in the document. If that value does not exist,
-   * returns the line of its nearest ancestor that does.
+   * returns the line number of its nearest existing ancestor.
    */
   readonly lineOf: (place: DocumentPath) => number | undefined
   /**

@@ -52,7 +52,7 @@ export async function updateCluster(
   })
 }
 
-/** Returns the spec with the flags of `init` or `swarm update` applied. */
+/** Applies the flags of `init` or `swarm update` to the spec, and returns the result. */
 export async function clusterSpec(
   spec: ClusterSpecJson,
   sources: { readonly flags: FlagValues; readonly io: CliIo; readonly caCert?: string },

@@ -16,7 +16,10 @@ export function showJoinToken(context: CommandContext): Promise<undefined> {
   )
 }
 
-/** Implements `token`, which prints the command in the short form (`agent join`). */
+/**
+ * Implements `token`, which prints the command for joining the cluster in its short form (`agent
+ * join`).
+ */
 export function showToken(context: CommandContext): Promise<undefined> {
   return showTokenLines(context, (role, nodeId) => writeJoinLines(context, { role, nodeId }))
 }

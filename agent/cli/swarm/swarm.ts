@@ -158,8 +158,8 @@ export async function updateSwarm(context: CommandContext): Promise<undefined> {
   const setHostLabels = flags.isSet('host-labels') ? await prepareHostLabels(context) : undefined
   // The ACME settings and the --host-labels setting are sent before the cluster spec, because they
   // are the most likely to be rejected. Each of these requests changes the version of the cluster
-  // object. The ACME server is set first, because --host-labels can add host names whose
-  // certificates are requested from that server.
+  // object. The ACME server is set before --host-labels, because --host-labels can add host names
+  // whose certificates are requested from that server.
   if (acme !== undefined) await sendAcme(context, acme)
   await setHostLabels?.()
   if ((acme ?? setHostLabels) === undefined) await updateCluster(api, cluster, { spec })
@@ -180,8 +180,8 @@ export async function updateSwarm(context: CommandContext): Promise<undefined> {
 
 /**
  * The advice that is printed after autolock is enabled. The managers' own keys are rotated
- * automatically. The cluster key and the join tokens are not, because rotating them makes existing
- * join tokens stop working. The user must therefore rotate them.
+ * automatically. The user must rotate the cluster key and the join tokens manually, because that
+ * rotation invalidates the existing join tokens.
  */
 const exposedText = `
 Until now, the cluster key and the join tokens were readable on the managers'

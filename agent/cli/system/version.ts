@@ -68,8 +68,8 @@ export async function showVersion({ api, flags, io }: CommandContext): Promise<n
 }
 
 /**
- * Adds the field APIVersion as an alias of ApiVersion. Docker uses the first spelling in templates
- * and the second in JSON, and scripts use both.
+ * Adds the field APIVersion as an alias of ApiVersion. Docker uses APIVersion in templates and
+ * ApiVersion in JSON, and scripts use both.
  */
 function goNames<T extends Readonly<Record<string, { readonly ApiVersion?: string } | null>>>(
   data: T,

@@ -84,9 +84,9 @@ const nameWidthMax = 40
  */
 const [nameWidthMin, noteWidthMin] = [20, 14]
 /**
- * Long names are truncated to make room for the note at the end of a row, up to `noteWidthWanted`
- * characters. If the row is still too wide without its optional columns, names are truncated
- * further, down to `nameWidthLeast` characters.
+ * Long names are truncated to make room for the note at the end of a row. The note gets up to
+ * `noteWidthWanted` characters in this way. If the row is still too wide without its optional
+ * columns, names are truncated further, down to `nameWidthLeast` characters.
  */
 const [noteWidthWanted, nameWidthLeast] = [40, 10]
 /** The maximum width of the note at the end of a row if the output is not a terminal. */
@@ -294,8 +294,8 @@ function windowOf(
 ): { readonly first: number; readonly count: number } {
   const { room, selected = 0 } = view
   /**
-   * Returns the index of the top visible row when row `last` is at the bottom and as many rows as
-   * possible are shown.
+   * Returns the index of the first visible row, assuming that row `last` is at the bottom and that
+   * as many rows as possible are shown.
    */
   const reaching = (last: number): number => {
     let [first, height] = [last, rows[last]?.length ?? 0]

@@ -1,5 +1,5 @@
-// Converts the overview and the resource usage to the sorted text rows of `agent top`. layout.ts
-// determines their widths.
+// Converts the cluster overview and the resource usage to the sorted text rows of `agent top`.
+// layout.ts determines the column widths.
 
 import { sanitizeText } from '../../../core/base/text.ts'
 import type { NodeRow, Overview, ServiceWithTasks, TaskRow } from '../../../core/status/overview.ts'
@@ -226,7 +226,9 @@ function percent(part: number): string {
   return `${Math.round(part * 100)}%`
 }
 
-/** Formats two sizes in the unit of the larger one, such as "4.9 / 8.2 GB". */
+/**
+ * Formats two sizes, such as "4.9 / 8.2 GB". Both sizes use the unit that suits the larger size.
+ */
 function pair([one, other]: readonly (number | undefined)[], suffix: string): string {
   if (one === undefined || other === undefined) return none
   const units = ['kB', 'MB', 'GB', 'TB']

@@ -22,7 +22,7 @@ import {
 export interface ScreenOptions {
   readonly overview: Overview
   readonly named: readonly string[]
-  /** The `--format` template, or '' for the default tables. */
+  /** The `--format` template, or an empty string to show the default tables. */
   readonly format: string
   readonly isWhole: boolean
   readonly usage: AsyncIterable<UsageSnapshot>

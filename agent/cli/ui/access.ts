@@ -57,9 +57,9 @@ export function createAccess(clock: Pick<Clock, 'bootMs' | 'randomBytes'>, remed
     links.find((link) => isSame(link.secret, secret) && clock.bootMs() < link.endMs)
 
   /**
-   * Evicts the browser that has been idle the longest if the maximum number of browsers is reached.
-   * The server cannot tell when a browser was closed, so without eviction closed browsers would
-   * count towards the maximum forever.
+   * If the maximum number of browsers is reached, evicts the browser that has been idle the
+   * longest. The server cannot tell when a browser was closed. Without eviction, closed browsers
+   * would count toward the maximum forever.
    */
   const evictIdleBrowser = (): void => {
     if (browsers.length < limits.uiBrowsersMax) return

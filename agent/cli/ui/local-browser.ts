@@ -40,8 +40,8 @@ export async function userIdOf({
   const end = (port: number): string =>
     `0100007F:${port.toString(16).toUpperCase().padStart(4, '0')}`
   const table = await readFile('/proc/net/tcp', 'latin1').catch(() => '')
-  // Only sockets in state 01 (established) are accepted. The owner of a closed socket is
-  // unreliable, because the kernel always lists it as root.
+  // Only sockets in state 01 (established) are accepted. The owner of a closed socket cannot be
+  // determined, because the kernel always lists root as the owner.
   const row = new RegExp(` ${end(remotePort)} ${end(localPort)} 01(?: +\\S+){3} +(\\d+) `)
   const userId = row.exec(table)?.[1]
   return userId === undefined ? undefined : Number(userId)

@@ -125,8 +125,8 @@ function ask<T>(
 }
 
 /**
- * Returns the value of a query parameter. Throws `bad-request` if it is not a valid name or ID of a
- * service or node.
+ * Returns the value of a query parameter. Throws `bad-request` if the value is not a valid name or
+ * ID of a service or node.
  */
 function nameIn({ query }: PageCall, field: string): string | undefined {
   const name = query.get(field) ?? undefined

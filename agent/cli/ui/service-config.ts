@@ -145,8 +145,8 @@ function describeResources(
 }
 
 /**
- * Formats a size in binary units (powers of 1024), so that a limit that the user wrote as "512M" is
- * also shown as 512.
+ * Formats a size in binary units (powers of 1024). A limit that the user wrote as "512M" is then
+ * shown with the same number, 512.
  */
 function formatBinarySize(bytes: number): string {
   const [size, unit] = bytes >= 2 ** 30 ? [bytes / 2 ** 30, 'GiB'] : [bytes / 2 ** 20, 'MiB']

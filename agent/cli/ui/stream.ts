@@ -39,7 +39,7 @@ const pausesMs = [250, 500, 1_000, 2_000]
 
 /**
  * The overview stream times out if no line arrives for this long. A working agent sends more than
- * two lines in this time, even when nothing changes.
+ * two lines within this period, even when nothing changes.
  */
 const silenceMsMax = 45_000
 

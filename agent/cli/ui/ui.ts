@@ -1,5 +1,5 @@
 // Implements `agent ui`, which serves the web UI to browsers that have a login link. The command
-// runs until its terminal closes or no browser tab has been visible for an hour. It is an API
+// exits when its terminal closes, or when no browser tab has been visible for an hour. It is an API
 // client like the other commands, so the daemon needs no web port, sessions or static files.
 
 import { hostname } from 'node:os'
@@ -144,7 +144,7 @@ function aborted(signal: AbortSignal): Promise<void> {
   })
 }
 
-/** Calls `onOver` when no tab has been visible for `limits.uiUnseenMs`. */
+/** Calls `onOver` when no browser tab has been visible for the duration `limits.uiUnseenMs`. */
 function startIdleTimeout(
   clock: Clock,
   onOver: () => void,

@@ -31,7 +31,7 @@ export interface EngineRequest {
   readonly headers?: Readonly<Record<string, string>>
   /**
    * The API version for this request. Set it if a field of the request needs a version above
-   * `dockerVersionMax`. The version is used only if the engine supports it.
+   * `dockerVersionMax`. The version is used only if the engine supports that version.
    */
   readonly version?: string
 }
@@ -72,8 +72,9 @@ export class DockerClient {
   #opened: Promise<Opened> | undefined
   #engineVersion: string | undefined
   /**
-   * The oldest API version that the engine accepts. It is queried only if the engine's newest
-   * version is above `dockerVersionMax`, which is the version that this client normally uses.
+   * The oldest API version that the engine accepts. This client normally uses `dockerVersionMax`,
+   * and asks for the oldest version only if the engine's newest version is higher than
+   * `dockerVersionMax`.
    */
   #engineVersionMin: string | undefined
   #setup: JsonRecord | undefined
@@ -146,8 +147,8 @@ export class DockerClient {
   }
 
   /**
-   * Returns the response of GET /info, for fields that never change while the engine runs. It is
-   * cached because each request takes 30 ms.
+   * Returns the response of GET /info. Use it only for fields that never change while the engine
+   * runs. The response is cached, because each request takes 30 ms.
    */
   async setup(signal: AbortSignal): Promise<JsonRecord> {
     this.#setup ??= record(await this.call({ method: 'GET', path: '/info' }, signal))

@@ -1,4 +1,4 @@
-// Builds the request that creates a container on Docker. This file starts with the JSON from
+// Builds the request that creates a container on Docker. This file takes the JSON from
 // create-json.ts and adds the helper networks, which are the Docker networks that represent
 // overlays. It also selects the API version that the fields need. A field that the engine does not
 // support causes an error that names the field.

@@ -326,8 +326,8 @@ class DockerExecutor {
   }
 
   /**
-   * Stops only the containers that belong to tasks. Docker stops the other containers itself when
-   * it shuts down, which happens after the agent has stopped.
+   * Stops only the containers that belong to tasks. Docker shuts down after the agent has stopped,
+   * and then stops the other containers itself.
    */
   async #stopAll(signal: AbortSignal): Promise<void> {
     const found = await this.#list(signal)
@@ -356,8 +356,8 @@ class DockerExecutor {
         signal,
       )
     } catch (error) {
-      // A `conflict` error means that Docker is still removing the container for an earlier call
-      // that was aborted.
+      // A `conflict` error means that an earlier call was aborted, and Docker is still removing the
+      // container as that call requested.
       if (!hasCode(error, 'conflict')) throw error
       await this.#client.slowCall(
         { method: 'POST', path: `/containers/${id}/wait`, query: { condition: 'removed' } },
@@ -527,8 +527,8 @@ class DockerExecutor {
 }
 
 /**
- * Throws `failed-precondition` if any host port is published, because the port would be unreachable
- * on internal networks.
+ * Throws `failed-precondition` if any host port is published, because a container that is only on
+ * internal networks cannot be reached through such a port.
  */
 function checkNoHostPorts([port]: ContainerConfig['ports']): void {
   if (port === undefined) return

@@ -84,7 +84,7 @@ async function hasManifestIds(client: DockerClient, signal: AbortSignal): Promis
   return isContainerdStore(list(info['DriverStatus']).map(list))
 }
 
-/** Returns the first of the names for which Docker has an image. */
+/** Returns the first name in the list that refers to an image in Docker. */
 async function findName(
   client: DockerClient,
   names: readonly string[],

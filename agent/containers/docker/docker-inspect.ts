@@ -11,7 +11,7 @@ import { nodeLabel, taskLabel } from '../labels.ts'
 export interface InspectedContainer {
   readonly id: string
   readonly taskId: TaskId
-  /** The ID of the node that created the container, or '' if no agent created it. */
+  /** The ID of the node that created the container, or the empty string if no agent created it. */
   readonly nodeId: string
   readonly state: ExistingContainer['state']
   readonly health: ContainerHealth

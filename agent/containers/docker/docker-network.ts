@@ -1,13 +1,14 @@
 // Manages helper networks. A helper network is an ordinary Docker bridge network that represents an
-// overlay. It uses an existing bridge that the agent has connected to the other nodes.
+// overlay network. The helper network uses an existing bridge that the agent has connected to the
+// other nodes.
 //
 //   container -- veth -- sk-NETWORK (bridge) -- TAP -- data plane -- other nodes
 //                        ^ created by the agent; Docker adopts it and adds the gateway address
 //
 // Docker must never choose a container address, because Docker does not know which addresses other
 // nodes use. The network's allocation range therefore contains only the gateway. A helper network
-// has the overlay's name if that name is free. It also has two labels, which the agent uses to find
-// the network and to hide it from listings.
+// has the overlay's name if that name is free. Each helper network has two labels, which the agent
+// uses to find the network and to hide it from listings.
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
@@ -121,8 +122,8 @@ export function endpointSettings(plan: EndpointPlan, engineVersion: string): Jso
 }
 
 /**
- * Reports whether Docker can create a container on several networks, each with its own MAC address
- * (API 1.44).
+ * Reports whether Docker can create a container on several networks, with a separate MAC address on
+ * each network. This requires API version 1.44.
  */
 export function takesAllEndpoints(engineVersion: string): boolean {
   return compareVersions(engineVersion, endpointMacVersion) >= 0
@@ -201,8 +202,9 @@ export class HelperNetworks {
   async ensure(plan: NetworkPlan, signal: AbortSignal): Promise<HelperNetwork> {
     const found = (await this.list(signal)).find(({ id }) => id === plan.id)
     if (hasIp6(plan) && !plan.isInternal) {
-      // Enable IPv6 forwarding before Docker does. If Docker enabled it, this host could lose
-      // routes. Docker 26 and earlier would also not block traffic that is forwarded from outside.
+      // Enable IPv6 forwarding before Docker does. If Docker were the first to enable it, this host
+      // could lose routes. In addition, Docker 26 and earlier would not block traffic that is
+      // forwarded from outside.
       this.#forwarding?.guard([...this.#bridges6(), plan.bridge])
       this.#forwarding?.open([6])
     }
@@ -236,8 +238,8 @@ export class HelperNetworks {
    * repair.
    */
   repair(): readonly string[] {
-    // Missing bridge addresses are restored here, because Docker assigns them only once and does
-    // not notice when they are removed.
+    // Missing bridge addresses are restored here, because Docker assigns the addresses only once
+    // and does not notice when they are removed.
     const bridges = [...this.#known.values()]
       .filter(({ bridge, addresses }) => addAddresses(bridge, addresses))
       .map(({ bridge }) => `addresses of ${bridge}`)

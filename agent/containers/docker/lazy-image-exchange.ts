@@ -27,7 +27,7 @@ export function dockerImageExchange(
     has: async (...request) => (await images()).has(...request),
     // No image needs protection from removal, because Docker never removes images automatically.
     keep: async () => undefined,
-    // The list of existing layers is empty so that other nodes send all layers. Docker can load
+    // Report that this node has no layers, so that other nodes send all layers. Docker can load
     // only complete archives.
     layers: () => [],
     open: async (image, options) => (await images()).open(image, options),

@@ -45,7 +45,8 @@ const documentBytesMax = 4 * 1024 * 1024
  */
 const indexDepthMax = 3
 /**
- * The maximum number of links to follow for one file in the archive. More are treated as a loop.
+ * The maximum number of links to follow for one file in the archive. A longer chain of links is
+ * treated as a loop.
  */
 const linksMax = 8
 
@@ -80,8 +81,8 @@ export async function readArchive(
 
 /**
  * Takes the digest of a manifest or image index, and returns the digest of the corresponding image
- * configuration. Registries and newer Docker engines identify images by the former digest. Returns
- * undefined if the archive contains no blob with that digest.
+ * configuration. Registries and newer Docker engines identify an image by the digest of its
+ * manifest or index. Returns undefined if the archive contains no blob with the given digest.
  */
 export async function configurationOf(
   archive: FileRange,
@@ -125,9 +126,9 @@ class ArchiveFiles {
   /** Returns the location of a file's content, or undefined if the file is missing. */
   range(name: string): FileRange | undefined {
     let place = this.#table.get(posix.normalize(name))
-    // Links between the archive's files must be followed, because older versions of Docker store a
-    // repeated layer once and link to it. Deduplication tools also create hard links in unpacked
-    // archives.
+    // Follow the links between the archive's files. Older versions of Docker store a repeated layer
+    // only once, and use links for the repetitions. Deduplication tools also create hard links in
+    // unpacked archives.
     for (let links = 0; place !== undefined && links <= linksMax; links++) {
       if ('offset' in place) return { path: this.#archive.path, ...place }
       place = this.#table.get(place.link)

@@ -58,8 +58,8 @@ export function findInImage(layers: readonly string[], path: string): ImageEntry
 
 /**
  * Resolves all symbolic links in a path of the image. Path components that do not exist are kept
- * unchanged, so that the caller can create them. This case is common, because files such as
- * /etc/resolv.conf are often dangling links.
+ * unchanged, so that the caller can create them. Missing components are common, because files such
+ * as /etc/resolv.conf are often dangling links.
  */
 export function resolveInImage(layers: readonly string[], path: string): string {
   const ahead = partsOf(path)

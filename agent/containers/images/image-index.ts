@@ -78,8 +78,8 @@ export interface ImageIndexOptions {
   readonly directory: string
   readonly damages: Damages
   /**
-   * The disk space reserved for the index. The default is enough for an index of a few thousand
-   * layers and for its copy.
+   * The disk space reserved for the index. The default is enough for two copies of an index with a
+   * few thousand layers.
    */
   readonly reserveBytes?: number
 }
@@ -97,7 +97,9 @@ export class ImageIndex {
   readonly #directory: string
   readonly #damages: Damages
   readonly #reserveBytes: number
-  /** The backup copy, which is written in the background after the index. */
+  /**
+   * The backup copy of the index. It is written in the background after the index has been written.
+   */
   readonly #copy: LatestFile
   #lastDirectory = 0
   #saving: Promise<void> = Promise.resolve()
@@ -149,8 +151,8 @@ export class ImageIndex {
   }
 
   /**
-   * Reads the index, or its copy as a fallback. `isWhole` is false if the result may be missing
-   * entries.
+   * Reads the index, or the copy of the index as a fallback. `isWhole` is false if entries may be
+   * missing from the result.
    */
   async #read(): Promise<{ readonly saved: JsonRecord; readonly isWhole: boolean }> {
     const path = `${this.#directory}/index`
@@ -240,8 +242,8 @@ export class ImageIndex {
   }
 
   /**
-   * Returns the directories in layers/ that the index does not list. A crash or an interrupted
-   * removal leaves them behind.
+   * Returns the directories in layers/ that the index does not list. Such directories are left
+   * behind by a crash or an interrupted removal.
    */
   async unlistedDirectories(): Promise<readonly string[]> {
     const known = new Set([...this.layers.values()].map((layer) => layer.folder))
@@ -254,7 +256,7 @@ export class ImageIndex {
     return String(this.#lastDirectory)
   }
 
-  /** Adds an image, or new names for an image. Resolves when the change is on disk. */
+  /** Adds an image, or adds new names to an existing image. Resolves when the change is on disk. */
   async add(row: ImageRow, source: Uint8Array): Promise<void> {
     await this.#serialized(async () => {
       if (!this.images.has(row.id)) {
@@ -276,8 +278,8 @@ export class ImageIndex {
   }
 
   /**
-   * Writes the index after a removal. If the disk is full, a file that reserves space for this
-   * purpose is deleted to make room.
+   * Writes the index after a removal. If the disk is full, this method makes room by deleting a
+   * file that exists only to reserve space.
    */
   async saveAfterRemoval(): Promise<void> {
     await this.#serialized(async () => {
@@ -324,7 +326,8 @@ export class ImageIndex {
     const bytes = encodeState({ value })
     await replaceFile(this.#disk, path, bytes)
     // A failure to write the backup copy of the index is harmless. If an outdated copy is ever
-    // used, layers that it does not list are moved to layers.damaged/ instead of being deleted.
+    // used, the layers that are missing from that copy are moved to layers.damaged/ instead of
+    // being deleted.
     void this.#copy.put(bytes)
   }
 
@@ -336,8 +339,8 @@ export class ImageIndex {
   }
 
   /**
-   * Removes the damaged image that has one of these names from the index. Returns its ID, or
-   * undefined if there is no such image.
+   * Finds the damaged image that has one of these names, and removes it from the index. Returns the
+   * image's ID, or undefined if there is no such image.
    */
   async removeDamaged(names: readonly string[]): Promise<string | undefined> {
     const found = [...this.#lost].find(([id, { references }]) =>
@@ -395,7 +398,7 @@ export class ImageIndex {
       try {
         this.hold(id, holder)
       } catch {
-        // The container's use of the image is recorded only in memory, because a full disk must not
+        // If the record cannot be saved, keep it only in memory, because a full disk must not
         // prevent the agent from starting. The records on disk are corrected at the next startup.
         this.#holdersOf(id).add(holder)
       }

@@ -14,8 +14,8 @@ export type Removed = { readonly untagged: string } | { readonly deleted: string
 /** An image that was pulled for a task is removed after it has been unused for this long. */
 const unusedMsMax = 7 * 24 * 3_600_000
 /**
- * How long a pushed image is kept while no service uses it yet. It is kept even on a full disk,
- * because no node could fetch the image again after its removal.
+ * How long a pushed image is kept before any service uses it. The image is kept even on a full
+ * disk, because no node could fetch the image again after its removal.
  */
 const pushedMsMax = 24 * 3_600_000
 /** How long the layers of an interrupted pull are kept for another attempt. */
@@ -29,8 +29,8 @@ const fullShare = { from: 0.85, to: 0.8 }
 /**
  * Removes one of an image's names, and removes the image if that was its last name. If the image is
  * given by ID, all its names are removed. Throws `conflict` with Docker's message if the image is
- * in use or has several tags. If `isForced` is true, the names are removed anyway. An image that is
- * in use then remains, but has no name.
+ * in use or has several tags. If `isForced` is true, the names are removed anyway. In that case, an
+ * image that is in use is kept without a name.
  */
 export async function removeImage(
   index: ImageIndex,
@@ -137,8 +137,8 @@ export function imagesToCollect(
 
 /**
  * Returns the unused layers to remove. They include the layers of the images that were just
- * removed. They also include layers from interrupted pulls that are too old to keep for another
- * attempt.
+ * removed. They also include layers from interrupted pulls, if those layers are too old to keep for
+ * another attempt.
  */
 export function layersToCollect(
   index: ImageIndex,

@@ -2,9 +2,9 @@
 //
 //   HEX.json   HEX/layer.tar ...   manifest.json     a shared layer is stored only once
 //
-// A layer's archive is rebuilt from the layer's record (see layer-record.ts) and unpacked files.
-// The result is identical to the original archive, so it matches the digest in the image
-// configuration.
+// A layer's archive is rebuilt from two sources: the layer's record (see layer-record.ts) and the
+// layer's unpacked files. The result is identical to the original archive, so it matches the digest
+// in the image configuration.
 
 import { constants, existsSync } from 'node:fs'
 import { open } from 'node:fs/promises'

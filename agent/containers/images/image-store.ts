@@ -191,8 +191,8 @@ export class ImageStore {
 
   /**
    * Logs in to a registry. `auth` is the X-Registry-Auth header of the API client. Returns an
-   * identity token that can be stored instead of the password, or '' if the registry issues none.
-   * Throws `unauthenticated` with Docker's message, or `unavailable`.
+   * identity token that can be stored instead of the password, or an empty string if the registry
+   * issues no token. Throws `unauthenticated` with Docker's message, or `unavailable`.
    */
   async logIn(
     server: string,
@@ -268,7 +268,8 @@ export class ImageStore {
   }
 
   /**
-   * Removes a name, and removes the image if that was its last name. Throws `not-found` or `conflict`.
+   * Removes a name from an image. If the image has no other name, the image is removed too. Throws
+   * `not-found` or `conflict`.
    */
   async remove(
     reference: string,
@@ -285,7 +286,10 @@ export class ImageStore {
     return removed
   }
 
-  /** Removes the unused images that `isGoing` selects, and the layers left by interrupted pulls. */
+  /**
+   * Removes the unused images that `isGoing` selects. Also removes the layers that interrupted
+   * pulls have left behind.
+   */
   async prune(
     isGoing: (image: StoredImage) => boolean,
   ): Promise<{ readonly removed: readonly Removed[]; readonly freedBytes: number }> {
@@ -388,8 +392,8 @@ export class ImageStore {
   }
 
   /**
-   * Returns the local image for a tag if the tag still refers to that image in the registry. The
-   * check uses a HEAD request, which does not count toward Docker Hub's rate limit.
+   * Returns the local image for a tag, provided that the registry still maps the tag to that image.
+   * The check uses a HEAD request, which does not count toward Docker Hub's rate limit.
    */
   async #findIfTagUnchanged(
     image: ImageReference,

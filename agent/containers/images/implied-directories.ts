@@ -1,8 +1,8 @@
-// Corrects the owner and mode of implied directories. A directory is implied if a layer contains
-// `tmp/file` but no entry for `tmp/`, which is common in layers written by small tools. If such a
-// directory had default attributes, they would hide the owner and mode in the lower layer, and only
-// root could write to /tmp. As in containerd, the owner and mode are copied from the lower layers
-// once the image is complete:
+// Corrects the owner and mode of implied directories. For example, `tmp/` is implied if a layer
+// contains `tmp/file` but no entry for `tmp/`. Such directories are common in layers written by
+// small tools. Default attributes on an implied directory would hide the owner and mode in the
+// lower layer, so that only root could write to /tmp. As in containerd, the owner and mode are
+// copied from the lower layers once the image is complete:
 //
 //   layer unpacked --> list `implied` written --> image complete --> attributes copied, list removed
 //

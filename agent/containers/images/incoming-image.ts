@@ -10,7 +10,9 @@ export interface IncomingImage {
   readonly references: readonly string[]
   /** Whether a user pulled or loaded the image. Such an image is never removed automatically. */
   readonly isKept: boolean
-  /** Whether a user pushed the image to this node before any service uses it. */
+  /**
+   * Whether a user pushed the image to this node in advance, for a service that will use it later.
+   */
   readonly isPushed?: boolean
 }
 

@@ -55,8 +55,8 @@ export class LayerDirectory {
   readonly #isChanged: boolean
 
   /**
-   * Set `isChanged` if the caller will add files, so that the modification times of directories are
-   * preserved.
+   * Set `isChanged` if the caller will add files. This object then preserves the modification times
+   * of directories.
    */
   constructor(path: string, { isChanged }: { readonly isChanged: boolean }) {
     this.#isChanged = isChanged
@@ -185,8 +185,8 @@ export function statBelow(root: string, path: string): Stats | undefined {
 }
 
 /**
- * Reads a text file, resolving links within `root`. Returns '' if there is no such file. Throws
- * `too-large`.
+ * Reads a text file, resolving links within `root`. Returns an empty string if there is no such
+ * file. Throws `too-large`.
  */
 export function readTextBelow(root: string, path: string): string {
   const found = findBelow(root, path)

@@ -1,7 +1,7 @@
-// Writes and reads layer records. A record contains a layer's tar headers and padding, and a
-// reference in place of each file's content. From the record and the unpacked files, the exact
-// archive can be rebuilt for `image save` and for other nodes. Keeping the archive itself would
-// double the disk usage.
+// Writes and reads layer records. A record contains a layer's tar headers and padding. Instead of
+// each file's content, it contains a reference to the unpacked file. From the record and the
+// unpacked files, the exact archive can be rebuilt for `image save` and for other nodes. Keeping
+// the archive itself would double the disk usage.
 //
 //   frame: length, 4 | zstd of     rows:  1 | length, 4 | raw bytes of the archive
 //                                         2 | length, 4 | path | size, 8
@@ -24,7 +24,7 @@ export const layerParts = {
    */
   archive: 'archive',
   /**
-   * The list of directories that still need an owner and mode from lower layers (see
+   * The list of directories whose owner and permissions must still be copied from lower layers (see
    * implied-directories.ts).
    */
   implied: 'implied',

@@ -1,5 +1,5 @@
-// Stores unpacked layers. A layer is fetched and unpacked once, however many images share it, and
-// is removed when no image uses it.
+// Stores unpacked layers. Each layer is fetched and unpacked only once, even if several images
+// share it. A layer is removed when no image uses it.
 //
 //   archive --> unpack --> layers/new-N --> layers/N --> index
 
@@ -59,8 +59,8 @@ export class LayerStore {
   }
 
   /**
-   * Removes directories that the index does not list. A crash or an interrupted removal leaves them
-   * behind.
+   * Removes directories that the index does not list. Such directories are left behind by a crash
+   * or an interrupted removal.
    */
   async removeLeftovers(): Promise<void> {
     for (const name of await this.#index.unlistedDirectories())
@@ -110,8 +110,8 @@ export class LayerStore {
   }
 
   /**
-   * Copies the owner and mode from the lower layers to directories that had no entry of their own
-   * in a layer's archive.
+   * Sets the owner and mode of the directories that have no entry of their own in a layer's
+   * archive. The values are copied from the lower layers.
    */
   async #settle(diffIds: readonly string[], signal: AbortSignal): Promise<void> {
     const rows = diffIds.flatMap((diffId) => this.#index.layers.get(diffId) ?? [])
@@ -180,8 +180,8 @@ export class LayerStore {
   }
 
   /**
-   * Fetches a layer unless it is stored. If another caller is already fetching it, waits for that
-   * caller and checks again.
+   * Fetches a layer unless it is already stored. If another caller is fetching the layer, this
+   * method waits for that caller and then checks again whether the layer is stored.
    */
   async #fetchOnce(diffId: string, source: LayerSource, options: ProgressOptions): Promise<void> {
     const others = this.#inProgress

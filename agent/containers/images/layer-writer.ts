@@ -251,8 +251,8 @@ export class LayerWriter implements TarHandler {
       mkdirSync(place, 0o755)
     }
     this.#directory.go([...partsOf(this.#directory.path), name], () => undefined)
-    // A directory that replaces a whiteout (a deletion marker) must be marked opaque, so that
-    // overlayfs still hides its contents in the lower layers.
+    // A directory that replaces a whiteout (a deletion marker) must be marked opaque. overlayfs
+    // then still hides the contents that the lower layers have at this path.
     if (there !== undefined && isWhiteout(there)) {
       setAttribute(this.#directory.here.fd, opaqueAttribute, opaqueYes)
     }

@@ -64,7 +64,7 @@ export function choosePlatform(
   readonly size: number
 } {
   const rows = list(index['manifests']).map(record)
-  // If the index has a single entry without a platform, that entry is used.
+  // If the index has only one entry and that entry has no platform, the entry is used.
   const found =
     (typeof asked === 'string' ? ownPlatforms(asked) : [asked])
       .map((wanted) => rows.find((row) => isSame(platformOf(row), wanted)))

@@ -13,8 +13,8 @@ import { headBytes, unpackerFor, unpackFailure } from './unpacked.ts'
 
 const lookBytes = 32 * 1024 * 1024
 /**
- * Writing an archive must leave some disk space free, because the Raft log may be on the same disk.
- * This is the maximum amount of space that is kept free.
+ * The upper limit for the disk space that is kept free while an archive is written. Some space must
+ * stay free because the Raft log may be on the same disk.
  */
 const freeBytesMost = 512 * 1024 * 1024
 const freeShareMin = 0.05

@@ -28,7 +28,9 @@ export function storeImages(images: ImageStore): LocalImages {
   }
 }
 
-/** Returns the error for a worker that sent an image other than the requested image. */
+/**
+ * Returns the error that is thrown when a worker sends a different image than the requested one.
+ */
 export function unexpectedImageError(id: string): CodedError {
   return new CodedError('permission-denied', `a node sent ${id} instead of the requested image`)
 }

@@ -20,8 +20,8 @@ export function storePulls(images: ImageStore): PullSource {
       } catch (error) {
         signal.throwIfAborted()
         if (!(error instanceof CodedError)) throw error
-        // A registry that applies a rate limit is treated as unreachable, so that it is not queried
-        // for a while.
+        // If a registry rejects a request because of its rate limit, the registry is treated as
+        // unreachable, so that it is not queried for a while.
         const isUnreachable = hasCode(error, 'unavailable', 'resource-exhausted')
         return { failure: error.message, isUnreachable }
       }

@@ -66,21 +66,21 @@ export interface Cgroups {
    */
   readonly canFilterDevices: boolean
   /**
-   * Reports whether a controller is available. A container runs without the limits of unavailable
-   * controllers.
+   * Reports whether a cgroup controller is available. If a controller is unavailable, containers
+   * run without its limits.
    */
   readonly offers: (controller: Controller) => boolean
-  /** Returns a message for each of these limits that this machine cannot enforce. */
+  /** Returns one message for each limit in `limits` that this machine cannot enforce. */
   readonly discarded: (limits: ContainerLimits) => readonly string[]
   /**
-   * Creates a container's cgroups and returns the files to which a process writes "0" to join them.
-   * Throws `failed-precondition` if the kernel rejects a limit, and leaves nothing behind in that
-   * case.
+   * Creates a container's cgroups and returns one file path for each. A process joins a cgroup by
+   * writing "0" to that file. Throws `failed-precondition` if the kernel rejects a limit, and
+   * leaves nothing behind in that case.
    */
   readonly make: (plan: CgroupPlan) => readonly string[]
   /**
-   * Returns the files through which an additional process joins a running container. `pid` is the
-   * container's main process.
+   * Returns the cgroup files through which an additional process joins the cgroups of a running
+   * container. `pid` is the container's main process.
    */
   readonly procsFiles: (id: string, pid: number) => readonly string[]
   /** Returns the IDs of all processes in the container's cgroups. */
@@ -95,8 +95,8 @@ export interface Cgroups {
   readonly freeze: (id: string, isFrozen: boolean) => void
   readonly isFrozen: (id: string) => boolean
   /**
-   * Lists the container IDs that have cgroups created before `beforeMs`, including unknown
-   * containers.
+   * Lists the IDs of the containers whose cgroups were created before `beforeMs`. The list includes
+   * unknown containers.
    */
   readonly list: (beforeMs?: number) => readonly string[]
   /** Changes the limits of a running container. */
@@ -237,8 +237,9 @@ function firstSettings(limits: ContainerLimits): readonly Setting[] {
     add('cpu', 'cfs_quota_us', quotaUs(nanoCpus))
   }
   if (memoryBytes !== undefined) {
-    // The memsw file limits memory plus swap, and exists only if swap accounting is enabled. That
-    // limit must never be below the memory limit, so it is removed while the memory limit changes.
+    // The memsw file limits memory plus swap, and exists only if swap accounting is enabled. The
+    // memsw limit must never be below the memory limit, so the memsw limit is removed while the
+    // memory limit changes.
     add('memory', 'memsw.limit_in_bytes', -1, true)
     add('memory', 'limit_in_bytes', memoryBytes)
     add('memory', 'memsw.limit_in_bytes', swapAndMemory(limits, memoryBytes), true)
@@ -315,9 +316,9 @@ function secondVersion(root: string): Cgroups {
 
 /**
  * Enables as many cgroup controllers as possible for the containers, and returns the enabled
- * controllers. They are also enabled in the containers' parent cgroup, which prevents systemd from
- * disabling them. That cgroup has no processes of its own, because the kernel allows none in a
- * cgroup that delegates controllers.
+ * controllers. The controllers are also enabled in the containers' parent cgroup, so that systemd
+ * cannot disable them. The parent cgroup has no processes of its own, because the kernel allows no
+ * processes in a cgroup that delegates controllers.
  */
 function enableControllers(root: string): ReadonlySet<string> {
   const directories = [root, join(root, parent)]

@@ -104,7 +104,7 @@ export class ContainerAccess {
 
   /**
    * Runs an additional program in the container. Throws `conflict` if the container is not running.
-   * Also throws if the user to run the program as cannot be found.
+   * Also throws if the program's user account cannot be found.
    */
   async exec(held: HeldContainer, request: ExecRequest): Promise<Execution> {
     checkRunning(held)

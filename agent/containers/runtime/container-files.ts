@@ -62,8 +62,8 @@ const fileNames = {
   wanted: 'wanted',
 } as const
 /**
- * The directories of the container's overlayfs mount. The agent's umask must not affect them,
- * because the mode of `upper` becomes the mode of "/" in the container.
+ * The directories of the container's overlayfs mount. The agent's umask must not affect their
+ * modes, because the mode of `upper` becomes the mode of "/" in the container.
  */
 const parts = ['upper', 'work', 'root'] as const
 const openMode = 0o755
@@ -206,7 +206,7 @@ export class ContainerFiles {
 
   /**
    * Writes a changed configuration. Like the methods below, it resolves when the change is on disk,
-   * and throws `disk-full`.
+   * and throws `disk-full` if there is no space.
    */
   async change(whole: Pick<StoredContainer, 'config' | 'request'>): Promise<void> {
     const { config } = whole

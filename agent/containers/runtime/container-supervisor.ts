@@ -87,8 +87,8 @@ const lostExitCode = 255
 const cgroupTriesMax = 50
 const cgroupWaitMs = 20
 /**
- * The delay before another attempt to open the FIFO through which a running container's launcher
- * notifies the agent.
+ * The delay before the agent tries again to open a FIFO. The launcher of a running container uses
+ * that FIFO to notify the agent.
  */
 const listenAgainMs = 1_000
 
@@ -174,7 +174,8 @@ export class ContainerSupervisor {
       return program
     } catch (error) {
       // Remove the firewall rules for published ports while the ports are still reserved. Otherwise
-      // another container could take a port first, and its rules would be removed by mistake.
+      // another container could take a port first, and that container's rules would be removed by
+      // mistake.
       networks.close(config)
       throw error
     } finally {

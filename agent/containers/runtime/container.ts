@@ -5,7 +5,7 @@
 
 import type { ContainerConfig } from '../container-config.ts'
 
-/** The fields of a container config that are stored on disk under other names or in other forms. */
+/** The fields of a container config that have a different name or format on disk. */
 type StoredOtherwise =
   | ('image' | 'command' | 'args' | 'dir' | 'tty' | 'openStdin' | 'init' | 'readOnly' | 'mounts')
   | ('stopSignal' | 'stopGraceNs' | 'files' | 'privileges' | 'isolation' | 'logDriver')
@@ -63,7 +63,7 @@ export type ContainerMount =
       readonly isReadOnly: boolean
       /** The subdirectory of the volume to mount. By default, the whole volume is mounted. */
       readonly subpath?: string
-      /** Prevents an empty volume from being filled with the image's files. */
+      /** If true, the image's files are not copied into an empty volume. */
       readonly noCopy?: boolean
     }
   | {

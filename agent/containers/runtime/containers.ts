@@ -59,9 +59,9 @@ export interface ImageSource {
   readonly hold: (imageId: string, holder: string) => void
   readonly release: (imageId: string, holder: string) => void
   /**
-   * Replaces the records of which containers use which images. It is called at startup to repair
-   * any records that were lost in a power failure. `holders` maps each container to the ID of its
-   * image, or to undefined if the image is unknown.
+   * Replaces the records of which containers use which images. This function is called at startup
+   * to restore any records that were lost in a power failure. `holders` maps each container to the
+   * ID of its image, or to undefined if the image is unknown.
    */
   readonly settleHolders: (holders: ReadonlyMap<string, string | undefined>) => void
   /** The directory that contains all layer directories. */
@@ -72,7 +72,7 @@ export interface ContainersOptions {
   readonly directory: string
   readonly files: DurableFiles
   /**
-   * An in-memory directory for data that must not be written to the disk of a manager with autolock
+   * An in-memory directory for the data that a manager must not write to disk while autolock is
    * enabled.
    */
   readonly memoryDirectory: string
@@ -99,8 +99,8 @@ export type ContainerEvent = {
 /** An empty cgroup that belongs to no known container is removed once it is this old. */
 const unknownCgroupMsMin = 60_000
 /**
- * The container files are rewritten when the autolock setting changes. If that fails, it is retried
- * after this delay.
+ * The delay before another attempt to rewrite the container files. The files are rewritten when the
+ * autolock setting changes.
  */
 const hideAgainMs = 60_000
 /** The name of an anonymous volume starts with this many characters of its container's ID. */
@@ -324,8 +324,8 @@ export class Containers {
   }
 
   /**
-   * Removes the files of a container whose creation failed. If this fails too, the next startup
-   * removes them.
+   * Removes the files of a container whose creation failed. If the removal fails too, the agent
+   * removes the files when it next starts.
    */
   async #discard(id: string): Promise<void> {
     try {
@@ -337,10 +337,10 @@ export class Containers {
   }
 
   /**
-   * Starts the container unless it is running, and resolves when its program runs. On failure,
-   * throws an error that has the code `engine` and uses Docker's wording if possible. If the
-   * program cannot be executed, the exit code is 126 or 127. `input` is a file descriptor for the
-   * standard input of a container without a terminal.
+   * Starts the container unless it is already running, and resolves when its program runs. On
+   * failure, throws an error with the code `engine`. The message uses Docker's wording if possible.
+   * If the program cannot be executed, the exit code is 126 or 127. `input` is a file descriptor
+   * for the standard input of a container without a terminal.
    */
   async start(id: string, { input }: { readonly input?: number } = {}): Promise<Container> {
     const policy = this.#options.selinux.pending()
@@ -402,8 +402,8 @@ export class Containers {
   }
 
   /**
-   * Kills the container if it is running and removes it permanently. A missing container is not an
-   * error. If `isForced` is false, throws `conflict` for a running container.
+   * Removes the container permanently. A running container is killed first. A missing container is
+   * not an error. If `isForced` is false, throws `conflict` for a running container.
    */
   async remove(id: string, signal: AbortSignal, options: RemoveOptions = {}): Promise<void> {
     const held = this.#held.get(id)
@@ -597,7 +597,7 @@ export class Containers {
 
   /**
    * Runs an additional program in the container. Throws `conflict` if the container is not running.
-   * Also throws if the user to run the program as cannot be found.
+   * Also throws if the program's user account cannot be found.
    */
   async exec(id: string, request: ExecRequest): Promise<Execution> {
     return await this.#access.exec(this.#require(id), request)

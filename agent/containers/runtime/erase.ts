@@ -1,5 +1,5 @@
-// Cleans up after an agent that is being removed permanently. It kills the runtime's containers and
-// removes their cgroups, bridges and firewall rules. The caller deletes the files, and
+// Cleans up after an agent that is being removed permanently. This file kills the runtime's
+// containers and removes their cgroups, bridges and firewall rules. The caller deletes the files.
 // `namedVolumes` lists the data that the user may still need.
 
 import { join } from 'node:path'

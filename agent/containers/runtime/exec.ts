@@ -91,8 +91,8 @@ export type SpawnInMemory = (program: Buffer, descriptors: readonly number[]) =>
 const kinds = { pid: 1, terminal: 2, fault: 3, end: 4 } as const
 const messageBytes = 32
 /**
- * The file descriptor number under which the helper process receives `processFd`. Numbers 0 to 3
- * are the three standard streams and the control socket.
+ * The file descriptor number that `processFd` has in the helper process. Numbers 0 to 3 are the
+ * three standard streams and the control socket.
  */
 const processDescriptor = 4
 const O_RDONLY = 0

@@ -127,7 +127,8 @@ export class HiddenParts {
   }
 
   /**
-   * Returns the lost parts of a container's config. A container with lost parts cannot be started.
+   * Returns the names of the parts that are missing from a container's config because the complete
+   * config was lost. A container with missing parts cannot be started.
    */
   missingOf(id: string): readonly string[] {
     return this.#lostParts.get(id) ?? []
@@ -160,8 +161,8 @@ export class HiddenParts {
   }
 
   /**
-   * Completes a config that was read from disk with the parts in the tmpfs. `missing` lists the
-   * parts that are lost.
+   * Adds the parts that are stored in the tmpfs to a config that was read from disk. `missing`
+   * lists the parts that are lost.
    */
   restore(
     found: RedactedConfig,

@@ -43,9 +43,9 @@ export interface ReadOptions extends LogOptions {
    */
   readonly isRaw?: boolean
   /**
-   * If this is set, the container waits for this reader before the oldest log file is overwritten,
-   * so that no output is lost. Pass the unlock function that `holdLog` returned. The reader calls
-   * that function after it has taken its own lock.
+   * Pass the unlock function that `holdLog` returned, if no output may be lost. The container then
+   * waits for this reader before the oldest log file is overwritten. The reader takes its own lock,
+   * and then calls the unlock function.
    */
   readonly heldUntil?: () => void
 }
@@ -199,7 +199,7 @@ class LogFile {
     return (await this.#handle.stat()).size
   }
 
-  /** Reads a byte range. The result is shorter at the end of the file. */
+  /** Reads a byte range. The result is shorter than the range if the file ends first. */
   async bytes({ from, to }: { readonly from: number; readonly to: number }): Promise<Buffer> {
     const bytes = Buffer.allocUnsafe(to - from)
     const { bytesRead } = await this.#handle.read(bytes, 0, bytes.length, from)
@@ -237,8 +237,8 @@ class LogFile {
 
 /**
  * Opens the log file that has been rotated `age` times. Returns 'another' if `isRight` reports that
- * the log was rotated in the meantime, or undefined if the file does not exist. The file handle is
- * closed on every failure, because Node terminates the process if an open handle is
+ * the log was rotated in the meantime. Returns undefined if the file does not exist. The file
+ * handle is closed on every failure, because Node terminates the process if an open handle is
  * garbage-collected.
  */
 async function opened(
@@ -296,9 +296,9 @@ async function following(directory: string, file: LogFile): Promise<LogFile | un
     // If log rotation has overwritten the reader's current file, the reader has fallen behind. It
     // continues with the oldest remaining file.
     if (own === undefined) return oldest(directory)
-    // Log rotation renames older files first. If `file` still has its name after the next newer
-    // file was opened, that newer file had not been renamed either. The correct file was therefore
-    // opened.
+    // The callback verifies that log rotation did not rename the next newer file before that file
+    // was opened. Rotation renames older files first. If `file` still has the same name, the newer
+    // file has therefore not been renamed either.
     const next = await opened(directory, own - 1, () => inodeOf(directory, own) === file.inode)
     if (next !== 'another') return next
   }

@@ -40,8 +40,8 @@ export function atMsOf({ seconds, nanoseconds }: LogRecord): number {
 }
 
 /**
- * Returns the offset of the next valid header, or the offset at which too few bytes remain to
- * check.
+ * Returns the offset of the next valid header. If there is none, returns the offset at which the
+ * remaining bytes are too few to be checked.
  */
 export function nextHeader(bytes: Buffer, from: number): number {
   let at = from

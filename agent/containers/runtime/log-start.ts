@@ -2,9 +2,10 @@
 // does not depend on the log's length. The log files are scanned backward, one block of records at
 // a time. The scan ends at a block that contains no requested line.
 //
-// Reading starts at the beginning of that block, because the first requested line may begin in it.
-// A stdout line can begin even earlier if only stderr was written in between, and vice versa. Such
-// a line is returned without its beginning.
+// Reading starts at the beginning of that block, because the first requested line may begin in that
+// block. A stdout line can begin in an even earlier block if only stderr was written between the
+// parts of the line. The same is true with stdout and stderr swapped. Such a line is returned
+// without its beginning.
 
 import type { LogOptions } from '../executor.ts'
 import {
@@ -44,8 +45,8 @@ export async function findStart<File extends ReadableFile>(
   const { tail = Infinity, sinceMs = 0, untilMs = Infinity } = options
   const beganMs = await firstTime(files[0])
   if (tail === Infinity && sinceMs <= beganMs) return undefined
-  // If a log record has an earlier time than the log's first record, the system clock was not set
-  // when it was written. Such a record does not end the backward scan, because records before it
+  // If a record has an earlier time than the log's first record, it was written while the system
+  // clock was not set. Such a record does not end the backward scan, because the records before it
   // may have later times.
   const isTooOld = (record: LogRecord): boolean =>
     atMsOf(record) < sinceMs && atMsOf(record) >= beganMs
@@ -73,8 +74,8 @@ function countLines(data: Buffer): number {
 }
 
 /**
- * Yields the blocks of records in a file, starting at its end. Corrupt data is skipped. The only
- * effect of skipping is that more of the log is read.
+ * Yields the blocks of records in a file, starting at the end of the file. Corrupt data is skipped.
+ * This is harmless, because it only causes more of the log to be read.
  */
 async function* stepsBack(file: ReadableFile): AsyncIterable<Step> {
   for (let to = await file.size(); to > 0; ) {

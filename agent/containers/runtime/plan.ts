@@ -58,7 +58,7 @@ export interface PlanContext extends PlanSources {
   /** The content of the container's /etc/resolv.conf. */
   readonly resolvConf: string
   readonly addresses: readonly string[]
-  /** The /etc/hosts lines for other containers, or ''. */
+  /** The /etc/hosts lines for other containers, or the empty string. */
   readonly neighbors: string
 }
 
@@ -284,8 +284,8 @@ function ownFiles(config: ResolvedConfig, context: PlanContext): readonly MountP
     chmodSync(source, 0o644)
     const target = resolveInImage(layerPathsOf(context), `/etc/${name}`)
     const plan = bindOf(source, target, { isFile: true, isReadOnly: config.isReadOnly })
-    // The mount is optional, because a read-only volume on /etc may lack the file, and the mount
-    // point then cannot be created.
+    // The mount is optional, because its mount point cannot be created if /etc is a read-only
+    // volume that lacks the file.
     return { ...plan, isOptional: true }
   })
 }

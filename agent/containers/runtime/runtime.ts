@@ -1,5 +1,5 @@
-// Opens the embedded runtime from its state directory: images, volumes, networks, containers and
-// health checks, in that order.
+// Opens the embedded runtime from its state directory. The parts are opened in this order: images,
+// volumes, networks, containers and health checks.
 //
 //   DIRECTORY/containers   DIRECTORY/volumes   DIRECTORY/networks.json
 

@@ -8,8 +8,8 @@ const realTimeMin = 34
 const realTimeMax = 64
 
 /**
- * Returns the signal's number, or undefined for ''. Throws `invalid-argument` with Docker's message
- * for an unknown signal.
+ * Returns the signal's number, or undefined for an empty string. Throws `invalid-argument` with
+ * Docker's message for an unknown signal.
  */
 export function parseSignal(text: string): number | undefined {
   if (text === '') return undefined

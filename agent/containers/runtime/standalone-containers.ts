@@ -1,5 +1,6 @@
-// Lists the embedded runtime's standalone containers, which users start themselves, and connects
-// them to overlay networks or disconnects them.
+// Manages the embedded runtime's standalone containers, which are the containers that users start
+// themselves. This file lists these containers, connects them to overlay networks and disconnects
+// them.
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'

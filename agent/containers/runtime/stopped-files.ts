@@ -45,8 +45,8 @@ export function viewRunning(pid: number, containerId: string): ContainerFileView
 }
 
 /**
- * Reads a text file in a running container through its process's /proc directory. Returns '' if the
- * file does not exist.
+ * Reads a text file in a running container through the /proc directory of the container's process.
+ * Returns an empty string if the file does not exist.
  */
 export function readRunning(processFd: number, path: string): string {
   return readTextBelow(`/proc/self/fd/${processFd}/root/.`, path)
@@ -70,8 +70,8 @@ function viewOf(path: string, end: () => void): ContainerFileView {
 }
 
 /**
- * Mounts and opens the files of a stopped container. Throws an error with the code `engine` if the mount fails. The files of
- * a disposable container are read-only.
+ * Mounts and opens the files of a stopped container. Throws an error with the code `engine` if the
+ * mount fails. The files are read-only if `plan.isDisposable` is true.
  */
 export async function viewFiles(
   plan: ImageMountPlan,
@@ -114,8 +114,8 @@ function viewProgram(plan: ImageMountPlan): Program {
   program.place(helper)
   program.call('unshare', [CLONE_NEWNS])
   isolateMounts(program)
-  // A disposable container is mounted read-only, because overlayfs rejects a writable remount after
-  // a volatile mount.
+  // The file system of a disposable container is mounted read-only. It was mounted earlier with the
+  // `volatile` option, and overlayfs then rejects another writable mount.
   mountImage(program, { ...plan, isView: plan.isDisposable })
   const mounted = program.words([0, 0])
   program.call('getpid', [], { to: mounted + 8 })

@@ -42,8 +42,8 @@ const filesMax = 200_000
 const turns = new Map<string, Promise<void>>()
 
 /**
- * Fills a volume from the image if it is empty, and resolves when the files are on disk. Throws
- * `too-large` or a node:fs error, and leaves the volume empty in that case.
+ * Copies the image's files into a volume if the volume is empty, and resolves when the files are on
+ * disk. On failure, throws `too-large` or a node:fs error, and leaves the volume empty.
  */
 export async function fillVolume(directory: string, place: PlaceInImage): Promise<void> {
   const before = turns.get(directory) ?? Promise.resolve()

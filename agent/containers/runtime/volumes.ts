@@ -33,7 +33,7 @@ export interface VolumeStore {
   readonly list: () => readonly Volume[]
   /** Returns the directory that contains the volume's files. */
   readonly directoryOf: (name: string) => string
-  /** Copies the image's files into the volume if it is empty. */
+  /** Copies the image's files into the volume if the volume is empty. */
   readonly fill: (name: string, image: PlaceInImage) => Promise<void>
   /** Removes the volume and all its files, if it exists. */
   readonly remove: (name: string) => Promise<void>
@@ -83,8 +83,8 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
     const isLeftover =
       found.type === 'absent' && files.list(join(pathOf(name), '_data'))?.length === 0
     if (isLeftover) return undefined
-    // A directory without volume.json is treated as a named volume, because only anonymous volumes
-    // are removed automatically.
+    // A directory without volume.json is treated as a named volume. This choice is the safe one,
+    // because named volumes are never removed automatically.
     const described = { labels: {}, options: {}, isAnonymous: false }
     const volume = { name, createdAtMs: clock.nowMs(), ...described }
     files.writeSoon(path, JSON.stringify(volume))

@@ -15,14 +15,15 @@ export interface ClientAddress {
  * source address. Returns undefined unless it is a unicast address with a valid port.
  */
 export function readClient(address: string, port: number): ClientAddress | undefined {
-  // The zone after "%" names an interface of the other node, so it is dropped.
+  // Drop the IPv6 zone (the text after "%"), because it names a network interface of the other
+  // node.
   const [plain = ''] = address.split('%', 1)
   const ip = parseIp(plain)
   const isPort = Number.isInteger(port) && port >= 0 && port < 65_536
   return ip !== undefined && isUnicast(ip) && isPort ? { address: plain, port } : undefined
 }
 
-/** A task on this node, its target port, and the client that wants to connect. */
+/** Identifies a task on this node, the task's target port, and the client that wants to connect. */
 export interface MeshTarget {
   readonly taskId: TaskId
   readonly port: number

@@ -38,8 +38,8 @@ export const frame = {
   /** Closes the stream gracefully in both directions. */
   close: 12,
   /**
-   * Opens a flow for the datagrams of a UDP client. It is like `open`, but gets no `opened` reply.
-   * It is allowed only if the peer has set `helloFlags.flows`.
+   * Opens a flow for the datagrams of a UDP client. This frame is like `open`, but gets no `opened`
+   * reply. It is allowed only if the peer has set `helloFlags.flows`.
    */
   openFlow: 13,
   /** Carries one complete datagram. */

@@ -7,8 +7,8 @@
 //                                     +--> backlog while the socket is full; no credit meanwhile
 //
 // Half-closes and resets are forwarded as in fast-relay.ts. To drain a task, the task's node asks
-// the client's node to close the connection. Only the client's node knows whether the client has
-// just sent something.
+// the client's node to close the connection, because only the client's node knows whether the
+// client has just sent something.
 
 import { EAGAIN } from '../../linux/constants.ts'
 import {
@@ -266,8 +266,9 @@ export class TunnelRelay
 
   /**
    * Gives the other node flow control credit for the bytes that were written to the socket. If no
-   * data is waiting for the socket, the flow control window might be the bottleneck. The window is
-   * then doubled, unless the tunnel's limit on the total size of all windows is reached.
+   * data is waiting to be written, the flow control window might be the bottleneck, so the window
+   * is doubled. The tunnel limits the total size of all windows, and no window grows once that
+   * limit is reached.
    */
   #grantCredit(bytes: number): void {
     const { tunnel, id } = this.#plan
@@ -302,8 +303,8 @@ export class TunnelRelay
     const { tunnel, id } = this.#plan
     this.#pump()
     if (!this.#isOpen || (this.isAwaited() && !mayBeAwaited)) return
-    // The relay is closed only if all data has been delivered. Otherwise the caller asks it to
-    // close again later.
+    // The relay is closed only if all data has been delivered. Otherwise the caller tries again
+    // later.
     if (this.#isBlocked || this.#isPaused) return
     tunnel.send(frame.close, id)
     this.#close(false)
@@ -347,7 +348,7 @@ class Backlog {
     if (this.#to + more.length > this.#bytes.length) {
       const rest = this.#bytes.subarray(this.#from, this.#to)
       const needed = rest.length + more.length
-      // The buffer is compacted and reused, unless it would fill up again immediately.
+      // Compact and reuse the buffer, unless the buffer would fill up again immediately.
       const isRoomy = needed * 2 <= this.#bytes.length
       if (isRoomy) this.#bytes.copyWithin(0, this.#from, this.#to)
       else {

@@ -80,7 +80,7 @@ const inBytes = 4 * recordBytesMax + inPlaceOverheadBytes
  * work before it continues.
  */
 const turnsMax = 16
-/** The number of reads from the tunnel before other descriptors are served. */
+/** The maximum number of reads from the tunnel before other descriptors are served. */
 const readsPerTurn = 4
 /** The maximum number of streams that each end of the tunnel is allowed to open. */
 const streamsMax = 4_096
@@ -90,8 +90,8 @@ const streamsMax = 4_096
  */
 export const flowsMax = 4_096
 /**
- * A congested tunnel accepts this many bytes of datagrams each time that it serves a waiting
- * stream. Datagrams and streams thus take turns, and neither can block the other.
+ * The number of datagram bytes that a congested tunnel accepts each time that it serves a waiting
+ * stream. Datagrams and streams therefore take turns, and neither can block the other.
  */
 const crowdingBytesMax = 32 * 1024
 /**
@@ -103,7 +103,7 @@ const widerBytesMax = 8 * 1024 * 1024
 
 const socketEvents = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET
 
-/** The owner of one end of a stream. */
+/** The object that uses one end of a stream and receives the stream's frames. */
 export interface TunnelStreamUser {
   /**
    * Receives a frame from the peer. The payload is at offset `at` of `tunnel.input`, and is valid
@@ -464,8 +464,8 @@ export class IngressTunnel implements PolledDescriptor {
 
   /**
    * Lets each waiting stream send one chunk of data. A stream with more data rejoins the end of the
-   * queue. A stream must not call this method from one of its own operations, because the method
-   * could call back into that stream.
+   * queue. A stream must not call this method from one of the stream's own operations, because the
+   * method could call back into that stream.
    */
   #serveWaiting(): void {
     for (let turns = 0; turns < turnsMax && !this.isCongested; turns++) {

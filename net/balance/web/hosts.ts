@@ -1,7 +1,8 @@
-// The part of routing by host name that runs in the main thread. It holds the upstreams with their
-// tasks, and runs the web thread while at least one host name is configured. Ports 80 and 443 are
-// ordinary TcpPorts of the ingress, except that the web thread accepts their clients. If a client
-// requests none of the configured host names, the web thread hands that client back.
+// Implements the main thread's part of routing by host name. This code holds the upstreams with
+// their tasks, and runs the web thread while at least one host name is configured. Ports 80 and 443
+// are ordinary TcpPorts of the ingress, except that the web thread accepts their clients. If a
+// client requests none of the configured host names, the web thread hands that client back to the
+// main thread.
 
 import { equal } from '../../../core/base/equal.ts'
 import { reasonOf } from '../../../core/base/error.ts'
@@ -28,8 +29,8 @@ export interface HostsOptions extends Omit<PortOptions, 'port'> {
 }
 
 /**
- * A port on which requests are routed by host name. It includes the service that also publishes
- * this port, if there is one.
+ * A port on which requests are routed by host name. If a service also publishes this port,
+ * `publisher` refers to that service.
  */
 export interface HostPort {
   readonly port: TcpPort
@@ -42,8 +43,8 @@ const noThread = 'host names cannot be served on this node'
 
 export class Hosts {
   /**
-   * Response counts since startup, by service name ('' for no service) and by the first digit of
-   * the HTTP status.
+   * Response counts since startup, by service name and by the first digit of the HTTP status.
+   * Responses that belong to no service are counted under the empty string.
    */
   readonly answers = new Map<string, number[]>()
   /** The reason why host names cannot be served, if the web thread failed to start. */

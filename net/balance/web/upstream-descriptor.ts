@@ -96,8 +96,8 @@ function joinTunnel(
     clientAddress,
     nowMs,
     onClosed: () => descriptors.release(),
-    // The socket pair stays open until the web thread knows of the failure. Otherwise that thread
-    // would mistake the failure for an orderly close.
+    // The socket pair stays open until the web thread has been told about the failure. Otherwise
+    // that thread would mistake the failure for an orderly close.
     resetPair: () => {
       if (isReleased) return tools.calls.close(pair.own)
       isBroken = true

@@ -123,8 +123,8 @@ export type WebReport =
       readonly client: SocketAddress
     }
   /**
-   * Response counts since the previous report, by the first digit of the status. The name is '' if
-   * no service matched.
+   * The number of responses since the previous report, grouped by the first digit of the HTTP
+   * status. `serviceName` is an empty string if no service matched.
    */
   | { readonly type: 'answers'; readonly serviceName: string; readonly counts: readonly number[] }
   | { readonly type: 'log'; readonly record: LogRecord }

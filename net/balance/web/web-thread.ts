@@ -1,7 +1,7 @@
-// The main thread's handle for one web thread (net/web). It sends the table of host names and the
-// listening sockets to that thread. It also opens connections to tasks when that thread requests
-// them. Each connection is registered with its backend, so that load balancing and draining take it
-// into account.
+// The main thread's handle for one web thread (net/web). The handle sends the listening sockets and
+// the table of host names to the web thread. It also opens connections to tasks when the web thread
+// requests them. Each connection is registered with its backend, so that load balancing and
+// draining take the connection into account.
 
 import type { Worker } from 'node:worker_threads'
 import { unreachable } from '../../../core/base/assert.ts'
@@ -40,7 +40,7 @@ export interface WebThreadOptions extends ConnectorOptions {
   readonly descriptors: Descriptors
   readonly log: Log
   readonly upstreamOf: (key: string) => TaskConnector | undefined
-  /** Takes ownership of a client that has asked for none of the host names. */
+  /** Takes ownership of a client that has requested none of the configured host names. */
   readonly onForeign: (scheme: Scheme, fd: number, client: SocketAddress) => void
   readonly onAnswers: (serviceName: string, counts: readonly number[]) => void
 }
@@ -56,8 +56,8 @@ interface Lent {
     readonly flow: ClientFlow
     readonly release: UpstreamDescriptor['release']
     /**
-     * True if the connection goes through the multiplexer, which is several times as expensive as a
-     * tunnel.
+     * True if the connection goes through the multiplexer. That route is several times as expensive
+     * as a tunnel.
      */
     readonly isStream: boolean
   }
@@ -211,8 +211,8 @@ export class WebThread {
       if (end === 'unanswered') noteBreak(backend, this.#options.clock.nowMs())
     }
     if (end === undefined) {
-      // Once a tunnel to the task's node exists, a connection through the multiplexer gets no
-      // further requests. Otherwise requests could keep using the slower multiplexer for days.
+      // Stop sending requests over a multiplexer connection as soon as a tunnel to the task's node
+      // exists. Otherwise requests could keep using the slower multiplexer for days.
       const nodeId = isStream && 'nodeId' in backend.place ? backend.place.nodeId : undefined
       if (nodeId !== undefined && this.#options.mesh.tunnelTo?.(nodeId)?.isUsable === true)
         this.#retire(id, lent)

@@ -69,8 +69,8 @@ const IPCTNL_MSG_CT_GET_STATS = 5
 const CTA_STATS_GLOBAL_ENTRIES = 1
 const nfgenBytes = 4
 /**
- * The number of flows that can be decoded in the time that the kernel needs to scan its conntrack
- * table once, which is about 5 ms.
+ * The cost of one scan of the kernel's conntrack table, expressed as a number of flows. A scan
+ * takes about 5 ms, and decoding this many flows takes the same time.
  */
 const flowsPerWalk = 150
 

@@ -12,7 +12,10 @@ import { NETLINK_NETFILTER, NETLINK_ROUTE } from './netlink-socket.ts'
 
 const AF_NETLINK = 16
 const SOCK_RAW = 3
-/** struct sockaddr_nl: family, padding, port (the kernel chooses), groups. */
+/**
+ * The size of struct sockaddr_nl. Its fields are the family, padding, the port (chosen by the
+ * kernel) and the groups.
+ */
 const addressBytes = 12
 
 const routeGroups = {

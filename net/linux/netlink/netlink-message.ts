@@ -209,7 +209,10 @@ export function parseAttributes(bytes: Buffer): Attributes {
   return new Map(parseList(bytes))
 }
 
-/** Parses attributes into a list, which preserves their order and repeated types. */
+/**
+ * Parses attributes into a list. The list preserves their order, and can contain the same type more
+ * than once.
+ */
 export function parseList(bytes: Buffer): readonly (readonly [number, Buffer])[] {
   const list: (readonly [number, Buffer])[] = []
   for (let at = 0; at < bytes.length; ) {
@@ -295,7 +298,8 @@ export interface NetlinkAcknowledgement {
 }
 
 /**
- * Parses an NLMSG_ERROR or NLMSG_DONE message. The latter reports a failed dump in the same format.
+ * Parses an NLMSG_ERROR or NLMSG_DONE message. NLMSG_DONE reports a failed dump in the same format
+ * as NLMSG_ERROR.
  */
 export function parseAcknowledgement(reply: NetlinkReply): NetlinkAcknowledgement {
   const { type, flags, body } = reply

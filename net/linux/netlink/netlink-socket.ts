@@ -90,8 +90,8 @@ export class NetlinkSocket {
     this.#setOption(SOL_SOCKET, SO_RCVTIMEO, timeout)
     this.#setOption(SOL_SOCKET, SO_RCVBUFFORCE, int32(replyBytesMax * 4))
     this.#setOption(SOL_NETLINK, NETLINK_EXT_ACK, int32(1))
-    // These options make the kernel omit the request from error messages, and apply the filters of
-    // dump requests.
+    // These options have two effects: the kernel omits the request from error messages, and it
+    // applies the filters of dump requests.
     this.#setOption(SOL_NETLINK, NETLINK_CAP_ACK, int32(1))
     this.#setOption(SOL_NETLINK, NETLINK_GET_STRICT_CHK, int32(1))
   }
@@ -190,8 +190,8 @@ export class NetlinkSocket {
         `${what}: the batch has ${bytes.length} bytes, but the limit is ${batchBytesMax}; send it in parts`,
       )
     }
-    // The send buffer is enlarged for a large datagram. The kernel rejects a datagram that exceeds
-    // this buffer, which has 200 kB by default.
+    // Enlarge the send buffer for a large datagram, because the kernel rejects a datagram that
+    // exceeds the buffer. The default buffer size is 200 kB.
     if (bytes.length > 100 * 1024)
       this.#setOption(SOL_SOCKET, SO_SNDBUFFORCE, int32(bytes.length * 2))
     checkedSize(what, libc().send(this.#fd, bytes, BigInt(bytes.length), 0))

@@ -164,7 +164,7 @@ export class Netlink {
     return this.#remove(`remove link ${which}`, RTM_DELLINK, { header, attributes }, 'ENODEV')
   }
 
-  /** Changes a link. Throws with ENODEV if the link does not exist. */
+  /** Changes a link. If the link does not exist, throws an error with the errno ENODEV. */
   setLink(change: LinkChange & { readonly index: number }): void {
     const { index, isUp } = change
     const encoded = {

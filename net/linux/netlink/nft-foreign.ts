@@ -51,8 +51,8 @@ export function readForeignRule(expressions: readonly ListedExpression[]): Forei
   const bounds = tests.flatMap(boundsOf)
   const [firsts, lasts] = [bounds.map(([first]) => first), bounds.map(([, last]) => last)]
   const compared: PortRange = [Math.max(...firsts), Math.min(...lasts)]
-  // Set lookups that have a flag are ignored. The only possible flag inverts the lookup, so that it
-  // matches the ports outside the set.
+  // A lookup in an nftables set is ignored if the lookup has a flag. The only possible flag inverts
+  // the lookup, so that it matches the ports outside the set.
   const lookups = tests.filter(({ name, data }) => name === 'lookup' && numberOf(data, 5) === 0)
   return {
     ports: [...(bounds.length === 0 ? [] : [compared]), ...expressions.flatMap(matchedPorts)],
@@ -104,8 +104,8 @@ function boundsOf({ name, data }: ListedExpression): readonly PortRange[] {
 }
 
 /**
- * Returns the ports of iptables' `--dport` and `--dports` matches, which are stored in host byte
- * order.
+ * Returns the ports of iptables' `--dport` and `--dports` matches. These matches store ports in
+ * host byte order.
  */
 function matchedPorts(expression: ListedExpression): readonly PortRange[] {
   if (expression.name !== 'match') return []

@@ -5,8 +5,8 @@
 // A register has four bytes, and a value takes as many registers as it needs. Addresses and ports
 // are in network byte order. Marks and generated numbers are in host byte order.
 //
-// Source: linux/netfilter/nf_tables.h. The type numbers are those of the nft program, which needs
-// them to list a set. The kernel only stores them.
+// Source: linux/netfilter/nf_tables.h. The type numbers are defined by the nft program, which needs
+// them to list a set. The kernel only stores these numbers.
 
 import { formatMac } from '../../../core/base/address.ts'
 import { CodedError } from '../../../core/base/error.ts'

@@ -129,7 +129,7 @@ export interface NftElement {
 export interface NftRule extends NftTable {
   readonly chain: string
   readonly expressions: readonly NftExpression[]
-  /** The comment appears in the output of the nft program and of `rules`. */
+  /** The comment is shown by the nft program and is returned by the `rules` method. */
   readonly comment?: string
   /** Inserts the rule at the start of the chain instead of appending it. */
   readonly isFirst?: boolean
@@ -354,7 +354,10 @@ export class Nftables {
   }
 }
 
-/** Applies operations in the thread's current network namespace. Throws like `Nftables.run`. */
+/**
+ * Applies operations in the thread's current network namespace. Throws the same errors as
+ * `Nftables.run`.
+ */
 export function runNft(operations: readonly NftOperation[]): void {
   const nftables = new Nftables()
   try {
@@ -388,9 +391,9 @@ export function filledSet(
 }
 
 /**
- * Encodes a batch, including its begin and end messages. `owners` maps each message between these
- * two to its operation, for error messages. The result is cached, because the same batch is often
- * sent to many network namespaces. Throws `invalid-argument` for a bad value.
+ * Encodes a batch, including its begin and end messages. `owners` maps each of the other messages
+ * to the operation that produced it, for use in error messages. The result is cached, because the
+ * same batch is often sent to many network namespaces. Throws `invalid-argument` for a bad value.
  */
 export const encodeNftBatch = memoized((operations: readonly NftOperation[]) => {
   const messages = operations.map((operation, index) => encodeOperation(operation, index + 1))
@@ -532,8 +535,8 @@ function encodeSet(set: NftSet, id: number): readonly Attribute[] {
 }
 
 /**
- * Encodes the set's byte order as user data. Without this information, the nft program would
- * display numbers in host byte order with their bytes swapped.
+ * Encodes the set's byte order as user data. Without this information, the nft program would swap
+ * the bytes when it displays numbers that are stored in host byte order.
  */
 function byteOrderData({ key, data }: NftSet): Buffer {
   const isHostOrdered = (kinds: NftSet['data']): boolean =>

@@ -299,8 +299,8 @@ function nextHops(bytes: Buffer | undefined): readonly Pick<Route, 'index' | 'ga
 
 /**
  * Encodes a policy routing rule for RTM_NEWRULE. The rule is marked as created by the kernel, so
- * that systemd-networkd keeps it. Whenever an interface changes, systemd-networkd removes all rules
- * that neither it nor the kernel created (networkd.conf, ManageForeignRoutingPolicyRules).
+ * that systemd-networkd keeps the rule. Whenever an interface changes, systemd-networkd removes all
+ * rules except its own and the kernel's (networkd.conf, ManageForeignRoutingPolicyRules).
  */
 export function encodeNewRule(rule: Rule): Encoded {
   const { header, attributes } = encodeRule(rule)

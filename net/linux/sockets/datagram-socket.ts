@@ -14,7 +14,7 @@ import { localAddress } from './socket.ts'
 import type { SocketAddress } from './socket-address.ts'
 
 export interface DatagramSocketOptions {
-  /** A descriptor from `openUdpSocket`. The socket takes ownership of it. */
+  /** A descriptor from `openUdpSocket`. The socket object takes ownership of the descriptor. */
   readonly fd: number
   /**
    * The only address with which the socket exchanges datagrams. The host may include a zone

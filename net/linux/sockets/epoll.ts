@@ -36,8 +36,8 @@ export function epollLayout(arch: string): { readonly size: number; readonly dat
 const eventsMax = 64
 
 /**
- * An epoll instance, which is level-triggered unless EPOLLET is requested. The owner must call
- * `close`.
+ * An epoll instance, which is level-triggered unless EPOLLET is requested. Call `close` when it is
+ * no longer needed.
  */
 export class Epoll {
   readonly fd: number
@@ -57,8 +57,8 @@ export class Epoll {
   }
 
   /**
-   * Starts watching a descriptor. Throws with the errno, such as EEXIST, or EPERM for a regular
-   * file.
+   * Starts watching a descriptor. On failure, throws with the errno, for example EEXIST. A regular
+   * file causes EPERM.
    */
   add(fd: number, events: number): void {
     this.#control(EPOLL_CTL_ADD, fd, events)

@@ -5,7 +5,7 @@ import { formatIp, parseCidr, parseIp } from '../../../core/base/address.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { AF_INET, AF_INET6 } from '../constants.ts'
 
-/** AF_INET or AF_INET6, and 4 or 16 bytes. */
+/** An IP address in binary form: its family (AF_INET or AF_INET6), and its 4 or 16 bytes. */
 export interface IpBytes {
   readonly family: number
   readonly bytes: Buffer

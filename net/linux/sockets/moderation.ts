@@ -27,8 +27,8 @@ const windowMsMax = 25
 const sourcesMin = 12
 const gapUsMax = 100
 /**
- * The poller pauses just long enough for about `gatherMax` events to accumulate. If a third of the
- * number of active descriptors is smaller, that number of events is the target instead. A pause is
+ * The poller pauses just long enough for a target number of events to accumulate. The target is
+ * `gatherMax` or a third of the number of active descriptors, whichever is smaller. A pause is
  * never longer than `pauseUsMax`.
  */
 const gatherMax = 12
@@ -46,7 +46,8 @@ const slots = 1_024
 export class Moderation {
   readonly #isShortOfProcessors: (nowMs: number) => boolean
   /**
-   * An entry is 1 if a descriptor that maps to it had an event in the current measurement period.
+   * An entry is 1 if any descriptor that hashes to that entry had an event in the current
+   * measurement period.
    */
   readonly #seenSources = new Uint8Array(slots)
   #sources = 0
@@ -56,8 +57,8 @@ export class Moderation {
   /** The current length of the pause between polls, or 0 while the poller does not pause. */
   #pauseUs = 0
   /**
-   * `#freeGapUs` is the mean time between events before the poller began to pause between polls.
-   * `#paused` holds the measured totals since then.
+   * `#freeGapUs` is the mean time between events, as measured before the poller began to pause
+   * between polls. `#paused` holds the totals that were measured after the pauses began.
    */
   #freeGapUs = 0
   readonly #paused = { events: 0, us: 0, windows: 0 }

@@ -3,9 +3,9 @@
 //   libuv's loop --readable--> one epoll --which?--> onReady of each descriptor
 //
 // Each event loop iteration handles a limited number of events, so that timers and Node's own
-// sockets are never starved. Under load, the descriptors no longer wake the poller. A timer wakes
-// it instead, after a short pause that follows each iteration (moderation.ts). Node's sockets and
-// timers are served during these pauses.
+// sockets are never starved. Under load, the poller pauses briefly after each iteration, and is
+// woken by a timer instead of by the descriptors (moderation.ts). Node's sockets and timers are
+// served during these pauses.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { hasErrno, type Watch, watchPermanently } from '../../native/ffi.ts'
@@ -37,8 +37,8 @@ const turnMsMax = 3
  */
 const busyCount = 8
 /**
- * This threshold replaces `busyCount` for the poll that follows a pause. It is higher because
- * events are expected to accumulate during a pause.
+ * In the first poll after a pause, this threshold is used instead of `busyCount`. It is higher
+ * because events are expected to accumulate during a pause.
  */
 const busyCountPaused = 32
 

@@ -10,8 +10,8 @@ import { readTextIfAny } from '../text-file.ts'
  */
 const sampleMsMin = 80
 /**
- * A CPU load measurement over a longer period than this is discarded. The load is read regularly
- * only while the poller is busy, so such a period was mostly idle.
+ * The maximum period of a CPU load measurement. The load is read regularly only while the poller is
+ * busy. A longer period was therefore mostly idle, and its measurement is discarded.
  */
 const sampleMsMax = 500
 /**

@@ -1,7 +1,7 @@
-// Socket operations as raw system calls, for code that handles many busy sockets. The calls
-// allocate no objects, and failures are returned as numbers. They share one buffer, whose data is
-// valid until the next read. A sequence of calls runs as one syscall batch if only its last result
-// matters.
+// Provides socket operations as raw system calls, for code that handles many busy sockets. The
+// calls allocate no objects, and failures are returned as numbers. All calls share one buffer,
+// whose data is valid until the next read. When only the last result of a sequence of calls
+// matters, the sequence runs as one syscall batch.
 //
 //   TCP   accept -> peer()      dial -> dialState      read, send, splice -> end, reset
 //   UDP   (receive-batch.ts)    connect                read, send, sendTo -> close
@@ -209,7 +209,7 @@ export class SocketCalls {
   }
 
   /**
-   * Copies the bytes to the shared buffer and sends them. They must fit into the buffer, and they
+   * Copies the bytes to the shared buffer and sends them. The bytes must fit into the buffer. They
    * overwrite the data of the last read.
    */
   send(fd: number, bytes: Uint8Array): Result {

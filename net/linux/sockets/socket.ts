@@ -96,8 +96,8 @@ export interface TcpOptions {
  * throws an `internal` error that contains the errno.
  */
 export function setTcpOptions(fd: number, options: TcpOptions): void {
-  // With few packets in flight, this option stops the retransmission timeout from doubling after
-  // each loss.
+  // This option stops the retransmission timeout from doubling after each loss. It applies only
+  // while few packets are in flight.
   setOption(fd, { level: IPPROTO_TCP, name: TCP_THIN_LINEAR_TIMEOUTS, value: 1 })
   setOption(fd, { level: IPPROTO_TCP, name: TCP_USER_TIMEOUT, value: options.userTimeoutMs })
   setOption(fd, { level: IPPROTO_TCP, name: TCP_NOTSENT_LOWAT, value: options.unsentBytesMax })
@@ -158,7 +158,9 @@ export function listen(fd: number, backlog: number): void {
   checked(`listen with descriptor ${fd}`, libc().listen(fd, backlog))
 }
 
-/** Opens and binds a socket. Closes it again if the kernel rejects an option or the address. */
+/**
+ * Opens and binds a socket. If the kernel rejects an option or the address, the socket is closed.
+ */
 function openBound(type: number, address: SocketAddress & SocketOptions): number {
   const { family } = encodeIp(address.host)
   const what = `open of a socket for ${address.host}`
@@ -219,8 +221,8 @@ function addressBy(
 /**
  * Takes over a connection from Node. This function destroys the Node socket and returns a duplicate
  * descriptor, which the caller must close. The caller must also handle any data that Node has
- * already read. Throws `unavailable` if the socket is closed or no descriptor is free, and the
- * connection is lost in that case.
+ * already read. Throws `unavailable` if the socket is closed or no descriptor is free. After that
+ * error, the connection is lost.
  */
 export function takeDescriptor(socket: Socket): number {
   const fd = descriptorOf(socket)

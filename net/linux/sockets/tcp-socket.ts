@@ -1,8 +1,9 @@
 // TCP sockets and pipes in Node's event loop. This is the only file that imports node:net.
 //
 // An 'error' event without a listener terminates the process, so every socket and server gets a
-// listener when it is created. An error closes only the affected connection, whose owner sees
-// 'close' and may also listen for 'error'. A server reports its errors and keeps running.
+// listener when it is created. An error closes only the affected connection. The code that uses the
+// connection receives 'close', and may also listen for 'error'. A server reports its errors and
+// keeps running.
 
 import {
   createServer,

@@ -1,9 +1,9 @@
 // A UDP socket for bulk traffic, which sends and receives many datagrams with one system call.
 //
-// With GSO, the caller passes one buffer and a segment size, and the kernel or network card splits
-// the buffer into datagrams. With GRO, the kernel merges consecutive datagrams of a flow into one
-// buffer. A batch of 44 datagrams then costs little more than a single one. These features need
-// Linux 4.18 and 5.0; see udp(7).
+// With generic segmentation offload (GSO), the caller passes one buffer and a segment size, and the
+// kernel or network card splits the buffer into datagrams. With generic receive offload (GRO), the
+// kernel merges consecutive datagrams of a flow into one buffer. A batch of 44 datagrams then costs
+// little more than a single datagram. GSO needs Linux 4.18, and GRO needs Linux 5.0; see udp(7).
 //
 // If IPv6 is available, one socket serves both IP versions by using mapped IPv4 addresses
 // (::ffff:1.2.3.4).

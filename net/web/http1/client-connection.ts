@@ -95,8 +95,8 @@ class Http1Client implements ClientConnection, ByteStreamUser {
    */
   #headAtMs: number | undefined
   /**
-   * The time at which the client half-closed the connection. Any later output from the task updates
-   * this time.
+   * The time at which the client half-closed the connection, or the time of the task's latest
+   * output after that.
    */
   #endedAtMs: number | undefined
   #held: Buffer | undefined
@@ -294,8 +294,8 @@ class Http1Client implements ClientConnection, ByteStreamUser {
   }
 
   /**
-   * Resumes reading from the client. Buffered input is processed first. That processing is deferred
-   * until the current call from the `Exchange` has returned.
+   * Resumes reading from the client. Buffered input is processed first, but only after the current
+   * call from the `Exchange` has returned.
    */
   #resumeReading(): void {
     if (this.#held === undefined) return this.#stream.resume()

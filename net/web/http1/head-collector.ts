@@ -1,5 +1,6 @@
-// Collects the lines of a message head or of trailers up to the empty line, regardless of how the
-// input is split. Each byte is examined once, and a head that arrives in one piece is not copied.
+// Collects the lines of a message head or a trailer section, up to the empty line that ends it. The
+// input can be split at any point. Each byte is examined once, and a head that arrives in one piece
+// is not copied.
 
 import { headBytesMax } from '../message.ts'
 
@@ -46,8 +47,8 @@ export class HeadCollector {
   }
 
   /**
-   * Returns the collected text, including the empty line. Call this once after `take` has returned
-   * an offset.
+   * Returns the collected text, including the empty line that ends the head. Call this method only
+   * once, after `take` has returned an offset.
    */
   takeText(): string {
     const text = this.#text

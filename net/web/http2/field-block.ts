@@ -99,7 +99,7 @@ export function parseRequestHead(block: FieldBlock): RequestHead | Refusal {
   }
   if (!methods.has(method)) return { status: 501, text: 'this method is not supported' }
   // Only the schemes http and https are allowed. For other schemes, nghttp2 does not validate the
-  // path. An HTTP/1.1 server could read such a path as the URL of another host.
+  // path. An HTTP/1.1 server could interpret an unvalidated path as the URL of another host.
   if (block.scheme !== 'https' && block.scheme !== 'http') {
     return { status: 400, text: ':scheme must be http or https' }
   }

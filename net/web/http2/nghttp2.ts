@@ -41,8 +41,8 @@ export interface SessionUser {
   readonly onClose: (id: number, code: number) => void
   readonly bodyOf: (id: number) => BodySource | undefined
   /**
-   * Delivers frames to send, which are valid only during the call. Returning false stops `send`
-   * from producing more DATA frames.
+   * Receives the frames to send. The bytes are valid only during the call. If this function returns
+   * false, `send` produces no more DATA frames.
    */
   readonly onOutput: (bytes: Uint8Array) => boolean
 }
@@ -77,7 +77,9 @@ const ERR_TOO_MANY_CONTINUATIONS = -905
 /** nghttp2_frame_hd: size_t length, int32 stream_id, uint8 type, uint8 flags. */
 const frameIdAt = 8
 const frameTypeAt = 12
-/** nghttp2_nv: name, value, namelen, valuelen, uint8 flags. */
+/**
+ * The size of struct nghttp2_nv, whose fields are name, value, namelen, valuelen and uint8 flags.
+ */
 const pairBytes = 40
 const frameHeaderBytes = 9
 
@@ -589,8 +591,8 @@ function onRead(
 }
 
 /**
- * Queues the trailers, or a reset if they are too large. nghttp2 allows both calls inside the read
- * callback.
+ * Queues the trailers, or resets the stream if the trailers are too large. nghttp2 allows both
+ * operations inside the read callback.
  */
 function submitTrailers(id: number, trailers: Fields): void {
   const count = writePairs([], trailers)

@@ -23,8 +23,8 @@ export class OutgoingBody implements BodySource {
   }
 
   /**
-   * Like `push`, but does not copy the bytes. They are read from the caller's buffer until
-   * `keepBorrowed` copies the unsent remainder.
+   * Like `push`, but does not copy the bytes. The caller's buffer stays in use until `keepBorrowed`
+   * has copied the bytes that are still unsent.
    */
   borrow(bytes: Uint8Array): void {
     this.#borrowed = bytes

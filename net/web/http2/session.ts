@@ -27,9 +27,9 @@ import { type HeadReader, Http2Stream, type StreamOwner } from './stream.ts'
 export const streamsMax = 100
 const connectionWindowBytes = 2 ** 30
 /**
- * The maximum flow-control windows of a stream. A client can be far away, and a 4 MB window allows
- * 320 Mbit/s at a round trip of 100 ms. A smaller window is enough for tasks, because they are
- * nearby and often send faster than their clients can receive.
+ * The maximum sizes of a stream's flow-control window, for clients and for tasks. A client can be
+ * far away, and a 4 MB window allows 320 Mbit/s at a round trip of 100 ms. A smaller window is
+ * enough for tasks, because tasks are nearby and often send faster than their clients can receive.
  */
 const clientWindowBytesMax = 4 * 2 ** 20
 const taskWindowBytesMax = 2 ** 20
@@ -39,8 +39,8 @@ const taskWindowBytesMax = 2 ** 20
  */
 const grownBytesMax = 8 * 2 ** 20
 /**
- * The maximum amount of headers and acknowledgements that is buffered for a peer that keeps sending
- * but does not read. Each write counts as at least 1 kB.
+ * The maximum number of bytes of headers and acknowledgements that are buffered for a peer that
+ * keeps sending but does not read. Each write counts as at least 1 kB.
  */
 const overflowBytesMax = 2 * 2 ** 20
 const writeBytesMin = 1024
@@ -50,9 +50,9 @@ const writeBytesMin = 1024
  * but do not count toward the limit of 100 concurrent streams.
  *
  * Tokens are added every second and for each successful stream. When the bucket is empty, the
- * connection is closed gracefully, because legitimate clients cancel requests too. If the data of
- * the same socket read then causes another `failuresMax` failures, the connection is closed
- * immediately.
+ * connection is closed. The close is graceful, because legitimate clients cancel requests too.
+ * However, the connection is closed immediately if the remaining data from the same socket read
+ * causes another `failuresMax` failures.
  */
 const failuresMax = 500
 const failuresPerSecond = 50
@@ -81,7 +81,8 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   #block: FieldBlock | undefined
   #blockId = 0
   /**
-   * The time at which the wait for the connection preface, or for the rest of a field block, began.
+   * The time at which this session began to wait for the connection preface or for the rest of a
+   * field block.
    */
   #headSinceMs: number | undefined
   #grownBytes = 0
@@ -138,8 +139,8 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   retire(): void {
     if (this.#isRetired) return
     this.#isRetired = true
-    // A client gets the GOAWAY now. A task gets it only after the last stream has ended, because
-    // the GOAWAY would overtake requests that are still queued.
+    // Send GOAWAY to a client immediately. A task gets the GOAWAY only after the last stream has
+    // ended, because the GOAWAY would overtake requests that are still queued.
     if (this.isServer) this.native?.submitGoaway(this.#lastId)
     this.schedule()
   }
@@ -305,9 +306,9 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     if (code !== undefined) this.#terminate(code)
     if (this.#failuresLeft < 0) this.retire()
     if (this.native?.hasQueuedFrames() === true) {
-      // Queued frames are sent now, even if the socket is full. nghttp2 keeps a rejected stream
-      // open until its RST_STREAM or GOAWAY has been sent. While the stream is open, the proxy
-      // could mistake it for a valid request and forward it.
+      // Send the queued frames now, even if the socket is full. nghttp2 keeps a rejected stream
+      // open until the RST_STREAM or GOAWAY frame for that stream has been sent. While the stream
+      // is open, the proxy could mistake it for a valid request and forward it.
       this.#send()
       this.#closeIfDone()
     }
@@ -356,8 +357,8 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   }
 
   /**
-   * Resets each stream whose request is still unfinished although the whole response was sent at
-   * least a second ago.
+   * Resets streams on which the client has not finished its request. A stream is reset only if its
+   * whole response was sent at least a second ago.
    */
   #resetAnswered(): void {
     for (const [stream, hadLeft] of this.#answered ?? []) {
@@ -393,8 +394,8 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   }
 
   /**
-   * Cleans up after a bug and rethrows the error. The thread keeps running and will reuse the
-   * shared read buffer, so no stream may keep a reference to that buffer.
+   * Cleans up after an error that indicates a bug, and rethrows the error. The thread keeps running
+   * and will reuse the shared read buffer, so no stream may keep a reference to that buffer.
    */
   #endByFault(error: unknown): never {
     this.#terminate(errorCodes.internal)

@@ -17,8 +17,8 @@ import { OutgoingBody } from './outgoing-body.ts'
 /** The initial window size of HTTP/2 (RFC 9113, 6.9.2). */
 const firstWindowBytes = 65_535
 /**
- * Smaller writes are combined with other frames at the end of the event loop iteration. Larger
- * writes are sent immediately, without an extra copy.
+ * Writes below this size are combined with other frames at the end of the event loop iteration.
+ * Larger writes are sent immediately, without an extra copy.
  */
 const batchBytesMax = 16 * 1024
 /**
@@ -54,9 +54,9 @@ export interface StreamOwner {
   /** Marks the stream as having events to deliver. */
   readonly wake: (stream: Http2Stream) => void
   /**
-   * Calls the stream's `onRoom` when its buffered body has been sent and the connection is no
-   * longer congested. This lets all streams share a slow network. nghttp2 would otherwise send data
-   * only for the oldest stream.
+   * Calls the stream's `onRoom` when the stream's buffered body has been sent and the connection is
+   * no longer congested. This lets all streams share a slow network. nghttp2 would otherwise send
+   * data only for the oldest stream.
    */
   readonly awaitRoom: (stream: Http2Stream) => void
   /**
@@ -75,8 +75,8 @@ export interface StreamOwner {
    */
   readonly schedule: () => void
   /**
-   * Sends the pending frames. It does not deliver the events that sending causes, so `schedule`
-   * must be called afterwards.
+   * Sends the pending frames. Sending can cause events, which this function does not deliver. Call
+   * `schedule` afterwards to deliver them.
    */
   readonly flush: () => void
 }
@@ -108,8 +108,8 @@ export class Http2Stream implements ResponseSink {
   #isPeerFull = false
   #windowBytes = firstWindowBytes
   /**
-   * The number of body bytes that the receiver (`#peer`) has accepted. The count restarts when the
-   * receiver is full and when the flow-control window grows.
+   * The number of body bytes that the receiver (`#peer`) has accepted. The count is reset to 0
+   * whenever the receiver is full or the flow-control window grows.
    */
   #flowedBytes = 0
   #fieldBlockCount = 0
@@ -147,7 +147,7 @@ export class Http2Stream implements ResponseSink {
 
   head(head: ResponseHead): void {
     if (!this.#canSend()) return
-    // A final head without a body also ends the stream.
+    // A final response head (status 200 or above) also ends the stream if the response has no body.
     if (head.status >= 200 && head.length === 0) this.#endBody()
     if (this.#session.native?.submitResponse(this.id, head) === false)
       this.fail(errorCodes.internal)
@@ -212,7 +212,7 @@ export class Http2Stream implements ResponseSink {
     peer?.abort()
   }
 
-  /** Records a received head or body chunk. It is called from a callback of nghttp2. */
+  /** Records a received header block or body chunk. An nghttp2 callback calls this method. */
   onArrival(arrival: FieldBlock | Uint8Array): void {
     if (arrival instanceof FieldBlock) this.#fieldBlockCount++
     if (this.#fieldBlockCount <= fieldBlocksMax || !(arrival instanceof FieldBlock)) {
@@ -245,7 +245,9 @@ export class Http2Stream implements ResponseSink {
     this.#session.wake(this)
   }
 
-  /** Passes all recorded events to the peer. */
+  /**
+   * Passes all recorded events to the object that receives this stream's incoming message (`Peer`).
+   */
   deliver(): void {
     if (this.#fieldBlockCount > fieldBlocksMax && !this.#isAborted)
       this.fail(errorCodes.enhanceYourCalm)

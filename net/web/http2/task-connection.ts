@@ -15,8 +15,8 @@ import { Http2Session } from './session.ts'
 const methodsWithBody: readonly string[] = ['POST', 'PUT', 'PATCH']
 
 /**
- * Opens the connection. It accepts 100 requests until the task announces its own limit, and nghttp2
- * queues any excess.
+ * Opens the connection. Until the task announces its own limit, the connection accepts up to 100
+ * concurrent requests. nghttp2 queues any requests beyond the limit.
  */
 export function openHttp2Task(stream: ByteStream): TaskConnection {
   return new Http2Task(new Http2Session(stream))
@@ -75,7 +75,10 @@ function unsendable(response: TaskResponseSink): RequestSink {
   return { data, end: data, resume: () => undefined, abort: () => undefined }
 }
 
-/** Returns the pseudo-headers, and the fields that RequestHead stores separately. */
+/**
+ * Returns the pseudo-headers, followed by the headers that RequestHead stores as separate
+ * properties (content-length and te).
+ */
 function firstFieldsOf({ method, authority, target, length, takesTrailers }: RequestHead): Fields {
   const fields = [':method', method, ':scheme', 'http', ':authority', authority, ':path', target]
   if (length !== unknownLength && (length > 0 || methodsWithBody.includes(method))) {

@@ -2,7 +2,7 @@
 // delay. On SIGTERM, it shuts down gracefully: it finishes the responses in progress, closes each
 // keep-alive connection after its next response, and exits.
 //
-//   node http-backend.ts NAME DELAY_MS      prints its port once it listens
+//   node http-backend.program.ts NAME DELAY_MS      prints its port once it listens
 
 import { createServer } from 'node:http'
 import type { AddressInfo } from 'node:net'

@@ -71,10 +71,10 @@ export class RegistryHttp {
       checkTarget(connection, { first, hasForm: form !== undefined && !isSameRegistry(url, first) })
       const answer = await this.#send(connection, url, { ...request, form })
       const status = answer.statusCode ?? 0
-      // After an HTTP error, the choice of plain HTTP is forgotten, so that the next request tries
-      // TLS again. Plain HTTP may have been chosen only because of a temporary TLS failure. Almost
-      // any error status can result from that wrong choice: a TLS port responds with 400, a proxy
-      // with 5xx, and port 80 with any status.
+      // If a plain HTTP request gets an error status, forget that the registry uses plain HTTP, so
+      // that the next request tries TLS again. Plain HTTP may have been chosen only because of a
+      // temporary TLS failure. Almost any error status can result from that wrong choice: a TLS
+      // port responds with 400, a proxy with 5xx, and port 80 with any status.
       if (url.protocol === 'http:' && status >= 400 && status !== 401) this.#forgetRoots(url)
       if (!redirects.has(status)) return { answer, url }
       answer.destroy()
@@ -197,8 +197,8 @@ async function registryTrustOf(
 }
 
 /**
- * Reports whether `url` may receive the credentials of `first`. The host must be the same, and
- * HTTPS must not be downgraded to HTTP.
+ * Reports whether the credentials for `first` may also be sent to `url`. The host must be the same,
+ * and HTTPS must not be downgraded to HTTP.
  */
 export function isSameRegistry(url: URL, first: URL): boolean {
   return url.host === first.host && (url.protocol === first.protocol || url.protocol === 'https:')
@@ -206,8 +206,8 @@ export function isSameRegistry(url: URL, first: URL): boolean {
 
 /**
  * Checks that a request is allowed to go to a host. Throws `forbidden` if the host uses plain HTTP
- * but is not listed as an insecure registry, or if the host would receive another host's
- * credentials.
+ * but is not listed as an insecure registry. Also throws `forbidden` if the host would receive
+ * another host's credentials.
  */
 function checkTarget(
   { url: { protocol, host }, isInsecure }: Connection,

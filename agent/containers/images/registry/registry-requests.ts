@@ -58,8 +58,8 @@ export class RegistryRequests {
   }
 
   /**
-   * Verifies credentials with a registry. Returns an identity token, or '' if there is none. Throws
-   * the same errors as `get`.
+   * Verifies credentials with a registry. Returns an identity token, or an empty string if there is
+   * none. Throws the same errors as `get`.
    */
   async logIn(domain: string, access: Access): Promise<string> {
     const { answer, url } = await this.get({ domain, path: '' }, '', access)
@@ -72,8 +72,8 @@ export class RegistryRequests {
   }
 
   /**
-   * Returns a mirror's response, or undefined if the mirror lacks the image. On failure, suspends
-   * the mirror and returns the reason.
+   * Returns a mirror's response, or undefined if the mirror lacks the image. If the request fails,
+   * suspends the use of the mirror and returns the reason for the failure.
    */
   async #askMirror(
     mirror: URL,
@@ -87,8 +87,8 @@ export class RegistryRequests {
       if (!(error instanceof CodedError)) throw error
       if (error.code === 'not-found') return undefined
       if (request.isHead === true && error.detail['status'] !== undefined) {
-        // Some mirrors do not support HEAD. A GET returns the same headers and shows whether the
-        // mirror really fails.
+        // Some mirrors do not support HEAD. A GET request returns the same headers, and shows
+        // whether the mirror is really broken.
         const whole = { ...request, isHead: false }
         const found = await this.#askMirror(mirror, { from, path, request: whole })
         if (typeof found === 'object') found.answer.destroy()
@@ -123,8 +123,8 @@ export class RegistryRequests {
       } finally {
         answer.destroy()
       }
-      // Limit the number of hosts that send an authentication challenge. Each host after the first
-      // was reached through a redirect, so the limit on redirects is used.
+      // Limit the number of hosts that send an authentication challenge. The limit on redirects is
+      // used for this, because each host after the first was reached through a redirect.
       if (answered.size > redirectsMax) throw tooManyRedirects(first)
       answered.add(url.origin)
       place = url

@@ -1,6 +1,6 @@
-// Responds to registry challenges with the user's credentials, or with a token from the service
-// that the challenge names. Tokens are cached until they expire. An authorization is sent only to
-// the host that requested it.
+// Responds to a registry's authentication challenges. The response contains either the user's
+// credentials or a token from the service that the challenge names. Tokens are cached until they
+// expire. An Authorization header is sent only to the host that requested it.
 
 import type { IncomingMessage } from 'node:http'
 import { CodedError } from '../../../../core/base/error.ts'
@@ -20,7 +20,7 @@ export interface Access {
 interface Authorization {
   readonly header: string
   readonly untilMs: number
-  /** A token that can be stored instead of the password, or '' if there is none. */
+  /** A token that can be stored instead of the password, or an empty string if there is none. */
   readonly identityToken?: string
 }
 
@@ -29,7 +29,9 @@ interface Authorization {
  * unused credentials from memory.
  */
 const basicMs = 3_600_000
-/** The lifetime of a token that has no `expires_in`, as the registry API specifies. */
+/**
+ * The default lifetime of a token that has no `expires_in`. The registry API specifies this value.
+ */
 const tokenSeconds = 60
 
 export class RegistryTokens {
@@ -57,8 +59,9 @@ export class RegistryTokens {
   }
 
   /**
-   * Obtains an authorization for a challenge and caches it for `find`. Returns false if none can be
-   * obtained. Throws `unavailable`, `forbidden`, or the error from the token service.
+   * Obtains an authorization for a challenge, and caches the authorization for `find`. Returns
+   * false if no authorization can be obtained. Throws `unavailable`, `forbidden`, or the error from
+   * the token service.
    */
   async fetch(
     from: Repository,

@@ -58,16 +58,16 @@ export interface TarHandler {
   /** Receives content of the current entry. The bytes are valid only during the call. */
   readonly content: (bytes: Uint8Array) => void
   /**
-   * Receives all other bytes of the archive, such as headers and padding. The bytes are valid only
-   * during the call.
+   * Receives the bytes of the archive that are not file content, such as headers and padding. The
+   * bytes are valid only during the call.
    */
   readonly rest?: (bytes: Uint8Array) => void
 }
 
 const blockBytes = 512
 /**
- * The size limit for the extended headers of one member. The kernel limits each attribute to 64
- * KiB.
+ * The size limit for the extended headers of one archive entry. The kernel limits each attribute to
+ * 64 KiB.
  */
 const additionBytesMax = 1024 * 1024
 const mtimeMax = 2 ** 63 / 1e9
@@ -95,7 +95,7 @@ export class TarReader {
   #contentLeft = 0
   #paddingLeft = 0
   #addition: { type: string; parts: Buffer[] } | undefined
-  /** The values that extended headers have set for the next member. */
+  /** The values that extended headers have set for the next archive entry. */
   #pax = new Map<string, Buffer>()
   /** The total size of the extended headers for the next member. */
   #additionBytes = 0
@@ -105,8 +105,8 @@ export class TarReader {
    */
   #sparsePairs: string[] = []
   /**
-   * An archive member that is a sparse file, while the rest of its list of data segments is read
-   * from the next block.
+   * The current archive member, if it is a sparse file whose list of data segments continues in the
+   * next block.
    */
   #mapped: { readonly entry: TarEntry; readonly map: SparseReader } | undefined
   #isEnded = false
@@ -131,8 +131,8 @@ export class TarReader {
         this.#handler.rest?.(part)
       } else if (this.#isEnded) {
         // Bytes after the end marker are padding, and `take` must consume them even if there is no
-        // `rest` handler. `take` is therefore called separately. As an argument of `rest?.()`, it
-        // would not be evaluated without a handler.
+        // `rest` handler. `take` is therefore called in a separate statement, because `rest?.()`
+        // does not evaluate its arguments if `rest` is undefined.
         const padding = take(bytes.length)
         this.#handler.rest?.(padding)
       } else {
@@ -335,7 +335,7 @@ function readNumber(block: Buffer, at: number, length: number): number {
     if (!/^[0-7]*$/.test(digits)) throw notTar(`${JSON.stringify(digits)} is not an octal number`)
     return digits === '' ? 0 : Number.parseInt(digits, 8)
   }
-  // Negative numbers occur only as times before 1970, which are treated as 0.
+  // A negative number can only be a time before 1970. Such a time is treated as 0.
   if ((first & 0x40) !== 0) return 0
   let value = first & 0x3f
   for (const byte of block.subarray(at + 1, at + length)) value = value * 256 + byte

@@ -31,7 +31,7 @@ export interface SparseReader {
   readonly take: (block: Buffer) => SparseMap | undefined
 }
 
-/** The limit on data segments in one file. Real files have a few thousand. */
+/** The maximum number of data segments in one file. Real files have a few thousand segments. */
 const partsMax = 1_000_000
 /** The number of decimal digits in the largest 64-bit number. */
 const digitsMax = 20
@@ -65,9 +65,9 @@ export function readOldMap(
 }
 
 /**
- * Returns the sparse file map from an archive member's pax records. If the map is stored in the
- * member's content, returns a reader for it instead. Returns undefined if the member is not sparse.
- * `pairs` contains the offsets and sizes from the records of sparse format 0.0.
+ * Returns the sparse file map from the pax records of an archive member. If the map is stored in
+ * the member's content, returns a reader for the map instead. Returns undefined if the member is
+ * not sparse. `pairs` contains the offsets and sizes from the records of sparse format 0.0.
  */
 export function readPaxMap(
   text: (key: string) => string | undefined,

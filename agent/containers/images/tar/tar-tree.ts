@@ -18,8 +18,8 @@ import { type TarHead, tarHeader } from './tar-writer.ts'
 
 const chunkBytes = 256 * 1024
 /**
- * The f_type values (see statfs(2) and linux/magic.h) of the kernel's virtual file systems. Their
- * files report no size, and reading some of them has side effects.
+ * The f_type values (see statfs(2) and linux/magic.h) of the kernel's virtual file systems. Files
+ * on these file systems report no size, and reading some of these files has side effects.
  */
 const virtualFileSystems = {
   proc: 0x9fa0,

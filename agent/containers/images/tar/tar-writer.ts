@@ -73,7 +73,8 @@ function headerBlock(typeFlag: string, head: Omit<TarHead, 'type'>): Buffer {
 }
 
 /**
- * Writes a number in octal. If it does not fit, it is written in base 256 with the first bit set.
+ * Writes a number in octal. If the octal digits do not fit into the field, the number is written in
+ * base 256 with the first bit set.
  */
 function writeNumber(
   block: Buffer,

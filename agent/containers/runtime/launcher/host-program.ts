@@ -69,22 +69,22 @@ const MS_SLAVE = 1 << 19
 const nullDevice = (1 << 8) | 3
 
 /**
- * Fixed file descriptor numbers. They refer to the tmpfs in which mount sources are collected, the
- * container's /dev, and the mount source that is being opened.
+ * Fixed file descriptor numbers. `gathered` is the tmpfs in which mount sources are collected.
+ * `dev` is the container's /dev. `fetched` is the mount source that is being opened.
  */
 const [gathered, dev, fetched] = [202, 203, 204]
 const gatheredName = '.mounts'
 const gatheredPath = `/proc/self/fd/${dev}/${gatheredName}`
 
 /**
- * The path of a private null device, which is mounted over files to hide them from the container.
- * The container has no way to replace this device.
+ * The path of a private null device. The device is mounted over files that must be hidden from the
+ * container. The container has no way to replace this device.
  */
 export const emptyFile = `/proc/self/fd/${gathered}/null`
 
 /**
- * Returns the path of a mount source in the temporary tmpfs in which the launcher collects all
- * mount sources.
+ * Returns the path of a mount source inside the temporary tmpfs. The launcher collects all mount
+ * sources in that tmpfs.
  */
 export function sourcePath(index: number): string {
   return `/proc/self/fd/${gathered}/${index}`
@@ -193,8 +193,8 @@ function gather(program: ProgramBuilder, plan: HostSource, index: number): void 
   openHost(program, source, { flags: O_PATH, to: fd, what })
   hold(program, fd, fetched)
   if (beneath !== undefined) {
-    // The kernel must keep this path lookup inside the volume, because another container that
-    // shares the volume could change symbolic links in it at the same time.
+    // The kernel must keep this path lookup inside the volume. Another container that shares the
+    // volume could change the volume's symbolic links during the lookup.
     const options = { to: fd, from: fetched, resolve: resolutions.beneath }
     openInside(program, beneath, { ...options, what: `volume subpath ${beneath}` })
     hold(program, fd, fetched)

@@ -59,9 +59,9 @@ const procType = 0x9fa0
 const statfsBytes = 120
 const pathBytesMax = 4096
 /**
- * A 32-bit word whose last byte is "/". It is used to test the first character of the path that
- * getcwd returns. That character is "/" only if the working directory is inside the container's
- * root.
+ * A 32-bit word whose last byte is "/". This word is used to test the first character of the path
+ * that getcwd returns. The path starts with "/" only if the working directory is inside the
+ * container's root.
  */
 const slashWord = 0x2f00_0000
 
@@ -220,8 +220,9 @@ export function bindInside(program: ProgramBuilder, path: string, plan: BindOpti
 }
 
 /**
- * Rejects a mount target that resolves to the root or into /proc. A mount in /proc could forge
- * kernel information, which the runtime and programs started later rely on.
+ * Rejects a mount target that resolves to the root directory or to a path in /proc. A mount in
+ * /proc could forge kernel information. The runtime relies on that information, and so do programs
+ * that are started later.
  */
 function checkTarget(program: ProgramBuilder, path: string): void {
   const [inProc, isRoot, fine] = [program.label(), program.label(), program.label()]

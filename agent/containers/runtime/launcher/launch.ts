@@ -64,8 +64,9 @@ export interface LaunchPlan {
 }
 
 /**
- * The launcher receives file descriptors for the network namespace, standard input and the FIFO
- * that notifies the agent. It keeps any further descriptors open, but does not use them.
+ * The launcher receives three file descriptors: the network namespace, standard input, and the FIFO
+ * that notifies the agent. If the launcher receives more descriptors, it keeps them open but does
+ * not use them.
  */
 export const networkDescriptor = 3
 export const inputDescriptor = 4
@@ -85,12 +86,18 @@ const TIOCSPTLCK = 0x4004_5431
 const TIOCGPTPEER = 0x5441
 const TIOCSCTTY = 0x540e
 const MSG_CMSG_CLOEXEC = 0x4000_0000
-/** The size of a failure report, which contains an instruction address and its result. */
+/**
+ * The size of a failure report, which contains the address and the result of the failed
+ * instruction.
+ */
 const faultBytes = 16
 /** The maximum number of file descriptors that can be passed to a launcher. */
 const givenMax = 64
 
-/** Builds the launcher of a container. `given` is the number of descriptors that it receives. */
+/**
+ * Builds the launcher of a container. `given` is the number of file descriptors that the launcher
+ * receives.
+ */
 export function launchProgram(plan: LaunchPlan, given: number): Program {
   const program = new ProgramBuilder(plan.processor)
   const { isTty, input, log } = plan
@@ -121,7 +128,7 @@ export function launchProgram(plan: LaunchPlan, given: number): Program {
   if (plan.network === 'own') program.call('close', [networkDescriptor])
   const [runs, failed] = [program.label(), program.label()]
   // If the child's execve succeeds, the socket closes and the read returns 0. On failure, the child
-  // sends the address of the failed instruction and its result.
+  // sends the address and the result of the failed instruction.
   const fault = status.failedInstruction.address
   if (isTty) receiveTerminal(program, { sync: sync.one, terminal: status.terminal, fault, failed })
   program.call('read', [sync.one, fault, faultBytes], { onZero: runs })
@@ -182,8 +189,8 @@ function reportPhase(
 }
 
 /**
- * Detaches the process from the agent with a fork and a new session, and closes the agent's other
- * descriptors.
+ * Detaches the process from the agent with a fork and a new session. Also closes the unneeded
+ * descriptors that were inherited from the agent.
  */
 export function detachFromAgent(program: ProgramBuilder, given: number): void {
   const alone = program.label()
@@ -275,11 +282,11 @@ export function setProfile(program: ProgramBuilder, { profile }: ProcessPlan): v
 }
 
 /**
- * Switches the container's init process to its AppArmor profile. The switch is immediate, because
- * init never calls execve. Init needs the profile, because processes can signal each other only
- * within one profile. This step must come after the mounts, because the profile forbids mounting.
- * The path in /proc that sets the profile can be trusted, because users cannot mount anything in
- * /proc.
+ * Switches the container's init process to the container's AppArmor profile. The switch takes
+ * effect immediately instead of at the next execve, because init never calls execve. Init needs the
+ * profile, because only processes with the same profile can signal each other. This step must come
+ * after the mounts, because the profile forbids mounting. The profile is set through a path in
+ * /proc. That path can be trusted, because users cannot mount anything in /proc.
  */
 function takeProfile(program: ProgramBuilder, { profile }: ProcessPlan): void {
   if (profile === undefined) return
@@ -352,7 +359,10 @@ export function openPty(program: ProgramBuilder, master: ProgramValue): ProgramV
   return slave
 }
 
-/** Makes the slave the session's controlling terminal and connects the standard streams to it. */
+/**
+ * Makes the slave side of the pseudo-terminal the session's controlling terminal, and connects the
+ * standard streams to that terminal.
+ */
 export function useTerminal(program: ProgramBuilder, slave: ProgramValue): void {
   program.call('ioctl', [slave, TIOCSCTTY, 0])
   for (const fd of [0, 1, 2]) program.call('dup3', [slave, fd, 0])

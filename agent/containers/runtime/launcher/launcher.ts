@@ -40,7 +40,7 @@ export function openNotifyFifo(
 /**
  * Opens the FIFO through which a running launcher notifies the agent. Returns undefined if the
  * launcher has exited. A write end of the FIFO is kept open until the reader is ready, so that no
- * notification is lost. System errors that do not prove that the launcher has exited are thrown.
+ * notification is lost. A system error is thrown, unless it proves that the launcher has exited.
  */
 export function findNotifyFifo(
   directory: string,
@@ -73,8 +73,9 @@ export function killLauncher(directory: string): boolean {
 }
 
 /**
- * Reports whether the process has this working directory, which identifies it as the container's
- * launcher. The process ID alone is not enough, because it may have been reused.
+ * Reports whether `directory` is the working directory of the process. If so, the process is the
+ * container's launcher. The process ID alone cannot identify the launcher, because the ID may have
+ * been reused.
  */
 function isIn(pid: number, directory: string): boolean {
   try {

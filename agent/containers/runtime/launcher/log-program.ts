@@ -78,9 +78,9 @@ export function writeLog(
     const [next, end, cut, whole] = labels(program)
     const found = program.variable()
     program.load4(waiting + index * 8 + 4, { to: found })
-    // The loaded word holds the `events` and `revents` fields of the pollfd. If the word equals
-    // POLLIN, `revents` is empty, so no data has arrived. A word of 0 marks a stream that has been
-    // closed.
+    // The loaded 32-bit word holds the `events` and `revents` fields of the pollfd. If the word
+    // equals POLLIN, `revents` is 0, which means that no data has arrived. If the whole word is 0,
+    // the stream has been closed.
     program.subtract(found, POLLIN, { onZero: next, onError: next })
     const { length } = record
     program.call('read', [source, buffer, readBytes], { to: length, onError: end, onZero: end })

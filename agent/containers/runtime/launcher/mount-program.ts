@@ -108,7 +108,10 @@ const deviceLinks = {
   ptmx: 'pts/ptmx',
 } as const
 
-/** Builds the container's root and switches to it. `insideDev` adds instructions that need /dev. */
+/**
+ * Builds the container's root file system and switches to it. The callback `insideDev` adds the
+ * instructions that need /dev.
+ */
 export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: () => void): void {
   const { directory, mounts, isPrivileged } = plan
   program.call('umask', [0])

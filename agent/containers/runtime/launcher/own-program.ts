@@ -1,7 +1,7 @@
 // Emits launcher instructions for a container's newly mounted /proc, /dev and /sys. No other
 // process has had access to these file systems yet. They therefore contain no untrusted symbolic
-// links, and their paths need no special checks. Once a mount that the user requested is in place,
-// inside-program.ts must be used instead.
+// links, and their paths need no special checks. As soon as any user-requested mount is attached,
+// inside-program.ts must be used instead of this file.
 
 import { posix } from 'node:path'
 import {

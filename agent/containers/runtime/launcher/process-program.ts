@@ -72,8 +72,8 @@ const descriptorsMax = 1_024
 const defaultPath = '/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
 /**
- * The signals that Node or the launcher ignores. Their handlers are reset before a container's
- * program starts, because programs expect the default handlers.
+ * The signals that Node or the launcher ignores. These signals are reset to their default handlers
+ * before a container's program starts, because programs expect the defaults.
  */
 export const ignoredSignals = [1, 2, 3, 13, 15, 25, 32, 33] as const
 

@@ -1,6 +1,6 @@
-// Reserves the host ports that containers publish. Each port is bound by an idle socket, so that no
-// other program can take it. The firewall rules in network-rules.ts forward its traffic to the
-// container.
+// Reserves the host ports that containers publish. An idle socket is bound to each port, so that no
+// other program can take the port. The firewall rules in network-rules.ts forward the port's
+// traffic to the container.
 
 import { CodedError } from '../../../../core/base/error.ts'
 import { openTcpListener, openUdpSocket } from '../../../../net/linux/sockets/socket.ts'

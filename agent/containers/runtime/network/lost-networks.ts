@@ -1,5 +1,6 @@
-// Rebuilds the runtime's list of networks after its file was lost, using the addresses of the
-// stored containers. Overlay networks are skipped, because the managers send them again.
+// Rebuilds the runtime's list of networks if the file with that list was lost. The networks are
+// derived from the addresses of the stored containers. Overlay networks are skipped, because the
+// managers send them again.
 
 import {
   containsIp,
@@ -17,7 +18,10 @@ import { defaultNetworkOn, type RuntimeNetwork } from './network.ts'
 /** The network settings with which a container was created. */
 export interface NetworkUser {
   readonly config: Pick<ResolvedConfig, 'endpoints' | 'createdAtMs'>
-  /** The name of the container's first network at creation, or '' if it is unknown. */
+  /**
+   * The name of the first network that the container had when it was created, or an empty string if
+   * the name is unknown.
+   */
   readonly network: string
 }
 

@@ -1,5 +1,6 @@
-// Keeps the runtime's list of networks in memory and in one file. After a restart, the file tells
-// the agent the subnet of the default network and which overlays the runtime has set up.
+// Keeps the runtime's list of networks in memory and in one file. After a restart, the agent reads
+// two things from the file: the subnet of the default network, and the overlay networks that the
+// runtime has set up.
 
 import type { NetworkId } from '../../../../core/base/id.ts'
 import type { DurableFiles } from '../../../storage/durable-files.ts'
@@ -44,8 +45,8 @@ export class NetworkList {
 
   /**
    * Rebuilds networks that are missing from the saved list, using the containers found at startup.
-   * The default network can be missing even if the file is intact. That network is saved in the
-   * background, and the write may not have finished.
+   * The default network can be missing even if the file is intact, because it is saved in the
+   * background and the write may not have finished.
    */
   rebuildLost(containers: readonly NetworkUser[]): void {
     const lost = networksOf(containers).filter(({ id }) => {

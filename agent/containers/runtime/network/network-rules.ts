@@ -58,8 +58,8 @@ const internal: NftSet = { ...both, set: 'internal', key: ['interface'] }
 const within: NftSet = { ...both, set: 'within', key: ['interface', 'interface'] }
 
 /**
- * Returns two nftables sets for the masqueraded subnets of one prefix length. `subnets` holds their
- * network addresses, and `homes` pairs each address with its bridge.
+ * Returns two nftables sets for the masqueraded subnets of one prefix length. `subnets` holds the
+ * network address of each subnet, and `homes` pairs each address with the subnet's bridge.
  */
 function subnetSets(prefix: number): { readonly subnets: NftSet; readonly homes: NftSet } {
   return {
@@ -166,7 +166,7 @@ function networkElements(
   })
 }
 
-/** Returns the subnets of a network that are masqueraded. */
+/** Returns the network's masqueraded subnets. */
 const masqueradedOf = memoized((network: RuntimeNetwork) =>
   (network.isInternal ? [] : subnetsOf(network))
     .flatMap((subnet) => parseCidr(subnet) ?? [])
@@ -219,7 +219,8 @@ const toPublished: readonly NftExpression[] = [
 ]
 
 /**
- * Looks up the container's address and port by destination address, protocol and destination port.
+ * Finds the container's address and port in a map. The lookup key is the packet's destination
+ * address, protocol and destination port.
  */
 const toPublishedOnAddress: readonly NftExpression[] = [
   loadAddress({ version: 4, which: 'destination', to: 0 }),

@@ -77,7 +77,7 @@ export function createBridgeNetwork(network: RuntimeNetwork): boolean {
   }
   if (isInternal) return isChanged
   // This setting makes published ports reachable at 127.0.0.1. The firewall rules prevent
-  // containers from reaching that address.
+  // containers from reaching the host's 127.0.0.1.
   return setSysctl(`net/ipv4/conf/${bridge}/route_localnet`, '1') || isChanged
 }
 
@@ -87,8 +87,8 @@ function isOverlay({ id, local }: RuntimeNetwork): boolean {
 
 /**
  * Returns a network's MTU. Unless the MTU was set explicitly, it is capped at the MTU of the host's
- * default route. If the MTU were larger, a remote server could send packets that are too large for
- * that route. The server might never learn that those packets were dropped.
+ * default route. With a larger MTU, a remote server could send packets that are too large for that
+ * route, and might never learn that they were dropped.
  */
 export function mtuOf(network: RuntimeNetwork, netlink: Netlink): number {
   const isAsked = isOverlay(network) || network.local?.options[mtuOption] !== undefined

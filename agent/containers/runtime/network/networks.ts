@@ -115,8 +115,9 @@ export class Networks {
   }
 
   /**
-   * Sets up a node-local network, or an overlay whose bridge exists, unless it is already set up.
-   * Resolves when the network is on disk. A failure leaves nothing behind.
+   * Sets up a network, unless it is already set up. The network is either node-local, or an overlay
+   * whose bridge already exists. Resolves when the network has been saved to disk. A failure leaves
+   * nothing behind.
    */
   async ensure(network: RuntimeNetwork): Promise<void> {
     const before = this.find(network.id)
@@ -188,8 +189,8 @@ export class Networks {
   }
 
   /**
-   * Sets up a network and saves it in the background. If that write is lost, the network can be
-   * rebuilt from its containers.
+   * Sets up a network, and then saves it to disk in the background. If the write is lost, the
+   * network can be rebuilt from its containers.
    */
   #setUpAndSaveSoon(network: RuntimeNetwork): void {
     if (this.#configured.has(network.id)) return
@@ -199,8 +200,8 @@ export class Networks {
   }
 
   /**
-   * Creates a container's network namespace and publishes its ports. Throws `conflict` for a port in
-   * use, or a kernel error. A failure leaves nothing behind.
+   * Creates a container's network namespace and publishes the container's ports. Throws `conflict`
+   * if a port is in use, and passes on any kernel error. A failure leaves nothing behind.
    */
   open(config: ResolvedConfig): OpenedNetwork {
     const resolvConf = this.#resolvConfOf(config)
@@ -251,8 +252,8 @@ export class Networks {
   }
 
   /**
-   * Prepares another network for a container, and connects the container immediately if it is
-   * running. Throws `not-found` or a kernel error.
+   * Prepares a container's connection to an additional network. If the container is running, it is
+   * connected immediately. Throws `not-found` or a kernel error.
    */
   connect(config: ResolvedConfig, endpoint: ContainerEndpoint, pid: number): void {
     const place = this.#endpointOf(endpoint)
@@ -314,7 +315,8 @@ export class Networks {
   }
 
   /**
-   * Replaces `host-gateway` in /etc/hosts lines with this host's address on the default network.
+   * Replaces `host-gateway` in the lines for /etc/hosts. The replacement is this host's address on
+   * the default network.
    */
   hostLines(lines: readonly string[]): readonly string[] {
     const address = (): string => this.#own().subnets[0]?.gateway ?? ''
@@ -333,8 +335,8 @@ export class Networks {
       const isWhole = before !== undefined && ruleCount() >= this.#ruleCount
       if (!isWhole || !changeNetworks(before, networks)) this.#written = undefined
     } catch (error) {
-      // Updating the nftables sets failed because another program has modified them, so all rules
-      // are rewritten.
+      // Another program has modified the nftables sets, so the update of the sets has failed.
+      // Rewrite all rules instead.
       if (!(error instanceof CodedError)) throw error
       this.#written = undefined
     }
@@ -361,9 +363,9 @@ export class Networks {
   }
 
   /**
-   * Builds a container's resolv.conf. On an overlay network, the file names the gateway address as
-   * the DNS server. The agent answers queries at that address until it has started to serve DNS
-   * inside the container.
+   * Builds a container's resolv.conf. On an overlay network, the file lists the gateway address as
+   * the DNS server. The agent answers queries at that address until the agent's DNS server inside
+   * the container has started.
    */
   #resolvConfOf({ dns, endpoints, network }: ResolvedConfig): string {
     const gateways = endpoints.flatMap(({ networkId }) => {

@@ -2,9 +2,9 @@
 // container would get the profile that the host defines for the program's path. For example,
 // mosquitto would get the host's mosquitto profile and be unable to read its own files.
 //
-// Like Docker's profile, this profile allows everything except mounting, and writing to the parts
-// of /proc and /sys that belong to the host. The kernel keeps the profile until a reboot or until
-// the profile is unloaded.
+// Like Docker's profile, this profile denies only two things: mounting, and writing to the parts of
+// /proc and /sys that belong to the host. The kernel keeps the profile until a reboot or until the
+// profile is unloaded.
 //
 // See apparmor.d(5), apparmor_parser(8) and linux/security/apparmor.
 
@@ -26,8 +26,8 @@ export interface AppArmor {
    * Returns the AppArmor profile for a container's process, or undefined if there is none. Throws
    * `failed-precondition` if a named profile is requested on a host without AppArmor. For a running
    * container, `processFd` is the /proc directory of its main process. If an older agent started
-   * the main process without a profile, exec processes get no profile either, so that they can send
-   * signals to it.
+   * the main process without a profile, exec processes get no profile either. This allows them to
+   * send signals to the main process.
    */
   readonly profileOf: (config: AppArmorSettings, processFd?: number) => ProcessProfile | undefined
   /**

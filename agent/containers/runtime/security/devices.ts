@@ -66,7 +66,9 @@ export function givenDevices(given: readonly ContainerDevice[]): {
   return { nodes: all.map(({ node }) => node), rules }
 }
 
-/** Returns the device at a path, or all devices in it if the path is a directory. */
+/**
+ * Returns the device at a path. If the path is a directory, returns all devices in that directory.
+ */
 function nodesAt(source: string, target: string): readonly DeviceNode[] {
   const isDirectory = statSync(source, { throwIfNoEntry: false })?.isDirectory() === true
   if (!isDirectory) return [nodeOf(source, target)]

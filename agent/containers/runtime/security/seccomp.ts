@@ -88,10 +88,10 @@ const closed = `
 const namespaceFlags = 0x7e02_0000n
 /**
  * The denied socket families: obsolete protocols, the kernel's crypto API (AF_ALG) and connections
- * to the hypervisor (AF_VSOCK). On 32-bit x86, socketcall can bypass this check. It passes the
- * family through a pointer, which a seccomp filter cannot follow. As in Docker, socketcall stays
- * allowed because the C library needs it (moby/profiles, pull request 23). To close that gap,
- * AppArmor and SELinux also deny AF_ALG and AF_VSOCK.
+ * to the hypervisor (AF_VSOCK). On 32-bit x86, socketcall can bypass this check, because socketcall
+ * passes the family through a pointer, which a seccomp filter cannot follow. As in Docker,
+ * socketcall stays allowed because the C library needs it (moby/profiles, pull request 23). To
+ * prevent this bypass, AppArmor and SELinux also deny AF_ALG and AF_VSOCK.
  */
 const closedFamilies = [12n, 19n, 20n, 23n, 25n, 34n, 37n, 38n, 40n]
 /** AF_MCTP is the highest known socket family. */
@@ -230,8 +230,8 @@ export function profileFilter(
 }
 
 /**
- * Reports whether an `excludes` clause matches any of the container's capabilities or its
- * architecture.
+ * Reports whether an `excludes` clause matches the container's architecture or any of the
+ * container's capabilities.
  */
 function hasAny(
   value: unknown,
@@ -358,8 +358,8 @@ function compile(
 }
 
 /**
- * A range of system call numbers that the same BPF instructions handle. It extends from `first` to
- * the start of the next range.
+ * A range of system call numbers that are all handled by the same BPF instructions. The range
+ * extends from `first` to the start of the next range.
  */
 interface Range {
   readonly first: number

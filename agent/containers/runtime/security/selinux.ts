@@ -32,8 +32,8 @@ export interface Selinux {
    */
   readonly contextOf: (config: SelinuxSettings, processFd?: number) => string | undefined
   /**
-   * Returns the reason why containers are unconfined although the host has SELinux, or undefined if
-   * there is no problem.
+   * Returns the reason why containers are not confined on a host that has SELinux. Returns
+   * undefined if there is no such problem.
    */
   readonly lack: (containers: readonly SelinuxContainer[]) => string | undefined
 }
@@ -62,8 +62,8 @@ export interface PolicyHost {
 /** semodule names a module after its file. */
 const moduleFile = `${moduleName}.cil`
 /**
- * The maximum time that container starts wait for the SELinux module to be installed. It is
- * measured from the agent's startup.
+ * How long the start of containers may be delayed while the SELinux module is being installed. The
+ * time is measured from the agent's startup.
  */
 const holdMsMax = 20_000
 const semoduleMsMax = 30 * 60_000
@@ -141,8 +141,8 @@ export function openSelinux(
 }
 
 /**
- * Returns a message about running containers that were started before the module was installed, if
- * there are any.
+ * Returns a message about the running containers that were started before Skep's SELinux policy
+ * module was installed, if there are any.
  */
 function describeEarlier(
   containers: readonly SelinuxContainer[],
@@ -159,8 +159,8 @@ function describeEarlier(
 }
 
 /**
- * Removes the module after the runtime's containers have exited. Prints a message if the module
- * must stay.
+ * Removes the SELinux module after the runtime's containers have exited. Prints a message if the
+ * module must remain installed.
  */
 export async function removeSelinuxModule(
   { directory, clock, say }: SelinuxOptions & { readonly say: (line: string) => void },
@@ -169,8 +169,8 @@ export async function removeSelinuxModule(
   const { procDirectory } = host
   const isLoaded =
     host.isOn && host.isValid(withType(readContext(`${procDirectory}/self`), containerType))
-  // If the module file exists but the module is not loaded, an installation was attempted. The
-  // semodule process of the agent that just exited may still be running.
+  // If the module file exists but the module is not loaded, the agent has tried to install the
+  // module. That agent has just exited, but its semodule process may still be running.
   const wasTried = existsSync(join(directory, moduleFile)) && host.findSemodule() !== undefined
   if (!isLoaded && !wasTried) return
   const stays = (why: string): void =>
@@ -252,9 +252,9 @@ function passed(clock: Pick<Clock, 'after'>, ms: number): Promise<void> {
 }
 
 /**
- * Reports whether a container is exempt from SELinux confinement. This includes containers that
- * have the capability to mount or to load kernel modules. Docker and older agents allow these
- * operations, but Skep's SELinux domain would forbid them.
+ * Reports whether a container is exempt from SELinux confinement. The exempt containers include
+ * those that have the capability to mount file systems or to load kernel modules. Docker and older
+ * agents allow these operations, but Skep's SELinux domain would forbid them.
  */
 function isExempt({ capabilityAdd, isPrivileged, isLabelDisabled }: SelinuxSettings): boolean {
   const isTrusted = capabilityAdd.some((name) => /^(CAP_)?(ALL|SYS_ADMIN|SYS_MODULE)$/i.test(name))

@@ -10,7 +10,9 @@ export interface ContainerUser {
   readonly home: string
 }
 
-/** The contents of /etc/passwd and /etc/group. A missing file is ''. */
+/**
+ * The contents of /etc/passwd and /etc/group. If a file is missing, its field is an empty string.
+ */
 export interface UserLists {
   readonly passwd: string
   readonly group: string
