@@ -407,8 +407,6 @@ export type RaftEvent =
   /**
    * Reports that the caller has stored a snapshot with the metadata from
    * `raft.snapshotHead(index)`.
-   */
-  /**
    * If `entriesKept` is set, compaction keeps more entries than usual, so that lagging followers
    * can still receive them.
    */
