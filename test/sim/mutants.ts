@@ -114,7 +114,7 @@ export const mutants: readonly Mutant[] = [
     edits: [
       at(
         'election',
-        "promise(state, from, { type: 'voteReply', isGranted: true })",
+        "sendWhenDurable(state, from, { type: 'voteReply', isGranted: true })",
         "send(state, from, { type: 'voteReply', isGranted: true })",
       ),
     ],
@@ -144,7 +144,7 @@ export const mutants: readonly Mutant[] = [
         '  state.out.selfVoteTerm = state.term\n',
         '  state.out.selfVoteTerm = state.term\n  state.votes.set(state.id, true)\n',
       ),
-      at('election', 'promise(state, member.id, ask)', 'send(state, member.id, ask)'),
+      at('election', 'sendWhenDurable(state, member.id, ask)', 'send(state, member.id, ask)'),
     ],
   },
   {
@@ -206,7 +206,7 @@ export const mutants: readonly Mutant[] = [
     edits: [
       at(
         'follower',
-        "promise(state, from, { type: 'appendReply', match: last })",
+        "sendWhenDurable(state, from, { type: 'appendReply', match: last })",
         "send(state, from, { type: 'appendReply', match: last })",
       ),
     ],
@@ -267,8 +267,8 @@ export const mutants: readonly Mutant[] = [
     edits: [
       at(
         'follower',
-        "promise(state, from, { type: 'appendReply', match: last })",
-        "promise(state, from, { type: 'appendReply', match: lastIndex(state.log) })",
+        "sendWhenDurable(state, from, { type: 'appendReply', match: last })",
+        "sendWhenDurable(state, from, { type: 'appendReply', match: lastIndex(state.log) })",
       ),
       at(
         'leader',
@@ -659,12 +659,12 @@ export const mutants: readonly Mutant[] = [
     edits: [
       at(
         'identity',
-        '  if (last !== undefined && isSameStart(last, incarnation)) return true\n',
+        '  if (last !== undefined && isSameIncarnation(last, incarnation)) return true\n',
         '  if (last !== undefined) return true\n',
       ),
       at(
         'state',
-        "if (isOld && !isSameStart(incarnation, state.incarnation)) stop(state, { type: 'outdated' })",
+        "if (isOld && !isSameIncarnation(incarnation, state.incarnation))\n        stop(state, { type: 'outdated' })",
         'if (isOld && state.now < 0) return',
       ),
       at('election', '  return lastIndex(state.log) > 0\n', '  return lastIndex(state.log) >= 0\n'),

@@ -1,0 +1,18 @@
+// The mutants are edits of source text, so a rename or a reformatting can invalidate them. This test
+// detects that without the long run of `make mutants`.
+
+import { readFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { mutants } from '../../sim/mutants.ts'
+
+const root = join(import.meta.dirname, '../../..')
+
+t.test('the text that each mutant replaces occurs exactly once in its file', async (t) => {
+  const outdated = mutants.flatMap(({ name, edits }) =>
+    edits
+      .filter(({ file, find }) => readFileSync(join(root, file), 'utf8').split(find).length !== 2)
+      .map(({ file }) => `${name}: ${file}`),
+  )
+  t.same(outdated, [])
+})
