@@ -1,5 +1,5 @@
-// Data keys encrypt log records and snapshots. Each key has a short ID derived from the key, which
-// is stored unencrypted next to the encrypted data. After a key rotation, the IDs show which key to
+// Data keys encrypt log records and snapshots. Each key has a short ID that is derived from it. The
+// ID is stored unencrypted next to the encrypted data. After a key rotation, the IDs show which key to
 // use and which keys are no longer needed.
 
 import { CodedError } from '../../core/base/error.ts'
