@@ -255,7 +255,7 @@ async function checkContainers(t: Test, { manager, api }: Stage): Promise<void> 
     HostConfig: { Mounts: [{ ...guard, BindOptions: { ReadOnlyForceRecursive: true } }] },
   })
   if (api >= 44) t.equal(guarded.status, 201, guarded.body)
-  else t.match(guarded.body, /BindOptions.ReadOnlyForceRecursive requires API 1.44/)
+  else t.match(guarded.body, /BindOptions.ReadOnlyForceRecursive needs API 1.44/)
 
   await must(manager, 'rm', '--force', 'many')
   const past = ['--since', '10m', '--until', '0s', '--format', '{{.Action}}']
