@@ -32,9 +32,9 @@ t.test("an invalid target is rejected, also from Docker's CLI and from a stack f
     stderr: /secret bad has the label skep.alert, so it must contain one URL/,
   })
   const template = await manager.cliWith(`${url}/s3cr3t`, ...create('bad', '{{.Text}}'))
-  t.match(template, { code: 1, stderr: /can't evaluate field Text.*a template has .ID/ })
+  t.match(template, { code: 1, stderr: /can't evaluate field Text.*a template can use .ID/ })
   const stack = await deploy('s3cr3t')
-  t.match(stack, { code: 1, stderr: /must hold one URL/ })
+  t.match(stack, { code: 1, stderr: /must contain one URL/ })
   t.notMatch(bad.stderr + template.stderr + stack.stderr, 's3cr3t')
   t.equal(await manager.mustCli('secret', 'ls', '--format', '{{.Name}}'), 'hook')
 })
@@ -116,7 +116,7 @@ t.test('status names a target that rejects alerts, and no output shows its URL',
   ]
   const answers = await Promise.all(paths.map((path) => manager.request({ path })))
   t.same(new Set(answers.map(({ status }) => status)), new Set([200]))
-  t.match(answers.at(-1)?.body, 'hook was told: n2 is down')
+  t.match(answers.at(-1)?.body, 'Alert sent to hook: n2 is down')
   t.match(manager.log(), /alert\.not-told .*target=gone/)
   t.notMatch([stdout, manager.log(), ...answers.map(({ body }) => body)].join(), /s3cr3t|:8099/)
 })

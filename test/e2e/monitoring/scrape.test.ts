@@ -128,7 +128,7 @@ t.test('a metrics address that is in use is rejected before the agent starts', a
     t.equal(code, 1)
     t.match(
       stderr,
-      `cannot listen on ${targets[2]}: another program has this address; choose another --metrics-addr`,
+      `cannot listen on ${targets[2]}: address already in use; choose another --metrics-addr`,
     )
     t.notMatch(stderr, /started/i)
   }
