@@ -218,7 +218,13 @@ t.test(
     t.match(before, /lookup 21323[\s\S]*skep-ingress/)
     await agent.restart('kill')
     t.equal(await who(`http://${host.address}:8080/`), `${outside}\n`)
-    t.equal(await rules(), before, 'no rule is duplicated')
+    // The new agent restores the rules of each bridge when it learns of a task behind that bridge.
+    const lineCount = (text: string): number => text.split('\n').length
+    const after = await waitFor({ what: 'rules of all bridges', timeoutMs: 20_000 }, async () => {
+      const now = await rules()
+      return lineCount(now) >= lineCount(before) && now
+    })
+    t.equal(after, before, 'no rule is duplicated')
     await agent.stop()
     t.notMatch(await rules(), /21323|skep-ingress/)
   },
