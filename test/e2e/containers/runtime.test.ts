@@ -394,7 +394,7 @@ t.test('a health check determines the health status, and changes are reported', 
   await executor.remove(task.id, soon())
 })
 
-t.test('creating and removing many containers leaks no resources', async () => {
+t.test('creating and removing many containers leaks no resources', async (t) => {
   for (const { config } of runtime.containers.list())
     await runtime.containers.remove(config.id, soon())
   const links = (...words: string[]): string =>
@@ -404,9 +404,13 @@ t.test('creating and removing many containers leaks no resources', async () => {
     { what: 'removal of the earlier links', timeoutMs: 20_000, describe: () => links() },
     () => links('type', 'veth') === '',
   )
-  const count = (): object => ({
-    mounts: readFileSync('/proc/self/mounts', 'utf8').split('\n').length,
-    cgroups: runtime.cgroups.list().length,
+  // Other test files run at the same time and share this machine's mounts and cgroups.
+  const ids: string[] = []
+  const isOwn = (line: string): boolean =>
+    [host.directory, ...ids].some((own) => line.includes(own))
+  const count = (): { readonly cgroups: number; readonly [name: string]: number } => ({
+    mounts: readFileSync('/proc/self/mounts', 'utf8').split('\n').filter(isOwn).length,
+    cgroups: runtime.cgroups.list().filter(isOwn).length,
     links: links().trim().split('\n').length,
     directories: readdirSync(join(host.directory, 'runtime/containers')).length,
     volumes: runtime.volumes.list().length,
@@ -417,10 +421,12 @@ t.test('creating and removing many containers leaks no resources', async () => {
     const tasks = Array.from({ length: 4 }, () => script('echo x; sleep 100'))
     await Promise.all(tasks.map((task) => executor.prepare(task, soon())))
     await Promise.all(tasks.map((task) => executor.start(task, soon())))
+    ids.push(...runtime.containers.list().map(({ config }) => config.id))
+    t.equal(count().cgroups, tasks.length, 'the cgroups of the running containers are counted')
     await Promise.all(tasks.map((task) => executor.remove(task.id, soon())))
   }
   await waitFor(
-    { what: 'a clean host', timeoutMs: 20_000, describe: () => JSON.stringify([before, count()]) },
+    { what: 'clean host', timeoutMs: 20_000, describe: () => JSON.stringify([before, count()]) },
     () => JSON.stringify(count()) === JSON.stringify(before),
   )
 })
