@@ -50,7 +50,7 @@ t.test('the help warns about data that is lost or not saved', async (t) => {
 t.test('the help of init promises neither certificate expiry nor an external CA', async (t) => {
   const help = await helpOf('init')
   t.notMatch(help, /validity/i)
-  t.match(help, '--cert-expiry duration Interval at which a connected node rotates its key')
+  t.match(help, "--cert-expiry duration Maximum age of a connected node's key")
   t.match(help, '--external-ca external-ca Not supported')
 })
 
