@@ -23,6 +23,7 @@ t.teardown(() => {
   rmSync(directory, { recursive: true, force: true })
 })
 
+const needsRoot = { skip: process.getuid?.() !== 0 && 'mounting a tmpfs needs root' }
 const word = 'correct-horse'
 const task: ResolvedConfig = {
   ...containerOf(1),
@@ -54,88 +55,112 @@ async function make(disk: PowerDisk, isHiding: boolean, config = task) {
 const says = (disk: PowerDisk): boolean =>
   [...disk.files().values()].some((bytes) => Buffer.from(bytes).includes(word))
 
-t.test('sensitive parts never reach the disk, but a restarted agent recovers them', async (t) => {
-  const disk = createPowerDisk()
-  const { containers } = await make(disk, true)
-  t.notOk(says(disk))
-  await containers.change({ config: { ...task, name: 'other' }, request })
-  t.notOk(says(disk))
-  const { stored, hidden } = start(disk.kill(), true)
-  t.match(stored, { config: { ...task, name: 'other' }, request, missing: [] })
-  t.ok(hidden.isSettled(task), 'nothing needs to be rewritten at startup')
-})
+t.test(
+  'sensitive parts never reach the disk, but a restarted agent recovers them',
+  needsRoot,
+  async (t) => {
+    const disk = createPowerDisk()
+    const { containers } = await make(disk, true)
+    t.notOk(says(disk))
+    await containers.change({ config: { ...task, name: 'other' }, request })
+    t.notOk(says(disk))
+    const { stored, hidden } = start(disk.kill(), true)
+    t.match(stored, { config: { ...task, name: 'other' }, request, missing: [] })
+    t.ok(hidden.isSettled(task), 'nothing needs to be rewritten at startup')
+  },
+)
 
-t.test('a container without sensitive parts also keeps its create request', async (t) => {
-  const disk = createPowerDisk()
-  const plain = { ...containerOf(2), labels: { [taskLabel]: 't2' } }
-  await make(disk, true, plain)
-  t.match(start(disk.kill(), true).stored, { config: plain, request, missing: [] })
-})
+t.test(
+  'a container without sensitive parts also keeps its create request',
+  needsRoot,
+  async (t) => {
+    const disk = createPowerDisk()
+    const plain = { ...containerOf(2), labels: { [taskLabel]: 't2' } }
+    await make(disk, true, plain)
+    t.match(start(disk.kill(), true).stored, { config: plain, request, missing: [] })
+  },
+)
 
-t.test('the files on disk are updated when autolock is enabled or disabled', async (t) => {
-  const disk = createPowerDisk()
-  const { containers, hidden } = await make(disk, false)
-  t.ok(says(disk))
-  t.ok(hidden.isSettled(task))
-  hidden.isHiding = true
-  t.notOk(hidden.isSettled(task))
-  await containers.applyAutolock({ config: task, request })
-  t.notOk(says(disk))
-  // This agent was not running when autolock was disabled.
-  const next = start(disk.kill())
-  t.notOk(next.hidden.isSettled(task))
-  const kept = disk.kill()
-  const last = start(kept)
-  await last.containers.applyAutolock({ config: task, request })
-  last.hidden.erase()
-  t.notOk(isMemory(memoryDirectory))
-  t.match(start(kept.kill()).stored, { config: task, request, missing: [] })
-})
+t.test(
+  'the files on disk are updated when autolock is enabled or disabled',
+  needsRoot,
+  async (t) => {
+    const disk = createPowerDisk()
+    const { containers, hidden } = await make(disk, false)
+    t.ok(says(disk))
+    t.ok(hidden.isSettled(task))
+    hidden.isHiding = true
+    t.notOk(hidden.isSettled(task))
+    await containers.applyAutolock({ config: task, request })
+    t.notOk(says(disk))
+    // This agent was not running when autolock was disabled.
+    const next = start(disk.kill())
+    t.notOk(next.hidden.isSettled(task))
+    const kept = disk.kill()
+    const last = start(kept)
+    await last.containers.applyAutolock({ config: task, request })
+    last.hidden.erase()
+    t.notOk(isMemory(memoryDirectory))
+    t.match(start(kept.kill()).stored, { config: task, request, missing: [] })
+  },
+)
 
-t.test('a restarted agent detects an interrupted removal of sensitive parts', async (t) => {
-  const disk = createPowerDisk()
-  const { containers, hidden } = await make(disk, false)
-  const found: PowerDisk[] = []
-  disk.onSync = async () => void found.push(disk.kill())
-  hidden.isHiding = true
-  await containers.applyAutolock({ config: task, request })
-  found.push(disk.kill())
-  for (const each of found) {
-    const next = start(each, true)
-    t.same(next.stored?.config, task)
-    t.equal(next.hidden.isSettled(task), !says(each))
-  }
-  t.ok(found.length > 2)
-})
+t.test(
+  'a restarted agent detects an interrupted removal of sensitive parts',
+  needsRoot,
+  async (t) => {
+    const disk = createPowerDisk()
+    const { containers, hidden } = await make(disk, false)
+    const found: PowerDisk[] = []
+    disk.onSync = async () => void found.push(disk.kill())
+    hidden.isHiding = true
+    await containers.applyAutolock({ config: task, request })
+    found.push(disk.kill())
+    for (const each of found) {
+      const next = start(each, true)
+      t.same(next.stored?.config, task)
+      t.equal(next.hidden.isSettled(task), !says(each))
+    }
+    t.ok(found.length > 2)
+  },
+)
 
-t.test('after a reboot the harmless parts remain and the lost parts are listed', async (t) => {
-  const disk = createPowerDisk()
-  await make(disk, true)
-  eraseMemory(memoryDirectory)
-  const { stored, hidden, containers } = start(disk.kill(), true)
-  const missing = ['labels', 'command', 'environment', 'health check']
-  t.same(stored?.missing, missing)
-  t.same(hidden.missingOf(task.id), missing)
-  t.match(stored?.config, { id: task.id, name: task.name, env: [], command: [] })
-  // An incomplete config must never be saved as if it were complete.
-  if (stored !== undefined) await containers.change(stored)
-  t.notOk(isMemory(memoryDirectory))
-})
+t.test(
+  'after a reboot the harmless parts remain and the lost parts are listed',
+  needsRoot,
+  async (t) => {
+    const disk = createPowerDisk()
+    await make(disk, true)
+    eraseMemory(memoryDirectory)
+    const { stored, hidden, containers } = start(disk.kill(), true)
+    const missing = ['labels', 'command', 'environment', 'health check']
+    t.same(stored?.missing, missing)
+    t.same(hidden.missingOf(task.id), missing)
+    t.match(stored?.config, { id: task.id, name: task.name, env: [], command: [] })
+    // An incomplete config must never be saved as if it were complete.
+    if (stored !== undefined) await containers.change(stored)
+    t.notOk(isMemory(memoryDirectory))
+  },
+)
 
-t.test('a removed container is deleted from the tmpfs, even after a crash', async (t) => {
-  const disk = createPowerDisk()
-  const { containers } = await make(disk, true)
-  t.same(readdirSync(memoryDirectory), [task.id])
-  const cut = disk.kill()
-  await cut.rename(containers.at(task.id), `${containers.at(task.id)}.gone`)
-  t.same(start(cut).found.gone, [task.id])
-  t.same(readdirSync(memoryDirectory), [])
-  await containers.change({ config: task, request })
-  await containers.remove(task.id)
-  t.same(readdirSync(memoryDirectory), [])
-})
+t.test(
+  'a removed container is deleted from the tmpfs, even after a crash',
+  needsRoot,
+  async (t) => {
+    const disk = createPowerDisk()
+    const { containers } = await make(disk, true)
+    t.same(readdirSync(memoryDirectory), [task.id])
+    const cut = disk.kill()
+    await cut.rename(containers.at(task.id), `${containers.at(task.id)}.gone`)
+    t.same(start(cut).found.gone, [task.id])
+    t.same(readdirSync(memoryDirectory), [])
+    await containers.change({ config: task, request })
+    await containers.remove(task.id)
+    t.same(readdirSync(memoryDirectory), [])
+  },
+)
 
-t.test('a full disk or a vanished container does not crash the agent', async (t) => {
+t.test('a full disk or a vanished container does not crash the agent', needsRoot, async (t) => {
   const place = join(directory, 'containers')
   let isFull = false
   const disk: Disk = {

@@ -76,13 +76,17 @@ t.test('an interrupted move is completed without overwriting files', async (t) =
   t.same(readdirSync(path), ['_data'])
 })
 
-t.test('a volume that is a mount point is rejected and left unchanged', async (t) => {
-  const path = volume()
-  const data = join(path, '_data')
-  mountTmpfs(data)
-  t.teardown(() => unmount(data))
-  await t.rejects(fillVolume(path, place), { code: 'failed-precondition' })
-  writeFileSync(join(data, 'own'), 'of a container')
-  await fillVolume(path, place)
-  t.same(filesOf(path), ['own'])
-})
+t.test(
+  'a volume that is a mount point is rejected and left unchanged',
+  { skip: process.getuid?.() !== 0 && 'mounting a tmpfs needs root' },
+  async (t) => {
+    const path = volume()
+    const data = join(path, '_data')
+    mountTmpfs(data)
+    t.teardown(() => unmount(data))
+    await t.rejects(fillVolume(path, place), { code: 'failed-precondition' })
+    writeFileSync(join(data, 'own'), 'of a container')
+    await fillVolume(path, place)
+    t.same(filesOf(path), ['own'])
+  },
+)
