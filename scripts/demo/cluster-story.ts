@@ -5,6 +5,7 @@
 import { nameStep, visitStep } from './host-steps.ts'
 import { count, expect, expectCount, type Line, type Story } from './step.ts'
 import { loadImages } from './story.ts'
+import { visitors } from './visitors.ts'
 
 const service = 'web-fe'
 const image = 'nigelpoulton/ddd-web'
@@ -118,14 +119,18 @@ export const clusterStory: Story = {
         const endVisit = await stage.visit(`http://${stage.host(3).address}:8080/`, 3)
         return async () => {
           const { requests, lost, reasons } = await endVisit()
-          if (lost > 0) throw new Error(`${lost} of ${requests} requests lost: ${reasons.join()}`)
-          return `Clients sent ${requests} requests during the failover, and none was lost.`
+          // Each client can have one request in progress at the killed agent, which cannot be retried.
+          if (lost > visitors)
+            throw new Error(`${lost} of ${requests} requests lost: ${reasons.join()}`)
+          const outcome =
+            lost === 0 ? 'none was lost' : `${lost} in progress at the killed agent failed`
+          return `Clients sent ${requests} requests during the failover, and ${outcome}.`
         }
       },
       check: ([, scaled = '', nodes = '']) => {
         expect(scaled, /converged/, 'the new leader scales the service')
         expect(nodes, / (n2|n4) .*Leader/, 'n2 or n4 is the leader')
-        return 'a killed leader replaced without a lost request'
+        return 'a killed leader replaced while the service kept responding'
       },
     },
     visitStep({

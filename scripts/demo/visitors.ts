@@ -21,7 +21,7 @@ export interface Visits {
 
 /** The line that is printed when the first page arrives. */
 export const begun = 'the first page is there'
-const visitors = 4
+export const visitors = 4
 const pauseMs = 10
 const timeoutMs = 5_000
 const reasonsMax = 5
