@@ -46,6 +46,7 @@ import type { BackupParts } from './backup.ts'
 import { createLostNodeCaller, type LostNodeCaller } from './lost-nodes.ts'
 import { ManagerRecovery, type RecoverRequest } from './manager-recovery.ts'
 import { Membership } from './membership.ts'
+import { newManagers } from './new-managers.ts'
 import type { Described } from './node-description.ts'
 import type { NodeOptions, NodeParts } from './node-options.ts'
 import { NodeWorker } from './node-worker.ts'
@@ -524,7 +525,8 @@ export class ClusterNode {
       peers: this.#peers,
       clock,
       log,
-      managers: () => this.trust.managers().map(({ id }) => id),
+      // All managers in this node's table may have been replaced while the node was away.
+      managers: () => [...this.trust.managers().map(({ id }) => id), ...newManagers(this.#peers)],
       router: () => this.#manager?.router,
       openRequest: () => this.#openRequest(),
       onWelcome: (welcome) => this.#membership.welcomed(welcome),

@@ -28,6 +28,7 @@ import {
   type SessionWelcome,
 } from '../../net/wire/session-messages.ts'
 import type { Clock } from '../base/clock.ts'
+import { GatewayChoice } from './gateway-choice.ts'
 
 /**
  * The session router of the manager in this process. A worker on a manager node uses this router
@@ -148,8 +149,9 @@ export class SessionClient {
   /** The time at which the last acknowledged heartbeat was sent (Clock.bootMs). */
   #answeredAtMs: number
   #roundTripMs = 0
-  /** The manager with which a session failed most recently. Other managers are tried first. */
-  #avoided: NodeId | undefined
+  readonly #choice = new GatewayChoice()
+  /** Abandons the attempt to open a session, if one is in progress. */
+  #abandonOpen = (): void => {}
 
   constructor(options: SessionClientOptions) {
     this.#options = options
@@ -168,7 +170,14 @@ export class SessionClient {
         from: ['manager', 'newcomer'],
         handle: (peer, body) => {
           const id = readMovedSession(body)
-          if (this.#session?.gateway === peer.nodeId && this.#session.id === id) this.moved()
+          const isCurrent = this.#session?.gateway === peer.nodeId && this.#session.id === id
+          // A manager also sends this message if it had no leader when this node last asked it. A
+          // node without a session then returns to that manager, instead of waiting for another
+          // manager that may be dead.
+          const isInvited = !this.#isOpen && this.#options.managers().includes(peer.nodeId)
+          if (!isCurrent && !isInvited) return
+          this.#choice.noteAlive(peer.nodeId)
+          this.moved()
         },
       },
       'session.table': {
@@ -216,8 +225,13 @@ export class SessionClient {
     this.#options.onAssign(message.assignments)
   }
 
+  /**
+   * Handles a change of leader. An attempt that is in progress is abandoned, because it may be
+   * waiting for the old leader.
+   */
   moved(): void {
     this.renew()
+    this.#abandonOpen()
   }
 
   /**
@@ -225,7 +239,7 @@ export class SessionClient {
    * changed.
    */
   renew(): void {
-    this.#avoided = undefined
+    this.#choice.reset()
     this.#failures = 0
     this.#session = undefined
     this.#endWait()
@@ -306,22 +320,18 @@ export class SessionClient {
     }
   }
 
-  /**
-   * Chooses the manager for the next session. It prefers the manager on this node, and then a
-   * manager that is already connected.
-   */
   #chooseGateway(): NodeId | undefined {
-    const { ownId, peers, clock } = this.#options
-    const managers = this.#options.managers().filter((id) => id !== ownId)
-    const isOwn = this.#options.router() !== undefined
-    const all = isOwn ? [ownId, ...managers] : managers
-    if (all.length === 0) return undefined
-    const others = all.filter((id) => id !== this.#avoided)
-    const candidates = others.length > 0 ? others : all
-    if (isOwn && candidates.includes(ownId)) return ownId
-    const connected = candidates.filter((id) => peers.peer(id) !== undefined)
-    const from = connected.length > 0 ? connected : candidates
-    return from[(clock.randomBytes(1)[0] ?? 0) % from.length]
+    const { ownId, peers, router, clock } = this.#options
+    return this.#choice.choose({
+      own: router() === undefined ? undefined : ownId,
+      others: this.#otherManagers(),
+      isConnected: (id) => peers.peer(id) !== undefined,
+      random: clock.randomBytes(1)[0] ?? 0,
+    })
+  }
+
+  #otherManagers(): readonly NodeId[] {
+    return this.#options.managers().filter((id) => id !== this.#options.ownId)
   }
 
   #ownRouter(gateway: NodeId): LocalRouter | undefined {
@@ -352,15 +362,50 @@ export class SessionClient {
   async #requestOpen(gateway: NodeId, request: () => SessionOpen): Promise<SessionWelcome> {
     const { ownId, peers } = this.#options
     const router = this.#ownRouter(gateway)
-    if (router !== undefined) return router.open(ownId, request())
+    const { promise, resolve, reject } = Promise.withResolvers<SessionWelcome>()
+    this.#abandonOpen = () => reject(new CodedError('unavailable', 'the leader has changed'))
+    if (router !== undefined) {
+      router.open(ownId, request()).then(resolve, reject)
+      return promise
+    }
     const timeoutMs = openTimeoutMs * 2 ** Math.min(this.#failures, openDoublingsMax)
-    return readWelcome(await peers.request(gateway, 'session.open', request, { timeoutMs }))
+    const done = new AbortController()
+    peers
+      .request(gateway, 'session.open', request, { timeoutMs, signal: done.signal })
+      .then(readWelcome)
+      .then(resolve, reject)
+    const stop = this.#isWorthWaitingFor(gateway)
+      ? undefined
+      : this.#watchSilence(gateway, this.#silenceMs(), reject)
+    try {
+      return await promise
+    } finally {
+      stop?.()
+      done.abort()
+    }
+  }
+
+  /**
+   * Reports whether the node waits for the whole timeout if this manager sends nothing. After a
+   * failure, several managers may be dead, so the node moves on early if another manager is a better
+   * prospect. A connection that is being dialed continues to open in the background.
+   */
+  #isWorthWaitingFor(gateway: NodeId): boolean {
+    if (this.#failures === 0) return true
+    const others = this.#otherManagers().filter((id) => id !== gateway)
+    const isConnected = this.#options.peers.peer(gateway) !== undefined
+    return others.every((id) => isConnected && this.#choice.hasFailed(id))
+  }
+
+  /** Returns how long a manager may be silent before the node switches to another manager. */
+  #silenceMs(): number {
+    return Math.max(silenceMsMin, silenceRoundTrips * this.#roundTripMs)
   }
 
   #opened(session: Session, welcome: SessionWelcome): void {
     const { onWelcome, onReached, log } = this.#options
     this.#failures = 0
-    this.#avoided = undefined
+    this.#choice.noteAlive(session.gateway)
     const reports = [...(session.heldReports?.values() ?? [])]
     const { heldVolumes } = session
     session.heldReports = undefined
@@ -392,7 +437,7 @@ export class SessionClient {
   #lose(gateway: NodeId, error: unknown): void {
     const { onReached, clock, log } = this.#options
     this.#session = undefined
-    this.#avoided = gateway
+    this.#choice.noteFailure(gateway)
     if (!this.#isOpen) return
     this.#isOpen = false
     log('info', 'session.lost', { manager: gateway, reason: reasonOf(error) })
@@ -442,7 +487,7 @@ export class SessionClient {
    */
   async #heartbeat({ gateway, id }: Session, heartbeatMs: number): Promise<HeartbeatReply> {
     const { ownId, peers } = this.#options
-    const silenceMs = Math.max(silenceMsMin, heartbeatMs, silenceRoundTrips * this.#roundTripMs)
+    const silenceMs = Math.max(this.#silenceMs(), heartbeatMs)
     const router = this.#ownRouter(gateway)
     if (router !== undefined) return router.heartbeat(ownId, id)
     const timeoutMs = Math.max(heartbeatTimeoutMs, silenceMs)
