@@ -1,11 +1,12 @@
 // Manages Raft's membership on the leader. It makes the membership match the nodes' roles, removes
-// nodes that never completed their join, and reports which managers are reachable.
+// nodes that never completed their join, moves leadership away from a drained node, and reports
+// which managers are reachable.
 
 import { unreachable } from '../base/assert.ts'
 import type { NodeId } from '../base/id.ts'
 import { nextMemberStep } from '../dispatch/members.ts'
 import { nextPendingJoins, pendingJoinMsMax } from '../dispatch/pending-joins.ts'
-import type { Node } from '../object/node.ts'
+import { type Node, nodeOfMember } from '../object/node.ts'
 import type { Membership } from '../raft/types.ts'
 import type { Applied } from '../store/change.ts'
 import type { ManagerContext } from './manager-context.ts'
@@ -17,6 +18,11 @@ const retryMs = 200
  * timeout if that is longer.
  */
 const reachableTicks = 20
+/**
+ * The delay before a drained leader tries again to hand over. It is long because the leader accepts
+ * no writes during an attempt.
+ */
+const handOverRetryMs = 30_000
 
 export class Members {
   readonly #context: ManagerContext
@@ -34,6 +40,8 @@ export class Members {
   #nodesIndex = 0
   /** Raft's membership is not changed until the store has applied the log up to this index. */
   #fromIndex = 0
+  /** The earliest time at which a drained leader may try to hand over. */
+  #handOverAtMs = 0
 
   /**
    * If `isRecoveryForced` is true, nodes can switch to a recovery's new epoch from any epoch, not
@@ -52,6 +60,7 @@ export class Members {
   begin(nowMs: number): void {
     this.#agreed = undefined
     this.#joinsAtMs = nowMs
+    this.#handOverAtMs = nowMs
     this.#recover(nowMs)
   }
 
@@ -94,7 +103,7 @@ export class Members {
     const { membership, committedMembership: committed, id: leaderId } = raft
     const [agreed, nodesIndex] = [this.#agreed, this.#nodesIndex]
     const isSame = agreed?.raft[0] === membership && agreed.raft[1] === committed
-    if (isSame && agreed.nodesIndex === nodesIndex) return
+    if (isSame && agreed.nodesIndex === nodesIndex) return this.#handOverIfDrained(nowMs)
     const isReachable = (id: string): boolean => this.isReachable(id)
     const step = nextMemberStep(store.committed, { membership, committed, leaderId, isReachable })
     this.#agreed = step === undefined ? { nodesIndex, raft: [membership, committed] } : undefined
@@ -110,6 +119,24 @@ export class Members {
       default:
         return unreachable(step)
     }
+  }
+
+  /**
+   * Transfers leadership from a drained node to an active one. A drained manager is about to be
+   * switched off, or is a small machine that exists only to provide a third vote.
+   */
+  #handOverIfDrained(nowMs: number): void {
+    const { raft, store, stepRaft, follow } = this.#context
+    const nodeOf = (id: string): Node | undefined => store.committed.get('node', nodeOfMember(id))
+    if (nowMs < this.#handOverAtMs || nodeOf(raft.id)?.spec.availability !== 'drain') return
+    const successor = raft.membership.members.find(({ id, isVoter }) => {
+      const node = nodeOf(id)
+      const isActive = node?.spec.availability === 'active' && node.status.state === 'ready'
+      return isVoter && isActive && this.isReachable(id)
+    })
+    if (successor === undefined) return
+    this.#handOverAtMs = nowMs + handOverRetryMs
+    follow(stepRaft({ type: 'transferRequested', to: successor.id }))
   }
 
   /**
