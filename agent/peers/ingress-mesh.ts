@@ -12,7 +12,7 @@
 // after a failure.
 
 import { CodedError } from '../../core/base/error.ts'
-import { asId, type TaskId } from '../../core/base/id.ts'
+import { asId, type NodeId, type TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { RemoteBackend } from '../../net/balance/backend.ts'
 import type { Ingress } from '../../net/balance/ingress.ts'
@@ -29,11 +29,17 @@ import { count, refine, struct, text } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { Clock } from '../base/clock.ts'
 import type { NodeStreams } from './node-streams.ts'
+import { createSilentNodes } from './silent-nodes.ts'
 import { asDuplex } from './stream-duplex.ts'
 
-export const meshKinds = { connect: 'mesh.connect', datagrams: 'mesh.datagrams' } as const
+export const meshKinds = {
+  connect: 'mesh.connect',
+  datagrams: 'mesh.datagrams',
+  ping: 'mesh.ping',
+} as const
 
 const textMax = 64
+const pingMsMax = 3_000
 const datagramBytesMax = 65_507
 /**
  * The maximum total size of the datagrams that are queued for one stream or buffered inside it.
@@ -44,7 +50,7 @@ const waitingBytesMax = 256 * 1024
 /** Creates the dialer that connects this node's clients to tasks on other nodes. */
 export function createMeshDialer(options: {
   readonly streams: Pick<NodeStreams, 'open'>
-  readonly clock: Pick<Clock, 'after'>
+  readonly clock: Pick<Clock, 'after' | 'steadyMs'>
 }): MeshDialer {
   const { streams, clock } = options
   const openStream = async (
@@ -55,16 +61,20 @@ export function createMeshDialer(options: {
     const header = { taskId: to.taskId, port: to.port, client }
     return await streams.open(to.nodeId, { kind, header, signal })
   }
+  const ping = (nodeId: NodeId): Promise<void> =>
+    withDeadline({ clock, timeoutMs: pingMsMax, reason: noResponse() }, async (signal) => {
+      const stream = await streams.open(nodeId, { kind: meshKinds.ping, header: {}, signal })
+      await readFirst(stream, signal)
+      stream.end()
+    })
   return {
+    silentNodes: createSilentNodes({ ping, clock }),
     connect: (to, { client, timeoutMs }) =>
       withDeadline({ clock, timeoutMs }, async (signal) => {
         const stream = await openStream(meshKinds.connect, to, { client, signal })
-        const giveUp = (): void => stream.reset()
-        signal.addEventListener('abort', giveUp, { once: true })
-        const first = await stream.read()
-        signal.removeEventListener('abort', giveUp)
+        const first = await readFirst(stream, signal)
         if (first?.[0] === 0) return asDuplex(stream, first.subarray(1))
-        giveUp()
+        stream.reset()
         throw new CodedError('unavailable', 'the task did not respond')
       }),
     datagrams: (to, { client, onMessage, onFailed }) => {
@@ -75,6 +85,19 @@ export function createMeshDialer(options: {
   }
 }
 
+function noResponse(): CodedError {
+  return new CodedError('unavailable', 'the node did not respond')
+}
+
+/** Reads the first bytes of a stream. The stream is reset if the signal aborts first. */
+async function readFirst(stream: MuxStream, signal: AbortSignal): Promise<Uint8Array | undefined> {
+  const giveUp = (): void => stream.reset(noResponse())
+  signal.addEventListener('abort', giveUp, { once: true })
+  const first = await stream.read()
+  signal.removeEventListener('abort', giveUp)
+  return first
+}
+
 /** Returns the handlers for the mesh streams that other nodes open to this node. */
 export function meshHandlers(options: {
   readonly ingress: Pick<Ingress, 'carry' | 'carryDatagrams'>
@@ -83,6 +106,10 @@ export function meshHandlers(options: {
   const { ingress } = options
   return {
     streams: {
+      [meshKinds.ping]: {
+        from: ['manager', 'worker'],
+        handle: async (_peer, stream) => stream.end(),
+      },
       [meshKinds.connect]: {
         from: ['manager', 'worker'],
         handle: async (_peer, stream) => {

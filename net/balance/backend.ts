@@ -1,8 +1,8 @@
 // Holds the backends of one published port with their counters, and chooses a backend for each
 // connection:
 //
-//   in the table -> not tried yet -> not backing off -> on this node, if preferred -> fewest connections, with ties
-//                                                                                     in rotation, or client affinity
+//   in the table -> not tried yet -> its node responds -> not backing off -> on this node, if preferred
+//                -> fewest connections, with ties in rotation, or client affinity
 //
 // A backend that has just failed has no connections, so the rule "fewest connections" would always
 // choose it first. It is therefore skipped for a back-off period that grows from 1 s to 10 s,
@@ -37,6 +37,15 @@ export interface RemoteBackend {
   readonly taskId: TaskId
   readonly nodeId: NodeId
   readonly port: number
+}
+
+/**
+ * The nodes to which a connection has failed. A node leaves this set by itself once it responds
+ * again, so that no client has to find that out.
+ */
+export interface SilentNodes {
+  readonly has: (nodeId: NodeId) => boolean
+  readonly add: (nodeId: NodeId) => void
 }
 
 /** A TCP connection to a backend, or the datagrams of one client. */
@@ -170,6 +179,11 @@ export class BackendPool {
   #retries = 0
   /** The totals of the backends that have been removed. */
   #past: PortTotals = noTotals
+  readonly #silentNodes: SilentNodes | undefined
+
+  constructor(silentNodes?: SilentNodes) {
+    this.#silentNodes = silentNodes
+  }
 
   /**
    * Replaces the list of backends that can receive new connections. A backend that is no longer
@@ -213,10 +227,11 @@ export class BackendPool {
    * address. Returns undefined if no backend is left.
    */
   pick(nowMs: number, tried: ReadonlySet<TaskBackend>, client = ''): TaskBackend | undefined {
-    const candidates = healthiest(
-      this.all().filter((backend) => backend.isChosen && !tried.has(backend)),
-      nowMs,
+    const untried = this.all().filter((backend) => backend.isChosen && !tried.has(backend))
+    const reachable = untried.filter(
+      ({ place }) => 'address' in place || this.#silentNodes?.has(place.nodeId) !== true,
     )
+    const candidates = healthiest(reachable.length > 0 ? reachable : untried, nowMs)
     const here = candidates.filter(({ place }) => 'address' in place)
     const near = this.#policy.prefer === 'local' && here.length > 0 ? here : candidates
     const isSticky = this.#policy.affinity === 'client'

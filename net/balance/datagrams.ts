@@ -65,7 +65,7 @@ interface TaskPipe extends DatagramEvents {
 }
 
 export class UdpPort implements ProtocolPort {
-  readonly pool = new BackendPool()
+  readonly pool: BackendPool
   readonly #options: PortOptions
   readonly #closing = new AbortController()
   /** Ordered by the time of each client's last datagram. */
@@ -76,6 +76,7 @@ export class UdpPort implements ProtocolPort {
 
   constructor(options: PortOptions) {
     this.#options = options
+    this.pool = new BackendPool(options.mesh.silentNodes)
     listenWithRetries(options, {
       protocol: 'udp',
       signal: this.#closing.signal,
@@ -256,6 +257,7 @@ export class UdpPort implements ProtocolPort {
     }
     const events: DatagramEvents = {
       onFailed: () => {
+        if ('nodeId' in place) this.#options.mesh.silentNodes?.add(place.nodeId)
         noteFailure(backend, clock.nowMs())
         destroy()
       },

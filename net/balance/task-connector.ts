@@ -138,7 +138,7 @@ interface HiddenDial {
 }
 
 export class TaskConnector {
-  readonly pool = new BackendPool()
+  readonly pool: BackendPool
   /** Undefined means that the defaults apply. */
   policy: IngressPolicy | undefined
   readonly #options: ConnectorOptions
@@ -151,6 +151,7 @@ export class TaskConnector {
 
   constructor(options: ConnectorOptions) {
     this.#options = options
+    this.pool = new BackendPool(options.mesh.silentNodes)
   }
 
   /** The number of clients that are waiting for a backend. */
@@ -438,6 +439,7 @@ export class TaskConnector {
       // of the tunnel.
       const nowMs = this.#options.clock.nowMs()
       search.avoidsTunnels = true
+      this.#options.mesh.silentNodes?.add(place.nodeId)
       noteFailure(backend, nowMs)
       this.#endAttempt(backend)
       this.#tryNext(search, nowMs)
@@ -470,7 +472,10 @@ export class TaskConnector {
     setImmediate(() => {
       this.#options.mesh.connect(place, { client, timeoutMs: this.#connectTimeoutMs }).then(
         (stream) => this.#succeed(search, { type: 'stream', backend, stream }),
-        () => this.#fail(search, backend),
+        () => {
+          this.#options.mesh.silentNodes?.add(place.nodeId)
+          this.#fail(search, backend)
+        },
       )
     })
   }

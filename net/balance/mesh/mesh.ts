@@ -10,7 +10,7 @@
 import type { Duplex } from 'node:stream'
 import type { NodeId } from '../../../core/base/id.ts'
 import { isTcp } from '../../linux/sockets/tcp-socket.ts'
-import type { RemoteBackend } from '../backend.ts'
+import type { RemoteBackend, SilentNodes } from '../backend.ts'
 import type { ClientAddress } from './mesh-target.ts'
 import type { IngressTunnel } from './tunnel.ts'
 
@@ -31,6 +31,7 @@ export interface DatagramEvents {
 
 /** Opens connections to tasks on other nodes. */
 export interface MeshDialer {
+  readonly silentNodes?: SilentNodes
   /**
    * Returns the tunnel to the node. If there is no tunnel yet, starts to establish one and returns
    * undefined.

@@ -3,15 +3,18 @@
 
 import { text } from 'node:stream/consumers'
 import t, { type Test } from 'tap'
+import { systemClock } from '../../../agent/base/clock.ts'
 import { createMeshDialer, meshHandlers, meshKinds } from '../../../agent/peers/ingress-mesh.ts'
 import { asDuplex } from '../../../agent/peers/stream-duplex.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
+import { BackendPool, type RemoteBackend } from '../../../net/balance/backend.ts'
 import { readClient } from '../../../net/balance/mesh/mesh-target.ts'
 import type { MemberPeer } from '../../../net/cluster/connection.ts'
 import { Mux, muxLimits } from '../../../net/wire/mux.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import { type MemoryLink, manualClock, memoryLinks } from '../../support/memory-net.ts'
+import { waitFor } from '../../support/wait.ts'
 
 const nothing = new Uint8Array(0)
 
@@ -87,7 +90,7 @@ t.test('a client of a task that no longer exists is rejected without side effect
     // Reset the stream if the handler throws, as a real connection does.
     streams[stream.kind]?.handle({} as MemberPeer, stream).catch((error) => stream.reset(error))
   })
-  const clock = { after: () => () => undefined }
+  const clock = { after: () => () => undefined, steadyMs: () => 0 }
   const open = async (_: NodeId, ask: { kind: string; header: unknown }): Promise<MuxStream> =>
     mux.openStream(ask.kind, ask.header)
   const dialer = createMeshDialer({ streams: { open }, clock })
@@ -105,7 +108,48 @@ t.test('a client of a task that no longer exists is rejected without side effect
   })
   t.same(
     served.map(({ kind, signal }) => [kind, signal.aborted]),
-    Object.values(meshKinds).map((kind) => [kind, true]),
+    [meshKinds.connect, meshKinds.datagrams].map((kind) => [kind, true]),
   )
   t.equal(mux.openCount(), 0)
+})
+
+t.test('a silent node gets no clients until it answers a ping', async (t) => {
+  const { streams } = meshHandlers({ ingress: {} as never, log: () => undefined })
+  const mux = await twoNodes(t, (stream) => streams[stream.kind]?.handle({} as MemberPeer, stream))
+  let refusal: CodedError | undefined = new CodedError('unavailable', 'the node is unreachable')
+  let [pingCount, nowMs] = [0, 0]
+  const open = async (_: NodeId, ask: { kind: string; header: unknown }): Promise<MuxStream> => {
+    pingCount++
+    if (refusal !== undefined) throw refusal
+    return mux.openStream(ask.kind, ask.header)
+  }
+  const clock = { after: systemClock.after, steadyMs: () => nowMs }
+  const { silentNodes } = createMeshDialer({ streams: { open }, clock })
+  const [dead, alive] = ['dead', 'alive'].map((id) => ({
+    taskId: asId<TaskId>(id),
+    nodeId: asId<NodeId>(id),
+    port: 80,
+  })) as [RemoteBackend, RemoteBackend]
+  const pool = new BackendPool(silentNodes)
+  const picks = (): Set<unknown> =>
+    new Set(Array.from({ length: 4 }, () => pool.pick(nowMs, new Set())?.place.taskId))
+  const until = (what: string, check: () => boolean) =>
+    waitFor({ what, timeoutMs: 10_000, everyMs: 1 }, () => {
+      nowMs += 1_000
+      return check()
+    })
+
+  pool.set([dead])
+  silentNodes?.add(dead.nodeId)
+  t.same(picks(), new Set(['dead']), 'the only task is still tried')
+  pool.set([dead, alive])
+  await until('unanswered pings', () => picks().has('dead') || pingCount >= 20)
+  t.same(picks(), new Set(['alive']), 'time alone does not bring the node back')
+  refusal = undefined
+  await until('an answered ping', () => picks().size === 2)
+
+  refusal = new CodedError('permission-denied', 'mesh.ping is not relayed for a worker')
+  silentNodes?.add(dead.nodeId)
+  t.same(picks(), new Set(['alive']))
+  await until('a rejection by an older agent, which counts as a response', () => picks().size === 2)
 })
