@@ -15,6 +15,8 @@ import type { RecentLog } from '../base/recent-log.ts'
 import { version } from '../base/version.ts'
 import { createDockerExecutor } from '../containers/docker/docker-executor.ts'
 import { dockerImageExchange } from '../containers/docker/lazy-image-exchange.ts'
+import { reportCrash } from '../doctor/crash-record.ts'
+import { type LoggedErrors, trackErrors } from '../doctor/logged-errors.ts'
 import { createMachineWatch } from '../doctor/machine-watch.ts'
 import { Forwarding, forwardingFile } from '../firewall/forwarding.ts'
 import { eraseUnfinished, loadIdentity } from '../keys/identity.ts'
@@ -60,7 +62,9 @@ const stopMsMax = 80_000
 const dockerDirectories = ['/var/lib/docker', '/var/lib/containerd']
 
 /** Starts all components, and resolves when the API is listening. */
-export async function startDaemon(options: DaemonOptions): Promise<Daemon> {
+export async function startDaemon(given: DaemonOptions): Promise<Daemon> {
+  const errors = trackErrors(given.log, given.clock)
+  const options = { ...given, log: errors.log, errors }
   const { config, log } = options
   const directory = await openStateDirectory(realDisk, config.stateDirectory, log)
   // Bind the metrics address first. If the address is unavailable, the agent then fails before it
@@ -82,7 +86,7 @@ export async function startDaemon(options: DaemonOptions): Promise<Daemon> {
 }
 
 async function startParts(
-  options: DaemonOptions,
+  options: DaemonOptions & { readonly errors: LoggedErrors },
   {
     directory,
     metrics,
@@ -90,6 +94,7 @@ async function startParts(
 ): Promise<Daemon> {
   const { config, clock, log, recentLog } = options
   const { damages } = directory
+  reportCrash(config.stateDirectory, log)
   await loadKernelModules()
   if (await eraseUnfinished(config.stateDirectory)) log('warn', 'cluster.unfinished', {})
   const files = new DurableFiles({ disk: realDisk, damages, log })
@@ -103,12 +108,14 @@ async function startParts(
   const machine = createMachineWatch({
     stateDirectory: config.stateDirectory,
     init: initKind(),
+    errors: () => [...options.errors.findings(), ...damages.findings()],
     clock,
     otherDirectories: kind === 'docker' ? dockerDirectories : [],
   })
   const local = new LocalNode({
     ...nodeOptions(options, { damages, embedded, files }),
     machine: machine.look,
+    watchMachine: options.errors.watch,
   })
   await local.resume()
   const backend = new LocalControlApi({
@@ -204,7 +211,7 @@ function nodeOptions(
     readonly embedded: Embedded | undefined
     readonly files: DurableFiles
   },
-): Omit<NodeOptions, 'onApplied' | 'machine'> {
+): Omit<NodeOptions, 'onApplied' | 'machine' | 'watchMachine'> {
   const { stateDirectory, socketPath, engineSocket, markBit } = config
   const volumeMemory = { path: join(stateDirectory, 'worker/volumes.json'), files }
   return {

@@ -92,7 +92,7 @@ export class LocalNode {
       if (!isUnreadable(error)) throw error
       const remedy =
         'restore the file from a backup of the state directory and restart the agent; if there is no backup, run "agent leave --force" here, which erases the cluster state on this node (on the only manager, all services, secrets and configs are lost), and join again'
-      damages.report({ path: stateDirectory, reason: reasonOf(error), remedy })
+      damages.report({ path: stateDirectory, reason: reasonOf(error), remedy, isOfRole: true })
       this.#failure = `${reasonOf(error)}; ${remedy}`
     }
   }
@@ -192,6 +192,7 @@ export class LocalNode {
       }
       this.#node = undefined
       this.#failure = undefined
+      this.#options.log('info', 'cluster.left')
     })
   }
 

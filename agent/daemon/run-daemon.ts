@@ -13,6 +13,7 @@ import { makeDirectory } from '../base/directories.ts'
 import { createLog } from '../base/log.ts'
 import { createRecentLog } from '../base/recent-log.ts'
 import { writeVolatile } from '../base/volatile-file.ts'
+import { recordCrash } from '../doctor/crash-record.ts'
 import { startDaemon } from './daemon.ts'
 import { boundLogFile, logPathIn } from './log-file.ts'
 import { ownCpuMs } from './memory.ts'
@@ -60,6 +61,7 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
   })
   const onFatal = (error: unknown): void => {
     log('error', 'agent.fatal', { error: describe(error) })
+    recordCrash(config.stateDirectory, error)
     // The process state can no longer be trusted, so exit without an orderly shutdown.
     process.exit(1)
   }

@@ -1,7 +1,7 @@
-// Provides the findings of `agent doctor` and the disk usage. Both are part of the description that
-// a node sends to the managers. This code has no timer, and is called whenever the description is
-// checked. Every change to the description costs a Raft log entry. To avoid needless entries, the
-// same object is returned until something significant changes.
+// Provides the findings of `agent doctor`, the agent's errors and the disk usage. They are part of
+// the description that a node sends to the managers. This code has no timer, and is called whenever
+// the description is checked. Every change to the description costs a Raft log entry. To avoid
+// needless entries, the same object is returned until something significant changes.
 
 import { existsSync, statfsSync } from 'node:fs'
 import { defined } from '../../core/base/defined.ts'
@@ -24,6 +24,8 @@ export interface MachineWatchOptions {
   readonly otherDirectories: readonly string[]
   readonly init: MachineFacts['init']
   readonly clock: Pick<Clock, 'steadyMs'>
+  /** Returns the errors of the running agent that have not ended. */
+  readonly errors: () => readonly Finding[]
 }
 
 export interface MachineWatch {
@@ -54,8 +56,9 @@ const reportIntervalMs = 5 * minuteMs
 const examineMs = 10 * minuteMs
 
 export function createMachineWatch(options: MachineWatchOptions): MachineWatch {
-  const { stateDirectory, otherDirectories, init, clock } = options
+  const { stateDirectory, otherDirectories, init, clock, errors } = options
   let state: MachineState = {}
+  let findings: readonly Finding[] = []
   let diskAtMs = -Infinity
   let examinedAtMs = -Infinity
   const findingsOf = (agentWarnings: readonly string[], isFull: boolean): readonly Finding[] => {
@@ -64,28 +67,28 @@ export function createMachineWatch(options: MachineWatchOptions): MachineWatch {
     // free-space check does not report it again.
     const disk = isFull ? { ...lasting.disk, freeBytes: Infinity } : lasting.disk
     const running = { isRoot: true, agent: 'answers', docker: 'absent', closedPorts: [] } as const
-    return examine({ ...lasting, ...running, disk, init, agentWarnings }).slice(
-      0,
-      limits.findingsMax,
-    )
+    return examine({ ...lasting, ...running, disk, init, agentWarnings })
   }
-  const look = (): MachineState =>
-    orAsBefore(state, () => {
+  const lookAtDisks = (): FullDisk | undefined =>
+    orAsBefore(state.fullDisk, () => {
       const nowMs = clock.steadyMs()
       const use = fullestOf([stateDirectory, ...otherDirectories])
       const fullDisk = nextFullDisk(state.fullDisk, use, nowMs - diskAtMs)
       const isTurned = (fullDisk === undefined) !== (state.fullDisk === undefined)
       if (fullDisk !== state.fullDisk) diskAtMs = nowMs
-      let { findings = [] } = state
       if (isTurned || nowMs - examinedAtMs >= examineMs) {
         const found = findingsOf([], fullDisk !== undefined)
         if (!equal(found.map(identityOf), findings.map(identityOf))) findings = found
         examinedAtMs = nowMs
       }
-      const next = stateOf(fullDisk, findings)
-      if (!equal(next, state)) state = next
-      return state
+      return fullDisk
     })
+  const look = (): MachineState => {
+    const fullDisk = lookAtDisks()
+    const next = stateOf(fullDisk, [...errors(), ...findings])
+    if (!equal(next, state)) state = next
+    return state
+  }
   return {
     look,
     examine: (agentWarnings) => {
@@ -93,7 +96,7 @@ export function createMachineWatch(options: MachineWatchOptions): MachineWatch {
       const { fullDisk } = look()
       return orAsBefore(state, () => {
         const use = fullDisk && fullestOf([stateDirectory, ...otherDirectories])
-        return stateOf(use, findingsOf(agentWarnings, use !== undefined))
+        return stateOf(use, [...errors(), ...findingsOf(agentWarnings, use !== undefined)])
       })
     },
   }
@@ -133,7 +136,10 @@ function identityOf(finding: Finding): string {
   return `${finding.level} ${troubleKeyOf.finding(finding)}`
 }
 
-function stateOf(fullDisk: FullDisk | undefined, findings: readonly Finding[]): MachineState {
+function stateOf(fullDisk: FullDisk | undefined, all: readonly Finding[]): MachineState {
+  // The ID of a problem is derived from the start of its text, and must be unique.
+  const distinct = [...Map.groupBy(all, identityOf).values()].flatMap((same) => same.slice(0, 1))
+  const findings = distinct.slice(0, limits.findingsMax)
   return {
     ...defined({ fullDisk }),
     ...(findings.length === 0 ? {} : { findings }),
@@ -144,7 +150,7 @@ function stateOf(fullDisk: FullDisk | undefined, findings: readonly Finding[]): 
  * Returns the previous state if a system call fails, for example because of a descriptor shortage
  * or a failing disk.
  */
-function orAsBefore(before: MachineState, read: () => MachineState): MachineState {
+function orAsBefore<State>(before: State, read: () => State): State {
   try {
     return read()
   } catch (error) {

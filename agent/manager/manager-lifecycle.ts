@@ -56,8 +56,8 @@ export function managerDamage(defaultPath: string, error: unknown): Damage {
   const detail = error instanceof CodedError ? error.detail : {}
   const path = typeof detail['path'] === 'string' ? detail['path'] : defaultPath
   return hasCode(error, 'not-supported') || detail['hasOwnRemedy'] === true
-    ? { path, reason: reasonOf(error), remedy: withoutVote }
-    : { path, reason: reasonWithoutRemedy(error), remedy: managerRemedy }
+    ? { path, reason: reasonOf(error), remedy: withoutVote, isOfRole: true }
+    : { path, reason: reasonWithoutRemedy(error), remedy: managerRemedy, isOfRole: true }
 }
 
 const withoutVote = 'this manager does not vote, but its containers keep running'

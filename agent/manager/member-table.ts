@@ -148,7 +148,7 @@ export function createMemberTablePublisher(
       const signed = trust.signedTable()
       if (signed === undefined) return
       saveMembers(stateDirectory, signed).catch((error: unknown) => {
-        log('error', 'members.not-stored', { error: reasonOf(error) })
+        log('warn', 'members.not-stored', { error: reasonOf(error) })
       })
       // A removed node must receive the new table before its connection is closed.
       const isAnyRemoved = sent?.rows.some(({ id }) => trust.member(id) === undefined)

@@ -279,6 +279,7 @@ class Keeper {
         if (networks.size > 0 && this.#plane === undefined) await this.#openPlane()
         this.#updateNodes(nodes)
         for (const [id, network] of networks) this.#keep(id, network)
+        for (const id of this.#faults.keys()) if (!networks.has(id)) this.#clearFault(id)
       }
     } catch (error) {
       if (this.#closing.signal.aborted) return
@@ -311,7 +312,7 @@ class Keeper {
     try {
       const local = this.#local.get(id) ?? this.#create(state, plane)
       this.#update(local, state, plane)
-      this.#faults.delete(id)
+      this.#clearFault(id)
     } catch (error) {
       if (this.#local.has(id) && !isAgain && hasErrno(error, 'ENODEV')) {
         return this.#recreate(id, state)
@@ -322,6 +323,11 @@ class Keeper {
       const { name } = state.network
       this.#options.log('error', 'overlay.network-failed', { network: name, error: why })
     }
+  }
+
+  #clearFault(id: NetworkId): void {
+    const wasLast = this.#faults.delete(id) && this.#faults.size === 0
+    if (wasLast) this.#options.log('info', 'overlay.recovered')
   }
 
   /** Recreates a network whose bridge or TAP device was removed by another program. */
@@ -476,7 +482,7 @@ class Keeper {
     const isTaken = [...this.#local.values()].some(({ vni }) => vni === local.vni)
     if (!isTaken) this.#plane?.removeNetwork(local.vni)
     local.links.remove()
-    this.#faults.delete(id)
+    this.#clearFault(id)
     log('info', 'overlay.network-down', { network: id, vni: local.vni })
     return true
   }

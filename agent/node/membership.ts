@@ -195,7 +195,9 @@ export class Membership {
     const { nodeId, manager } = this.#identity
     const member = manager?.memberId ?? nodeId
     const why = explainStop(reason, member)
-    log('error', 'manager.stopped', { fate: reason.type, member, why })
+    // A removal is part of a demotion, which needs no action from the operator.
+    const level = reason.type === 'removed' ? 'info' : 'error'
+    log(level, 'manager.stopped', { fate: reason.type, member, why })
     this.change(async () => {
       if (lifecycle.manager === undefined) return
       await lifecycle.close()

@@ -31,6 +31,8 @@ export interface DescriptionKeeperOptions {
    * something changes.
    */
   readonly machine: () => MachineState
+  /** Calls the listener when the result of `machine` may have changed. */
+  readonly watchMachine: (listener: () => void) => () => void
   /** Returns the port for peer connections, once the node is listening. */
   readonly listenPort: () => number | undefined
   /** Called when the description has changed. */
@@ -48,6 +50,8 @@ const retryMsMin = 250
 const retryMsMax = 5_000
 const networkCheckMs = 30_000
 const portCheckMs = 3_000
+/** The delay until the managers learn that a problem of the machine has begun or ended. */
+const machineCheckMs = 2_000
 
 export interface Described {
   readonly description: NodeDescription
@@ -69,9 +73,12 @@ export class DescriptionKeeper {
   #cancelFault: (() => void) | undefined
   #cancelNetworkCheck: (() => void) | undefined
   #cancelPortCheck: (() => void) | undefined
+  #cancelMachineCheck: (() => void) | undefined
+  readonly #unwatchMachine: () => void
 
   constructor(options: DescriptionKeeperOptions) {
     this.#options = options
+    this.#unwatchMachine = options.watchMachine(() => this.#checkMachineSoon())
   }
 
   /**
@@ -85,6 +92,7 @@ export class DescriptionKeeper {
     const ports = unavailablePorts(this.#options.ports())
     this.#unavailablePorts = ports
     this.#machine = this.#options.machine()
+    if (hasProblem(this.#machine)) this.#checkMachineSoon()
     const description = {
       ...this.#engine,
       ...this.#machine,
@@ -166,7 +174,21 @@ export class DescriptionKeeper {
     this.#cancelFault?.()
     this.#cancelNetworkCheck?.()
     this.#cancelPortCheck?.()
+    this.#cancelMachineCheck?.()
+    this.#unwatchMachine()
     await this.#lastQuestion
+  }
+
+  /** Checks the machine shortly, and keeps checking it for as long as it has a problem. */
+  #checkMachineSoon(): void {
+    if (this.#closing.signal.aborted) return
+    const { clock, machine, onChange } = this.#options
+    this.#cancelMachineCheck ??= clock.after(machineCheckMs, () => {
+      this.#cancelMachineCheck = undefined
+      const state = machine()
+      if (this.#machine !== undefined && this.#machine !== state) onChange()
+      if (hasProblem(state)) this.#checkMachineSoon()
+    })
   }
 
   /**
@@ -214,6 +236,10 @@ export class DescriptionKeeper {
       }
     }
   }
+}
+
+function hasProblem({ fullDisk, findings = [] }: MachineState): boolean {
+  return fullDisk !== undefined || findings.some(({ level }) => level === 'fault')
 }
 
 /** Returns the published ports that this node cannot listen on, with the reasons. */

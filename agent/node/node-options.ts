@@ -36,10 +36,15 @@ export interface NodeOptions {
   /** The local images, which other nodes may fetch. */
   readonly images: LocalImages
   /**
-   * Returns the disk state and the findings of `agent doctor`. It returns the same object until
-   * something changes.
+   * Returns the disk state, the agent's errors and the findings of `agent doctor`. It returns the
+   * same object until something changes.
    */
   readonly machine: () => MachineState
+  /**
+   * Calls the listener when the result of `machine` may have changed. Returns a function that
+   * unsubscribes.
+   */
+  readonly watchMachine: (listener: () => void) => () => void
   /** Receives reports of unreadable files. */
   readonly damages: Damages
   /** Called with each committed batch of changes. */

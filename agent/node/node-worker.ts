@@ -98,6 +98,7 @@ export class NodeWorker {
       readNetwork: () => readNetwork(parts.identity()),
       ports: () => this.ingress.status(),
       machine: options.machine,
+      watchMachine: options.watchMachine,
     })
     this.networks = createOverlayKeeper({
       ownId,

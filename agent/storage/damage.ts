@@ -9,6 +9,7 @@
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
+import type { Finding } from '../../core/object/node.ts'
 import type { Disk } from './disk.ts'
 import { LatestFile, parentOf, readWholeNow } from './files.ts'
 
@@ -36,6 +37,11 @@ export interface Damage {
   readonly reason: string
   /** The advice for the operator, as a sentence without a final period. */
   readonly remedy: string
+  /**
+   * Set if the damage keeps the node from performing its role in the cluster. `agent status` reports
+   * that consequence for as long as it lasts, so the damage needs no finding of its own.
+   */
+  readonly isOfRole?: true
 }
 
 interface SetAsideFile {
@@ -69,7 +75,7 @@ export class Damages {
    * Warnings about files that were not renamed. These warnings are not saved, because the agent
    * finds the same files again when it next starts.
    */
-  readonly #unmovedWarnings = new Set<string>()
+  readonly #unmoved = new Map<string, { readonly isFinding: boolean }>()
 
   constructor(options: DamagesOptions) {
     const { disk, recordPath } = options
@@ -81,17 +87,18 @@ export class Damages {
       if (bytes !== undefined)
         this.#setAside = readRecord(JSON.parse(Buffer.from(bytes).toString()))
     } catch (error) {
-      options.log('error', 'storage.unreadable', { path: recordPath, reason: reasonOf(error) })
+      options.log('warn', 'storage.unreadable', { path: recordPath, reason: reasonOf(error) })
     }
   }
 
   /**
    * Reports an unreadable file without renaming it. Use this for files that will not be
-   * overwritten.
+   * overwritten. The level `warn` means that the operator does not have to act.
    */
-  report({ path, reason, remedy }: Damage): void {
-    this.#options.log('error', 'storage.unreadable', { path, reason, remedy })
-    this.#unmovedWarnings.add(`${path} cannot be read (${reason}): ${remedy}`)
+  report({ path, reason, remedy, isOfRole }: Damage, level: 'error' | 'warn' = 'error'): void {
+    this.#options.log(level, 'storage.unreadable', { path, reason, remedy })
+    const text = `${path} cannot be read (${reason}): ${remedy}`
+    this.#unmoved.set(text, { isFinding: level === 'error' && isOfRole !== true })
   }
 
   /**
@@ -127,7 +134,21 @@ export class Damages {
 
   /** Returns the current warnings for the operator. */
   texts(): readonly string[] {
-    return [...this.#present().map(({ text }) => text), ...this.#unmovedWarnings]
+    return [...this.#present().map(({ text }) => text), ...this.#unmoved.keys()]
+  }
+
+  /** Returns the damaged files that `agent status` reports as problems. */
+  findings(): readonly Finding[] {
+    const fault = (text: string, remedy: string): Finding => ({ level: 'fault', text, remedy })
+    const unmoved = [...this.#unmoved].filter(([, { isFinding }]) => isFinding)
+    return [
+      ...this.#present().map(({ path, text }) =>
+        fault(text, `follow this advice, and then delete ${path} to clear the problem`),
+      ),
+      ...unmoved.map(([text]) =>
+        fault(text, 'follow this advice, and then restart the agent to clear the problem'),
+      ),
+    ]
   }
 
   #present(): readonly SetAsideFile[] {

@@ -92,7 +92,7 @@ async function checkVersion(disk: Disk, directory: string, damages: Damages): Pr
     if (bytes === undefined) {
       const names = await disk.list(directory)
       const isOld = names.some((name) => ['node.key', 'manager.key', 'raft'].includes(name))
-      if (isOld) damages.report({ path, reason: 'it is missing', remedy })
+      if (isOld) damages.report({ path, reason: 'it is missing', remedy }, 'warn')
       return false
     }
     const version = parseVersion(bytes)

@@ -595,9 +595,9 @@ class LogWriter implements Wal {
     }
     if (this.#isFull === isFull) return
     this.#isFull = isFull
-    this.#options.log(isFull ? 'error' : 'info', isFull ? 'wal.full' : 'wal.freed', {
-      directory: this.#options.directory,
-    })
+    const { log, directory } = this.#options
+    if (isFull) log('error', 'wal.full', { directory })
+    else log('info', 'wal.freed', { directory })
     this.#options.onSpace(isFull)
   }
 

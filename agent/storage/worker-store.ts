@@ -187,7 +187,7 @@ class DiskWorkerStore implements WorkerStore {
     if (mesh === undefined) return this.#last
     this.#last = this.#last
       .then(() => this.#parts.mesh.save(mesh))
-      .catch((error: unknown) => this.#log('error', 'mesh.not-stored', { error: reasonOf(error) }))
+      .catch((error: unknown) => this.#log('warn', 'mesh.not-stored', { error: reasonOf(error) }))
     return this.#last
   }
 }

@@ -1,7 +1,7 @@
 // The context that all components of the manager state machine share: Raft, the store, and functions for
 // emitting effects and running commands.
 
-import type { Log } from '../base/log-record.ts'
+import type { LogFields, LogRecord } from '../base/log-record.ts'
 import type { Command } from '../command/command.ts'
 import type { Raft, RaftEvent, RaftUpdate } from '../raft/types.ts'
 import type { Store } from '../store/store.ts'
@@ -11,7 +11,7 @@ export interface ManagerContext {
   readonly raft: Raft
   readonly store: Store
   readonly emit: (effect: ManagerEffect) => void
-  readonly log: Log
+  readonly log: (level: LogRecord['level'], event: string, fields?: LogFields) => void
   /**
    * Passes an event to Raft and returns Raft's update. The caller must pass that update to `follow`
    * before it passes the next event to Raft.

@@ -13,7 +13,7 @@
 
 import { unreachable } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
-import type { Level, LogFields } from '../../core/base/log-record.ts'
+import type { Log } from '../../core/base/log-record.ts'
 import { steadyMs } from '../linux/clock.ts'
 import { EAGAIN } from '../linux/constants.ts'
 import { EPOLLIN, EPOLLOUT, Epoll } from '../linux/sockets/epoll.ts'
@@ -126,7 +126,7 @@ export class PacketEngine {
       peerOfId: (id) => this.#peers.withId(id),
       inbound: () => this.#inbound,
       report: options.report,
-      log: (level, event, fields) => this.#log(level, event, fields),
+      log: (...record) => this.#log(...record),
     })
     this.#inbound = new Inbound({
       memory,
@@ -391,8 +391,8 @@ export class PacketEngine {
     this.#peers.chooseNeighbors(this.#nowMs)
   }
 
-  #log(level: Level, event: string, fields: LogFields): void {
-    this.#options.report({ type: 'log', record: [level, event, fields] })
+  #log(...record: Parameters<Log>): void {
+    this.#options.report({ type: 'log', record })
   }
 
   #stats(): PlaneStats {

@@ -5,7 +5,7 @@
 //   tcp-links            manages the TCP connections
 //   handshake-transport  sends handshake messages, which try all paths until one responds
 
-import type { Level, LogFields } from '../../core/base/log-record.ts'
+import type { Log } from '../../core/base/log-record.ts'
 import type { Epoll } from '../linux/sockets/epoll.ts'
 import type { UdpSocket } from '../linux/sockets/udp.ts'
 import type { Memory } from '../native/memory.ts'
@@ -87,7 +87,7 @@ export interface PathManagerOptions {
   readonly peers: () => Iterable<OverlayPeer>
   readonly peerOfId: (id: string) => OverlayPeer | undefined
   readonly report: (report: PlaneReport) => void
-  readonly log: (level: Level, event: string, fields: LogFields) => void
+  readonly log: Log
 }
 
 export class PathManager {

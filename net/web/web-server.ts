@@ -215,8 +215,8 @@ export class WebServer {
     this.#reports.push(report)
   }
 
-  readonly #log: Log = (level, event, fields = {}) => {
-    this.#report({ type: 'log', record: { level, event, fields } })
+  readonly #log: Log = (...record) => {
+    this.#report({ type: 'log', record })
   }
 
   /** Sends all reports of this event loop iteration in one message. */

@@ -101,6 +101,7 @@ const watch = createMachineWatch({
   stateDirectory: tmpdir(),
   otherDirectories: [],
   init: 'systemd',
+  errors: () => [],
   clock,
 })
 const hour = (): void => {

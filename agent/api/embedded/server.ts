@@ -108,7 +108,9 @@ function httpApi(parts: EngineParts): HttpApi<{ readonly parts: EngineParts }> {
     logFailure: ({ url }, { status, message, error }) => {
       if (status !== 500) return
       const stack = error instanceof Error ? error.stack : undefined
-      parts.log('error', 'engine.failed', { path: url, message, stack })
+      // An expected error, such as a command that cannot be started, concerns only the client.
+      const isExpected = error instanceof CodedError && error.code !== 'internal'
+      parts.log(isExpected ? 'warn' : 'error', 'engine.failed', { path: url, message, stack })
     },
     unreadBodyMsMax,
   }

@@ -138,7 +138,7 @@ export class Hosts {
    */
   setPorts(ports: ReadonlyMap<Scheme, HostPort>): void {
     const thread = ports.size === 0 ? undefined : (this.#thread ?? this.#start())
-    if (ports.size === 0) this.fault = undefined
+    if (ports.size === 0) this.#clearFault()
     if (thread !== undefined) this.#sendTable(thread)
     for (const scheme of schemes) {
       const [was, is] = [
@@ -185,6 +185,11 @@ export class Hosts {
     this.#sentTable = this.#table
   }
 
+  #clearFault(): void {
+    if (this.fault !== undefined) this.#options.log('info', 'hosts.recovered')
+    this.fault = undefined
+  }
+
   #start(): WebThread | undefined {
     const { onFatal = rethrow, log } = this.#options
     try {
@@ -203,7 +208,7 @@ export class Hosts {
       this.#threads.add(thread)
       void thread.ended.then(() => this.#threads.delete(thread))
       this.#thread = thread
-      this.fault = undefined
+      this.#clearFault()
     } catch (error) {
       const reason = `${noThread}: ${reasonOf(error)}; the agent retries every few seconds`
       if (reason !== this.fault) log('error', 'hosts.not-served', { reason })

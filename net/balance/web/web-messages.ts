@@ -8,7 +8,7 @@
 //   used: byte counts, and how it was closed   -->
 
 import type { TaskId } from '../../../core/base/id.ts'
-import type { LogRecord } from '../../../core/base/log-record.ts'
+import type { Log } from '../../../core/base/log-record.ts'
 import type { HostSite } from '../../../core/dispatch/host-table.ts'
 import type { IngressPolicy } from '../../../core/object/ingress-policy.ts'
 import type { SocketAddress } from '../../linux/sockets/socket-address.ts'
@@ -127,4 +127,4 @@ export type WebReport =
    * status. `serviceName` is an empty string if no service matched.
    */
   | { readonly type: 'answers'; readonly serviceName: string; readonly counts: readonly number[] }
-  | { readonly type: 'log'; readonly record: LogRecord }
+  | { readonly type: 'log'; readonly record: Parameters<Log> }

@@ -144,7 +144,7 @@ export class WebThread {
       case 'answers':
         return this.#options.onAnswers(report.serviceName, report.counts)
       case 'log':
-        return this.#options.log(report.record.level, report.record.event, report.record.fields)
+        return this.#options.log(...report.record)
       default:
         unreachable(report)
     }

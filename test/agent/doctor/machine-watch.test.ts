@@ -41,6 +41,7 @@ t.test(
         stateDirectory: directory,
         otherDirectories: ['/no/such'],
         init: 'systemd',
+        errors: () => [],
         clock,
       })
       const texts = () => (watch.look().findings ?? []).map(({ text }) => text).join('\n')

@@ -19,6 +19,7 @@ t.test('the previous network is reported while descriptors are exhausted', async
   let machine: MachineState = {}
   const self = new DescriptionKeeper({
     machine: () => machine,
+    watchMachine: () => () => {},
     executor: { kind: 'embedded', describe: async () => ({ hostname: 'n1' }) as NodeDescription },
     readNetwork: () => {
       if (network === undefined) throw systemError('open of a netlink socket', 24)

@@ -1,0 +1,32 @@
+// Passes the error that crashed the agent on to the agent's next run. A service manager restarts
+// the agent within seconds, so the crash would otherwise be visible only in the log.
+
+import { readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { reasonOf } from '../../core/base/error.ts'
+import type { Log } from '../../core/base/log-record.ts'
+import { codeOf } from '../../core/base/system-faults.ts'
+
+const fileName = 'last-crash'
+
+/** Saves the error that is about to terminate the process. Never throws. */
+export function recordCrash(stateDirectory: string, error: unknown): void {
+  try {
+    writeFileSync(join(stateDirectory, fileName), reasonOf(error), { mode: 0o600 })
+  } catch {
+    // The disk is full or failing, which the next run detects and reports by itself.
+  }
+}
+
+/** Logs the crash of the previous run as an error, if there was one, and deletes its record. */
+export function reportCrash(stateDirectory: string, log: Log): void {
+  const path = join(stateDirectory, fileName)
+  try {
+    // The file is empty if the disk was full.
+    log('error', 'agent.crashed', { error: readFileSync(path, 'utf8') || undefined })
+    rmSync(path)
+  } catch (error) {
+    if (codeOf(error) === 'ENOENT') return
+    log('warn', 'agent.crash-record-failed', { error: reasonOf(error) })
+  }
+}

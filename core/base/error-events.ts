@@ -1,0 +1,148 @@
+// Lists every event that may be logged at the level `error`. An error means that the operator must
+// act, so `agent status` has to report it. The type `Log` accepts no other event at that level.
+//
+// To log a new error, add one of two kinds of entries:
+//
+//   { coveredBy }        A condition of that kind (core/status) already reports the problem.
+//   { text, remedy, … }  The node reports the error as a finding in its description, until the error
+//                        ends (agent/doctor/logged-errors.ts). Every manager then shows it.
+//
+// If the operator has nothing to do, log a warning instead.
+
+export interface ReportedError {
+  /** Describes the problem in lower case. The logged reason is appended to this text. */
+  readonly text: string
+  readonly remedy: string
+  /** The log events, of any level, that show that the problem is over. */
+  readonly endsWith?: readonly string[]
+  /**
+   * The problem is over if the error is not logged again within this time. Without this field, the
+   * problem lasts until an event of `endsWith` is logged or the agent restarts.
+   */
+  readonly quietMs?: number
+}
+
+export interface CoveredError {
+  /** The `ConditionKind` that reports the problem. */
+  readonly coveredBy: string
+}
+
+/** An error that leaves no lasting state is reported for this long after it was last logged. */
+const incidentMs = 10 * 60_000
+const incidentEnd = 'this problem clears after 10 minutes, or when you restart the agent'
+
+const checkDisk = 'check that the disk has free space and is writable'
+
+/** Returns the entry for an error that only a bug in the agent should cause. */
+function bug(text: string): ReportedError {
+  const remedy = `read the agent's log with "agent node logs", and report the error as a bug; ${incidentEnd}`
+  return { text, remedy, quietMs: incidentMs }
+}
+
+/** Returns the entry for an operation that is retried, and that logs the error at every attempt. */
+function retried(text: string, remedy: string, retryMs: number): ReportedError {
+  return { text, remedy: `${remedy}; the agent retries automatically`, quietMs: retryMs + 5_000 }
+}
+
+const damagedSnapshot: ReportedError = {
+  text: 'a snapshot of the cluster state is damaged',
+  remedy: `check the disk with "dmesg --level=err", and replace it if it is failing; ${incidentEnd}`,
+  quietMs: incidentMs,
+}
+
+export const errorEvents = {
+  'acme.failed': bug('a certificate request failed unexpectedly'),
+  'agent.crashed': {
+    text: 'the agent crashed and was restarted',
+    remedy: `read the event agent.fatal in the agent's log on that machine; ${incidentEnd}`,
+    quietMs: incidentMs,
+  },
+  // The agent exits, so its node is down.
+  'agent.failed': { coveredBy: 'node' },
+  // The next run of the agent logs `agent.crashed`.
+  'agent.fatal': { coveredBy: 'machine' },
+  'assignments.not-stored': retried("the node's tasks cannot be saved", checkDisk, 10_000),
+  'certificate.job-failed': retried(
+    'a certificate cannot be processed',
+    'read the agent\'s log with "agent node logs"',
+    30_000,
+  ),
+  'container.hiding-not-followed': retried(
+    'the autolock setting cannot be applied to the files of a container',
+    checkDisk,
+    60_000,
+  ),
+  'container.unheard': retried(
+    'a container cannot be watched',
+    'check that the agent has not run out of file descriptors',
+    1_000,
+  ),
+  'disk.full': {
+    text: 'the manager cannot write the cluster state because its disk is full',
+    remedy: 'free some disk space; the agent retries automatically',
+    endsWith: ['disk.has-room', 'manager.closed', 'cluster.left'],
+  },
+  'engine.failed': bug('a request to the built-in runtime failed unexpectedly'),
+  'hosts.connection-failed': bug('an HTTP connection failed unexpectedly'),
+  'hosts.no-tls': {
+    text: 'HTTPS connections fail because a certificate cannot be used',
+    remedy: `check the certificates with "agent host ls"; ${incidentEnd}`,
+    quietMs: incidentMs,
+  },
+  'hosts.not-served': {
+    text: 'host names are not served',
+    remedy: 'check that the agent has not run out of memory, threads or file descriptors',
+    endsWith: ['hosts.recovered', 'cluster.left'],
+  },
+  'http.failed': bug('an API request failed unexpectedly'),
+  'ingress.failed': { coveredBy: 'port' },
+  'logs.failed': bug('the logs of a task could not be sent'),
+  'manager.keys-not-sealed': retried(
+    "the autolock setting cannot be applied to the manager's files",
+    checkDisk,
+    10_000,
+  ),
+  'manager.stopped': { coveredBy: 'agent' },
+  'node.expelled': { coveredBy: 'agent' },
+  'overlay.failed': {
+    text: 'overlay networks have stopped forwarding packets',
+    remedy: 'restart the agent',
+    endsWith: ['cluster.left'],
+  },
+  'overlay.network-failed': {
+    text: 'an overlay network cannot be set up',
+    remedy: 'fix the cause, and then restart the agent',
+    endsWith: ['overlay.recovered', 'cluster.left'],
+  },
+  'overlay.no-data-plane': {
+    text: 'overlay networks cannot be started',
+    remedy: 'fix the cause, and then restart the agent',
+    endsWith: ['overlay.recovered', 'cluster.left'],
+  },
+  'overlay.not-followed': bug('a change of the overlay networks could not be applied'),
+  'overlay.refused': bug('the overlay data plane rejected a change'),
+  'peer.twin': {
+    text: 'two agents are using the identity of one node',
+    remedy: 'shut down the machine that was started from a copy of the disk',
+    quietMs: 60_000,
+  },
+  'raft.letter-unfit': bug('a Raft message could not be encoded'),
+  'raft.piece-failed': bug('a snapshot could not be sent to another manager'),
+  'raft.piece-lost': damagedSnapshot,
+  'snapshot.damaged': damagedSnapshot,
+  // The next attempt follows only after more changes, which an idle cluster may never make.
+  'snapshot.failed': {
+    text: 'a snapshot of the cluster state could not be saved',
+    remedy: `${checkDisk}; ${incidentEnd}`,
+    endsWith: ['snapshot.saved', 'disk.has-room', 'manager.closed', 'cluster.left'],
+    quietMs: incidentMs,
+  },
+  // `Damages` (agent/storage/damage.ts) reports each file until it has been dealt with.
+  'storage.unreadable': { coveredBy: 'machine' },
+  // This error is fatal.
+  'wal.failed': { coveredBy: 'machine' },
+  // The manager also logs `disk.full`.
+  'wal.full': { coveredBy: 'machine' },
+} as const satisfies Readonly<Record<string, ReportedError | CoveredError>>
+
+export type ErrorEvent = keyof typeof errorEvents
