@@ -9,6 +9,7 @@ import type { Cluster } from '../../core/object/cluster.ts'
 import type { ManagerStatus, Node } from '../../core/object/node.ts'
 import type { NodePorts } from '../../core/object/port-report.ts'
 import type { Task } from '../../core/object/task.ts'
+import type { LeaderReport, Verdict } from '../../core/status/condition.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { View } from '../../core/store/view.ts'
 import type { Metric } from '../base/metrics.ts'
@@ -51,6 +52,13 @@ export interface ControlApi {
    * the diagnostic checks of `agent doctor` run first.
    */
   readonly own: (how: { readonly isExamined: boolean }) => OwnNode
+  /** Asks the leader which nodes it has not heard from. Throws `not-in-swarm`. */
+  readonly leaderReport: () => Promise<LeaderReport>
+  /**
+   * On a worker, asks its manager whether the cluster is healthy. Resolves to undefined if that
+   * manager is too old to answer. Throws `not-in-swarm`, `unavailable` or `timeout`.
+   */
+  readonly verdict: () => Promise<Verdict | undefined>
   /**
    * Submits a command and resolves when it is committed. Throws the same errors as `read`, or the
    * command's own error.

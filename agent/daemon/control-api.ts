@@ -135,6 +135,14 @@ export class LocalControlApi implements ControlApi {
     return ownNode(this.state(), { ...this.#local.node?.own(), found })
   }
 
+  async leaderReport(): ReturnType<ControlApi['leaderReport']> {
+    return this.#local.member().status.leaderReport()
+  }
+
+  async verdict(): ReturnType<ControlApi['verdict']> {
+    return this.#local.member().status.verdict()
+  }
+
   /** Returns the warnings of /info that the node description does not already contain. */
   #warnings(): readonly string[] {
     const lacks = this.kernelLacks().filter((text) => !text.startsWith('No overlay networks'))

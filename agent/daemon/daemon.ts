@@ -112,10 +112,16 @@ async function startParts(
     clock,
     otherDirectories: kind === 'docker' ? dockerDirectories : [],
   })
+  // A worker can ask for a verdict before the API exists.
+  const api = Promise.withResolvers<LocalControlApi>()
   const local = new LocalNode({
     ...nodeOptions(options, { damages, embedded, files }),
     machine: machine.look,
     watchMachine: options.errors.watch,
+    judgeCluster: async (workerId) => {
+      const { judgeCluster } = await import('../api/skep/overview-source.ts')
+      return judgeCluster(await api.promise, workerId)
+    },
   })
   await local.resume()
   const backend = new LocalControlApi({
@@ -127,6 +133,7 @@ async function startParts(
     machine,
     recentLog,
   })
+  api.resolve(backend)
   mkdirSync(dirname(config.socketPath), { recursive: true })
   const server = createApiServer({
     backend,
@@ -211,7 +218,7 @@ function nodeOptions(
     readonly embedded: Embedded | undefined
     readonly files: DurableFiles
   },
-): Omit<NodeOptions, 'onApplied' | 'machine' | 'watchMachine'> {
+): Omit<NodeOptions, 'onApplied' | 'machine' | 'watchMachine' | 'judgeCluster'> {
   const { stateDirectory, socketPath, engineSocket, markBit } = config
   const volumeMemory = { path: join(stateDirectory, 'worker/volumes.json'), files }
   return {

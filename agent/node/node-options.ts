@@ -3,6 +3,7 @@
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { MachineState } from '../../core/object/node.ts'
+import type { Verdict } from '../../core/status/condition.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Executor } from '../containers/executor.ts'
@@ -45,6 +46,8 @@ export interface NodeOptions {
    * unsubscribes.
    */
   readonly watchMachine: (listener: () => void) => () => void
+  /** On a manager, computes the verdict on the cluster for a worker's `agent status`. */
+  readonly judgeCluster: (workerId: NodeId) => Promise<Verdict>
   /** Receives reports of unreadable files. */
   readonly damages: Damages
   /** Called with each committed batch of changes. */

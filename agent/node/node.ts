@@ -36,6 +36,7 @@ import type { LeaderTime } from '../manager/leader-client.ts'
 import type { Manager } from '../manager/manager.ts'
 import { ManagerLifecycle, type ManagerStart } from '../manager/manager-lifecycle.ts'
 import { createMemberTablePublisher, type MemberTablePublisher } from '../manager/member-table.ts'
+import { createStatusService, type StatusService } from '../manager/status-service.ts'
 import type { StandaloneContainers } from '../network/standalone-containers.ts'
 import type { TaskLog } from '../peers/log-merge.ts'
 import type { LogRequest } from '../peers/node-logs.ts'
@@ -67,6 +68,8 @@ export class ClusterNode {
   readonly trust: Trust
   /** The resource usage of this node, its tasks and the other nodes. */
   readonly usage: LazyUsage
+  /** Asks the leader or this node's manager on behalf of `agent status`. */
+  readonly status: StatusService
   readonly #options: NodeOptions
   readonly #parts: NodeParts
   readonly #incarnation: string
@@ -168,7 +171,16 @@ export class ClusterNode {
       isManager: () => this.#managerKeys !== undefined,
       view: () => this.#manager?.machine.view,
     })
+    this.status = createStatusService({
+      ownId,
+      peers: this.#peers,
+      clock,
+      machine: () => this.#manager?.machine,
+      gateway: () => this.#session.gateway,
+      judge: options.judgeCluster,
+    })
     addHandlers(this.#handlers, [
+      this.status.handlers,
       certificateHandlers(() => this.#openedManager(), { clock }),
       this.#session.handlers,
       this.#tableCatchUp.handlers,

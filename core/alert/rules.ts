@@ -49,6 +49,13 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
   // failure.
   'task-fails': { delayMs: 0, over: 'is no longer failing', was: 'was failing' },
   'task-waits': { delayMs: minuteMs, over: 'is no longer pending', was: 'was pending' },
+  // These problems are reported only after a transition has stalled for ten minutes.
+  service: { delayMs: minuteMs, over: 'is running as specified again', was: 'was stalled' },
+  role: { delayMs: minuteMs, over: 'has changed its role', was: 'could not change its role' },
+  // A node that does not respond is soon marked as down, and a node leaves only on request.
+  'node-unknown': undefined,
+  'node-left': undefined,
+  cluster: undefined,
   update: { delayMs: 0, over: 'no longer has a paused update', was: 'had a paused update' },
   disk: {
     delayMs: 5 * minuteMs,

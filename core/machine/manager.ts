@@ -152,6 +152,11 @@ export class ManagerMachine {
     return this.#snapshots.copy()
   }
 
+  /** Reports whether the node has a session with this manager, which requires it to be the leader. */
+  hasSession(nodeId: Parameters<Sessions['isOpen']>[0]): boolean {
+    return this.#sessions.isOpen(nodeId)
+  }
+
   /** Whether this manager is the leader and accepts commands. */
   get isReady(): boolean {
     return this.#isReady

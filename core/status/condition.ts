@@ -28,6 +28,16 @@ export type ConditionKind =
    * service.
    */
   | 'task-waits'
+  /** A node is not responding or has not reported yet, but it has not been marked as down. */
+  | 'node-unknown'
+  /** A node has left the cluster, but it is still listed and has not been drained. */
+  | 'node-left'
+  /** The promotion or demotion of a node has not finished. */
+  | 'role'
+  /** A service does not run as specified, for a reason that no other kind covers. */
+  | 'service'
+  /** A worker's manager reports problems or cannot be asked. Only workers report this condition. */
+  | 'cluster'
   /** An update or a rollback is paused. */
   | 'update'
   | 'disk'
@@ -44,7 +54,7 @@ export type ConditionKind =
    * obtained, or requests for the host name do not reach a task.
    */
   | 'host'
-  /** `agent doctor` finds a problem on a node. */
+  /** `agent doctor` finds a problem on a node, or the node's agent has logged an error. */
   | 'machine'
   /** Alerts cannot be delivered to an alert target. */
   | 'alert-target'
@@ -129,7 +139,39 @@ export interface StatusContext {
   readonly silentManagers?: ReadonlyMap<NodeId, number>
   /** Set if the view contains only the queried node (see own-view.ts). */
   readonly alone?: Isolation
+  /** Set on a manager that has asked the leader. */
+  readonly leaderReport?: LeaderReport
+  /** Set on a worker that has asked its manager. `sinceMs` is when it first got such an answer. */
+  readonly managerVerdict?: ManagerAnswer & { readonly sinceMs: number }
 }
+
+/** The facts that only the leader knows, because the cluster state does not contain them. */
+export type LeaderReport =
+  | {
+      readonly type: 'report'
+      /** The nodes that have no session with this leader. */
+      readonly awaitedIds: readonly NodeId[]
+      /** The managers that do not vote yet. */
+      readonly learnerIds: readonly NodeId[]
+    }
+  /** The leader runs an older version. */
+  | { readonly type: 'unsupported' }
+  | { readonly type: 'failed' }
+
+/** A manager's summary of the cluster's status for a worker. It contains no names. */
+export interface Verdict {
+  /** The distinct kinds of the problems. A newer manager may send kinds that are unknown here. */
+  readonly kinds: readonly string[]
+  readonly problemCount: number
+  readonly isUrgent: boolean
+  readonly transitionCount: number
+}
+
+export type ManagerAnswer =
+  | { readonly type: 'verdict'; readonly verdict: Verdict }
+  /** The manager runs an older version. */
+  | { readonly type: 'unsupported' }
+  | { readonly type: 'failed'; readonly reason: string }
 
 /** The reason why an agent knows only its own node. */
 export type Isolation =
@@ -153,6 +195,13 @@ export interface FoundCondition extends Condition {
   readonly causeIds?: readonly string[]
   /** The message to use when this problem is listed as a consequence of another problem. */
   readonly asConsequence?: string
+  /** Until this time, the condition is a normal transition and not a problem. */
+  readonly expectedUntilMs?: number
+}
+
+export interface Status extends Conditions {
+  /** The normal changes that have not finished, at most `limits.conditionsMax`. None is urgent. */
+  readonly transitions: readonly Condition[]
 }
 
 export interface Conditions {

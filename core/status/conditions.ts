@@ -3,25 +3,22 @@
 // caused by another problem is listed under its cause.
 //
 // A condition is reported as soon as it begins. The delay before an alert is sent is decided in
-// core/alert.
+// core/alert. A normal transition, such as a deployment, is listed apart from the problems. It makes
+// `agent status` exit with 1, but alerts, metrics and the web UI ignore it unless it lasts too long.
 
 import { defined } from '../base/defined.ts'
 import { limits } from '../base/limits.ts'
 import { dayMs, formatDay } from '../base/time.ts'
 import type { View } from '../store/view.ts'
 import { findAgentConditions } from './agent-conditions.ts'
-import type {
-  Condition,
-  Conditions,
-  Consequence,
-  FoundCondition,
-  StatusContext,
-} from './condition.ts'
+import type { Condition, Consequence, FoundCondition, Status, StatusContext } from './condition.ts'
 import { findHostConditions } from './host-conditions.ts'
 import { findMachineConditions } from './machine-conditions.ts'
+import { findMemberConditions } from './member-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
+import { findVerdictConditions } from './verdict.ts'
 import { asSentence } from './wording.ts'
 
 type Finder = (view: View, circumstances: StatusContext) => readonly FoundCondition[]
@@ -29,6 +26,8 @@ type Finder = (view: View, circumstances: StatusContext) => readonly FoundCondit
 const finders: readonly Finder[] = [
   findAgentConditions,
   findNodeConditions,
+  findMemberConditions,
+  findVerdictConditions,
   findMachineConditions,
   findServiceConditions,
   findHostConditions,
@@ -41,12 +40,25 @@ const finders: readonly Finder[] = [
  * The result can change even if the cluster state does not, because some problems depend on the
  * current time.
  */
-export function conditionsOf(view: View, circumstances: StatusContext): Conditions {
-  const all = underCauses(finders.flatMap((find) => find(view, circumstances))).sort(byWeight)
+export function conditionsOf(view: View, circumstances: StatusContext): Status {
+  const found = finders.flatMap((find) => find(view, circumstances))
+  const isTransition = ({ expectedUntilMs = -Infinity }: FoundCondition): boolean =>
+    circumstances.nowMs < expectedUntilMs
+  const all = underCauses(found.filter((each) => !isTransition(each))).sort(byWeight)
+  const transitions = found
+    .filter(isTransition)
+    .map((each) => ({ ...withoutHints(each), isUrgent: false }))
+    .sort(byWeight)
   return {
     conditions: all.slice(0, limits.conditionsMax),
     moreCount: Math.max(0, all.length - limits.conditionsMax),
+    transitions: transitions.slice(0, limits.conditionsMax),
   }
+}
+
+function withoutHints(found: FoundCondition): Condition {
+  const { causeIds: _causes, asConsequence: _words, expectedUntilMs: _until, ...condition } = found
+  return punctuated(condition)
 }
 
 /** Returns the root causes, each with all of its direct and indirect consequences. */
@@ -54,14 +66,13 @@ function underCauses(found: readonly FoundCondition[]): Condition[] {
   const byId = new Map(found.map((each) => [each.id, each]))
   const follows = Map.groupBy(found, (each) => rootOf(each, byId))
   return [...follows].map(([root, members]) => {
-    const { causeIds: _causes, asConsequence: _words, ...condition } = root
     const others = members.filter((each) => each !== root).sort(byWeight)
     const all = [
       ...root.follows,
       ...others.flatMap((each) => [consequenceOf(each), ...each.follows]),
     ]
     const isUrgent = members.some((each) => each.isUrgent)
-    return { ...punctuated(condition), isUrgent, follows: bounded(root, all).map(punctuated) }
+    return { ...withoutHints(root), isUrgent, follows: bounded(root, all).map(punctuated) }
   })
 }
 

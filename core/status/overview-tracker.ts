@@ -14,6 +14,7 @@ import type { View } from '../store/view.ts'
 import { clusterName } from './cluster-name.ts'
 import type { StatusContext } from './condition.ts'
 import { conditionsOf } from './conditions.ts'
+import { notesOf } from './notes.ts'
 import {
   type ClusterRow,
   type ConditionRow,
@@ -39,6 +40,7 @@ export interface OverviewInput extends StatusContext {
 interface ReportedConditions {
   readonly Conditions: readonly ConditionRow[]
   readonly MoreConditions: number
+  readonly Transitions?: readonly ConditionRow[]
 }
 
 /**
@@ -119,14 +121,19 @@ export class OverviewTracker {
 
   #lookAtConditions(input: OverviewInput, steadyMs: number): Partial<OverviewChange> {
     const { view, leaderlessSinceMs, silentManagers = [], alone } = input
-    const basis = [leaderlessSinceMs === undefined, [...silentManagers], alone]
+    const answers = [input.leaderReport, input.managerVerdict]
+    const basis = [leaderlessSinceMs === undefined, [...silentManagers], alone, answers]
     const isDirty =
       this.#areConditionsDirty ||
       leaderlessSinceMs !== undefined ||
       !equal(basis, this.#reportedBasis)
     if (steadyMs - this.#reportedAtMs < (isDirty ? conditionsMs : conditionsMsMax)) return {}
-    const { conditions, moreCount } = conditionsOf(view, input)
-    const told = { Conditions: conditions.map(conditionRow), MoreConditions: moreCount }
+    const { conditions, moreCount, transitions } = conditionsOf(view, input)
+    const told = {
+      Conditions: conditions.map(conditionRow),
+      MoreConditions: moreCount,
+      ...(transitions.length === 0 ? {} : { Transitions: transitions.map(conditionRow) }),
+    }
     const cluster = clusterRow(input)
     const change = {
       ...(equal(cluster, this.#cluster) ? {} : { Cluster: cluster }),
@@ -185,7 +192,12 @@ export class OverviewTracker {
 
 function clusterRow(input: OverviewInput): ClusterRow {
   const { view, ownName, utcOffsetMs = 0, nowMs, leaderlessSinceMs, alone } = input
-  const common = { AnsweredBy: ownName, UtcOffsetMs: utcOffsetMs }
+  const notes = notesOf(view, input)
+  const common = {
+    AnsweredBy: ownName,
+    UtcOffsetMs: utcOffsetMs,
+    ...(notes.length === 0 ? {} : { Notes: notes }),
+  }
   if (alone !== undefined) {
     const isWorker = alone.type === 'worker'
     const hint = isWorker ? '. Connect to a manager to see the whole cluster' : ''

@@ -30,6 +30,11 @@ export interface Overview {
    * The number of problems that were omitted, because `Conditions` holds only the first hundred.
    */
   readonly MoreConditions: number
+  /**
+   * The normal changes that have not finished, such as a deployment. They are not problems, but the
+   * cluster does not run as specified until they are over.
+   */
+  readonly Transitions: readonly ConditionRow[]
 }
 
 export interface ClusterRow {
@@ -57,6 +62,8 @@ export interface ClusterRow {
   readonly IsStale?: true
   /** A sentence that explains why the overview is out of date or incomplete. */
   readonly Notice?: string
+  /** Sentences about facts that are not problems, such as a check that was not possible. */
+  readonly Notes?: readonly string[]
   /** The time of the last backup, if one is known. */
   readonly LastBackupMs?: number
 }
@@ -239,6 +246,8 @@ export interface OverviewChange {
    */
   readonly Conditions?: readonly ConditionRow[]
   readonly MoreConditions?: number
+  /** Sent together with `Conditions`, unless it is empty. Older agents omit this field. */
+  readonly Transitions?: readonly ConditionRow[]
 }
 
 /**
@@ -276,6 +285,7 @@ export function applyChange(overview: Overview | undefined, change: OverviewChan
     Services: servicesAfter(before?.Services ?? [], change),
     Conditions: told?.Conditions ?? [],
     MoreConditions: told?.MoreConditions ?? 0,
+    Transitions: told?.Transitions ?? [],
   }
 }
 

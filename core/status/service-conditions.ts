@@ -4,9 +4,10 @@
 
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
+import { minuteMs } from '../base/time.ts'
 import { takesNewTasks } from '../control/global.ts'
 import { decideRestart, stableMs } from '../control/restart.ts'
-import { hasCompleted, isDirty, slotsOf, type TaskSlot } from '../control/slots.ts'
+import { hasCompleted, isActive, isDirty, slotsOf, type TaskSlot } from '../control/slots.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
 import { isUp, type Task, type TaskState } from '../object/task.ts'
@@ -17,6 +18,7 @@ import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { View } from '../store/view.ts'
 import type { Consequence, FoundCondition, StatusContext } from './condition.ts'
 import { downSinceMs, isUnexpectedlyDown } from './node-conditions.ts'
+import { findProgress } from './service-progress.ts'
 import {
   adviceOf,
   failureReason,
@@ -29,16 +31,17 @@ import {
 import { asSentence, formatCount } from './wording.ts'
 
 /**
- * A task is reported as a problem after this many consecutive failures. One or two failures are not
- * reported, because an automatic restart usually fixes them.
+ * A task is reported as a problem after this many consecutive failures. After one or two failures,
+ * the restart counts as a normal transition, because a restart usually fixes them.
  */
 const failuresMin = 3
 const ownEnds: readonly TaskState[] = ['failed', 'rejected', 'complete']
 
 export function findServiceConditions(
   view: View,
-  { nowMs }: StatusContext,
+  context: StatusContext,
 ): readonly FoundCondition[] {
+  const { nowMs } = context
   const missed = view
     .all('node')
     .filter(isUnexpectedlyDown)
@@ -49,11 +52,12 @@ export function findServiceConditions(
     const failures = slots.flatMap((slot) =>
       waitIn(slot) === undefined ? (failureIn(slot, nowMs) ?? []) : [],
     )
-    return [
+    const found = [
       ...updatePaused(service, slots),
       ...tasksFail(view, service, failures),
       ...tasksWait(view, service, { waiting, missed }),
     ]
+    return found.length > 0 ? found : findProgress(view, service, { present: slots, context })
   })
 }
 
@@ -220,6 +224,7 @@ function tasksWait(
   const wait = oneLine(currentWait(view, task))
   const subject = shortName(task)
   const name = `${subject}${placeOf(view, task)}`
+  const sinceMs = tasks.reduce((oldest, { createdAtMs }) => Math.min(oldest, createdAtMs), Infinity)
   const head = {
     id: `task-waits:${service.id}`,
     kind: 'task-waits',
@@ -230,13 +235,17 @@ function tasksWait(
   const other = isPending
     ? undefined
     : view.named('service', /^waits for (\S+)/.exec(wait)?.[1] ?? '')
+  // During the deployment of a stack, a service normally waits while its dependencies start. The
+  // wait becomes a problem at the time at which its alert is due.
+  const isExpected = other !== undefined && view.tasksOfService(other.id).some(isComingUp)
   return [
     {
       ...head,
       subject,
       title: `${name} is pending`,
       message: `${name} ${formatWait(wait)}`,
-      sinceMs: tasks.reduce((oldest, { createdAtMs }) => Math.min(oldest, createdAtMs), Infinity),
+      sinceMs,
+      ...(isExpected ? { expectedUntilMs: sinceMs + minuteMs } : {}),
       isUrgent: waiting.some(({ active }) => !active.some(isUp)),
       follows: others(head, { service, count: tasks.length - 1, state: 'pending' }),
       causeIds: [
@@ -247,6 +256,12 @@ function tasksWait(
       ...(node === undefined ? {} : { asConsequence: `${name} ${waitsForNode(node, wait)}` }),
     },
   ]
+}
+
+/** Reports whether a task is on its way to running or completing, and has no failures behind it. */
+function isComingUp(task: Task): boolean {
+  const isUnplaceable = task.status.state === 'pending' && task.hold === undefined
+  return isActive(task) && task.restarts === undefined && !isUnplaceable
 }
 
 /** Reports whether the node would accept the task if the node were up. */

@@ -40,6 +40,13 @@ export function formatCount(count: number, noun: string): string {
   return `${count} ${noun}${count === 1 ? '' : 's'}`
 }
 
+/** Formats a list as "a", "a and b", or "a, b, c and 2 others". */
+export function formatNames(names: readonly string[]): string {
+  const parts =
+    names.length > 4 ? [...names.slice(0, 3), formatCount(names.length - 3, 'other')] : names
+  return parts.length < 2 ? parts.join('') : `${parts.slice(0, -1).join(', ')} and ${parts.at(-1)}`
+}
+
 /** Adds a final period to a text, unless it already ends like a sentence. */
 export function asSentence(text: string): string {
   return /[.!?]$/.test(text) ? text : `${text}.`

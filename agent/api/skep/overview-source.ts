@@ -1,21 +1,29 @@
 // Collects the data for the cluster overview from this agent's current state. A manager knows the
 // whole cluster, even without a leader. Any other agent knows only its own node, and the reason why
-// it cannot see the rest of the cluster.
+// it cannot see the rest of the cluster. A worker also asks its manager for a verdict.
 
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { type Node, nodeName } from '../../../core/object/node.ts'
-import type { Isolation } from '../../../core/status/condition.ts'
+import type {
+  Isolation,
+  LeaderReport,
+  ManagerAnswer,
+  Verdict,
+} from '../../../core/status/condition.ts'
+import { conditionsOf } from '../../../core/status/conditions.ts'
 import type { OverviewInput } from '../../../core/status/overview-tracker.ts'
 import { ownView } from '../../../core/status/own-view.ts'
+import { verdictOf } from '../../../core/status/verdict.ts'
 import type { View } from '../../../core/store/view.ts'
 import { localOffsetMs } from '../../base/time-zones.ts'
 import type { ControlApi, OwnNode } from '../backend.ts'
 
 export interface ViewSource {
   /**
-   * Queries the leader for its position in the Raft log, its clock time and the list of reachable
-   * managers. The promise resolves even if there is no leader.
+   * Queries the leader for its position in the Raft log, its clock time and the nodes that it can
+   * reach. A worker queries its manager instead. The promise resolves even if there is no leader.
    */
   readonly catchUp: () => Promise<void>
   /** Returns the current data for the overview without making any network request. */
@@ -31,6 +39,8 @@ export interface ViewSource {
 export function createViewSource(backend: ControlApi): ViewSource {
   let isLeaderHeard = true
   let unreachable: ReadonlySet<NodeId> | undefined
+  let leaderReport: LeaderReport | undefined
+  let answer: ManagerAnswer | undefined
   let firstSeen = new Map<string, number>()
   const inputOf = (isExamined: boolean): OverviewInput => {
     const seen = new Map<string, number>()
@@ -43,22 +53,66 @@ export function createViewSource(backend: ControlApi): ViewSource {
       known === undefined
         ? nodeOverviewInput(backend, { own: backend.own({ isExamined }), since })
         : clusterOverviewInput(backend, { ...known, isLeaderHeard, unreachable, isExamined, since })
+    const managerVerdict = answer && { ...answer, sinceMs: since(keyOf(answer), input.nowMs) }
     firstSeen = seen
-    return input
+    return { ...input, ...defined(known === undefined ? { managerVerdict } : { leaderReport }) }
   }
   return {
     catchUp: async () => {
       try {
         await backend.read()
+        const report = await backend.leaderReport()
+        // A node's report arrives with its session, so the state must be newer than the list of
+        // sessions.
+        await backend.read()
+        leaderReport = report
         isLeaderHeard = true
       } catch (error) {
         if (!(error instanceof CodedError)) throw error
+        leaderReport = { type: 'failed' }
         isLeaderHeard = error.code !== 'no-leader' && error.code !== 'timeout'
       }
       unreachable = isLeaderHeard ? undefined : await probeManagers(backend)
+      answer = await askManager(backend)
     },
     now: () => inputOf(false),
     examined: () => inputOf(true),
+  }
+}
+
+/**
+ * Computes this manager's verdict on the cluster for a worker. Throws `unavailable` if this node
+ * does not have the cluster state.
+ */
+export async function judgeCluster(backend: ControlApi, workerId: NodeId): Promise<Verdict> {
+  const notManager = new CodedError('unavailable', 'the manager has not loaded the cluster state')
+  if (knownCluster(backend) === undefined) throw notManager
+  const source = createViewSource(backend)
+  await source.catchUp()
+  const input = source.now()
+  if (input.alone !== undefined) throw notManager
+  // A manager with a full disk cannot store its own description, so its current one is used.
+  const own = input.view.get('node', backend.state().nodeId ?? '')
+  const { node } = backend.own({ isExamined: false })
+  const view = own === undefined ? input.view : withMachineOf(input.view, own, node)
+  return verdictOf(conditionsOf(view, input), workerId)
+}
+
+function keyOf(answer: ManagerAnswer): string {
+  return `verdict ${answer.type === 'verdict' ? answer.verdict.problemCount > 0 : answer.type}`
+}
+
+async function askManager(backend: ControlApi): Promise<ManagerAnswer> {
+  if (knownCluster(backend) !== undefined) {
+    // This answer is used only if the node is demoted before its status is computed.
+    return { type: 'failed', reason: 'this node has just changed its role' }
+  }
+  try {
+    const verdict = await backend.verdict()
+    return verdict === undefined ? { type: 'unsupported' } : { type: 'verdict', verdict }
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    return { type: 'failed', reason: error.message }
   }
 }
 
@@ -122,7 +176,10 @@ function clusterOverviewInput(
     if (isSilent) silentManagers.set(id, since(id, nowMs - ageMs))
   }
   return {
-    view: isExamined && own !== undefined ? withOwnMachine(view, own, backend) : view,
+    view:
+      isExamined && own !== undefined
+        ? withMachineOf(view, own, backend.own({ isExamined }).node)
+        : view,
     ownName: own === undefined ? '' : nodeName(own),
     ...(isLed || unreachable !== undefined ? { silentManagers } : {}),
     nowMs,
@@ -138,10 +195,10 @@ function clusterOverviewInput(
  * results. The stored results may be minutes old, and a user who has just fixed a problem expects
  * it to disappear.
  */
-function withOwnMachine(view: View, own: Node, backend: ControlApi): View {
+function withMachineOf(view: View, own: Node, fresh: Node): View {
   if (own.description === undefined) return view
   const { fullDisk: _disk, findings: _findings, ...lasting } = own.description
-  const { fullDisk, findings } = backend.own({ isExamined: true }).node.description ?? {}
+  const { fullDisk, findings } = fresh.description ?? {}
   const description = { ...lasting, ...(fullDisk && { fullDisk }), ...(findings && { findings }) }
   const all = (kind: Parameters<View['all']>[0]) =>
     view.all(kind).map((object) => (object === own ? { ...own, description } : object))

@@ -43,8 +43,8 @@ const conditionForm: ListForm = {
 const answerMsMax = 20_000
 
 /**
- * Prints the status, and returns exit code 1 if there is a problem. If no agent responds,
- * `examineMachine` runs the checks of `agent doctor` on this machine instead.
+ * Prints the status, and returns exit code 1 if there is a problem or a change is in progress. If no
+ * agent responds, `examineMachine` runs the checks of `agent doctor` on this machine instead.
  */
 export async function showStatus(
   { api, flags, io }: CommandContext,
@@ -60,15 +60,16 @@ export async function showStatus(
     const text = `the server at ${api.host} is an older agent or Docker, which does not support this command: upgrade it, or use "agent node ls" and "agent service ls"`
     throw new CodedError('failed-precondition', text, { cause: error })
   })
+  const rows = [...overview.Conditions, ...overview.Transitions]
   if (!isQuiet && format === '') io.stdout.write(formatStatus(overview, io))
   else if (!isQuiet) {
     writeList(io.stdout, {
       form: conditionForm,
       format: listFormat(conditionForm, { format, isQuiet: false }),
-      rows: overview.Conditions.map((row) => ({ fields: conditionFields(row) })),
+      rows: rows.map((row) => ({ fields: conditionFields(row) })),
     })
   }
-  return overview.Conditions.length === 0 ? 0 : 1
+  return rows.length === 0 ? 0 : 1
 }
 
 /**
@@ -109,11 +110,19 @@ function conditionFields(row: ConditionRow): Readonly<Record<string, unknown>> {
 
 /**
  * Formats the status report. It consists of a headline, the problems with their consequences and
- * advice, and a summary of the warnings from `agent doctor`.
+ * advice, the changes in progress, and a summary of the warnings from `agent doctor`.
  */
 export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout'>): string {
-  const { Cluster, Conditions, MoreConditions, Nodes } = overview
-  const headline = formatHeadline(Conditions.length + MoreConditions).toLowerCase()
+  const { Cluster, Conditions, MoreConditions, Transitions, Nodes } = overview
+  const changes = `${formatCount(Transitions.length, 'change')} in progress`
+  const isOnlyChanging = Conditions.length === 0 && Transitions.length > 0
+  const headline = isOnlyChanging
+    ? changes
+    : formatHeadline(Conditions.length + MoreConditions).toLowerCase()
+  const changing = Transitions.flatMap((row) => [
+    plain(row.Message),
+    ...below(row).map((line) => `  ${plain(line)}`),
+  ])
   const wrong = Conditions.flatMap((row) => {
     const text = plain(row.Message)
     return [
@@ -124,6 +133,10 @@ export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout
   const blocks = [
     [plain(`${Cluster.Name}: ${headline}`)],
     [...wrong, ...(MoreConditions === 0 ? [] : [`... and ${MoreConditions} more.`])],
+    isOnlyChanging || changing.length === 0
+      ? changing
+      : [`There ${Transitions.length === 1 ? 'is' : 'are'} also ${changes}:`, ...changing],
+    (Cluster.Notes ?? []).map(plain),
     warningLines(Nodes),
     Cluster.Scope === 'node' && Cluster.Notice !== undefined ? [plain(Cluster.Notice)] : [],
   ]
@@ -186,7 +199,7 @@ export async function warnOfTasks(
     throw error
   })
   const isAsked = ({ Kind, ServiceID = '-' }: ConditionRow['Follows'][number]): boolean =>
-    ['task-fails', 'task-waits', 'update'].includes(Kind) &&
+    ['task-fails', 'task-waits', 'update', 'service'].includes(Kind) &&
     serviceIds.some((id) => id.startsWith(ServiceID))
   for (const row of Conditions) {
     const Follows = row.Follows.filter(isAsked)

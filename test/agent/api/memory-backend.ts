@@ -216,6 +216,8 @@ export function createMemoryBackend(): MemoryBackend {
     makeJoinSecret: () => crypto.randomUUID().replaceAll('-', '').slice(0, 25),
     stale: () => ({ view: store.committed, ageMs: 0 }),
     leaderTime: () => ({ nowMs: Date.now(), wallMs: Date.now() }),
+    leaderReport: async () => ({ type: 'report', awaitedIds: [], learnerIds: [] }),
+    verdict: async () => ({ kinds: [], problemCount: 0, isUrgent: false, transitionCount: 0 }),
     own: () => {
       const { description } = store.committed.get('node', nodeId ?? '') ?? {}
       return ownNode(backend.state(), { ...(description && { description }), found: {} })

@@ -44,7 +44,7 @@ const table: readonly {
 }[] = [
   {
     name: 'a healthy cluster has no conditions',
-    given: [manager('n1'), web, task(web, {})],
+    given: [manager('n1'), web, task(web, {}, { nodeId: manager('n1').id })],
     want: [],
   },
   {
@@ -63,7 +63,10 @@ const table: readonly {
   {
     name: 'a node that is drained or has left is not reported as down',
     given: [worker('a', { ...downFor(5), ...drained }), worker('b', downFor(5, 'node left'))],
-    want: [],
+    want: [
+      '- b has left the cluster but is still listed as a node.',
+      '  $ agent node update --availability drain b',
+    ],
   },
   {
     name: 'a node that was shut down is reported, in local time',
@@ -196,7 +199,7 @@ const table: readonly {
   {
     name: "a blocked port and a system problem are conditions, but the doctor's warnings are not",
     given: [
-      ...[cluster(), web, manager('n1')],
+      ...[cluster(), web, task(web, {}, { nodeId: manager('n1').id }), manager('n1')],
       worker('n2', {
         troublesSinceMs: { 'port:80/tcp': minutesAgo(2_000) },
         says: {
@@ -360,7 +363,10 @@ t.test(
     t.match(wrongIn(small)[0], /^! web on n2 has failed \d times/)
     small.leave('n2')
     small.advance(5_000)
-    t.same(wrongIn(small), [])
+    t.same(wrongIn(small), [
+      '- n2 has left the cluster but is still listed as a node.',
+      '  $ agent node update --availability drain n2',
+    ])
   },
 )
 

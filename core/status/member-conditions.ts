@@ -1,0 +1,131 @@
+// Finds the nodes that are neither down nor known to be in order: nodes whose state is unknown, nodes
+// that have left, and nodes whose promotion or demotion has not finished.
+
+import { hasLeft, type Node, nodeName } from '../object/node.ts'
+import type { View } from '../store/view.ts'
+import type { FoundCondition, StatusContext } from './condition.ts'
+import { commandOn, displayName } from './node-conditions.ts'
+import { patienceMs } from './service-progress.ts'
+import { formatNames } from './wording.ts'
+
+export function findMemberConditions(
+  view: View,
+  context: StatusContext,
+): readonly FoundCondition[] {
+  if (context.alone !== undefined) return []
+  const nodes = view.all('node')
+  const inService = nodes.filter(({ spec }) => spec.availability !== 'drain')
+  return [
+    ...inService.filter(isUnknown).map(nodeUnknown),
+    ...inService.filter(hasLeft).map(nodeLeft),
+    ...nodesUnconfirmed(inService.filter(isReady), context),
+    ...nodes.filter(isReady).flatMap((node) => roleChanging(node, context)),
+  ]
+}
+
+function isReady({ status }: Node): boolean {
+  return status.state === 'ready'
+}
+
+function isUnknown({ status }: Node): boolean {
+  return status.state !== 'ready' && status.state !== 'down'
+}
+
+function common(node: Node, kind: FoundCondition['kind']) {
+  return {
+    id: `${kind}:${node.id}`,
+    kind,
+    subject: nodeName(node),
+    nodeId: node.id,
+    sinceMs: node.updatedAtMs,
+    isUrgent: false,
+    follows: [],
+  }
+}
+
+function nodeUnknown(node: Node): FoundCondition {
+  const name = displayName(node)
+  if (node.description === undefined) {
+    return {
+      ...common(node, 'node-unknown'),
+      title: `${name} is joining`,
+      message: `${name} is joining the cluster and has not connected yet.`,
+      expectedUntilMs: node.createdAtMs + patienceMs,
+    }
+  }
+  return {
+    ...common(node, 'node-unknown'),
+    title: `${name} is not responding`,
+    message: `${name} is not responding, so the state of its tasks is unknown.`,
+    help: `${name} rejoins automatically when it can reach a manager. Otherwise it is marked as down shortly.`,
+  }
+}
+
+/**
+ * A node that has left is unreachable, so it counts as a problem until the operator confirms that
+ * it is no longer expected. The suggested command drains the node, because that loses nothing.
+ */
+function nodeLeft(node: Node): FoundCondition {
+  const name = displayName(node)
+  return {
+    ...common(node, 'node-left'),
+    title: `${name} has left the cluster`,
+    message: `${name} has left the cluster but is still listed as a node.`,
+    help: `If no service needs a volume on ${name}, remove it from the list with "agent node rm ${node.id}". To keep it in the list without this problem, run:`,
+    command: `agent node update --availability drain ${node.id}`,
+  }
+}
+
+/**
+ * A new leader inherits the states of nodes and tasks from the log, where they may be years old.
+ * They can be trusted only after each node has opened a session with that leader.
+ */
+function nodesUnconfirmed(
+  ready: readonly Node[],
+  { leaderReport, leaderlessSinceMs, nowMs }: StatusContext,
+): readonly FoundCondition[] {
+  if (leaderReport === undefined || leaderlessSinceMs !== undefined) return []
+  if (leaderReport.type === 'unsupported') return []
+  const awaitedIds = leaderReport.type === 'report' ? new Set(leaderReport.awaitedIds) : undefined
+  const awaited = ready.filter(({ id }) => awaitedIds?.has(id) ?? true)
+  if (awaited.length === 0) return []
+  const names = formatNames(awaited.map(displayName).sort())
+  return [
+    {
+      id: 'unconfirmed',
+      kind: 'node-unknown',
+      subject: 'the leader',
+      title: 'The leader is waiting for nodes',
+      message: `The leader is waiting for a report from ${names}, so the state of the tasks there is not confirmed.`,
+      sinceMs: nowMs,
+      // The leader marks a node as down if the node does not report.
+      expectedUntilMs: Infinity,
+      isUrgent: false,
+      follows: [],
+      help: 'If this lasts longer than a minute, run "agent doctor" there.',
+    },
+  ]
+}
+
+function roleChanging(
+  node: Node,
+  { leaderReport, nowMs }: StatusContext,
+): readonly FoundCondition[] {
+  const isMember = node.memberId !== undefined
+  const isLearner = leaderReport?.type === 'report' && leaderReport.learnerIds.includes(node.id)
+  const isPromoted = node.spec.role === 'manager'
+  if (isPromoted ? isMember && !isLearner : !isMember) return []
+  const name = displayName(node)
+  const expectedUntilMs = node.updatedAtMs + patienceMs
+  return [
+    {
+      ...common(node, 'role'),
+      title: `${name} has not finished changing its role`,
+      message: isPromoted
+        ? `${name} is being promoted and does not vote as a manager yet.`
+        : `${name} is being demoted and is still a manager.`,
+      expectedUntilMs,
+      ...(nowMs < expectedUntilMs ? {} : commandOn(node, 'status')),
+    },
+  ]
+}

@@ -1,0 +1,40 @@
+// Finds the facts that `agent status` mentions although they are not problems: the checks that an
+// older agent makes impossible, and the updates that were rolled back automatically.
+
+import type { Service } from '../object/service.ts'
+import type { View } from '../store/view.ts'
+import type { StatusContext } from './condition.ts'
+import { formatNames } from './wording.ts'
+
+export function notesOf(view: View, context: StatusContext): readonly string[] {
+  const { alone, managerVerdict, leaderReport } = context
+  const notes: string[] = []
+  if (alone?.type === 'worker' && managerVerdict?.type === 'unsupported') {
+    notes.push(
+      'The other nodes and their tasks were not checked, because the manager of this node runs an older version. Run "agent status" on a manager.',
+    )
+  }
+  if (leaderReport?.type === 'unsupported') {
+    notes.push(
+      'The leader runs an older version, so the states of nodes and tasks may be out of date for a few seconds after an election.',
+    )
+  }
+  const names = view
+    .all('service')
+    .filter(wasRolledBack)
+    .map(({ spec }) => spec.name)
+  if (names.length > 0) {
+    notes.push(
+      `The last update of ${formatNames(names.sort())} failed and was rolled back. Run "agent service ps NAME" to see why. The next "agent service update" removes this note.`,
+    )
+  }
+  return notes
+}
+
+/**
+ * A completed rollback is not a problem, because the service runs its restored specification. Only
+ * a manual rollback keeps a previous spec, and the operator already knows about that rollback.
+ */
+function wasRolledBack({ updateStatus, previousSpec }: Service): boolean {
+  return updateStatus?.state === 'rollback_completed' && previousSpec === undefined
+}

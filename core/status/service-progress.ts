@@ -1,0 +1,177 @@
+// Finds the services that do not run as specified although no task has failed for good or is stuck
+// waiting: tasks are starting, stopping, outdated, or on a node that does not respond. This is normal
+// during a deployment, so it counts as a problem only after the service has stopped making progress.
+
+import { minuteMs, nsPerMs } from '../base/time.ts'
+import { takesNewTasks } from '../control/global.ts'
+import { hasCompleted, isDirty, type TaskSlot } from '../control/slots.ts'
+import { isUnderWay } from '../control/update.ts'
+import { updateConfigOf } from '../control/update-settings.ts'
+import { fullRestart } from '../object/defaults.ts'
+import { nodeName } from '../object/node.ts'
+import { scheduleLabel } from '../object/schedule.ts'
+import type { Service } from '../object/service.ts'
+import { isUp, isWanted, type Task } from '../object/task.ts'
+import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import type { View } from '../store/view.ts'
+import type { FoundCondition, StatusContext } from './condition.ts'
+import { placeOf, shortName } from './task-messages.ts'
+import { formatClock, formatCount } from './wording.ts'
+
+/** How long a transition may make no progress. A large image can take this long on a slow link. */
+export const patienceMs = 10 * minuteMs
+
+/** The reason why one slot does not run as specified. */
+interface Deviation {
+  readonly text: string
+  /** The node that is the cause, if it does not respond. */
+  readonly lostNodeId?: string
+}
+
+interface Subject {
+  readonly view: View
+  readonly service: Service
+  /** True if the view holds only the tasks of one node, and nothing about the node's labels. */
+  readonly isPartial: boolean
+}
+
+/** `present` are the slots that should currently have a task. */
+export function findProgress(
+  view: View,
+  service: Service,
+  { present, context }: { readonly present: readonly TaskSlot[]; readonly context: StatusContext },
+): readonly FoundCondition[] {
+  const isPartial = context.alone !== undefined
+  const subject = { view, service, isPartial }
+  // A node cannot tell whether a slot without an active task is running elsewhere.
+  const slots = isPartial ? present.filter(({ active }) => active.length > 0) : present
+  const deviations = slots.flatMap((slot) => deviationOf(subject, slot) ?? [])
+  const wantedCount = isPartial ? slots.length : wantedCountOf(subject, slots)
+  const detail = deviations[0]?.text ?? serviceDeviationOf(subject, wantedCount - slots.length)
+  if (detail === undefined) return []
+  const { id, spec, job } = service
+  const sinceMs = lastChangeMs(view, service)
+  const expectedUntilMs = sinceMs + patienceMs + configuredWaitMs(service)
+  const isStalled = context.nowMs >= expectedUntilMs
+  if (!isStalled && isRoutineRun(service, slots)) return []
+  const upCount = slots.filter(({ active }) => active.some((task) => isServing(view, task))).length
+  const count = `${upCount} of ${formatCount(wantedCount, 'task')} ${upCount === 1 || wantedCount === 1 ? 'is' : 'are'} running`
+  const summary = job === undefined ? `${activityOf(service)}${count}` : 'the job has not finished'
+  const lost = deviations.flatMap(({ lostNodeId }) => lostNodeId ?? [])
+  const stall =
+    isStalled && lost.length === 0
+      ? ` Nothing has changed since ${formatClock(sinceMs, context)}.`
+      : ''
+  return [
+    {
+      id: `service:${id}`,
+      kind: 'service',
+      subject: spec.name,
+      serviceId: id,
+      title: `${spec.name} is not running as specified`,
+      message: `${spec.name}: ${summary}; ${detail}.${stall}`,
+      sinceMs,
+      expectedUntilMs,
+      isUrgent: job === undefined && lost.length === 0 && upCount < wantedCount,
+      follows: [],
+      ...(isStalled ? { command: `agent service ps --no-trunc ${spec.name}` } : {}),
+      causeIds: lost.flatMap((nodeId) => [`node:${nodeId}`, `node-unknown:${nodeId}`]),
+    },
+  ]
+}
+
+function activityOf({ updateStatus }: Service): string {
+  if (!isUnderWay(updateStatus)) return ''
+  return `${updateStatus?.state === 'updating' ? 'an update' : 'a rollback'} is in progress, and `
+}
+
+/** Returns the number of slots that the service should have. */
+function wantedCountOf({ view, service }: Subject, slots: readonly TaskSlot[]): number {
+  const { mode, task } = service.spec
+  if (mode.type === 'replicated') return mode.replicas
+  if (mode.type !== 'global') return slots.length
+  const constraints = parseConstraints(task.placement?.constraints ?? [])
+  const eligible = view
+    .all('node')
+    .filter((node) => takesNewTasks(node) && matchesNode(constraints, node))
+  return new Set([...eligible.map(({ id }) => id), ...slots.map(({ tasks }) => tasks[0]?.nodeId)])
+    .size
+}
+
+function isServing(view: View, task: Task): boolean {
+  return isUp(task) && view.get('node', task.nodeId ?? '')?.status.state === 'ready'
+}
+
+function deviationOf(subject: Subject, { tasks, active }: TaskSlot): Deviation | undefined {
+  const { view, service } = subject
+  const task = active.at(-1) ?? tasks.at(-1)
+  if (task === undefined || tasks.some(hasCompleted)) return undefined
+  const name = `${shortName(task)}${placeOf(view, task)}`
+  const isOutdated = service.job === undefined && isDirty(service, task)
+  if (active.length === 0) {
+    const isOneShot = fullRestart(task.spec.restart).condition !== 'any'
+    if (task.status.state === 'complete' && isOneShot && !isOutdated) return undefined
+    return { text: `${name} has stopped and has not been replaced` }
+  }
+  const node = view.get('node', task.nodeId ?? '')
+  if (task.nodeId !== undefined && node?.status.state !== 'ready') {
+    const where = node === undefined ? 'a removed node' : nodeName(node)
+    const text = `${shortName(task)} is assigned to ${where}, which is not available`
+    return { text, lostNodeId: task.nodeId }
+  }
+  if (node === undefined || !isUp(task)) return { text: `${name} ${startingWords(task)}` }
+  if (active.length > 1) return { text: `${name} is waiting for its previous task to stop` }
+  if (service.job !== undefined) return undefined
+  if (isOutdated) return { text: `${name} still runs an old version` }
+  const constraints = parseConstraints(task.spec.placement?.constraints ?? [])
+  const mayStay =
+    node.spec.availability !== 'drain' && (subject.isPartial || matchesNode(constraints, node))
+  return mayStay ? undefined : { text: `${shortName(task)} still has to leave ${nodeName(node)}` }
+}
+
+function startingWords({ status: { state }, spec, restarts }: Task): string {
+  if (state === 'preparing') return 'is being prepared, which may include pulling its image'
+  if (state === 'starting') {
+    const hasCheck = spec.container.health !== undefined
+    return hasCheck ? 'is starting and has not passed its health check yet' : 'is starting'
+  }
+  return (restarts?.failures ?? 0) > 0 ? 'is restarting after a failure' : 'is waiting to start'
+}
+
+/** Returns the reason why a service is not finished although each of its slots is in order. */
+function serviceDeviationOf({ view, service }: Subject, missingCount: number): string | undefined {
+  if (service.job !== undefined) return undefined
+  if (missingCount > 0) return `${formatCount(missingCount, 'task')} must still be created`
+  const isStopping = (task: Task): boolean =>
+    !isWanted(task) &&
+    task.status.state === 'running' &&
+    view.get('node', task.nodeId ?? '')?.status.state === 'ready'
+  const surplusCount = view.tasksOfService(service.id).filter(isStopping).length - missingCount
+  if (surplusCount > 0) return `${formatCount(surplusCount, 'task')} must still stop`
+  return isUnderWay(service.updateStatus) ? 'the new tasks are being monitored' : undefined
+}
+
+/**
+ * Reports whether a scheduled job is starting a run without having failed. Such a job runs as
+ * specified, and the status must not change whenever its schedule fires.
+ */
+function isRoutineRun({ job, spec }: Service, slots: readonly TaskSlot[]): boolean {
+  const isFirstAttempt = ({ active }: TaskSlot): boolean =>
+    active.length > 0 && active.every(({ restarts }) => restarts === undefined)
+  const open = slots.filter(({ tasks }) => !tasks.some(hasCompleted))
+  return job !== undefined && spec.labels[scheduleLabel] !== undefined && open.every(isFirstAttempt)
+}
+
+function lastChangeMs(view: View, service: Service): number {
+  return view
+    .tasksOfService(service.id)
+    .reduce((last, task) => Math.max(last, task.updatedAtMs, task.status.atMs), service.updatedAtMs)
+}
+
+/** Returns how long the service's own settings can make a transition stand still. */
+function configuredWaitMs(service: Service): number {
+  const { container, restart } = service.spec.task
+  const { delayNs, monitorNs } = updateConfigOf(service)
+  const containerNs = (container.health?.startPeriodNs ?? 0) + (container.stopGraceNs ?? 0)
+  return (delayNs + monitorNs + fullRestart(restart).delayNs + containerNs) / nsPerMs
+}

@@ -1,0 +1,157 @@
+// Tests the wording of normal transitions, and the time at which they become problems.
+
+import t from 'tap'
+import { delayOf } from '../../../core/alert/rules.ts'
+import type { ClusterObject } from '../../../core/object/object.ts'
+import type { Service } from '../../../core/object/service.ts'
+import type { Task, TaskStatus } from '../../../core/object/task.ts'
+import type { StatusContext } from '../../../core/status/condition.ts'
+import { conditionsOf } from '../../../core/status/conditions.ts'
+import { notesOf } from '../../../core/status/notes.ts'
+import { linesOf, manager, minutesAgo, nowMs, service, task, viewOf, worker } from './objects.ts'
+
+const n1 = manager('n1')
+const web = service('web', {}, { updatedAtMs: minutesAgo(1) })
+const on = (of: Service, status: Partial<TaskStatus>, more: Partial<Task> = {}): Task =>
+  task(of, status, { nodeId: n1.id, ...more })
+const job = (labels: Service['spec']['labels']): Service => ({
+  ...web,
+  spec: {
+    ...web.spec,
+    labels,
+    mode: { type: 'replicated-job', maxConcurrent: 1, totalCompletions: 1 },
+  },
+  job: { iteration: 0, lastExecutionMs: minutesAgo(1) },
+})
+const nightly = job({ 'skep.schedule': '0 3 * * *' })
+const ofJob = { jobIteration: 0, desiredState: 'complete' } as const
+const restarts = { count: 1, failures: 1 }
+const db = service('db')
+
+const table: readonly {
+  readonly given: readonly ClusterObject[]
+  readonly context?: Partial<StatusContext>
+  readonly want: readonly string[]
+}[] = [
+  {
+    given: [web, on(web, { state: 'preparing' })],
+    want: [
+      'web: 0 of 1 task is running; web.1 is being prepared, which may include pulling its image.',
+    ],
+  },
+  {
+    given: [web, on(web, { state: 'ready' }, { restarts, desiredState: 'ready' })],
+    want: ['web: 0 of 1 task is running; web.1 is restarting after a failure.'],
+  },
+  {
+    given: [{ ...web, updateStatus: { state: 'updating', message: '' } }, on(web, {})],
+    want: [
+      'web: an update is in progress, and 1 of 1 task is running; the new tasks are being monitored.',
+    ],
+  },
+  {
+    given: [web, on(web, {}), on(web, {}, { slot: 2, desiredState: 'remove' })],
+    want: ['web: 1 of 1 task is running; 1 task must still stop.'],
+  },
+  {
+    given: [job({}), on(job({}), { state: 'starting' }, ofJob)],
+    want: ['web: the job has not finished; web is starting.'],
+  },
+  { given: [nightly, on(nightly, { state: 'starting' }, ofJob)], want: [] },
+  {
+    given: [nightly, on(nightly, { state: 'starting' }, { ...ofJob, restarts })],
+    want: ['web: the job has not finished; web is starting.'],
+  },
+  {
+    given: [
+      ...[db, on(db, { state: 'starting' }), web],
+      on(
+        web,
+        { state: 'ready', error: 'waits for db to start' },
+        { desiredState: 'ready', hold: { next: 'running', isAgain: false }, createdAtMs: nowMs },
+      ),
+    ],
+    want: ['db: 0 of 1 task is running; db.1 is starting.', 'web.1 is waiting for db to start.'],
+  },
+  {
+    given: [worker('n2', { spec: { role: 'manager' }, updatedAtMs: nowMs })],
+    want: ['n2 is being promoted and does not vote as a manager yet.'],
+  },
+  {
+    given: [],
+    context: { leaderReport: { type: 'failed' } },
+    want: [
+      'The leader is waiting for a report from n1, so the state of the tasks there is not confirmed.',
+    ],
+  },
+]
+
+for (const { given, context, want } of table) {
+  t.test(
+    `this is a transition and not a problem: ${want.at(-1) ?? 'a scheduled run'}`,
+    async (t) => {
+      const { conditions, transitions } = conditionsOf(viewOf([n1, ...given]), {
+        nowMs,
+        ...context,
+      })
+      t.same(conditions, [])
+      t.same(
+        transitions.map(({ message }) => message),
+        want,
+      )
+      t.notOk(transitions.some(({ isUrgent }) => isUrgent))
+    },
+  )
+}
+
+t.test('a transition that makes no progress becomes a problem that sends an alert', async (t) => {
+  const view = viewOf([n1, web, on(web, { state: 'starting' })])
+  const later = { nowMs: nowMs + 11 * 60_000 }
+  t.same(linesOf(view, later), [
+    '! web: 0 of 1 task is running; web.1 is starting. Nothing has changed since 03:11.',
+    '  $ agent service ps --no-trunc web',
+  ])
+  const { conditions, transitions } = conditionsOf(view, later)
+  t.same(transitions, [])
+  t.ok(conditions.every((condition) => delayOf(view, condition) !== undefined))
+})
+
+t.test('the start period of a health check does not count as a stall', async (t) => {
+  const health = { startPeriodNs: 3_600e9 }
+  const slow = service('slow', { container: { image: 'slow', health } })
+  const view = viewOf([n1, slow, on(slow, { state: 'starting' })])
+  t.same(linesOf(view, { nowMs: nowMs + 30 * 60_000 }), [])
+})
+
+t.test('an unknown node is a problem, and its tasks are listed under it', async (t) => {
+  const n2 = worker('n2', { status: { state: 'unknown' } })
+  const view = viewOf([n1, n2, db, task(db, { atMs: minutesAgo(60) }, { nodeId: n2.id })])
+  t.same(linesOf(view, { nowMs }), [
+    '- n2 is not responding, so the state of its tasks is unknown.',
+    '  db: 0 of 1 task is running; db.1 is assigned to n2, which is not available.',
+  ])
+})
+
+t.test('only an automatic rollback leaves a note, and no rollback leaves a problem', async (t) => {
+  const back = { ...web, updateStatus: { state: 'rollback_completed', message: '' } } as const
+  const automatic = viewOf([n1, back, on(web, {})])
+  t.same(conditionsOf(automatic, { nowMs }), { conditions: [], moreCount: 0, transitions: [] })
+  t.match(notesOf(automatic, { nowMs }), [/^The last update of web failed and was rolled back\./])
+  t.same(notesOf(viewOf([n1, { ...back, previousSpec: web.spec }]), { nowMs }), [])
+})
+
+t.test("a worker reports its manager's verdict, or that it has none", async (t) => {
+  const view = viewOf([worker('n2')])
+  const asWorker = (managerVerdict: NonNullable<StatusContext['managerVerdict']>) =>
+    ({ nowMs, alone: { type: 'worker' }, managerVerdict }) as const
+  const verdict = { kinds: ['leader', 'new'], problemCount: 3, isUrgent: true, transitionCount: 0 }
+  t.same(linesOf(view, asWorker({ type: 'verdict', verdict, sinceMs: nowMs })), [
+    '! The cluster has 3 problems: the cluster has no leader; a problem of the kind "new".',
+  ])
+  t.same(linesOf(view, asWorker({ type: 'failed', reason: 'timed out', sinceMs: nowMs })), [
+    '- The rest of the cluster could not be checked: timed out.',
+  ])
+  const old = asWorker({ type: 'unsupported', sinceMs: nowMs })
+  t.same(linesOf(view, old), [])
+  t.match(notesOf(view, old), [/^The other nodes and their tasks were not checked/])
+})
