@@ -82,7 +82,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'stack rm':
     'Removes the services, networks, secrets and configs of the stacks, without asking for confirmation. Named volumes and their data are kept.',
   status:
-    'Lists the current problems of the cluster with their causes and suggested fixes. Exits with status 1 if there is a problem, so you can use it in scripts and health checks.',
+    'Lists the current problems of the cluster with their causes and suggested fixes. Exits with status 0 only if all nodes, apart from drained ones, are reachable and all services run as specified. A problem or a change in progress gives status 1, so you can use the command in scripts and health checks.',
   stop: 'The node stays a member of the cluster, and other nodes take over its tasks where they can. The agent starts again at the next boot, or with "systemctl start skep". To stop a single service, use "agent service scale SERVICE=0".',
   'swarm ca': ca,
   'swarm init': `${init} Unlike "agent init", this command requires a running agent.`,

@@ -10,25 +10,26 @@ import type { NodeId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
 import type { ManagerMachine } from '../../core/machine/manager.ts'
 import { nodeOfMember } from '../../core/object/node.ts'
+import { isUp } from '../../core/object/task.ts'
 import type { LeaderReport, Verdict } from '../../core/status/condition.ts'
 import type { PeerHandlers } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import { count, flag, id, list, shown, struct } from '../../net/wire/check.ts'
-import { createLimit } from '../base/allowance.ts'
+import { createAllowance } from '../base/allowance.ts'
 import type { Clock } from '../base/clock.ts'
+
+type Machine = Pick<ManagerMachine, 'isReady' | 'view' | 'raft' | 'incarnationOf'>
 
 export interface StatusServiceOptions {
   readonly ownId: NodeId
   readonly peers: Pick<Peers, 'request'>
   /** Returns the manager's state machine, or undefined if this node is not a manager. */
-  readonly machine: () =>
-    | Pick<ManagerMachine, 'isReady' | 'view' | 'raft' | 'hasSession'>
-    | undefined
+  readonly machine: () => Machine | undefined
   /** Returns the manager that holds this node's session. */
   readonly gateway: () => NodeId | undefined
   /** Computes the verdict for a worker on this manager. */
   readonly judge: (workerId: NodeId) => Promise<Verdict>
-  readonly clock: Pick<Clock, 'steadyMs'>
+  readonly clock: Pick<Clock, 'steadyMs' | 'sleep'>
 }
 
 export interface StatusService {
@@ -44,11 +45,15 @@ export interface StatusService {
 
 type Report = Omit<Extract<LeaderReport, { readonly type: 'report' }>, 'type'>
 
-const reportMsMax = 3_000
+/** An agent needs about 100 ms after opening its session to report a missing container. */
+const settleMs = 1_000
+const reportMsMax = settleMs + 3_000
 /** A manager without a leader needs up to 8 s for its verdict. The CLI waits for 20 s. */
 const verdictMsMax = 15_000
 /** Verdicts are rate-limited for each node, because each one scans all tasks. */
-const verdictsOfNode = { what: 'asks for the status', most: 100, perMinute: 600 }
+const verdictsOfNode = { most: 100, perMinute: 600 }
+/** A node that exceeds the rate is slowed down, so that a polling script gets no false alarm. */
+const throttle = { pauseMs: 100, pausesMax: 20 }
 const nodesMax = 100_000
 
 const readReport = struct<Report>('report', {
@@ -65,14 +70,19 @@ const readVerdict = struct<Verdict>('verdict', {
 
 export function createStatusService(options: StatusServiceOptions): StatusService {
   const { ownId, peers, machine, gateway, judge, clock } = options
-  const checkVerdicts = createLimit(clock, verdictsOfNode)
+  const mayJudge = createAllowance(clock, verdictsOfNode)
+  const settle = createSettler(clock)
+  const ownReport = async (): Promise<Report> => {
+    await settle(leading(machine()))
+    return reportOf(leading(machine()))
+  }
   return {
     leaderReport: async () => {
       const leaderId = machine()?.raft.leaderId
       if (leaderId === undefined) return { type: 'failed' }
       const leader = nodeOfMember(leaderId)
       try {
-        if (leader === ownId) return { type: 'report', ...reportOf(machine()) }
+        if (leader === ownId) return { type: 'report', ...(await ownReport()) }
         const reply = await peers.request(leader, 'status.leader', {}, { timeoutMs: reportMsMax })
         return { type: 'report', ...readReport(reply) }
       } catch (error) {
@@ -95,11 +105,17 @@ export function createStatusService(options: StatusServiceOptions): StatusServic
     },
     handlers: {
       requests: {
-        'status.leader': { from: ['manager'], handle: async () => reportOf(machine()) },
+        'status.leader': { from: ['manager'], handle: ownReport },
         'status.verdict': {
           from: ['manager', 'worker'],
           handle: async ({ nodeId }) => {
-            checkVerdicts(nodeId)
+            for (let pauses = 0; !mayJudge(nodeId); pauses++) {
+              if (pauses === throttle.pausesMax) {
+                const text = `this node asks for the status more than ${verdictsOfNode.perMinute} times per minute`
+                throw new CodedError('resource-exhausted', text)
+              }
+              await clock.sleep(throttle.pauseMs)
+            }
             return await judge(nodeId)
           },
         },
@@ -109,14 +125,41 @@ export function createStatusService(options: StatusServiceOptions): StatusServic
 }
 
 /** Throws `no-leader` unless this manager is the leader. */
-function reportOf(machine: ReturnType<StatusServiceOptions['machine']>): Report {
-  if (machine?.isReady !== true) throw new CodedError('no-leader', 'this node is not the leader')
+function leading(machine: Machine | undefined): Machine {
+  if (machine?.isReady === true) return machine
+  throw new CodedError('no-leader', 'this node is not the leader')
+}
+
+function reportOf(machine: Machine): Report {
   const nodes = machine.view.all('node')
   const voters = machine.raft.membership.members.filter(({ isVoter }) => isVoter)
   const isLearner = (memberId: string | undefined): boolean =>
     memberId !== undefined && !voters.some((voter) => voter.id === memberId)
+  const awaited = nodes.filter((node) => machine.incarnationOf(node.id) === undefined)
   return {
-    awaitedIds: nodes.filter((node) => !machine.hasSession(node.id)).map((node) => node.id),
+    awaitedIds: awaited.map((node) => node.id),
     learnerIds: nodes.filter(({ memberId }) => isLearner(memberId)).map((node) => node.id),
+  }
+}
+
+/**
+ * Returns a function that waits until every agent has had time to check its containers. An agent
+ * opens its session before that check, so after a power cut its tasks briefly still count as
+ * running. The function waits only once for each run of an agent.
+ */
+function createSettler(clock: StatusServiceOptions['clock']): (machine: Machine) => Promise<void> {
+  let settledAtMs: ReadonlyMap<string, number> = new Map()
+  return async (machine) => {
+    const nowMs = clock.steadyMs()
+    const runs = machine.view.all('node').flatMap((node) => {
+      const incarnation = machine.incarnationOf(node.id)
+      if (incarnation === undefined) return []
+      const key = `${node.id} ${incarnation}`
+      const hasTasks = (): boolean => machine.view.tasksOfNode(node.id).some(isUp)
+      return [[key, settledAtMs.get(key) ?? nowMs + (hasTasks() ? settleMs : 0)] as const]
+    })
+    settledAtMs = new Map(runs)
+    const waitMs = runs.reduce((most, [, atMs]) => Math.max(most, atMs - nowMs), 0)
+    if (waitMs > 0) await clock.sleep(waitMs)
   }
 }

@@ -152,9 +152,9 @@ export class ManagerMachine {
     return this.#snapshots.copy()
   }
 
-  /** Reports whether the node has a session with this manager, which requires it to be the leader. */
-  hasSession(nodeId: Parameters<Sessions['isOpen']>[0]): boolean {
-    return this.#sessions.isOpen(nodeId)
+  /** Identifies the run of the node's agent, if the node has a session with this leader. */
+  incarnationOf(nodeId: Parameters<Sessions['isOpen']>[0]): string | undefined {
+    return this.#sessions.incarnationOf(nodeId)
   }
 
   /** Whether this manager is the leader and accepts commands. */

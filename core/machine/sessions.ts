@@ -39,6 +39,7 @@ const skewMsMin = 2_000
 export class Sessions {
   readonly #context: ManagerContext
   readonly #open = new Set<NodeId>()
+  readonly #incarnations = new Map<NodeId, string>()
   /** The locked managers that have an open session. They receive no secrets. */
   readonly #locked = new Set<NodeId>()
   /** The overlay state that was sent to the nodes. This field is set only on the leader. */
@@ -109,6 +110,7 @@ export class Sessions {
     const { store, isReady, runOwn } = this.#context
     if (!isReady() || store.newest.get('node', nodeId) === undefined) return
     this.#open.add(nodeId)
+    this.#incarnations.set(nodeId, incarnation)
     if (isLocal) this.#liveness.forget(nodeId)
     else this.#liveness.open(nodeId, { incarnation, startCpuMs: event.startCpuMs ?? 0 }, nowMs)
     if (event.isLocked === true) this.#locked.add(nodeId)
@@ -180,8 +182,14 @@ export class Sessions {
     return this.#open.has(nodeId)
   }
 
+  /** Identifies the run of the node's agent, if the node has an open session. */
+  incarnationOf(nodeId: NodeId): string | undefined {
+    return this.#open.has(nodeId) ? this.#incarnations.get(nodeId) : undefined
+  }
+
   close(nodeId: NodeId): void {
     this.#open.delete(nodeId)
+    this.#incarnations.delete(nodeId)
     this.#overlay?.close(nodeId)
   }
 

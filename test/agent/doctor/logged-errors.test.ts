@@ -3,8 +3,8 @@
 import { globSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { recordCrash, reportCrash } from '../../../agent/doctor/crash-record.ts'
 import { trackErrors } from '../../../agent/doctor/logged-errors.ts'
+import { recordCrash, reportCrash } from '../../../agent/storage/crash-record.ts'
 import {
   type CoveredError,
   type ErrorEvent,

@@ -4,7 +4,7 @@
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
-import { recordCrash } from '../../../agent/doctor/crash-record.ts'
+import { recordCrash } from '../../../agent/storage/crash-record.ts'
 import type { ProcessResult } from '../../../scripts/process.ts'
 import { type Agent, startAgent } from '../../support/agent.ts'
 import { imageArchive, shellImage } from '../../support/images/images.ts'
