@@ -20,7 +20,7 @@ import type {
   DisconnectRequest,
   EndpointRequest,
 } from '../containers/standalone-endpoint.ts'
-import type { InitRequest, RecoveryPlan } from '../node/requests.ts'
+import type { InitRequest, Reconnection, RecoveryPlan } from '../node/requests.ts'
 import type { ClusterUsage } from '../usage/cluster-usage.ts'
 
 export interface ControlApi {
@@ -65,6 +65,8 @@ export interface ControlApi {
    * `failed-precondition` if the cluster still has a leader.
    */
   readonly recover: (request: RecoverCall) => Promise<RecoveryPlan>
+  /** Implements POST /skep/reconnect. Each target is the address of a manager or a join token. */
+  readonly reconnect: (targets: readonly string[]) => Promise<Reconnection>
   /**
    * Implements POST /skep/backup. The backup is encrypted with `unlockKey`. If `unlockKey` is
    * empty, the cluster's unlock key or a new key is used.

@@ -38,6 +38,7 @@ import { createLogin, listLogins, removeLogin } from './skep/logins.ts'
 import { showMetrics } from './skep/metrics.ts'
 import { nodeLog } from './skep/node-log.ts'
 import { profileAgent } from './skep/profile.ts'
+import { reconnectNode } from './skep/reconnect.ts'
 import {
   backupSwarm,
   initSwarm,
@@ -84,6 +85,7 @@ export const routes: readonly Route<Shared>[] = [
   { method: 'POST', path: '/swarm/unlock', handle: unlockSwarm },
   { method: 'GET', path: '/swarm/unlockkey', handle: showUnlockKey },
 
+  { method: 'POST', path: '/skep/reconnect', handle: reconnectNode },
   { method: 'POST', path: '/skep/recover', handle: recoverSwarm },
   { method: 'POST', path: '/skep/services/{id}/rebalance', handle: rebalanceService },
   { method: 'POST', path: '/skep/backup', handle: backupSwarm },

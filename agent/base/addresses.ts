@@ -27,6 +27,27 @@ export function isExternalInterface(name: string): boolean {
  * from other nodes. Throws `invalid-argument`.
  */
 export function parseHostPort(text: string, port: number = defaultPort): HostPort {
+  const address = splitHostPort(text, port)
+  return { host: resolveInterface(address.host), port: address.port }
+}
+
+/** Works like `parseHostPort`, but an empty host stands for the machine's default address. */
+export function parseAdvertised(text: string): HostPort {
+  const { host, port } = parseHostPort(text)
+  return { host: host === '' ? defaultAddress() : host, port }
+}
+
+/**
+ * Returns the interface that an address names, even if the interface does not exist yet. A name with
+ * a dot is a host name, unless it ends in a VLAN number as in "eth0.7".
+ */
+export function interfaceIn(text: string): string | undefined {
+  const { host } = splitHostPort(text)
+  return /^(?!\d+\.)[^.:]{1,15}(\.\d+)*$/.test(host) ? host : undefined
+}
+
+/** Works like `parseHostPort`, but leaves the name of an interface as it is. */
+export function splitHostPort(text: string, port: number = defaultPort): HostPort {
   const match = /^\[([^\]]+)\](?::(\d+))?$/.exec(text) ?? /^([^:]*)(?::(\d+))?$/.exec(text)
   const bare = match === null && /^[0-9a-fA-F:]+$/.test(text) ? text : undefined
   if (match === null && bare === undefined) {
@@ -36,7 +57,7 @@ export function parseHostPort(text: string, port: number = defaultPort): HostPor
   if (given < 1 || given > 65_535) {
     throw new CodedError('invalid-argument', `invalid address ${text}: port must be 1 to 65535`)
   }
-  return { host: resolveInterface(bare ?? match?.[1] ?? ''), port: given }
+  return { host: bare ?? match?.[1] ?? '', port: given }
 }
 
 /** Formats "host:port", with brackets around an IPv6 address. */
@@ -51,7 +72,7 @@ export function formatHostPort({ host, port }: HostPort): string {
 function resolveInterface(name: string): string {
   // An IP address is not an interface name, so skip the lookup. The lookup is slow: listing the
   // interfaces takes as long as a whole API request, and each container makes it slower.
-  if (/^[\d.]+$|:/.test(name)) return name
+  if (/^[\d.]*$|:/.test(name)) return name
   const addresses = networkInterfaces()[name]
   if (addresses === undefined) return name
   const first = addresses.find((each) => each.family === 'IPv4') ?? addresses[0]
@@ -63,7 +84,7 @@ function resolveInterface(name: string): string {
  * Otherwise any external interface is used. A machine without a network uses the loopback address
  * and can form only a single-node cluster.
  */
-export function defaultAddress(): string {
+function defaultAddress(): string {
   const outward = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) =>
     isExternalInterface(name)
       ? addresses
@@ -82,7 +103,7 @@ export function defaultAddress(): string {
  * Returns the interface of the IPv4 default route, if any, according to /proc/net/route (see
  * proc(5)).
  */
-function defaultRouteInterface(): string | undefined {
+export function defaultRouteInterface(): string | undefined {
   try {
     const lines = readFileSync('/proc/net/route', 'utf8').split('\n').slice(1)
     const route = lines.map((line) => line.split('\t')).find((cells) => cells[1] === '00000000')

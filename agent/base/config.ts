@@ -6,7 +6,7 @@ import { parseArgs } from 'node:util'
 import { type HostPort, parseIp } from '../../core/base/address.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Level } from '../../core/base/log-record.ts'
-import { defaultAddress, formatHostPort, parseHostPort } from './addresses.ts'
+import { formatHostPort, parseHostPort, splitHostPort } from './addresses.ts'
 import {
   type DaemonFlag,
   daemonFlags,
@@ -27,8 +27,12 @@ export interface DaemonConfig {
   readonly stateDirectory: string
   readonly socketPath: string
   readonly engineSocket: string
-  /** The listen address as host:port. */
+  /** The listen address as host:port. The host may be the name of an interface. */
   readonly listenAddress: string
+  /**
+   * The advertised address as host:port. The host may be the name of an interface, and is empty for
+   * the machine's default address. Resolve it with `parseAdvertised`, because the result can change.
+   */
   readonly advertiseAddress: string
   /**
    * Lists which of the two addresses (listen and advertise) were set by flags. An address that is
@@ -63,18 +67,14 @@ export function parseDaemonConfig(args: readonly string[]): DaemonConfig {
   const given = parseFlags(args)
   const socketPath = unixPath(given.socket ?? defaultSocket, 'socket')
   const listenAddress = checked('listen-addr', given['listen-addr'] ?? '0.0.0.0:2377')
-  const { port } = parseHostPort(listenAddress)
+  const { port } = splitHostPort(listenAddress)
   const { runtime, 'metrics-addr': metrics } = given
   return {
     stateDirectory: given['state-dir'] ?? defaultStateDirectory,
     socketPath,
     engineSocket: unixPath(given['docker-host'] ?? defaultEngine, 'docker-host'),
     listenAddress,
-    advertiseAddress: checked(
-      'advertise-addr',
-      given['advertise-addr'] ?? `${bracketed(defaultAddress())}:${port}`,
-      port,
-    ),
+    advertiseAddress: checked('advertise-addr', given['advertise-addr'] ?? `:${port}`, port),
     given: (['listen', 'advertise'] as const).filter((each) => `${each}-addr` in given),
     ...(given['ingress-mark'] === undefined ? {} : { markBit: parseMark(given['ingress-mark']) }),
     ...(runtime === undefined
@@ -184,7 +184,7 @@ function unixPath(value: string, flag: DaemonFlag): string {
 }
 
 function checked(flag: DaemonFlag, value: string, port?: number): string {
-  return read({ [flag]: value }, flag, (text) => formatHostPort(parseHostPort(text, port)))
+  return read({ [flag]: value }, flag, (text) => formatHostPort(splitHostPort(text, port)))
 }
 
 /**
@@ -202,8 +202,4 @@ function read<T>(
   } catch (error) {
     throw invalid(flag, value, reasonOf(error))
   }
-}
-
-function bracketed(host: string): string {
-  return host.includes(':') ? `[${host}]` : host
 }

@@ -58,6 +58,8 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Removes a node that is down. Run "agent leave" on the node first, and demote a manager before that. --force also removes a worker that is still running. Volume data on the node is not moved to another node.',
   'node update':
     'Changes the labels, role or availability of a node. "drain" moves its tasks to other nodes, "pause" keeps them but assigns no new tasks, and "active" returns the node to service. A task whose named volume is on a drained node stops, and waits until the node is active again.',
+  reconnect:
+    'Use this command if a node cannot find its managers because their addresses have changed. Give the address of at least one manager as HOST or HOST:PORT, or a current join token. The node keeps its identity, tasks and volumes, and remembers the addresses after a restart. Nodes on the same local network normally find each other without this command.',
   recover:
     'Use this command only if half or more of the managers are permanently lost. Run it on one remaining manager, with --dry-run first. Changes that only the lost managers had received ARE LOST. Workers reconnect automatically, but the other managers must leave the cluster and join it again.',
   restore: `Restores a file written by "agent backup". You need the key of the backup, and a machine that is not part of a cluster. Changes made after the backup are lost, and volume data and images are not restored. The machine on which the backup was made must not run again. ${startsAgent}`,

@@ -38,6 +38,12 @@ const hints: readonly Hint[] = [
       `Check that the manager is running, and that no firewall blocks TCP port ${port} between this machine and the manager.`,
   },
   {
+    commands: joinCommands,
+    pattern: /already part of a swarm/,
+    text: () =>
+      'If this node has only lost contact with its managers, run "agent reconnect ADDRESS" with the address of a manager or with the join token. The node then keeps its tasks and volumes.',
+  },
+  {
     commands: leaveCommands,
     pattern: /"agent recover"/,
     text: () =>

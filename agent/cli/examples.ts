@@ -105,6 +105,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
     'node update --label-add zone=east --label-rm old n2',
   ],
   ps: ['ps', 'ps --filter desired-state=running --no-trunc'],
+  reconnect: ['reconnect 192.168.1.20', 'reconnect manager1.example.com:2377 192.168.1.21'],
   recover: ['recover --dry-run', 'recover'],
   restore: ['restore cluster.backup'],
   'secret create': ['secret create db_password ./password.txt', 'secret create db_password -'],

@@ -41,7 +41,7 @@ const tasks: Readonly<Record<string, readonly string[]>> = {
     'info',
     'doctor',
   ],
-  'Back up, recover and secure': ['backup', 'restore', 'recover', 'unlock', 'ca'],
+  'Back up, recover and secure': ['backup', 'restore', 'reconnect', 'recover', 'unlock', 'ca'],
   'Manage this machine': ['container', 'daemon', 'service-unit', 'stop', 'uninstall'],
 }
 

@@ -32,7 +32,7 @@ import type {
   TaskLogEntry,
   TrustRootFacts,
 } from '../api/backend.ts'
-import { parseHostPort } from '../base/addresses.ts'
+import { parseAdvertised, parseHostPort } from '../base/addresses.ts'
 import type { Clock } from '../base/clock.ts'
 import type { DaemonConfig } from '../base/config.ts'
 import type { Metric } from '../base/metrics.ts'
@@ -97,7 +97,7 @@ export class LocalControlApi implements ControlApi {
         ...(failure === undefined ? { state: 'inactive' } : { state: 'error', error: failure }),
         // The address is parsed only in this branch because parsing can be slow. Resolving an
         // interface name requires listing all network interfaces.
-        nodeAddress: parseHostPort(this.#options.config.advertiseAddress).host,
+        nodeAddress: parseAdvertised(this.#options.config.advertiseAddress).host,
         isManager: false,
         remoteManagers: [],
       }
@@ -132,7 +132,8 @@ export class LocalControlApi implements ControlApi {
   own({ isExamined }: { readonly isExamined: boolean }): OwnNode {
     const { machine } = this.#options
     const found = isExamined ? machine.examine(this.#warnings()) : machine.look()
-    return ownNode(this.state(), { ...this.#local.node?.own(), found })
+    const { node } = this.#local
+    return ownNode(this.state(), { ...node?.own(), found: node?.withFindings(found) ?? found })
   }
 
   /** Returns the warnings of /info that the node description does not already contain. */
@@ -164,6 +165,10 @@ export class LocalControlApi implements ControlApi {
 
   async recover(request: RecoverCall): Promise<RecoveryPlan> {
     return this.#local.recover(request)
+  }
+
+  async reconnect(targets: readonly string[]): ReturnType<ControlApi['reconnect']> {
+    return this.#local.reconnect(targets)
   }
 
   async restore(request: RestoreCall): Promise<NodeId> {

@@ -2,8 +2,10 @@
 
 import { isIP } from 'node:net'
 import type { HostPort } from '../../core/base/address.ts'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
-import { formatHostPort, parseHostPort } from '../base/addresses.ts'
+import { formatHostPort, interfaceIn, parseAdvertised, parseHostPort } from '../base/addresses.ts'
+import type { AddressNotes } from '../keys/address-notes.ts'
 import type { Addresses } from '../keys/identity.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
 
@@ -22,6 +24,8 @@ export interface OwnAddresses {
   readonly listenOn: string
   readonly advertise: HostPort
   readonly dataPath: string | undefined
+  /** The interfaces that the request has named. The node follows their addresses. */
+  readonly interfaces: AddressNotes
 }
 
 /**
@@ -40,7 +44,12 @@ export function ownAddresses(request: OwnAddressFlags, configured: Addresses): O
     throw new CodedError('bad-request', `${swarmTexts.badAdvertise}: ${advertise.host}`)
   }
   const dataPath = request.dataPathAddress ? dataPathAddress(request.dataPathAddress) : undefined
-  return { listenOn: formatHostPort(listen), advertise, dataPath }
+  const interfaces = defined({
+    advertiseInterface: interfaceIn(request.advertiseAddress ?? ''),
+    listenInterface: interfaceIn(request.listenAddress ?? ''),
+    dataPathInterface: interfaceIn(request.dataPathAddress ?? ''),
+  })
+  return { listenOn: formatHostPort(listen), advertise, dataPath, interfaces }
 }
 
 /**
@@ -49,7 +58,7 @@ export function ownAddresses(request: OwnAddressFlags, configured: Addresses): O
  * `listen` instead.
  */
 function defaultAdvertise(configured: Addresses, listen: HostPort): string {
-  const { host, port } = parseHostPort(configured.advertise)
+  const { host, port } = parseAdvertised(configured.advertise)
   const isOwnPort = port === parseHostPort(configured.listen).port
   return formatHostPort({ host, port: isOwnPort ? listen.port : port })
 }

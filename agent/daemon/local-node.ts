@@ -14,14 +14,16 @@ import type { NodeId } from '../../core/base/id.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { JoinCall, RecoverCall, RestoreCall } from '../api/backend.ts'
 import { formatHostPort } from '../base/addresses.ts'
+import type { AddressNotes } from '../keys/address-notes.ts'
 import { discardUnreadableState } from '../keys/identity.ts'
 import { restoreBackup } from '../node/backup.ts'
 import { createCluster } from '../node/create-cluster.ts'
 import { type JoiningNode, joinCluster, makeJoiningNode } from '../node/join-cluster.ts'
 import type { ClusterNode } from '../node/node.ts'
 import type { NodeOptions } from '../node/node-options.ts'
-import type { InitRequest, RecoveryPlan } from '../node/requests.ts'
-import { addressesOf, resumeNode } from '../node/resume-node.ts'
+import { addressesOf } from '../node/own-addresses.ts'
+import type { InitRequest, Reconnection, RecoveryPlan } from '../node/requests.ts'
+import { resumeNode } from '../node/resume-node.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
 import { isUnreadable } from '../storage/damage.ts'
 import { parseUnlockKey } from '../storage/keystore.ts'
@@ -142,6 +144,14 @@ export class LocalNode {
     })
   }
 
+  async reconnect(targets: readonly string[]): Promise<Reconnection> {
+    if (this.#node === undefined && this.#failure === undefined) {
+      const text = 'this node is not part of a cluster; run "agent join TOKEN" to join one'
+      throw new CodedError('not-in-swarm', text)
+    }
+    return this.#change(() => this.member().reconnect(targets))
+  }
+
   async restore(request: RestoreCall): Promise<NodeId> {
     return this.#change(async () => {
       this.#checkFree()
@@ -239,7 +249,8 @@ export class LocalNode {
 }
 
 /** Converts addresses to the form in which a node's identity file stores them. */
-function identityOf({ listenOn, advertise, dataPath }: OwnAddresses): {
+function identityOf({ listenOn, advertise, dataPath, interfaces }: OwnAddresses): {
+  readonly addressNotes: AddressNotes
   readonly listenOn: string
   readonly address: string
   readonly managerAddress: string
@@ -249,6 +260,7 @@ function identityOf({ listenOn, advertise, dataPath }: OwnAddresses): {
     listenOn,
     address: advertise.host,
     managerAddress: formatHostPort(advertise),
+    addressNotes: interfaces,
     ...defined({ dataPathAddress: dataPath }),
   }
 }

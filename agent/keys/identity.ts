@@ -23,6 +23,7 @@ import { loadNodeKeys } from '../storage/keystore.ts'
 import { removeMembers } from '../storage/members.ts'
 import { forgetStarts } from '../storage/starts.ts'
 import { markStateDirectory } from '../storage/state-directory.ts'
+import { type AddressNotes, readAddressNotes } from './address-notes.ts'
 
 export interface NodeIdentity {
   readonly nodeId: NodeId
@@ -55,6 +56,7 @@ export interface NodeIdentity {
    * change.
    */
   readonly configured?: Addresses
+  readonly addressNotes?: AddressNotes
   /** The manager certificate and the Raft member ID, while this node is a manager. */
   readonly manager?: { readonly certificate: Uint8Array; readonly memberId: string }
 }
@@ -75,6 +77,7 @@ const readIdentity = struct<NodeIdentity>('identity', {
   listenAddress: shortText,
   managerAddress: shortText,
   dataPathAddress: optional(shortText),
+  addressNotes: optional(readAddressNotes),
   clusterKey: bytes(keyBytes),
   formerKeys: withDefault(list(bytes(keyBytes), successionsMax, 'value'), []),
   successions: list(readSuccession, successionsMax),

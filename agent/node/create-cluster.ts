@@ -9,6 +9,7 @@ import { encodeCertificate } from '../../net/secure/certificate.ts'
 import { makeSigningKeys } from '../../net/secure/crypto.ts'
 import { makeJoinSecret } from '../../net/secure/join-token.ts'
 import { parseHostPort } from '../base/addresses.ts'
+import type { AddressNotes } from '../keys/address-notes.ts'
 import {
   eraseState,
   markFinished,
@@ -22,8 +23,8 @@ import { realDisk } from '../storage/disk.ts'
 import { makeUnlockKey } from '../storage/keystore.ts'
 import { ClusterNode } from './node.ts'
 import type { NodeOptions } from './node-options.ts'
+import { addressesOf } from './own-addresses.ts'
 import type { InitRequest } from './requests.ts'
-import { addressesOf } from './resume-node.ts'
 
 const leaderMsMax = 120_000
 const lookMs = 50
@@ -31,6 +32,7 @@ const lookMs = 50
 export interface CreateClusterRequest extends InitRequest {
   readonly listenOn: string
   readonly managerAddress: string
+  readonly addressNotes?: AddressNotes
   readonly address: string
 }
 
@@ -48,7 +50,7 @@ export async function createCluster(
   const unlockKey = request.autoLockManagers ? makeUnlockKey() : undefined
   const [nodeId, clusterId] = [makeId<NodeId>(random), makeId<ClusterId>(random)]
   const { managerAddress, address, listenOn: listenAddress, availability } = request
-  const { dataPathAddress } = request
+  const { dataPathAddress, addressNotes } = request
   let node: ClusterNode | undefined
   try {
     const place = { disk: realDisk, directory: stateDirectory }
@@ -77,7 +79,7 @@ export async function createCluster(
       listenAddress,
       managerAddress,
       epoch,
-      ...defined({ dataPathAddress }),
+      ...defined({ dataPathAddress, addressNotes }),
       configured: addressesOf(options),
       clusterKey: clusterKey.publicKey,
       formerKeys: [],

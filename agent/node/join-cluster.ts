@@ -30,7 +30,7 @@ import { makeManagerKeys, type StoredManagerKeys } from '../storage/keystore.ts'
 import { saveMembers } from '../storage/members.ts'
 import { ClusterNode } from './node.ts'
 import type { NodeOptions } from './node-options.ts'
-import { addressesOf } from './resume-node.ts'
+import { addressesOf } from './own-addresses.ts'
 
 export interface JoinRequest {
   readonly token: string
@@ -47,6 +47,7 @@ export interface JoinRequest {
    */
   readonly address: string
   readonly dataPathAddress?: string
+  readonly addressNotes?: NodeIdentity['addressNotes']
   readonly availability: 'active' | 'pause' | 'drain'
 }
 
@@ -191,7 +192,7 @@ function identityOf(
     address: request.address === '' ? reply.localHost : request.address,
     listenAddress: request.listenOn,
     managerAddress: request.managerAddress,
-    ...defined({ dataPathAddress }),
+    ...defined({ dataPathAddress, addressNotes: request.addressNotes }),
     configured: addressesOf(of.options),
     epoch: grant.epoch,
     clusterKey,

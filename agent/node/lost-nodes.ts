@@ -10,6 +10,8 @@ import type { NodeStreams } from '../peers/node-streams.ts'
 
 export interface LostNodeCaller {
   readonly start: () => void
+  /** Calls the ready nodes too, because this manager's own address has changed. */
+  readonly callEveryone: () => void
   readonly close: () => void
 }
 
@@ -24,16 +26,23 @@ export function createLostNodeCaller(options: {
 }): LostNodeCaller {
   const { ownId, streams, clock } = options
   let cancel: (() => void) | undefined
-  const callAll = (): void => {
+  const call = ({ isEveryone }: { readonly isEveryone: boolean }): void => {
     const machine = options.machine()
     for (const node of machine?.isReady ? machine.view.all('node') : []) {
       const { id, status, description } = node
       const port = description?.listenPort
-      if (status.state === 'ready' || port === undefined || id === ownId) continue
+      if ((status.state === 'ready' && !isEveryone) || port === undefined || id === ownId) continue
       const addresses = hostsOf(node).map((host) => ({ host, port }))
       streams.call(id, addresses)
     }
-    cancel = clock.after(callMs, callAll)
   }
-  return { start: callAll, close: () => cancel?.() }
+  const callLost = (): void => {
+    call({ isEveryone: false })
+    cancel = clock.after(callMs, callLost)
+  }
+  return {
+    start: callLost,
+    callEveryone: () => call({ isEveryone: true }),
+    close: () => cancel?.(),
+  }
 }

@@ -13,16 +13,16 @@ import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { OverlayState } from '../../core/dispatch/overlay.ts'
-import type { ManagerStatus } from '../../core/object/node.ts'
+import type { MachineState, ManagerStatus } from '../../core/object/node.ts'
 import type { Task } from '../../core/object/task.ts'
 import type { Restored } from '../../core/raft/types.ts'
 import type { View } from '../../core/store/view.ts'
 import type { Ingress } from '../../net/balance/ingress.ts'
+import type { IsStale } from '../../net/cluster/open-connections.ts'
 import { createPeers, type Peers } from '../../net/cluster/peers.ts'
 import { isForDataPlane } from '../../net/overlay/adopt-stream.ts'
 import type { Identity } from '../../net/secure/handshake.ts'
 import type { SessionOpen } from '../../net/wire/session-messages.ts'
-import { parseHostPort } from '../base/addresses.ts'
 import { levelFeatures, version } from '../base/version.ts'
 import { eraseState, type NodeIdentity } from '../keys/identity.ts'
 import { KeyRotation } from '../keys/key-rotation.ts'
@@ -42,16 +42,19 @@ import type { LogRequest } from '../peers/node-logs.ts'
 import type { PortReports } from '../peers/port-reports.ts'
 import { LazyUsage } from '../usage/lazy-usage.ts'
 import { SessionClient } from '../worker/session-client.ts'
+import { AddressFollower } from './address-follower.ts'
 import type { BackupParts } from './backup.ts'
 import { createLostNodeCaller, type LostNodeCaller } from './lost-nodes.ts'
 import { ManagerRecovery, type RecoverRequest } from './manager-recovery.ts'
+import { ManagerSearch } from './manager-search.ts'
 import { Membership } from './membership.ts'
 import type { Described } from './node-description.ts'
 import type { NodeOptions, NodeParts } from './node-options.ts'
 import { NodeWorker } from './node-worker.ts'
 import { createPeerAddresses, type PeerAddresses } from './peer-addresses.ts'
 import { PeerServices } from './peer-services.ts'
-import type { RecoveryPlan } from './requests.ts'
+import { reconnect } from './reconnect.ts'
+import type { Reconnection, RecoveryPlan } from './requests.ts'
 import { createServiceImages, type ServiceImages } from './service-images.ts'
 import { swarmTexts } from './swarm-texts.ts'
 import { createTableCatchUp, type TableCatchUp } from './table-catch-up.ts'
@@ -87,8 +90,8 @@ export class ClusterNode {
   readonly #lostNodes: LostNodeCaller
   readonly #serviceImages: ServiceImages
   readonly #closing = new AbortController()
-  /** The port for peer connections, once the node is listening. */
-  #listenPort: number | undefined
+  readonly #ownAddresses: AddressFollower
+  readonly #search: ManagerSearch
 
   /**
    * The components refer to each other through callbacks, because a component often needs another
@@ -122,7 +125,14 @@ export class ClusterNode {
       log,
     })
     this.#peers = this.#createPeers()
-    this.#addresses = createPeerAddresses({ ownId, trust, peers: this.#peers })
+    this.#addresses = createPeerAddresses({
+      ownId,
+      trust,
+      peers: this.#peers,
+      dropConnections: (isStale) => this.#dropConnections(isStale),
+    })
+    this.#ownAddresses = this.#createAddressFollower()
+    this.#search = this.#createSearch()
     this.#services = new PeerServices({
       ownId,
       peers: this.#peers,
@@ -137,12 +147,13 @@ export class ClusterNode {
       ingress: () => this.ingress,
     })
     this.usage = this.#createUsage()
-    this.#worker = new NodeWorker(options, {
+    const workerOptions = { ...options, machine: () => this.withFindings(options.machine()) }
+    this.#worker = new NodeWorker(workerOptions, {
       usage: this.usage,
       nodeKeys,
       identity: () => this.identity,
       services: this.#services,
-      listenPort: () => this.#listenPort,
+      listenPort: () => this.#ownAddresses.listenPort,
       isLocking: () => this.#lifecycle.isLocking,
       onChange: () => this.#session.renew(),
       onReport: (reports, volumes) => this.#session.report(reports, volumes),
@@ -223,11 +234,13 @@ export class ClusterNode {
    * Raft state of a new manager.
    */
   async open(initialState?: Restored): Promise<void> {
+    await this.#ownAddresses.start()
+    this.#search.start()
     await this.#worker.open({ isLocked: this.isLocked })
     this.#lostNodes.start()
     this.#serviceImages.start()
     await this.#recovery.start(initialState)
-    await this.#listen().catch((error: unknown) => {
+    await this.#ownAddresses.listen().catch((error: unknown) => {
       // A worker can run without listening, because other nodes can reach it through a manager.
       this.#options.log('warn', 'peers.not-listening', { reason: reasonOf(error) })
     })
@@ -326,6 +339,24 @@ export class ClusterNode {
     }
   }
 
+  /** Adds the problems with this node's addresses to the findings about its machine. */
+  withFindings(state: MachineState): MachineState {
+    return this.#ownAddresses.withFindings(state)
+  }
+
+  /** Tells this node where its managers are. Throws `bad-request` or `disk-full`. */
+  reconnect(targets: readonly string[]): Promise<Reconnection> {
+    return reconnect(targets, {
+      identity: () => this.identity,
+      changeIdentity: (change) => this.#changeIdentity(change),
+      search: this.#search,
+      trust: this.trust,
+      isConnected: () => this.#isConnected(),
+      isLocked: () => this.isLocked,
+      clock: this.#options.clock,
+    })
+  }
+
   managerStatus(id: NodeId): ManagerStatus | undefined {
     return this.#lifecycle.statusOf(id)
   }
@@ -403,6 +434,8 @@ export class ClusterNode {
     this.#certificates.close()
     this.#memberTable.close()
     this.#lostNodes.close()
+    this.#search.close()
+    await this.#ownAddresses.close()
     this.#serviceImages.close()
     this.usage.close()
     await Promise.all([this.#worker.close(), this.#manager?.close()])
@@ -498,6 +531,40 @@ export class ClusterNode {
         this.#manager?.peerDown(id)
       },
       onFault: onFatal,
+    })
+  }
+
+  #createAddressFollower(): AddressFollower {
+    const { configured, clock, log, onFatal } = this.#options
+    return new AddressFollower({
+      configured,
+      peers: this.#peers,
+      clock,
+      log,
+      onFatal,
+      identity: () => this.identity,
+      changeIdentity: (change) => this.#changeIdentity(change),
+      dropConnections: (isStale) => this.#dropConnections(isStale),
+      onChange: ({ hasMoved }) => {
+        this.#session.renew()
+        this.#search.followAddresses()
+        if (hasMoved) this.#lostNodes.callEveryone()
+      },
+    })
+  }
+
+  #createSearch(): ManagerSearch {
+    const { clock, log, onFatal } = this.#options
+    return new ManagerSearch({
+      trust: this.trust,
+      peers: this.#peers,
+      clock,
+      log,
+      onFatal,
+      identity: () => this.identity,
+      machine: () => this.#ownAddresses.machine,
+      isConnected: () => this.#isConnected(),
+      onFound: (nodeId, address) => this.#addresses.setFound(nodeId, address),
     })
   }
 
@@ -705,15 +772,30 @@ export class ClusterNode {
     this.#session.renew()
   }
 
-  /** Starts accepting connections from other nodes. Rejects with `unavailable`. */
-  async #listen(): Promise<void> {
-    if (this.#listenPort !== undefined) return
-    const { port } = await this.#peers.listen(parseHostPort(this.identity.listenAddress))
-    this.#listenPort = port
+  /** Reports whether the node has a session and, if it runs a manager, a leader. */
+  #isConnected(): boolean {
+    const raft = this.#manager?.machine.raft
+    return this.#session.isOpen && (raft === undefined || raft.leaderId !== undefined)
+  }
+
+  #dropConnections(isStale: IsStale): void {
+    this.#peers.drop(isStale)
+    this.#services.connections.drop(isStale)
+  }
+
+  /** Saves a change of the identity after any role change. A failure is not fatal, but is thrown. */
+  async #changeIdentity(change: (identity: NodeIdentity) => NodeIdentity): Promise<void> {
+    if (change(this.identity) === this.identity) return
+    let saved: Promise<void> | undefined
+    await this.#membership.change(() => {
+      saved = this.#certificates.setIdentity(change(this.identity))
+      return saved.catch(() => undefined)
+    })
+    await saved
   }
 
   async #openManager(start?: ManagerStart): Promise<Manager> {
-    await this.#listen()
+    await this.#ownAddresses.listen()
     const manager = await this.#lifecycle.open(start)
     this.#memberTable.publish()
     return manager

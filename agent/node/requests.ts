@@ -1,4 +1,4 @@
-// Defines the request to create a cluster, and the description of what a cluster recovery does.
+// Defines the request to create a cluster, and the results of `agent recover` and `agent reconnect`.
 
 import type { NodeId } from '../../core/base/id.ts'
 import type { ClusterSpec } from '../../core/object/cluster.ts'
@@ -31,4 +31,20 @@ export interface RecoveryPlan {
   readonly forgotten: readonly NodeId[]
   readonly services: number
   readonly nodes: number
+}
+
+/** What `agent reconnect` has found at one address. */
+export interface AddressResult {
+  readonly type: 'manager' | 'worker' | 'self' | 'other-cluster' | 'refused' | 'no-response'
+  readonly address: string
+  /** The ID of the node at the address, or the reason for the failure. */
+  readonly detail: string
+}
+
+/** The outcome of `agent reconnect`. */
+export interface Reconnection {
+  readonly results: readonly AddressResult[]
+  /** Whether the node has a session and, if it runs a manager, a leader. */
+  readonly isConnected: boolean
+  readonly isLocked: boolean
 }

@@ -19,6 +19,12 @@ import type { Ingress } from '../../net/balance/ingress.ts'
 import { IngressTunnel } from '../../net/balance/mesh/tunnel.ts'
 import { type RelayTools, tryRelayTools } from '../../net/balance/relay-tools.ts'
 import type { RequestHandler } from '../../net/cluster/connection.ts'
+import {
+  addressGone,
+  type ConnectionEnds,
+  endsOf,
+  type IsStale,
+} from '../../net/cluster/open-connections.ts'
 import type { Peers, PortsConnection } from '../../net/cluster/peers.ts'
 import { hasAes } from '../../net/linux/features.ts'
 import { takeDescriptor } from '../../net/linux/sockets/socket.ts'
@@ -34,6 +40,8 @@ export interface IngressConnections {
   readonly adopt: (connection: PortsConnection) => void
   /** Checks the open tunnels against the member table after the table has changed. */
   readonly recheck: () => void
+  /** Closes the tunnels that use an address which one of the two machines has lost. */
+  readonly drop: (isStale: IsStale) => void
   readonly handlers: { readonly requests: Readonly<Record<string, RequestHandler>> }
   readonly close: () => void
 }
@@ -92,6 +100,7 @@ export function createIngressConnections(options: IngressConnectionsOptions): In
     },
     adopt: (connection) => pool.adopt(connection),
     recheck: () => pool.recheck(),
+    drop: (isStale) => pool.drop(isStale),
     handlers: {
       requests: {
         [callKind]: {
@@ -158,6 +167,7 @@ interface PooledTunnel {
   readonly tunnel: IngressTunnel
   readonly connection: PortsConnection
   readonly nodeId: NodeId
+  readonly ends: ConnectionEnds
   /** The tunnel's count of reads (`tunnel.heard`) at the last check. */
   heard: number
   silentChecks: number
@@ -196,12 +206,14 @@ class TunnelPool {
     const isMember = role === 'manager' || role === 'worker'
     if (this.#isClosed || tools === undefined || !isMember) return stream.destroy()
     const { nodeId } = proof.certificate
+    // The addresses are read first, because the tunnel takes the descriptor from the socket.
+    const ends = endsOf(nodeId, connection.socket)
     const tunnel = this.#open(connection, {
       tools,
       onClosed: (error) => this.#forget(pooled, error),
     })
     const counts = { heard: 0, silentChecks: 0, idleChecks: 0, supersededAtMs: undefined }
-    const pooled: PooledTunnel = { tunnel, connection, nodeId, ...counts }
+    const pooled: PooledTunnel = { tunnel, connection, nodeId, ends, ...counts }
     this.#makeRoom(pooled)
     this.#all.add(pooled)
     this.#current.set(nodeId, pooled)
@@ -229,6 +241,10 @@ class TunnelPool {
       pooled.supersededAtMs ??= clock.steadyMs()
       this.#replace(pooled)
     }
+  }
+
+  drop(isStale: IsStale): void {
+    for (const { tunnel, ends } of [...this.#all]) if (isStale(ends)) tunnel.close(addressGone())
   }
 
   close(): void {

@@ -316,6 +316,15 @@ export function parseRecover(body: unknown): Recover {
   return parseAs(recoverJson, body)
 }
 
+const reconnectJson = object<{ readonly addresses: readonly string[] }>({
+  addresses: always('Addresses', strings, []),
+})
+
+/** Returns the addresses and join tokens from the body of POST /skep/reconnect. Throws `bad-request`. */
+export function parseReconnect(body: unknown): readonly string[] {
+  return parseAs(reconnectJson, body).addresses
+}
+
 const unlockJson = object<{ readonly unlockKey: string }>({
   unlockKey: always('UnlockKey', string, ''),
 })

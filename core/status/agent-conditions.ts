@@ -41,7 +41,7 @@ function wordsOf(
       return {
         title: 'cannot reach a leader',
         rest: ` (disconnected since ${formatClock(alone.sinceMs, circumstances)}). It keeps its tasks running until it reconnects.`,
-        help: `It retries these managers automatically: ${alone.addresses.join(', ')}.`,
+        help: `It retries these managers automatically: ${alone.addresses.join(', ')}. It also searches its local network for them. If they have moved to another network, run "agent reconnect ADDRESS" on this node with the new address of a manager.`,
       }
     case 'locked':
       return {

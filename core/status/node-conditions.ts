@@ -154,7 +154,7 @@ function noLeader(
     sinceMs,
     isUrgent: true,
     follows: [],
-    help: `${remedy} The cluster recovers automatically when ${quorumOf(managers.length)} of ${formatCount(managers.length, 'manager')} can reach each other. If the other managers are permanently lost, you can continue with this manager alone, WITHOUT ANY CHANGES THAT IT HAS NOT RECEIVED. To preview that safely, run:`,
+    help: `${remedy} The cluster recovers automatically when ${quorumOf(managers.length)} of ${formatCount(managers.length, 'manager')} can reach each other. If their addresses have changed, run "agent reconnect ADDRESS..." on this node with the new addresses of the other managers. If the other managers are permanently lost, you can continue with this manager alone, WITHOUT ANY CHANGES THAT IT HAS NOT RECEIVED. To preview that safely, run:`,
     command: 'agent recover --dry-run',
   }
 }

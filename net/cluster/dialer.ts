@@ -6,7 +6,8 @@ import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { withDeadline } from '../base/abort.ts'
 import type { Timers } from '../base/clock.ts'
-import type { InitiatorOptions } from '../secure/handshake.ts'
+import type { Certificate } from '../secure/certificate.ts'
+import type { Identity, InitiatorOptions, TrustPolicy } from '../secure/handshake.ts'
 import { dialSecure, type SecureStream } from '../secure/secure-stream.ts'
 import { type Address, dial, formatAddress } from './tcp.ts'
 
@@ -114,6 +115,23 @@ export async function probeAddress(
       throw new CodedError('timeout', text)
     }
   })
+}
+
+/**
+ * Returns the certificate of the member at the address. The connection is closed after the handshake,
+ * so it never replaces a working connection to that member. Rejects like `dialStream`.
+ */
+export async function identifyMember(
+  address: Address,
+  options: DialOptions & { readonly identity: Identity; readonly trust: TrustPolicy },
+): Promise<Certificate> {
+  const { identity, trust } = options
+  const initiator = { type: 'member', identity, trust, lane: 'control', isAnyMember: true } as const
+  const { stream } = await dialStream(address, initiator, options)
+  const { peer } = stream
+  stream.destroy()
+  assert(peer.type === 'member', 'a responder is a member')
+  return peer.certificate
 }
 
 export function dialAborted(): CodedError {

@@ -4,6 +4,7 @@
 
 import type { Socket } from 'node:net'
 import { CodedError } from '../../core/base/error.ts'
+import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { SteadyClock } from '../base/clock.ts'
 import { hasAes } from '../linux/features.ts'
@@ -40,6 +41,25 @@ export interface OpenOptions {
   readonly handlers: PeerHandlers
   /** Whether the connection carries only one request. If so, `onOpen` is not called. */
   readonly isSingleUse?: boolean
+}
+
+/** The member at the other end of a connection, and the IP addresses of both ends. */
+export interface ConnectionEnds {
+  readonly nodeId: NodeId
+  readonly localHost: string
+  readonly remoteHost: string
+}
+
+/** Reports whether a connection uses an address that one of the two machines no longer has. */
+export type IsStale = (ends: ConnectionEnds) => boolean
+
+export function endsOf(nodeId: NodeId, { localAddress, remoteAddress }: Socket): ConnectionEnds {
+  const plain = (host = ''): string => host.replace(/^::ffff:(?=\d+\.)/, '')
+  return { nodeId, localHost: plain(localAddress), remoteHost: plain(remoteAddress) }
+}
+
+export function addressGone(): CodedError {
+  return new CodedError('unavailable', 'the address of one of the two nodes has changed')
 }
 
 const helloTimeoutMs = 5_000
@@ -137,6 +157,14 @@ export class OpenConnections {
    */
   recheck(): void {
     for (const connection of [...this.#all]) this.#recheck(connection)
+  }
+
+  /** Closes the stale connections to members at once, because nothing can be sent on them. */
+  drop(isStale: IsStale): void {
+    for (const { proof, socket, mux } of [...this.#all]) {
+      if (proof.type !== 'member') continue
+      if (isStale(endsOf(proof.certificate.nodeId, socket))) mux.destroy(addressGone())
+    }
   }
 
   isReceiving(): boolean {

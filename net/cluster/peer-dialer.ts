@@ -63,11 +63,18 @@ const bulkRetryMs = 5_000
  * trips on a slow network.
  */
 const bulkWaitMs = 2_000
+/** How long `reach` waits for a sign of life on an existing connection. */
+const silenceMsMax = 2_000
 
 export class PeerDialer {
   readonly #options: PeerDialerOptions
   readonly #dials = new Map<ConnectionClass, Promise<Connection>>()
+  /** The recorded addresses, followed by the found address. */
   #addresses: readonly Address[] = []
+  #recorded: readonly Address[] = []
+  #found: Address | undefined
+  /** Aborts when the peer gets a new address, so that a dial does not wait for an outdated one. */
+  #outdated = new AbortController()
   #failures = 0
   #lastError: CodedError | undefined
   #retryAtMs = 0
@@ -88,13 +95,33 @@ export class PeerDialer {
   }
 
   setAddresses(addresses: readonly Address[]): void {
-    const isSame = this.#addresses.map(formatAddress).join() === addresses.map(formatAddress).join()
-    if (isSame) return
-    this.#addresses = addresses
-    // A new address is tried immediately, without backoff.
+    this.#recorded = addresses
+    this.#updateAddresses()
+  }
+
+  /** Sets the address at which the peer was last found. It is dialed after the recorded ones. */
+  setFoundAddress(address: Address | undefined): void {
+    this.#found = address
+    this.#updateAddresses()
+  }
+
+  /**
+   * Connects to a peer that is known to be up, without waiting for the backoff. An existing control
+   * connection is replaced only if it has fallen silent. Rejects like `connect`.
+   */
+  async reach(): Promise<void> {
+    const { clock, connections } = this.#options
+    const mux = connections.usable('control')?.mux
+    if (mux !== undefined) {
+      const records = mux.recordsReceived()
+      mux.ping().catch(() => undefined)
+      await new Promise<void>((resolve) => void clock.after(silenceMsMax, resolve))
+      if (mux.recordsReceived() !== records || mux.loss !== undefined) return
+      const silent = new CodedError('timeout', 'the node responds only on a new connection')
+      for (const each of connections.all()) each.mux.destroy(silent)
+    }
     this.#retryAtMs = 0
-    this.stop()
-    this.dialForMessages()
+    await this.connect('control')
   }
 
   /**
@@ -188,6 +215,22 @@ export class PeerDialer {
     this.#cancelRetry = undefined
   }
 
+  #updateAddresses(): void {
+    const all = [...this.#recorded, ...(this.#found === undefined ? [] : [this.#found])]
+    const next = new Map(all.map((address) => [formatAddress(address), address]))
+    const before = this.#addresses.map(formatAddress)
+    if (before.join() === [...next.keys()].join()) return
+    this.#addresses = [...next.values()]
+    if (this.#dials.size > 0 && [...next.keys()].some((key) => !before.includes(key))) {
+      this.#outdated.abort()
+      this.#outdated = new AbortController()
+    }
+    // A new address is tried immediately, without backoff.
+    this.#retryAtMs = 0
+    this.stop()
+    this.dialForMessages()
+  }
+
   #connect(connectionClass: ConnectionClass): Promise<Connection> {
     const { clock, connections, nodeId, signal } = this.#options
     const standing = connections.usable(connectionClass) ?? this.#dials.get(connectionClass)
@@ -211,10 +254,11 @@ export class PeerDialer {
 
   async #dialNow(connectionClass: ConnectionClass): Promise<Connection> {
     const { clock, connections, dialMember, log, nodeId } = this.#options
+    const outdated = this.#outdated.signal
     try {
       const dialed = await dialFirst(this.#addresses, {
         timers: clock,
-        signal: this.#options.signal,
+        signal: AbortSignal.any([this.#options.signal, outdated]),
         attempt: (address, signal) => dialMember(address, { connectionClass, nodeId, signal }),
         dispose: ({ mux }) => void mux.close(closeGraceMs),
       })
@@ -225,6 +269,7 @@ export class PeerDialer {
       return chosen
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
+      if (outdated.aborted && this.#addresses.length > 0) return this.#dialNow(connectionClass)
       const unreachable = this.#failed(error)
       // Only the first failure is logged at the info level, because later failures repeat it.
       log(this.#failures === 1 ? 'info' : 'debug', 'peer.unreachable', {

@@ -19,7 +19,7 @@ import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import type { CertificateRole } from '../secure/certificate.ts'
+import type { Certificate, CertificateRole } from '../secure/certificate.ts'
 import type { ConnectionClass, Identity, PeerProof, TrustPolicy } from '../secure/handshake.ts'
 import type { SecureStream } from '../secure/secure-stream.ts'
 import { encodeEnvelope } from '../wire/messages.ts'
@@ -28,10 +28,10 @@ import { createSendQueue, type SendOptions, type SendQueue } from '../wire/send-
 import type { AdmissionLimits } from './admission.ts'
 import { type BulkRouting, createBulkRouting } from './bulk-routing.ts'
 import { type Connection, closeGraceMs, type MemberPeer, type PeerHandlers } from './connection.ts'
-import { dialFirst, dialStream, probeAddress } from './dialer.ts'
+import { dialFirst, dialStream, identifyMember, probeAddress } from './dialer.ts'
 import { type Listener, openListener } from './listener.ts'
 import { type CallOptions, type CallReply, callAsNewcomer } from './newcomer-call.ts'
-import { OpenConnections } from './open-connections.ts'
+import { type IsStale, OpenConnections } from './open-connections.ts'
 import { PeerConnections } from './peer-connections.ts'
 import { type DialedMember, PeerDialer, type PeersClock } from './peer-dialer.ts'
 import type { OtherProtocol } from './protocol-detection.ts'
@@ -92,13 +92,24 @@ export interface RequestOptions {
 }
 
 export interface Peers {
-  /** Starts accepting connections. Rejects with `unavailable` if the address cannot be bound. */
+  /**
+   * Starts accepting connections, and closes any earlier listener with its connections. Rejects with
+   * `unavailable` if the address cannot be bound.
+   */
   readonly listen: (address: Address) => Promise<Address>
   /**
    * Replaces the known addresses of a node. A node without addresses is reachable only after it has
    * dialed this node.
    */
   readonly setAddresses: (nodeId: NodeId, addresses: readonly Address[]) => void
+  /** Sets the address at which a search has found the node. It is dialed after the known ones. */
+  readonly setFoundAddress: (nodeId: NodeId, address: Address | undefined) => void
+  /** Returns the certificate of the member at the address. Rejects with the error of the dial. */
+  readonly identify: (address: Address) => Promise<Certificate>
+  /** Connects to a node that is known to be up, and replaces a connection that has fallen silent. */
+  readonly reach: (nodeId: NodeId) => Promise<void>
+  /** Closes the connections that use an address which one of the two machines has lost. */
+  readonly drop: (isStale: IsStale) => void
   /**
    * Sends a one-way message, which may be lost. While the target node is disconnected, up to 1,024
    * messages (12 MiB) are queued. When the queue is full, the oldest message is dropped. If there
@@ -231,7 +242,8 @@ class PeerTable implements Peers {
   }
 
   async listen(address: Address): Promise<Address> {
-    assert(this.#listener === undefined, 'peers listen once')
+    await this.#listener?.close()
+    this.#listener = undefined
     const { identity, trust, admitGuest, clock, log, admissionLimits, others } = this.#options
     this.#listener = await openListener({
       address,
@@ -251,6 +263,24 @@ class PeerTable implements Peers {
     // members.
     if (addresses.length === 0 && !this.#peers.has(nodeId)) return
     this.#ensurePeer(nodeId).dialer.setAddresses(addresses)
+  }
+
+  setFoundAddress(nodeId: NodeId, address: Address | undefined): void {
+    this.#ensurePeer(nodeId).dialer.setFoundAddress(address)
+  }
+
+  identify(address: Address): Promise<Certificate> {
+    const { identity, trust, clock: timers } = this.#options
+    const { signal } = this.#closing
+    return identifyMember(address, { identity: identity(), trust, timers, signal })
+  }
+
+  reach(nodeId: NodeId): Promise<void> {
+    return this.#ensurePeer(nodeId).dialer.reach()
+  }
+
+  drop(isStale: IsStale): void {
+    this.#connections.drop(isStale)
   }
 
   send(nodeId: NodeId, kind: string, body: unknown, options?: SendOptions): void {
@@ -373,6 +403,7 @@ class PeerTable implements Peers {
       else mux.destroy(error)
     }
     peer.dialer.setAddresses([])
+    peer.dialer.setFoundAddress(undefined)
     this.#peers.delete(nodeId)
   }
 

@@ -89,7 +89,9 @@ export function decodeCertificate(
   }
   const message = concatBytes([purpose, body])
   if (!clusterKeys.some((key) => verify(key, { message, signature }))) {
-    throw new CodedError('permission-denied', 'the certificate is signed by another cluster')
+    throw new CodedError('permission-denied', 'the certificate is signed by another cluster', {
+      detail: { isOtherCluster: true },
+    })
   }
   return readBody(decode(body, limits))
 }

@@ -121,6 +121,8 @@ export type InitiatorOptions =
       readonly lane: ConnectionClass
       /** The node that is expected at the address. If it is undefined, any manager is accepted. */
       readonly nodeId?: NodeId | undefined
+      /** Without `nodeId`, accepts any member instead of only a manager. */
+      readonly isAnyMember?: boolean
     }
   | { readonly type: 'guest'; readonly keys: KeyPair; readonly token: JoinToken }
 
@@ -285,7 +287,7 @@ function checkResponder(
       `the address belongs to node ${nodeId}, not ${options.nodeId}`,
     )
   }
-  if (options.nodeId === undefined && peer.role !== 'manager') {
+  if (options.nodeId === undefined && options.isAnyMember !== true && peer.role !== 'manager') {
     throw new CodedError(
       'unavailable',
       `the address belongs to node ${nodeId}, which is a ${role}, not a manager`,

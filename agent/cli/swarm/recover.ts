@@ -33,7 +33,7 @@ export async function recoverSwarm({ api, flags, io }: CommandContext): Promise<
     others.length === 0
       ? 'There is no other manager.'
       : `These nodes ${will} no longer be managers, and must leave the cluster and join it again: ${others.join(', ')}.`,
-    `A worker ${will} reconnect automatically, unless both the worker and this node have a new address.`,
+    `A worker ${will} reconnect automatically. If a worker on another network does not, run "agent reconnect ADDRESS" on it with the address of this node.`,
   ]
   for (const line of lines) writeLine(io.stdout, line)
   if (isDryRun)

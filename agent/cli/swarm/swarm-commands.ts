@@ -2,7 +2,7 @@
 // top-level `init` and `join` also start the agent, so they are defined in
 // agent/local/local-commands.ts.
 
-import { type CliCommand, exactly, none } from '../command.ts'
+import { atLeast, type CliCommand, exactly, none } from '../command.ts'
 import { quietProgressFlag } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
 import {
@@ -161,6 +161,15 @@ export const clusterCommands: readonly CliCommand[] = [
   leaveCommand,
   unlockCommand,
   caCommand,
+  {
+    type: 'command',
+    name: 'reconnect',
+    usage: '(HOST[:PORT] | TOKEN)...',
+    short: 'Tell this node the new addresses of its managers',
+    arguments: atLeast(1),
+    flags: [],
+    run: async (context) => (await import('./reconnect.ts')).reconnectNode(context),
+  },
   {
     type: 'command',
     name: 'recover',

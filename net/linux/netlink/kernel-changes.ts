@@ -29,6 +29,10 @@ const routeGroups = {
   settings6: 25,
 }
 const nftablesGroup = 7
+const route4Group = 7
+
+/** The subscribers of `watchAddressChanges`. They share one socket, which is never closed. */
+let addressListeners: Set<() => void> | undefined
 
 /**
  * Calls `onChange` after each change, possibly many times, until the thread exits. Throws
@@ -37,6 +41,22 @@ const nftablesGroup = 7
 export function watchKernelChanges(onChange: () => void): void {
   listen(NETLINK_ROUTE, Object.values(routeGroups), onChange)
   listen(NETLINK_NETFILTER, [nftablesGroup], onChange)
+}
+
+/**
+ * Calls `onChange` after each change of an IP address or an IPv4 route, and returns a function that
+ * unsubscribes. Throws like `watchKernelChanges`.
+ */
+export function watchAddressChanges(onChange: () => void): () => void {
+  const listeners = addressListeners ?? new Set()
+  if (addressListeners === undefined) {
+    listen(NETLINK_ROUTE, [routeGroups.address4, routeGroups.address6, route4Group], () => {
+      for (const listener of listeners) listener()
+    })
+    addressListeners = listeners
+  }
+  listeners.add(onChange)
+  return () => void listeners.delete(onChange)
 }
 
 function listen(family: number, groups: readonly number[], onChange: () => void): void {

@@ -23,6 +23,9 @@ import {
   u32,
 } from './netlink-message.ts'
 
+/** IFA_F_TEMPORARY, IFA_F_DADFAILED, IFA_F_DEPRECATED and IFA_F_TENTATIVE. */
+const unstableFlags = 0x01 | 0x08 | 0x20 | 0x40
+
 /** An address of a link. */
 export interface LinkAddress {
   readonly index: number
@@ -31,6 +34,8 @@ export interface LinkAddress {
   readonly scope: RouteScope
   /** False for an address that expires, such as one from DHCP or a router advertisement. */
   readonly isPermanent: boolean
+  /** Set for an IPv6 address that is temporary (RFC 8981), deprecated, tentative or a duplicate. */
+  readonly isUnstable?: true
 }
 
 export type RouteType =
@@ -205,6 +210,7 @@ export function decodeAddress(body: Buffer): LinkAddress | undefined {
     cidr: `${ip}/${header.readUInt8(1)}`,
     scope: scopeOf(header.readUInt8(3)),
     isPermanent: (flags & IFA_F_PERMANENT) !== 0,
+    ...(ip.includes(':') && (flags & unstableFlags) !== 0 ? { isUnstable: true } : {}),
   }
 }
 

@@ -38,6 +38,7 @@ const TCP_THIN_LINEAR_TIMEOUTS = 16
  */
 const options = {
   reuseAddress: { level: 1, name: 2 },
+  broadcast: { level: 1, name: 6 },
   reusePort: { level: 1, name: 15 },
   mark: { level: 1, name: 36 },
   transparent4: { level: 0, name: 19 },
@@ -57,6 +58,10 @@ export interface SocketOptions {
    * datagrams among these sockets.
    */
   readonly hasReusePort?: boolean
+  /** Allows a UDP socket to share its port with other sockets that set this option (SO_REUSEADDR). */
+  readonly hasReuseAddress?: boolean
+  /** Allows a UDP socket to send to a broadcast address. */
+  readonly canBroadcast?: boolean
   /** Makes an IPv6 socket accept IPv4 as well. */
   readonly hasBothVersions?: boolean
   /** The firewall mark (SO_MARK) for all packets that the socket sends. Requires CAP_NET_ADMIN. */
@@ -184,6 +189,8 @@ function setOptions(fd: number, isIp6: boolean, wanted: SocketOptions): void {
   if (isTransparent === true) set(isIp6 ? options.transparent6 : options.transparent4, 1)
   if (isFreeBind === true) set(isIp6 ? options.freeBind6 : options.freeBind4, 1)
   if (hasReusePort === true) set(options.reusePort, 1)
+  if (wanted.hasReuseAddress === true) set(options.reuseAddress, 1)
+  if (wanted.canBroadcast === true) set(options.broadcast, 1)
   if (mark !== undefined) set(options.mark, mark)
 }
 

@@ -27,6 +27,7 @@ import {
 import { messageHeaderBytes, ReceiveBatch, SOL_UDP, UDP_GRO } from './receive-batch.ts'
 import { encodeDualStackAddress, socketAddressBytes } from './socket-address.ts'
 
+const SO_REUSEADDR = 2
 const IPPROTO_IP = 0
 const IP_MTU_DISCOVER = 10
 const IPPROTO_IPV6 = 41
@@ -198,7 +199,12 @@ function openFamily(family: 4 | 6, options: UdpSocketOptions): Bound {
     setOption({ fd, level: SOL_SOCKET, name: SO_SNDBUFFORCE, value: options.sendBytesMax })
     setOption({ fd, level: SOL_UDP, name: UDP_GRO, value: 1 })
     const hasSegments = setOption({ fd, level: SOL_UDP, name: UDP_SEGMENT, value: 0 }) === 0
+    // The sockets of link-broadcast.ts may already have the port. The option is cleared after the
+    // bind, so that no later socket can share the port and take datagrams away.
+    const reuse = { fd, level: SOL_SOCKET, name: SO_REUSEADDR }
+    setOption({ ...reuse, value: options.port === 0 ? 0 : 1 })
     checked(`bind to ${where}`, calls.bind(fd, address, family === 4 ? 16 : socketAddressBytes))
+    setOption({ ...reuse, value: 0 })
     return { fd, family, port: boundPort(fd), hasSegments }
   } catch (error) {
     closeFd(fd)

@@ -173,6 +173,7 @@ export function createMemoryBackend(): MemoryBackend {
     },
     init: async (request) => init(request),
     join: async () => [],
+    reconnect: async () => ({ results: [], isConnected: true, isLocked: false }),
     recover: async () => ({
       epoch: 2,
       index: 1,

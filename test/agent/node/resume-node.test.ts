@@ -3,7 +3,7 @@
 
 import t from 'tap'
 import type { Addresses, NodeIdentity } from '../../../agent/keys/identity.ts'
-import { followConfiguration } from '../../../agent/node/resume-node.ts'
+import { followConfiguration } from '../../../agent/node/own-addresses.ts'
 
 const machine = { listen: '0.0.0.0:2377', advertise: '10.0.0.5:2377' }
 const moved = { ...machine, advertise: '10.0.0.9:2377' }
@@ -53,8 +53,7 @@ for (const { name, inUse, now, given = [], want } of cases) {
       managerAddress: inUse.advertise,
       configured: machine,
     } as NodeIdentity
-    const log = (): void => undefined
-    const after = followConfiguration(identity, { configured: { ...now, given }, log })
+    const after = followConfiguration(identity, { configured: { ...now, given } })
     t.same({ listen: after.listenAddress, advertise: after.managerAddress }, want)
     t.equal(after.address, want.advertise.split(':')[0])
   })

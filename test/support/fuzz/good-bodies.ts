@@ -219,6 +219,7 @@ export const goodBodies: Readonly<Record<string, unknown>> = {
   },
   'POST /swarm/update': swarm,
   'POST /swarm/unlock': { UnlockKey: 'SWMKEY-1-x' },
+  'POST /skep/reconnect': { Addresses: ['127.0.0.1:1'] },
   'POST /skep/recover': { AdvertiseAddr: '', DryRun: true, Force: false },
   'POST /skep/backup': { UnlockKey: '' },
   'POST /auth': { username: 'a', password: 'b', serveraddress: '127.0.0.1:1' },

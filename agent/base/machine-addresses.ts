@@ -1,0 +1,111 @@
+// Reads this machine's IP addresses from the kernel, and chooses the address that replaces one that
+// the machine has lost.
+
+import { type Cidr, isLoopback, parseCidr, parseIp, sameIp } from '../../core/base/address.ts'
+import { Netlink } from '../../net/linux/netlink/netlink.ts'
+import { defaultRouteInterface, isExternalInterface } from './addresses.ts'
+
+export interface MachineAddress {
+  readonly host: string
+  readonly cidr: Cidr
+  readonly interfaceName: string
+  readonly interfaceIndex: number
+  /** Whether the interface is on a link with other machines, such as Ethernet or Wi-Fi. */
+  readonly isOnSharedLink: boolean
+  /** False for an IPv6 address that is link-local, temporary, deprecated or still being verified. */
+  readonly isAdvertisable: boolean
+}
+
+export interface MachineAddresses {
+  /** All addresses, including those of interfaces that are unplugged. */
+  readonly all: readonly MachineAddress[]
+  readonly defaultRouteInterface: string | undefined
+}
+
+/** Reads the current addresses. Throws a CodedError if the kernel cannot be queried. */
+export function readMachineAddresses(): MachineAddresses {
+  const netlink = new Netlink()
+  try {
+    const links = new Map(netlink.links().map((link) => [link.index, link]))
+    const all = netlink.addresses().flatMap(({ index, cidr: text, scope, isUnstable }) => {
+      const [cidr, link] = [parseCidr(text), links.get(index)]
+      if (cidr === undefined || link === undefined) return []
+      return {
+        host: text.slice(0, text.indexOf('/')),
+        cidr,
+        interfaceName: link.name,
+        interfaceIndex: index,
+        isOnSharedLink: link.mac !== undefined && isExternalInterface(link.name),
+        isAdvertisable: isUnstable !== true && (cidr.ip.version === 4 || scope !== 'link'),
+      }
+    })
+    return { all, defaultRouteInterface: defaultRouteInterface() }
+  } finally {
+    netlink.close()
+  }
+}
+
+/** Returns the machine's address that equals `host`, regardless of how `host` is spelled. */
+export function findAddress({ all }: MachineAddresses, host: string): MachineAddress | undefined {
+  const ip = parseIp(host.replace(/%.*/, '').replace(/^::ffff:(?=\d+\.)/, ''))
+  return ip === undefined ? undefined : all.find(({ cidr }) => sameIp(cidr.ip, ip))
+}
+
+/** Reports whether a socket can be bound to `host`. Wildcard and loopback addresses always can. */
+export function hasAddress(machine: MachineAddresses, host: string): boolean {
+  return isWildcard(host) || isLoopbackHost(host) || findAddress(machine, host) !== undefined
+}
+
+export function isWildcard(host: string): boolean {
+  return /^[0.:]*$/.test(host)
+}
+
+export function isLoopbackHost(host: string): boolean {
+  const ip = parseIp(host)
+  return ip !== undefined && isLoopback(ip)
+}
+
+/**
+ * Returns the address of the named interface that succeeds `current`, or undefined if there is none
+ * yet. The current address is kept while the interface has it. The IP version never changes, because
+ * a DHCP client removes the old lease before it adds the new one, and only IPv6 addresses remain in
+ * between.
+ */
+export function addressOn(
+  machine: MachineAddresses,
+  interfaceName: string | undefined,
+  current: string,
+): string | undefined {
+  const version = current.includes(':') ? 6 : 4
+  const candidates = machine.all.filter(
+    (each) =>
+      each.interfaceName === interfaceName &&
+      each.isAdvertisable &&
+      each.cidr.ip.version === version,
+  )
+  // A DHCP client falls back to 169.254.0.0/16 while there is no server, and may keep that address.
+  const leased = candidates.filter(({ host }) => !host.startsWith('169.254.'))
+  const best = leased.length > 0 ? leased : candidates
+  const own = findAddress(machine, current)
+  return own !== undefined && best.includes(own) ? current : best[0]?.host
+}
+
+/**
+ * Returns the address that a node without address flags advertises, given the address that it has
+ * advertised so far. `home` is the interface that the node has been using. Another interface is
+ * chosen only while `home` has no address and the other interface has the default route, so that a
+ * late lease does not move the node to an unrelated network.
+ */
+export function nextDefaultAddress(
+  machine: MachineAddresses,
+  { current, home }: { readonly current: string; readonly home: string | undefined },
+): string {
+  const own = findAddress(machine, current)?.interfaceName
+  const others = [
+    machine.defaultRouteInterface,
+    own,
+    ...(home === undefined ? machine.all.map(({ interfaceName }) => interfaceName) : []),
+  ].filter((name) => name !== undefined && isExternalInterface(name))
+  const found = [home, ...others].map((name) => addressOn(machine, name, current))
+  return found.find((host) => host !== undefined) ?? current
+}
