@@ -11,7 +11,7 @@
 
 import { parseNodeAddress } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
-import type { NodeId } from '../../core/base/id.ts'
+import { asId, type NodeId } from '../../core/base/id.ts'
 import { Discovery, type DiscoveryLink } from '../../net/cluster/discovery.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import { type Address, formatAddress } from '../../net/cluster/tcp.ts'
@@ -102,21 +102,32 @@ export class ManagerSearch {
    * the dial or the handshake.
    */
   async visit(address: Address): Promise<Certificate> {
-    const { identity, peers, onFound, onFatal } = this.#options
-    const certificate = await peers.identify(address)
-    const { nodeId } = certificate
-    if (nodeId === identity().nodeId || this.#isClosed) return certificate
-    onFound(nodeId, address)
-    peers.reach(nodeId).catch((error: unknown) => {
-      if (!(error instanceof CodedError)) onFatal(error)
-    })
-    return certificate
+    try {
+      const certificate = await this.#options.peers.identify(address)
+      this.#connect(certificate.nodeId, address)
+      return certificate
+    } catch (error) {
+      // This node may have been demoted or removed meanwhile. The session finds out which, so it
+      // needs the address of the member that has refused.
+      const refusedBy = error instanceof CodedError ? error.detail['refusedBy'] : undefined
+      if (typeof refusedBy === 'string') this.#connect(asId<NodeId>(refusedBy), address)
+      throw error
+    }
   }
 
   close(): void {
     this.#isClosed = true
     this.#cancelCheck?.()
     this.#discovery?.close()
+  }
+
+  #connect(nodeId: NodeId, address: Address): void {
+    const { identity, peers, onFound, onFatal } = this.#options
+    if (nodeId === identity().nodeId || this.#isClosed) return
+    onFound(nodeId, address)
+    peers.reach(nodeId).catch((error: unknown) => {
+      if (!(error instanceof CodedError)) onFatal(error)
+    })
   }
 
   #check(): void {
@@ -195,4 +206,10 @@ export function discoveryLinks(
   return machine.all
     .filter(({ isOnSharedLink, isAdvertisable }) => isOnSharedLink && isAdvertisable)
     .filter((each) => (isWildcard(host) ? hasIp6 || each.cidr.ip.version === 4 : each === bound))
+    .map(({ host, interfaceIndex, cidr: { ip, prefix } }) => ({
+      host,
+      interfaceIndex,
+      // DHCPv6 assigns addresses with the prefix length 128, although the link is a /64.
+      cidr: { ip, prefix: ip.version === 6 ? Math.min(prefix, 64) : prefix },
+    }))
 }

@@ -43,7 +43,8 @@ export function followAddresses(
   const resolve = (name: keyof Addresses): string => {
     const { host, port } = splitHostPort(configured[name])
     const current = splitHostPort(before[name]).host
-    const named = interfaceIn(configured[name])
+    const isPresent = machine.all.some(({ interfaceName }) => interfaceName === host)
+    const named = isPresent ? host : interfaceIn(configured[name])
     const found =
       named !== undefined
         ? (addressOn(machine, named, current) ?? current)

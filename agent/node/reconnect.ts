@@ -25,6 +25,8 @@ export interface ReconnectParts {
 
 /** How long the command waits for a session. This is enough for an election on a slow machine. */
 const connectMsMax = 20_000
+/** A manager that was demoted meanwhile is refused at first, and then connects as a worker. */
+const refusedMsMax = 6_000
 const pollMs = 50
 
 /**
@@ -37,7 +39,9 @@ export async function reconnect(
 ): Promise<Reconnection> {
   const { isConnected, clock } = parts
   const addresses = parseTargets(targets, defaultPort(parts))
-  const results = await Promise.all(addresses.map((address) => examine(address, parts)))
+  const examineAll = (): Promise<readonly AddressResult[]> =>
+    Promise.all(addresses.map((address) => examine(address, parts)))
+  const results = await examineAll()
   // An address that has not responded is kept too, because its manager may still be starting.
   const useful = results.filter(({ type }) => type !== 'other-cluster' && type !== 'self')
   await parts.changeIdentity((identity) => {
@@ -45,12 +49,14 @@ export async function reconnect(
     const all = new Set([...useful.map(({ address }) => address), ...(notes.contacts ?? [])])
     return { ...identity, addressNotes: { ...notes, contacts: [...all].slice(0, contactsMax) } }
   })
-  const hasManager = results.some(({ type }) => type === 'manager')
-  const deadlineMs = clock.steadyMs() + (hasManager ? connectMsMax : 0)
+  const has = (type: AddressResult['type']): boolean => results.some((each) => each.type === type)
+  const waitMs = has('manager') ? connectMsMax : has('refused') ? refusedMsMax : 0
+  const deadlineMs = clock.steadyMs() + waitMs
   while (!isConnected() && !parts.isLocked() && clock.steadyMs() < deadlineMs) {
     await clock.sleep(pollMs)
   }
-  return { results, isConnected: isConnected(), isLocked: parts.isLocked() }
+  const latest = has('refused') && isConnected() ? await examineAll() : results
+  return { results: latest, isConnected: isConnected(), isLocked: parts.isLocked() }
 }
 
 /** Parses addresses and join tokens into distinct addresses. Throws `bad-request`. */

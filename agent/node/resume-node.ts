@@ -39,7 +39,13 @@ export async function resumeNode(options: NodeOptions): Promise<ClusterNode | un
       options.log('warn', 'members.unreadable', { reason: error.message })
     }
   }
-  await node.open()
+  try {
+    await node.open()
+  } catch (error) {
+    // The node would otherwise keep following the machine's addresses and saving its identity.
+    await node.close()
+    throw error
+  }
   return node
 }
 

@@ -4,6 +4,7 @@
 import type { Socket } from 'node:net'
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
+import type { NodeId } from '../../core/base/id.ts'
 import { withDeadline } from '../base/abort.ts'
 import type { Timers } from '../base/clock.ts'
 import type { Certificate } from '../secure/certificate.ts'
@@ -119,15 +120,28 @@ export async function probeAddress(
 
 /**
  * Returns the certificate of the member at the address. The connection is closed after the handshake,
- * so it never replaces a working connection to that member. Rejects like `dialStream`.
+ * so it never replaces a working connection to that member. Rejects like `dialStream`. If the member
+ * has authenticated but does not accept this node's key, the error's detail `refusedBy` is its ID.
  */
 export async function identifyMember(
   address: Address,
   options: DialOptions & { readonly identity: Identity; readonly trust: TrustPolicy },
 ): Promise<Certificate> {
-  const { identity, trust } = options
+  const { identity } = options
+  let refusedBy: NodeId | undefined
+  const trust: TrustPolicy = {
+    ...options.trust,
+    roleOf: (certificate) => {
+      refusedBy = certificate.nodeId
+      return options.trust.roleOf(certificate)
+    },
+  }
   const initiator = { type: 'member', identity, trust, lane: 'control', isAnyMember: true } as const
-  const { stream } = await dialStream(address, initiator, options)
+  const { stream } = await dialStream(address, initiator, options).catch((error: unknown) => {
+    // Only a responder sends this code, and only after this node has verified the responder.
+    if (!(error instanceof CodedError) || error.code !== 'not-a-member') throw error
+    throw new CodedError(error.code, error.message, { detail: { refusedBy }, cause: error })
+  })
   const { peer } = stream
   stream.destroy()
   assert(peer.type === 'member', 'a responder is a member')

@@ -17,7 +17,7 @@ import type { SendQueue } from '../wire/send-queue.ts'
 import { type Connection, closeGraceMs } from './connection.ts'
 import { dialAborted, dialFirst } from './dialer.ts'
 import type { PeerConnections } from './peer-connections.ts'
-import { type Address, formatAddress } from './tcp.ts'
+import { type Address, formatAddress, roundTripMs } from './tcp.ts'
 
 export interface PeersClock extends SteadyClock {
   readonly randomBytes: (count: number) => Uint8Array
@@ -63,8 +63,12 @@ const bulkRetryMs = 5_000
  * trips on a slow network.
  */
 const bulkWaitMs = 2_000
-/** How long `reach` waits for a sign of life on an existing connection. */
-const silenceMsMax = 2_000
+/**
+ * How long `reach` waits for a sign of life on an existing connection. On a slow network, it waits
+ * for a number of round trips instead.
+ */
+const silenceMsMin = 2_000
+const silenceRoundTrips = 4
 
 export class PeerDialer {
   readonly #options: PeerDialerOptions
@@ -111,11 +115,13 @@ export class PeerDialer {
    */
   async reach(): Promise<void> {
     const { clock, connections } = this.#options
-    const mux = connections.usable('control')?.mux
-    if (mux !== undefined) {
+    const control = connections.usable('control')
+    if (control !== undefined) {
+      const { mux, socket } = control
+      const silenceMs = Math.max(silenceMsMin, silenceRoundTrips * roundTripMs(socket))
       const records = mux.recordsReceived()
       mux.ping().catch(() => undefined)
-      await new Promise<void>((resolve) => void clock.after(silenceMsMax, resolve))
+      await new Promise<void>((resolve) => void clock.after(silenceMs, resolve))
       if (mux.recordsReceived() !== records || mux.loss !== undefined) return
       const silent = new CodedError('timeout', 'the node responds only on a new connection')
       for (const each of connections.all()) each.mux.destroy(silent)

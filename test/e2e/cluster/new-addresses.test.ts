@@ -92,7 +92,7 @@ const [n1, n2, n3, n4, n5] = [
   new Machine(4),
 ]
 const near = [n1, n2, n3, n4]
-n2.flags = ['--listen-addr', 'eth0', '--advertise-addr', 'eth0']
+n3.flags = ['--advertise-addr', 'eth0']
 await Promise.all([...near, n5].map((machine) => machine.start()))
 await n1.agent.mustCli('swarm', 'init')
 
@@ -102,7 +102,9 @@ t.test('the only manager follows a new lease, and its tokens contain the address
   await n1.awaitAddresses({ n1: '10.99.0.21', n4: '10.99.0.14' })
   const token = await n1.token('manager')
   t.match(token, /-10\.99\.0\.21$/)
-  for (const { agent } of [n2, n3]) await agent.mustCli('join', token)
+  const named = ['--listen-addr', 'eth0', '--advertise-addr', 'eth0']
+  await n2.agent.mustCli('swarm', 'join', ...named, '--token', token, '10.99.0.21')
+  await n3.agent.mustCli('join', token)
   await n1.awaitAddresses({ n2: '10.99.0.12', n3: '10.99.0.13' })
 })
 
@@ -178,6 +180,14 @@ t.test('reconnect tells managers without a leader and workers where to go', asyn
     n4: '10.99.0.44',
   })
   for (const { agent } of near) agent.host.unblockUdp()
+})
+
+t.test('a manager that was demoted while the others moved returns as a worker', async () => {
+  await n3.kill()
+  await n1.until('demotion', async () => (await n1.agent.cli('node', 'demote', 'n3')).code === 0)
+  await Promise.all([n1, n2, n3].map((machine, index) => machine.lease(`10.99.0.${61 + index}`)))
+  await n3.start()
+  await n1.awaitAddresses({ n1: '10.99.0.61', n2: '10.99.0.62', n3: '10.99.0.63' })
 })
 
 t.test('status reports an explicit address for as long as the machine lacks it', async () => {

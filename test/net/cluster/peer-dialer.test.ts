@@ -101,3 +101,51 @@ t.test('a connection that fails immediately counts as a failed dial', async (t) 
   await dialer.connect('control')
   t.equal(dials.length, 3, 'a long-lived connection does not count as a failed dial')
 })
+
+t.test('a found address is dialed after the recorded one, and never replaces it', async (t) => {
+  const { dialer } = makeDialer()
+  const found = { host: '192.0.2.9', port: 2377 }
+  dialer.setFoundAddress(found)
+  dialer.setAddresses([address])
+  t.same(dialer.addresses, [address, found])
+  dialer.setFoundAddress(address)
+  t.same(dialer.addresses, [address])
+})
+
+t.test('a dial that waits for an outdated address starts again with the new one', async (t) => {
+  const clock = manualClock()
+  const connections = new PeerConnections(nodeIdOf(2))
+  const dialer = new PeerDialer({
+    nodeId: nodeIdOf(2),
+    connections,
+    sendQueue: createSendQueue(),
+    clock,
+    signal: new AbortController().signal,
+    log: () => {},
+    dialMember: async ({ host }, { signal, connectionClass }) => {
+      if (host === address.host) {
+        await new Promise((resolve) => signal.addEventListener('abort', resolve))
+        throw new CodedError('unavailable', 'cancelled')
+      }
+      return (await connectPeer(clock, { number: 2, isDialer: true, connectionClass })).connection
+    },
+  })
+  dialer.setAddresses([address])
+  const connecting = dialer.connect('control')
+  dialer.setAddresses([{ host: '192.0.2.9', port: 2377 }])
+  t.ok((await connecting).mux.isUsable)
+})
+
+t.test('reach replaces a connection only if it does not respond', async (t) => {
+  const { clock, connections, dialer, dials, pass, peer } = makeDialer()
+  peer.isReachable = true
+  dialer.setAddresses([address])
+  const { connection, deliver } = await connectPeer(clock, { number: 2, isDialer: true })
+  connections.add(connection, () => nodeIdOf(1))
+  await Promise.all([dialer.reach(), deliver().then(() => pass(3_000))])
+  t.ok(connection.mux.isUsable)
+  t.equal(dials.length, 0)
+  await Promise.all([dialer.reach(), pass(3_000)])
+  t.notOk(connection.mux.isUsable)
+  t.equal(dials.length, 1)
+})
