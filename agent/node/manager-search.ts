@@ -67,7 +67,7 @@ export class ManagerSearch {
 
   /** Starts the search. Call this before the overlay opens the UDP port that both share. */
   start(): void {
-    const { identity, trust, clock, log } = this.#options
+    const { identity, machine, trust, clock, log } = this.#options
     const { clusterId, nodeId, listenAddress } = identity()
     const { host, port } = splitHostPort(listenAddress)
     try {
@@ -85,16 +85,18 @@ export class ManagerSearch {
       if (!(error instanceof CodedError)) throw error
       log('warn', 'discovery.listen-failed', { reason: error.message })
     }
-    this.followAddresses()
+    this.#discovery?.setLinks(discoveryLinks(identity(), machine()))
     this.#check()
   }
 
-  /** Follows a change of this machine's addresses, and ends the current back-off. */
+  /** Follows a change of this machine's addresses. A disconnected node searches at once. */
   followAddresses(): void {
     const { identity, machine } = this.#options
     this.#discovery?.setLinks(discoveryLinks(identity(), machine()))
     this.#pauseMs = pauseMsMin
-    if (this.#searchAtMs !== undefined) this.#searchAtMs = 0
+    this.#searchAtMs = 0
+    this.#cancelCheck?.()
+    if (!this.#isClosed) this.#check()
   }
 
   /**

@@ -66,8 +66,12 @@ t.test('a node searches only while it is disconnected, and backs off', async (t)
     [2_000, 4_000, 8_000, 10_000, 10_000],
   )
   t.same([...found].sort(), [`${nodeIdOf(2)} former`, `${nodeIdOf(3)} contact`])
+  const before = visits.length
+  search.followAddresses()
+  t.equal(visits.length, before + 3, 'a new address ends the back-off')
   isConnected = true
   const count = visits.length
+  search.followAddresses()
   await pass(30)
   t.equal(visits.length, count)
 })

@@ -112,12 +112,16 @@ t.test('running nodes that all move to another subnet find each other', async (t
   const image = webImage('1')
   await Promise.all([n1, n4].map(({ agent }) => importImage(agent, image)))
   await n1.agent.mustCli('network', 'create', '--driver', 'overlay', 'back')
-  await n1.agent.mustCli(
-    ...['service', 'create', '--quiet', '--name', 'web', '--network', 'back'],
-    ...['--publish', '8080:8080', '--constraint', 'node.hostname==n4', `${image.name}:1`],
-  )
+  const create = (name: string, node: string, ...flags: readonly string[]): Promise<string> =>
+    n1.agent.mustCli(
+      ...['service', 'create', '--detach', '--name', name, '--network', 'back', ...flags],
+      ...['--constraint', `node.hostname==${node}`, `${image.name}:1`],
+    )
+  await Promise.all([create('web', 'n4', '--publish', '8080:8080'), create('client', 'n1')])
+  const overlayRequest = 'timeout 2 wget -q -O - http://web:8080/'
   const isServed = async (): Promise<boolean> =>
-    /version 1/.test(await n1.agent.host.fetch('http://127.0.0.1:8080/', 2_000))
+    /version 1/.test(await n1.agent.host.fetch('http://127.0.0.1:8080/', 2_000)) &&
+    /version 1/.test(await n1.agent.mustCli('exec', 'client', 'sh', '-c', overlayRequest))
   await n1.until('response of web', isServed)
   await Promise.all(near.map((machine, index) => machine.lease(`10.77.0.${101 + index}`)))
   const moved = { n1: '10.77.0.101', n2: '10.77.0.102', n3: '10.77.0.103', n4: '10.77.0.104' }
@@ -125,7 +129,7 @@ t.test('running nodes that all move to another subnet find each other', async (t
   await n1.until('response of web', isServed)
   const listening = await n2.agent.host.run(['ss', '--no-header', '-ltn', 'sport = 2377'])
   t.match(listening.stdout, /^\S+\s+\d+\s+\d+\s+10\.77\.0\.102:2377\s+\S+\s*$/)
-  await n1.agent.mustCli('service', 'rm', 'web')
+  await n1.agent.mustCli('service', 'rm', 'web', 'client')
 })
 
 t.test('agents that start before their leases arrive find each other', async () => {
@@ -199,6 +203,18 @@ t.test('status reports an explicit address for as long as the machine lacks it',
   await n4.awaitStatus(/no longer has the address 10\.99\.0\.44/)
   await n4.lease('10.99.0.44')
   await n1.awaitStatus(/^(?!.*no longer has the address).+/)
+})
+
+t.test('reconnect works on a locked manager', async (t) => {
+  await n1.agent.mustCli('swarm', 'update', '--autolock')
+  const key = await n1.agent.mustCli('swarm', 'unlock-key', '-q')
+  await n1.kill()
+  for (const { agent } of [n1, n2]) agent.host.blockUdp()
+  await Promise.all([n1.lease('10.99.0.71'), n2.lease('10.99.0.72')])
+  await n1.start()
+  t.match(await n1.agent.mustCli('reconnect', '10.99.0.72'), /is a manager.*"agent unlock"/s)
+  t.match(await n1.agent.cliWith(`${key}\n`, 'unlock'), { code: 0 })
+  await n1.awaitAddresses({ n1: '10.99.0.71', n2: '10.99.0.72' })
 })
 
 t.test('nodes that have only IPv6 find each other after a new prefix', async () => {
