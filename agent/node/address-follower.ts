@@ -73,7 +73,8 @@ export class AddressFollower {
       if (!(error instanceof CodedError)) throw error
       this.#options.log('info', 'node.address-watch-failed', { reason: error.message })
     }
-    await this.#check()
+    this.#lastCheck = this.#check()
+    await this.#lastCheck
   }
 
   /**
