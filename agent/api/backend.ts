@@ -7,6 +7,7 @@ import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { OverlayState } from '../../core/dispatch/overlay.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
 import type { ManagerStatus, Node } from '../../core/object/node.ts'
+import type { LeaderTime } from '../../core/object/node-clock.ts'
 import type { NodePorts } from '../../core/object/port-report.ts'
 import type { Task } from '../../core/object/task.ts'
 import type { Applied } from '../../core/store/change.ts'
@@ -41,11 +42,10 @@ export interface ControlApi {
    */
   readonly stale: () => { readonly view: View; readonly ageMs: number }
   /**
-   * Returns the leader's two clock values from the last call to `read`. `nowMs` is the cluster
-   * time, which is used in object timestamps. `wallMs` is the wall-clock time. Throws the same
-   * errors as `stale`.
+   * Returns the time in the cluster. The views of `read` and `stale` contain times of day, whereas
+   * the objects of `watch` contain cluster times. Throws the same errors as `stale`.
    */
-  readonly leaderTime: () => { readonly nowMs: number; readonly wallMs: number }
+  readonly leaderTime: () => LeaderTime
   /**
    * Returns this node's own status, even if the node is not in a cluster. If `isExamined` is true,
    * the diagnostic checks of `agent doctor` run first.

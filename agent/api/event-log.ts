@@ -5,6 +5,7 @@ import { CodedError } from '../../core/base/error.ts'
 import type { Node } from '../../core/object/node.ts'
 import type { ClusterObject } from '../../core/object/object.ts'
 import type { Service } from '../../core/object/service.ts'
+import { plainTimeline, timeOfDay } from '../../core/object/timeline.ts'
 import {
   describeTaskEvent,
   type TaskAction,
@@ -50,7 +51,31 @@ export interface EventKinds {
 const eventsKept = 256
 
 /** Creates an event log that is fed by the backend's committed changes. */
-export function createEventLog(backend: Pick<ControlApi, 'watch' | 'nowMs' | 'stale'>): EventLog {
+export function createEventLog(
+  backend: Pick<ControlApi, 'watch' | 'nowMs' | 'stale' | 'leaderTime'>,
+): EventLog {
+  // Events are kept in cluster time and are dated when they are read, so that their dates follow a
+  // correction of the clock.
+  let timeline = plainTimeline
+  const readClock = (): number => {
+    try {
+      const time = backend.leaderTime()
+      timeline = time.timeline
+      return time.clusterMs
+    } catch (error) {
+      // This node is not a manager at the moment, so the last timeline remains in use.
+      if (error instanceof CodedError) return backend.nowMs() - timeline.current.offsetMs
+      throw error
+    }
+  }
+  const dateOf = (atMs: number): number => timeOfDay(timeline, atMs)
+  const dated = (event: ClusterEvent): ClusterEvent => ({ ...event, atMs: dateOf(event.atMs) })
+  const datedRecord = (record: TaskEventRecord): TaskEventRecord => ({
+    ...record,
+    createdAtMs: dateOf(record.createdAtMs),
+    atMs: dateOf(record.atMs),
+    firstAtMs: dateOf(record.firstAtMs),
+  })
   const kept: ClusterEvent[] = []
   const listeners = new Set<(event: ClusterEvent) => void>()
   const tasks = new TaskHistory(eventsKept)
@@ -58,22 +83,23 @@ export function createEventLog(backend: Pick<ControlApi, 'watch' | 'nowMs' | 'st
   const taskListeners = new Set<(event: ClusterEvent) => void>()
   let unwatch: (() => void) | undefined
   const take = (applied: readonly Applied[]): void => {
+    const nowMs = readClock()
     for (const one of applied) {
       const happening = tasks.take(one)
       if (happening !== undefined && taskListeners.size > 0) {
-        for (const event of taskEvents(backend, [happening])) {
+        for (const event of taskEvents(backend, [datedRecord(happening)])) {
           for (const listener of [...taskListeners]) listener(event)
         }
       }
       for (const event of alertEvents(one)) {
         if (told.push(event) > eventsKept) told.shift()
-        for (const listener of [...taskListeners]) listener(event)
+        for (const listener of [...taskListeners]) listener(dated(event))
       }
-      const event = eventOf(one, backend.nowMs())
+      const event = eventOf(one, nowMs)
       if (event === undefined) continue
       kept.push(event)
       if (kept.length > eventsKept) kept.shift()
-      for (const listener of [...listeners]) listener(event)
+      for (const listener of [...listeners]) listener(dated(event))
     }
   }
   return {
@@ -84,10 +110,12 @@ export function createEventLog(backend: Pick<ControlApi, 'watch' | 'nowMs' | 'st
       unwatch?.()
       unwatch = undefined
     },
-    recent: (kinds) =>
-      kinds?.hasTasks === true
-        ? [...kept, ...told, ...taskEvents(backend, tasks.recent())].sort((a, b) => a.atMs - b.atMs)
-        : [...kept],
+    recent: (kinds) => {
+      readClock()
+      if (kinds?.hasTasks !== true) return kept.map(dated)
+      const ofTasks = taskEvents(backend, tasks.recent().map(datedRecord))
+      return [...[...kept, ...told].map(dated), ...ofTasks].sort((a, b) => a.atMs - b.atMs)
+    },
     listen: (listener, kinds) => {
       listeners.add(listener)
       if (kinds?.hasTasks === true) taskListeners.add(listener)

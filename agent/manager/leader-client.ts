@@ -9,35 +9,53 @@
 // second. A command that the leader may have received is never sent twice. A read fails without
 // waiting if there has been no leader for a long time. The caller can then use `stale` to get the
 // local state and its age.
+//
+// The views that this file returns are for users, so their times are times of day. The response to
+// a read also carries the leader's clock, which a manager needs if it becomes the next leader.
 
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import { noLeader } from '../../core/base/no-leader.ts'
+import { hourMs } from '../../core/base/time.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
+import type { LeaderTime, WrongClock } from '../../core/object/node-clock.ts'
+import { type Timeline, timeOfDay } from '../../core/object/timeline.ts'
+import { datedViews } from '../../core/store/dated-view.ts'
 import type { View } from '../../core/store/view.ts'
 import type { RequestHandler } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
-import { anything, count, field, list, struct, text, trusted } from '../../net/wire/check.ts'
+import {
+  anything,
+  count,
+  field,
+  list,
+  optional,
+  struct,
+  text,
+  trusted,
+} from '../../net/wire/check.ts'
 import type { Clock } from '../base/clock.ts'
 import type { ManagerHost } from './manager-host.ts'
 import type { Leader } from './session-router.ts'
 
 export interface LeaderClientOptions {
-  readonly host: Pick<ManagerHost, 'submit' | 'readIndex' | 'applied' | 'appliedIndex' | 'view'>
+  readonly host: Pick<
+    ManagerHost,
+    | 'submit'
+    | 'readIndex'
+    | 'applied'
+    | 'appliedIndex'
+    | 'view'
+    | 'time'
+    | 'wrongClocks'
+    | 'dispatch'
+  >
   readonly peers: Pick<Peers, 'request' | 'peer'>
   readonly leader: () => Leader
   /** On the leader, returns the Raft members that have responded recently. */
   readonly reachable: () => readonly string[]
-  /** Converts a time on this host's clock to cluster time. */
-  readonly clusterMs: (hostMs: number) => number
   readonly clock: Clock
-}
-
-export interface LeaderTime {
-  /** The time on the cluster clock, which is used for timestamps in objects. */
-  readonly nowMs: number
-  /** The wall clock time on the leader's host. */
-  readonly wallMs: number
 }
 
 /** Timeouts for finding a leader and for receiving its response. */
@@ -45,6 +63,9 @@ const leaderMsMax = 5_000
 const answerMsMax = 10_000
 const indexMsMax = 3_000
 const pauseMs = 20
+/** How soon a manager asks for the leader's clock again, after a success and after a failure. */
+const clockRefreshMs = hourMs
+const clockRetryMs = 5_000
 
 const readCommand = field(
   'body',
@@ -66,6 +87,9 @@ interface IndexReply {
    */
   readonly nowMs: unknown
   readonly wallMs: unknown
+  /** These two fields are absent if the leader runs an older release. */
+  readonly timeline?: Timeline
+  readonly wrongClocks?: readonly WrongClock[]
 }
 
 const readIndexReply = struct<IndexReply>('reply', {
@@ -73,6 +97,8 @@ const readIndexReply = struct<IndexReply>('reply', {
   index: count(),
   nowMs: anything,
   wallMs: anything,
+  timeline: optional(trusted<Timeline>(struct('timeline', { current: anything }))),
+  wrongClocks: optional(trusted<readonly WrongClock[]>(anything)),
 })
 
 const lostCodes: readonly string[] = ['unavailable', 'timeout']
@@ -85,15 +111,15 @@ export class LeaderClient {
    * The Raft members that the leader reported as reachable in its last response to a read request.
    */
   #reachable: readonly string[] | undefined
-  /**
-   * How far the leader's clocks are ahead of the local monotonic clock. The offsets are measured at
-   * each read request to a remote leader.
-   */
-  #ahead: LeaderTime | undefined
+  #wrongClocks: readonly WrongClock[] = []
+  readonly #datedView: (timeline: Timeline) => View
+  #cancelRefresh: (() => void) | undefined
+  #isClosed = false
 
   constructor(options: LeaderClientOptions) {
     this.#options = options
     this.#lostAtMs = options.clock.steadyMs()
+    this.#datedView = datedViews(options.host.view)
   }
 
   /**
@@ -130,14 +156,14 @@ export class LeaderClient {
       async () => {
         await host.readIndex()
         this.#reachable = this.#options.reachable()
-        return host.view
+        return this.#view
       },
       async (leaderId) => {
         const reply = await this.#requestIndex(leaderId)
         this.#reachable = reply.reachable
         this.#takeTime(reply)
         await host.applied(reply.index)
-        return host.view
+        return this.#view
       },
       () => (isPatient ? beganMs : (this.#lostAtMs ?? beganMs)),
     )
@@ -148,24 +174,27 @@ export class LeaderClient {
    * leader.
    */
   stale(): { readonly view: View; readonly ageMs: number } {
-    const { host, clock } = this.#options
+    const { clock } = this.#options
     const lostAtMs = this.#lostAtMs
     const ageMs = lostAtMs === undefined ? 0 : Math.round(clock.steadyMs() - lostAtMs)
-    return { view: host.view, ageMs }
+    return { view: this.#view, ageMs }
   }
 
-  /**
-   * Returns the current time on the leader's clocks. If the leader has not reported its time, this
-   * host's clocks are used instead. Older agents never report their time.
-   */
+  get #view(): View {
+    return this.#datedView(this.#options.host.time().timeline)
+  }
+
+  /** Returns the time in the cluster. Until a leader has reported it, this machine's date is used. */
   leaderTime(): LeaderTime {
-    const { leader, clock, clusterMs } = this.#options
-    if (this.#ahead === undefined || leader().type === 'self') {
-      const wallMs = clock.nowMs()
-      return { nowMs: clusterMs(wallMs), wallMs }
-    }
-    const steadyMs = Math.round(clock.steadyMs())
-    return { nowMs: steadyMs + this.#ahead.nowMs, wallMs: steadyMs + this.#ahead.wallMs }
+    const { leader, host } = this.#options
+    const { nowMs: clusterMs, wallMs: nowMs, timeline } = host.time()
+    const { type } = leader()
+    const wrong = type === 'self' ? host.wrongClocks() : type === 'other' ? this.#wrongClocks : []
+    const wrongClocks = wrong.map((each) => ({
+      ...each,
+      sinceMs: timeOfDay(timeline, each.sinceMs),
+    }))
+    return { nowMs, clusterMs, timeline, wrongClocks }
   }
 
   /** Must be called when a new leader is elected or the leader is lost. */
@@ -173,6 +202,30 @@ export class LeaderClient {
     const { leader, clock } = this.#options
     if (leader().type !== 'none') this.#lostAtMs = undefined
     else this.#lostAtMs ??= clock.steadyMs()
+    this.#wrongClocks = []
+    this.#refreshClock(0)
+  }
+
+  close(): void {
+    this.#isClosed = true
+    this.#cancelRefresh?.()
+  }
+
+  /** Asks another leader for its clock after the delay, and from then on regularly. */
+  #refreshClock(delayMs: number): void {
+    const { leader, clock } = this.#options
+    this.#cancelRefresh?.()
+    const current = leader()
+    if (current.type !== 'other' || this.#isClosed) return
+    this.#cancelRefresh = clock.after(delayMs, async () => {
+      try {
+        this.#takeTime(await this.#requestIndex(current.nodeId))
+        this.#refreshClock(clockRefreshMs)
+      } catch (error) {
+        if (!(error instanceof CodedError)) throw error
+        this.#refreshClock(Math.min(clockRetryMs, 2 * delayMs + pauseMs))
+      }
+    })
   }
 
   /**
@@ -204,16 +257,19 @@ export class LeaderClient {
         handle: async () => {
           this.#checkLeads()
           const { host, reachable } = this.#options
-          return { index: await host.readIndex(), reachable: reachable(), ...this.leaderTime() }
+          const index = await host.readIndex()
+          return { index, reachable: reachable(), ...host.time(), wrongClocks: host.wrongClocks() }
         },
       },
     },
   }
 
-  #takeTime({ nowMs, wallMs }: IndexReply): void {
-    const steadyMs = Math.round(this.#options.clock.steadyMs())
-    const isTold = typeof nowMs === 'number' && typeof wallMs === 'number'
-    this.#ahead = isTold ? { nowMs: nowMs - steadyMs, wallMs: wallMs - steadyMs } : undefined
+  #takeTime({ nowMs, wallMs, timeline, wrongClocks = [] }: IndexReply): void {
+    const { host, clock } = this.#options
+    this.#wrongClocks = wrongClocks
+    if (typeof nowMs !== 'number' || typeof wallMs !== 'number') return
+    const told = { nowMs, wallMs, ...defined({ timeline }) }
+    host.dispatch({ type: 'leaderClockRead', nowMs: clock.nowMs(), clock: told })
   }
 
   /**

@@ -97,6 +97,7 @@ export class LeaderSessions {
       address,
       reports,
       sentAtMs,
+      ...defined({ clock: open.clock }),
       ...defined({ volumes, fault, trustedKey, manager, startCpuMs }),
     })
     return { heartbeatMs: this.#options.heartbeatMs(), isQuorate: this.#options.isQuorate() }

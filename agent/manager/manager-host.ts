@@ -3,13 +3,20 @@
 // the state machine when a write is durable. It also responds to requests and runs the state
 // machine's timer.
 
+import { defined } from '../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
-import type { ManagerEffect, ManagerEvent, ManagerMachine } from '../../core/machine/manager.ts'
+import type {
+  ClusterTime,
+  ManagerEffect,
+  ManagerEvent,
+  ManagerMachine,
+} from '../../core/machine/manager.ts'
 import type { NotifyEffect } from '../../core/machine/manager-events.ts'
+import type { WrongClock } from '../../core/object/node-clock.ts'
 import type { ClusterObject } from '../../core/object/object.ts'
 import { timingOf } from '../../core/object/traffic-profile.ts'
 import { mergeOperations } from '../../core/raft/join-operations.ts'
@@ -22,7 +29,9 @@ import type {
 } from '../../core/raft/types.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { View } from '../../core/store/view.ts'
+import { isClockSynchronized } from '../../net/linux/clock-sync.ts'
 import type { Clock } from '../base/clock.ts'
+import { hostTimeMs, watchSteps } from '../base/date-watch.ts'
 import { createRequestBatcher } from './request-batcher.ts'
 
 /** The storage operations that are needed to run the manager's state machine. */
@@ -83,6 +92,12 @@ const joinedBytesMax = 64 * 1024
  * fire early and cause a useless wake-up.
  */
 const timerSlackMs = 1
+/**
+ * How often an idle leader checks whether the date was stepped or the machine was suspended, since
+ * timers notice neither. The shorter interval applies if the cluster has a scheduled job.
+ */
+const dateCheckMs = 30_000
+const scheduleCheckMs = 1_000
 
 export class ManagerHost {
   readonly #options: ManagerHostOptions
@@ -118,6 +133,11 @@ export class ManagerHost {
    * meantime.
    */
   #cancelDeadline: (() => void) | undefined
+  readonly #steppedMs: () => number
+  /** The last reading of this machine's date that the state machine has received. */
+  #date: { readonly steppedMs: number; readonly atMs: number } | undefined
+  /** Whether the cluster has a scheduled job. It is cleared whenever a service changes. */
+  #hasSchedules: boolean | undefined
 
   /** Batches concurrent requests so that they share messages, disk syncs and responses. */
   readonly #batch: (request: (nowMs: number) => ManagerEvent) => void
@@ -126,6 +146,7 @@ export class ManagerHost {
     const { clock } = options
     this.#options = options
     this.#tickedAtMs = clock.steadyMs()
+    this.#steppedMs = watchSteps(clock)
     this.#batch = createRequestBatcher(clock, (requests) => {
       const nowMs = clock.nowMs()
       this.dispatch(...requests.map((request) => request(nowMs)))
@@ -156,20 +177,34 @@ export class ManagerHost {
     this.dispatch({ type: 'started', nowMs: this.#options.clock.nowMs() })
   }
 
-  /** Passes events to the state machine in order and performs the resulting effects. */
+  /** Returns the current time in the cluster, as far as this manager knows it. */
+  time(): ClusterTime {
+    if (this.#date?.steppedMs !== this.#steppedMs()) this.dispatch()
+    return this.#options.machine.timeAt(hostTimeMs(this.#options.clock))
+  }
+
+  wrongClocks(): readonly WrongClock[] {
+    return this.#options.machine.wrongClocks()
+  }
+
+  /**
+   * Passes events to the state machine in order and performs the resulting effects. The time in each
+   * event is replaced by the host time, so that a step of the date never reaches a timer.
+   */
   dispatch(...events: readonly ManagerEvent[]): void {
     if (this.#isClosed) return
     this.#pendingEvents.push(...events)
     if (this.#isStepping) return
     this.#isStepping = true
     try {
+      this.#readDate()
       for (let next = this.#pendingEvents.shift(); next; next = this.#pendingEvents.shift()) {
         // A `ticked` event already contains the number of elapsed ticks. For any other event, count
         // the ticks that have elapsed since the previous event.
         const ticks = next.type === 'ticked' ? 0 : this.#countTicks()
-        for (const effect of this.#options.machine.step(next, ticks)) this.#carryOut(effect)
-        if (this.#pendingEvents.length === 0) this.#saveAll()
+        this.#step({ ...next, nowMs: hostTimeMs(this.#options.clock) }, ticks)
       }
+      this.#saveAll()
     } catch (error) {
       this.#options.onFatal(error)
     } finally {
@@ -177,6 +212,20 @@ export class ManagerHost {
     }
     this.#announce()
     this.#setTimer()
+  }
+
+  #step(event: ManagerEvent, ticks: number): void {
+    for (const effect of this.#options.machine.step(event, ticks)) this.#carryOut(effect)
+  }
+
+  /** Tells the state machine about a step of the date, and regularly about its synchronization. */
+  #readDate(): void {
+    const [nowMs, steppedMs] = [hostTimeMs(this.#options.clock), this.#steppedMs()]
+    if (this.#date?.steppedMs === steppedMs && nowMs - this.#date.atMs < dateCheckMs) return
+    this.#date = { steppedMs, atMs: nowMs }
+    const isSynchronized = isClockSynchronized()
+    const clock = { wallMs: nowMs + steppedMs, ...defined({ isSynchronized }) }
+    this.#step({ type: 'clockRead', nowMs, clock }, 0)
   }
 
   /**
@@ -315,6 +364,9 @@ export class ManagerHost {
         return
       case 'applied':
         this.#knownTickMs = undefined
+        if (effect.applied.some(({ before, after }) => (after ?? before)?.kind === 'service')) {
+          this.#hasSchedules = undefined
+        }
         for (const watcher of this.#watchers) watcher(effect.applied)
         return
       case 'takeSnapshot':
@@ -444,19 +496,25 @@ export class ManagerHost {
    * Node also wakes up for cancelled timers.
    */
   #setTimer(): void {
-    const dueMs = this.#dueMs()
+    const { clock } = this.#options
+    const dueMs = Math.min(this.#dueMs(), clock.steadyMs() + this.#dateCheckMs())
     if (this.#timer !== undefined && this.#timer.dueMs < dueMs + 1) return
     this.#timer?.cancel()
     this.#timer = undefined
     if (dueMs === Infinity) return
-    const { clock } = this.#options
     const waitMs = Math.max(0, Math.ceil(dueMs - clock.steadyMs())) + timerSlackMs
     const cancel = clock.after(waitMs, () => {
       this.#timer = undefined
-      if (this.#dueMs() > clock.steadyMs()) this.#setTimer()
+      if (this.#dueMs() > clock.steadyMs()) this.dispatch()
       else this.#tick()
     })
     this.#timer = { dueMs, cancel }
+  }
+
+  #dateCheckMs(): number {
+    if (!this.#options.machine.isReady) return Infinity
+    this.#hasSchedules ??= this.view.all('service').some(({ job }) => job?.nextRunMs !== undefined)
+    return this.#hasSchedules ? scheduleCheckMs : dateCheckMs
   }
 
   /** Returns the state machine's earliest deadline on the monotonic clock. */
@@ -464,7 +522,7 @@ export class ManagerHost {
     const { machine, clock } = this.#options
     const { wakeAtMs, wakeTicks } = machine
     const steadyMs = clock.steadyMs()
-    const dueMs = wakeAtMs === undefined ? Infinity : steadyMs + wakeAtMs - clock.nowMs()
+    const dueMs = wakeAtMs === undefined ? Infinity : steadyMs + wakeAtMs - hostTimeMs(clock)
     if (wakeTicks !== undefined) {
       return Math.min(dueMs, this.#tickedAtMs + wakeTicks * this.#tickMs)
     }

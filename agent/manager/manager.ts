@@ -21,6 +21,7 @@ import type { Applied } from '../../core/store/change.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import { bootId } from '../base/boot-id.ts'
 import type { Clock } from '../base/clock.ts'
+import { earliestDateMs } from '../base/date-watch.ts'
 import { zoneOffset } from '../base/time-zones.ts'
 import type { Trust } from '../keys/trust.ts'
 import type { DataKeys } from '../storage/data-key.ts'
@@ -110,6 +111,7 @@ export async function openManager(options: ManagerOptions): Promise<Manager> {
       raft,
       random,
       zoneOffset,
+      earliestMs: earliestDateMs,
       isRecoveryForced: options.recovery?.isForced ?? false,
       ...defined({ snapshot }),
     })
@@ -204,7 +206,6 @@ export class Manager {
       leader,
       clock,
       peers,
-      clusterMs: (hostMs) => machine.clusterMs(hostMs),
       reachable: () => {
         const { members } = machine.raft.membership
         return members.map(({ id }) => id).filter((id) => machine.isReachable(id))
@@ -262,6 +263,7 @@ export class Manager {
   async close(): Promise<void> {
     this.#certificates.close()
     this.#alerts.close()
+    this.leaderClient.close()
     this.#tableUpdates.close()
     this.#space.stop()
     this.#transport.close()

@@ -18,6 +18,7 @@ import { linuxFeatures } from '../../net/linux/features.ts'
 import { openDataPlane } from '../../net/overlay/data-plane.ts'
 import type { DataPlane } from '../../net/overlay/plane.ts'
 import { parseHostPort } from '../base/addresses.ts'
+import { hostTimeMs, withoutSteps } from '../base/date-watch.ts'
 import type { Executor } from '../containers/executor.ts'
 import type { NodeIdentity } from '../keys/identity.ts'
 import type { NodeKeys } from '../keys/node-keys.ts'
@@ -109,7 +110,8 @@ export class NodeWorker {
       services: createContainerServices({ clock, log }),
     })
     const mark = markBit === undefined ? {} : { markBit }
-    this.ingress = createIngress({ log, clock, mesh: services.mesh, onFatal, ...mark })
+    const steady = withoutSteps(clock)
+    this.ingress = createIngress({ log, clock: steady, mesh: services.mesh, onFatal, ...mark })
     this.#store = createLockingStore({
       disk: realDisk,
       directory: join(stateDirectory, 'worker'),
@@ -269,7 +271,7 @@ export class NodeWorker {
   }
 
   async #drainPorts(): Promise<void> {
-    const deadlineMs = this.#options.clock.nowMs() + leaveDrainMs
+    const deadlineMs = hostTimeMs(this.#options.clock) + leaveDrainMs
     const pools = [...this.ingress.status(), ...this.#hosts.upstreams]
     this.ingress.setTable([])
     this.ingress.setHosts(emptyHostTable)

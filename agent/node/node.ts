@@ -14,6 +14,7 @@ import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { OverlayState } from '../../core/dispatch/overlay.ts'
 import type { ManagerStatus } from '../../core/object/node.ts'
+import type { LeaderTime } from '../../core/object/node-clock.ts'
 import type { Task } from '../../core/object/task.ts'
 import type { Restored } from '../../core/raft/types.ts'
 import type { View } from '../../core/store/view.ts'
@@ -32,7 +33,6 @@ import { createTrust, type Trust } from '../keys/trust.ts'
 import { certificateHandlers, createCertificateService } from '../manager/certificate-service.ts'
 import { addHandlers, type HandlerTable } from '../manager/handler-table.ts'
 import { createJoinService } from '../manager/join-service.ts'
-import type { LeaderTime } from '../manager/leader-client.ts'
 import type { Manager } from '../manager/manager.ts'
 import { ManagerLifecycle, type ManagerStart } from '../manager/manager-lifecycle.ts'
 import { createMemberTablePublisher, type MemberTablePublisher } from '../manager/member-table.ts'
@@ -268,8 +268,7 @@ export class ClusterNode {
   }
 
   /**
-   * Returns the leader's cluster time and wall clock time, as measured during the last read request
-   * to the leader. Throws an error with the code `locked` or `not-a-manager`.
+   * Returns the time in the cluster. Throws an error with the code `locked` or `not-a-manager`.
    */
   leaderTime(): LeaderTime {
     return this.#openedManager().leaderClient.leaderTime()

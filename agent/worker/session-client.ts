@@ -28,6 +28,8 @@ import {
   type SessionWelcome,
 } from '../../net/wire/session-messages.ts'
 import type { Clock } from '../base/clock.ts'
+import { hostTimeMs } from '../base/date-watch.ts'
+import { ClockReporter } from './clock-reporter.ts'
 
 /**
  * The session router of the manager in this process. A worker on a manager node uses this router
@@ -139,6 +141,7 @@ const readMovedSession = field('moved', 'session', text(64))
 
 export class SessionClient {
   readonly #options: SessionClientOptions
+  readonly #date: ClockReporter
   #isClosed = false
   #session: Session | undefined
   #isOpen = false
@@ -153,6 +156,7 @@ export class SessionClient {
 
   constructor(options: SessionClientOptions) {
     this.#options = options
+    this.#date = new ClockReporter(options.clock)
     this.#answeredAtMs = options.clock.bootMs()
   }
 
@@ -342,7 +346,8 @@ export class SessionClient {
     const welcome = await this.#requestOpen(gateway, () => {
       sent = this.#now()
       heldReports.clear()
-      return { session: id, sentAtMs: clock.nowMs(), ...(openRequest() ?? early) }
+      const request = openRequest() ?? early
+      return { session: id, sentAtMs: hostTimeMs(clock), clock: this.#date.read(), ...request }
     })
     if (this.#session?.id === id && sent !== undefined)
       this.#answered(sent, welcome, welcome.heartbeatMs)
@@ -428,6 +433,7 @@ export class SessionClient {
       if (!(await this.#wait(pauseMs)) || this.#session !== session) break
       const lateMs = Math.round(clock.steadyMs() - nowMs - pauseMs)
       if (lateMs >= lateMsMin) log('info', 'heartbeat.late', { lateMs })
+      if (this.#date.isDue()) this.#sendReports(session, [], undefined)
       sendHeartbeat().catch((error: unknown) => {
         failure ??= error
         if (this.#session === session) this.#endWait()
@@ -496,7 +502,8 @@ export class SessionClient {
     const { ownId, peers, clock } = this.#options
     const router = this.#ownRouter(gateway)
     const own = volumes === undefined ? {} : { volumes }
-    const message = { session: id, reports, ...own, sentAtMs: clock.nowMs() }
+    const date = this.#date.isDue() ? { clock: this.#date.read() } : {}
+    const message = { session: id, reports, ...own, ...date, sentAtMs: hostTimeMs(clock) }
     if (router !== undefined) router.report(ownId, message)
     else peers.send(gateway, 'session.report', message)
   }

@@ -21,8 +21,10 @@ import type {
 import { isLeased, stopGraceMsOf } from '../../core/object/lease.ts'
 import type { Task, TaskReport } from '../../core/object/task.ts'
 import type { NodeVolumes } from '../../core/object/volume.ts'
+import { taskWithTimes } from '../../core/store/dated-view.ts'
 import { expandContainer, type TemplateHost } from '../../core/template/expand.ts'
 import type { Clock } from '../base/clock.ts'
+import { hostTimeMs } from '../base/date-watch.ts'
 import { createTurnLimiter } from '../base/turn-limiter.ts'
 import type { Executor, ExecutorEvent, Started } from '../containers/executor.ts'
 import { networksOf, type OverlayKeeper } from '../network/overlay-keeper.ts'
@@ -132,9 +134,13 @@ export class WorkerHost {
     this.#dispatch({ type: 'restored', nowMs: this.#nowMs(), ...memory })
   }
 
-  /** Returns all tasks with their local status. */
+  /** Returns all tasks with their local status, whose times follow this machine's date. */
   tasks(): readonly Task[] {
-    return this.#options.machine.tasks()
+    const { machine, clock } = this.#options
+    const nowMs = this.#nowMs()
+    const steppedMs = clock.nowMs() - nowMs
+    const dateOf = (atMs: number): number => Math.min(atMs, nowMs) + steppedMs
+    return machine.tasks().map((task) => taskWithTimes(task, dateOf))
   }
 
   /**
@@ -200,7 +206,7 @@ export class WorkerHost {
   }
 
   #nowMs(): number {
-    return this.#options.clock.nowMs()
+    return hostTimeMs(this.#options.clock)
   }
 
   #dispatch(event: WorkerEvent): void {
@@ -219,7 +225,7 @@ export class WorkerHost {
     this.#cancelTimer = undefined
     const { machine, clock } = this.#options
     if (machine.wakeAtMs === undefined) return
-    const waitMs = Math.max(1, machine.wakeAtMs - clock.nowMs())
+    const waitMs = Math.max(1, machine.wakeAtMs - this.#nowMs())
     this.#cancelTimer = clock.after(waitMs, () =>
       this.#dispatch({ type: 'ticked', nowMs: this.#nowMs() }),
     )
@@ -454,7 +460,7 @@ export class WorkerHost {
     const graceMs = Math.max(0, stopGraceMsOf(task) - lateMs)
     const beganMs = clock.steadyMs()
     this.#draining.add(task.id)
-    await ingress.drain(task.id, clock.nowMs() + graceMs * (1 - stopShare))
+    await ingress.drain(task.id, this.#nowMs() + graceMs * (1 - stopShare))
     this.#draining.delete(task.id)
     this.#options.usage?.stopping(task.id)
     const leftMs = Math.max(graceMs * stopShare, graceMs - (clock.steadyMs() - beganMs))

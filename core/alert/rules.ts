@@ -77,6 +77,8 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
   // maintenance.
   managers: undefined,
   machine: undefined,
+  // A board without a clock battery has a wrong clock after every boot, until NTP responds.
+  clock: undefined,
   'alert-target': undefined,
   agent: undefined,
 }

@@ -12,7 +12,7 @@ import { findCycle } from '../control/dependencies.ts'
 import { newJob } from '../control/jobs.ts'
 import { isHealthy, putSpec } from '../control/spec-change.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
-import { scheduleLabel, scheduleOf } from '../object/schedule.ts'
+import { nextRunDateMs, scheduleLabel, scheduleOf } from '../object/schedule.ts'
 import type { JobStatus, Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { hasVolumes, isSoleWriter, sharedVolumesLabel } from '../object/volume.ts'
@@ -64,7 +64,7 @@ export function createService(
 
 /** Returns warnings about a valid spec that may not behave as the user expects. */
 function warningsOf(draft: Draft, spec: ServiceSpec, job?: JobStatus): readonly string[] {
-  const next = job?.nextRunMs
+  const next = job && nextRunDateMs(job)
   const preferences = spec.task.placement?.preferences ?? []
   return [
     ...(next === undefined

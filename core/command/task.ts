@@ -29,12 +29,14 @@ export function reportTasks(
 
 /**
  * Keeps the stored start time if the report has no start time, because an agent forgets start times
- * when its machine is powered off.
+ * when its machine is powered off. The start time of a known container is kept as well, because a
+ * restarted agent reports that time on another clock.
  */
 function withStart(had: TaskStatus, said: TaskStatus): TaskStatus {
   const { runningSinceMs, container } = had
   const isSame = said.container === undefined || said.container.id === container?.id
-  if (runningSinceMs === undefined || said.runningSinceMs !== undefined || !isSame) return said
+  const isRestarted = said.container === undefined && said.runningSinceMs !== undefined
+  if (runningSinceMs === undefined || isRestarted || !isSame) return said
   return { ...said, runningSinceMs }
 }
 

@@ -13,6 +13,7 @@ import { dayMs, hourMs, minuteMs } from '../base/time.ts'
 import type { Certificate, Validity } from '../object/certificate.ts'
 import { acmeOf } from '../object/cluster.ts'
 import { levelOfKind } from '../object/object.ts'
+import { plausibleMsMin } from '../object/timeline.ts'
 import type { Draft } from '../store/draft.ts'
 import { type Host, hostSecret, hostsOf } from '../store/hosts.ts'
 import { allManagersSupport, levelInUse } from '../store/level.ts'
@@ -61,8 +62,10 @@ const rootLifeMs = 365 * dayMs
  * are behind accept the certificate.
  */
 const backdatedMs = dayMs
-/** A clock that shows a time before 2026-01-01 has not been set. */
-const plausibleMsMin = 1_767_225_600_000
+/** Apple's clients reject a certificate that is valid for more than 825 days. */
+const acceptedLifeMsMax = 825 * dayMs
+/** A certificate with a longer life than that is replaced after this time. */
+const provisionalMs = 7 * dayMs
 /** Let's Encrypt discards an order after a week. */
 const orderLifeMs = 7 * dayMs
 
@@ -185,22 +188,27 @@ function followRoot(pass: Pass, certificate: Certificate): Certificate {
   const newest = signing ?? signed
   if (newest !== undefined) {
     wake(resignAtMs(newest))
-    const isOfFuture = newest.startMs > wallMs && wallMs >= plausibleMsMin
+    const signedAtMs = newest.endMs - rootLifeMs
+    const isOfFuture = signedAtMs - backdatedMs > wallMs && wallMs >= plausibleMsMin
     if (wallMs < resignAtMs(newest) && !isOfFuture) return certificate
   }
+  // A renewal is overdue after downtime, but also if the leader's clock is far ahead. The new
+  // certificate then starts when the old one did, so that it is valid in both cases.
+  const isOverdue = newest !== undefined && wallMs > resignAtMs(newest) + hourMs
   const dates = {
-    startMs: wholeSeconds(wallMs - backdatedMs),
+    startMs: isOverdue ? newest.startMs : wholeSeconds(wallMs - backdatedMs),
     endMs: wholeSeconds(wallMs + rootLifeMs),
   }
   return { ...withNewWork(pass, certificate), signing: dates }
 }
 
 /**
- * Returns the time at which a certificate from the internal CA is renewed, which is halfway through
- * its lifetime.
+ * Returns the time at which a certificate from the internal CA is renewed, which is half a year
+ * before it expires.
  */
 export function resignAtMs({ startMs, endMs }: Validity): number {
-  return Math.floor((startMs + endMs) / 2)
+  if (endMs - startMs > acceptedLifeMsMax) return endMs - rootLifeMs + provisionalMs
+  return endMs - (rootLifeMs + backdatedMs) / 2
 }
 
 /**

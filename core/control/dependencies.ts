@@ -16,6 +16,7 @@ import {
   type DependencyCondition,
   knownDependencies,
 } from '../object/dependency.ts'
+import { nextRunDateMs } from '../object/schedule.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isWanted, type RestartHistory, slotKey, type Task } from '../object/task.ts'
 import type { View } from '../store/view.ts'
@@ -223,7 +224,7 @@ function progressOf(pass: ControlPass, service: Service, tasks: readonly Task[])
     if (atMs > nowMs) pass.wake(atMs)
     return { isComing: atMs > nowMs, isFailing: false }
   }
-  const { nextRunMs } = service.job ?? {}
+  const nextRunMs = nextRunDateMs(service.job ?? {})
   if (nextRunMs !== undefined && tasks.every(({ status }) => status.state === 'complete')) {
     return { isComing: false, isFailing: false, reason: `which runs at ${formatTime(nextRunMs)}` }
   }

@@ -8,11 +8,12 @@
 // A slot is finished when its task has completed, or when its task has failed and is not allowed to
 // restart. Tasks of an earlier iteration are stopped before their slots are reused.
 
-import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
-import { nextRunMs } from '../object/schedule.ts'
+import { minuteMs } from '../base/time.ts'
+import { nextRunDateMs, type Plan, planAt, planNext, withRun } from '../object/schedule.ts'
 import { isJob, type JobStatus, type Service, type ServiceSpec } from '../object/service.ts'
 import { isEnded, slotKey, type Task } from '../object/task.ts'
+import { clockToleranceMs } from '../object/timeline.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { Draft } from '../store/draft.ts'
 import type { ControlPass } from './controller.ts'
@@ -22,8 +23,8 @@ import { hasCompleted, isActive, putShutdown, putTask, slotsOf } from './slots.t
 /** Returns the initial job status of a new service, or undefined if the service is not a job. */
 export function newJob(spec: ServiceSpec, draft: Draft): JobStatus | undefined {
   if (!isJob(spec.mode)) return undefined
-  const next = nextRunMs(spec.labels, draft)
-  if (next !== undefined) return { iteration: 0, nextRunMs: next }
+  const next = planNext(spec.labels, {}, draft)
+  if (next !== undefined) return { iteration: 0, ...next }
   return { iteration: 0, lastExecutionMs: draft.nowMs }
 }
 
@@ -34,7 +35,7 @@ export function newJob(spec: ServiceSpec, draft: Draft): JobStatus | undefined {
  */
 export function changedJob(service: Service, spec: ServiceSpec, draft: Draft): JobStatus {
   const { iteration, lastExecutionMs } = service.job ?? { iteration: 0 }
-  const next = nextRunMs(spec.labels, draft)
+  const next = planNext(spec.labels, service.job ?? {}, draft)
   const hasRun = lastExecutionMs !== undefined
   const isRunNow =
     next === undefined
@@ -43,7 +44,7 @@ export function changedJob(service: Service, spec: ServiceSpec, draft: Draft): J
   return {
     iteration: isRunNow && hasRun ? iteration + 1 : iteration,
     ...(isRunNow ? { lastExecutionMs: draft.nowMs } : hasRun ? { lastExecutionMs } : {}),
-    ...defined({ nextRunMs: next }),
+    ...next,
   }
 }
 
@@ -53,29 +54,48 @@ function isLabelChange(from: ServiceSpec, to: ServiceSpec): boolean {
 
 /** Starts the next iteration of a scheduled job when it is due. */
 export function runSchedule(pass: ControlPass, service: Service): void {
+  const { draft } = pass
   const { job, spec } = service
-  if (job?.nextRunMs === undefined) return
-  const { nowMs } = pass.draft
-  if (job.nextRunMs > nowMs) {
-    pass.wake(job.nextRunMs)
-    return
-  }
-  // The job's previous run is still active. This controller is called again when a task of that run
-  // finishes.
-  if (pass.draft.tasksOfService(service.id).some(isActive)) return
-  const next = nextRunMs(spec.labels, pass.draft)
+  // This controller is called again when the leader has settled on a time of day.
+  if (job?.nextRunMs === undefined || !draft.wall.isSettled) return
+  const { nextRunMs: _next, clockOffsetMs: _offset, ...rest } = job
+  const put = (status: JobStatus): void => void draft.put<Service>({ ...service, job: status })
+  const dueMsOf = (plan: Plan): number => (nextRunDateMs(plan) ?? Infinity) - draft.wall.offsetMs
+  const plan = followClock(spec, job, draft)
   // This leader does not know the job's time zone. The job is not started until a manager with
   // newer time zone data becomes the leader.
+  if (plan === undefined) return
+  // While the job's previous run is active, this controller is called whenever a task finishes.
+  const isDue = dueMsOf(plan) <= draft.nowMs
+  if (!isDue || draft.tasksOfService(service.id).some(isActive)) {
+    if (plan !== job) put({ ...rest, ...plan })
+    if (!isDue) pass.wake(dueMsOf(plan))
+    return
+  }
+  const next = planNext(spec.labels, { served: withRun(spec.labels, plan, draft) }, draft)
   if (next === undefined) return
-  pass.draft.put<Service>({
-    ...service,
-    job: {
-      iteration: job.lastExecutionMs === undefined ? job.iteration : job.iteration + 1,
-      lastExecutionMs: nowMs,
-      nextRunMs: next,
-    },
-  })
-  pass.wake(next)
+  const iteration = job.lastExecutionMs === undefined ? job.iteration : job.iteration + 1
+  put({ iteration, lastExecutionMs: draft.nowMs, ...next })
+  pass.wake(dueMsOf(next))
+}
+
+/** Returns the job's plan for the current time of day, which is `job` unless the clock was stepped. */
+function followClock(spec: ServiceSpec, job: JobStatus, draft: Draft): Plan | undefined {
+  const { nowMs, wall } = draft
+  const { clockOffsetMs = 0, lastExecutionMs } = job
+  const dateMs = nextRunDateMs(job)
+  const stepMs = wall.offsetMs - clockOffsetMs
+  if (stepMs === 0 || dateMs === undefined) return job
+  const isReached = dateMs <= nowMs + wall.offsetMs
+  const wasReached = dateMs <= nowMs + clockOffsetMs
+  const isMissed = isReached && (wasReached || wall.isDowntime || stepMs < clockToleranceMs)
+  if (isMissed) return planAt(dateMs, job, wall)
+  if (job.served !== undefined || lastExecutionMs === undefined) {
+    return planNext(spec.labels, job, draft)
+  }
+  // An older release records only when it started the last run.
+  const toMs = lastExecutionMs + clockOffsetMs
+  return planNext(spec.labels, { served: [{ fromMs: toMs - minuteMs + 1, toMs }] }, draft)
 }
 
 /** Creates as many tasks for the job's current iteration as its limits allow. */

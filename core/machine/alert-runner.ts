@@ -22,10 +22,12 @@ import { minuteMs } from '../base/time.ts'
 import { type AlertState, isAlertTarget, type TargetFault } from '../object/alert.ts'
 import { nodeName, nodeOfMember } from '../object/node.ts'
 import type { Secret } from '../object/secret.ts'
+import type { Timeline } from '../object/timeline.ts'
 import { clusterName } from '../status/cluster-name.ts'
 import type { Condition, Conditions } from '../status/condition.ts'
 import { conditionsOf } from '../status/conditions.ts'
 import type { Applied } from '../store/change.ts'
+import { datedViews } from '../store/dated-view.ts'
 import type { View } from '../store/view.ts'
 import type { ClusterClock } from './cluster-clock.ts'
 import type { ManagerContext } from './manager-context.ts'
@@ -74,23 +76,30 @@ export class AlertRunner {
   #lastDeliveryId = 0
   #targets: readonly Secret[]
   #term: Term | undefined
-  /** The in-memory outbox for alerts about the loss of quorum. */
+  readonly #datedView: (timeline: Timeline) => View
+  /**
+   * The in-memory outbox for alerts about the loss of quorum. This outbox and the next two fields
+   * use the host time, because a manager sets its cluster time anew when it finds a leader.
+   */
   readonly #own = new Outbox(emptyAlertState)
   #ownLookAtMs = Infinity
   #leaderlessSinceMs: number | undefined
   /** True if something has happened that `run` has not processed yet. */
   #hasNewInput = true
+  /** The host time at which `run` has work to do. */
   #wakeAtMs = Infinity
 
   constructor(context: ManagerContext, options: AlertRunnerOptions) {
     this.#context = context
     this.#options = options
     this.#targets = targetsOf(context.store.committed)
+    this.#datedView = datedViews(context.store.committed)
   }
 
   /** The time at which `run` must be called next, or Infinity if no timer is needed. */
   get wakeAtMs(): number {
-    return this.#hasNewInput ? this.#options.clock.nowMs : this.#wakeAtMs
+    const { clock } = this.#options
+    return this.#hasNewInput ? clock.nowMs : clock.fromHostMs(this.#wakeAtMs)
   }
 
   /** Discards the leader state when this manager stops being the leader. */
@@ -107,7 +116,7 @@ export class AlertRunner {
     if (targets.length === 0 && !isRetargeted && this.#term?.unsaved === undefined) return
     this.#targets = targets
     this.#hasNewInput = true
-    if (isRetargeted) this.#ownLookAtMs = nowMs
+    if (isRetargeted) this.#ownLookAtMs = this.#options.clock.hostMs
     const term = this.#term
     if (term === undefined) return
     term.changedAtMs = nowMs
@@ -130,26 +139,29 @@ export class AlertRunner {
     } else if (fault !== undefined && fault.reason !== before?.reason) {
       this.#context.log('warn', 'alert.not-told', { ...fields, reason: fault.reason })
     }
-    outbox.settle(delivery, fault, nowMs)
+    outbox.settle(delivery, fault, outbox === this.#own ? this.#options.clock.hostMs : nowMs)
     this.#hasNewInput = true
   }
 
   /** Runs on every manager, after each step of the manager state machine. */
   run(nowMs: number): void {
     const { raft, isReady } = this.#context
+    const { clock } = this.#options
+    const { hostMs } = clock
     if ((raft.leaderId === undefined) !== (this.#leaderlessSinceMs !== undefined)) {
-      this.#leaderlessSinceMs = raft.leaderId === undefined ? nowMs : undefined
+      this.#leaderlessSinceMs = raft.leaderId === undefined ? hostMs : undefined
       // Delay the alert check while there is no leader. The check scans all tasks, which would slow
       // down the election.
-      this.#ownLookAtMs = nowMs + (raft.leaderId === undefined ? gatherMs : 0)
+      this.#ownLookAtMs = hostMs + (raft.leaderId === undefined ? gatherMs : 0)
       this.#hasNewInput = true
     }
     const isNewTerm = isReady() && this.#term === undefined
-    if (!this.#hasNewInput && !isNewTerm && nowMs < this.#wakeAtMs) return
+    if (!this.#hasNewInput && !isNewTerm && hostMs < this.#wakeAtMs) return
     // Clear the flag first, because a proposal below may be applied immediately and set the flag
     // again.
     this.#hasNewInput = false
-    this.#wakeAtMs = Math.min(this.#runOwn(nowMs), isReady() ? this.#lead(nowMs) : Infinity)
+    const ownAtMs = this.#runOwn(hostMs)
+    this.#wakeAtMs = Math.min(ownAtMs, isReady() ? clock.toHostMs(this.#lead(nowMs)) : Infinity)
   }
 
   /** Handles this manager's own alerts about the loss of quorum. Returns the next wake-up time. */
@@ -215,23 +227,31 @@ export class AlertRunner {
   #send(outbox: Outbox, { id, nowMs }: Pick<Sender, 'id' | 'nowMs'>): void {
     if (outbox.sendAtMs > nowMs) return
     const view = this.#view
-    const sender = { id, nowMs, cluster: clusterName(view), utcOffsetMs: this.#utcOffsetMs }
+    const offsetMs = this.#options.clock.wallMs - nowMs
+    const utcOffsetMs = this.#utcOffsetMs + offsetMs
+    const sender = { id, nowMs, cluster: clusterName(view), utcOffsetMs }
     for (const delivery of outbox.take(view, sender)) {
       const deliveryId = ++this.#lastDeliveryId
       this.#deliveries.set(deliveryId, { outbox, delivery })
-      const { target, message } = delivery
+      const { target, message: stored } = delivery
+      const message = stored && { ...stored, sinceMs: stored.sinceMs + offsetMs }
       this.#context.emit({ type: 'tell', deliveryId, target: target.spec, message })
     }
   }
 
+  /** Returns the conditions. Their texts use the time of day, and their times the clock of `nowMs`. */
   #conditions(nowMs: number): Conditions {
-    const leaderlessSinceMs = this.#leaderlessSinceMs
-    return conditionsOf(this.#view, {
-      nowMs,
-      wallMs: this.#options.clock.hostMs,
+    const { wallMs, hostMs, timeline } = this.#options.clock
+    const sinceMs = this.#leaderlessSinceMs
+    const { conditions, moreCount } = conditionsOf(this.#datedView(timeline), {
+      nowMs: wallMs,
       utcOffsetMs: this.#utcOffsetMs,
-      ...defined({ leaderlessSinceMs }),
+      ...defined({ leaderlessSinceMs: sinceMs && sinceMs + wallMs - hostMs }),
     })
+    return {
+      conditions: conditions.map((each) => ({ ...each, sinceMs: each.sinceMs + nowMs - wallMs })),
+      moreCount,
+    }
   }
 
   /**
@@ -251,7 +271,7 @@ export class AlertRunner {
   }
 
   get #utcOffsetMs(): number {
-    return this.#options.utcOffsetMs(this.#options.clock.hostMs)
+    return this.#options.utcOffsetMs(this.#options.clock.wallMs)
   }
 }
 

@@ -61,9 +61,8 @@ export class CertificateRunner {
     const { clock } = this.#options
     if (this.#last === undefined) return Infinity
     if (this.#isDirty) return clock.nowMs
-    // Wake at least hourly to detect changes of the wall clock, which timers do not notice. In a
-    // cluster with a single manager, no other timer would wake the manager.
-    return Math.min(clock.fromHostMs(this.#last.wakeAtMs), clock.nowMs + hourMs)
+    // Wake at least hourly, because a timer does not count the time of a suspend.
+    return Math.min(this.#last.wakeAtMs - clock.offsetMs, clock.nowMs + hourMs)
   }
 
   begin(): void {
@@ -93,12 +92,12 @@ export class CertificateRunner {
   }
 
   #isOutdated({ members, atMs, wakeAtMs }: LastPass): boolean {
-    const { hostMs } = this.#options.clock
-    return hostMs >= wakeAtMs || hostMs < atMs - minuteMs || this.#reachable().join() !== members
+    const { wallMs } = this.#options.clock
+    return wallMs >= wakeAtMs || wallMs < atMs - minuteMs || this.#reachable().join() !== members
   }
 
   run(draft: Draft): void {
-    const wallMs = this.#options.clock.hostMs
+    const wallMs = this.#options.clock.wallMs
     const reachable = this.#reachable()
     const leaderId = nodeOfMember(this.#context.raft.id)
     const isManager = (id: NodeId): boolean =>

@@ -75,6 +75,14 @@ export class ControllerRunner {
     this.#options.certificates.begin()
   }
 
+  /** Wakes the controllers that depend on the time of day. */
+  followClock(nowMs: number): void {
+    for (const { id, job } of this.#context.store.newest.all('service')) {
+      if (job?.nextRunMs !== undefined) this.#wake(id, nowMs)
+    }
+    this.#options.certificates.begin()
+  }
+
   end(): void {
     this.#wakes.clear()
     this.#options.certificates.end()

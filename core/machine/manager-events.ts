@@ -8,6 +8,7 @@ import type { Command, CommandAnswer } from '../command/command.ts'
 import type { Assignments } from '../dispatch/protocol.ts'
 import type { AlertMessage, TargetFault } from '../object/alert.ts'
 import type { NodeDescription } from '../object/node.ts'
+import type { ClockReading } from '../object/node-clock.ts'
 import type { ClusterObject } from '../object/object.ts'
 import type { SecretSpec } from '../object/secret.ts'
 import type { TaskReport } from '../object/task.ts'
@@ -22,8 +23,13 @@ import type {
   StorageOperation,
 } from '../raft/types.ts'
 import type { Applied, Change } from '../store/change.ts'
+import type { LeaderClock } from './cluster-clock.ts'
 
+/** `nowMs` is the host time, which does not follow steps of the date (cluster-clock.ts). */
 export type ManagerEvent =
+  /** This machine's date was stepped, or its synchronization has changed. */
+  | { readonly type: 'clockRead'; readonly nowMs: number; readonly clock: ClockReading }
+  | { readonly type: 'leaderClockRead'; readonly nowMs: number; readonly clock: LeaderClock }
   | { readonly type: 'started'; readonly nowMs: number }
   | { readonly type: 'ticked'; readonly nowMs: number; readonly ticks: number }
   | { readonly type: 'persisted'; readonly nowMs: number; readonly operation: number }
@@ -71,6 +77,8 @@ export type ManagerEvent =
        * uses the same clock as this manager.
        */
       readonly sentAtMs?: number
+      /** A reading of the node's clock. It is absent if the node runs an older release. */
+      readonly clock?: ClockReading
       readonly manager?: { readonly key: Uint8Array; readonly address: string }
       /** True if the node is a locked manager, which can authenticate only with its worker key. */
       readonly isLocked?: boolean
@@ -99,6 +107,7 @@ export type ManagerEvent =
       /** The named volumes on the node. The field is absent if the volumes are unchanged. */
       readonly volumes?: NodeVolumes
       readonly sentAtMs?: number
+      readonly clock?: ClockReading
     }
   | { readonly type: 'snapshotSaved'; readonly nowMs: number; readonly snapshot: Snapshot }
   /** This leader is about to stop and should transfer leadership first. */

@@ -16,6 +16,7 @@
 //   pending-reads.ts       reads, and commands that change nothing
 //   controller-runner.ts   when the controllers process which services
 //   certificate-runner.ts  when the certificate controller runs
+//   clock-runner.ts        the time of day, and the clocks of the nodes
 //   sessions.ts            node assignments and liveness
 //   members.ts             Raft membership
 //   snapshots.ts           snapshots of the store
@@ -24,13 +25,16 @@
 import { assert, unreachable } from '../base/assert.ts'
 import type { Random } from '../base/random.ts'
 import type { ZoneOffset } from '../base/time-zone.ts'
-import { type ClusterObject, objectKinds } from '../object/object.ts'
+import type { WrongClock } from '../object/node-clock.ts'
+import type { ClusterObject } from '../object/object.ts'
+import type { Timeline } from '../object/timeline.ts'
 import type { Entry, Raft, RaftEvent, RaftUpdate, RoleState, SnapshotHead } from '../raft/types.ts'
 import type { Applied } from '../store/change.ts'
 import { Store } from '../store/store.ts'
 import type { View } from '../store/view.ts'
 import type { AlertRunner } from './alert-runner.ts'
 import { CertificateRunner } from './certificate-runner.ts'
+import { ClockRunner } from './clock-runner.ts'
 import { ClusterClock } from './cluster-clock.ts'
 import { ControllerRunner } from './controller-runner.ts'
 import type { ManagerContext } from './manager-context.ts'
@@ -48,6 +52,8 @@ export interface ManagerOptions {
   readonly random: Random
   /** Looks up time zone offsets. If it is absent, no time zones are known. */
   readonly zoneOffset?: ZoneOffset
+  /** A clock that shows an earlier date has not been set. By default, every date is accepted. */
+  readonly earliestMs?: number
   /** The index and objects of the newest snapshot. */
   readonly snapshot?: { readonly index: number; readonly objects: readonly ClusterObject[] }
   /**
@@ -57,10 +63,20 @@ export interface ManagerOptions {
   readonly isRecoveryForced?: boolean
 }
 
+/** The time in the cluster, as one manager knows it. */
+export interface ClusterTime {
+  /** The cluster time. */
+  readonly nowMs: number
+  /** The time of day. */
+  readonly wallMs: number
+  readonly timeline: Timeline
+}
+
 export class ManagerMachine {
   readonly #raft: Raft
   readonly #store: Store
-  readonly #clock = new ClusterClock()
+  readonly #clock: ClusterClock
+  readonly #clocks: ClockRunner
   readonly #reads: PendingReads
   readonly #controllers: ControllerRunner
   readonly #proposer: Proposer
@@ -80,11 +96,21 @@ export class ManagerMachine {
   #elapsedTicks = 0
   #effects: ManagerEffect[] = []
 
-  constructor({ raft, random, zoneOffset, snapshot, isRecoveryForced = false }: ManagerOptions) {
+  constructor(options: ManagerOptions) {
+    const { raft, random, zoneOffset, snapshot, isRecoveryForced = false } = options
     this.#raft = raft
-    this.#store = new Store(zoneOffset)
-    if (snapshot !== undefined) this.#store.restore(snapshot.index, snapshot.objects)
+    this.#clock = new ClusterClock(options.earliestMs)
+    this.#store = new Store(zoneOffset, () => this.#clocks.wall)
     const context = this.#makeContext()
+    this.#clocks = new ClockRunner(context, {
+      clock: this.#clock,
+      propose: (changes, nowMs) => this.#proposer.propose(changes, nowMs),
+      isHeard: (node) => this.#sessions.isOpen(node),
+      onChange: (nowMs) => this.#controllers.followClock(nowMs),
+    })
+    if (snapshot !== undefined) {
+      this.#clocks.follow(this.#store.restore(snapshot.index, snapshot.objects))
+    }
     this.#reads = new PendingReads(context)
     this.#members = new Members(context, { isRecoveryForced })
     this.#controllers = new ControllerRunner(context, {
@@ -102,7 +128,7 @@ export class ManagerMachine {
       controllers: this.#controllers,
       hasQuorumWithout: (id) => this.#members.hasQuorumWithout(id),
       isDiskFull: () => this.#isDiskFull,
-      wallMs: () => this.#clock.hostMs,
+      wallMs: () => this.#clock.wallMs,
     })
     this.#sessions = new Sessions(context)
     this.#snapshots = new Snapshots(context, snapshot)
@@ -173,12 +199,16 @@ export class ManagerMachine {
     return this.#isReady && this.#members.isQuorate
   }
 
-  /**
-   * Converts a time on this host's clock to the cluster clock. The result is authoritative only on
-   * the leader.
-   */
-  clusterMs(hostMs: number): number {
-    return Math.max(this.#clock.nowMs, this.#clock.fromHostMs(hostMs))
+  /** Returns the time in the cluster at this host time. */
+  timeAt(hostMs: number): ClusterTime {
+    const { timeline, offsetMs } = this.#clock
+    const wallMs = this.#clock.wallMs + Math.max(0, hostMs - this.#clock.hostMs)
+    return { nowMs: wallMs - offsetMs, wallMs, timeline }
+  }
+
+  /** Returns the clocks that are wrong. Only the leader knows them. */
+  wrongClocks(): readonly WrongClock[] {
+    return this.#clocks.wrongClocks()
   }
 
   /**
@@ -190,6 +220,7 @@ export class ManagerMachine {
       this.#controllers.wakeAtMs,
       this.#sessions.wakeAtMs,
       this.#members.wakeAtMs,
+      this.#clocks.wakeAtMs,
       this.#alerts?.wakeAtMs ?? Infinity,
     )
     return atMs === Infinity ? undefined : this.#clock.toHostMs(atMs)
@@ -210,6 +241,7 @@ export class ManagerMachine {
     this.#effects = []
     this.#elapsedTicks += elapsedTicks
     this.#take(event, this.#clock.advance(event.nowMs))
+    if (this.#isReady) this.#clocks.run(this.#clock.nowMs)
     if (this.#isReady) {
       const { nowMs } = this.#clock
       this.#sessions.judge(nowMs)
@@ -218,7 +250,7 @@ export class ManagerMachine {
       this.#members.reconcile(nowMs)
       this.#members.forgetOverdueJoins(nowMs)
     }
-    this.#snapshots.takeIfPostponed(this.#clock.nowMs)
+    this.#snapshots.takeIfPostponed(this.#clock.hostMs)
     this.#alerts?.run(this.#clock.nowMs)
     const effects = this.#effects
     this.#effects = []
@@ -231,6 +263,10 @@ export class ManagerMachine {
    */
   #take(event: ManagerEvent, nowMs: number): void {
     switch (event.type) {
+      case 'clockRead':
+        return this.#clocks.read(event.clock)
+      case 'leaderClockRead':
+        return this.#isReady ? undefined : this.#clock.follow(event.clock)
       case 'started':
         return this.#advanceRaft({ type: 'started' })
       case 'ticked':
@@ -252,10 +288,12 @@ export class ManagerMachine {
       case 'readRequested':
         return this.#advanceRaft({ type: 'readRequested', context: event.requestId })
       case 'sessionOpened':
+        this.#clocks.hear(event.nodeId, event.clock, nowMs)
         return this.#sessions.open(event, nowMs)
       case 'heard':
         return this.#sessions.hear(event.nodeId, nowMs)
       case 'reported':
+        if (event.clock !== undefined) this.#clocks.hear(event.nodeId, event.clock, nowMs)
         return this.#sessions.report(event, nowMs)
       case 'sessionClosed':
         if (event.isLeaving) return this.#sessions.leave(event, nowMs)
@@ -330,7 +368,7 @@ export class ManagerMachine {
 
   #startLeading(): void {
     this.#isReady = true
-    this.#clock.advanceTo(newestTimeMs(this.#store.newest))
+    this.#clocks.begin()
     const { nowMs } = this.#clock
     this.#members.begin(nowMs)
     this.#sessions.begin(nowMs)
@@ -341,6 +379,7 @@ export class ManagerMachine {
   #stopLeading(): void {
     this.#isReady = false
     this.#store.dropProposed()
+    this.#clocks.end()
     this.#controllers.end()
     this.#sessions.end()
     this.#members.end()
@@ -355,7 +394,7 @@ export class ManagerMachine {
       this.#proposer.answer(entry)
     }
     this.#publish(applied)
-    this.#snapshots.takeIfDue(this.#clock.nowMs)
+    this.#snapshots.takeIfDue(this.#clock.hostMs)
   }
 
   /** Replaces the whole store with the objects of a snapshot from the leader. */
@@ -375,17 +414,9 @@ export class ManagerMachine {
   #publish(applied: readonly Applied[]): void {
     if (applied.length === 0) return
     this.#effects.push({ type: 'applied', applied })
+    this.#clocks.follow(applied)
     this.#members.follow(applied)
     this.#sessions.follow(applied)
     this.#alerts?.follow(applied, this.#clock.nowMs)
   }
-}
-
-/** Returns the newest timestamp in any object. */
-function newestTimeMs(view: View): number {
-  let newestMs = 0
-  for (const kind of objectKinds) {
-    for (const { updatedAtMs } of view.all(kind)) newestMs = Math.max(newestMs, updatedAtMs)
-  }
-  return newestMs
 }

@@ -28,7 +28,7 @@ export interface ProposerOptions {
   /** Reports whether the reachable managers would still form a quorum if this node were removed. */
   readonly hasQuorumWithout: (id: NodeId) => boolean
   readonly isDiskFull: () => boolean
-  /** Returns the time on this host's clock rather than the cluster clock. */
+  /** Returns the time of day. */
   readonly wallMs: () => number
 }
 

@@ -29,6 +29,7 @@ import {
   type TaskState,
   type TaskStatus,
 } from '../object/task.ts'
+import { taskWithTimes } from '../store/dated-view.ts'
 
 /** The executor's description of a container that has started. */
 export interface StartedFacts {
@@ -116,10 +117,12 @@ export interface DriverChange {
 }
 
 /** Creates a driver for a newly assigned task. */
-export function newDriver(task: Task): TaskDriver {
+export function newDriver(task: Task, nowMs = Infinity): TaskDriver {
+  // The leader's clock may be decades ahead of this node's clock, and no delay may last that long.
+  const { status } = taskWithTimes(task, (atMs) => Math.min(atMs, nowMs))
   return {
     task,
-    status: task.status,
+    status,
     isPrepared: stateRank(task.status.state) >= stateRank('ready') && !isEnded(task.status.state),
     isSeen: false,
     health: 'none',

@@ -275,7 +275,7 @@ export class WorkerMachine {
         this.#set(reassign(driver, task, nowMs))
         continue
       }
-      const fresh = newDriver(task)
+      const fresh = newDriver(task, nowMs)
       this.#set(this.#isConnected ? adopt(fresh, this.#found.get(task.id), nowMs) : fresh)
     }
     const gone = assignments.isComplete
@@ -318,7 +318,7 @@ export class WorkerMachine {
   #restore({ tasks, files, overlay, mesh, sites }: WorkerMemory, nowMs: number): void {
     this.#cutOffSinceMs = nowMs
     this.#isRestored = true
-    for (const task of tasks) this.#set(newDriver(task))
+    for (const task of tasks) this.#set(newDriver(task, nowMs))
     for (const file of files) this.#files.set(file.id, file)
     this.#overlay.restore(overlay)
     this.#ports.assign(mesh, true)

@@ -5,6 +5,7 @@ import { equal } from '../base/equal.ts'
 import type { ClusterId } from '../base/id.ts'
 import type { StoredAlertState } from './alert.ts'
 import type { Annotations, Meta } from './meta.ts'
+import type { Timeline } from './timeline.ts'
 
 /** The cluster label that sets the name shown in titles and messages. */
 export const nameLabel = 'skep.name'
@@ -140,6 +141,11 @@ export interface Cluster extends Meta<ClusterId> {
   readonly stateLevel?: number
   /** The time of the last backup. Absent if no backup has been recorded. */
   readonly lastBackupMs?: number
+  /**
+   * Converts the times in objects to times of day. Absent until a clock has been stepped. A leader
+   * from an older release leaves this field unchanged.
+   */
+  readonly timeline?: Timeline
   // The settings for host names are stored outside the spec and have their own commands. Clients
   // always replace the whole spec. If these settings were in the spec, a client that does not know
   // them would erase them.

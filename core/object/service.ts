@@ -283,10 +283,17 @@ export interface JobStatus {
    */
   readonly lastExecutionMs?: number
   /**
-   * The time of the next scheduled run. It can be in the past while the previous run is still
-   * active.
+   * The time of the next scheduled run, as a leader of an older release would expect it. Use
+   * `nextRunDateMs` for the time of day. It can be in the past while the previous run is active.
    */
   readonly nextRunMs?: number
+  /**
+   * The time of day minus the cluster time when the next run was planned. The default is 0. Another
+   * offset shows that the clock has been stepped since.
+   */
+  readonly clockOffsetMs?: number
+  /** The recent scheduled times that have had their run, as ranges of the time of day. */
+  readonly served?: readonly { readonly fromMs: number; readonly toMs: number }[]
 }
 
 export interface Service extends Meta<ServiceId> {

@@ -7,6 +7,7 @@
 //     It rejoins automatically when it has power and a network.   help
 
 import type { NodeId, ServiceId } from '../base/id.ts'
+import type { WrongClock } from '../object/node-clock.ts'
 
 export type ConditionKind =
   /** A node is down, although it has not been drained and has not left the cluster. */
@@ -46,6 +47,8 @@ export type ConditionKind =
   | 'host'
   /** `agent doctor` finds a problem on a node. */
   | 'machine'
+  /** A node's clock is wrong. */
+  | 'clock'
   /** Alerts cannot be delivered to an alert target. */
   | 'alert-target'
   /**
@@ -61,7 +64,7 @@ export interface Condition extends Consequence {
    */
   readonly title: string
   /**
-   * The time at which the condition began, on the cluster's clock. The value may change while the
+   * The time of day at which the condition began. The value may change while the
    * condition lasts.
    */
   readonly sinceMs: number
@@ -108,10 +111,9 @@ export interface Consequence {
 
 /** The inputs that are needed, in addition to the store, to find the cluster's problems. */
 export interface StatusContext {
-  /** The current time on the cluster's clock. */
+  /** The current time of day. The view must be a dated view (core/store/dated-view.ts). */
   readonly nowMs: number
-  /** The current wall-clock time, which is used for certificates. It defaults to `nowMs`. */
-  readonly wallMs?: number
+  readonly wrongClocks?: readonly WrongClock[]
   /**
    * The offset of this machine's local time from UTC, for times such as "since 02:58". It defaults
    * to 0.

@@ -10,6 +10,7 @@ import { limits } from '../base/limits.ts'
 import { dayMs, formatDay } from '../base/time.ts'
 import type { View } from '../store/view.ts'
 import { findAgentConditions } from './agent-conditions.ts'
+import { findClockConditions } from './clock-conditions.ts'
 import type {
   Condition,
   Conditions,
@@ -30,6 +31,7 @@ const finders: readonly Finder[] = [
   findAgentConditions,
   findNodeConditions,
   findMachineConditions,
+  findClockConditions,
   findServiceConditions,
   findHostConditions,
   findOldBackup,

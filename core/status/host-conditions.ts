@@ -32,22 +32,21 @@ export function findHostConditions(
 function ofCertificate(
   view: View,
   { name, routes }: Host,
-  { nowMs, wallMs = nowMs }: StatusContext,
+  { nowMs }: StatusContext,
 ): readonly FoundCondition[] {
-  const status = certificateStatus(view, name, wallMs)
+  const status = certificateStatus(view, name, nowMs)
   if (status.wildcard !== undefined) return []
   const certificate = view.get('certificate', name)
   const own = status.source === 'secret' ? certificate?.supplied : certificate?.issued
   const endMs = status.source === 'root' ? undefined : own?.endMs
-  const isEnding = endMs !== undefined && endMs - wallMs <= warnMs
+  const isEnding = endMs !== undefined && endMs - nowMs <= warnMs
   const sentence = status.trouble ?? (isEnding ? endingText(status, endMs) : undefined)
   if (sentence === undefined) return []
-  // Certificate times use the wall clock, so they are converted to the cluster's clock below.
-  const sinceWallMs = isEnding
+  const sinceMs = isEnding
     ? Math.max(endMs - warnMs, certificate?.trouble?.sinceMs ?? 0)
     : certificate?.trouble?.sinceMs
   const kind = isEnding ? 'certificate' : 'host'
-  const isWithout = status.source !== 'root' && (endMs ?? 0) <= wallMs
+  const isWithout = status.source !== 'root' && (endMs ?? 0) <= nowMs
   const serviceId = routes.at(-1)?.service.id
   return [
     {
@@ -56,10 +55,7 @@ function ofCertificate(
       subject: name,
       message: about(name, sentence),
       title: `${name} ${isWithout ? 'has no valid certificate' : isEnding ? 'has a certificate that expires soon' : 'cannot obtain a new certificate'}`,
-      sinceMs:
-        sinceWallMs === undefined
-          ? (certificate?.updatedAtMs ?? nowMs)
-          : sinceWallMs + nowMs - wallMs,
+      sinceMs: sinceMs ?? certificate?.updatedAtMs ?? nowMs,
       isUrgent: isWithout,
       follows: [],
       ...defined({ serviceId }),

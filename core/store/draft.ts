@@ -4,6 +4,7 @@
 
 import type { ZoneOffset } from '../base/time-zone.ts'
 import type { ClusterObject, ObjectKind } from '../object/object.ts'
+import type { WallOffset } from '../object/timeline.ts'
 import type { Change } from './change.ts'
 import type { View } from './view.ts'
 
@@ -22,7 +23,10 @@ export interface Draft extends View {
    * object that the draft writes.
    */
   readonly index: number
+  /** The cluster time, for timestamps and durations. It is not the time of day. */
   readonly nowMs: number
+  /** Relates `nowMs` to the time of day. */
+  readonly wall: WallOffset
   /**
    * The time zone rules for converting the local times in schedules. The results are stored as
    * absolute times, so that all managers use the same times.
@@ -53,4 +57,10 @@ export function watchReads(draft: Draft, onRead: () => void): Draft {
 }
 
 /** The properties that describe the draft itself and do not read the stored state. */
-const ownNames: ReadonlySet<keyof Draft> = new Set(['index', 'nowMs', 'zoneOffset', 'changes'])
+const ownNames: ReadonlySet<keyof Draft> = new Set([
+  'index',
+  'nowMs',
+  'wall',
+  'zoneOffset',
+  'changes',
+])

@@ -10,9 +10,9 @@ import { requireLevel } from './level.ts'
 /** Returns a draft on top of the given layers, which are listed from top to bottom. */
 export function draftOver(
   below: readonly Layer[],
-  options: Pick<Draft, 'index' | 'nowMs' | 'zoneOffset'>,
+  options: Pick<Draft, 'index' | 'nowMs' | 'wall' | 'zoneOffset'>,
 ): Draft {
-  const { index, nowMs, zoneOffset } = options
+  const { index, nowMs, wall, zoneOffset } = options
   const layer = new Layer()
   const view = viewOf([layer, ...below])
   // The draft's fields are added to the view object instead of to a copy. This is faster, which
@@ -20,6 +20,7 @@ export function draftOver(
   const draft: Draft = Object.assign(view, {
     index,
     nowMs,
+    wall,
     zoneOffset,
     put: <T extends ClusterObject>(object: Unstamped<T>): T => {
       requireLevel(draft, levelOfKind[object.kind])

@@ -6,6 +6,7 @@
 import { noZones, type ZoneOffset } from '../base/time-zone.ts'
 import type { ClusterObject, ObjectKind } from '../object/object.ts'
 import { objectKinds } from '../object/object.ts'
+import { noWallOffset, type WallOffset } from '../object/timeline.ts'
 import type { Applied, Change } from './change.ts'
 import type { Draft } from './draft.ts'
 import { Layer, viewOf } from './layer.ts'
@@ -18,8 +19,10 @@ export class Store {
   #appliedIndex = 0
   /** The time zone rules that drafts use. */
   readonly zoneOffset: ZoneOffset
+  readonly #wall: () => WallOffset
 
-  constructor(zoneOffset: ZoneOffset = noZones) {
+  constructor(zoneOffset: ZoneOffset = noZones, wall: () => WallOffset = () => noWallOffset) {
+    this.#wall = wall
     this.zoneOffset = zoneOffset
   }
 
@@ -45,7 +48,11 @@ export class Store {
    */
   draft(options: { readonly index: number; readonly nowMs: number }): Draft {
     const { zoneOffset } = this
-    return draftOver([this.#proposed, this.#committed], { ...options, zoneOffset })
+    return draftOver([this.#proposed, this.#committed], {
+      ...options,
+      wall: this.#wall(),
+      zoneOffset,
+    })
   }
 
   /** Records changes that the leader has proposed. `index` is the index of their log entry. */

@@ -37,6 +37,7 @@ import {
   type UnavailablePort,
   unavailablePortsMax,
 } from '../../core/object/node.ts'
+import type { ClockReading } from '../../core/object/node-clock.ts'
 import type { PortConfig } from '../../core/object/service.ts'
 import {
   type ContainerStatus,
@@ -98,8 +99,10 @@ export interface SessionOpen {
   readonly tableIndex: number
   /** The reason why the node cannot run tasks. Absent on a healthy node. */
   readonly fault?: string
-  /** The time on the node's clock, which may be wrong by years. */
+  /** The time on the clock that stamps the node's reports, which may be wrong by years. */
   readonly sentAtMs: number
+  /** The node's date. Absent if the agent is too old to report it. */
+  readonly clock?: ClockReading
   /** The last cluster epoch that the node knows, if any. */
   readonly epoch?: Epoch
   /** Present if the node is a manager or is about to become one. */
@@ -122,8 +125,10 @@ export interface SessionReport {
   readonly reports: readonly TaskReport[]
   /** All of the node's volumes. Present only if they have changed. */
   readonly volumes?: NodeVolumes
-  /** The time on the node's clock. */
+  /** The time on the clock that stamps the node's reports. */
   readonly sentAtMs: number
+  /** The node's date. Present only after a step of the date, and every few minutes. */
+  readonly clock?: ClockReading
 }
 
 /** The response to `SessionOpen`. */
@@ -400,6 +405,11 @@ const managerAddress = refine(text(300), (address) => {
   throw invalid('address', `is ${address}, must be HOST:PORT`)
 })
 
+const clockReading = struct<ClockReading>('clock', {
+  wallMs: timeMs,
+  isSynchronized: optional(flag),
+})
+
 export const readSessionOpen = struct<SessionOpen>('session.open', {
   session: text(nameMax),
   incarnation: text(nameMax),
@@ -411,6 +421,7 @@ export const readSessionOpen = struct<SessionOpen>('session.open', {
   tableIndex: count(),
   fault: optional(shown(sentenceMax)),
   sentAtMs: timeMs,
+  clock: optional(clockReading),
   epoch: optional(readEpoch),
   manager: optional(struct<SessionManager>('manager', { key: bytes(32), address: managerAddress })),
   startCpuMs: optional(count()),
@@ -421,6 +432,7 @@ export const readSessionReport = struct<SessionReport>('session.report', {
   reports: taskReports,
   volumes: optional(nodeVolumes),
   sentAtMs: timeMs,
+  clock: optional(clockReading),
 })
 
 export const readWelcome = struct<SessionWelcome>('welcome', {

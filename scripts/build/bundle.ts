@@ -41,6 +41,7 @@ export async function bundle(work: string): Promise<Bundle> {
   const define = {
     SKEP_VERSION: JSON.stringify(packageVersion()),
     SKEP_COMMIT: JSON.stringify(await gitCommit()),
+    SKEP_COMMIT_MS: JSON.stringify(await commitTimeMs()),
     // This definition makes undici omit its second, experimental parser.
     esbuildDetection: JSON.stringify('bundled'),
   }
@@ -167,4 +168,15 @@ async function gitCommit(): Promise<string> {
   } catch {
     return 'unknown'
   }
+}
+
+/**
+ * Returns the time of the commit, or 0 if it is unknown. A commit that is dated in the future is
+ * ignored, because the agent would report every correct clock as wrong.
+ */
+async function commitTimeMs(): Promise<number> {
+  const git = ['-C', root, '-c', `safe.directory=${root}`]
+  const seconds = await must('git', [...git, 'log', '-1', '--format=%ct']).catch(() => '0')
+  const timeMs = Number(seconds) * 1_000
+  return timeMs <= Date.now() ? timeMs : 0
 }

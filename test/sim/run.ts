@@ -7,6 +7,7 @@ import { restore } from './disk.ts'
 import { armFaults, cut, cutPair, freeDisk, leaderNode } from './faults.ts'
 import { findAnomaly } from './history.ts'
 import { doWork, finishSync } from './host.ts'
+import { runBoards } from './board-faults.ts'
 import { runManagers } from './managers.ts'
 import { drawPlan, type Plan } from './plan.ts'
 import {
@@ -37,15 +38,17 @@ export interface Result {
 const runMsMin = 60_000
 const convergeMsMax = 180_000
 
-/** Simulates plain Raft members, and then complete managers. */
+/** Simulates plain Raft members, then complete managers, and then their clocks and addresses. */
 export function runSeed(seed: number, trace?: (line: string) => void): Result {
   const result = runPlan(drawPlan(seed), trace)
   if (result.failure !== undefined) return result
-  const { failure, counts } = runManagers(seed, trace)
+  const managers = runManagers(seed, trace)
+  const boards = runBoards(seed, trace)
+  const failure = managers.failure ?? boards.failure
   return {
     ...result,
     failure: failure === undefined ? undefined : `managers: ${failure}`,
-    counts: new Map([...result.counts, ...counts]),
+    counts: new Map([...result.counts, ...managers.counts, ...boards.counts]),
   }
 }
 

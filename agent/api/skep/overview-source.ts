@@ -9,6 +9,7 @@ import type { Isolation } from '../../../core/status/condition.ts'
 import type { OverviewInput } from '../../../core/status/overview-tracker.ts'
 import { ownView } from '../../../core/status/own-view.ts'
 import type { View } from '../../../core/store/view.ts'
+import { withOwnClock } from '../../base/date-watch.ts'
 import { localOffsetMs } from '../../base/time-zones.ts'
 import type { ControlApi, OwnNode } from '../backend.ts'
 
@@ -110,7 +111,7 @@ function clusterOverviewInput(
   },
 ): OverviewInput {
   const { view, ageMs, isLeaderHeard, unreachable, isExamined, since } = known
-  const { nowMs, wallMs } = backend.leaderTime()
+  const { nowMs, wrongClocks } = backend.leaderTime()
   const own = view.get('node', backend.state().nodeId ?? '')
   const silentManagers = new Map<NodeId, number>()
   const isLed = ageMs === 0 && isLeaderHeard
@@ -126,7 +127,7 @@ function clusterOverviewInput(
     ownName: own === undefined ? '' : nodeName(own),
     ...(isLed || unreachable !== undefined ? { silentManagers } : {}),
     nowMs,
-    wallMs,
+    wrongClocks: withOwnClock(wrongClocks, { nodeId: own?.id, dateMs: backend.nowMs(), nowMs }),
     utcOffsetMs: localOffsetMs(nowMs),
     ...(isLed ? {} : { leaderlessSinceMs: since('leaderless', nowMs - ageMs) }),
     ...(isLed && leaderId !== undefined ? { leaderId } : {}),
@@ -157,6 +158,7 @@ function nodeOverviewInput(
   return {
     view: ownView(node, own.tasks),
     ownName: nodeName(node),
+    wrongClocks: withOwnClock([], { nodeId: node.id, dateMs: nowMs, nowMs }),
     nowMs,
     utcOffsetMs: localOffsetMs(nowMs),
     alone: isolationOf(backend, { own, since }),

@@ -93,8 +93,11 @@ export class HealthChecks {
     const interval = ms(health.intervalNs) ?? defaults.intervalMs
     const startInterval = ms(health.startIntervalNs) ?? defaults.startIntervalMs
     const startPeriod = ms(health.startPeriodNs) ?? 0
-    const startedAtMs = container.state.startedAtMs ?? clock.nowMs()
-    const isEarly = (): boolean => clock.nowMs() - startedAtMs < startPeriod
+    // The rest of the start period is measured on the monotonic clock, because the date may be
+    // stepped soon after a boot.
+    const ranMs = Math.max(0, clock.nowMs() - (container.state.startedAtMs ?? Infinity))
+    const earlyUntilMs = clock.steadyMs() + startPeriod - ranMs
+    const isEarly = (): boolean => clock.steadyMs() < earlyUntilMs
     for (;;) {
       const isStarting = this.statusOf(container.config.id) === 'starting' && isEarly()
       await clock.sleep(isStarting ? Math.min(startInterval, interval) : interval, signal)

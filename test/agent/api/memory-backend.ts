@@ -16,6 +16,7 @@ import { runControllers } from '../../../core/control/pipeline.ts'
 import { applyOverlay, emptyOverlay } from '../../../core/dispatch/overlay.ts'
 import { OverlayTable } from '../../../core/dispatch/overlay-table.ts'
 import { isEnded, type TaskState } from '../../../core/object/task.ts'
+import { plainTimeline } from '../../../core/object/timeline.ts'
 import type { Applied } from '../../../core/store/change.ts'
 import { Store } from '../../../core/store/store.ts'
 import type { View } from '../../../core/store/view.ts'
@@ -215,7 +216,12 @@ export function createMemoryBackend(): MemoryBackend {
     },
     makeJoinSecret: () => crypto.randomUUID().replaceAll('-', '').slice(0, 25),
     stale: () => ({ view: store.committed, ageMs: 0 }),
-    leaderTime: () => ({ nowMs: Date.now(), wallMs: Date.now() }),
+    leaderTime: () => ({
+      nowMs: Date.now(),
+      clusterMs: Date.now(),
+      timeline: plainTimeline,
+      wrongClocks: [],
+    }),
     own: () => {
       const { description } = store.committed.get('node', nodeId ?? '') ?? {}
       return ownNode(backend.state(), { ...(description && { description }), found: {} })

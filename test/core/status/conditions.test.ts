@@ -440,8 +440,7 @@ t.test('a certificate from a secret is reported ten days before it expires', asy
   world.run(1_000)
   const on = (day: number) =>
     conditionsOf(world.view, {
-      nowMs: world.nowMs,
-      wallMs: beginMs + day * dayMs,
+      nowMs: beginMs + day * dayMs,
     }).conditions.filter(({ subject }) => subject === 'shop.example')
   t.same(on(19), [])
   t.match(on(21), [
@@ -449,7 +448,7 @@ t.test('a certificate from a secret is reported ten days before it expires', asy
       kind: 'certificate',
       isUrgent: false,
       message: 'its certificate expires on 2027-01-19',
-      sinceMs: world.nowMs - dayMs,
+      sinceMs: beginMs + 20 * dayMs,
     },
   ])
   t.match(on(31), [{ kind: 'certificate', isUrgent: true, message: 'expired on 2027-01-19' }])

@@ -3,6 +3,7 @@
 import t, { type Test } from 'tap'
 import { localCommands } from '../../../../agent/local/local-commands.ts'
 import type { ClusterObject } from '../../../../core/object/object.ts'
+import { plainTimeline } from '../../../../core/object/timeline.ts'
 import { Store } from '../../../../core/store/store.ts'
 import { berlin, cluster, manager, nowMs, worker } from '../../../core/status/objects.ts'
 import { startApi, startCluster } from '../../api/api.ts'
@@ -20,7 +21,7 @@ async function openAgent(t: Test, objects: readonly ClusterObject[]) {
   Object.assign(api.backend, {
     read: async () => store.committed,
     stale: () => ({ view: store.committed, ageMs: 0 }),
-    leaderTime: () => ({ nowMs, wallMs: nowMs }),
+    leaderTime: () => ({ nowMs, clusterMs: nowMs, timeline: plainTimeline, wrongClocks: [] }),
   })
   return (...args: readonly string[]) =>
     run(['-H', `unix://${api.socket}`, ...args], {}, localCommands)

@@ -59,6 +59,9 @@ export class SeveralManagers {
   syncMs = 0
   /** Decides whether a message is dropped. */
   isLost: (message: Message) => boolean = () => false
+  /** Decides whether two managers can reach each other. */
+  isLinked: (from: string, to: string) => boolean = () => true
+  readonly #earliestMs: number
   readonly #random: Random = numberedRandom(7)
   readonly #managers = new Map<string, Manager>()
   #queue: { readonly atMs: number; readonly run: () => void }[] = []
@@ -66,7 +69,8 @@ export class SeveralManagers {
   #inbox: Inbox | undefined
 
   /** Starts a cluster of the given managers. `aheadMs` holds optional clock offsets. */
-  constructor(ids: readonly string[], aheadMs: Readonly<Record<string, number>> = {}) {
+  constructor(ids: readonly string[], aheadMs: Readonly<Record<string, number>> = {}, earliestMs = -Infinity) {
+    this.#earliestMs = earliestMs
     const [first = 'n1', ...others] = ids
     const members = [{ id: first, address: addressOf(first), isVoter: true }]
     const membership = { members, removed: [] }
@@ -122,6 +126,7 @@ export class SeveralManagers {
         restored,
       ),
       random: this.#random,
+      earliestMs: this.#earliestMs,
     })
     const manager: Manager = {
       id,
@@ -269,7 +274,7 @@ export class SeveralManagers {
         return
       case 'send': {
         const { to, message } = effect.outgoing
-        if (manager.isCut || this.isLost(message)) return
+        if (manager.isCut || this.isLost(message) || !this.isLinked(manager.id, to)) return
         this.#queue.push({
           atMs: this.nowMs + messageMs + this.#lineOf(manager.id) + this.#lineOf(to),
           run: () => {
