@@ -1,10 +1,7 @@
 // Separates durations from this machine's date, which can be stepped at any time, for example by
 // NTP on a board without a clock battery.
 
-import type { NodeId } from '../../core/base/id.ts'
-import { dayMs } from '../../core/base/time.ts'
-import type { WrongClock } from '../../core/object/node-clock.ts'
-import { plausibleMsMin } from '../../core/object/timeline.ts'
+import { dayMs, plausibleMsMin } from '../../core/base/time.ts'
 import type { Clock } from './clock.ts'
 
 /** The time of the commit. The build embeds it, so it is absent when running from source. */
@@ -18,21 +15,6 @@ export const earliestDateMs: number = Math.max(
   plausibleMsMin,
   typeof SKEP_COMMIT_MS === 'number' ? SKEP_COMMIT_MS - 2 * dayMs : 0,
 )
-
-/**
- * Adds this node to the wrong clocks if its own date is not set. The node can tell that without a
- * leader. `nowMs` is the time of day in the cluster.
- */
-export function withOwnClock(
-  known: readonly WrongClock[],
-  own: { readonly nodeId: NodeId | undefined; readonly dateMs: number; readonly nowMs: number },
-): readonly WrongClock[] {
-  const { nodeId, dateMs, nowMs } = own
-  if (nodeId === undefined || dateMs >= earliestDateMs) return known
-  if (known.some((each) => each.nodeId === nodeId)) return known
-  const aheadMs = dateMs - nowMs
-  return [...known, { nodeId, reason: 'unset', aheadMs, errorMs: 0, sinceMs: nowMs }]
-}
 
 type Source = Pick<Clock, 'nowMs' | 'bootMs'>
 

@@ -75,7 +75,7 @@ export class RegistryPulls {
   }
 
   #isUnreachable(domain: string): boolean {
-    return this.#options.clock.nowMs() < (this.#unreachableUntilMs.get(domain) ?? 0)
+    return this.#options.clock.steadyMs() < (this.#unreachableUntilMs.get(domain) ?? 0)
   }
 
   /**
@@ -101,7 +101,7 @@ export class RegistryPulls {
   }
 
   #markUnreachable(domain: string): void {
-    this.#unreachableUntilMs.set(domain, this.#options.clock.nowMs() + unreachableMs)
+    this.#unreachableUntilMs.set(domain, this.#options.clock.steadyMs() + unreachableMs)
   }
 
   #begin(key: string, wanted: WantedImage): Pull {

@@ -91,6 +91,8 @@ const redialMs = 2_000
 export class KeyRotation {
   readonly #options: KeyRotationOptions
   #madeAtMs: number
+  /** The monotonic time since which this process has had the keys. */
+  #heldSinceMs: number
   /** The fraction of the maximum age at which the current key is rotated. */
   #part: number
   #keyMsMax: number | undefined
@@ -112,7 +114,8 @@ export class KeyRotation {
   constructor(options: KeyRotationOptions) {
     const { nodeKeys, clock } = options
     this.#options = options
-    this.#madeAtMs = Math.min(nodeKeys.madeAtMs ?? Infinity, clock.nowMs())
+    this.#madeAtMs = nodeKeys.madeAtMs ?? Infinity
+    this.#heldSinceMs = clock.steadyMs()
     this.#part = drawPart(clock)
   }
 
@@ -180,15 +183,15 @@ export class KeyRotation {
     // Rotate immediately if a rotation is unfinished or the manager key was once stored
     // unencrypted.
     if (this.hasNext() || this.#managerKeys?.isExposed === true) return -Infinity
-    return this.#madeAtMs + this.#keyMsMax * this.#part
+    const { clock } = this.#options
+    // While the clock is behind, the keys are as old as the time for which this process has had them.
+    const heldAtMs = clock.nowMs() - (clock.steadyMs() - this.#heldSinceMs)
+    return Math.min(this.#madeAtMs, heldAtMs) + this.#keyMsMax * this.#part
   }
 
   /** Returns the time until the next rotation attempt, including any retry delay. */
   #waitMs(): number {
     const { clock } = this.#options
-    // If the clock was set back, the key's creation time may be in the future, so it is capped at
-    // the current time.
-    this.#madeAtMs = Math.min(this.#madeAtMs, clock.nowMs())
     return Math.max(this.#dueAtMs() - clock.nowMs(), this.#retryAtMs - clock.steadyMs())
   }
 
@@ -292,6 +295,7 @@ export class KeyRotation {
     const { worker, manager } = this.#certifiedKeys()
     if (worker === nodeKeys.next?.keys) {
       this.#madeAtMs = clock.nowMs()
+      this.#heldSinceMs = clock.steadyMs()
       this.#part = drawPart(clock)
       await nodeKeys.useNext(this.#madeAtMs)
     }

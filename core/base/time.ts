@@ -8,6 +8,8 @@ export const nsPerSecond = 1_000_000_000
 export const minuteMs = 60_000
 export const hourMs = 60 * minuteMs
 export const dayMs = 24 * hourMs
+/** A clock that shows a time before 2026-01-01 has not been set. */
+export const plausibleMsMin = 1_767_225_600_000
 
 const unitNs: Readonly<Record<string, number>> = {
   ns: 1,

@@ -9,7 +9,7 @@
 // restart. Tasks of an earlier iteration are stopped before their slots are reused.
 
 import { equal } from '../base/equal.ts'
-import { minuteMs } from '../base/time.ts'
+import { dayMs, minuteMs } from '../base/time.ts'
 import { nextRunDateMs, type Plan, planAt, planNext, withRun } from '../object/schedule.ts'
 import { isJob, type JobStatus, type Service, type ServiceSpec } from '../object/service.ts'
 import { isEnded, slotKey, type Task } from '../object/task.ts'
@@ -19,6 +19,9 @@ import type { Draft } from '../store/draft.ts'
 import type { ControlPass } from './controller.ts'
 import { takesNewTasks } from './global.ts'
 import { hasCompleted, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
+
+/** A run that seems to have been missed for longer is skipped, because the clock is likely wrong. */
+const missedMsMax = 366 * dayMs
 
 /** Returns the initial job status of a new service, or undefined if the service is not a job. */
 export function newJob(spec: ServiceSpec, draft: Draft): JobStatus | undefined {
@@ -60,7 +63,11 @@ export function runSchedule(pass: ControlPass, service: Service): void {
   if (job?.nextRunMs === undefined || !draft.wall.isSettled) return
   const { nextRunMs: _next, clockOffsetMs: _offset, ...rest } = job
   const put = (status: JobStatus): void => void draft.put<Service>({ ...service, job: status })
-  const dueMsOf = (plan: Plan): number => (nextRunDateMs(plan) ?? Infinity) - draft.wall.offsetMs
+  const dueMsOf = (plan: Plan): number => {
+    const { offsetMs, syncWait } = draft.wall
+    const dueMs = (nextRunDateMs(plan) ?? Infinity) - offsetMs
+    return syncWait !== undefined && dueMs < syncWait.fromMs ? syncWait.toMs : dueMs
+  }
   const plan = followClock(spec, job, draft)
   // This leader does not know the job's time zone. The job is not started until a manager with
   // newer time zone data becomes the leader.
@@ -85,7 +92,9 @@ function followClock(spec: ServiceSpec, job: JobStatus, draft: Draft): Plan | un
   const { clockOffsetMs = 0, lastExecutionMs } = job
   const dateMs = nextRunDateMs(job)
   const stepMs = wall.offsetMs - clockOffsetMs
-  if (stepMs === 0 || dateMs === undefined) return job
+  if (dateMs === undefined) return job
+  if (dateMs < nowMs + wall.offsetMs - missedMsMax) return planNext(spec.labels, job, draft)
+  if (stepMs === 0) return job
   const isReached = dateMs <= nowMs + wall.offsetMs
   const wasReached = dateMs <= nowMs + clockOffsetMs
   const isMissed = isReached && (wasReached || wall.isDowntime || stepMs < clockToleranceMs)

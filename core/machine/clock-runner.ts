@@ -1,6 +1,7 @@
 // Keeps the cluster's time of day correct on the leader. It collects the readings of the nodes'
 // clocks, follows the most credible manager, and stores the timeline when its offset changes.
 
+import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
 import type { Cluster } from '../object/cluster.ts'
@@ -27,6 +28,8 @@ export interface ClockRunnerOptions {
 
 /** How long a new leader waits for the clock readings of the other managers. */
 const settleMsMax = 3_000
+/** How long a missed run waits for NTP, which may show that the run was not missed at all. */
+const syncWaitMs = 20_000
 const saveRetryMs = 10_000
 
 export class ClockRunner {
@@ -40,6 +43,7 @@ export class ClockRunner {
   #settleAtMs = Infinity
   #saveAtMs = Infinity
   #isDowntime = false
+  #syncWait: WallOffset['syncWait']
   /**
    * Set while the length of a downtime is in doubt, because this leader started with a clock that
    * was not set or not synchronized.
@@ -57,7 +61,9 @@ export class ClockRunner {
 
   get wall(): WallOffset {
     const { offsetMs } = this.#options.clock
-    return { offsetMs, isSettled: this.#settleAtMs === Infinity, isDowntime: this.#isDowntime }
+    const isSettled = this.#settleAtMs === Infinity
+    const syncWait = this.#syncWait
+    return { offsetMs, isSettled, isDowntime: this.#isDowntime, ...defined({ syncWait }) }
   }
 
   /** Sets the cluster time when this manager becomes the leader. */
@@ -67,6 +73,11 @@ export class ClockRunner {
     const own = this.#own()
     const doubt = own.isUnset ? 'unset' : own.isSynchronized ? undefined : 'unsynchronized'
     this.#doubt = this.#isDowntime ? doubt : undefined
+    const isWaiting = this.#isDowntime && clock.isSynchronized === false
+    this.#syncWait = isWaiting ? { fromMs: clock.nowMs, toMs: clock.nowMs + syncWaitMs } : undefined
+    // A cluster whose clock has always been right stores no timeline, and needs no write here.
+    const isStored = this.#context.store.newest.cluster()?.timeline !== undefined
+    if (this.#isDowntime && isStored) this.#saveAtMs = clock.nowMs
     this.#settleAtMs = clock.nowMs + settleMsMax
     this.#isDirty = true
     this.#choose(clock.nowMs)
@@ -156,6 +167,7 @@ export class ClockRunner {
       this.#doubt === 'unset' || (this.#doubt === 'unsynchronized' && chosen.isSynchronized)
     this.#isDowntime = isFirstDate || (at.isSettling && this.#isDowntime)
     clock.setTimeline(withOffset(clock.timeline, chosen.offsetMs))
+    if (!at.isSettling) this.#syncWait = undefined
     this.#saveAtMs = at.nowMs
   }
 
@@ -177,7 +189,7 @@ export class ClockRunner {
   }
 
   #own(): NodeClock {
-    const { ownOffsetMs: offsetMs, isSynchronized } = this.#options.clock
+    const { ownOffsetMs: offsetMs, isSynchronized = false } = this.#options.clock
     return this.#judged({ nodeId: nodeOfMember(this.#context.raft.id), offsetMs, isSynchronized })
   }
 

@@ -6,14 +6,9 @@
 //
 // A step of a machine's date changes only the offset. clock-runner.ts decides which offset is right.
 
+import { plausibleMsMin } from '../base/time.ts'
 import type { ClockReading } from '../object/node-clock.ts'
-import {
-  plainTimeline,
-  plausibleMsMin,
-  type Timeline,
-  withNewPeriod,
-  withOffset,
-} from '../object/timeline.ts'
+import { plainTimeline, type Timeline, withNewPeriod, withOffset } from '../object/timeline.ts'
 
 /** The leader's time, as it tells the other managers. */
 export interface LeaderClock {
@@ -36,7 +31,7 @@ export class ClusterClock {
   #aheadMs = 0
   /** This machine's date minus the host time. */
   #dateAheadMs = 0
-  #isSynchronized = false
+  #isSynchronized: boolean | undefined
   #timeline = plainTimeline
   /** True if this manager has led the cluster, or has been told the time by a leader. */
   #isKnown = false
@@ -69,7 +64,7 @@ export class ClusterClock {
     return this.#dateAheadMs - this.#aheadMs
   }
 
-  get isSynchronized(): boolean {
+  get isSynchronized(): boolean | undefined {
     return this.#isSynchronized
   }
 
@@ -85,7 +80,7 @@ export class ClusterClock {
   }
 
   /** Records this machine's date. Until the first reading, the date equals the host time. */
-  read({ wallMs, isSynchronized = false }: ClockReading): void {
+  read({ wallMs, isSynchronized }: ClockReading): void {
     this.#dateAheadMs = wallMs - this.#hostMs
     this.#isSynchronized = isSynchronized
   }

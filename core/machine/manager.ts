@@ -240,7 +240,14 @@ export class ManagerMachine {
   step(event: ManagerEvent, elapsedTicks = 0): readonly ManagerEffect[] {
     this.#effects = []
     this.#elapsedTicks += elapsedTicks
+    const { lostCount } = this.#proposer
     this.#take(event, this.#clock.advance(event.nowMs))
+    if (this.#proposer.lostCount > lostCount && 'nodeId' in event) {
+      // Raft accepts no proposals while it transfers leadership, and the transfer may fail. The node
+      // repeats its description and its reports when it opens a new session.
+      this.#sessions.close(event.nodeId)
+      this.#effects.push({ type: 'endSession', nodeId: event.nodeId })
+    }
     if (this.#isReady) this.#clocks.run(this.#clock.nowMs)
     if (this.#isReady) {
       const { nowMs } = this.#clock

@@ -47,10 +47,16 @@ export class Proposer {
   /** The pending responses, keyed by the index of the entry that each one waits for. */
   readonly #answers = new Map<number, PendingAnswer>()
   readonly #queued: { readonly requestId: number; readonly command: Command }[] = []
+  #lostCount = 0
 
   constructor(context: ManagerContext, options: ProposerOptions) {
     this.#context = context
     this.#options = options
+  }
+
+  /** Counts the internal commands that were lost because leadership was being transferred. */
+  get lostCount(): number {
+    return this.#lostCount
   }
 
   submit(requestId: number, command: Command, nowMs: number): void {
@@ -170,6 +176,7 @@ export class Proposer {
 
   #refuse(requestId: number | undefined, command: Command, error: CodedError): void {
     const { emit, log } = this.#context
+    if (requestId === undefined && error.code === 'no-leader') this.#lostCount++
     if (requestId !== undefined) emit({ type: 'refuse', requestId, error })
     else log('warn', 'command.refused', { command: command.type, error: error.message })
   }

@@ -9,6 +9,8 @@
 // whole period. This corrects the dates of the objects that were written while the clock was wrong.
 // A new period begins when a leader starts without knowing how long the cluster was down.
 
+import { plausibleMsMin } from '../base/time.ts'
+
 export interface Period {
   /** The cluster time at which the period began. */
   readonly startMs: number
@@ -35,9 +37,6 @@ export const plainTimeline: Timeline = {
   current: { startMs: 0, offsetMs: 0, stepMs: 0 },
 }
 
-/** A clock that shows a time before 2026-01-01 has not been set. */
-export const plausibleMsMin = 1_767_225_600_000
-
 /** Clocks that differ by less than this agree, and a smaller step skips no scheduled run. */
 export const clockToleranceMs = 30_000
 
@@ -49,6 +48,11 @@ export interface WallOffset {
   readonly isSettled: boolean
   /** True if the last change of the offset revealed how long the cluster had been down. */
   readonly isDowntime: boolean
+  /**
+   * The cluster times between which a leader waits for NTP after it has started with a clock that is
+   * not synchronized. Runs that seem to have been missed before `fromMs` wait until `toMs`.
+   */
+  readonly syncWait?: { readonly fromMs: number; readonly toMs: number }
 }
 
 export const noWallOffset: WallOffset = { offsetMs: 0, isSettled: true, isDowntime: false }
@@ -83,13 +87,14 @@ function isDateSet({ startMs, offsetMs }: Period): boolean {
   return startMs + offsetMs >= plausibleMsMin
 }
 
-/** Distances are compressed logarithmically on this scale, so a century takes four minutes. */
-const compressionMs = 10_000
+/** Distances are compressed logarithmically on this scale, so a century takes about a minute. */
+const compressionMs = 3_000
 
 function dateIn(period: EndedPeriod, atMs: number, limitMs: number): number {
   const { endMs, offsetMs, stepMs } = period
   // If only a step has moved the period's end into the future, that step was a mistake.
-  const isMistake = endMs + offsetMs > limitMs && endMs + offsetMs - stepMs <= limitMs
+  const aheadMs = endMs + offsetMs - limitMs
+  const isMistake = aheadMs > stepMs / 2 && aheadMs <= stepMs
   const beforeEndMs = compressionMs * Math.log1p(Math.max(0, endMs - atMs) / compressionMs)
   return Math.min(atMs + offsetMs - (isMistake ? stepMs : 0), limitMs - Math.floor(beforeEndMs))
 }
@@ -106,6 +111,9 @@ export function withNewPeriod(
   }
 }
 
+/** A step undoes another step if their sum is smaller than this. */
+const undoMsMax = 2_000
+
 /**
  * Changes the offset of the current period. If the step undoes the latest step of the periods just
  * before, the agent was restarted while the clock was wrong, and those periods change as well.
@@ -113,7 +121,7 @@ export function withNewPeriod(
 export function withOffset({ ended, current }: Timeline, offsetMs: number): Timeline {
   const stepMs = offsetMs - current.offsetMs
   const isUndone = (period: Period): boolean =>
-    Math.abs(period.stepMs) >= clockToleranceMs && Math.abs(period.stepMs + stepMs) < clockToleranceMs
+    Math.abs(period.stepMs) >= clockToleranceMs && Math.abs(period.stepMs + stepMs) < undoMsMax
   const lastKept = ended.findLastIndex((period) => !isUndone(period))
   const undo = (period: EndedPeriod): EndedPeriod => ({
     ...period,

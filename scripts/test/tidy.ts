@@ -278,6 +278,17 @@ const nameRestrictions: readonly NameRestriction[] = [
     doors: [clock, 'agent/ui/page.ts'],
   },
   {
+    // The date can be stepped at any time, so durations use steadyMs or hostTimeMs. These files
+    // compare the date with a date from another source.
+    pattern: /\bclock\.nowMs\(\) [-+<>]|\s[-+<>]=? [\w.#]*\bclock\.nowMs\(\)/,
+    what: 'arithmetic with the date',
+    doors: [
+      ...['agent/base/date-watch.ts', 'agent/api/embedded/', 'agent/hosts/'],
+      ...['agent/keys/key-rotation.ts', 'agent/worker/worker-host.ts'],
+      ...['agent/containers/runtime/containers.ts', 'agent/containers/runtime/health.ts'],
+    ],
+  },
+  {
     pattern: /\bperformance\.(now|timeOrigin)\b|\bprocess\.hrtime\b/,
     what: 'reading the clock',
     doors: [clock, 'net/linux/clock.ts', 'agent/ui/follow.ts'],

@@ -3,9 +3,9 @@
 // leader, and ask the leader for the cluster time.
 
 import { asId, type NodeId } from '../../core/base/id.ts'
+import { plausibleMsMin } from '../../core/base/time.ts'
 import type { NodeDescription } from '../../core/object/node.ts'
 import type { ClockReading } from '../../core/object/node-clock.ts'
-import { plausibleMsMin } from '../../core/object/timeline.ts'
 import { type Manager, SeveralManagers } from '../core/machine/support/several-managers.ts'
 
 /** The true date when the simulated time is 0. */
@@ -42,6 +42,9 @@ export class Boards {
       session: undefined,
     }))
     this.made.isLinked = (from, to) => this.#knows(from, to) || this.#knows(to, from)
+    this.made.onSessionEnded = (id) => {
+      this.#board(id).session = undefined
+    }
     for (const { id } of this.all) this.setDate(id, 0)
     this.advance(5_000)
   }

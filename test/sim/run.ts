@@ -1,13 +1,13 @@
 // Runs the plan of one seed and checks the result.
 
 import { recoverState } from '../../core/raft/bootstrap.ts'
+import { runBoards } from './board-faults.ts'
 import { fail, makeCheckers, Violation } from './checkers.ts'
 import { endClients, timeOut, turn } from './clients.ts'
 import { restore } from './disk.ts'
 import { armFaults, cut, cutPair, freeDisk, leaderNode } from './faults.ts'
 import { findAnomaly } from './history.ts'
 import { doWork, finishSync } from './host.ts'
-import { runBoards } from './board-faults.ts'
 import { runManagers } from './managers.ts'
 import { drawPlan, type Plan } from './plan.ts'
 import {

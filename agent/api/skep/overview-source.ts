@@ -9,9 +9,9 @@ import type { Isolation } from '../../../core/status/condition.ts'
 import type { OverviewInput } from '../../../core/status/overview-tracker.ts'
 import { ownView } from '../../../core/status/own-view.ts'
 import type { View } from '../../../core/store/view.ts'
-import { withOwnClock } from '../../base/date-watch.ts'
 import { localOffsetMs } from '../../base/time-zones.ts'
 import type { ControlApi, OwnNode } from '../backend.ts'
+import { withOwnClock } from './own-clock.ts'
 
 export interface ViewSource {
   /**

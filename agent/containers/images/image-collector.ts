@@ -3,6 +3,7 @@
 
 import { reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
+import { plausibleMsMin } from '../../../core/base/time.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { ImageIndex } from './image-index.ts'
 import { type DiskSpace, imagesToCollect } from './image-removal.ts'
@@ -17,6 +18,12 @@ export interface ImageCollectorOptions {
   readonly space: () => Promise<DiskSpace>
   readonly clock: Clock
   readonly log: Log
+}
+
+/** Reports whether an image was last used while the clock was wrong, so its age is unknown. */
+function isMisdated({ usedAtMs }: { readonly usedAtMs: number }, nowMs: number): boolean {
+  if (nowMs < plausibleMsMin) return false
+  return usedAtMs < plausibleMsMin || usedAtMs > nowMs
 }
 
 export class ImageCollector {
@@ -48,7 +55,7 @@ export class ImageCollector {
   async collect(): Promise<void> {
     const { index, layers, space, clock, log } = this.#options
     const held = [...index.images.values()].filter(
-      (row) => index.holders(row.id).length > 0 || row.isNamed,
+      (row) => index.holders(row.id).length > 0 || row.isNamed || isMisdated(row, clock.nowMs()),
     )
     for (const row of held) row.usedAtMs = clock.nowMs()
     if (held.length > 0) await index.save()

@@ -5,6 +5,8 @@ import { LeaderClient } from '../../../agent/manager/leader-client.ts'
 import type { Leader } from '../../../agent/manager/session-router.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { Command } from '../../../core/command/command.ts'
+import type { ManagerEvent } from '../../../core/machine/manager.ts'
+import { plainTimeline } from '../../../core/object/timeline.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { MemberPeer } from '../../../net/cluster/connection.ts'
 import { nodeIdOf } from '../../support/cluster-keys.ts'
@@ -22,6 +24,8 @@ interface Stage {
   readonly awaited: number[]
   leader: Leader
   /** The leader's response. It is thrown if it is an error. */
+  /** The events that the client has passed to the state machine. */
+  readonly events: ManagerEvent[]
   answer: unknown
   isConnected: boolean
   /**
@@ -36,13 +40,15 @@ interface Stage {
 function openStage(): Stage {
   const clock = manualClock()
   const client = new LeaderClient({
-    clusterMs: (hostMs) => hostMs,
     host: {
       submit: async () => ({ id: 'here', warnings: [] }),
       readIndex: async () => 7,
       applied: async (index) => void stage.awaited.push(index),
       appliedIndex: 7,
       view,
+      time: () => ({ nowMs: 0, wallMs: 0, timeline: plainTimeline }),
+      wrongClocks: () => [],
+      dispatch: (...events) => void stage.events.push(...events),
     },
     peers: {
       peer: () => (stage.isConnected ? ({} as MemberPeer) : undefined),
@@ -66,6 +72,7 @@ function openStage(): Stage {
   const stage: Stage = {
     client,
     requests: [],
+    events: [],
     awaited: [],
     leader: other,
     isConnected: true,
@@ -100,18 +107,29 @@ t.test('a command is sent to the leader and applied locally before it resolves',
 })
 
 t.test(
-  "after a read, leaderTime uses the leader's clock, or the local clock if the leader is older",
+  "a read passes on the leader's clock, unless the leader is too old to tell it",
   async (t) => {
     const stage = openStage()
     stage.answer = { index: 9, reachable: [], nowMs: 5e12, wallMs: 4e12 }
     await stage.client.read()
-    stage.pass(1_000)
-    t.same(stage.client.leaderTime(), { nowMs: 5e12 + 1_000, wallMs: 4e12 + 1_000 })
+    t.match(stage.events, [{ type: 'leaderClockRead', clock: { nowMs: 5e12, wallMs: 4e12 } }])
     stage.answer = { index: 9, reachable: [] }
     await stage.client.read()
-    t.ok(stage.client.leaderTime().nowMs < 4e12)
+    t.equal(stage.events.length, 1)
   },
 )
+
+t.test('a manager asks a new leader for its clock without waiting for a read', async (t) => {
+  const stage = openStage()
+  stage.answer = { index: 9, reachable: [], nowMs: 5e12, wallMs: 4e12 }
+  stage.client.leaderChanged()
+  stage.pass(1)
+  await new Promise(setImmediate)
+  t.match(stage.events, [{ type: 'leaderClockRead', clock: { nowMs: 5e12 } }])
+  stage.client.close()
+  stage.pass(2 * 3_600_000)
+  t.same(stage.requests, ['read-index'])
+})
 
 t.test('a command waits for a leader for a limited time', async (t) => {
   const stage = openStage()

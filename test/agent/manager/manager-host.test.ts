@@ -27,6 +27,8 @@ interface Stage {
   readonly saved: StorageOperation[]
   /** While this is set, storage operations never complete. */
   isStuck: boolean
+  /** How far the date has been stepped. */
+  steppedMs: number
 }
 
 async function openStage(): Promise<Stage> {
@@ -42,7 +44,7 @@ async function openStage(): Promise<Stage> {
   let made = 0
   const timers = new Set<{ readonly atMs: number; readonly call: () => void }>()
   const clock: Clock = {
-    nowMs: () => 1_700_000_000_000 + Math.floor(nowMs),
+    nowMs: () => 1_700_000_000_000 + Math.floor(nowMs) + stage.steppedMs,
     steadyMs: () => nowMs,
     bootMs: () => nowMs,
     sleep: () => Promise.reject(new Error('nobody sleeps here')),
@@ -58,6 +60,7 @@ async function openStage(): Promise<Stage> {
   }
   const stage = {
     isStuck: false,
+    steppedMs: 0,
     saved: [] as StorageOperation[],
     timersMade: () => made,
     wokenAtMs: [] as number[],
@@ -189,3 +192,13 @@ t.test(
     check(5_000)
   },
 )
+
+t.test('a step of the date changes the time of day, but not the cluster time', async (t) => {
+  const stage = await openStage()
+  const before = stage.host.time()
+  for (const steppedMs of [3e11, -3e11, 0]) {
+    stage.steppedMs = steppedMs
+    const { nowMs, wallMs } = stage.host.time()
+    t.same([nowMs - before.nowMs, wallMs - before.wallMs], [0, steppedMs])
+  }
+})

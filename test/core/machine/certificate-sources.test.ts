@@ -7,7 +7,7 @@ import { encodeText } from '../../../core/base/text.ts'
 import { dayMs } from '../../../core/base/time.ts'
 import type { Command } from '../../../core/command/command.ts'
 import { certificateWork } from '../../../core/control/certificate-work.ts'
-import type { SecretFinding } from '../../../core/object/certificate.ts'
+import type { SecretFinding, Validity } from '../../../core/object/certificate.ts'
 import type { AcmeSettings } from '../../../core/object/cluster.ts'
 import { defaultClusterSpec } from '../../../core/object/defaults.ts'
 import { versionLabel } from '../../../core/object/secret.ts'
@@ -94,6 +94,25 @@ t.test(
     t.equal(restart(-beginMs), 'from the internal CA, until 2027-12-20')
   },
 )
+
+for (const aheadDays of [200, 3_650]) {
+  t.test(`a leader that is ${aheadDays} days ahead keeps certificates valid today`, async (t) => {
+    const world = new CertificateWorld()
+    const restart = (aheadMs: number): Validity => {
+      world.kill('n1')
+      world.start('n1', { aheadMs })
+      world.run(3_000)
+      return present(world.view.get('certificate', 'panel.lan')?.signed, 'a certificate')
+    }
+    world.serve('panel.lan')
+    world.run(1_000)
+    const ahead = restart(aheadDays * dayMs)
+    t.ok(ahead.startMs < world.nowMs, 'the certificate is valid on the true date')
+    t.ok(ahead.endMs > world.nowMs + (aheadDays + 300) * dayMs, "and on the leader's date")
+    t.equal(world.timesOf('sign').length, 2, 'it is renewed only once')
+    t.ok(restart(0).endMs < world.nowMs + 366 * dayMs, 'the corrected leader replaces it')
+  })
+}
 
 t.test('a name with https=off has no certificate, even under a wildcard', async (t) => {
   const world = new CertificateWorld()

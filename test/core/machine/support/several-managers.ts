@@ -61,6 +61,8 @@ export class SeveralManagers {
   isLost: (message: Message) => boolean = () => false
   /** Decides whether two managers can reach each other. */
   isLinked: (from: string, to: string) => boolean = () => true
+  /** Called when a leader ends a node's session. */
+  onSessionEnded: (nodeId: NodeId) => void = () => {}
   readonly #earliestMs: number
   readonly #random: Random = numberedRandom(7)
   readonly #managers = new Map<string, Manager>()
@@ -69,7 +71,11 @@ export class SeveralManagers {
   #inbox: Inbox | undefined
 
   /** Starts a cluster of the given managers. `aheadMs` holds optional clock offsets. */
-  constructor(ids: readonly string[], aheadMs: Readonly<Record<string, number>> = {}, earliestMs = -Infinity) {
+  constructor(
+    ids: readonly string[],
+    aheadMs: Readonly<Record<string, number>> = {},
+    earliestMs = -Infinity,
+  ) {
     this.#earliestMs = earliestMs
     const [first = 'n1', ...others] = ids
     const members = [{ id: first, address: addressOf(first), isVoter: true }]
@@ -305,6 +311,9 @@ export class SeveralManagers {
       case 'readReady':
         manager.readers.get(effect.requestId)?.(manager.machine.view)
         manager.readers.delete(effect.requestId)
+        return
+      case 'endSession':
+        this.onSessionEnded(effect.nodeId)
         return
       case 'stop':
         manager.stopReason = effect.reason
