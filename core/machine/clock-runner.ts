@@ -8,7 +8,7 @@ import type { Cluster } from '../object/cluster.ts'
 import { nodeOfMember } from '../object/node.ts'
 import type { ClockReading, WrongClock } from '../object/node-clock.ts'
 import { objectKinds } from '../object/object.ts'
-import { type WallOffset, withOffset, withoutUnusedPeriods } from '../object/timeline.ts'
+import { fittedTo, type WallOffset, withOffset, withStep } from '../object/timeline.ts'
 import type { Applied, Change } from '../store/change.ts'
 import { withTimes } from '../store/dated-view.ts'
 import type { View } from '../store/view.ts'
@@ -75,9 +75,11 @@ export class ClockRunner {
     this.#doubt = this.#isDowntime ? doubt : undefined
     const isWaiting = this.#isDowntime && clock.isSynchronized === false
     this.#syncWait = isWaiting ? { fromMs: clock.nowMs, toMs: clock.nowMs + syncWaitMs } : undefined
-    // A cluster whose clock has always been right stores no timeline, and needs no write here.
-    const isStored = this.#context.store.newest.cluster()?.timeline !== undefined
-    if (this.#isDowntime && isStored) this.#saveAtMs = clock.nowMs
+    // A cluster whose clock has always been right stores no timeline, and needs no write here. An
+    // offset that is not stored yet comes from a leader of an older release.
+    const stored = this.#context.store.newest.cluster()?.timeline
+    const isNewOffset = clock.offsetMs !== (stored?.current.offsetMs ?? 0)
+    if (isNewOffset || (this.#isDowntime && stored !== undefined)) this.#saveAtMs = clock.nowMs
     this.#settleAtMs = clock.nowMs + settleMsMax
     this.#isDirty = true
     this.#choose(clock.nowMs)
@@ -166,7 +168,7 @@ export class ClockRunner {
     const isFirstDate =
       this.#doubt === 'unset' || (this.#doubt === 'unsynchronized' && chosen.isSynchronized)
     this.#isDowntime = isFirstDate || (at.isSettling && this.#isDowntime)
-    clock.setTimeline(withOffset(clock.timeline, chosen.offsetMs))
+    clock.setTimeline((at.isSettling ? withOffset : withStep)(clock.timeline, chosen.offsetMs))
     if (!at.isSettling) this.#syncWait = undefined
     this.#saveAtMs = at.nowMs
   }
@@ -178,7 +180,7 @@ export class ClockRunner {
     const cluster = draft.cluster()
     this.#saveAtMs = nowMs + saveRetryMs
     if (cluster === undefined) return
-    clock.setTimeline(withoutUnusedPeriods(clock.timeline, storedTimes(draft)))
+    clock.setTimeline(fittedTo(clock.timeline, storedTimes(draft)))
     draft.put<Cluster>({ ...cluster, timeline: clock.timeline })
     try {
       propose(draft.changes(), nowMs)
@@ -227,12 +229,12 @@ function storedRange(view: View): Parameters<ClusterClock['lead']>[0] {
   return oldestMs === Infinity ? undefined : { oldestMs, newestMs }
 }
 
-function storedTimes(view: View): ReadonlySet<number> {
+function storedTimes(view: View): readonly number[] {
   const timesMs = new Set<number>()
   const collect = (atMs: number): number => {
     timesMs.add(atMs)
     return atMs
   }
   for (const kind of objectKinds) for (const object of view.all(kind)) withTimes(object, collect)
-  return timesMs
+  return [...timesMs]
 }

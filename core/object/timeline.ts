@@ -114,24 +114,27 @@ export function withNewPeriod(
 /** A step undoes another step if their sum is smaller than this. */
 const undoMsMax = 2_000
 
-/**
- * Changes the offset of the current period. If the step undoes the latest step of the periods just
- * before, the agent was restarted while the clock was wrong, and those periods change as well.
- */
+/** Changes the offset of the current period. */
 export function withOffset({ ended, current }: Timeline, offsetMs: number): Timeline {
+  return { ended, current: { ...current, offsetMs, stepMs: offsetMs - current.offsetMs } }
+}
+
+/**
+ * Follows a step of a running clock. If the step undoes the latest step of the periods just before,
+ * the agent was restarted while the clock was wrong, and those periods change as well.
+ */
+export function withStep(timeline: Timeline, offsetMs: number): Timeline {
+  const { ended, current } = timeline
   const stepMs = offsetMs - current.offsetMs
-  const isUndone = (period: Period): boolean =>
-    Math.abs(period.stepMs) >= clockToleranceMs && Math.abs(period.stepMs + stepMs) < undoMsMax
-  const lastKept = ended.findLastIndex((period) => !isUndone(period))
-  const undo = (period: EndedPeriod): EndedPeriod => ({
-    ...period,
-    offsetMs: period.offsetMs - period.stepMs,
-    stepMs: -period.stepMs,
-  })
-  return {
-    ended: ended.map((period, at) => (at > lastKept ? undo(period) : period)),
-    current: { startMs: current.startMs, offsetMs, stepMs },
+  const isUndone = (period: EndedPeriod, at: number): boolean => {
+    // A gap of about the step's size shows that the clock went wrong during the restart instead.
+    const gapMs = (ended[at + 1] ?? current).startMs - period.endMs
+    if (period.offsetMs !== current.offsetMs || gapMs > Math.abs(stepMs) / 2) return false
+    return Math.abs(stepMs) >= clockToleranceMs && Math.abs(period.stepMs + stepMs) < undoMsMax
   }
+  const lastKept = ended.findLastIndex((period, at) => !isUndone(period, at))
+  const stepped = ended.map((each, at) => (at > lastKept ? { ...each, offsetMs, stepMs } : each))
+  return withOffset({ ended: stepped, current }, offsetMs)
 }
 
 /**
@@ -140,10 +143,29 @@ export function withOffset({ ended, current }: Timeline, offsetMs: number): Time
  */
 const endedMax = 64
 
-/** Drops the ended periods that contain none of the given times. The newest period is kept. */
-export function withoutUnusedPeriods(timeline: Timeline, timesMs: Iterable<number>): Timeline {
-  const { ended, current } = timeline
+/**
+ * Prepares a timeline for storage, given all times in the stored objects. Ended periods that contain
+ * none of these times are dropped, except for the newest one.
+ */
+export function fittedTo(timeline: Timeline, timesMs: readonly number[]): Timeline {
+  const ended = splitAtFuture(timeline, timesMs)
   const used = new Set([ended.length - 1])
   for (const atMs of timesMs) used.add(ended.findIndex(({ endMs }) => atMs <= endMs))
-  return { ended: ended.filter((_, at) => used.has(at)).slice(-endedMax), current }
+  return { ...timeline, ended: ended.filter((_, at) => used.has(at)).slice(-endedMax) }
+}
+
+/**
+ * Splits the newest ended period where its dates jump into the future. The dates before the jump are
+ * then not compressed together with the false ones.
+ */
+function splitAtFuture(timeline: Timeline, timesMs: readonly number[]): readonly EndedPeriod[] {
+  const { ended, current } = timeline
+  const last = ended.at(-1)
+  if (last?.stepMs !== 0) return ended
+  const futureMs = current.startMs + current.offsetMs - last.offsetMs
+  const own = timesMs.filter((atMs) => atMs >= last.startMs && atMs <= last.endMs)
+  const endMs = own.reduce((ms, atMs) => (atMs <= futureMs ? Math.max(ms, atMs) : ms), -Infinity)
+  const startMs = own.reduce((ms, atMs) => (atMs > futureMs ? Math.min(ms, atMs) : ms), Infinity)
+  if (endMs === -Infinity || startMs === Infinity) return ended
+  return ended.toSpliced(-1, 1, { ...last, endMs }, { ...last, startMs })
 }

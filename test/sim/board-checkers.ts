@@ -2,6 +2,7 @@
 // names the broken property.
 
 import { formatTime, minuteMs } from '../../core/base/time.ts'
+import { nextRunDateMs, type Plan } from '../../core/object/schedule.ts'
 import { datedViews } from '../../core/store/dated-view.ts'
 import type { Manager } from '../core/machine/support/several-managers.ts'
 import type { Boards } from './boards.ts'
@@ -18,6 +19,8 @@ export class BoardCheckers {
   /** The minutes of the cluster's time of day in which the job has run. */
   readonly #minutes = new Set<number>()
   #runCount = 0
+  /** The job's plan after the previous step of the simulation. */
+  #planned: Plan = {}
   /** The cluster time minus the true time. Undefined after the whole cluster was down. */
   #lagMs: number | undefined
   #leadership = ''
@@ -62,17 +65,25 @@ export class BoardCheckers {
     const jumpMs = nowMs - trueMs - this.#lagMs
     check(Math.abs(jumpMs) < delayMsMax, `durations: the cluster time jumped by ${jumpMs} ms`)
     const { job } = leader.machine.view.named('service', 'job') ?? {}
+    const planned = this.#planned
+    const { clockOffsetMs: offsetMs = 0 } = planned
+    this.#planned = job ?? {}
     const runCount = job?.lastExecutionMs === undefined ? 0 : job.iteration + 1
     if (job?.lastExecutionMs === undefined || runCount <= this.#runCount) return
-    check(runCount === this.#runCount + 1, 'jobs: several runs began at once')
+    // A run that is due may be followed at once by a run that a step has revealed as missed.
+    const mayCatchUp = trueMs < this.#catchUpUntilMs
+    check(runCount - this.#runCount <= (mayCatchUp ? 2 : 1), 'jobs: several runs began at once')
     this.#runCount = runCount
-    // The run is dated by the offset that was in use when it began.
-    const ranAtMs = job.lastExecutionMs + (job.clockOffsetMs ?? 0)
-    const minute = Math.floor(ranAtMs / minuteMs)
-    check(!this.#minutes.has(minute), `jobs: the job ran twice for ${formatTime(ranAtMs)}`)
-    this.#minutes.add(minute)
-    const isDue = ranAtMs % minuteMs < delayMsMax || trueMs < this.#catchUpUntilMs
-    check(isDue, `jobs: a step to ${formatTime(wallMs)} started the job`)
+    // The run may have begun just before a step, and have been committed after the step.
+    const isBeforeStep = job.lastExecutionMs + offsetMs >= (nextRunDateMs(planned) ?? Infinity)
+    const ranAtMs = job.lastExecutionMs + (isBeforeStep ? offsetMs : (job.clockOffsetMs ?? 0))
+    const isOnTime = ranAtMs % minuteMs < delayMsMax && !mayCatchUp
+    check(isOnTime || mayCatchUp, `jobs: a step to ${formatTime(wallMs)} started the job`)
+    // A late run stands for the scheduled time that was missed.
+    const servedMs = isOnTime ? ranAtMs : (nextRunDateMs(planned) ?? ranAtMs)
+    const isRepeated = this.#minutes.has(Math.floor(servedMs / minuteMs))
+    check(!isRepeated, `jobs: the job ran twice for ${formatTime(servedMs)}`)
+    this.#minutes.add(Math.floor(ranAtMs / minuteMs))
   }
 
   /** Checks that the leader blames exactly these boards, and that it uses the true date. */

@@ -84,10 +84,10 @@ function write(sim: Simulation): string {
   return name
 }
 
-/** Draws the error of a date. It is never a whole number of minutes, so seconds differ as well. */
+/** Draws the error of a date. Some errors repeat exactly, like a hardware clock in local time. */
 function drawErrorMs({ dice, boards }: Simulation): number {
-  const sizeMs = dice.of([minuteMs, 10 * minuteMs, 3 * hourMs, 100 * dayMs, 3_650 * dayMs])
-  const errorMs = dice.of([1, -1]) * (sizeMs + dice.whole(1_000, 59_000))
+  const sizeMs = dice.of([3 * minuteMs, 10 * minuteMs, 3 * hourMs, 100 * dayMs, 3_650 * dayMs])
+  const errorMs = dice.of([1, -1]) * (sizeMs + dice.of([0, dice.whole(1_000, 59_000)]))
   return dice.chance(0.2) ? minuteMs - boards.trueMs : errorMs
 }
 

@@ -161,7 +161,7 @@ function describe(hostname: string): NodeDescription {
   return {
     hostname,
     platform: { architecture: 'x86_64', os: 'linux' },
-    resources: { nanoCpus: 1e9, memoryBytes: 1e9 },
+    resources: { nanoCpus: 1e9, memoryBytes: 1e9, generic: [] },
     engine: { version: '1', labels: {}, plugins: [] },
     runtime: 'embedded',
     agentVersion: '1',

@@ -182,7 +182,7 @@ t.test('a read requests the commit index again if the response is lost', async (
   await new Promise(setImmediate)
   stage.answer = answer
   t.equal((await stage.outcome(reading)).value, view)
-  t.same(stage.requests, ['read-index', 'read-index'])
+  t.same(stage.requests, Array(3).fill('read-index'), "the third asks for the new leader's clock")
   t.same(stage.awaited, [9])
   t.equal(stage.client.isReachable(nodeIdOf(2)), true)
 })

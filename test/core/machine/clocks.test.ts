@@ -157,6 +157,25 @@ t.test(
   },
 )
 
+t.test('a recovery from the future leaves the true dates of older objects unchanged', async (t) => {
+  const board = new Board()
+  const { createdAtMs } = board.job
+  board.boot(noonMs + decadeMs)
+  board.made.submit('n1', { type: 'cluster.backedUp' })
+  board.boot(noonMs + 15_000)
+  t.equal(board.job.createdAtMs, createdAtMs)
+})
+
+t.test('the successor of a released leader stores how far that leader was ahead', async (t) => {
+  const made = new SeveralManagers(['n1', 'n2'], { n1: noonMs + decadeMs, n2: noonMs + decadeMs })
+  const clock = { nowMs: made.nowMs + noonMs + decadeMs, wallMs: made.nowMs + noonMs }
+  made.tell('n2', (nowMs) => ({ type: 'clockRead', nowMs, clock: { wallMs: clock.wallMs } }))
+  made.tell('n2', (nowMs) => ({ type: 'leaderClockRead', nowMs, clock }))
+  made.handOver('n1')
+  made.advance(5_000)
+  t.equal(made.leader().machine.view.cluster()?.timeline?.current.offsetMs, -decadeMs)
+})
+
 function clocksOf(text: string): readonly NodeClock[] {
   return text.split(' ').map((word, at) => ({
     nodeId: asId<NodeId>(`n${at + 1}`),

@@ -49,11 +49,6 @@ async function awaitJson<T>(agent: Agent, path: string, isSo: (json: T) => boole
   })
 }
 
-function awaitDate(agent: Agent, aheadMs: number): Promise<unknown> {
-  const isSet = ({ SystemTime }: { SystemTime: string }) => isNear(SystemTime, aheadMs)
-  return awaitJson(agent, '/info', isSet)
-}
-
 function awaitStatus(agent: Agent, isSo: (text: string) => boolean): Promise<string> {
   let text = ''
   return waitFor({ what: 'the status', timeoutMs, describe: () => text }, async () => {
@@ -62,8 +57,8 @@ function awaitStatus(agent: Agent, isSo: (text: string) => boolean): Promise<str
   })
 }
 
-function isNear(date: string, aheadMs = 0): boolean {
-  return Math.abs(Date.parse(date) - aheadMs - Date.now()) < 10 * minuteMs
+function isNear(date: string): boolean {
+  return Math.abs(Date.parse(date) - Date.now()) < 10 * minuteMs
 }
 
 interface Job {
@@ -98,7 +93,11 @@ t.test(
     agent = await start(3, in1970Ms, released)
     await awaitJson(agent, '/nodes', () => true)
     setDate(3, 0)
-    await awaitDate(agent, 0)
+    await waitFor({ what: 'the step', timeoutMs }, async () => {
+      await agent.mustCli('node', 'update', '--label-add', `at=${Date.now()}`, 'n4')
+      const [node] = await awaitJson<readonly { UpdatedAt: string }[]>(agent, '/nodes', () => true)
+      return Date.parse(node.UpdatedAt) > Date.now() + decadeMs
+    })
     await agent.mustCli(...createJob)
     const broken = await awaitJson<Job>(agent, '/services/job', () => true)
     t.ok(Date.parse(broken.CreatedAt) > Date.now() + 5 * decadeMs, broken.CreatedAt)
@@ -121,7 +120,9 @@ t.test(
     setDate(3, 0)
     await awaitStatus(agent, (text) => text.includes('no problems'))
     const events = ['events', '--since', '5m', '--until', '0s', '--filter', 'type=service']
-    t.match(await agent.mustCli(...events), /service update/)
+    await waitFor({ what: 'the event of the update', timeoutMs }, async () =>
+      (await agent.mustCli(...events)).includes('service update'),
+    )
     const job = await awaitPlan(agent, dueMs)
     t.ok(isNear(job.UpdatedAt), job.UpdatedAt)
     t.equal(job.JobStatus.LastExecution, JobStatus.LastExecution, 'nor after a boot in 1970')
