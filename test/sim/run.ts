@@ -1,6 +1,7 @@
 // Runs the plan of one seed and checks the result.
 
 import { recoverState } from '../../core/raft/bootstrap.ts'
+import { runBoards } from './board-faults.ts'
 import { fail, makeCheckers, Violation } from './checkers.ts'
 import { endClients, timeOut, turn } from './clients.ts'
 import { restore } from './disk.ts'
@@ -37,15 +38,17 @@ export interface Result {
 const runMsMin = 60_000
 const convergeMsMax = 180_000
 
-/** Simulates plain Raft members, and then complete managers. */
+/** Simulates plain Raft members, then complete managers, and then their clocks and addresses. */
 export function runSeed(seed: number, trace?: (line: string) => void): Result {
   const result = runPlan(drawPlan(seed), trace)
   if (result.failure !== undefined) return result
-  const { failure, counts } = runManagers(seed, trace)
+  const managers = runManagers(seed, trace)
+  const boards = runBoards(seed, trace)
+  const failure = managers.failure ?? boards.failure
   return {
     ...result,
     failure: failure === undefined ? undefined : `managers: ${failure}`,
-    counts: new Map([...result.counts, ...counts]),
+    counts: new Map([...result.counts, ...managers.counts, ...boards.counts]),
   }
 }
 
