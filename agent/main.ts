@@ -5,7 +5,9 @@ async function main(args: readonly string[]): Promise<number> {
   const [word, ...rest] = args
   if (word === 'daemon' && !rest.includes('--help') && !rest.includes('-h')) {
     const { runDaemon } = await import('./daemon/run-daemon.ts')
-    return runDaemon(rest)
+    // The daemon does not wait for an empty event loop. The streams of a command that runs in a
+    // container, for example, stay open for as long as that command likes.
+    process.exit(await runDaemon(rest))
   }
   const { runCommand } = await import('./run-command.ts')
   return runCommand(args)

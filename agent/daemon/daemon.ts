@@ -3,8 +3,11 @@
 import { mkdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { defined } from '../../core/base/defined.ts'
+import { equal } from '../../core/base/equal.ts'
 import { CodedError } from '../../core/base/error.ts'
+import { limits } from '../../core/base/limits.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import type { MachineState } from '../../core/object/node.ts'
 import { watchKernelChanges } from '../../net/linux/netlink/kernel-changes.ts'
 import { createApiServer } from '../api/server.ts'
 import { scrapeCluster } from '../api/skep/metrics.ts'
@@ -15,7 +18,7 @@ import type { RecentLog } from '../base/recent-log.ts'
 import { version } from '../base/version.ts'
 import { createDockerExecutor } from '../containers/docker/docker-executor.ts'
 import { dockerImageExchange } from '../containers/docker/lazy-image-exchange.ts'
-import { createMachineWatch } from '../doctor/machine-watch.ts'
+import { createMachineWatch, type MachineWatch } from '../doctor/machine-watch.ts'
 import { Forwarding, forwardingFile } from '../firewall/forwarding.ts'
 import { eraseUnfinished, loadIdentity } from '../keys/identity.ts'
 import type { NodeOptions } from '../node/node-options.ts'
@@ -31,11 +34,13 @@ import { LocalNode } from './local-node.ts'
 import { ownCpuMs, startTrimming } from './memory.ts'
 import { startRepairLoop } from './repair-loop.ts'
 import { chooseRuntime } from './runtime-choice.ts'
+import { createSocketMounts, type SocketMounts } from './socket-mounts.ts'
 
 export interface Daemon {
   /**
-   * Stops the daemon and normally leaves containers running. If the machine is shutting down, it
-   * stops the containers gracefully and notifies the managers.
+   * Stops the daemon. It normally leaves containers running and announces a restart to the
+   * managers. If the machine is shutting down, it stops the containers gracefully, and the managers
+   * replace the tasks immediately.
    */
   readonly close: (why?: { readonly isMachineStopping: boolean }) => Promise<void>
 }
@@ -100,12 +105,14 @@ async function startParts(
     kind === 'embedded'
       ? await (await import('./embedded.ts')).openEmbedded({ config, clock, log, damages })
       : undefined
-  const machine = createMachineWatch({
+  const socketMounts = createSocketMounts({ socketPath: config.socketPath, clock, log })
+  const watch = createMachineWatch({
     stateDirectory: config.stateDirectory,
     init: initKind(),
     clock,
     otherDirectories: kind === 'docker' ? dockerDirectories : [],
   })
+  const machine = withSocketFindings(watch, socketMounts)
   const local = new LocalNode({
     ...nodeOptions(options, { damages, embedded, files }),
     machine: machine.look,
@@ -128,6 +135,7 @@ async function startParts(
     log,
   })
   await server.listen()
+  await socketMounts.repair()
   metrics?.serve(() => scrapeCluster(backend))
   const stopTrimming = startTrimming({ clock })
   const stopRepairLoop = startRepairLoop({
@@ -147,6 +155,9 @@ async function startParts(
     close: async ({ isMachineStopping } = { isMachineStopping: false }) => {
       stopTrimming()
       stopRepairLoop()
+      socketMounts.close()
+      // The announcement comes first, so that nothing that is slow to close can prevent it.
+      if (!isMachineStopping) await local.node?.announceRestart()
       await metrics?.close()
       await server.close()
       if (isMachineStopping) {
@@ -161,6 +172,25 @@ async function startParts(
       directory.close()
       log('info', 'agent.stopped')
     },
+  }
+}
+
+/** Adds the containers that have lost the agent's socket to the machine's problems. */
+function withSocketFindings(watch: MachineWatch, mounts: SocketMounts): MachineWatch {
+  const add = (state: MachineState): MachineState => {
+    const own = mounts.findings()
+    if (own.length === 0) return state
+    return { ...state, findings: [...own, ...(state.findings ?? [])].slice(0, limits.findingsMax) }
+  }
+  let last: MachineState = {}
+  return {
+    // The caller detects changes by the identity of the result.
+    look: () => {
+      const next = add(watch.look())
+      if (!equal(next, last)) last = next
+      return last
+    },
+    examine: (warnings) => add(watch.examine(warnings)),
   }
 }
 

@@ -5,6 +5,7 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { terminateAfter } from '../../net/linux/alarm.ts'
 import { preferThisThread } from '../../net/linux/thread-priority.ts'
 import { systemClock } from '../base/clock.ts'
 import { parseDaemonConfig } from '../base/config.ts'
@@ -13,7 +14,7 @@ import { makeDirectory } from '../base/directories.ts'
 import { createLog } from '../base/log.ts'
 import { createRecentLog } from '../base/recent-log.ts'
 import { writeVolatile } from '../base/volatile-file.ts'
-import { startDaemon } from './daemon.ts'
+import { type Daemon, startDaemon } from './daemon.ts'
 import { boundLogFile, logPathIn } from './log-file.ts'
 import { ownCpuMs } from './memory.ts'
 import { isMachineStopping, renewUnit } from './service-unit.ts'
@@ -27,8 +28,17 @@ import { startWatchdog } from './watchdog.ts'
 const pidFileName = 'agent.pid'
 
 /**
+ * The time limits for an orderly stop, after which the agent exits anyway. That loses no data,
+ * because the state on disk survives a crash at any moment. A machine shutdown also has to stop the
+ * containers, and must end within the 90 s that the systemd unit allows.
+ */
+const closeSecondsMax = { restart: 8, shutdown: 84 } as const
+/** The kernel ends the process if it still has not exited this long after the time limit. */
+const exitSecondsMax = 4
+
+/**
  * Runs the daemon. Returns the exit code: 0 after SIGTERM or SIGINT, 125 for invalid flags, or 1 if
- * startup fails.
+ * startup fails. The caller must then end the process, because handles may still be open.
  */
 export async function runDaemon(args: readonly string[]): Promise<number> {
   const config = readConfig(args)
@@ -61,6 +71,7 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
   const onFatal = (error: unknown): void => {
     log('error', 'agent.fatal', { error: describe(error) })
     // The process state can no longer be trusted, so exit without an orderly shutdown.
+    terminateAfter(exitSecondsMax)
     process.exit(1)
   }
   process.on('uncaughtException', onFatal)
@@ -83,13 +94,27 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
     renew(log)
     const code = await stopped
     const isMachineEnding = hasStopMark(config.socketPath) || isMachineStopping()
-    await daemon.close({ isMachineStopping: isMachineEnding })
+    await closeInTime(daemon, { isMachineStopping: isMachineEnding, log })
     rmSync(pidPath, { force: true })
     return code
   } catch (error) {
     log('error', 'agent.failed', { error: describe(error) })
+    terminateAfter(exitSecondsMax)
     return 1
   }
+}
+
+/** Closes the daemon, but does not wait for it beyond the time limit. */
+async function closeInTime(
+  daemon: Daemon,
+  { isMachineStopping, log }: { readonly isMachineStopping: boolean; readonly log: Log },
+): Promise<void> {
+  const seconds = closeSecondsMax[isMachineStopping ? 'shutdown' : 'restart']
+  terminateAfter(seconds + exitSecondsMax)
+  const late = systemClock.sleep(seconds * 1_000).then(() => {
+    log('warn', 'agent.stop-timed-out', { seconds })
+  })
+  await Promise.race([daemon.close({ isMachineStopping }), late])
 }
 
 /** Updates an outdated systemd unit. A failure is only logged, because the old unit still works. */

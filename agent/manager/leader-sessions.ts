@@ -8,6 +8,8 @@ import type { NodeId } from '../../core/base/id.ts'
 import { sinceSlotMs, slotSessionsMax } from '../../core/dispatch/heartbeat-slot.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import type { ManagerEvent } from '../../core/machine/manager.ts'
+import { isRestarting } from '../../core/object/agent-restart.ts'
+import type { NodeStatus } from '../../core/object/node.ts'
 import type {
   HeartbeatReply,
   RelayedHeartbeatReplies,
@@ -23,6 +25,8 @@ export interface LeaderSessionsOptions {
   readonly ownId: NodeId
   /** Reports whether the node exists in the cluster state. */
   readonly isKnown: (nodeId: NodeId) => boolean
+  /** Returns the node's status in the committed cluster state. */
+  readonly statusOf: (nodeId: NodeId) => NodeStatus | undefined
   /** Passes an event to the manager state machine. */
   readonly dispatch: (event: ManagerEvent) => void
   /**
@@ -37,7 +41,7 @@ export interface LeaderSessionsOptions {
    * Returns undefined if the leader sends no heartbeats.
    */
   readonly slotAtMs: () => number | undefined
-  readonly clock: Pick<Clock, 'nowMs' | 'steadyMs'>
+  readonly clock: Pick<Clock, 'nowMs' | 'steadyMs' | 'sleep'>
 }
 
 /** The leader's response when a session is opened. */
@@ -58,10 +62,15 @@ interface LeaderSession {
 
 /** The maximum number of previous runs of a node's agent that the leader remembers. */
 const earlierMax = 8
+/** How long the leader waits until a node's announcement of a restart is committed. */
+const commitMsMax = 1_000
+const pollMs = 10
 
 export class LeaderSessions {
   readonly #options: LeaderSessionsOptions
   readonly #sessions = new Map<NodeId, LeaderSession>()
+  /** For each restarting node, the run of its agent that announced the restart. */
+  readonly #stopped = new Map<NodeId, string>()
 
   constructor(options: LeaderSessionsOptions) {
     this.#options = options
@@ -82,6 +91,11 @@ export class LeaderSessions {
       throw new CodedError('not-found', text, { detail: { isExpelled: true } })
     }
     const { session: id, incarnation } = open
+    // A request that the announcement has overtaken must not end the restart's grace period.
+    if (this.#stopped.get(nodeId) === incarnation) {
+      throw new CodedError('unavailable', `the agent of node ${nodeId} is stopping`)
+    }
+    this.#stopped.delete(nodeId)
     const earlier = earlierStarts(this.#sessions.get(nodeId), nodeId, incarnation)
     this.#sessions.set(nodeId, { gateway, id, incarnation, earlier, seq: 0 })
     const { description, address, reports, volumes, sentAtMs, fault, manager, trustedKey } = open
@@ -139,6 +153,33 @@ export class LeaderSessions {
   }
 
   /**
+   * Closes the session of a node whose agent is restarting, and resolves when the node's new state
+   * is committed. Throws `unavailable` if that takes too long. Throws `failed-precondition` if the
+   * node is down, or if another run of its agent holds the session.
+   */
+  async restart(nodeId: NodeId, incarnation: string): Promise<void> {
+    const { statusOf, dispatch, clock } = this.#options
+    if ((this.#sessions.get(nodeId)?.incarnation ?? incarnation) !== incarnation) {
+      const text = `another agent holds the session of node ${nodeId}`
+      throw new CodedError('failed-precondition', text)
+    }
+    this.#sessions.delete(nodeId)
+    this.#stopped.set(nodeId, incarnation)
+    const nowMs = clock.nowMs()
+    dispatch({ type: 'sessionClosed', nowMs, nodeId, isLeaving: true, isRestart: true })
+    const deadlineMs = clock.steadyMs() + commitMsMax
+    while (clock.steadyMs() < deadlineMs) {
+      await clock.sleep(pollMs)
+      const status = statusOf(nodeId)
+      if (status === undefined || status.state === 'down') {
+        throw new CodedError('failed-precondition', `node ${nodeId} is down or has been removed`)
+      }
+      if (isRestarting({ status })) return
+    }
+    throw new CodedError('unavailable', 'the managers have not recorded the restart in time')
+  }
+
+  /**
    * Returns the message for these task assignments, and the manager that relays messages to the
    * node. Returns undefined if the node has no session.
    */
@@ -160,6 +201,7 @@ export class LeaderSessions {
 
   clear(): void {
     this.#sessions.clear()
+    this.#stopped.clear()
   }
 
   #lateMs(): number | undefined {

@@ -187,6 +187,7 @@ export class Manager {
       local: options.worker,
       isManager: (id) => trust.member(id)?.keys.manager !== undefined,
       isKnown: (id) => machine.view.get('node', id) !== undefined,
+      statusOf: (id) => machine.view.get('node', id)?.status,
       isQuorate: () => machine.isQuorate,
       slotAtMs: () =>
         machine.raft.membership.members.length > 1 ? this.host.phaseMs(heartbeatTicks) : undefined,

@@ -106,6 +106,7 @@ const managers: readonly PeerRole[] = ['manager']
 const isShutDown = withDefault(flag, false)
 const readIsShutDown = field('leave', 'isShutDown', isShutDown)
 const readBeatSession = field('beat', 'session', text(64))
+const readIncarnation = field('restart', 'incarnation', text(64))
 const readAdmission = struct<Admission>('reply', { heartbeatMs: count(), isQuorate: flag })
 const readRelayedNodeId = field('relay', 'nodeId', id<NodeId>)
 const readRelayedOpen = struct('relay', { nodeId: id<NodeId>, isLocked: withDefault(flag, false) })
@@ -192,6 +193,18 @@ export class SessionRouter {
     return this.#atLeader(
       () => this.#leaderSessions.leave(nodeId, isShutDown),
       async (leaderId) => void (await this.#relay(leaderId, 'relay.leave', body)),
+    )
+  }
+
+  /**
+   * Records that a node's agent is restarting. Throws `no-leader`, `unavailable` or
+   * `failed-precondition`, or `unimplemented` if the leader runs an older version.
+   */
+  async restart(nodeId: NodeId, incarnation: string): Promise<void> {
+    const body = { nodeId, incarnation }
+    return this.#atLeader(
+      () => this.#leaderSessions.restart(nodeId, incarnation),
+      async (leaderId) => void (await this.#relay(leaderId, 'relay.restart', body)),
     )
   }
 
@@ -291,6 +304,10 @@ export class SessionRouter {
         from: members,
         handle: (peer, body) => this.leave(peer.nodeId, readIsShutDown(body)),
       },
+      'session.restart': {
+        from: members,
+        handle: (peer, body) => this.restart(peer.nodeId, readIncarnation(body)),
+      },
     }
   }
 
@@ -320,6 +337,13 @@ export class SessionRouter {
           this.#checkLeads()
           const leave = readRelayedLeave(body)
           this.#leaderSessions.leave(leave.nodeId, leave.isShutDown)
+        },
+      },
+      'relay.restart': {
+        from: managers,
+        handle: async (_peer, body) => {
+          this.#checkLeads()
+          await this.#leaderSessions.restart(readRelayedNodeId(body), readIncarnation(body))
         },
       },
     }

@@ -41,6 +41,7 @@ import type { TaskLog } from '../peers/log-merge.ts'
 import type { LogRequest } from '../peers/node-logs.ts'
 import type { PortReports } from '../peers/port-reports.ts'
 import { LazyUsage } from '../usage/lazy-usage.ts'
+import { announceRestart } from '../worker/restart-announcement.ts'
 import { SessionClient } from '../worker/session-client.ts'
 import type { BackupParts } from './backup.ts'
 import { createLostNodeCaller, type LostNodeCaller } from './lost-nodes.ts'
@@ -392,6 +393,30 @@ export class ClusterNode {
   }
 
   /**
+   * Tells the managers that the agent is restarting, so that they keep this node's tasks for a
+   * while. Returns within a few seconds, even if no manager responds. Call `close` afterwards.
+   */
+  async announceRestart(): Promise<void> {
+    const { clock, log } = this.#options
+    const isAlone = (this.trust.table()?.rows.length ?? 0) < 2
+    if (isAlone || (this.trouble !== undefined && !this.#session.isOpen)) return
+    const { gateway } = this.#session
+    const others = this.trust.managers().flatMap(({ id }) => (id === gateway ? [] : [id]))
+    this.#session.close()
+    const sentAtMs = clock.bootMs()
+    const isRecorded = await announceRestart({
+      ownId: this.identity.nodeId,
+      incarnation: this.#incarnation,
+      managers: gateway === undefined ? others : [gateway, ...others],
+      router: this.#manager?.router,
+      peers: this.#peers,
+      clock,
+      log,
+    })
+    if (isRecorded) await this.#worker.lease.extendForRestart(sentAtMs)
+  }
+
+  /**
    * Stops the node and leaves containers running. A leader first transfers leadership to another
    * manager.
    */
@@ -665,6 +690,7 @@ export class ClusterNode {
   #openRequest(): Omit<SessionOpen, 'session' | 'sentAtMs'> | undefined {
     const described = this.#worker.description.describe()
     if (described === undefined) return undefined
+    this.#worker.lease.endRestart()
     const { description, fault } = described
     const { address, managerAddress } = this.identity
     const keys = this.#managerKeys

@@ -5,9 +5,14 @@
 // containers may keep running. The file is on a tmpfs. It is written at most a few times a second,
 // and only while a task depends on the lease. A file from an earlier boot counts as an expired
 // lease.
+//
+// The longer lease for an announced restart is in a second file, which only the next run of the
+// agent uses.
 
+import { rmSync } from 'node:fs'
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { restartGraceMs } from '../../core/object/agent-restart.ts'
 import { graceHeartbeats } from '../../core/object/lease.ts'
 import { bootId } from '../base/boot-id.ts'
 import type { Clock } from '../base/clock.ts'
@@ -37,6 +42,16 @@ export interface LeaseKeeper {
    * (Clock.bootMs).
    */
   readonly renew: (sentAtMs: number, heartbeatMs: number) => void
+  /**
+   * Saves the lease for the next run of the agent, after the managers have acknowledged an
+   * announcement of a restart that was sent at `sentAtMs` (Clock.bootMs).
+   */
+  readonly extendForRestart: (sentAtMs: number) => Promise<void>
+  /**
+   * Shortens the lease of a restart to the usual grace period. Call this before asking for a
+   * session, because the managers may open the session even if their response is lost.
+   */
+  readonly endRestart: () => void
   /** Returns the milliseconds since the lease expired, or 0 while it is valid. */
   readonly overMs: () => number
   readonly erase: () => void
@@ -54,7 +69,12 @@ export function createLeaseKeeper(options: LeaseKeeperOptions): LeaseKeeper {
   const { path, clock, log, damages } = options
   const files = new DurableFiles({ disk: realDisk, damages, log })
   const boot = bootId()
+  const restartPath = `${path}.restart`
   let endsAtMs = -Infinity
+  let renewedAtMs = -Infinity
+  /** The usual length of the lease, which depends on the cluster's heartbeat period. */
+  let usualMs = 0
+  let isForRestart = false
   let isOver = true
   let isClosed = false
   let cancel: (() => void) | undefined
@@ -79,16 +99,35 @@ export function createLeaseKeeper(options: LeaseKeeperOptions): LeaseKeeper {
     start: () => {
       const remedy =
         'tasks that depend on the lease of this node are stopped until a manager responds; the damaged file can be removed'
-      const found = files.read(path, { parse: (text) => parseEnd(text, boot), remedy })
-      endsAtMs = found.type === 'value' ? found.value : -Infinity
+      const parse = (text: string): SavedLease => parseLease(text, boot)
+      const restart = files.look(restartPath, parse)
+      rmSync(restartPath, { force: true })
+      isForRestart = restart.type === 'value'
+      const found = isForRestart ? restart : files.read(path, { parse, remedy })
+      if (found.type === 'value') ({ endsAtMs, usualMs } = found.value)
       look()
     },
     renew: (sentAtMs, heartbeatMs) => {
-      const nextMs = sentAtMs + graceHeartbeats * heartbeatMs
-      if (nextMs <= endsAtMs) return
-      endsAtMs = nextMs
+      // The latest message decides, because a shorter heartbeat period also shortens the lease.
+      if (sentAtMs < renewedAtMs) return
+      renewedAtMs = sentAtMs
+      usualMs = graceHeartbeats * heartbeatMs
+      endsAtMs = sentAtMs + usualMs
       look()
       if (options.isNeeded()) files.writeSoon(path, `${boot} ${endsAtMs}\n`)
+    },
+    extendForRestart: async (sentAtMs) => {
+      if (isOver || !options.isNeeded()) return
+      endsAtMs = sentAtMs + Math.max(restartGraceMs, usualMs)
+      await files.write(restartPath, `${boot} ${endsAtMs} ${usualMs}\n`).catch((error: unknown) => {
+        log('warn', 'storage.not-written', { path: restartPath, reason: reasonOf(error) })
+      })
+    },
+    endRestart: () => {
+      if (!isForRestart) return
+      isForRestart = false
+      endsAtMs = Math.min(endsAtMs, clock.bootMs() + usualMs)
+      look()
     },
     overMs: () => Math.max(0, clock.bootMs() - endsAtMs),
     erase: () => {
@@ -103,9 +142,16 @@ export function createLeaseKeeper(options: LeaseKeeperOptions): LeaseKeeper {
   }
 }
 
-/** Parses the expiry time from the lease file. A lease from an earlier boot has expired. */
-function parseEnd(text: string, boot: string): number {
-  const [, ofBoot, endsAtMs] = /^(\S*) (\d+(?:\.\d+)?)\n$/.exec(text) ?? []
+interface SavedLease {
+  readonly endsAtMs: number
+  readonly usualMs: number
+}
+
+/** Parses a lease file. A lease from an earlier boot has expired. */
+function parseLease(text: string, boot: string): SavedLease {
+  const [, ofBoot, endsAtMs, usualMs = 0] =
+    /^(\S*) (\d+(?:\.\d+)?)(?: (\d+(?:\.\d+)?))?\n$/.exec(text) ?? []
   if (endsAtMs === undefined) throw new Error(`it contains ${JSON.stringify(text.slice(0, 100))}`)
-  return boot !== '' && ofBoot === boot ? Number(endsAtMs) : -Infinity
+  const isOfThisBoot = boot !== '' && ofBoot === boot
+  return { endsAtMs: isOfThisBoot ? Number(endsAtMs) : -Infinity, usualMs: Number(usualMs) }
 }

@@ -77,6 +77,7 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
   // maintenance.
   managers: undefined,
   machine: undefined,
+  volume: undefined,
   'alert-target': undefined,
   agent: undefined,
 }

@@ -1,22 +1,31 @@
 // Maintains the managers' record of where volumes are stored. Until all managers support this
 // record, the scheduler ignores the volumes of tasks.
 
+import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import type { Node } from '../object/node.ts'
 import { levelOfKind } from '../object/object.ts'
 import type { Service } from '../object/service.ts'
-import { slotKey, type Task } from '../object/task.ts'
+import { isEnded, slotKey, type Task } from '../object/task.ts'
 import { hasVolumes, isSoleWriter, type Volume, type VolumePlace } from '../object/volume.ts'
-import { adoptVolumes, reclaimVolumes, successorOf, volumesOn } from '../schedule/volumes.ts'
+import { reclaimVolumes, successorOf, volumesOn } from '../schedule/volumes.ts'
 import type { Draft } from '../store/draft.ts'
 import { allManagersSupport, levelInUse, requireLevel } from '../store/level.ts'
 import type { View } from '../store/view.ts'
 import type { ControlPass } from './controller.ts'
 import { putShutdown, slotsOf } from './slots.ts'
+import { adoptVolumes } from './volume-adoption.ts'
 
 /** Reports whether all managers support tracking volume locations. */
 export function mayTrackVolumes(view: Pick<View, 'all' | 'cluster'>): boolean {
   return levelInUse(view) >= levelOfKind.volume || allManagersSupport(view, levelOfKind.volume)
+}
+
+/** Reports whether a replacement for one of the node's tasks would lose the task's volumes. */
+export function hasUntrackedVolumes(view: View, nodeId: NodeId): boolean {
+  const isAffected = ({ slot, spec, status }: Task): boolean =>
+    slot !== 0 && hasVolumes(spec) && !isEnded(status.state)
+  return view.tasksOfNode(nodeId).some(isAffected) && !mayTrackVolumes(view)
 }
 
 /**

@@ -16,8 +16,12 @@
 // When many nodes stop responding together, the cause is probably the network or the leader, so the
 // tasks of those nodes are replaced later and in batches. Stalls of the leader itself, and jumps of
 // the leader's clock, do not count against any node.
+//
+// A node whose agent is restarting is expected to be silent. It has its own, longer grace period,
+// and does not count as part of a failure of many nodes.
 
 import type { NodeId } from '../base/id.ts'
+import { restartGraceMs } from '../object/agent-restart.ts'
 import { graceHeartbeats as usualGraceHeartbeats } from '../object/lease.ts'
 
 export interface LivenessOptions {
@@ -95,7 +99,7 @@ interface Watched {
   latenessMs: number
   /** The time that is added to the node's grace period because the node's hardware is slow. */
   slowMs: number
-  state: 'heard' | 'unknown' | 'down'
+  state: 'heard' | 'restarting' | 'unknown' | 'down'
   unknownSinceMs: number
   /** True until this leader first hears from the node. */
   isAwaited: boolean
@@ -122,6 +126,8 @@ export class Liveness {
   #usualMs = 0
   /** The last time at which an awaited node reconnected to this new leader. */
   #cameAtMs = -Infinity
+  /** The minimum time for which this new leader waits for a node to reconnect. */
+  #waitMsMin = 0
   /**
    * Nodes in the state `unknown` are marked down in batches. This is the earliest time for the next
    * batch.
@@ -132,8 +138,12 @@ export class Liveness {
     this.#options = options
   }
 
-  /** Gives each of these nodes a fresh grace period. A new leader calls this first. */
-  begin(nodes: readonly NodeId[], nowMs: number): void {
+  /**
+   * Gives each of these nodes a fresh grace period, which lasts at least `waitMsMin`. A new leader
+   * calls this first.
+   */
+  begin(nodes: readonly NodeId[], nowMs: number, waitMsMin = 0): void {
+    this.#waitMsMin = waitMsMin
     this.#nodes.clear()
     this.#judgedAtMs = nowMs
     this.#dueAtMs = undefined
@@ -154,12 +164,25 @@ export class Liveness {
     watched.incarnation = incarnation
     watched.slowMs = Math.min(slowMsMax, Math.max(0, startCpuMs - usualStartCpuMs))
     this.#nodes.set(id, watched)
-    this.hear(id, nowMs)
+    this.#hear(id, watched, nowMs)
+  }
+
+  /** Starts the grace period for a restart of the node's agent. A second call does not extend it. */
+  awaitRestart(id: NodeId, nowMs: number): void {
+    const watched = this.#nodes.get(id) ?? fresh('', nowMs)
+    if (watched.state === 'restarting') return
+    this.#nodes.set(id, { ...watched, state: 'restarting', heardAtMs: nowMs, isAwaited: false })
+    this.#dueAtMs = undefined
   }
 
   hear(id: NodeId, nowMs: number): void {
     const watched = this.#nodes.get(id)
-    if (watched === undefined) return
+    // Only a new session ends a restart.
+    if (watched === undefined || watched.state === 'restarting') return
+    this.#hear(id, watched, nowMs)
+  }
+
+  #hear(id: NodeId, watched: Watched, nowMs: number): void {
     const silentMs = nowMs - watched.heardAtMs
     const lateMs = Math.max(0, silentMs - this.#options.heartbeatMs())
     const part = lateMs > watched.latenessMs ? latenessRise : latenessFall
@@ -216,6 +239,10 @@ export class Liveness {
       say(id, watched, isMass ? 'unknown' : 'down')
     }
     for (const [id, watched] of this.#batch(nowMs)) say(id, watched, 'down')
+    for (const [id, watched] of this.#nodes) {
+      const isOverdue = watched.state === 'restarting' && nowMs >= this.#endMs(id, watched, nowMs)
+      if (isOverdue) say(id, watched, 'down')
+    }
     return verdicts
   }
 
@@ -226,6 +253,13 @@ export class Liveness {
   wakeAtMs(nowMs: number): number | undefined {
     const usualMs = this.#usualGraceMs()
     if (usualMs !== this.#usualMs) this.#dueAtMs = undefined
+    if (usualMs < this.#usualMs) {
+      // The nodes have been sending heartbeats at the longer interval, so their silence until now
+      // must not be measured against the shorter grace period.
+      for (const watched of this.#nodes.values()) {
+        if (watched.state === 'heard') watched.heardAtMs = nowMs
+      }
+    }
     this.#usualMs = usualMs
     this.#dueAtMs ??= this.#earliest(nowMs)
     return this.#dueAtMs
@@ -244,7 +278,10 @@ export class Liveness {
         watched.state === 'unknown'
           ? Math.max(watched.unknownSinceMs + unknownMs, this.#nextBatchAtMs)
           : this.#endMs(id, watched, nowMs)
-      atMs = Math.min(atMs ?? Infinity, dueMs)
+      // A late check counts all the time since the previous check as a stall. Regular checks keep
+      // one late check from doubling the long grace period of a restart.
+      const checkMs = watched.state === 'restarting' ? nowMs + this.#usualGraceMs() : Infinity
+      atMs = Math.min(atMs ?? Infinity, dueMs, checkMs)
     }
     return atMs
   }
@@ -252,9 +289,11 @@ export class Liveness {
   /** Returns the time at which the node becomes overdue. */
   #endMs(id: NodeId, watched: Watched, nowMs: number): number {
     const endMs = watched.heardAtMs + this.graceMs(id, nowMs)
+    if (watched.state === 'restarting') return Math.max(endMs, watched.heardAtMs + restartGraceMs)
     if (!watched.isAwaited) return endMs
     const lullEndMs = this.#cameAtMs + this.#usualGraceMs() * lullGraces
-    return Math.max(endMs, Math.min(lullEndMs, watched.heardAtMs + graceMsMax))
+    const waitEndMs = watched.heardAtMs + this.#waitMsMin
+    return Math.max(endMs, waitEndMs, Math.min(lullEndMs, watched.heardAtMs + graceMsMax))
   }
 
   /**
@@ -303,6 +342,7 @@ export class Liveness {
     let together = silentCount
     const lateMs = this.#options.heartbeatMs() * lostHeartbeats
     for (const [id, watched] of this.#nodes) {
+      if (watched.state === 'restarting') continue
       const isLost = watched.state !== 'heard' && nowMs - watched.unknownSinceMs < togetherMs
       // Also count nodes that have stopped sending heartbeats but are not overdue yet, for example
       // because they have a longer grace period.

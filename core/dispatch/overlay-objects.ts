@@ -4,6 +4,7 @@
 import { endpointMac } from '../allocate/mac.ts'
 import { formatIp, isRemoteUnicast, parseIp, plainAddress } from '../base/address.ts'
 import type { NetworkId, ServiceId } from '../base/id.ts'
+import { isRestarting } from '../object/agent-restart.ts'
 import type { Attachment } from '../object/attachment.ts'
 import { resolvesToAllTasks } from '../object/name-scope.ts'
 import { mtuOption, type Network } from '../object/network.ts'
@@ -92,8 +93,21 @@ function taskEndpoint(view: View, networkId: NetworkId, task: Task): OverlayEndp
     mac: endpointMac({ addresses, subnets: place.addresses }, reported?.mac),
     serviceId: task.serviceId,
     names: [taskName(task)],
-    isServing: status.state === 'running' && isWanted && node.status.state !== 'down',
+    isServing: status.state === 'running' && isWanted && getsConnections(view, node, task),
   }
+}
+
+/**
+ * Reports whether new connections may go to a task on this node. A restarting agent forwards no
+ * overlay traffic, so other replicas are preferred. If there are none, clients wait for the agent.
+ */
+function getsConnections(view: View, node: Node, { serviceId }: Task): boolean {
+  if (!isRestarting(node)) return node.status.state !== 'down'
+  const isAvailable = ({ nodeId = '', status, desiredState }: Task): boolean =>
+    status.state === 'running' &&
+    desiredState === 'running' &&
+    view.get('node', nodeId)?.status.state === 'ready'
+  return !view.tasksOfService(serviceId).some(isAvailable)
 }
 
 function attachedEndpoint(view: View, attachment: Attachment): OverlayEndpoint | undefined {

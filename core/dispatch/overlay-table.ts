@@ -10,6 +10,7 @@
 
 import { equal } from '../base/equal.ts'
 import type { NetworkId, NodeId, ServiceId } from '../base/id.ts'
+import { isRestarting } from '../object/agent-restart.ts'
 import type { ClusterObject } from '../object/object.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
@@ -51,6 +52,8 @@ export class OverlayTable {
    * about these relays.
    */
   readonly #relays = new Set<NodeId>()
+  /** The nodes whose agents are restarting. */
+  readonly #restarting = new Set<NodeId>()
   readonly #memberships = new Map<NodeId, Set<NetworkId>>()
   /** For each node with a session, the other nodes that it has been told about. */
   readonly #sent = new Map<NodeId, Map<NodeId, OverlayNode>>()
@@ -62,6 +65,7 @@ export class OverlayTable {
   constructor(view: View) {
     this.#view = view
     for (const node of view.all('node')) this.#setNode(node.id, overlayNodeOf(view, node))
+    for (const { id } of view.all('node').filter(isRestarting)) this.#restarting.add(id)
     for (const network of view.all('network'))
       this.#entry(network.id).network = overlayNetworkOf(network)
     const deltas = new Map<NetworkId, Delta>()
@@ -114,6 +118,9 @@ export class OverlayTable {
   ): void {
     const node = this.#view.get('node', id)
     const had = this.#nodes.get(id)
+    const wasRestarting = this.#restarting.delete(id)
+    if (node !== undefined && isRestarting(node)) this.#restarting.add(id)
+    if (wasRestarting !== this.#restarting.has(id)) this.#touchEndpoints(id, changes.deltas)
     if (node === undefined) {
       this.#setNode(id, undefined)
       this.#sent.delete(id)
@@ -123,10 +130,15 @@ export class OverlayTable {
       this.#setNode(id, facts)
     }
     if (!changes.changedNodes.has(id)) changes.changedNodes.set(id, had)
-    // The node's endpoints change only if the node was removed, went down or came back.
+    // The node's endpoints also change if the node was removed, went down or came back.
     if (node !== undefined && had?.isDown === this.#nodes.get(id)?.isDown) return
+    this.#touchEndpoints(id, changes.deltas)
+  }
+
+  /** Marks all endpoints on the node as possibly changed. */
+  #touchEndpoints(id: NodeId, deltas: Map<NetworkId, Delta>): void {
     for (const networkId of this.#memberships.get(id) ?? []) {
-      const delta = deltaOf(changes.deltas, networkId)
+      const delta = deltaOf(deltas, networkId)
       for (const endpoint of this.#entry(networkId).endpoints.values()) {
         if (endpoint.nodeId === id) delta.endpoints.add(endpoint.id)
       }

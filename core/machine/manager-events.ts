@@ -90,6 +90,8 @@ export type ManagerEvent =
       readonly isLeaving: boolean
       /** True if the node is leaving temporarily because its machine is shutting down. */
       readonly isShutDown?: boolean
+      /** True if only the node's agent is stopping, while its containers keep running. */
+      readonly isRestart?: boolean
     }
   | {
       readonly type: 'reported'

@@ -3,11 +3,12 @@
 //
 //   opened --> complete assignments --> incremental assignments after each change
 //   no heartbeats (dispatch/liveness.ts), or node left --> session closed, node marked down
+//   restart announced --> session closed, tasks kept (object/agent-restart.ts)
 
 import { defined } from '../base/defined.ts'
 import type { NodeId, ServiceId } from '../base/id.ts'
 import { nsPerMs } from '../base/time.ts'
-import { mayTrackVolumes } from '../control/volumes.ts'
+import { hasUntrackedVolumes, mayTrackVolumes } from '../control/volumes.ts'
 import { assignmentChanges, completeAssignments } from '../dispatch/assignments.ts'
 import { assignmentsWhenLocked, changesOffline } from '../dispatch/files.ts'
 import { HostFeed } from '../dispatch/hosts.ts'
@@ -17,6 +18,7 @@ import { noOverlayChange } from '../dispatch/overlay.ts'
 import { OverlayTable } from '../dispatch/overlay-table.ts'
 import type { Assignments } from '../dispatch/protocol.ts'
 import { RetiredKeys } from '../dispatch/retired-keys.ts'
+import { isRestarting, notRestartedMessage, restartingMessage } from '../object/agent-restart.ts'
 import { defaultClusterSpec } from '../object/defaults.ts'
 import { isLeased } from '../object/lease.ts'
 import { leftMessage, shutDownMessage, silentMessage } from '../object/node.ts'
@@ -35,6 +37,13 @@ type Reported = Extract<ManagerEvent, { type: 'reported' }>
 
 /** Clock differences below this value are ignored. */
 const skewMsMin = 2_000
+/**
+ * If a manager is restarting when a leader is elected, the cluster may have had no leader for a
+ * while. The nodes then try to reconnect less often, so the leader waits for them this long.
+ */
+const reconnectMs = 15_000
+/** The status message of a silent node that gets the grace period of a restart. */
+const untrackedMessage = `${silentMessage}; its tasks have volumes and are kept for a minute`
 
 export class Sessions {
   readonly #context: ManagerContext
@@ -77,7 +86,8 @@ export class Sessions {
 
   /**
    * Called when this manager becomes the leader. Every node that was ready or unknown gets a fresh
-   * grace period to open a session.
+   * grace period to open a session. A node that is restarting gets a fresh grace period for the
+   * restart, because the previous leader's clock may have been very inaccurate.
    */
   begin(nowMs: number): void {
     const { store, raft } = this.#context
@@ -87,10 +97,13 @@ export class Sessions {
       .all('node')
       .filter((node) => node.status.state === 'ready' || node.status.state === 'unknown')
       .filter((node) => node.memberId !== raft.id)
+    const restarting = store.newest.all('node').filter(isRestarting)
     this.#liveness.begin(
       watched.map((node) => node.id),
       nowMs,
+      restarting.some(({ memberId }) => memberId !== undefined) ? reconnectMs : 0,
     )
+    for (const { id } of restarting) this.#liveness.awaitRestart(id, nowMs)
     this.#restartLeases(nowMs)
   }
 
@@ -185,22 +198,50 @@ export class Sessions {
     this.#overlay?.close(nodeId)
   }
 
-  /** Marks a node down immediately, because it has announced that it is leaving. */
-  leave({ nodeId, isShutDown }: Pick<SessionClosed, 'nodeId' | 'isShutDown'>, nowMs: number): void {
+  /**
+   * Handles a node's announcement that it is going away. The node is marked down immediately,
+   * unless only its agent is restarting.
+   */
+  leave(event: Pick<SessionClosed, 'nodeId' | 'isShutDown' | 'isRestart'>, nowMs: number): void {
+    const { nodeId, isShutDown, isRestart } = event
     this.close(nodeId)
+    if (isRestart === true) return this.#awaitRestart(nodeId, restartingMessage, nowMs)
     this.#liveness.forget(nodeId)
     const message = isShutDown === true ? shutDownMessage : leftMessage
     this.#context.runOwn({ type: 'node.state', id: nodeId, state: 'down', message }, nowMs)
   }
 
+  /** Keeps a node's tasks for the grace period of a restart. A node that is down stays down. */
+  #awaitRestart(id: NodeId, message: string, nowMs: number): void {
+    const { store, isReady, runOwn } = this.#context
+    const node = store.newest.get('node', id)
+    if (!isReady() || node === undefined || node.status.state === 'down') return
+    this.#liveness.awaitRestart(id, nowMs)
+    if (!isRestarting(node)) runOwn({ type: 'node.state', id, state: 'unknown', message }, nowMs)
+  }
+
   /** Marks nodes as down or unknown if their heartbeats are overdue. */
   judge(nowMs: number): void {
-    const { log, emit, runOwn } = this.#context
+    const { store, log, emit, runOwn } = this.#context
     for (const { nodeId, state, silentMs } of this.#liveness.judge(nowMs)) {
       log('warn', 'node.silent', { node: nodeId, state, silentMs })
       this.close(nodeId)
       emit({ type: 'endSession', nodeId })
-      const message = state === 'down' ? silentMessage : `${silentMessage} of many nodes`
+      const node = store.newest.get('node', nodeId)
+      const isAnnounced = node !== undefined && isRestarting(node)
+      // During an upgrade from a release that does not track volumes, a replacement task would
+      // start with an empty volume. Such a release cannot announce the restart of its agent.
+      const hasWaited = isAnnounced || node?.status.message === untrackedMessage
+      if (
+        !hasWaited &&
+        node?.status.state !== 'down' &&
+        hasUntrackedVolumes(store.newest, nodeId)
+      ) {
+        this.#awaitRestart(nodeId, untrackedMessage, nowMs)
+        continue
+      }
+      const reason = isAnnounced ? notRestartedMessage : silentMessage
+      const message = state === 'down' ? reason : `${silentMessage} of many nodes`
       runOwn({ type: 'node.state', id: nodeId, state, message }, nowMs)
     }
     this.#judgeAtMs = this.#liveness.wakeAtMs(nowMs) ?? Infinity

@@ -11,7 +11,11 @@
 // from when the heartbeat arrived, so the worker's period always ends first. A leader renews a
 // lease only if it has just heard from a quorum, so a deposed leader cannot grant leases. The
 // guarantee has one limit: an agent that has crashed, or is frozen for longer than both grace
-// periods, cannot stop its tasks.
+// periods, cannot stop its tasks. The same applies to an agent that was stopped and does not return.
+//
+// When the managers acknowledge an agent's restart, they do not mark the node down during the
+// restart's grace period (agent-restart.ts). The lease therefore lasts until that period ends or
+// the new agent asks for a session, from which point the usual grace period applies again.
 
 import { nsPerMs } from '../base/time.ts'
 import { defaultStopGraceNs } from './defaults.ts'

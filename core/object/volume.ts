@@ -34,6 +34,11 @@ export interface VolumePlace {
    */
   readonly isUnclaimed?: boolean
   /**
+   * True if the managers found a task on this node when they started to track volumes. The task may
+   * have been moved here earlier, away from its data.
+   */
+  readonly isAdopted?: boolean
+  /**
    * The creation time that the node reported. This time identifies the volume if the volume's disk
    * reappears on another node.
    */

@@ -1,6 +1,7 @@
 // Defines the filters that exclude nodes from running a task. Each filter reports the number of
 // excluded nodes in Swarm's wording, and adds a more specific explanation.
 
+import { shownStateOf } from '../object/agent-restart.ts'
 import { nodeName, type Platform } from '../object/node.ts'
 import type { Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
@@ -44,7 +45,7 @@ export const filters: readonly Filter[] = [
         .slice(0, 3)
         .map(
           ({ node }) =>
-            `${nodeName(node)} is ${node.status.state === 'ready' ? availabilityWords[node.spec.availability] : node.status.state}`,
+            `${nodeName(node)} is ${node.status.state === 'ready' ? availabilityWords[node.spec.availability] : shownStateOf(node)}`,
         )
         .join(', '),
   },

@@ -1,6 +1,7 @@
 // Explains why a task cannot be scheduled because of its volumes, and suggests a remedy.
 
 import type { NodeId } from '../base/id.ts'
+import { isRestarting } from '../object/agent-restart.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Task } from '../object/task.ts'
 import type { VolumePlace } from '../object/volume.ts'
@@ -90,6 +91,9 @@ function explainPlace(
     const by = constraints.filter((each) => !matchesNode(parseConstraints([each]), node))
     const allow = `To keep the data, change the constraints to allow ${name}, or first copy the data from ${name} to a backup that you can restore on another node.`
     return `waits for ${name}, ${which} but is excluded by ${by.join(', ')}. ${explain(allow, `If you no longer need the data on ${name}`)}`
+  }
+  if (isRestarting(node)) {
+    return `waits for ${name} (restarting), ${which}. The task starts automatically when the agent of ${name} is running again.`
   }
   const { state } = node.status
   if (state !== 'ready') {

@@ -283,29 +283,3 @@ function makeRoom(draft: Draft, nodeId: NodeId): void {
   if (places.length === 0) draft.remove('volume', oldest.id)
   else draft.put<Volume>({ ...oldest, places })
 }
-
-/**
- * Records where existing volumes are stored. The location is the node of the last task that ran in
- * each slot. No task is restarted.
- */
-export function adoptVolumes(draft: Draft): void {
-  const bySlot = Map.groupBy(
-    draft.all('task').filter((task) => hasVolumes(task.spec) && hasRun(task)),
-    (task) => `${task.serviceId}/${slotKey(task)}`,
-  )
-  for (const tasks of bySlot.values()) {
-    const last = tasks.reduce((one, other) => (one.createdAtMs > other.createdAtMs ? one : other))
-    const node = draft.get('node', last.nodeId ?? '')
-    if (node === undefined) continue
-    const volumes = volumesOn(node, last).map((volume) => ({ ...volume, isNew: false }))
-    for (const { name, isReadOnly } of volumes) {
-      const slot = isReadOnly === true ? undefined : slotOf(last)
-      putPlace(draft, { name, nodeId: node.id, slot, isMade: true })
-    }
-    if (!isEnded(last.status.state)) draft.put<Task>({ ...last, volumes })
-  }
-}
-
-function hasRun({ status }: Task): boolean {
-  return status.runningSinceMs !== undefined || status.container !== undefined
-}

@@ -33,6 +33,8 @@ export type ConditionKind =
   | 'disk'
   /** A node cannot listen on a published port. */
   | 'port'
+  /** A task may have been moved away from its data before the cluster tracked volumes. */
+  | 'volume'
   | 'backup'
   /**
    * A certificate has expired, or a certificate that is not being renewed will expire within ten

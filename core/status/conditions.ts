@@ -22,6 +22,7 @@ import { findMachineConditions } from './machine-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
+import { findVolumeConditions } from './volume-conditions.ts'
 import { asSentence } from './wording.ts'
 
 type Finder = (view: View, circumstances: StatusContext) => readonly FoundCondition[]
@@ -31,6 +32,7 @@ const finders: readonly Finder[] = [
   findNodeConditions,
   findMachineConditions,
   findServiceConditions,
+  findVolumeConditions,
   findHostConditions,
   findOldBackup,
   findTargetConditions,

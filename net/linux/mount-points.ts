@@ -1,18 +1,38 @@
-// Lists the mount points that a process sees, from /proc/PID/mountinfo (proc(5)).
+// Lists the mounts that a process sees, from /proc/PID/mountinfo (proc(5)).
 
 import { readFileSync } from 'node:fs'
 
+export interface MountEntry {
+  /** The device of the file system, as "MAJOR:MINOR". */
+  readonly device: string
+  /** The mounted path within the file system. It ends with "//deleted" if the file was deleted. */
+  readonly root: string
+  readonly point: string
+  readonly isReadOnly: boolean
+}
+
 /**
- * Returns the mount points. It decodes the octal escapes, such as \040, that the kernel uses for
- * white space and backslashes.
+ * Returns the mounts. It decodes the octal escapes, such as \040, that the kernel uses for white
+ * space and backslashes.
  */
+export function mountEntries(
+  pid: number | 'self',
+  encoding: 'utf8' | 'latin1' = 'utf8',
+): readonly MountEntry[] {
+  const decode = (path: string): string =>
+    path.replace(/\\([0-7]{3})/g, (_, digits) => String.fromCharCode(parseInt(digits, 8)))
+  const lines = readFileSync(`/proc/${pid}/mountinfo`, encoding).trim().split('\n')
+  return lines.map((line) => {
+    const [, , device = '', root = '', point = '', options = ''] = line.split(' ')
+    const isReadOnly = options.split(',').includes('ro')
+    return { device, root: decode(root), point: decode(point), isReadOnly }
+  })
+}
+
+/** Returns the paths of the mounts. */
 export function mountPoints(
   pid: number | 'self',
   encoding: 'utf8' | 'latin1' = 'utf8',
 ): readonly string[] {
-  const lines = readFileSync(`/proc/${pid}/mountinfo`, encoding).trim().split('\n')
-  return lines.map((line) => {
-    const [, , , , point = ''] = line.split(' ')
-    return point.replace(/\\([0-7]{3})/g, (_, digits) => String.fromCharCode(parseInt(digits, 8)))
-  })
+  return mountEntries(pid, encoding).map(({ point }) => point)
 }

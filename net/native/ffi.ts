@@ -62,6 +62,7 @@ const signatures = {
   mkfifo: { arguments: ['pointer', 'uint32'], return: 'int32' },
   socketpair: { arguments: ['int32', 'int32', 'int32', 'pointer'], return: 'int32' },
   memfd_create: { arguments: ['pointer', 'uint32'], return: 'int32' },
+  alarm: { arguments: ['uint32'], return: 'uint32' },
   waitpid: { arguments: ['int32', 'pointer', 'int32'], return: 'int32' },
   posix_spawn: {
     arguments: ['pointer', 'pointer', 'pointer', 'pointer', 'pointer', 'pointer'],

@@ -14,6 +14,7 @@
 //     | <- session.table ---------------------- |   message: the member table
 //     | <- session.moved ---------------------- |   message: the leader has changed, open again
 //     | -- session.leave ---------------------> |   request: the node leaves
+//     | -- session.restart -------------------> |   request: the agent stops and will return
 
 import { formatIp, hostMac, parseIp, parseNodeAddress } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'

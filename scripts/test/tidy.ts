@@ -342,12 +342,13 @@ const nameRestrictions: readonly NameRestriction[] = [
   {
     // A launcher resolves paths with the privileges of the host's root user, so only a few files
     // may make it do so. The first file opens container paths, including symbolic links, and the
-    // other files open host paths.
+    // other files open host paths. The last file replaces the mount of the agent's socket.
     pattern: /\.callPath\b/,
     what: 'path resolution in a launcher',
-    doors: ['inside-program', 'own-program', 'host-program', 'launch', 'log-program'].map(
-      (name) => `agent/containers/runtime/launcher/${name}.ts`,
-    ),
+    doors: [
+      ...['inside-program', 'own-program', 'host-program', 'launch', 'log-program'],
+      'remount-program',
+    ].map((name) => `agent/containers/runtime/launcher/${name}.ts`),
   },
 ]
 

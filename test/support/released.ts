@@ -6,19 +6,24 @@ import { join } from 'node:path'
 import { cacheDirectory } from '../../scripts/lab/packages.ts'
 import { run } from '../../scripts/process.ts'
 
-/** The commit that was released. */
-export const releasedCommit = '521d9f5'
+/** The commits that were released, oldest first. */
+export const releasedCommits = ['521d9f5', '5ce05ce3'] as const
+export type ReleasedCommit = (typeof releasedCommits)[number]
+/** The oldest release, which tests use unless they name another one. */
+export const releasedCommit: ReleasedCommit = releasedCommits[0]
 
 const root = join(import.meta.dirname, '../..')
 /** safe.directory lets root read a clone that another user owns. */
 const git = ['-c', `safe.directory=${root}`, '-C', root] as const
 
 /** Returns the reason why the released agent cannot run here, or undefined if it can. */
-export async function releasedSkipReason(): Promise<string | undefined> {
-  const words = [...git, 'cat-file', '-e', `${releasedCommit}^{commit}`]
+export async function releasedSkipReason(
+  commit: ReleasedCommit = releasedCommit,
+): Promise<string | undefined> {
+  const words = [...git, 'cat-file', '-e', `${commit}^{commit}`]
   const asked = await run('git', words, { timeoutMs: 10_000 }).catch(() => undefined)
   if (asked?.code === 0) return undefined
-  const source = `the sources of the released agent come from git (commit ${releasedCommit})`
+  const source = `the sources of the released agent come from git (commit ${commit})`
   if (asked === undefined) return `${source}: install git`
   return existsSync(join(root, '.git'))
     ? `${source}, but this clone lacks that commit: git fetch --unshallow`
@@ -29,8 +34,11 @@ export async function releasedSkipReason(): Promise<string | undefined> {
  * Extracts the released sources into a new directory, and returns the command line that runs that
  * agent.
  */
-export async function releasedCommand(directory: string): Promise<readonly string[]> {
-  await takeReleased(directory, ['agent', 'core', 'net', 'package.json'])
+export async function releasedCommand(
+  directory: string,
+  commit: ReleasedCommit = releasedCommit,
+): Promise<readonly string[]> {
+  await takeReleased(directory, commit, ['agent', 'core', 'net', 'package.json'])
   return [
     // The sources have a different path in every run, so their compile cache is stored and removed
     // with them.
@@ -50,7 +58,7 @@ export async function releasedExecutable(): Promise<string> {
   if (existsSync(path)) return path
   const sources = join(directory, `sources-${process.pid}`)
   try {
-    await takeReleased(sources, ['.'])
+    await takeReleased(sources, releasedCommit, ['.'])
     const build = ['--disable-warning=ExperimentalWarning', 'scripts/build.ts']
     const built = await run(process.execPath, build, { timeoutMs: 10 * 60_000, cwd: sources })
     if (built.code !== 0) throw new Error(`build of the released agent: ${built.stderr.trim()}`)
@@ -61,10 +69,14 @@ export async function releasedExecutable(): Promise<string> {
   return path
 }
 
-async function takeReleased(directory: string, paths: readonly string[]): Promise<void> {
+async function takeReleased(
+  directory: string,
+  commit: ReleasedCommit,
+  paths: readonly string[],
+): Promise<void> {
   mkdirSync(directory, { recursive: true })
   const script = 'folder=$1; shift; git "$@" | tar --extract --directory "$folder"'
-  const archive = [...git, 'archive', releasedCommit, ...paths]
+  const archive = [...git, 'archive', commit, ...paths]
   const words = ['-o', 'pipefail', '-ec', script, 'bash', directory, ...archive]
   const taken = await run('bash', words, { timeoutMs: 60_000 })
   if (taken.code !== 0) throw new Error(`the released agent: ${taken.stderr.trim()}`)

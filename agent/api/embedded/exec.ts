@@ -73,6 +73,8 @@ export async function startExec(call: EngineRequestContext): Promise<void> {
   exec.execution = execution
   const ended = execution.ended.then(({ exitCode, error }) => {
     exec.exitCode = exitCode
+    exec.pid = execution.pid()
+    exec.execution = undefined
     return error
   })
   const [rows = 0, columns = 0] = list(body['ConsoleSize']).map(number)
@@ -141,12 +143,12 @@ async function copyOutput(
 
 /** GET /exec/{id}/json */
 export async function inspectExec(call: EngineRequestContext): Promise<void> {
-  const { id, container, program, execution, exitCode } = call.parts.executions.find(param(call))
-  const isRunning = execution !== undefined && exitCode === undefined
+  const exec = call.parts.executions.find(param(call))
+  const { id, container, program, execution, exitCode, pid = 0 } = exec
   const [entrypoint = '', ...args] = program.args
   sendJson(call, 200, {
     ID: id,
-    Running: isRunning,
+    Running: execution !== undefined,
     ExitCode: exitCode ?? null,
     ProcessConfig: {
       tty: program.isTty === true,
@@ -161,14 +163,15 @@ export async function inspectExec(call: EngineRequestContext): Promise<void> {
     CanRemove: false,
     ContainerID: container.config.id,
     DetachKeys: '',
-    Pid: execution?.pid() ?? 0,
+    Pid: execution?.pid() ?? pid,
   })
 }
 
 /** POST /exec/{id}/resize */
 export async function resizeExec(call: EngineRequestContext): Promise<void> {
   const { execution } = call.parts.executions.find(param(call))
-  execution?.resize(readSize(call))
+  const size = readSize(call)
+  execution?.resize(size)
   sendNothing(call)
 }
 

@@ -12,7 +12,10 @@ export interface Exec {
   readonly program: ExecRequest
   readonly wantsOutput: boolean
   isStarted?: boolean
-  execution?: Execution
+  /** The process and its streams. They are released when the process exits, to free their buffers. */
+  execution?: Execution | undefined
+  /** The ID that the process had, once it has exited. */
+  pid?: number
   exitCode?: number
 }
 

@@ -1,5 +1,6 @@
 // Implements `node ls`.
 
+import { restartingMessage } from '../../../core/object/agent-restart.ts'
 import { compareVersions } from '../../base/api-version.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { InfoJson, NodeJson, SwarmInfoJson, TlsInfoJson } from '../api-json.ts'
@@ -92,11 +93,12 @@ async function ownSwarm(api: ApiClient, format: string): Promise<SwarmInfoJson> 
 
 function nodeFields(node: NodeJson, swarm: SwarmInfoJson): Readonly<Record<string, unknown>> {
   const manager = node.ManagerStatus
+  const isRestarting = node.Status?.State === 'unknown' && node.Status.Message === restartingMessage
   return {
     ID: node.ID,
     Self: node.ID === swarm.NodeID,
     Hostname: node.Description?.Hostname ?? '',
-    Status: capitalize(node.Status?.State ?? ''),
+    Status: isRestarting ? 'Restarting' : capitalize(node.Status?.State ?? ''),
     Availability: capitalize(node.Spec?.Availability ?? ''),
     ManagerStatus: capitalize(manager?.Leader === true ? 'leader' : (manager?.Reachability ?? '')),
     EngineVersion: node.Description?.Engine?.EngineVersion ?? '',

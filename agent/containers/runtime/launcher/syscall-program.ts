@@ -45,6 +45,8 @@ export type PathCall =
   | 'mknodat'
   | 'mount'
   | 'mount_setattr'
+  | 'move_mount'
+  | 'open_tree'
   | 'openat'
   | 'openat2'
   | 'pivot_root'
