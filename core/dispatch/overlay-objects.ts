@@ -103,10 +103,10 @@ function taskEndpoint(view: View, networkId: NetworkId, task: Task): OverlayEndp
  */
 function getsConnections(view: View, node: Node, { serviceId }: Task): boolean {
   if (!isRestarting(node)) return node.status.state !== 'down'
-  const isAvailable = ({ nodeId = '', status, desiredState }: Task): boolean =>
+  const isAvailable = ({ nodeId, status, desiredState }: Task): boolean =>
     status.state === 'running' &&
     desiredState === 'running' &&
-    view.get('node', nodeId)?.status.state === 'ready'
+    view.get('node', nodeId ?? '')?.status.state === 'ready'
   return !view.tasksOfService(serviceId).some(isAvailable)
 }
 

@@ -145,3 +145,13 @@ t.test('a slow machine gets a longer grace period, and a fast server does not', 
   liveness.open(a, { incarnation: 'liar', startCpuMs: 1e9 }, 0)
   t.equal(liveness.graceMs(a, 0), 6_000, 'a node cannot claim more than twice the grace period')
 })
+
+t.test('a shorter heartbeat period does not make the nodes overdue at once', async (t) => {
+  let heartbeatMs = 60_000
+  const liveness = new Liveness({ heartbeatMs: () => heartbeatMs })
+  liveness.begin([a], 0)
+  t.same(beat(liveness, [], [1_000, 40_000]), [])
+  heartbeatMs = 1_000
+  t.same(beat(liveness, [], [41_000, 43_000]), [])
+  t.same(beat(liveness, [], [44_000, 45_000]), ['na down'])
+})

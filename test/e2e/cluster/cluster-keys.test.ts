@@ -381,7 +381,7 @@ t.test('a compromised cluster key is not used to announce its replacement', asyn
   t.same(listed.toSorted(), ['n4', 'n5', 'n6'])
   const token = await cluster.must(2, 'token', 'worker', '-q')
   t.not(token.split('-')[3], oldToken.split('-')[3], 'the secret part of the token has changed too')
-  await cluster.agent(4).restart()
+  await cluster.agent(4).restart('kill')
   await cluster.awaitNodes((lines) =>
     lines.some(({ hostname, status }) => hostname === 'n5' && status === 'Down'),
   )

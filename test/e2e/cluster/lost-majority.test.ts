@@ -45,7 +45,7 @@ function awaitIdle(index: number): Promise<unknown> {
 t.test(
   'a removed node that returns reports its removal, stops its tasks and can join again',
   async (t) => {
-    await cluster.agent(4).stop()
+    await cluster.agent(4).kill()
     await cluster.awaitNodes((lines) =>
       lines.some(({ hostname, status }) => hostname === 'n5' && status === 'Down'),
     )

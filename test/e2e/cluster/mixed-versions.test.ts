@@ -363,7 +363,7 @@ await t.test(
   'a cluster with newer data rejects managers of the released version and explains why',
   { skip },
   async (t) => {
-    await cluster.agent(0).stop()
+    await cluster.agent(0).kill()
     const { stateDirectory, socket } = cluster.agent(0)
     const flags = ['--state-dir', stateDirectory, '--socket', socket]
     t.match(await cluster.lab.host(0).run([...cluster.commands.released, 'daemon', ...flags]), {

@@ -356,6 +356,14 @@ export class SmallCluster {
     this.#step({ ...event, nowMs: this.nowMs })
   }
 
+  /** Stops an agent, which announces a restart. Its containers keep running. */
+  stopAgent(hostname: string): void {
+    const worker = Object.assign(this.worker(hostname), { isCut: true, isOver: true })
+    const event = { type: 'sessionClosed', isLeaving: true, isRestart: true } as const
+    this.#step({ ...event, nodeId: worker.id, nowMs: this.nowMs })
+    this.#runUntil(this.nowMs)
+  }
+
   /**
    * Makes a machine leave and join again under a new ID, and returns the old ID. A disconnected
    * machine leaves without notifying the manager.
