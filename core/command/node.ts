@@ -8,6 +8,7 @@ import { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { releaseNodeVolumes } from '../control/volumes.ts'
+import { isRestarting } from '../object/agent-restart.ts'
 import {
   memberIdOf,
   type Node,
@@ -173,7 +174,7 @@ export function removeNode(
       `node ${node.id} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal`,
     )
   }
-  if (!command.force && node.status.state === 'ready') {
+  if (!command.force && (node.status.state === 'ready' || isRestarting(node))) {
     throw new CodedError('failed-precondition', `node ${node.id} is not down and can't be removed`)
   }
   releaseNodeVolumes(draft, node)

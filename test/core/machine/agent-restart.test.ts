@@ -68,6 +68,8 @@ t.test('a restarting node keeps its tasks and gets no new ones', async (t) => {
   cluster.advance(55_000)
   t.equal(stateOf(cluster, 'n2'), 'restarting')
   t.same(tasksOf(cluster, other), ['undefined pending'])
+  const remove = { type: 'node.remove', id: cluster.worker('n2').id, force: false } as const
+  t.throws(() => cluster.submit(remove), { code: 'failed-precondition' })
   comeBack(cluster, 'n2')
   t.equal(stateOf(cluster, 'n2'), 'ready')
   t.same([tasksOf(cluster, id), tasksOf(cluster, other)], [['n2 running'], ['n2 running']])
@@ -145,7 +147,7 @@ t.test('a virtual IP avoids a restarting node only if another replica can serve'
   ] as const) {
     const { task, ...rest } = spec(name, { constraints: [on] })
     const mode = { type: 'replicated', replicas } as const
-    create(cluster, { ...rest, mode, task: { ...task, networks: [{ networkId, aliases: [] }] } })
+    create(cluster, { ...rest, mode, task: { ...task, networks: [{ target: networkId }] } })
   }
   const serving = (): readonly string[] =>
     [...(cluster.worker('n3').overlay.networks.get(networkId)?.endpoints.values() ?? [])]

@@ -74,6 +74,22 @@ t.test('a container keeps a working socket after a restart and after a crash', a
   await cluster.awaitAllReady()
 })
 
+t.test('status reports a mount of the socket that cannot be replaced', async (t) => {
+  const agent = cluster.agent(witness)
+  // The tmpfs hides the mount, so that its path no longer leads to it.
+  const script = `mkdir "$1"; touch "$1/s"; mount --bind "$2" "$1/s"; mount -t tmpfs none "$1"; echo mounted; exec sleep 1000`
+  const words = ['sh', '-ec', script, 'sh', `${agent.host.directory}/hidden`, agent.socket]
+  const holder = agent.host.start('holder', ['unshare', '--mount', ...words])
+  t.teardown(() => holder.kill())
+  await waitFor({ what: 'mount', timeoutMs: 30_000 }, () => holder.log().includes('mounted'))
+  await agent.restart()
+  const status = await waitFor({ what: 'report of the mount', timeoutMs: 60_000 }, async () => {
+    const ended = await agent.cli('status')
+    return ended.stdout.includes("containers have lost the agent's socket") && ended
+  })
+  t.match(status, { code: 1, stdout: 'agent service update --force' })
+})
+
 t.test('a task that needs a lease keeps its container during a restart', async (t) => {
   await create('single', ...onWorker, '--label', 'skep.on-disconnect=stop')
   const [before] = await cluster.awaitRunning('single', 1)
