@@ -35,10 +35,12 @@ const pidFileName = 'agent.pid'
 const closeSecondsMax = { restart: 8, shutdown: 84 } as const
 /** The kernel ends the process if it still has not exited this long after the time limit. */
 const exitSecondsMax = 4
+/** How long the process may keep running after the daemon has stopped. */
+const lingerMs = 1_000
 
 /**
  * Runs the daemon. Returns the exit code: 0 after SIGTERM or SIGINT, 125 for invalid flags, or 1 if
- * startup fails. The caller must then end the process, because handles may still be open.
+ * startup fails.
  */
 export async function runDaemon(args: readonly string[]): Promise<number> {
   const config = readConfig(args)
@@ -96,12 +98,21 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
     const isMachineEnding = hasStopMark(config.socketPath) || isMachineStopping()
     await closeInTime(daemon, { isMachineStopping: isMachineEnding, log })
     rmSync(pidPath, { force: true })
-    return code
+    return exitSoon(code)
   } catch (error) {
     log('error', 'agent.failed', { error: describe(error) })
     terminateAfter(exitSecondsMax)
-    return 1
+    return exitSoon(1)
   }
+}
+
+/**
+ * Lets work that is under way finish, such as writing a file, and then ends the process. The event
+ * loop might never become empty, for example while a command in a container has open streams.
+ */
+function exitSoon(code: number): number {
+  systemClock.after(lingerMs, () => process.exit(code))
+  return code
 }
 
 /** Closes the daemon, but does not wait for it beyond the time limit. */
@@ -111,10 +122,12 @@ async function closeInTime(
 ): Promise<void> {
   const seconds = closeSecondsMax[isMachineStopping ? 'shutdown' : 'restart']
   terminateAfter(seconds + exitSecondsMax)
-  const late = systemClock.sleep(seconds * 1_000).then(() => {
+  const late = Promise.withResolvers<void>()
+  const cancel = systemClock.after(seconds * 1_000, () => {
     log('warn', 'agent.stop-timed-out', { seconds })
+    late.resolve()
   })
-  await Promise.race([daemon.close({ isMachineStopping }), late])
+  await Promise.race([daemon.close({ isMachineStopping }), late.promise]).finally(cancel)
 }
 
 /** Updates an outdated systemd unit. A failure is only logged, because the old unit still works. */
