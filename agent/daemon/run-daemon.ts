@@ -5,6 +5,7 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { terminateAfter } from '../../net/linux/alarm.ts'
 import { preferThisThread } from '../../net/linux/thread-priority.ts'
 import { systemClock } from '../base/clock.ts'
 import { parseDaemonConfig } from '../base/config.ts'
@@ -14,7 +15,7 @@ import { createLog } from '../base/log.ts'
 import { createRecentLog } from '../base/recent-log.ts'
 import { writeVolatile } from '../base/volatile-file.ts'
 import { recordCrash } from '../storage/crash-record.ts'
-import { startDaemon } from './daemon.ts'
+import { type Daemon, startDaemon } from './daemon.ts'
 import { boundLogFile, logPathIn } from './log-file.ts'
 import { ownCpuMs } from './memory.ts'
 import { isMachineStopping, renewUnit } from './service-unit.ts'
@@ -26,6 +27,17 @@ import { startWatchdog } from './watchdog.ts'
  * the daemon through the daemon's file lock instead.
  */
 const pidFileName = 'agent.pid'
+
+/**
+ * The time limits for an orderly stop, after which the agent exits anyway. That loses no data,
+ * because the state on disk survives a crash at any moment. A machine shutdown also has to stop the
+ * containers, and must end within the 90 s that the systemd unit allows.
+ */
+const closeSecondsMax = { restart: 8, shutdown: 84 } as const
+/** The kernel ends the process if it still has not exited this long after the time limit. */
+const exitSecondsMax = 4
+/** How long the process may keep running after the daemon has stopped. */
+const lingerMs = 1_000
 
 /**
  * Runs the daemon. Returns the exit code: 0 after SIGTERM or SIGINT, 125 for invalid flags, or 1 if
@@ -63,6 +75,7 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
     log('error', 'agent.fatal', { error: describe(error) })
     recordCrash(config.stateDirectory, error)
     // The process state can no longer be trusted, so exit without an orderly shutdown.
+    terminateAfter(exitSecondsMax)
     process.exit(1)
   }
   process.on('uncaughtException', onFatal)
@@ -85,13 +98,38 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
     renew(log)
     const code = await stopped
     const isMachineEnding = hasStopMark(config.socketPath) || isMachineStopping()
-    await daemon.close({ isMachineStopping: isMachineEnding })
+    await closeInTime(daemon, { isMachineStopping: isMachineEnding, log })
     rmSync(pidPath, { force: true })
-    return code
+    return exitSoon(code)
   } catch (error) {
     log('error', 'agent.failed', { error: describe(error) })
-    return 1
+    terminateAfter(exitSecondsMax)
+    return exitSoon(1)
   }
+}
+
+/**
+ * Lets work that is under way finish, such as writing a file, and then ends the process. The event
+ * loop might never become empty, for example while a command in a container has open streams.
+ */
+function exitSoon(code: number): number {
+  systemClock.after(lingerMs, () => process.exit(code))
+  return code
+}
+
+/** Closes the daemon, but does not wait for it beyond the time limit. */
+async function closeInTime(
+  daemon: Daemon,
+  { isMachineStopping, log }: { readonly isMachineStopping: boolean; readonly log: Log },
+): Promise<void> {
+  const seconds = closeSecondsMax[isMachineStopping ? 'shutdown' : 'restart']
+  terminateAfter(seconds + exitSecondsMax)
+  const late = Promise.withResolvers<void>()
+  const cancel = systemClock.after(seconds * 1_000, () => {
+    log('warn', 'agent.stop-timed-out', { seconds })
+    late.resolve()
+  })
+  await Promise.race([daemon.close({ isMachineStopping }), late.promise]).finally(cancel)
 }
 
 /** Updates an outdated systemd unit. A failure is only logged, because the old unit still works. */

@@ -86,6 +86,7 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
   machine: undefined,
   // A board without a clock battery has a wrong clock after every boot, until NTP responds.
   clock: undefined,
+  volume: undefined,
   'alert-target': undefined,
   agent: undefined,
 }

@@ -20,6 +20,7 @@ import { findNodeConditions } from './node-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
 import { findVerdictConditions } from './verdict.ts'
+import { findVolumeConditions } from './volume-conditions.ts'
 import { asSentence } from './wording.ts'
 
 type Finder = (view: View, circumstances: StatusContext) => readonly FoundCondition[]
@@ -32,6 +33,7 @@ const finders: readonly Finder[] = [
   findMachineConditions,
   findClockConditions,
   findServiceConditions,
+  findVolumeConditions,
   findHostConditions,
   findOldBackup,
   findTargetConditions,

@@ -1,6 +1,7 @@
 // Finds the nodes that are neither down nor known to be in order: nodes whose state is unknown, nodes
 // that have left, and nodes whose promotion or demotion has not finished.
 
+import { isRestarting } from '../object/agent-restart.ts'
 import { hasLeft, type Node, nodeName } from '../object/node.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
@@ -51,6 +52,15 @@ function nodeUnknown(node: Node): FoundCondition {
       title: `${name} is joining`,
       message: `${name} is joining the cluster and has not connected yet.`,
       expectedUntilMs: node.createdAtMs + patienceMs,
+    }
+  }
+  if (isRestarting(node)) {
+    return {
+      ...common(node, 'node-unknown'),
+      title: `${name} is restarting its agent`,
+      message: `${name} is restarting its agent. Its containers keep running, and its tasks are replaced if the agent is not back within a minute.`,
+      // The leader marks the node as down if the agent does not return.
+      expectedUntilMs: Infinity,
     }
   }
   return {
