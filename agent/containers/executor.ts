@@ -10,7 +10,7 @@ import type { NetworkId, TaskId } from '../../core/base/id.ts'
 import type { OverlayNetwork } from '../../core/dispatch/overlay.ts'
 import type { NodeDescription } from '../../core/object/node.ts'
 import type { PortConfig } from '../../core/object/service.ts'
-import type { ContainerStatus, Task, TaskEndpoint } from '../../core/object/task.ts'
+import type { ContainerStatus, FailureCause, Task, TaskEndpoint } from '../../core/object/task.ts'
 import type { NodeVolumes } from '../../core/object/volume.ts'
 
 export interface Executor {
@@ -29,7 +29,7 @@ export interface Executor {
    *
    * Throws `not-found` ("No such image: X"), `invalid-argument` or `engine` if the task must be
    * rejected. No container remains in that case. Throws `unavailable` if the engine is unreachable
-   * or a volume is missing.
+   * or a volume is missing. Throws `disk-full` if freeing space has not helped.
    */
   readonly prepare: (task: Task, signal: AbortSignal) => Promise<{ readonly containerId: string }>
   /**
@@ -106,6 +106,13 @@ export interface Executor {
    * repair.
    */
   readonly repair?: () => readonly string[]
+  /**
+   * Starts to remove the containers of the given tasks whenever the disk runs low. The embedded
+   * executor lacks this method, because its runtime frees space without removing containers.
+   */
+  readonly reclaimFrom?: (finished: () => readonly Task[]) => void
+  /** Removes the executor's own files after the node has left its cluster. */
+  readonly erase?: () => void
   readonly close: () => Promise<void>
 }
 
@@ -228,6 +235,8 @@ export interface Exit {
   readonly isOomKilled: boolean
   /** The error that the engine reported, if any. */
   readonly error?: string
+  /** Set if the container's program is not to blame for the exit. */
+  readonly cause?: FailureCause
 }
 
 export type ContainerHealth = 'none' | 'starting' | 'healthy' | 'unhealthy'

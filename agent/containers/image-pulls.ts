@@ -6,7 +6,7 @@
 // the service was created identifies the right version (see withoutRegistry). A service's pull
 // policy can skip the registry entirely (see core/object/pull-policy.ts).
 
-import { CodedError } from '../../core/base/error.ts'
+import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { pullPolicyOf } from '../../core/object/pull-policy.ts'
 import type { Task } from '../../core/object/task.ts'
@@ -22,8 +22,8 @@ import { imageOf } from './task-container.ts'
 
 export interface ImagePulls {
   /**
-   * Tries to make the task's image available on this node. Throws the signal's abort reason, or
-   * `unavailable` if the engine is unreachable.
+   * Tries to make the task's image available on this node. Throws the signal's abort reason,
+   * `disk-full`, or `unavailable` if the engine is unreachable.
    */
   readonly ensure: (task: Task, signal: AbortSignal) => Promise<Ensured>
 }
@@ -46,33 +46,42 @@ export function createImagePulls(options: {
   const { source, neighbors } = options
   const registries = new RegistryPulls(options)
   /** The searches in progress for images on other nodes, keyed by image. */
-  const searches = new Map<string, Promise<boolean>>()
+  const searches = new Map<string, Promise<boolean | CodedError>>()
 
   /**
    * Finds the image locally or fetches it from another node. Concurrent callers share one search.
+   * If a problem of a node prevents the transfer, the error is added to `obstacles`.
    */
   const findOrFetch = async (
     image: ImageReference,
-    signal: AbortSignal,
+    { signal, obstacles }: { readonly signal: AbortSignal; readonly obstacles: CodedError[] },
   ): Promise<FoundImage | undefined> => {
     const key = JSON.stringify(image)
     for (let other = searches.get(key); other !== undefined; other = searches.get(key)) {
       // If this caller was waiting for another caller's image search and that search was aborted,
       // this caller must search again.
-      const isOver = await untilAborted(
-        other.then(() => true).catch(() => false),
+      const outcome = await untilAborted(
+        other.catch(() => undefined),
         signal,
       )
-      if (isOver) return await source.find(image, signal)
+      if (outcome instanceof CodedError) obstacles.push(outcome)
+      if (outcome !== undefined) return await source.find(image, signal)
     }
     // The search is registered before any await, so that concurrent callers find it.
-    const search = (async (): Promise<boolean> => {
-      const isHere = (await source.find(image, signal)) !== undefined
-      return isHere || (await neighbors?.bring(image, signal)) === true
+    const search = (async (): Promise<boolean | CodedError> => {
+      if ((await source.find(image, signal)) !== undefined) return true
+      try {
+        return (await neighbors?.bring(image, signal)) === true
+      } catch (error) {
+        if (signal.aborted || !hasCode(error, 'disk-full', 'unavailable')) throw error
+        return error
+      }
     })()
     searches.set(key, search)
     try {
-      return (await search) ? await source.find(image, signal) : undefined
+      const outcome = await search
+      if (outcome instanceof CodedError) obstacles.push(outcome)
+      return outcome === true ? await source.find(image, signal) : undefined
     } finally {
       searches.delete(key)
     }
@@ -82,9 +91,11 @@ export function createImagePulls(options: {
     ensure: async (task, signal) => {
       const image = parseImage(task.spec.container.image)
       if (image === undefined) return {}
+      const obstacles: CodedError[] = []
+      const fetch = (other: ImageReference) => findOrFetch(other, { signal, obstacles })
       const found = await source.find(image, signal)
       if (image.digest !== undefined) {
-        const present = found ?? (await findOrFetch(image, signal))
+        const present = found ?? (await fetch(image))
         if (present !== undefined) return { name: present.name }
       }
       const policy = pullPolicyOf(task.serviceLabels)
@@ -93,12 +104,30 @@ export function createImagePulls(options: {
       const result = isAsking
         ? await registries.pull(wanted, { isHere: found !== undefined, signal })
         : resultWithoutPull(task, found)
-      if (image.digest !== undefined || (isAsking && result.failure === undefined)) return result
-      const fetch = (other: ImageReference) => findOrFetch(other, signal)
-      const meant = await withoutRegistry(image, { id: task.imageId, found, fetch })
-      return meant === undefined ? result : { name: meant.name }
+      if (isAsking && result.failure === undefined) return result
+      const meant =
+        image.digest === undefined
+          ? await withoutRegistry(image, { id: task.imageId, found, fetch })
+          : undefined
+      if (meant !== undefined) return { name: meant.name }
+      const obstacle = result.obstacle ?? findObstacle(task, obstacles)
+      if (obstacle === undefined) return result
+      // The local image with this name is not the version that the service was created with.
+      const isOther = found !== undefined && (task.imageId ?? found.id) !== found.id
+      if (isOther && obstacle.code === 'disk-full') throw obstacle
+      return { ...result, obstacle }
     },
   }
+}
+
+/**
+ * Returns the problem that kept the task's image from this node. An unreachable manager counts only
+ * if a manager is known to have had the image, so that a misspelled name is still reported.
+ */
+function findObstacle({ imageId }: Task, all: readonly CodedError[]): CodedError | undefined {
+  return (
+    all.find(({ code }) => code === 'disk-full') ?? (imageId === undefined ? undefined : all[0])
+  )
 }
 
 /**
@@ -116,8 +145,13 @@ function resultWithoutPull({ spec }: Task, found: FoundImage | undefined): PullR
  * task lists truncate the message. The original pull error, `failure`, is kept in the error's
  * detail.
  */
-export function missingImage(task: Task, failure: string | undefined): CodedError {
+export function missingImage(task: Task, { failure, obstacle }: PullResult): CodedError {
   const image = imageOf(task.spec.container)
+  if (obstacle?.code === 'disk-full') return obstacle
+  if (obstacle !== undefined) {
+    const text = `${obstacle.message}, and no other node has sent ${image}`
+    return new CodedError('not-found', text, { detail: { image, isManagerAway: true } })
+  }
   if (failure === undefined) {
     return new CodedError('not-found', `No such image: ${image}`, { detail: { image } })
   }

@@ -9,5 +9,7 @@ export const nodeLabel = 'skep.node'
  * Contains the ID of the container's task. Swarm uses the same label, so Swarm tools can read it.
  */
 export const taskLabel = 'com.docker.swarm.task.id'
+/** Contains the ID of the service of the container's task. */
+export const serviceLabel = 'com.docker.swarm.service.id'
 /** The label that holds the ID of the overlay network that a helper network represents. */
 export const networkLabel = 'skep.network'

@@ -7,8 +7,9 @@ import { formatImage, type ImageReference } from '../../core/spec/image.ts'
 /** The other nodes of the cluster, as a source of images. */
 export interface Neighbors {
   /**
-   * Fetches an image from another node and reports whether it succeeded. Throws only the signal's
-   * abort reason.
+   * Fetches an image from another node and reports whether it succeeded. Throws `disk-full` if
+   * the image does not fit, `unavailable` if no node sent the image and a manager was unreachable,
+   * or the signal's abort reason.
    */
   readonly bring: (image: ImageReference, signal: AbortSignal) => Promise<boolean>
 }
@@ -18,6 +19,11 @@ export interface LocalImages {
   readonly has: (image: ImageReference, signal: AbortSignal) => Promise<boolean>
   /** Protects the given images from automatic removal until the next call, even across restarts. */
   readonly keep: (ids: ReadonlySet<string>) => Promise<void>
+  /**
+   * Sets the function that returns the current argument for `keep`, or undefined if that is unknown.
+   * Only a store that removes images automatically has this method.
+   */
+  readonly follow?: (needed: () => ReadonlySet<string> | undefined) => void
   /**
    * Returns the digests of the layers that this node already has. A sender can omit these layers.
    */

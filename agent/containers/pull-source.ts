@@ -1,11 +1,17 @@
 // Defines the interface through which image-pulls.ts finds and pulls images, in Docker or in the
 // agent's own store.
 
+import type { CodedError } from '../../core/base/error.ts'
 import type { ImageReference } from '../../core/spec/image.ts'
 
 /** The result of a pull. `failure` is the reason for a failed pull, and is absent on success. */
 export interface PullResult {
   readonly failure?: string
+  /**
+   * Set if the image may well exist, but a problem of a node prevented its transfer. The code is
+   * `disk-full`, or `unavailable` if a manager could not be reached.
+   */
+  readonly obstacle?: CodedError
 }
 
 export interface WantedImage {

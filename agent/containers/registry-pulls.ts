@@ -3,6 +3,7 @@
 // without querying that registry. Otherwise each task on an offline node would wait several seconds
 // for a lookup that fails.
 
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { untilAborted } from '../../net/base/abort.ts'
@@ -126,7 +127,7 @@ export class RegistryPulls {
     const { source, clock, log } = this.#options
     const { domain } = wanted.image
     const startMs = clock.steadyMs()
-    const { failure, isUnreachable } = await source.pull(wanted, {
+    const { failure, isUnreachable, obstacle } = await source.pull(wanted, {
       signal: pull.controller.signal,
       onAnswer: () => {
         pull.isAnswered = true
@@ -139,6 +140,6 @@ export class RegistryPulls {
     if (isUnreachable === true) this.#markUnreachable(domain)
     const ms = Math.round(clock.steadyMs() - startMs)
     log('info', 'image.pull-failed', { ...wanted.image, reason: failure, ms })
-    return { failure }
+    return { failure, ...defined({ obstacle }) }
   }
 }

@@ -11,7 +11,7 @@ import type { ContainerSpec, TaskSpec } from '../../core/object/service.ts'
 import { type Task, taskName } from '../../core/object/task.ts'
 import { parseImage } from '../../core/spec/image.ts'
 import type { ContainerConfig, ContainerLimits, PlacedFile } from './container-config.ts'
-import { nodeLabel, taskLabel } from './labels.ts'
+import { nodeLabel, serviceLabel, taskLabel } from './labels.ts'
 
 /**
  * The host's user ID and group ID that correspond to root in a container. The container's other IDs
@@ -102,7 +102,7 @@ function labelsOf(task: Task, nodeId: NodeId): Labels {
   return {
     ...task.spec.container.labels,
     'com.docker.swarm.node.id': nodeId,
-    'com.docker.swarm.service.id': task.serviceId,
+    [serviceLabel]: task.serviceId,
     'com.docker.swarm.service.name': task.serviceName,
     'com.docker.swarm.task': '',
     [taskLabel]: task.id,

@@ -234,6 +234,7 @@ function nodeOptions(
         neighbors,
         volumeMemory,
         forwarding: new Forwarding(join(stateDirectory, forwardingFile), [6]),
+        recordPath: join(stateDirectory, 'docker-containers.json'),
       }),
     images: embedded?.images ?? dockerImageExchange(config),
   }

@@ -7,6 +7,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import { startEngineServer } from '../api/embedded/server.ts'
 import type { Clock } from '../base/clock.ts'
 import type { DaemonConfig } from '../base/config.ts'
+import type { SpaceSource } from '../containers/disk-reclaimer.ts'
 import type { Executor } from '../containers/executor.ts'
 import { createImagePulls, missingImage } from '../containers/image-pulls.ts'
 import { openImageStore } from '../containers/images/image-store.ts'
@@ -14,6 +15,7 @@ import { storeImages } from '../containers/images/store-images.ts'
 import { storePulls } from '../containers/images/store-pulls.ts'
 import type { LocalImages, Neighbors } from '../containers/neighbor-images.ts'
 import { createEmbeddedExecutor } from '../containers/runtime/embedded-executor.ts'
+import { finishedTaskSources } from '../containers/runtime/finished-tasks.ts'
 import { openRuntime } from '../containers/runtime/runtime.ts'
 import { imageOf, type TaskFiles } from '../containers/task-container.ts'
 import type { VolumeMemory } from '../containers/volume-keeper.ts'
@@ -65,6 +67,7 @@ export async function openEmbedded({
   damages,
 }: EmbeddedOptions): Promise<Embedded> {
   const directory = join(config.stateDirectory, 'runtime')
+  let spaceSources: readonly SpaceSource[] = []
   const images = await openImageStore({
     directory: join(directory, 'images'),
     disk: realDisk,
@@ -72,6 +75,7 @@ export async function openEmbedded({
     log,
     damages,
     registries: registryOptions(config.registries, { env: process.env, log }),
+    spaceSources: () => spaceSources,
   })
   // Images can be fetched from other nodes only while this machine is in a cluster.
   let neighbors: Neighbors = { bring: async () => false }
@@ -91,13 +95,16 @@ export async function openEmbedded({
       release: (id, holder) => images.release(id, holder),
       settleHolders: (holders) => images.settleHolders(holders),
       ensure: async (task, signal) => {
-        const { failure, name: own } = await pulls.ensure(task, signal)
-        const found = images.find(own ?? imageOf(task.spec.container))
-        if (found !== undefined) return found
-        throw missingImage(task, failure)
+        const result = await pulls.ensure(task, signal)
+        const found = images.find(result.name ?? imageOf(task.spec.container))
+        if (found === undefined) throw missingImage(task, result)
+        images.spare(found.id)
+        return found
       },
     },
   })
+  spaceSources = finishedTaskSources({ containers: runtime.containers, images, log })
+  images.reclaimer.watch()
   const engineSocket = join(config.stateDirectory, 'engine.sock')
   const server = await startEngineServer(
     { images, runtime, clock, log, labels: config.traits.labels },
@@ -116,6 +123,7 @@ export async function openEmbedded({
         files,
         volumeMemory,
         traits: config.traits,
+        reclaimer: images.reclaimer,
       })
     },
     lacks: runtime.lacks,

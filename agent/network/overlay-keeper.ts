@@ -202,7 +202,9 @@ class Keeper {
     services
       .attach({ ...place, ...(resolvers.length === 0 ? {} : { resolvers }) })
       .catch((error: unknown) => {
-        log('warn', 'overlay.names-not-served', { container: id, error: reasonOf(error) })
+        // A container that has already exited has no namespace, and needs no names.
+        const level = hasErrno(error, 'ENOENT', 'ESRCH') ? 'debug' : 'warn'
+        log(level, 'overlay.names-not-served', { container: id, error: reasonOf(error) })
       })
   }
 

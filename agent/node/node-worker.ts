@@ -152,6 +152,7 @@ export class NodeWorker {
     this.host.setLocked(isLocked)
     this.lease.start()
     this.host.start()
+    this.executor.reclaimFrom?.(() => this.host.finished())
     this.description.start()
   }
 
@@ -224,6 +225,7 @@ export class NodeWorker {
     await this.#files.erase()
     this.lease.erase()
     this.#store.erase()
+    this.executor.erase?.()
     await this.executor.hide?.(false)
   }
 

@@ -33,7 +33,7 @@ export function createServiceImages(options: {
   readonly isManager: () => boolean
   /** Returns this manager's local view of the cluster state, even if there is no leader. */
   readonly view: () => Services | undefined
-  readonly images: Pick<LocalImages, 'has' | 'keep'>
+  readonly images: Pick<LocalImages, 'has' | 'keep' | 'follow'>
   readonly neighbors: Neighbors
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
   readonly log: Log
@@ -48,7 +48,12 @@ export function createServiceImages(options: {
     for (const [id, image] of wanted) {
       const missedMs = clock.steadyMs() - (missedAtMs.get(id) ?? -Infinity)
       if (missedMs < retryMs || (await images.has(image, signal))) continue
-      if (await neighbors.bring(image, signal)) missedAtMs.delete(id)
+      const isBrought = await neighbors.bring(image, signal).catch((error: unknown) => {
+        signal.throwIfAborted()
+        log('info', 'image.not-kept', { image: id, reason: reasonOf(error) })
+        return false
+      })
+      if (isBrought) missedAtMs.delete(id)
       else missedAtMs.set(id, clock.steadyMs())
     }
   }
@@ -73,8 +78,17 @@ export function createServiceImages(options: {
         .finally(() => signal.aborted || start())
     })
   }
+  /** Returns the images that services need now, because the last check may be a minute old. */
+  const needed = (): ReadonlySet<string> | undefined => {
+    const view = signal.aborted ? undefined : options.view()
+    // A manager that is still loading the cluster state does not know the services yet.
+    return view?.cluster() === undefined ? undefined : new Set(imagesOfServices(view).keys())
+  }
   return {
-    start,
+    start: () => {
+      images.follow?.(needed)
+      start()
+    },
     close: () => {
       closing.abort()
       cancel?.()

@@ -17,7 +17,7 @@
 
 import { Readable } from 'node:stream'
 import { constants, createZstdCompress } from 'node:zlib'
-import { CodedError, reasonOf } from '../../core/base/error.ts'
+import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
@@ -27,6 +27,7 @@ import type { MemberPeer, PeerHandlers, StreamHandler } from '../../net/cluster/
 import { struct, text } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { Clock } from '../base/clock.ts'
+import { isDiskFull, nodeDiskFull } from '../containers/disk-reclaimer.ts'
 import type { LocalImages, Neighbors } from '../containers/neighbor-images.ts'
 import type { NodeStreams, RelayRow } from './node-streams.ts'
 
@@ -124,8 +125,11 @@ interface ImageOffer {
 interface ImageSearch {
   readonly image: ImageReference
   readonly name: string
-  readonly header: object
   readonly signal: AbortSignal
+  /** The managers that could not be asked, or that were lost during the transfer. */
+  readonly lostManagers: Set<NodeId>
+  /** The error of a transfer that did not fit on the disk. */
+  diskFull?: CodedError
 }
 
 type Member = ReturnType<NodeImagesOptions['members']>[number]
@@ -142,12 +146,18 @@ class ImageFetcher {
 
   /** Downloads the image. Returns true once it is in this node's store. */
   async bring(image: ImageReference, signal: AbortSignal): Promise<boolean> {
+    const { images } = this.#options
     const name = formatImage(image)
-    const layers = this.#options.images.layers().slice(0, layersMax)
-    const search = { image, name, header: { image: name, layers }, signal }
+    const search: ImageSearch = { image, name, signal, lostManagers: new Set() }
     let left = this.#candidates(image)
     while (left.length > 0) {
-      const asked = left.slice(0, askedMax).map((member) => this.#ask(member, search))
+      const layers = images.layers().slice(0, layersMax)
+      const asked = left.slice(0, askedMax).map((member) =>
+        this.#ask(member, { header: { image: name, layers }, signal }).catch((error: unknown) => {
+          noteLoss(search, { member, error })
+          throw error
+        }),
+      )
       const offer = await Promise.any(asked).catch(() => undefined)
       signal.throwIfAborted()
       if (offer === undefined) {
@@ -159,9 +169,15 @@ class ImageFetcher {
         each.then((other) => other !== offer && other.stream.reset()).catch(() => undefined)
       }
       if (await this.#take(offer, search)) return true
-      left = left.filter(({ id }) => id !== offer.nodeId)
+      // If layers were removed to make room, the sender may have omitted layers that are now missing.
+      const remaining = new Set(images.layers())
+      const isWorthRepeating = layers.some((layer) => !remaining.has(layer))
+      if (!isWorthRepeating) left = left.filter(({ id }) => id !== offer.nodeId)
     }
-    return false
+    if (search.diskFull !== undefined) throw search.diskFull
+    const [lost] = search.lostManagers
+    if (lost === undefined) return false
+    throw new CodedError('unavailable', `manager ${lost} is unreachable`)
   }
 
   /** Returns the nodes to ask. Managers come first, and nodes that have failed before come last. */
@@ -178,7 +194,10 @@ class ImageFetcher {
   /**
    * Asks one node for the image. Rejects if the node lacks the image or does not respond in time.
    */
-  async #ask({ id: nodeId, role }: Member, { header, signal }: ImageSearch): Promise<ImageOffer> {
+  async #ask(
+    { id: nodeId, role }: Member,
+    { header, signal }: { readonly header: object; readonly signal: AbortSignal },
+  ): Promise<ImageOffer> {
     const { streams, clock } = this.#options
     return await withDeadline({ clock, timeoutMs: answerMsMax }, async (deadline) => {
       const either = AbortSignal.any([signal, deadline])
@@ -193,8 +212,9 @@ class ImageFetcher {
     })
   }
 
-  /** Downloads an offered image. Returns false if the transfer fails. */
-  async #take(offer: ImageOffer, { image, name, signal }: ImageSearch): Promise<boolean> {
+  /** Downloads an offered image. Returns false if the transfer fails. Throws `disk-full`. */
+  async #take(offer: ImageOffer, search: ImageSearch): Promise<boolean> {
+    const { image, name, signal } = search
     const { images, clock, log } = this.#options
     const { nodeId, stream, role } = offer
     const startMs = clock.steadyMs()
@@ -210,6 +230,10 @@ class ImageFetcher {
       return true
     } catch (error) {
       signal.throwIfAborted()
+      // A worker could send endless data, so other nodes are still asked after its attempt.
+      if (isDiskFull(error)) search.diskFull = nodeDiskFull(error)
+      if (isDiskFull(error) && role === 'manager') throw search.diskFull
+      noteLoss(search, { member: { id: nodeId, role }, error })
       this.#failedSenders.add(nodeId)
       log('warn', 'image.not-from-node', { image: name, node: nodeId, reason: reasonOf(error) })
       return false
@@ -218,6 +242,23 @@ class ImageFetcher {
       stream.reset()
     }
   }
+}
+
+/** Records a manager whose request failed because the manager could not be reached. */
+function noteLoss(
+  { lostManagers }: ImageSearch,
+  { member, error }: { readonly member: Member; readonly error: unknown },
+): void {
+  const isAnswered = hasCode(
+    error,
+    'not-found',
+    'permission-denied',
+    'invalid-argument',
+    'not-supported',
+    'too-large',
+    'engine',
+  )
+  if (member.role === 'manager' && !isAnswered) lostManagers.add(member.id)
 }
 
 /** Sends images to other nodes. */

@@ -2,7 +2,7 @@
 // passes their results and container events to the state machine. It also updates the published
 // ports and sends status reports through the session.
 
-import { hasCode, reasonOf } from '../../core/base/error.ts'
+import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { nsPerMs } from '../../core/base/time.ts'
@@ -19,11 +19,12 @@ import type {
   WorkerMemory,
 } from '../../core/machine/worker.ts'
 import { isLeased, stopGraceMsOf } from '../../core/object/lease.ts'
-import type { Task, TaskReport } from '../../core/object/task.ts'
+import type { FailureCause, Task, TaskReport } from '../../core/object/task.ts'
 import type { NodeVolumes } from '../../core/object/volume.ts'
 import { expandContainer, type TemplateHost } from '../../core/template/expand.ts'
 import type { Clock } from '../base/clock.ts'
 import { createTurnLimiter } from '../base/turn-limiter.ts'
+import { isDiskFull, nodeDiskFull } from '../containers/disk-reclaimer.ts'
 import type { Executor, ExecutorEvent, Started } from '../containers/executor.ts'
 import { networksOf, type OverlayKeeper } from '../network/overlay-keeper.ts'
 import { ContainerExitWatcher } from './container-exit-watcher.ts'
@@ -135,6 +136,11 @@ export class WorkerHost {
   /** Returns all tasks with their local status. */
   tasks(): readonly Task[] {
     return this.#options.machine.tasks()
+  }
+
+  /** Returns the finished tasks whose containers are needed only for their logs. */
+  finished(): readonly Task[] {
+    return this.#options.machine.finished()
   }
 
   /**
@@ -377,7 +383,7 @@ export class WorkerHost {
         const isEngineLost = hasCode(error, 'unavailable')
         const mustSucceed = operation === 'stop' || operation === 'remove'
         if (!mustSucceed || isEngineLost || signal.aborted) {
-          return { type: 'failed', message, isEngineLost }
+          return { type: 'failed', isEngineLost, ...explainFailure(error) }
         }
         log('warn', 'task.retry', { task: task.id, operation, message, waitMs })
         await this.#wait(waitMs, signal)
@@ -397,6 +403,8 @@ export class WorkerHost {
         await this.#turn()
         return { type: 'prepared', ...(await executor.prepare(this.#expanded(task), signal)) }
       case 'start': {
+        // The machine may have rebooted since the task was prepared, which removes the bridges.
+        await this.#options.overlay.ready(networksOf(task), signal)
         await this.#turn()
         const started = await executor.start(this.#expanded(task), signal)
         // Network setup has its own queue. This container is already running and needs DNS, so it
@@ -496,4 +504,14 @@ export class WorkerHost {
     this.#volumes = undefined
     if (reports.length > 0 || volumes !== undefined) this.#options.report(reports, volumes)
   }
+}
+
+/** Returns the message for a failed operation, and the cause if the service is not to blame. */
+function explainFailure(error: unknown): {
+  readonly message: string
+  readonly cause?: FailureCause
+} {
+  if (isDiskFull(error)) return { message: nodeDiskFull(error).message, cause: 'disk-full' }
+  const isManagerAway = error instanceof CodedError && error.detail['isManagerAway'] === true
+  return { message: reasonOf(error), ...(isManagerAway ? { cause: 'machine' } : {}) }
 }

@@ -51,6 +51,9 @@ const statusRules: Rules<TaskStatus, TaskContext> = {
   runningSinceMs: sinceCreation,
   message: own,
   error: own,
+  // A false cause gives the node's task another attempt, which the node can also get by going down.
+  // The restart controller limits the rate of such attempts.
+  cause: own,
   // Drop the reported container ID if another task already has that ID. Requests for the container
   // then keep going to the node that reported the ID first.
   container: (container, { draft, task }) =>

@@ -6,7 +6,9 @@ import { fullRestart } from '../object/defaults.ts'
 import type { Service } from '../object/service.ts'
 import {
   isEnded,
+  isExcused,
   isHeldNewVersion,
+  isPrevented,
   isWanted,
   type RestartHistory,
   type Task,
@@ -22,6 +24,13 @@ import { hasCompleted, isActive, putShutdown, putTask, slotsOf } from './slots.t
 export const stableMs = 30_000
 /** The maximum backoff delay. A restart policy may still specify a longer delay. */
 export const delayMsMax = 60_000
+/** The delay before another attempt, if a problem outside the service kept a task from starting. */
+const preventedDelayMs = 10_000
+/**
+ * A task that its machine interrupted is replaced no sooner than this long after its creation. No
+ * machine reboots that fast, so the limit affects only a node that reports false interruptions.
+ */
+const interruptedAgeMsMin = 2_000
 
 /** Marks exited tasks as shut down, and creates replacements according to the restart policy. */
 export function restartTasks(pass: ControlPass, service: Service): void {
@@ -101,11 +110,12 @@ function replaceTask(
  * listings truncate long text.
  */
 function delayText(
-  { status: { error } }: Task,
+  { status }: Task,
   { failures, delayMs }: { readonly failures: number; readonly delayMs: number },
 ): string {
-  const cause = error === undefined ? '' : `${error}; `
-  return `${cause}failed ${failures} times in a row; restarting after ${formatDuration(delayMs * nsPerMs)}`
+  const cause = status.error === undefined ? '' : `${status.error}; `
+  const count = isExcused(status) ? '' : `failed ${failures} times in a row; `
+  return `${cause}${count}restarting after ${formatDuration(delayMs * nsPerMs)}`
 }
 
 /**
@@ -134,16 +144,26 @@ export interface RestartDecision {
 /**
  * Decides whether to restart an exited task, based on its restart policy (RestartPolicy in the
  * Docker API) and the restart history of its slot.
+ *
+ * A failure of the machine is treated like the loss of the node: it adds nothing to the history.
+ * The restart condition `none` means that the program is started at most once, so it applies to
+ * these failures too, unless it is certain that the program never started.
  */
 export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const policy = fullRestart(task.spec.restart)
-  const before = task.restarts ?? { count: 0, failures: 0 }
+  const before: RestartHistory = task.restarts ?? { count: 0, failures: 0 }
   const ranMs = task.status.atMs - (task.status.runningSinceMs ?? task.status.atMs)
-  // A task does not count as failed if its node was lost, or if the task was stopped because the
-  // node's lease expired.
+  const failures = ranMs >= stableMs ? 0 : before.failures
+  const failingSinceMs = (failures > 0 ? before.failingSinceMs : undefined) ?? task.status.atMs
+  // A task is in the state `shutdown` here if it was stopped because its node's lease expired.
   const isLost = task.status.state === 'orphaned' || task.status.state === 'shutdown'
-  const inARow = ranMs >= stableMs ? 0 : before.failures
-  const failures = isLost ? 0 : inARow
+  if (isLost || isExcused(task.status)) {
+    return {
+      isAllowed: policy.condition !== 'none' || isPrevented(task.status),
+      delayMs: isLost ? 0 : excusedDelayMs(task),
+      restarts: { ...before, failures, failingSinceMs },
+    }
+  }
   const windowMs = policy.windowNs / nsPerMs
   const timesMs = (before.timesMs ?? []).filter((atMs) => atMs > nowMs - windowMs)
   const used = windowMs > 0 ? timesMs.length : before.count
@@ -153,14 +173,14 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
     (task.status.state !== 'complete' ||
       (policy.condition === 'any' && task.jobIteration === undefined))
   const delayMs = delayOf(policy.delayNs, failures)
-  const isWithinAttempts = isLost || policy.maxAttempts === 0 || used < policy.maxAttempts
+  const isWithinAttempts = policy.maxAttempts === 0 || used < policy.maxAttempts
   return {
     isAllowed: isWantedByCondition && isWithinAttempts,
     delayMs,
     restarts: {
-      count: isLost ? before.count : before.count + 1,
-      failures: isLost ? inARow : failures + 1,
-      failingSinceMs: (inARow > 0 ? task.restarts?.failingSinceMs : undefined) ?? task.status.atMs,
+      count: before.count + 1,
+      failures: failures + 1,
+      failingSinceMs,
       ...(windowMs > 0 && policy.maxAttempts > 0
         ? {
             // The delay is added to the recorded restart times, so that time spent in backoff does
@@ -170,6 +190,12 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
         : {}),
     },
   }
+}
+
+/** Returns the delay after a failure for which the service is not to blame. It never grows. */
+export function excusedDelayMs({ status, createdAtMs }: Task): number {
+  if (isPrevented(status)) return preventedDelayMs
+  return Math.max(0, interruptedAgeMsMin - Math.max(0, status.atMs - createdAtMs))
 }
 
 /**

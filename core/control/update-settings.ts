@@ -4,8 +4,9 @@ import { nsPerMs } from '../base/time.ts'
 import { fullUpdate } from '../object/defaults.ts'
 import { isLeased } from '../object/lease.ts'
 import type { Service, UpdateConfig } from '../object/service.ts'
-import { isEnded, type Task } from '../object/task.ts'
+import { isEnded, isExcused, type Task } from '../object/task.ts'
 import { isSoleWriter } from '../object/volume.ts'
+import { excusedDelayMs } from './restart.ts'
 
 /**
  * Returns the rollback settings while a rollback is running or paused, and otherwise the update
@@ -58,10 +59,14 @@ const retryMsMax = 60_000
 
 /**
  * Returns the time at which a slot may be retried after failed attempts, with exponential backoff.
- * 0 means immediately.
+ * 0 means immediately. Failures of a machine do not increase the backoff.
  */
 export function retryAtMs(tries: readonly Task[]): number {
   const last = tries.at(-1)
   if (last === undefined || !isEnded(last.status.state)) return 0
-  return last.status.atMs + Math.min(retryMsMax, retryMs * 2 ** (tries.length - 1))
+  if (isExcused(last.status)) return last.status.atMs + excusedDelayMs(last)
+  const earlier = tries
+    .slice(0, -1)
+    .filter(({ status }) => status.state !== 'orphaned' && !isExcused(status))
+  return last.status.atMs + Math.min(retryMsMax, retryMs * 2 ** earlier.length)
 }

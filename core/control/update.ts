@@ -10,7 +10,9 @@
 import { nsPerMs } from '../base/time.ts'
 import { fullUpdate } from '../object/defaults.ts'
 import type { Service, UpdateConfig, UpdateStatus } from '../object/service.ts'
-import { isEnded, type Task } from '../object/task.ts'
+import { isEnded, isExcused, type Task } from '../object/task.ts'
+import { usageOf } from '../schedule/node-usage.ts'
+import { isEligible } from '../schedule/ranking.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { ControlPass } from './controller.ts'
 import { takesNewTasks } from './global.ts'
@@ -182,11 +184,11 @@ function progressOf(
       const isInTurn = fitsAfterStopping(pass, others, newest)
       const untilMs = newest.createdAtMs + (isInTurn ? turnMsMax : placeMsMax)
       if (isAlone) placeless.push(newest)
-      else if (untilMs <= pass.draft.nowMs) failed.push(newest)
-      else {
+      else if (untilMs > pass.draft.nowMs) {
         pass.wake(untilMs)
         moving.push(slot)
-      }
+      } else if (fitsAbsentNode(pass, newest)) moving.push(slot)
+      else failed.push(newest)
     } else if (slot.active.length > 1) moving.push(slot)
     // A task that exits after the monitoring period is left to the restart policy, which may
     // restart it indefinitely.
@@ -206,6 +208,24 @@ function progressOf(
  */
 function isWaitingForNode(pass: ControlPass, task: Task): boolean {
   return task.isHeldBack !== true && !isEnded(task.status.state) && isUnschedulable(pass, task)
+}
+
+/**
+ * Reports whether a node that is down, or may have just returned, would accept the task. The update
+ * then waits for that node instead of failing, because the new spec is not at fault.
+ */
+function fitsAbsentNode(pass: ControlPass, task: Task): boolean {
+  const { draft } = pass
+  return draft.all('node').some((node) => {
+    const isReady = node.status.state === 'ready'
+    const untilMs = isReady ? node.updatedAtMs + placeMsMax : Infinity
+    if (untilMs <= draft.nowMs || (task.nodeId ?? node.id) !== node.id) return false
+    const usage = usageOf(draft, node)
+    const returned = { ...usage, node: { ...node, status: { state: 'ready' as const } } }
+    if (!isEligible(draft, returned, task)) return false
+    if (isReady) pass.wake(untilMs)
+    return true
+  })
 }
 
 /**
@@ -246,13 +266,16 @@ export function isUnsettled(
  * Reports whether the task ran for longer than the monitoring period, even if it has since exited.
  */
 function hasProved(pass: ControlPass, { status }: Task, config: Required<UpdateConfig>): boolean {
+  // An interrupted task is reported only after the reboot, so its running time is unknown.
+  if (isExcused(status)) return false
   const { state, atMs, runningSinceMs } = status
   const untilMs = isEnded(state) ? atMs : pass.draft.nowMs
   return runningSinceMs !== undefined && untilMs - runningSinceMs > monitorMsOf(config)
 }
 
-/** Reports whether the task exited unexpectedly within the monitoring period. */
+/** Reports whether the task exited through its own fault within the monitoring period. */
 function hasFailed(task: Task, config: Required<UpdateConfig>): boolean {
+  if (isExcused(task.status)) return false
   const { state, atMs, runningSinceMs } = task.status
   const isFailure =
     state === 'failed' ||

@@ -17,6 +17,7 @@ import type { TaskId } from '../base/id.ts'
 import type { PortConfig } from '../object/service.ts'
 import {
   type ContainerStatus,
+  type FailureCause,
   isEnded,
   type Listening,
   listeningSettleMs,
@@ -48,6 +49,8 @@ export interface ExitFacts {
   readonly exitCode: number
   readonly isOomKilled: boolean
   readonly error?: string
+  /** Set if the container's program is not to blame for the exit. */
+  readonly cause?: FailureCause
 }
 
 export type HealthFacts = 'none' | 'starting' | 'healthy' | 'unhealthy'
@@ -60,7 +63,15 @@ export type OperationResult =
   | { readonly type: 'stopped' }
   | { readonly type: 'removed' }
   /** `isEngineLost` means that the engine did not respond, so the task's state is unknown. */
-  | { readonly type: 'failed'; readonly message: string; readonly isEngineLost: boolean }
+  | {
+      readonly type: 'failed'
+      readonly message: string
+      readonly isEngineLost: boolean
+      readonly cause?: FailureCause
+    }
+
+/** The part of a task's status that explains a failure. */
+type Failure = Pick<TaskStatus, 'error' | 'cause'>
 
 export interface TaskDriver {
   /** The task as it was last assigned. */
@@ -239,7 +250,10 @@ export function end(driver: TaskDriver, result: OperationResult, nowMs: number):
     case 'failed':
       if (result.isEngineLost) return idle
       if (operation === 'stop' || operation === 'remove') return idle
-      return settle(fail(idle, result.message, nowMs), nowMs)
+      return settle(
+        fail(idle, { error: result.message, ...defined({ cause: result.cause }) }, nowMs),
+        nowMs,
+      )
     default:
       return unreachable(result)
   }
@@ -309,8 +323,9 @@ export function adopt(
   if (found === undefined) {
     const wasThere =
       driver.started !== undefined || stateRank(driver.status.state) >= stateRank('starting')
-    if (wasThere)
-      return fail(driver, 'the container is gone: it was removed outside of the agent', nowMs)
+    const error = 'the container is gone: it was removed outside of the agent'
+    // A power failure can also lose a container that Docker has just created.
+    if (wasThere) return fail(driver, { error, cause: 'machine' }, nowMs)
     return settle({ ...driver, isPrepared: false }, nowMs)
   }
   if (found.state === 'created') return settle({ ...driver, isPrepared: true }, nowMs)
@@ -320,10 +335,9 @@ export function adopt(
     health: found.health,
     ...defined({ started: found.started, exit: found.exit }),
   }
-  return settle(
-    found.health === 'unhealthy' ? healthChanged(seen, 'unhealthy', nowMs) : seen,
-    nowMs,
-  )
+  // Docker marks every stopped container as unhealthy, even if Docker itself stopped the container.
+  const isUnhealthy = found.health === 'unhealthy' && found.exit?.cause === undefined
+  return settle(isUnhealthy ? healthChanged(seen, 'unhealthy', nowMs) : seen, nowMs)
 }
 
 /** Advances the task's status to match the known state of its container. */
@@ -353,28 +367,31 @@ function finish(driver: TaskDriver, exit: ExitFacts, nowMs: number): TaskDriver 
   ) {
     return move(driver, 'shutdown', 'shutdown', nowMs)
   }
-  if (driver.fault === undefined && exit.exitCode === 0 && exit.error === undefined) {
-    return move(driver, 'complete', 'finished', nowMs)
-  }
-  const why =
-    driver.fault ??
-    exit.error ??
-    (exit.isOomKilled ? 'out of memory: killed by the kernel' : undefined)
+  const cause = driver.fault === undefined ? exit.cause : undefined
+  const error = driver.fault ?? exit.error ?? (cause && causeTexts[cause])
+  if (exit.exitCode === 0 && error === undefined) return move(driver, 'complete', 'finished', nowMs)
+  const why = error ?? (exit.isOomKilled ? 'out of memory: killed by the kernel' : undefined)
   const because = why === undefined ? '' : `: ${why}`
   // Docker also reports "non-zero exit" for an unhealthy container, regardless of its exit code.
   const isCodeTold = exit.exitCode !== 0 || driver.fault !== undefined
   const text = isCodeTold ? `task: non-zero exit (${exit.exitCode})${because}` : `task${because}`
-  return move(driver, 'failed', 'started', nowMs, text)
+  return move(driver, 'failed', 'started', nowMs, { error: text, ...defined({ cause }) })
+}
+
+/** Describes an exit that has a cause but no error text, which autolock keeps off the disk. */
+const causeTexts: Readonly<Record<FailureCause, string>> = {
+  machine: 'this machine was rebooted',
+  'disk-full': 'the disk is full',
 }
 
 /**
  * Marks a task as `rejected` if it could not be prepared, or as `failed` if it could not be
  * started.
  */
-function fail(driver: TaskDriver, error: string, nowMs: number): TaskDriver {
+function fail(driver: TaskDriver, failure: Failure, nowMs: number): TaskDriver {
   if (mustEnd(driver)) return move(driver, 'shutdown', 'shutdown', nowMs)
   const isStarted = stateRank(driver.status.state) >= stateRank('starting')
-  return move(driver, isStarted ? 'failed' : 'rejected', driver.status.message, nowMs, error)
+  return move(driver, isStarted ? 'failed' : 'rejected', driver.status.message, nowMs, failure)
 }
 
 /** Advances the status to a later state. An earlier or equal state changes nothing. */
@@ -383,7 +400,7 @@ function move(
   state: TaskState,
   message: string,
   nowMs: number,
-  error?: string,
+  { error, cause }: Failure = {},
 ): TaskDriver {
   const before = driver.status
   if (stateRank(state) <= stateRank(before.state)) return driver
@@ -399,7 +416,7 @@ function move(
       state,
       atMs: nowMs,
       message,
-      ...defined({ error: keptError, runningSinceMs }),
+      ...defined({ error: keptError, cause, runningSinceMs }),
       ...(listening === undefined || isEnded(state) ? {} : { listening }),
       ...(started === undefined
         ? {}

@@ -136,6 +136,17 @@ export class WorkerMachine {
   }
 
   /**
+   * Returns the finished tasks whose containers are needed only for their logs. Without a manager,
+   * the container of a task that should be running is the only record of the task's result.
+   */
+  finished(): readonly Task[] {
+    const isReported = this.#cutOffSinceMs === undefined
+    return this.tasks().filter(
+      (task) => isEnded(task.status.state) && (isReported || !isWanted(task)),
+    )
+  }
+
+  /**
    * Returns the named volumes on this node, which are sent when a session opens. Returns undefined
    * if they have not been listed yet.
    */

@@ -55,6 +55,35 @@ export interface ContainerStatus {
   readonly exitCode: number
 }
 
+/**
+ * The failures of a task for which its service is not to blame.
+ *
+ *   machine     a reboot, a power failure or a restart of Docker ended the task, or the manager
+ *               that has the task's image was unreachable
+ *   disk-full   the node had no space to prepare or start the task
+ */
+export const failureCauses = ['machine', 'disk-full'] as const
+
+export type FailureCause = (typeof failureCauses)[number]
+
+/**
+ * Reports whether the task failed through no fault of its service. Such a failure uses up no
+ * restart attempt, does not increase the backoff, and does not count against an update.
+ */
+export function isExcused({ state, cause }: TaskStatus): boolean {
+  return cause !== undefined && (state === 'failed' || state === 'rejected')
+}
+
+/**
+ * Reports whether a problem outside the service kept the task's program from starting. The next
+ * task may meet the same problem.
+ */
+export function isPrevented(status: TaskStatus): boolean {
+  const { state, cause, runningSinceMs } = status
+  const isEarly = state === 'rejected' || cause === 'disk-full'
+  return isExcused(status) && isEarly && runningSinceMs === undefined
+}
+
 export interface TaskStatus {
   readonly state: TaskState
   readonly atMs: number
@@ -62,6 +91,11 @@ export interface TaskStatus {
   readonly message: string
   /** The error that `service ps` shows in its ERROR column. */
   readonly error?: string
+  /**
+   * Set if the task failed or was rejected through no fault of its service. Older workers never
+   * report a cause, and older managers ignore it.
+   */
+  readonly cause?: FailureCause
   readonly container?: ContainerStatus
   /**
    * The time at which the worker saw the task start running. It is kept after the task has

@@ -9,7 +9,7 @@ import { decideRestart, stableMs } from '../control/restart.ts'
 import { hasCompleted, isDirty, slotsOf, type TaskSlot } from '../control/slots.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
-import { isUp, type Task, type TaskState } from '../object/task.ts'
+import { isExcused, isUp, type Task, type TaskState } from '../object/task.ts'
 import { usageOf } from '../schedule/node-usage.ts'
 import { isEligible } from '../schedule/ranking.ts'
 import { explainVolumes } from '../schedule/volume-waits.ts'
@@ -17,6 +17,7 @@ import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { View } from '../store/view.ts'
 import type { Consequence, FoundCondition, StatusContext } from './condition.ts'
 import { downSinceMs, isUnexpectedlyDown } from './node-conditions.ts'
+import { findPreventedTasks } from './prevented-tasks.ts'
 import {
   adviceOf,
   failureReason,
@@ -52,6 +53,7 @@ export function findServiceConditions(
     return [
       ...updatePaused(service, slots),
       ...tasksFail(view, service, failures),
+      ...findPreventedTasks(view, service, slots),
       ...tasksWait(view, service, { waiting, missed }),
     ]
   })
@@ -145,6 +147,7 @@ function failureIn({ tasks, active }: TaskSlot, nowMs: number): Failure | undefi
   // those failures are old. The count is therefore used only if the predecessor failed, was
   // rejected or completed.
   if (ended !== undefined && !ownEnds.includes(ended.status.state)) return undefined
+  if (ended !== undefined && isExcused(ended.status)) return undefined
   const isCovered = active.some((other) => other !== task && isUp(other))
   return { task, ended, count, sinceMs: failingSinceMs ?? task.createdAtMs, isCovered }
 }
@@ -186,7 +189,9 @@ function remedyOf({ spec: { name } }: Service, ended: Task | undefined): string 
   if (ended !== undefined && isOutOfMemory(ended) && limitBytes > 0) {
     return `agent service update --limit-memory ${Math.ceil(limitBytes / 2 ** 19)}M ${name}`
   }
-  if (ended?.status.state === 'orphaned') return `agent service update --force ${name}`
+  const isLost =
+    ended !== undefined && (ended.status.state === 'orphaned' || isExcused(ended.status))
+  if (isLost) return `agent service update --force ${name}`
   // A rejected task never had a container, so it has no logs.
   const isLogged = ended?.status.state !== 'rejected'
   return `agent service ${isLogged ? 'logs --tail 20' : 'ps --no-trunc'} ${name}`

@@ -40,6 +40,7 @@ import {
 import type { PortConfig } from '../../core/object/service.ts'
 import {
   type ContainerStatus,
+  failureCauses,
   type Listening,
   type TaskEndpoint,
   type TaskReport,
@@ -370,6 +371,8 @@ const taskStatus = struct<TaskStatus>('status', {
   atMs: timeMs,
   message: shown(longTextMax),
   error: optional(shown(longTextMax)),
+  // A cause that only a newer worker knows is dropped, so that the failure counts as an ordinary one.
+  cause: optional(refine(text(nameMax), (word) => failureCauses.find((cause) => cause === word))),
   container: optional(container),
   runningSinceMs: optional(timeMs),
   ports: optional(list(portConfig, itemsMax)),

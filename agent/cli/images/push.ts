@@ -144,7 +144,9 @@ async function pushArchive(
       )
     }
     target.begin()
-    for (const image of wanted) await send(target, image, await findLayers(target, image))
+    for (const image of wanted) {
+      await withKnownLayers(target, image, (known) => send(target, image, known))
+    }
   } finally {
     close()
   }
@@ -178,18 +180,19 @@ async function pushFromEngine(target: Target, name: string): Promise<void> {
       return
     }
     const layers = (image.RootFS?.Layers ?? []).map((diffId) => ({ diffId }))
-    const known = await findLayers(target, { layers, references: [shortName(name)] })
-    const { body } = await engine.stream('GET', `/images/${encodeURIComponent(name)}/get`)
-    const options = { machine: target.machine, needless: skippableLayers(layers, known.count) }
-    const { images, close } = await archives.open(body, options)
-    try {
-      const [found] = images
-      if (found === undefined)
-        throw new CodedError('not-found', `${engine.host} sent an archive without an image`)
-      await send(target, { ...found, references: [shortName(name)] }, known)
-    } finally {
-      close()
-    }
+    await withKnownLayers(target, { layers, references: [shortName(name)] }, async (known) => {
+      const { body } = await engine.stream('GET', `/images/${encodeURIComponent(name)}/get`)
+      const options = { machine: target.machine, needless: skippableLayers(layers, known.count) }
+      const { images, close } = await archives.open(body, options)
+      try {
+        const [found] = images
+        if (found === undefined)
+          throw new CodedError('not-found', `${engine.host} sent an archive without an image`)
+        await send(target, { ...found, references: [shortName(name)] }, known)
+      } finally {
+        close()
+      }
+    })
   } finally {
     engine.close()
   }
@@ -247,6 +250,26 @@ interface KnownLayers {
 interface LayerNames {
   readonly layers: readonly Pick<ArchivedLayer, 'diffId'>[]
   readonly references: readonly string[]
+}
+
+/**
+ * Calls `push` with the layers that the node already has. The push is repeated if it fails after the
+ * node has removed some of those layers to make room.
+ */
+async function withKnownLayers(
+  target: Target,
+  image: LayerNames,
+  push: (known: KnownLayers) => Promise<void>,
+): Promise<void> {
+  const known = await findLayers(target, image)
+  try {
+    await push(known)
+  } catch (error) {
+    if (known.count === 0 || hasCode(error, 'unavailable')) throw error
+    const left = await findLayers(target, image).catch(() => known)
+    if (left.count >= known.count) throw error
+    await push(left)
+  }
 }
 
 async function findLayers(

@@ -5,7 +5,7 @@
 // after the agent or Docker restarts.
 
 import { defined } from '../../../core/base/defined.ts'
-import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { list as array, record, text } from '../../../core/base/loose-json.ts'
@@ -16,12 +16,15 @@ import type { Clock } from '../../base/clock.ts'
 import type { Forwarding } from '../../firewall/forwarding.ts'
 import type { ContainerConfig, PlacedFile } from '../container-config.ts'
 import { wholeSeconds } from '../create-json.ts'
+import { type DiskReclaimer, removedLogNotice } from '../disk-reclaimer.ts'
 import type { Executor, ExecutorEvent, Exit, LogEntry, LogOptions, Started } from '../executor.ts'
 import { createImagePulls, type ImagePulls, missingImage } from '../image-pulls.ts'
 import { nodeLabel, taskLabel } from '../labels.ts'
 import type { Neighbors } from '../neighbor-images.ts'
+import type { PullResult } from '../pull-source.ts'
 import { configOfTask, type TaskFiles } from '../task-container.ts'
 import { VolumeKeeper, type VolumeMemory } from '../volume-keeper.ts'
+import { ContainerRecord, identifyEngineRun } from './container-record.ts'
 import { defaultGatewaysOf } from './default-gateway.ts'
 import { DockerClient } from './docker-client.ts'
 import { type ContainerRequest, createRequestOf } from './docker-container.ts'
@@ -37,6 +40,7 @@ import {
 } from './docker-inspect.ts'
 import { logQuery, parseFrames, parseLines } from './docker-logs.ts'
 import { type EndpointPlan, endpointsAtCreation, HelperNetworks } from './docker-network.ts'
+import { createDockerReclaimer, isNoSpaceMessage } from './docker-space.ts'
 import { createDockerStandaloneRuntime } from './docker-standalone.ts'
 import { dockerVolumes } from './docker-volumes.ts'
 import { bypassResolvConf, hasResolverBug } from './resolver-bug.ts'
@@ -60,6 +64,8 @@ export interface DockerExecutorOptions {
   readonly volumeMemory?: VolumeMemory
   /** Controls IPv6 forwarding on this host. */
   readonly forwarding?: Forwarding
+  /** The file that keeps the record of interrupted and removed containers across restarts. */
+  readonly recordPath?: string
 }
 
 /**
@@ -96,6 +102,10 @@ class DockerExecutor {
   readonly #removals = createSemaphore(removalsMax)
   readonly #inspects = createSemaphore(inspectsMax)
   readonly #containerIds = new Map<TaskId, string>()
+  readonly #record: ContainerRecord
+  readonly #reclaimer: DiskReclaimer
+  readonly #closing = new AbortController()
+  #finished: () => readonly Task[] = () => []
 
   constructor(options: DockerExecutorOptions) {
     const client = new DockerClient(options.socket.replace(/^unix:\/\//, ''))
@@ -107,6 +117,15 @@ class DockerExecutor {
     const memory = options.volumeMemory
     const source = dockerVolumes(client)
     this.#volumes = new VolumeKeeper({ source, clock: options.clock, ...defined({ memory }) })
+    this.#record = new ContainerRecord({ path: options.recordPath, log: options.log })
+    this.#reclaimer = createDockerReclaimer({
+      client,
+      record: this.#record,
+      finished: () => this.#finished(),
+      signal: this.#closing.signal,
+      clock: options.clock,
+      log: options.log,
+    })
   }
 
   port(): Executor {
@@ -116,8 +135,8 @@ class DockerExecutor {
         const info = await this.#client.call({ method: 'GET', path: '/info' }, signal)
         return parseDescription(info)
       },
-      prepare: (task, signal) => this.#prepare(task, signal),
-      start: (task, signal) => this.#start(task, signal),
+      prepare: (task, signal) => this.#withRoom(() => this.#prepare(task, signal)),
+      start: (task, signal) => this.#withRoom(() => this.#start(task, signal)),
       wait: (id, signal) => this.#wait(id, signal),
       stop: (task, graceNs, signal) => this.#stop(task, graceNs, signal),
       stopAll: (signal) => this.#stopAll(signal),
@@ -132,11 +151,28 @@ class DockerExecutor {
       repair: () => this.#networks.repair(),
       standalone: createDockerStandaloneRuntime(this.#client, this.#networks),
       volumes: this.#volumes,
+      reclaimFrom: (finished) => {
+        this.#finished = finished
+        this.#reclaimer.watch()
+      },
+      erase: () => this.#record.erase(),
       close: async () => {
+        this.#reclaimer.close()
+        this.#closing.abort(new CodedError('unavailable', 'the executor is closed'))
         await this.#events.close()
         await this.#client.close()
       },
     }
+  }
+
+  /** Runs an operation, and repeats it after freeing space if Docker's disk is full. */
+  #withRoom<T>(operation: () => Promise<T>): Promise<T> {
+    return this.#reclaimer.withRoom(0, () =>
+      operation().catch((error: unknown) => {
+        if (hasCode(error, 'disk-full') || !isNoSpaceMessage(reasonOf(error))) throw error
+        throw new CodedError('disk-full', reasonOf(error), { cause: error })
+      }),
+    )
   }
 
   async #prepare(task: Task, signal: AbortSignal): Promise<{ containerId: string }> {
@@ -154,12 +190,12 @@ class DockerExecutor {
     const engineVersion = await this.#client.engineVersion(signal)
     const endpoints = await this.#endpointsOf(config, signal)
     const request = createRequestOf(config, { engineVersion, endpoints })
-    const { failure, name } = await this.#images.ensure(task, signal)
-    const named = name === undefined ? request : withImage(request, name)
+    const pulled = await this.#images.ensure(task, signal)
+    const named = pulled.name === undefined ? request : withImage(request, pulled.name)
     // Volumes are created only after the image has been pulled. A volume that was created earlier
     // would be unused during a long pull, and might be removed.
     const volumes = await this.#volumes.place(task, signal)
-    const containerId = await this.#starts.run(() => this.#create(task, named, failure), signal)
+    const containerId = await this.#starts.run(() => this.#create(task, named, pulled), signal)
     this.#containerIds.set(task.id, containerId)
     try {
       await this.#volumes.confirm(volumes)
@@ -219,11 +255,7 @@ class DockerExecutor {
 
   readonly #overlayOf: OverlayOf = (engineId) => this.#networks.overlayOf(engineId)
 
-  async #create(
-    task: Task,
-    request: ContainerRequest,
-    pullFailure: string | undefined,
-  ): Promise<string> {
+  async #create(task: Task, request: ContainerRequest, pulled: PullResult): Promise<string> {
     try {
       const answer = await this.#client.slowCall(
         {
@@ -241,8 +273,8 @@ class DockerExecutor {
         const adopted = await this.#adopt(task, neverAborted)
         if (adopted !== undefined) return adopted.id
       }
-      if (!hasCode(error, 'not-found') || pullFailure === undefined) throw error
-      throw missingImage(task, pullFailure)
+      if (!hasCode(error, 'not-found') || pulled.failure === undefined) throw error
+      throw missingImage(task, pulled)
     }
   }
 
@@ -332,6 +364,7 @@ class DockerExecutor {
   async #stopAll(signal: AbortSignal): Promise<void> {
     const found = await this.#list(signal)
     const running = found.filter(({ state }) => state === 'running')
+    for (const { containerId } of running) this.#record.noteExit(containerId, true)
     await Promise.allSettled(
       running.map(({ containerId }) =>
         // Without a timeout in the request, Docker uses the container's own grace period.
@@ -345,6 +378,7 @@ class DockerExecutor {
       const id = await this.#idOf(taskId, signal)
       await this.#removals.run(() => this.#removeContainer(id, signal), signal)
     })
+    this.#record.forget(taskId, this.#containerIds.get(taskId))
     this.#containerIds.delete(taskId)
     await this.#options.files?.remove(taskId)
   }
@@ -434,19 +468,39 @@ class DockerExecutor {
     event: { readonly containerId: string; readonly exitCode: number },
     signal: AbortSignal,
   ): Promise<ExecutorEvent> {
-    const fallback = { exitCode: event.exitCode, isOomKilled: false }
-    try {
-      const found = await this.#inspects.run(() => this.#inspect(event.containerId, signal), signal)
-      if (found === undefined || found.state === 'ended') {
-        return { type: 'exited', taskId, exit: found?.exit ?? fallback }
-      }
+    const { containerId, exitCode } = event
+    const isInterrupted = await this.#isEngineEnding(signal)
+    const found = isInterrupted
+      ? undefined
+      : await this.#inspects
+          .run(() => this.#inspect(containerId, signal), signal)
+          .catch(() => undefined)
+    if (found !== undefined && found.state !== 'ended') {
       return { type: 'restarted', taskId, started: startedOf(found, this.#overlayOf) }
-    } catch {
-      return { type: 'exited', taskId, exit: fallback }
+    }
+    if (!signal.aborted) this.#record.noteExit(containerId, isInterrupted)
+    const exit = this.#record.explain(containerId, found?.exit ?? { exitCode, isOomKilled: false })
+    return { type: 'exited', taskId, exit }
+  }
+
+  /** Reports whether Docker is shutting down or has restarted since the containers were listed. */
+  async #isEngineEnding(signal: AbortSignal): Promise<boolean> {
+    // If systemd holds the socket, a request waits for the next run of Docker instead of failing.
+    const lost = new AbortController()
+    const stop = this.#events.listen(({ type }) => type === 'lost' && lost.abort())
+    const either = AbortSignal.any([signal, lost.signal])
+    try {
+      const identify = (): Promise<string> => identifyEngineRun(this.#client.socketPath, either)
+      return this.#record.isNewRun(await this.#inspects.run(identify, either))
+    } catch (error) {
+      return lost.signal.aborted || hasCode(error, 'unavailable')
+    } finally {
+      stop()
     }
   }
 
   async #list(signal: AbortSignal): ReturnType<Executor['list']> {
+    const run = await identifyEngineRun(this.#client.socketPath, signal)
     const ids = await this.#find([`${nodeLabel}=${this.#options.nodeId}`], signal)
     await this.#networks.list(signal)
     const all = await Promise.all(
@@ -455,10 +509,16 @@ class DockerExecutor {
     const found = all.filter((container) => container !== undefined)
     this.#containerIds.clear()
     for (const container of found) this.#containerIds.set(container.taskId, container.id)
+    const endedIds = found.filter(({ state }) => state === 'ended').map(({ id }) => id)
+    this.#record.noteList(run, endedIds)
     const alive = found.filter(({ state }) => state !== 'ended')
     await this.#options.files?.sweep(new Set(alive.map((container) => container.taskId)))
     return found
       .filter((container) => container.taskId !== '')
+      .map((container) => ({
+        ...container,
+        exit: this.#record.explain(container.id, container.exit),
+      }))
       .map((container) => existing(container, this.#overlayOf))
   }
 
@@ -467,6 +527,12 @@ class DockerExecutor {
     options: LogOptions,
     signal: AbortSignal,
   ): AsyncIterable<readonly LogEntry[]> {
+    const reclaimedAtMs = this.#record.reclaimedAtMs(taskId)
+    if (reclaimedAtMs !== undefined) {
+      const notice = removedLogNotice(reclaimedAtMs, options)
+      if (notice.length > 0) yield notice
+      return
+    }
     const id = await this.#idOf(taskId, signal)
     const { isTty } = await this.#mustInspect(taskId, id, signal)
     const { body } = await this.#client.stream(

@@ -27,6 +27,7 @@ import { parseJsonLines } from '../json-lines.ts'
 import { type LocalImages, namesFor } from '../neighbor-images.ts'
 import type { DockerClient } from './docker-client.ts'
 import { digestName, failureOf } from './docker-images.ts'
+import { isNoSpaceMessage } from './docker-space.ts'
 
 /** Creates the image exchange. Incoming archives are stored temporarily in `directory`. */
 export function createDockerImageExchange(
@@ -134,7 +135,7 @@ async function load(
     const path = `/images/${encodeURIComponent(name)}`
     await client.slowCall({ method: 'DELETE', path }, signal).catch(() => undefined)
   }
-  throw new CodedError('engine', failure)
+  throw new CodedError(isNoSpaceMessage(failure) ? 'disk-full' : 'engine', failure)
 }
 
 function unpackFailure(line: JsonRecord): string {

@@ -8,6 +8,7 @@ import { parseJsonLines } from '../json-lines.ts'
 import type { PullSource, WantedImage } from '../pull-source.ts'
 import { imageOf } from '../task-container.ts'
 import type { DockerClient } from './docker-client.ts'
+import { isNoSpaceMessage } from './docker-space.ts'
 
 export function dockerImages(client: DockerClient): PullSource {
   async function idOf(name: string, signal: AbortSignal): Promise<string | undefined> {
@@ -84,6 +85,8 @@ export function dockerImages(client: DockerClient): PullSource {
     pull: async (wanted, options) => {
       const failure = await pullFailure(wanted, options)
       if (failure === undefined) return {}
+      if (isNoSpaceMessage(failure))
+        return { failure, obstacle: new CodedError('disk-full', failure) }
       const { text: words, isUnreachable } = explainEngine(failure)
       return { failure: words, isUnreachable }
     },

@@ -1,26 +1,33 @@
-// Removes unused images once an hour and when the disk is full. image-removal.ts decides which
+// Removes unused images once an hour and when the disk runs low. image-removal.ts decides which
 // images to remove.
 
 import { reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import type { Clock } from '../../base/clock.ts'
-import type { ImageIndex } from './image-index.ts'
-import { type DiskSpace, imagesToCollect } from './image-removal.ts'
+import type { DiskSpace } from '../disk-reclaimer.ts'
+import type { ImageIndex, ImageRow } from './image-index.ts'
+import { imagesToCollect, removableImages } from './image-removal.ts'
 import type { LayerStore } from './layer-store.ts'
 
 const intervalMs = 3_600_000
+/** How long an image is spared after `spare` was called, unless a container uses it sooner. */
+const sparedMs = 600_000
 
 export interface ImageCollectorOptions {
   readonly index: ImageIndex
   readonly layers: LayerStore
   /** Returns the size and free space of the disk that holds the images. */
   readonly space: () => Promise<DiskSpace>
+  /** Brings the marks of the images that services need up to date. */
+  readonly refresh: () => Promise<void>
   readonly clock: Clock
   readonly log: Log
 }
 
 export class ImageCollector {
   readonly #options: ImageCollectorOptions
+  /** The steady times at which images were spared, by image ID. */
+  readonly #spared = new Map<string, number>()
   #stop: () => void = () => undefined
 
   constructor(options: ImageCollectorOptions) {
@@ -35,18 +42,47 @@ export class ImageCollector {
     })
   }
 
-  /** Frees as much disk space as possible. Failures are logged instead of thrown. */
-  async freeSpace(): Promise<void> {
-    try {
-      await this.#options.layers.removeUnused('all')
-      await this.collect()
-    } catch (error) {
-      this.#logFailure(error)
+  /** Protects an image that is about to be used from `removeOne`. */
+  spare(id: string): void {
+    const nowMs = this.#options.clock.steadyMs()
+    for (const [other, atMs] of this.#spared)
+      if (nowMs - atMs > sparedMs) this.#spared.delete(other)
+    this.#spared.set(id, nowMs)
+  }
+
+  stopSparing(id: string): void {
+    this.#spared.delete(id)
+  }
+
+  /**
+   * Removes the layers that belong to no image, or else the least recently used image. Resolves
+   * when the space is free, and returns false if there is nothing to remove.
+   */
+  async removeOne(): Promise<boolean> {
+    const { index, layers, refresh, clock } = this.#options
+    if ((await layers.removeUnused('all')) === 0) {
+      await refresh()
+      const row = removableImages(index, clock.nowMs()).find(
+        ({ id }) => clock.steadyMs() - (this.#spared.get(id) ?? -Infinity) > sparedMs,
+      )
+      if (row === undefined) return false
+      await this.#remove(row)
+      await layers.removeUnused('all')
     }
+    await layers.awaitRemovals()
+    return true
+  }
+
+  /** Removes the layers that a failed download has left. Failures are logged instead of thrown. */
+  async removeOrphans(): Promise<void> {
+    await this.#options.layers
+      .removeUnused('all')
+      .catch((error: unknown) => this.#logFailure(error))
   }
 
   async collect(): Promise<void> {
-    const { index, layers, space, clock, log } = this.#options
+    const { index, layers, space, refresh, clock } = this.#options
+    await refresh()
     const held = [...index.images.values()].filter(
       (row) => index.holders(row.id).length > 0 || row.isNamed,
     )
@@ -54,15 +90,19 @@ export class ImageCollector {
     if (held.length > 0) await index.save()
     const gone = new Set<string>()
     for (const row of imagesToCollect(index, { space: await space(), nowMs: clock.nowMs() })) {
-      log('info', 'image.collected', { id: row.id, name: row.references[0] })
       for (const diffId of row.document.diffIds) gone.add(diffId)
-      await index.remove(row.id)
+      await this.#remove(row)
     }
     await layers.removeUnused(gone)
   }
 
   close(): void {
     this.#stop()
+  }
+
+  async #remove(row: ImageRow): Promise<void> {
+    this.#options.log('info', 'image.collected', { id: row.id, name: row.references[0] })
+    await this.#options.index.remove(row.id)
   }
 
   #logFailure(error: unknown): void {

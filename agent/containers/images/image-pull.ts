@@ -157,6 +157,7 @@ function layerSource(
   const path = `${partial}/${blob.digest.slice(7)}`
   return {
     name: layer,
+    downloadBytes: blob.size,
     fetch: async (signal) => {
       let reportedBytes = 0
       const onBytes = (currentBytes: number): void => {

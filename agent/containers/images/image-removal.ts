@@ -6,6 +6,7 @@
 import { CodedError } from '../../../core/base/error.ts'
 import { formatImage, parseImage } from '../../../core/spec/image.ts'
 import { sha256 } from '../../../net/secure/crypto.ts'
+import type { DiskSpace } from '../disk-reclaimer.ts'
 import type { ImageIndex, ImageRow, LayerRow } from './image-index.ts'
 
 /** One step of a removal, as Docker's API reports it. */
@@ -107,28 +108,27 @@ function chainIds(diffIds: readonly string[]): readonly string[] {
   })
 }
 
-export interface DiskSpace {
-  readonly totalBytes: number
-  readonly freeBytes: number
-}
-
-/** Returns the images to remove automatically, least recently used first. */
-export function imagesToCollect(
-  index: ImageIndex,
-  { space, nowMs }: { readonly space: DiskSpace; readonly nowMs: number },
-): readonly ImageRow[] {
+/** Returns the images that may be removed automatically, least recently used first. */
+export function removableImages(index: ImageIndex, nowMs: number): readonly ImageRow[] {
   // A pushed image without a name is not protected from removal. Such an image is either an
   // intermediate part of a push, or has been replaced by a later push.
   const isAwaited = ({ isPushed, references, usedAtMs }: ImageRow): boolean =>
     isPushed === true && references.length > 0 && nowMs - usedAtMs < pushedMsMax
-  const free = [...index.images.values()]
+  return [...index.images.values()]
     .filter((row) => !row.isKept && !row.isNamed && index.holders(row.id).length === 0)
     .filter((row) => !isAwaited(row))
     .sort((left, right) => left.usedAtMs - right.usedAtMs)
+}
+
+/** Returns the images that the hourly collection removes, least recently used first. */
+export function imagesToCollect(
+  index: ImageIndex,
+  { space, nowMs }: { readonly space: DiskSpace; readonly nowMs: number },
+): readonly ImageRow[] {
   const { totalBytes, freeBytes } = space
   const used = (totalBytes - freeBytes) / totalBytes
   let toFree = used < fullShare.from ? 0 : (used - fullShare.to) * totalBytes
-  return free.filter((row) => {
+  return removableImages(index, nowMs).filter((row) => {
     if (toFree <= 0) return nowMs - row.usedAtMs > unusedMsMax
     toFree -= index.layersOf(row).reduce((sum, layer) => sum + layer.sizeBytes, 0)
     return true

@@ -7,7 +7,6 @@
 // An image becomes visible only after it is completely on disk (see image-index.ts), so a power
 // failure is safe at any moment.
 
-import { statfs } from 'node:fs/promises'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import {
@@ -20,6 +19,14 @@ import type { Clock } from '../../base/clock.ts'
 import type { RegistryHttpOptions } from '../../outbound/docker-settings.ts'
 import { Damages } from '../../storage/damage.ts'
 import type { Disk } from '../../storage/disk.ts'
+import {
+  DiskReclaimer,
+  type DiskSpace,
+  isDiskFull,
+  nodeDiskFull,
+  type SpaceSource,
+  spaceAt,
+} from '../disk-reclaimer.ts'
 import { readArchive } from './image-archive.ts'
 import { ImageCollector } from './image-collector.ts'
 import { type ImageConfig, type ImageDocument, parseImageDocument } from './image-config.ts'
@@ -31,10 +38,10 @@ import {
   logInToRegistry,
   type RemoteImage,
 } from './image-pull.ts'
-import { type DiskSpace, type Removed, removeImage } from './image-removal.ts'
+import { type Removed, removeImage } from './image-removal.ts'
 import { layerArchive, writeArchive } from './image-save.ts'
 import type { IncomingImage, ProgressOptions } from './incoming-image.ts'
-import { isDiskFull, type LayerLimits, LayerStore } from './layer-store.ts'
+import { type LayerLimits, LayerStore } from './layer-store.ts'
 import { architectureName, type ImagePlatform, isOwnPlatform, platformOf } from './platform.ts'
 import { RegistryClient } from './registry/registry-client.ts'
 import { diskFullRemedy, spool } from './spool.ts'
@@ -82,6 +89,8 @@ export interface ImageStoreOptions {
   readonly registries?: RegistryHttpOptions
   /** Returns the size and free space of the disk that holds a directory. */
   readonly spaceOf?: (directory: string) => Promise<DiskSpace>
+  /** Returns the sources of disk space that are used up before any image is removed. */
+  readonly spaceSources?: () => readonly SpaceSource[]
 }
 
 const noRegistries: RegistryHttpOptions = { insecure: [], mirrors: [], proxies: {} }
@@ -90,11 +99,11 @@ const noRegistries: RegistryHttpOptions = { insecure: [], mirrors: [], proxies: 
 export async function openImageStore(options: ImageStoreOptions): Promise<ImageStore> {
   const { directory, disk, log, damages = new Damages({ disk, log }) } = options
   const index = await ImageIndex.open({ disk, directory, damages })
-  const layers = new LayerStore({ ...options, index, directory: `${directory}/layers` })
   await disk.remove(`${directory}/incoming`)
   await disk.makeDirectory(`${directory}/incoming`)
-  await layers.removeLeftovers()
-  return new ImageStore(options, { index, layers })
+  const store = new ImageStore(options, index)
+  await store.removeLeftovers()
+  return store
 }
 
 export class ImageStore {
@@ -104,19 +113,24 @@ export class ImageStore {
   readonly architecture: string = architectureName()
   /** The settings for connections to registries. */
   readonly registries: RegistryHttpOptions
+  /** Frees space on the disk that holds the images. */
+  readonly reclaimer: DiskReclaimer
   readonly #options: ImageStoreOptions
   readonly #index: ImageIndex
   readonly #layers: LayerStore
   readonly #collector: ImageCollector
   readonly #registry: RegistryClient
+  #needed: () => ReadonlySet<string> | undefined = () => undefined
 
   /** Use openImageStore instead of calling this constructor. */
-  constructor(
-    options: ImageStoreOptions,
-    { index, layers }: { readonly index: ImageIndex; readonly layers: LayerStore },
-  ) {
-    const { directory, clock, log, spaceOf = spaceAt } = options
+  constructor(options: ImageStoreOptions, index: ImageIndex) {
+    const { directory, clock, log, spaceOf = spaceAt, spaceSources } = options
+    const space = (): Promise<DiskSpace> => spaceOf(directory)
+    const sources = () => [...(spaceSources?.() ?? []), () => this.#collector.removeOne()]
+    const reclaimer = new DiskReclaimer({ space, sources, clock, log })
+    this.reclaimer = reclaimer
     this.layersDirectory = `${directory}/layers`
+    const layers = new LayerStore({ ...options, index, reclaimer, directory: this.layersDirectory })
     this.#options = options
     this.#index = index
     this.#layers = layers
@@ -127,9 +141,15 @@ export class ImageStore {
       layers,
       clock,
       log,
-      space: () => spaceOf(directory),
+      space,
+      refresh: () => this.#refresh(),
     })
     this.#collector.start()
+  }
+
+  /** Removes the layers that a crash has left incomplete. */
+  async removeLeftovers(): Promise<void> {
+    await this.#layers.removeLeftovers()
   }
 
   /** Finds an image by name, name:tag, name@digest, ID or unique ID prefix. */
@@ -325,6 +345,29 @@ export class ImageStore {
    */
   hold(imageId: string, holder: string): void {
     this.#index.hold(imageId, holder)
+    this.#collector.stopSparing(imageId)
+  }
+
+  /** Protects an image from being removed for its space until a container has been created. */
+  spare(imageId: string): void {
+    this.#collector.spare(imageId)
+  }
+
+  /**
+   * Sets the function that returns the current argument for `keep`, or undefined if that is unknown.
+   * The function is called before an image is added or removed automatically.
+   */
+  follow(needed: () => ReadonlySet<string> | undefined): void {
+    this.#needed = needed
+  }
+
+  async #refresh(): Promise<void> {
+    const needed = this.#needed()
+    if (needed === undefined) return
+    await this.keep(needed).catch((error: unknown) => {
+      // The marks have been changed in memory, and are saved with the next change of the index.
+      if (!isDiskFull(error)) throw error
+    })
   }
 
   /**
@@ -342,6 +385,7 @@ export class ImageStore {
   }
 
   release(imageId: string, holder: string): void {
+    if (!this.#index.holders(imageId).includes(holder)) return
     this.#index.release(imageId, holder)
     const row = this.#index.images.get(imageId)
     if (row !== undefined) row.usedAtMs = this.#options.clock.nowMs()
@@ -370,6 +414,7 @@ export class ImageStore {
   }
 
   async close(): Promise<void> {
+    this.reclaimer.close()
     this.#collector.close()
     this.#registry.close()
     await this.#layers.close()
@@ -465,7 +510,9 @@ export class ImageStore {
       isPushed: known?.isPushed === true || incoming.isPushed === true,
       usedAtMs: this.#options.clock.nowMs(),
     }
-    await this.#index.add(row, incoming.source)
+    // A task is about to use a fetched image, and a push is about to build on an unnamed part.
+    if (incoming.isPushed !== true || incoming.references.length === 0) this.#collector.spare(id)
+    await this.reclaimer.withRoom(0, () => this.#index.add(row, incoming.source))
     return this.#describe(row)
   }
 
@@ -494,18 +541,19 @@ export class ImageStore {
   }
 
   /**
-   * Runs an operation that adds images. If it fails because the disk is full, unused images are
-   * removed before the error is rethrown.
+   * Runs an operation that adds images. If it fails because the disk is full, the layers that it has
+   * added are removed, and the error names this node.
    */
   async #withDiskCleanup<T>(work: () => Promise<T>): Promise<T> {
     try {
+      await this.#refresh()
       return await work()
     } catch (error) {
       if (!isDiskFull(error)) throw error
-      await this.#collector.freeSpace()
-      if (error instanceof CodedError) throw error
+      await this.#collector.removeOrphans()
+      if (error instanceof CodedError) throw nodeDiskFull(error)
       const text = `not enough disk space for the image in ${this.#options.directory} (${reasonOf(error)}); ${diskFullRemedy}`
-      throw new CodedError('disk-full', text, { cause: error })
+      throw nodeDiskFull(new CodedError('disk-full', text, { cause: error }))
     }
   }
 
@@ -519,17 +567,12 @@ export class ImageStore {
     const path = `${directory}/incoming/archive-${this.#index.nextDirectory()}`
     return await this.#withDiskCleanup(async () => {
       try {
-        return await use(await spool(source, path, options))
+        return await use(await spool(source, path, { ...options, reclaimer: this.reclaimer }))
       } finally {
         await disk.remove(path)
       }
     })
   }
-}
-
-async function spaceAt(directory: string): Promise<DiskSpace> {
-  const { blocks, bavail, bsize } = await statfs(directory)
-  return { totalBytes: blocks * bsize, freeBytes: bavail * bsize }
 }
 
 /** Builds the configuration of an imported single-layer image. */

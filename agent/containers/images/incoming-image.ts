@@ -19,6 +19,8 @@ export interface IncomingImage {
 export interface LayerSource {
   /** The layer's name in progress reports. */
   readonly name: string
+  /** The number of bytes that `fetch` writes to disk. It is absent if the archive is on disk. */
+  readonly downloadBytes?: number
   readonly fetch: (signal: AbortSignal) => Promise<FileRange>
   /** Called when the archive is no longer needed. */
   readonly done?: () => Promise<void>

@@ -3,12 +3,13 @@
 //
 //   archive --> unpack --> layers/new-N --> layers/N --> index
 
-import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
+import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { untilAborted } from '../../../net/base/abort.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { Clock } from '../../base/clock.ts'
-import { type Disk, isNoSpace } from '../../storage/disk.ts'
+import type { Disk } from '../../storage/disk.ts'
+import { type DiskReclaimer, isDiskFull } from '../disk-reclaimer.ts'
 import type { ImageIndex, ImageRow, LayerRow } from './image-index.ts'
 import { layersToCollect } from './image-removal.ts'
 import { hasImplied } from './implied-directories.ts'
@@ -28,6 +29,7 @@ export interface LayerStoreOptions {
   readonly directory: string
   readonly index: ImageIndex
   readonly disk: Disk
+  readonly reclaimer: Pick<DiskReclaimer, 'withRoom'>
   readonly clock: Clock
   readonly log: Log
   readonly limits?: Partial<LayerLimits> | undefined
@@ -50,6 +52,8 @@ export class LayerStore {
    */
   readonly #pins = new Map<string, number>()
   readonly #closing = new AbortController()
+  /** The most recent removal of a directory. Removals finish in order. */
+  #removal: Promise<unknown> = Promise.resolve()
 
   constructor(options: LayerStoreOptions) {
     this.#options = options
@@ -123,7 +127,11 @@ export class LayerStore {
    * Unpacks a layer and adds it unless it is already stored. `diffId` is undefined if the digest is
    * not known in advance.
    */
-  async add(
+  add(archive: FileRange, diffId: string | undefined, signal: AbortSignal): Promise<LayerRow> {
+    return this.#options.reclaimer.withRoom(archive.size, () => this.#add(archive, diffId, signal))
+  }
+
+  async #add(
     archive: FileRange,
     diffId: string | undefined,
     signal: AbortSignal,
@@ -151,6 +159,7 @@ export class LayerStore {
       return layer
     } catch (error) {
       this.#removeInBackground(into)
+      if (isDiskFull(error)) await this.awaitRemovals()
       throw error
     }
   }
@@ -172,6 +181,11 @@ export class LayerStore {
     await this.#index.saveAfterRemoval()
     for (const layer of unused) this.#removeInBackground(this.pathOf(layer))
     return unused.reduce((sum, layer) => sum + layer.sizeBytes, 0)
+  }
+
+  /** Resolves when the files of all removed layers have been deleted. */
+  async awaitRemovals(): Promise<void> {
+    await this.#removal
   }
 
   async close(): Promise<void> {
@@ -206,7 +220,9 @@ export class LayerStore {
   ): Promise<void> {
     const layer = source.name
     try {
-      const archive = await this.#fetches.run(() => source.fetch(signal), signal)
+      const { reclaimer } = this.#options
+      const fetch = () => reclaimer.withRoom(source.downloadBytes ?? 0, () => source.fetch(signal))
+      const archive = await this.#fetches.run(fetch, signal)
       onProgress?.({ layer, status: 'Extracting', currentBytes: 0, totalBytes: archive.size })
       await this.add(archive, diffId, signal)
       await source.done?.()
@@ -232,7 +248,7 @@ export class LayerStore {
    */
   #removeInBackground(path: string): void {
     const { signal } = this.#closing
-    this.#unpacker.run({ type: 'remove', path }, signal).catch((error: unknown) => {
+    this.#removal = this.#unpacker.run({ type: 'remove', path }, signal).catch((error: unknown) => {
       // If the agent is shutting down, the directory is removed at the next startup instead.
       if (signal.aborted) return
       this.#options.log('warn', 'image.rubbish', { path, reason: reasonOf(error) })
@@ -242,8 +258,4 @@ export class LayerStore {
   #pathOf(name: string): string {
     return `${this.#options.directory}/${name}`
   }
-}
-
-export function isDiskFull(error: unknown): boolean {
-  return hasCode(error, 'disk-full') || isNoSpace(error)
 }

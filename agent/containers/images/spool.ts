@@ -7,6 +7,7 @@ import { dirname } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { CodedError } from '../../../core/base/error.ts'
+import type { DiskReclaimer } from '../disk-reclaimer.ts'
 import { TarReader } from './tar/tar-reader.ts'
 import type { FileRange } from './unpack.ts'
 import { headBytes, unpackerFor, unpackFailure } from './unpacked.ts'
@@ -22,6 +23,15 @@ const freeShareMin = 0.05
 export const diskFullRemedy =
   'free some disk space, or delete all images that no container uses with "agent image prune --all"'
 
+type Reclaimer = Pick<DiskReclaimer, 'withRoom'>
+
+export interface SpoolOptions {
+  readonly isPlain: boolean
+  readonly signal: AbortSignal
+  /** Frees disk space while the stream is written. */
+  readonly reclaimer?: Reclaimer
+}
+
 /**
  * Writes a stream to a new file, and decompresses it if `isPlain` is set. Throws `disk-full`,
  * `damaged-data` for a truncated compressed stream, or the source's error.
@@ -29,7 +39,7 @@ export const diskFullRemedy =
 export async function spool(
   source: AsyncIterable<Uint8Array>,
   path: string,
-  { isPlain, signal }: { readonly isPlain: boolean; readonly signal: AbortSignal },
+  { isPlain, signal, reclaimer }: SpoolOptions,
 ): Promise<FileRange> {
   const bytes = source[Symbol.asyncIterator]()
   const head = await takeHead(bytes)
@@ -37,7 +47,8 @@ export async function spool(
   const unpacker = isPlain ? await unpackerFor(head) : undefined
   try {
     const file = createWriteStream(path, { flags: 'wx', mode: 0o600 })
-    const bounded = (stream: AsyncIterable<Uint8Array>) => withSpaceCheck(stream, dirname(path))
+    const bounded = (stream: AsyncIterable<Uint8Array>) =>
+      withSpaceCheck(stream, dirname(path), reclaimer)
     await (unpacker === undefined
       ? pipeline(Readable.from(all), bounded, file, { signal })
       : pipeline(Readable.from(all), unpacker, bounded, file, { signal }))
@@ -79,12 +90,16 @@ async function* prepended(
 export async function* withSpaceCheck(
   source: AsyncIterable<Uint8Array>,
   directory: string,
+  reclaimer?: Reclaimer,
 ): AsyncGenerator<Uint8Array> {
   let lookInBytes = 0
   for await (const bytes of source) {
     lookInBytes -= bytes.length
     if (lookInBytes < 0) {
-      lookInBytes = Math.min(lookBytes, await checkFreeSpace(directory, bytes.length))
+      const check = (): Promise<number> => checkFreeSpace(directory, bytes.length)
+      const spareBytes = await (reclaimer?.withRoom(bytes.length, check) ?? check())
+      // Only half of the space is used before the next check, because other programs write too.
+      lookInBytes = Math.min(lookBytes, spareBytes / 2)
     }
     yield bytes
   }

@@ -9,6 +9,7 @@ export function storeImages(images: ImageStore): LocalImages {
   return {
     has: async (image) => images.find(formatImage(image)) !== undefined,
     keep: (ids) => images.keep(ids),
+    follow: (needed) => images.follow(needed),
     layers: () => images.layerIds(),
     open: async (image, { without }) => {
       const name = formatImage(image)

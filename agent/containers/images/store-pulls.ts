@@ -20,6 +20,7 @@ export function storePulls(images: ImageStore): PullSource {
       } catch (error) {
         signal.throwIfAborted()
         if (!(error instanceof CodedError)) throw error
+        if (error.code === 'disk-full') return { failure: error.message, obstacle: error }
         // If a registry rejects a request because of its rate limit, the registry is treated as
         // unreachable, so that it is not queried for a while.
         const isUnreachable = hasCode(error, 'unavailable', 'resource-exhausted')

@@ -1,16 +1,18 @@
 // Gives access to the logs, files and processes of an existing container, and implements exec and
 // pause.
 
-import { closeSync } from 'node:fs'
+import { closeSync, existsSync } from 'node:fs'
+import { join } from 'node:path'
 import { CodedError } from '../../../core/base/error.ts'
 import { takeDescriptorOf } from '../../../net/linux/spawn.ts'
 import type { Clock } from '../../base/clock.ts'
+import { removedLogNotice } from '../disk-reclaimer.ts'
 import type { LogEntry } from '../executor.ts'
 import type { Cgroups, CgroupUsage } from './cgroup.ts'
 import type { ResolvedConfig } from './container.ts'
 import { type ExecRequest, type Execution, startExec } from './exec.ts'
 import { checkRunning, type HeldContainer } from './held-container.ts'
-import { readStatus } from './launcher/launch-status.ts'
+import { launchFiles, readStatus } from './launcher/launch-status.ts'
 import { spawnFromMemory } from './launcher/launcher.ts'
 import { type ReadOptions, readLog } from './log-reader.ts'
 import { type PlanSources, processOf } from './plan.ts'
@@ -45,7 +47,13 @@ export class ContainerAccess {
   logs(held: HeldContainer, options: ReadOptions, signal: AbortSignal): AsyncIterable<LogEntry> {
     const directory = this.#options.directoryOf(held.config.id)
     const isRunning = (): boolean => held.state.status === 'running'
-    return readLog({ directory, isRunning }, options, signal)
+    const entries = readLog({ directory, isRunning }, options, signal)
+    if (!existsSync(join(directory, launchFiles.removedLog))) return entries
+    const { endedAtMs, startedAtMs = held.config.createdAtMs } = held.state
+    return (async function* () {
+      yield* removedLogNotice(endedAtMs ?? startedAtMs, options)
+      yield* entries
+    })()
   }
 
   usage({ config, state }: HeldContainer): ContainerUsage {

@@ -6,7 +6,7 @@
 // restart, the agent adopts each container by reading the launcher's status file and reopening the
 // launcher's FIFO. The agent also cleans up after containers that exited in the meantime.
 
-import { closeSync, constants, openSync, rmSync } from 'node:fs'
+import { closeSync, constants, existsSync, openSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
@@ -20,6 +20,7 @@ import { readTextIfAny } from '../../../net/linux/text-file.ts'
 import { bootId } from '../../base/boot-id.ts'
 import type { Clock } from '../../base/clock.ts'
 import { writeVolatile } from '../../base/volatile-file.ts'
+import { isDiskFull, nodeDiskFull } from '../disk-reclaimer.ts'
 import type { Cgroups } from './cgroup.ts'
 import type { ContainerState, ResolvedConfig } from './container.ts'
 import type { ContainerFiles, StoredContainer } from './container-files.ts'
@@ -84,6 +85,17 @@ const killMsMax = 10_000
 const lastGraceMsMax = 70_000
 /** The exit code of a container whose real exit code was lost in a reboot. */
 const lostExitCode = 255
+const rebooted = {
+  exitCode: lostExitCode,
+  error: 'this machine was rebooted',
+  cause: 'machine',
+} as const
+/**
+ * The directory that overlayfs creates in a container's directory when it mounts the image without
+ * syncs. The kernel refuses to mount the image again while this directory exists.
+ */
+const volatileMark = 'work/work/incompat'
+const ENOSPC = 28
 const cgroupTriesMax = 50
 const cgroupWaitMs = 20
 /**
@@ -102,7 +114,7 @@ export class ContainerSupervisor {
 
   /**
    * Starts the container and resolves when its program is running. On failure, marks the container
-   * as exited and throws an error that has the code `engine` and states the reason.
+   * as exited and throws an error that has the code `engine` or `disk-full` and states the reason.
    */
   async start(held: HeldContainer, input: number | undefined): Promise<void> {
     const { clock, files } = this.#options
@@ -112,12 +124,13 @@ export class ContainerSupervisor {
     if (held.hasEnd) await files.begin(id)
     held.hasEnd = false
     rmSync(join(directory, launchFiles.status), { force: true })
+    rmSync(join(directory, volatileMark), { recursive: true, force: true })
     const isStarted = Promise.withResolvers<void>()
     let program: Program
     try {
       program = this.#launch(held, { input, onNotified: isStarted.resolve })
     } catch (error) {
-      const end = { status: 'ended' as const, exitCode: 128, error: reasonOf(error) }
+      const end = { status: 'ended' as const, exitCode: 128, ...explain(error) }
       await this.#ended(held, { ...createdState, ...end, endedAtMs: clock.nowMs() })
       throw error
     }
@@ -125,9 +138,10 @@ export class ContainerSupervisor {
     const status = readStatus(directory)
     if (status !== undefined && Number(status.phase) !== phases.failed) return
     const failure = failureOf(status, program)
-    const state = { ...createdState, status: 'ended' as const, ...failure }
+    const { error, exitCode } = failure
+    const state = { ...createdState, status: 'ended' as const, exitCode, ...explain(error) }
     await this.#ended(held, { ...state, endedAtMs: clock.nowMs() })
-    throw new CodedError('engine', failure.error)
+    throw error
   }
 
   /** Creates the container's cgroups and network namespace, and starts its launcher. */
@@ -231,7 +245,7 @@ export class ContainerSupervisor {
       exitCode: exitCodeOf(Number(status.wait)),
       isOomKilled,
       endedAtMs: timeMs(status.endedSeconds, status.endedNs),
-      ...defined({ error: held.endReason }),
+      ...(held.isShutDown ? { error: 'this machine was shut down', cause: 'machine' } : {}),
     }
   }
 
@@ -337,7 +351,7 @@ export class ContainerSupervisor {
    * shutdown is recorded as the reason for the exit, regardless of the exit code.
    */
   async stopForShutdown(held: HeldContainer, signal: AbortSignal): Promise<void> {
-    held.endReason = 'this machine was shut down'
+    held.isShutDown = true
     const graceMs = Math.min(held.config.stopGraceMs, lastGraceMsMax)
     await this.stop(held, { graceMs, signal })
   }
@@ -353,13 +367,18 @@ export class ContainerSupervisor {
     const status = readStatus(directory)
     if (missing.length > 0 && status === undefined) {
       const error = `this machine was rebooted, and with autolock enabled the container's ${missing.join(', ')} had been kept only in memory`
-      this.#recordMissedExit(held, { ...createdState, exitCode: lostExitCode, error })
+      this.#recordMissedExit(held, { ...createdState, ...rebooted, error })
       return
     }
     if (status === undefined) {
       const isBegun = Promise.withResolvers<void>()
       this.#listen(held, isBegun.resolve)
       if (held.notifyFifo !== undefined) held.begun = isBegun.promise
+      // The status file is not synced, so a power failure can lose it. If the image was mounted, the
+      // program may have run, and its writable layer may be corrupt.
+      else if (existsSync(join(directory, volatileMark))) {
+        this.#recordMissedExit(held, { ...createdState, ...rebooted })
+      }
       return
     }
     if (Number(status.phase) === phases.failed) return
@@ -368,13 +387,16 @@ export class ContainerSupervisor {
     // check works even if the file with the saved boot ID is missing.
     const isAlive = this.#listen(held)
     if (!isAlive && readTextIfAny(join(directory, 'boot')) !== this.#bootId) {
-      const error = 'this machine was rebooted'
-      this.#recordMissedExit(held, { ...held.state, error, exitCode: lostExitCode })
+      this.#recordMissedExit(held, { ...held.state, ...rebooted })
       return
     }
     this.#options.networks.adopt(config, portsIn(directory))
     const seen = this.#readStatus(held, { isGone: !isAlive })
-    if (seen !== undefined) this.#recordMissedExit(held, seen)
+    if (seen === undefined) return
+    // If the launcher was killed together with the agent, everything on the machine was killed. A
+    // machine that is itself a container keeps its boot ID when it restarts.
+    const isKilled = Number(readStatus(directory)?.phase) !== phases.ended
+    this.#recordMissedExit(held, isKilled ? { ...seen, cause: 'machine' } : seen)
   }
 
   /**
@@ -425,15 +447,27 @@ export async function waitForExit(
 function failureOf(
   status: LaunchStatus | undefined,
   program: Program,
-): { readonly error: string; readonly exitCode: number } {
-  if (status === undefined) return { error: 'its launcher was killed', exitCode: 128 + SIGKILL }
-  const error = describeFailure(
+): { readonly error: CodedError; readonly exitCode: number } {
+  if (status === undefined) {
+    return { error: new CodedError('engine', 'its launcher was killed'), exitCode: 128 + SIGKILL }
+  }
+  const text = describeFailure(
     program,
     Number(status.failedInstruction),
     Number(status.failedResult),
   )
-  if (!error.startsWith('exec ')) return { error, exitCode: 128 }
-  return { error, exitCode: /not found|no such/.test(error) ? 127 : 126 }
+  const error = new CodedError(
+    Number(status.failedResult) === -ENOSPC ? 'disk-full' : 'engine',
+    text,
+  )
+  if (!text.startsWith('exec ')) return { error, exitCode: 128 }
+  return { error, exitCode: /not found|no such/.test(text) ? 127 : 126 }
+}
+
+/** Returns the part of a container's state that explains a failed start. */
+function explain(error: unknown): Pick<ContainerState, 'error' | 'cause'> {
+  if (!isDiskFull(error)) return { error: reasonOf(error) }
+  return { error: nodeDiskFull(error).message, cause: 'disk-full' }
 }
 
 /**

@@ -3,6 +3,7 @@
 // restarted agent has all the information that it needs. Only the name, limits and networks can
 // change later.
 
+import type { FailureCause } from '../../../core/object/task.ts'
 import type { ContainerConfig } from '../container-config.ts'
 
 /** The fields of a container config that have a different name or format on disk. */
@@ -87,6 +88,8 @@ export interface ContainerState {
    * The reason why the container failed to start, or why it stopped without reporting an exit code.
    */
   readonly error?: string
+  /** Set if the container's program is not to blame for the exit. */
+  readonly cause?: FailureCause
 }
 
 /** Returns the program and its arguments. */

@@ -19,6 +19,7 @@ import type { NodeTraits } from '../../base/node-traits.ts'
 import { version } from '../../base/version.ts'
 import type { PlacedFile } from '../container-config.ts'
 import { formatCreateRequest } from '../create-json.ts'
+import type { DiskReclaimer } from '../disk-reclaimer.ts'
 import type {
   Executor,
   ExecutorEvent,
@@ -48,6 +49,8 @@ export interface EmbeddedExecutorOptions {
   /** The record of the volumes that tasks have used on this node. */
   readonly volumeMemory?: VolumeMemory
   readonly traits?: NodeTraits
+  /** Frees disk space for new containers. */
+  readonly reclaimer?: Pick<DiskReclaimer, 'withRoom'>
 }
 
 const nanoPerCpu = 1_000_000_000
@@ -105,8 +108,15 @@ class EmbeddedExecutor {
       watch: (signal) => watch(runtime, signal),
       ensureNetwork: async (plan) => networks.ensure(networkOf(plan)),
       removeNetwork: async (id: NetworkId) => {
-        const alive = containers.list().filter(({ state }) => state.status !== 'ended')
-        const configs = alive.map(({ config }) => config)
+        // A task's container that has not been started does not need the network. The worker sets
+        // the network up again before it starts a container.
+        const isUser = (container: Container): boolean =>
+          container.state.status === 'running' ||
+          (container.state.status === 'created' && taskOf(container) === '')
+        const configs = containers
+          .list()
+          .filter(isUser)
+          .map(({ config }) => config)
         await networks.remove(id, configs)
       },
       networks: async () => networks.overlays(),
@@ -122,8 +132,11 @@ class EmbeddedExecutor {
   async #prepare(task: Task, signal: AbortSignal): Promise<{ readonly containerId: string }> {
     const known = this.#find(task.id)
     if (known !== undefined) return { containerId: known.config.id }
-    const image = await this.#options.runtime.images.ensure(task, signal)
-    return await this.#creations.run(() => this.#create(task, image, signal), signal)
+    const { runtime, reclaimer } = this.#options
+    const image = await runtime.images.ensure(task, signal)
+    const create = (): Promise<{ readonly containerId: string }> =>
+      this.#creations.run(() => this.#create(task, image, signal), signal)
+    return await (reclaimer?.withRoom(0, create) ?? create())
   }
 
   async #create(
@@ -180,6 +193,7 @@ class EmbeddedExecutor {
       return this.#startedOf(await this.#starts.run(() => containers.start(id), signal))
     } catch (error) {
       if (!(error instanceof CodedError) || signal.aborted) throw error
+      if (error.code === 'disk-full') throw error
       const text = `starting container failed: ${error.message}`
       throw new CodedError('engine', text, { cause: error })
     }
@@ -264,8 +278,8 @@ function networkOf({
   return { id, name, bridge, mtu, isInternal, subnets }
 }
 
-function exitOf({ exitCode, isOomKilled, error }: ContainerState): Exit {
-  return { exitCode, isOomKilled, ...defined({ error }) }
+function exitOf({ exitCode, isOomKilled, error, cause }: ContainerState): Exit {
+  return { exitCode, isOomKilled, ...defined({ error, cause }) }
 }
 
 function describeNode(

@@ -27,8 +27,8 @@ export interface HeldContainer {
   isStarting: boolean
   /** Whether the container has exited and its exit state is being written. */
   isEnding: boolean
-  /** The reason why the container is being stopped, such as a machine shutdown. */
-  endReason: string | undefined
+  /** Whether the container is being stopped because the machine is shutting down. */
+  isShutDown: boolean
   /** Whether the container's directory contains an exit state. */
   hasEnd: boolean
   removing: Promise<void> | undefined
@@ -59,7 +59,7 @@ export function holdContainer({ config, request, end, isWanted }: StoredContaine
     waiting: new Set(),
     isStarting: false,
     isEnding: false,
-    endReason: undefined,
+    isShutDown: false,
     removing: undefined,
     begun: undefined,
     cleared: Promise.resolve(),

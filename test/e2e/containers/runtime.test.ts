@@ -496,9 +496,9 @@ t.test(
     const found = Object.fromEntries(exits)
     t.same(
       found[polite.id],
-      { exitCode: 0, isOomKilled: false, error },
+      { exitCode: 0, isOomKilled: false, error, cause: 'machine' },
       'the exit does not count as a completed task',
     )
-    t.same(found[deaf.id], { exitCode: 137, isOomKilled: false, error })
+    t.same(found[deaf.id], { exitCode: 137, isOomKilled: false, error, cause: 'machine' })
   },
 )

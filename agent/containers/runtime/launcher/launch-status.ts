@@ -10,6 +10,8 @@ export const launchFiles = {
   status: 'status',
   notify: 'bell',
   log: 'log',
+  /** An empty file, which the agent leaves when it removes the log to free disk space. */
+  removedLog: 'removed-log',
 } as const
 
 /**

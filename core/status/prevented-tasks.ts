@@ -1,0 +1,54 @@
+// Finds tasks that cannot start because of a problem outside their service, such as a full disk.
+// These failures are not counted against the service, so no other condition would report them.
+
+import { limits } from '../base/limits.ts'
+import { sanitizeText } from '../base/text.ts'
+import { hasCompleted, isDirty, type TaskSlot } from '../control/slots.ts'
+import type { Service } from '../object/service.ts'
+import { isEnded, isPrevented, isUp, type Task } from '../object/task.ts'
+import type { View } from '../store/view.ts'
+import type { FoundCondition } from './condition.ts'
+import { failureReason, placeOf, shortName } from './task-messages.ts'
+
+/** Reports the first of the service's slots whose latest attempt was prevented from starting. */
+export function findPreventedTasks(
+  view: View,
+  service: Service,
+  slots: readonly TaskSlot[],
+): readonly FoundCondition[] {
+  const found = slots.flatMap((slot) => {
+    const task = preventedIn(service, slot)
+    return task === undefined ? [] : [{ task, slot }]
+  })
+  const [first] = found
+  if (first === undefined) return []
+  const { task, slot } = first
+  const subject = shortName(task)
+  const title = `${subject}${placeOf(view, task)} cannot start`
+  const isFull = task.status.cause === 'disk-full'
+  return [
+    {
+      id: `task-prevented:${service.id}`,
+      kind: 'task-fails',
+      serviceId: service.id,
+      subject,
+      title,
+      message: `${title}: ${sanitizeText(failureReason(task), limits.reasonCharactersMax)}`,
+      help: `Skep keeps trying, and starts the task once ${isFull ? 'the node has enough space' : 'a node with the image is reachable'}.`,
+      sinceMs: (slot.tasks.find(({ status }) => isPrevented(status)) ?? task).status.atMs,
+      isUrgent: found.some((each) => !each.slot.active.some(isUp)),
+      follows: [],
+      command: `agent service ps --no-trunc ${service.spec.name}`,
+    },
+  ]
+}
+
+/** Returns the slot's last finished task if it was prevented from starting and is still missed. */
+function preventedIn(service: Service, { tasks, active }: TaskSlot): Task | undefined {
+  const last = tasks.findLast(({ status }) => isEnded(status.state))
+  if (last === undefined || !isPrevented(last.status) || tasks.some(hasCompleted)) return undefined
+  const isSolved = active.some(
+    (task) => isUp(task) && (!isDirty(service, task) || isDirty(service, last)),
+  )
+  return isSolved ? undefined : last
+}

@@ -1,0 +1,187 @@
+// Tests that reboots, power failures and full disks are not charged to a service, and that failures
+// of the service's program still are.
+
+import t from 'tap'
+import { present } from '../../../core/base/assert.ts'
+import type { ServiceId } from '../../../core/base/id.ts'
+import { decideRestart } from '../../../core/control/restart.ts'
+import { isActive } from '../../../core/control/slots.ts'
+import { adopt, newDriver } from '../../../core/machine/task-driver.ts'
+import type { RestartPolicy } from '../../../core/object/service.ts'
+import { failureCauses, type Task, type TaskStatus } from '../../../core/object/task.ts'
+import { findServiceConditions } from '../../../core/status/service-conditions.ts'
+import { create, open, places, service, spec, update } from './support/one-service.ts'
+import type { SmallCluster } from './support/small-cluster.ts'
+
+type Ending = Pick<TaskStatus, 'state' | 'cause' | 'error'>
+
+const rebooted: Ending = { state: 'failed', cause: 'machine', error: 'this machine was rebooted' }
+const full: Ending = { state: 'rejected', cause: 'disk-full', error: 'the disk of node n1 is full' }
+const crashed: Ending = { state: 'failed', error: 'task: non-zero exit (1)' }
+
+function newest(cluster: SmallCluster, id: ServiceId): Task {
+  const active = cluster.view.tasksOfService(id).filter(isActive)
+  return present(active.toSorted((a, b) => a.createdAtMs - b.createdAtMs).at(-1), 'an active task')
+}
+
+/** Makes the node of the service's newest task report that the task has ended. */
+function report(cluster: SmallCluster, id: ServiceId, ending: Ending): void {
+  const task = newest(cluster, id)
+  const { nowMs } = cluster
+  const reports = [{ id: task.id, status: { ...ending, atMs: nowMs, message: 'started' } }]
+  const nodeId = present(task.nodeId, 'a node')
+  cluster.hear({ type: 'reported', nowMs, nodeId, reports, sentAtMs: nowMs })
+}
+
+function messages(cluster: SmallCluster): readonly string[] {
+  return findServiceConditions(cluster.view, { nowMs: cluster.nowMs }).map(({ message }) => message)
+}
+
+t.test('reboots use up no attempts, and crashes between them do', async (t) => {
+  for (const windowNs of [0, 3_600e9]) {
+    const cluster = open()
+    const restart: RestartPolicy = { condition: 'on-failure', maxAttempts: 1, windowNs }
+    const id = create(cluster, spec('good', { restart }))
+    for (let boot = 0; boot < 6; boot++) {
+      cluster.advance(3_000)
+      report(cluster, id, rebooted)
+      t.same(messages(cluster), [])
+    }
+    cluster.advance(1_000)
+    t.same(places(cluster, id), ['good@n1'], 'there is no backoff')
+    report(cluster, id, crashed)
+    cluster.advance(3_000)
+    t.same(places(cluster, id), ['good@n1'], 'the one attempt was still available')
+    report(cluster, id, crashed)
+    cluster.advance(60_000)
+    t.same(places(cluster, id), [])
+  }
+})
+
+t.test('no excused failure or lost node adds to the restart history', async (t) => {
+  const cluster = open()
+  const id = create(cluster, spec('good', { restart: { maxAttempts: 2, windowNs: 60e9 } }))
+  const { nowMs } = cluster
+  const restarts = { count: 2, failures: 4, failingSinceMs: 1, timesMs: [nowMs - 2, nowMs - 1] }
+  const endings: readonly Ending[] = [
+    { state: 'orphaned' },
+    ...failureCauses.flatMap((cause) => [
+      { ...rebooted, cause },
+      { ...full, cause },
+    ]),
+  ]
+  for (const ending of endings) {
+    const status = { ...ending, atMs: nowMs, message: '' }
+    const decision = decideRestart({ ...newest(cluster, id), status, restarts }, nowMs)
+    t.ok(decision.isAllowed && decision.delayMs <= 10_000, JSON.stringify(ending))
+    t.same(decision.restarts, restarts)
+  }
+})
+
+t.test('a node that reports false reboots cannot cause a tight restart loop', async (t) => {
+  const cluster = open()
+  const id = create(cluster, spec('good'))
+  report(cluster, id, rebooted)
+  t.equal(newest(cluster, id).startAtMs, cluster.nowMs + 2_000)
+})
+
+t.test(
+  'with the condition none, only a program that never started gets another task',
+  async (t) => {
+    const cluster = open()
+    const id = create(cluster, spec('good', { restart: { condition: 'none' } }))
+    report(cluster, id, full)
+    cluster.advance(12_000)
+    t.same(places(cluster, id), ['good@n1'])
+    report(cluster, id, rebooted)
+    cluster.advance(60_000)
+    t.same(places(cluster, id), [])
+    t.match(findServiceConditions(cluster.view, { nowMs: cluster.nowMs }), [
+      { message: /will not be restarted: .*rebooted/, command: 'agent service update --force web' },
+    ])
+  },
+)
+
+t.test('a job completes after more reboots than it has attempts', async (t) => {
+  const modes = [
+    { type: 'replicated-job', maxConcurrent: 1, totalCompletions: 1 },
+    { type: 'global-job' },
+  ] as const
+  for (const mode of modes) {
+    const cluster = open()
+    const restart: RestartPolicy = { condition: 'on-failure', maxAttempts: 1 }
+    const id = create(cluster, spec('done:5000', { restart }, { mode }))
+    for (let boot = 0; boot < 3; boot++) {
+      cluster.advance(3_000)
+      report(cluster, id, rebooted)
+    }
+    cluster.advance(10_000)
+    const states = cluster.view.tasksOfService(id).map(({ status }) => status.state)
+    t.equal(states.filter((state) => state === 'complete').length, 1, mode.type)
+  }
+})
+
+t.test('an update survives a failure of the machine at any moment, but not a crash', async (t) => {
+  for (const order of ['stop-first', 'start-first'] as const) {
+    for (const failureAction of ['pause', 'rollback'] as const) {
+      const outcome = (afterMs: number, ending: Ending): string => {
+        const cluster = open()
+        const rest = { update: { parallelism: 1, order, failureAction } }
+        const id = create(cluster, spec('good:1', {}, rest))
+        cluster.advance(10_000)
+        update(cluster, id, spec('good:2', {}, rest))
+        cluster.advance(afterMs)
+        report(cluster, id, ending)
+        cluster.advance(30_000)
+        return `${service(cluster, id).updateStatus?.state} ${places(cluster, id)}`
+      }
+      for (const afterMs of [0, 150, 450, 700, 3_000]) {
+        t.equal(outcome(afterMs, rebooted), 'completed good:2@n1', `${order} ${afterMs}`)
+      }
+      t.equal(outcome(0, full), 'completed good:2@n1')
+      t.match(outcome(3_000, crashed), failureAction === 'pause' ? /^paused/ : /^rollback_/)
+    }
+  }
+})
+
+t.test('an update waits for a node that is down if only that node fits', async (t) => {
+  const cluster = open('n2')
+  const on = (name: string) => ({ placement: { constraints: [`node.hostname==${name}`] } })
+  const id = create(cluster, spec('good', on('n1')))
+  cluster.advance(10_000)
+  cluster.cut('n2')
+  cluster.advance(20_000)
+  update(cluster, id, spec('good', on('n2')))
+  cluster.advance(600_000)
+  t.equal(service(cluster, id).updateStatus?.state, 'updating')
+  cluster.repair('n2')
+  cluster.advance(20_000)
+  t.equal(service(cluster, id).updateStatus?.state, 'completed')
+  t.same(places(cluster, id), ['good@n2'])
+})
+
+t.test('the status reports a task that a full disk keeps from starting', async (t) => {
+  const cluster = open()
+  const id = create(cluster, spec('good'))
+  report(cluster, id, full)
+  t.same(messages(cluster), ['web.1 cannot start: the disk of node n1 is full'])
+  cluster.advance(12_000)
+  t.same(messages(cluster), [])
+})
+
+t.test(
+  'an interrupted container has failed, even if it exited with 0 or is unhealthy',
+  async (t) => {
+    const cluster = open()
+    const driver = newDriver(newest(cluster, create(cluster, spec('good'))))
+    const exit = { exitCode: 0, isOomKilled: false, cause: 'machine' } as const
+    for (const health of ['none', 'unhealthy'] as const) {
+      const { status } = adopt(driver, { state: 'ended', health, exit }, 1)
+      t.match(status, {
+        state: 'failed',
+        cause: 'machine',
+        error: 'task: this machine was rebooted',
+      })
+    }
+  },
+)
