@@ -38,6 +38,11 @@ export interface DiskReclaimerOptions {
  */
 const spareShare = 0.15
 const spareBytesMax = 2 * 1024 ** 3
+/**
+ * At least this much is kept free, because `agent doctor` reports a fault below 100 MB. The minimum
+ * does not apply if it would be more than half of the disk.
+ */
+const spareBytesMin = 112 * 1024 ** 2
 /** The next check is due when a writer of this speed could have used up the surplus space. */
 const writeBytesPerMs = 100_000
 const checkMsMin = 1_000
@@ -109,7 +114,7 @@ export class DiskReclaimer {
     const { space, sources, log } = this.#options
     const work = async (): Promise<number> => {
       let now = await space()
-      const wantedBytes = neededBytesOf(now) + Math.min(spareBytesMax, now.totalBytes * spareShare)
+      const wantedBytes = neededBytesOf(now) + spareBytesOf(now)
       for (const removeOne of sources()) {
         while (now.freeBytes < wantedBytes && !this.#isClosed && (await this.#try(removeOne))) {
           this.#removedCount += 1
@@ -133,6 +138,11 @@ export class DiskReclaimer {
       return false
     }
   }
+}
+
+function spareBytesOf({ totalBytes }: DiskSpace): number {
+  const leastBytes = totalBytes >= 2 * spareBytesMin ? spareBytesMin : 0
+  return Math.min(spareBytesMax, Math.max(leastBytes, totalBytes * spareShare))
 }
 
 /** Returns the size and free space of the disk that holds a directory. */

@@ -39,7 +39,7 @@ function diskFull(node: Node): readonly FoundCondition[] {
       isUrgent: false,
       title: `${name} is running out of disk space`,
       message: `${name} is running out of disk space: the disk is ${disk.percent}% full, with ${formatBytes(disk.freeBytes)} free.`,
-      help: `Skep removes finished tasks' logs by itself, so the space is used by running tasks, volumes, images or other files. On ${name}, find the largest directories with "du -xh -d 4 / | sort -h | tail" and delete what you do not need, or enlarge the disk. To shrink the logs of a service, run "agent service update --log-driver json-file --log-opt max-size=1m SERVICE". If the node has unused images that can be pulled or imported again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".`,
+      help: `Free up space on ${name}, or enlarge its disk. Skep removes the logs of finished tasks by itself, and "du -xh / | sort -h | tail -20" shows what else uses the space. If the node has unused images that can be pulled or imported again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".`,
       ...commandOn(node, 'image ls'),
     },
   ]

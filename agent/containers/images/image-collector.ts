@@ -4,7 +4,7 @@
 import { reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import type { Clock } from '../../base/clock.ts'
-import type { DiskSpace } from '../disk-reclaimer.ts'
+import { type DiskSpace, isDiskFull } from '../disk-reclaimer.ts'
 import type { ImageIndex, ImageRow } from './image-index.ts'
 import { imagesToCollect, removableImages } from './image-removal.ts'
 import type { LayerStore } from './layer-store.ts'
@@ -102,7 +102,10 @@ export class ImageCollector {
 
   async #remove(row: ImageRow): Promise<void> {
     this.#options.log('info', 'image.collected', { id: row.id, name: row.references[0] })
-    await this.#options.index.remove(row.id)
+    await this.#options.index.remove(row.id).catch((error: unknown) => {
+      // The index is saved again when the image's layers are removed.
+      if (!isDiskFull(error)) throw error
+    })
   }
 
   #logFailure(error: unknown): void {

@@ -178,9 +178,28 @@ export class LayerStore {
     for (const { diffId } of unused) this.#index.layers.delete(diffId)
     // The index is saved before the layer's files are deleted. A crash then leaves only an unused
     // directory, and never an incomplete layer that the index still lists.
-    await this.#index.saveAfterRemoval()
-    for (const layer of unused) this.#removeInBackground(this.pathOf(layer))
+    try {
+      await this.#index.saveAfterRemoval()
+      for (const layer of unused) this.#removeInBackground(this.pathOf(layer))
+    } catch (error) {
+      if (!isDiskFull(error)) throw error
+      await this.#removeBeforeSaving(unused)
+    }
     return unused.reduce((sum, layer) => sum + layer.sizeBytes, 0)
+  }
+
+  /**
+   * Removes layers when another program has taken even the space that was reserved for the index.
+   * Each directory is renamed first, so that the old index cannot refer to an incomplete layer.
+   */
+  async #removeBeforeSaving(layers: readonly LayerRow[]): Promise<void> {
+    const { disk, directory } = this.#options
+    const newPathOf = ({ folder }: LayerRow): string => this.#pathOf(`new-${folder}`)
+    for (const layer of layers) await disk.rename(this.pathOf(layer), newPathOf(layer))
+    await disk.syncDirectory(directory)
+    for (const layer of layers) this.#removeInBackground(newPathOf(layer))
+    await this.awaitRemovals()
+    await this.#index.saveAfterRemoval()
   }
 
   /** Resolves when the files of all removed layers have been deleted. */

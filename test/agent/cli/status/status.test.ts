@@ -40,7 +40,7 @@ edge-3 has been down since 02:58.
 iot_collector.1 has failed 6 times: out of memory, limit 128 MiB.
   agent service update --limit-memory 256M iot_collector
 edge-4 is running out of disk space: the disk is 93% full, with 1.9 GB free.
-  Skep removes finished tasks' logs by itself, so the space is used by running tasks, volumes, images or other files. On edge-4, find the largest directories with "du -xh -d 4 / | sort -h | tail" and delete what you do not need, or enlarge the disk. To shrink the logs of a service, run "agent service update --log-driver json-file --log-opt max-size=1m SERVICE". If the node has unused images that can be pulled or imported again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".
+  Free up space on edge-4, or enlarge its disk. Skep removes the logs of finished tasks by itself, and "du -xh / | sort -h | tail -20" shows what else uses the space. If the node has unused images that can be pulled or imported again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".
   agent --host ssh://root@edge-4 image ls
 `,
   })
