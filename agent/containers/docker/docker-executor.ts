@@ -135,8 +135,8 @@ class DockerExecutor {
         const info = await this.#client.call({ method: 'GET', path: '/info' }, signal)
         return parseDescription(info)
       },
-      prepare: (task, signal) => this.#withRoom(() => this.#prepare(task, signal)),
-      start: (task, signal) => this.#withRoom(() => this.#start(task, signal)),
+      prepare: (task, signal) => this.#attempt(() => this.#prepare(task, signal), signal),
+      start: (task, signal) => this.#attempt(() => this.#start(task, signal), signal),
       wait: (id, signal) => this.#wait(id, signal),
       stop: (task, graceNs, signal) => this.#stop(task, graceNs, signal),
       stopAll: (signal) => this.#stopAll(signal),
@@ -145,7 +145,8 @@ class DockerExecutor {
       list: (signal) => this.#list(signal),
       logs: (id, logOptions, signal) => this.#logs(id, logOptions, signal),
       watch: (signal) => this.#watch(signal),
-      ensureNetwork: async (plan, signal) => void (await this.#networks.ensure(plan, signal)),
+      ensureNetwork: async (plan, signal) =>
+        void (await this.#attempt(() => this.#networks.ensure(plan, signal), signal)),
       removeNetwork: (id, signal) => this.#networks.remove(id, signal),
       networks: async (signal) => (await this.#networks.list(signal)).map(({ id }) => id),
       repair: () => this.#networks.repair(),
@@ -165,14 +166,20 @@ class DockerExecutor {
     }
   }
 
-  /** Runs an operation, and repeats it after freeing space if Docker's disk is full. */
-  #withRoom<T>(operation: () => Promise<T>): Promise<T> {
-    return this.#reclaimer.withRoom(0, () =>
-      operation().catch((error: unknown) => {
-        if (hasCode(error, 'disk-full') || !isNoSpaceMessage(reasonOf(error))) throw error
-        throw new CodedError('disk-full', reasonOf(error), { cause: error })
-      }),
-    )
+  /**
+   * Runs an operation for a task, and repeats it after freeing space if Docker's disk is full. Throws
+   * `unavailable` if the operation fails while Docker is shutting down, because Docker then still
+   * serves open connections and reports arbitrary errors.
+   */
+  #attempt<T>(operation: () => Promise<T>, signal: AbortSignal): Promise<T> {
+    const explain = async (error: unknown): Promise<never> => {
+      if (signal.aborted || hasCode(error, 'disk-full', 'unavailable')) throw error
+      const reason = reasonOf(error)
+      if (isNoSpaceMessage(reason)) throw new CodedError('disk-full', reason, { cause: error })
+      if (!(await this.#isEngineEnding(signal))) throw error
+      throw new CodedError('unavailable', `Docker is shutting down: ${reason}`, { cause: error })
+    }
+    return this.#reclaimer.withRoom(0, () => operation().catch(explain))
   }
 
   async #prepare(task: Task, signal: AbortSignal): Promise<{ containerId: string }> {
