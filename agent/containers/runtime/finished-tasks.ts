@@ -2,10 +2,10 @@
 // with the oldest task. The container itself stays, because it records how the task ended. Volumes
 // and standalone containers are never touched.
 
-import { lstat, readdir, rename, rm, truncate } from 'node:fs/promises'
+import { lstat, readdir, rm, truncate } from 'node:fs/promises'
 import { join } from 'node:path'
 import type { Log } from '../../../core/base/log-record.ts'
-import { isAbsent } from '../../storage/disk.ts'
+import { isAbsent, realDisk } from '../../storage/disk.ts'
 import { reclaimedBytesMin, type SpaceSource } from '../disk-reclaimer.ts'
 import { serviceLabel, taskLabel } from '../labels.ts'
 import type { Container, Containers, ImageSource } from './containers.ts'
@@ -76,7 +76,7 @@ async function removeLog(directory: string): Promise<boolean> {
   if (first === undefined || !(await isLarge(paths))) return false
   // One of the files becomes the marker, because a full disk may have no room for a new file.
   await truncate(first)
-  await rename(first, join(directory, launchFiles.removedLog))
+  await realDisk.rename(first, join(directory, launchFiles.removedLog))
   for (const path of others) await rm(path, { force: true })
   return true
 }
