@@ -76,6 +76,16 @@ export interface StopOptions {
   readonly stopSignal?: number
 }
 
+export interface StartOptions {
+  /** A file descriptor for the standard input of a container without a terminal. */
+  readonly input?: number
+  /**
+   * Whether the start is first recorded on disk, at the cost of a sync. The container then counts as
+   * exited after a power failure, even if every other trace of its start was lost.
+   */
+  readonly isAtMostOnce?: boolean
+}
+
 /** How long to wait for all processes to exit after SIGKILL. */
 const killMsMax = 10_000
 /**
@@ -116,7 +126,7 @@ export class ContainerSupervisor {
    * Starts the container and resolves when its program is running. On failure, marks the container
    * as exited and throws an error that has the code `engine` or `disk-full` and states the reason.
    */
-  async start(held: HeldContainer, input: number | undefined): Promise<void> {
+  async start(held: HeldContainer, { input, isAtMostOnce }: StartOptions): Promise<void> {
     const { clock, files } = this.#options
     const { id } = held.config
     await held.cleared
@@ -128,6 +138,8 @@ export class ContainerSupervisor {
     const isStarted = Promise.withResolvers<void>()
     let program: Program
     try {
+      writeVolatile(join(directory, 'boot'), this.#bootId)
+      if (isAtMostOnce === true) await files.setWanted(id, true)
       program = this.#launch(held, { input, onNotified: isStarted.resolve })
     } catch (error) {
       const end = { status: 'ended' as const, exitCode: 128, ...explain(error) }
@@ -179,7 +191,6 @@ export class ContainerSupervisor {
       const plan = planOf({ ...config, hosts }, { ...sourcesOf(config), ...host })
       const isGiven = on.input !== undefined && config.hasInput
       const program = launchProgram(isGiven ? { ...plan, input: 'given' } : plan, given.length)
-      writeVolatile(join(directory, 'boot'), this.#bootId)
       held.notifyFifo = openNotifyFifo(directory, this.#onNotify(held, on.onNotified))
       // The launcher executable contains the container's command and environment, which can hold
       // passwords. If autolock is enabled, the executable must therefore not be written to disk.
@@ -374,11 +385,8 @@ export class ContainerSupervisor {
       const isBegun = Promise.withResolvers<void>()
       this.#listen(held, isBegun.resolve)
       if (held.notifyFifo !== undefined) held.begun = isBegun.promise
-      // The status file is not synced, so a power failure can lose it. If the image was mounted, the
-      // program may have run, and its writable layer may be corrupt.
-      else if (existsSync(join(directory, volatileMark))) {
+      else if (this.#mayHaveRun(held))
         this.#recordMissedExit(held, { ...createdState, ...rebooted })
-      }
       return
     }
     if (Number(status.phase) === phases.failed) return
@@ -386,7 +394,7 @@ export class ContainerSupervisor {
     // If the container's launcher process is still running, the machine has not rebooted. This
     // check works even if the file with the saved boot ID is missing.
     const isAlive = this.#listen(held)
-    if (!isAlive && readTextIfAny(join(directory, 'boot')) !== this.#bootId) {
+    if (!isAlive && !this.#isOfThisBoot(directory)) {
       this.#recordMissedExit(held, { ...held.state, ...rebooted })
       return
     }
@@ -397,6 +405,21 @@ export class ContainerSupervisor {
     // machine that is itself a container keeps its boot ID when it restarts.
     const isKilled = Number(readStatus(directory)?.phase) !== phases.ended
     this.#recordMissedExit(held, isKilled ? { ...seen, cause: 'machine' } : seen)
+  }
+
+  /**
+   * Reports whether a task's container may have run although it has no status file. That file is not
+   * synced, so a power failure can lose it.
+   */
+  #mayHaveRun({ config, isWanted }: HeldContainer): boolean {
+    const directory = this.#options.files.at(config.id)
+    const isRecorded = config.isDisposable === true && isWanted === true
+    if (isRecorded && !this.#isOfThisBoot(directory)) return true
+    return existsSync(join(directory, volatileMark))
+  }
+
+  #isOfThisBoot(directory: string): boolean {
+    return readTextIfAny(join(directory, 'boot')) === this.#bootId
   }
 
   /**

@@ -30,7 +30,12 @@ import type { Cgroups } from './cgroup.ts'
 import type { ContainerState, ResolvedConfig } from './container.ts'
 import { ContainerAccess, type ContainerUsage } from './container-access.ts'
 import { ContainerFiles, type StoredContainer } from './container-files.ts'
-import { ContainerSupervisor, type StopOptions, waitForExit } from './container-supervisor.ts'
+import {
+  ContainerSupervisor,
+  type StartOptions,
+  type StopOptions,
+  waitForExit,
+} from './container-supervisor.ts'
 import type { ExecRequest, Execution } from './exec.ts'
 import { checkIdle, createdState, type HeldContainer, holdContainer } from './held-container.ts'
 import { HiddenParts } from './hidden-parts.ts'
@@ -339,10 +344,9 @@ export class Containers {
   /**
    * Starts the container unless it is already running, and resolves when its program runs. On
    * failure, throws an error with the code `engine`. The message uses Docker's wording if possible.
-   * If the program cannot be executed, the exit code is 126 or 127. `input` is a file descriptor
-   * for the standard input of a container without a terminal.
+   * If the program cannot be executed, the exit code is 126 or 127.
    */
-  async start(id: string, { input }: { readonly input?: number } = {}): Promise<Container> {
+  async start(id: string, options: StartOptions = {}): Promise<Container> {
     const policy = this.#options.selinux.pending()
     if (policy !== undefined) await policy
     const held = this.#require(id)
@@ -358,7 +362,7 @@ export class Containers {
     held.isStarting = true
     held.state = createdState
     try {
-      await this.#supervisor.start(held, input)
+      await this.#supervisor.start(held, options)
       return viewOf(held)
     } finally {
       held.isStarting = false

@@ -189,8 +189,9 @@ class EmbeddedExecutor {
     // rebooted since `prepare` ran. A reboot clears in-memory files and can leave disks unmounted.
     await this.#placeFiles(task)
     await this.#volumes.place(task, signal)
+    const options = { isAtMostOnce: task.spec.restart?.condition === 'none' }
     try {
-      return this.#startedOf(await this.#starts.run(() => containers.start(id), signal))
+      return this.#startedOf(await this.#starts.run(() => containers.start(id, options), signal))
     } catch (error) {
       if (!(error instanceof CodedError) || signal.aborted) throw error
       if (error.code === 'disk-full') throw error
