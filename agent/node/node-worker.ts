@@ -155,6 +155,7 @@ export class NodeWorker {
     this.host.setLocked(isLocked)
     this.lease.start()
     this.host.start()
+    this.executor.reclaimFrom?.(() => this.host.finished())
     this.description.start()
   }
 
@@ -227,6 +228,7 @@ export class NodeWorker {
     await this.#files.erase()
     this.lease.erase()
     this.#store.erase()
+    this.executor.erase?.()
     await this.executor.hide?.(false)
   }
 

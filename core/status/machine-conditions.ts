@@ -39,7 +39,7 @@ function diskFull(node: Node): readonly FoundCondition[] {
       isUrgent: false,
       title: `${name} is running out of disk space`,
       message: `${name} is running out of disk space: the disk is ${disk.percent}% full, with ${formatBytes(disk.freeBytes)} free.`,
-      help: `Free up space on ${name}, or enlarge its disk. If its images can be pulled or imported again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".`,
+      help: `Free up space on ${name}, or enlarge its disk. Skep removes the logs of finished tasks by itself, and "du -xh / | sort -h | tail -20" shows what else uses the space. If the node has unused images that can be pulled or imported again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".`,
       ...commandOn(node, 'image ls'),
     },
   ]

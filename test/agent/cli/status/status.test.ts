@@ -41,7 +41,7 @@ edge-3 has been down since 02:58.
 iot_collector.1 has failed 6 times: out of memory, limit 128 MiB.
   agent service update --limit-memory 256M iot_collector
 edge-4 is running out of disk space: the disk is 93% full, with 1.9 GB free.
-  Free up space on edge-4, or enlarge its disk. If its images can be pulled or imported again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".
+  Free up space on edge-4, or enlarge its disk. Skep removes the logs of finished tasks by itself, and "du -xh / | sort -h | tail -20" shows what else uses the space. If the node has unused images that can be pulled or imported again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".
   agent --host ssh://root@edge-4 image ls
 `,
   })
