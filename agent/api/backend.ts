@@ -173,6 +173,8 @@ export interface ControlApi {
    * private keys. /info lists these host names.
    */
   readonly namesWithoutKey: () => readonly string[]
+  /** Returns the nodes that have recently failed to authenticate with this manager. */
+  readonly untrustedNodes: () => readonly NodeId[]
   readonly nowMs: () => number
   /**
    * Returns the state of the overlay networks that this node is attached to. The state is empty
@@ -224,6 +226,8 @@ export interface LocalState {
 }
 
 export interface JoinCall {
+  /** Whether a node that is already part of the cluster asks to be trusted again under its ID. */
+  readonly isReadmission?: boolean
   readonly token: string
   /**
    * The managers' addresses as host[:port]. If the list is empty, the addresses in the join token

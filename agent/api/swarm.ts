@@ -101,10 +101,14 @@ function headerText(request: IncomingMessage, name: string): string {
   return typeof value === 'string' ? value : ''
 }
 
-/** POST /swarm/join joins a cluster and responds once this node is a member. */
+/**
+ * POST /swarm/join joins a cluster and responds once this node is a member. With `readmit=1`, a node
+ * that is already part of the cluster restores its trust and keeps its ID.
+ */
 export async function joinSwarm(call: ClusterRequestContext): Promise<void> {
   const { joinToken: token, ...request } = parseSwarmJoin(await readJson(call))
-  sendWarnings(call, await call.api.backend.join({ ...request, token }))
+  const readmit = isOn(call, 'readmit') ? { isReadmission: true } : {}
+  sendWarnings(call, await call.api.backend.join({ ...request, token, ...readmit }))
 }
 
 /** GET /swarm returns the cluster's settings and join tokens. */

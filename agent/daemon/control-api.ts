@@ -322,6 +322,10 @@ export class LocalControlApi implements ControlApi {
     return this.#options.damages.texts()
   }
 
+  untrustedNodes(): readonly NodeId[] {
+    return this.#local.node?.untrustedNodes ?? []
+  }
+
   namesWithoutKey(): readonly string[] {
     return this.#local.node?.namesWithoutKey ?? []
   }

@@ -20,6 +20,7 @@ import { createCluster } from '../node/create-cluster.ts'
 import { type JoiningNode, joinCluster, makeJoiningNode } from '../node/join-cluster.ts'
 import type { ClusterNode } from '../node/node.ts'
 import type { NodeOptions } from '../node/node-options.ts'
+import { readmitNode } from '../node/readmit-node.ts'
 import type { InitRequest, RecoveryPlan } from '../node/requests.ts'
 import { addressesOf, resumeNode } from '../node/resume-node.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
@@ -163,6 +164,7 @@ export class LocalNode {
   }
 
   async join(request: JoinCall): Promise<readonly string[]> {
+    if (request.isReadmission === true) return this.#change(() => this.#readmit(request))
     return this.#change(async () => {
       this.#checkFree()
       const addresses = this.#addresses(request)
@@ -200,6 +202,26 @@ export class LocalNode {
     if (node === undefined) throw new CodedError('not-in-swarm', swarmTexts.notManager)
     if (!node.isLocked) throw new CodedError('conflict', 'swarm is not locked')
     await this.#change(() => node.unlock(parseUnlockKey(key)))
+  }
+
+  async #readmit(request: JoinCall): Promise<readonly string[]> {
+    if (this.#node === undefined && this.#failure === undefined) {
+      const text = 'this node is not part of a cluster: run the command without --readmit'
+      throw new CodedError('not-in-swarm', text)
+    }
+    const node = this.member()
+    const reopen = async (whileClosed: () => Promise<void>): Promise<void> => {
+      await node.close()
+      try {
+        await whileClosed()
+      } finally {
+        this.#node = undefined
+        await this.resume()
+      }
+    }
+    const warnings = await readmitNode(this.#options, request, { node, reopen })
+    await this.member().ready(readyMsMax)
+    return warnings
   }
 
   async #adopt(node: ClusterNode): Promise<NodeId> {

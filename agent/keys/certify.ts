@@ -39,6 +39,8 @@ export function certify(
       key: node.key,
       generation: generation + rotation + ahead,
       tableIndex: Math.max(machine.appliedIndex + ahead, node.tableIndex ?? 0),
+      epoch: machine.raft.epoch.counter,
+      rotation: rotation + ahead,
       issuedAtMs: node.nowMs,
     },
     cluster.key.privateKey,

@@ -5,7 +5,9 @@
 import { hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
+import { isUndecided, rotatedNodeOf } from '../../core/dispatch/lost-history.ts'
 import {
+  isIssuedAfter,
   isNewerTable,
   isSuperseded,
   type MemberRow,
@@ -13,17 +15,38 @@ import {
   roleInTable,
 } from '../../core/dispatch/table.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
-import type { Succession } from '../../net/secure/certificate.ts'
+import type { Node } from '../../core/object/node.ts'
+import type { View } from '../../core/store/view.ts'
+import type { Certificate, Succession } from '../../net/secure/certificate.ts'
 import { isEqual } from '../../net/secure/crypto.ts'
-import type { TrustPolicy } from '../../net/secure/handshake.ts'
+import type { PeerRole, TrustHistory, TrustPolicy } from '../../net/secure/handshake.ts'
 import {
   applyTableChange,
   decodeTable,
   successionsOf,
   type TableChange,
 } from '../../net/secure/signed-table.ts'
+import { isRetiredKey, shortcutFrom } from './key-shortcuts.ts'
 
-export interface Trust extends TrustPolicy {
+/** Receives what handshakes reveal about keys that the member table does not list. */
+export interface TrustListener {
+  /** Called on a manager when a worker has proved a newer key than the recorded key. */
+  readonly rotatedKey: (node: Node, certificate: Certificate) => void
+  /** Called on a manager when the operator must re-admit another node. */
+  readonly untrustedNode: (nodeId: NodeId) => void
+  /** Called when this node and a manager do not trust each other. */
+  readonly untrustedManager: () => void
+}
+
+export interface TrustContext {
+  /** Returns the cluster state while this node is a running manager. */
+  readonly view: () => View | undefined
+  readonly listener?: TrustListener
+}
+
+export interface Trust extends TrustPolicy, Pick<TrustHistory, 'isOwnKey'> {
+  /** Reports that a node's session was rejected because the operator must re-admit the node. */
+  readonly reportUntrusted: (nodeId: NodeId) => void
   readonly table: () => MemberTable | undefined
   /** Returns the member table with the cluster's signature, for sending or storing. */
   readonly signedTable: () => Uint8Array | undefined
@@ -61,6 +84,7 @@ export interface Trust extends TrustPolicy {
 export function createTrust(
   clusterKeys: readonly Uint8Array[],
   successions: readonly Succession[],
+  context: TrustContext = { view: () => undefined },
 ): Trust {
   let keys = clusterKeys
   let chain = successions
@@ -74,7 +98,19 @@ export function createTrust(
     managers = table.rows.filter((row) => row.role === 'manager')
     for (const listener of listeners) listener()
   }
+  const addKey = (key: Uint8Array): void => {
+    keys = [key, ...keys].slice(0, limits.formerKeysMax + 1)
+  }
+  const history = createHistory(context, {
+    keys: () => keys,
+    table: () => current?.table,
+    member: (id) => rows.get(id),
+    addKey,
+  })
   return {
+    history,
+    isOwnKey: history.isOwnKey,
+    reportUntrusted: (id) => context.listener?.untrustedNode(id),
     clusterKeys: () => keys,
     chain: () => chain,
     adopt: (cluster) => {
@@ -87,7 +123,10 @@ export function createTrust(
     roleOf: (certificate) =>
       current === undefined
         ? 'newcomer'
-        : roleInTable(current.table, certificate, (id) => rows.get(id)),
+        : roleInHistory(
+            roleInTable(current.table, certificate, (id) => rows.get(id)),
+            { certificate, view: context.view() },
+          ),
     isSuperseded: (certificate) =>
       current !== undefined && isSuperseded(current.table, certificate),
     table: () => current?.table,
@@ -98,7 +137,7 @@ export function createTrust(
       const { table, clusterKey, ...found } = decodeTable(signed, keys, { isOld: isOwn })
       if (current !== undefined && !isNewerTable(table, current.table)) return false
       const isNewKey = !keys.some((key) => isEqual(key, clusterKey))
-      if (isNewKey) keys = [clusterKey, ...keys].slice(0, limits.formerKeysMax + 1)
+      if (isNewKey) addKey(clusterKey)
       if (isNewKey || found.chain.length > 0) chain = found.chain
       accept(table, signed)
       return true
@@ -126,6 +165,62 @@ export function createTrust(
     watch: (listener) => {
       listeners.add(listener)
       return () => listeners.delete(listener)
+    },
+  }
+}
+
+/**
+ * Corrects a peer's role for a certificate from the history that a restore or recovery has lost. A
+ * worker that has rotated its key counts as a newcomer until the new key is recorded.
+ */
+function roleInHistory(
+  role: PeerRole | undefined,
+  { certificate, view }: { readonly certificate: Certificate; readonly view: View | undefined },
+): PeerRole | undefined {
+  if (view === undefined || role === 'manager' || role === 'worker') return role
+  if (rotatedNodeOf(view, certificate) !== undefined) return 'newcomer'
+  return isUndecided(view, certificate) ? undefined : role
+}
+
+function createHistory(
+  { view: viewOf, listener }: TrustContext,
+  known: Pick<Trust, 'table' | 'member'> & {
+    readonly keys: () => readonly Uint8Array[]
+    readonly addKey: (key: Uint8Array) => void
+  },
+): TrustHistory {
+  return {
+    isOwnKey: (key) =>
+      known.keys().some((each) => isEqual(each, key)) || isRetiredKey(viewOf()?.cluster(), key),
+    shortcutFrom: (hint) => shortcutFrom(viewOf()?.cluster(), hint),
+    isFromLaterEpoch: ({ epoch = 0 }) => {
+      const table = known.table()
+      return table !== undefined && epoch > (table.epoch ?? 1)
+    },
+    isReadmittable: (certificate, isCurrent) => {
+      const view = viewOf()
+      // A manager that was restored while its clock was wrong seems to be in an earlier epoch.
+      if (view === undefined) return certificate.role === 'manager' && (certificate.epoch ?? 1) > 1
+      const isListed = known.member(certificate.nodeId) !== undefined
+      return (isCurrent || isListed) && isUndecided(view, certificate)
+    },
+    accepted: (certificate, shortcutKey) => {
+      const [view, table] = [viewOf(), known.table()]
+      // Anyone can replay a shortcut, so only a manager that is ahead of this node is followed.
+      const isAhead = table === undefined || isIssuedAfter(certificate, table)
+      if (shortcutKey !== undefined && certificate.role === 'manager' && isAhead)
+        known.addKey(shortcutKey)
+      const node = view === undefined ? undefined : rotatedNodeOf(view, certificate)
+      if (node !== undefined && !isEqual(node.keys.worker, certificate.key))
+        listener?.rotatedKey(node, certificate)
+    },
+    untrusted: ({ nodeId, role, key }, isVerified) => {
+      const isManager = viewOf() !== undefined
+      // Anyone can present an unverified certificate, which must not change a manager's status.
+      if (role === 'manager' && (isVerified || !isManager)) listener?.untrustedManager()
+      const listed = known.member(nodeId)?.keys[role]
+      if (isManager && (isVerified || (listed !== undefined && isEqual(listed, key))))
+        listener?.untrustedNode(nodeId)
     },
   }
 }

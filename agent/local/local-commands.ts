@@ -92,6 +92,11 @@ const joinCommandRow: CliCommand = {
   arguments: { min: 0, max: 8 },
   flags: [
     ...joinFlags,
+    {
+      name: 'readmit',
+      kind: 'bool',
+      help: 'Restore trust between this node and its cluster. The node keeps its ID and containers, and a former manager becomes a worker',
+    },
     ...daemonFlagRows.filter((flag) => !joinFlags.some((each) => each.name === flag.name)),
     serviceFlag,
   ],

@@ -14,7 +14,7 @@ import type { NodePublicKeys } from '../../core/object/node.ts'
 import type { MemberPeer, PeerHandlers } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import { certificateBytesMax } from '../../net/secure/certificate.ts'
-import { keyBytes } from '../../net/secure/crypto.ts'
+import { isEqual, keyBytes } from '../../net/secure/crypto.ts'
 import { anything, bytes, field, optional, struct } from '../../net/wire/check.ts'
 import { createLimit } from '../base/allowance.ts'
 import type { Clock } from '../base/clock.ts'
@@ -92,6 +92,7 @@ export function certificateHandlers(
         handle: async (peer, body) => {
           const keys = readCertify(body)
           checkMayChangeManagerKey(peer, keys)
+          checkKeyIsRecorded(manager(), peer)
           return certifyNext(manager(), { id: peer.nodeId, keys, nowMs: clock.nowMs() })
         },
       },
@@ -123,6 +124,19 @@ function checkMayChangeManagerKey({ role, nodeId }: MemberPeer, { manager }: Nod
   if (manager === undefined || role === 'manager') return
   const text = `node ${nodeId} authenticated with its worker key, which cannot be used to change a manager key`
   throw new CodedError('permission-denied', text)
+}
+
+/**
+ * Rejects a connection whose key has been replaced. Such a connection stays open for a moment. A
+ * certificate for the next key would let the holder of the old key return after a restore.
+ */
+function checkKeyIsRecorded(
+  { machine }: CertificateServiceParts,
+  { nodeId, certificate }: MemberPeer,
+): void {
+  const recorded = machine.view.get('node', nodeId)?.keys[certificate.role]
+  if (recorded !== undefined && isEqual(recorded, certificate.key)) return
+  throw new CodedError('conflict', `node ${nodeId} is connected with a key that it has replaced`)
 }
 
 function certifyNext(

@@ -1,20 +1,30 @@
 // Admits new nodes to the cluster. A joining node presents either the worker token or the manager
 // token, and the token determines the node's role. In return, the node receives the member table
-// and certificates for its keys.
+// and certificates for its keys. A former member can use a token to be re-admitted with its ID.
 
 import { parseNodeAddress } from '../../core/base/address.ts'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
-import type { NodeId } from '../../core/base/id.ts'
+import type { ClusterId, NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { noLeader } from '../../core/base/no-leader.ts'
 import type { Command } from '../../core/command/command.ts'
+import { readmitCommand } from '../../core/command/readmit.ts'
 import type { Epoch } from '../../core/raft/types.ts'
 import type { Newcomer, PeerHandlers } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
-import type { CertificateRole } from '../../net/secure/certificate.ts'
+import {
+  type CertificateRole,
+  certificateBytesMax,
+  followSuccessions,
+  isSignedBy,
+  readSuccession,
+  readUnverified,
+  type Succession,
+} from '../../net/secure/certificate.ts'
 import { keyBytes } from '../../net/secure/crypto.ts'
-import { bytes, id, oneOf, optional, shown, struct, text } from '../../net/wire/check.ts'
+import { successionsMax } from '../../net/secure/handshake.ts'
+import { bytes, id, list, oneOf, optional, shown, struct, text } from '../../net/wire/check.ts'
 import { readEpoch } from '../../net/wire/raft-messages.ts'
 import { stateLevel } from '../../net/wire/session-messages.ts'
 import type { Clock } from '../base/clock.ts'
@@ -48,6 +58,15 @@ export interface JoinRequestMessage {
   readonly stateLevel?: number
 }
 
+/** The request of a node that wants to keep its ID. It connects with its current worker key. */
+export interface ReadmitRequestMessage
+  extends Pick<JoinRequestMessage, 'nodeId' | 'address' | 'availability'> {
+  readonly clusterId: ClusterId
+  /** The node's worker certificate, and the key rotations that lead to the key that signed it. */
+  readonly certificate: Uint8Array
+  readonly successions: readonly Succession[]
+}
+
 export interface JoinGrant {
   readonly role: CertificateRole
   readonly certificate: Uint8Array
@@ -65,6 +84,15 @@ const readJoinRequest = struct<JoinRequestMessage>('join', {
   address: shown(256),
   availability: oneOf('active', 'pause', 'drain'),
   stateLevel: optional(stateLevel),
+})
+
+const readReadmitRequest = struct<ReadmitRequestMessage>('readmit', {
+  nodeId: id,
+  clusterId: id,
+  certificate: bytes({ max: certificateBytesMax }),
+  successions: list(readSuccession, successionsMax),
+  address: shown(256),
+  availability: oneOf('active', 'pause', 'drain'),
 })
 
 /** Parses a manager's response to a join request. Throws `bad-request`. */
@@ -109,6 +137,8 @@ export function createJoinService(parts: JoinServiceParts): JoinService {
     admitGuest: (secret) => withLeaderTimeout(parts.clock, tokens.atHandshake(secret)),
     handlers: {
       join: (node, body) => admit(node, { ...parts, tokens, request: readJoinRequest(body) }),
+      readmit: (node, body) =>
+        readmit(node, { ...parts, tokens, request: readReadmitRequest(body) }),
     },
   }
 }
@@ -149,6 +179,50 @@ async function admit(
     warnings,
   }
 }
+
+async function readmit(
+  joining: Newcomer,
+  parts: JoinServiceParts & {
+    readonly tokens: TokenCheck
+    readonly request: ReadmitRequestMessage
+  },
+): Promise<JoinGrant> {
+  const { request, tokens, clock, log } = parts
+  const { machine, leaderClient, tags } = parts.manager()
+  const { nodeId: id, clusterId, certificate, successions, availability } = request
+  const { key, secret, host } = joining
+  const submit = async (): Promise<CertificateRole> => {
+    const tokenRole = await tokens.atRequest(secret)
+    const cluster = clusterOf(machine)
+    if (cluster.id !== clusterId) {
+      const text = `the token belongs to cluster ${cluster.id}, but this node belongs to cluster ${clusterId}; to move the node, run "agent leave --force" here, which removes its task containers, and join again`
+      throw new CodedError('failed-precondition', text)
+    }
+    tags.check(id)
+    const { publicKey } = cluster.key
+    const signers = [publicKey, followSuccessions(publicKey, successions)]
+    const claim = isSignedBy(certificate, signers) ? readUnverified(certificate) : undefined
+    const address = request.address === '' ? host : request.address
+    const index = machine.appliedIndex
+    const readmission = { id, key, tokenRole, claim, address, availability, index }
+    await leaderClient.submit(readmitCommand(machine.view, readmission))
+    return tokenRole
+  }
+  const tokenRole = await withLeaderTimeout(clock, submit())
+  log('info', 'join.readmitted', { node: id, host, token: tokenRole })
+  const node = { id, role: 'worker', key, nowMs: clock.nowMs() } as const
+  return {
+    role: 'worker',
+    certificate: certify(clusterOf(machine), machine, node),
+    managerCertificate: new Uint8Array(0),
+    table: signTableOf(machine).signed,
+    epoch: machine.raft.epoch,
+    warnings: tokenRole === 'manager' ? [managerTokenWarning] : [],
+  }
+}
+
+const managerTokenWarning =
+  'This worker has seen the manager token. To replace the token, run "agent token manager --rotate" on a manager.'
 
 /**
  * Checks that the new manager accepts connections at its address. Throws `failed-precondition`, or

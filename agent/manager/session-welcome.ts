@@ -5,6 +5,7 @@
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import { nsPerMs } from '../../core/base/time.ts'
+import { isBeforeRestore } from '../../core/dispatch/lost-history.ts'
 import type { ManagerMachine } from '../../core/machine/manager.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
 import { levelInUse } from '../../core/store/level.ts'
@@ -15,6 +16,7 @@ import type { Clock } from '../base/clock.ts'
 import { certify } from '../keys/certify.ts'
 import type { Trust } from '../keys/trust.ts'
 import type { SessionRouterOptions } from './session-router.ts'
+import { checkTrustedKey, refuseUntrusted } from './session-trust.ts'
 import type { TableUpdates } from './table-updates.ts'
 
 export interface SessionWelcomeOptions {
@@ -38,7 +40,10 @@ export function sessionWelcome(
   const { trust, machine, clock } = options
   return {
     heartbeatMs: () => clusterOf(machine).spec.dispatcher.heartbeatPeriodNs / nsPerMs,
-    checkEpoch: (id, open) => checkEpoch(id, open, machine),
+    checkEpoch: (id, open) => {
+      checkTrustedKey(id, open, trust)
+      checkEpoch(id, open, options)
+    },
     welcome: (id, open) => ({
       table: sendTable(id, open, options),
       epoch: machine.raft.epoch,
@@ -160,15 +165,15 @@ function sendTable(
 function checkEpoch(
   id: NodeId,
   open: Pick<SessionOpen, 'epoch' | 'manager'>,
-  machine: ManagerMachine,
+  { machine, trust }: SessionWelcomeOptions,
 ): void {
   const { epoch } = machine.raft
   const theirs = open.epoch
   if (theirs === undefined || theirs.id === epoch.id) return
   const isChild = epoch.parent === theirs.id || clusterOf(machine).epoch?.isForced === true
-  if (!isChild) {
-    const text = `node ${id} belongs to cluster epoch ${theirs.counter} (${theirs.id}), but this manager is in epoch ${epoch.counter} (${epoch.id}), which was not recovered from that epoch; if this is the right cluster, make the node leave and join again`
-    throw new CodedError('conflict', text)
+  if (!isChild && !isBeforeRestore(machine.view, theirs.counter)) {
+    const text = `node ${id} belongs to cluster epoch ${theirs.counter} (${theirs.id}), but this manager is in epoch ${epoch.counter} (${epoch.id}), which was not recovered from that epoch`
+    throw refuseUntrusted(id, text, trust)
   }
   if (open.manager === undefined) return
   const text = `the cluster was recovered without this manager, and is now in epoch ${epoch.counter}`

@@ -2,16 +2,19 @@
 // cluster.
 //
 // The restored node has the identity and keys of the saved manager, and starts a new epoch. As
-// after `agent recover`, it is the only manager. Workers reconnect to it, but the former managers
-// do not.
+// after `agent recover`, it is the only manager. core/dispatch/lost-history.ts decides which of the
+// other nodes it accepts.
 
 import { existsSync, readdirSync } from 'node:fs'
+import { present } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { makeId, type NodeId } from '../../core/base/id.ts'
 import { seededRandom } from '../../core/base/random.ts'
+import type { Cluster } from '../../core/object/cluster.ts'
 import type { ClusterObject } from '../../core/object/object.ts'
 import { joinState, recoverState } from '../../core/raft/bootstrap.ts'
 import type { SnapshotHead } from '../../core/raft/types.ts'
+import { encodeCertificate, readUnverified } from '../../net/secure/certificate.ts'
 import type { Clock } from '../base/clock.ts'
 import { stateLevel, version } from '../base/version.ts'
 import {
@@ -88,10 +91,11 @@ export interface Restored {
 export async function restoreBackup(
   directory: string,
   { bytes, key, addresses }: RestoreRequest,
-  clock: Pick<Clock, 'randomBytes' | 'soon'>,
+  clock: Pick<Clock, 'nowMs' | 'randomBytes' | 'soon'>,
 ): Promise<Restored> {
-  const [first, ...objects] = decodeBackup(key, bytes)
+  const [first, ...rest] = decodeBackup(key, bytes)
   const head = checkHead(first)
+  const objects = rest as readonly ClusterObject[]
   const log = `${directory}/raft`
   // Check for an existing Raft log first. The restore would overwrite the keys that decrypt that
   // log.
@@ -114,31 +118,36 @@ export async function restoreBackup(
 
 interface OpenedBackup extends Pick<RestoreRequest, 'addresses'> {
   readonly head: BackupHead
-  readonly objects: readonly unknown[]
+  readonly objects: readonly ClusterObject[]
 }
 
 async function writeManager(
   directory: string,
   { head, objects, addresses }: OpenedBackup,
-  clock: Pick<Clock, 'randomBytes' | 'soon'>,
+  clock: Pick<Clock, 'nowMs' | 'randomBytes' | 'soon'>,
 ): Promise<Restored> {
   const { identity, snapshot } = head
   const place = { disk: realDisk, directory }
   const dataKeys = [makeDataKey()] as const
   const epochId = makeId(seededRandom(clock.randomBytes(16)))
   const memberId = identity.manager?.memberId ?? identity.nodeId
-  const unlockKey = unlockKeyIn(objects)
+  const counter = restoredEpochOf(snapshot.epoch.counter, clock.nowMs())
+  const cluster = restoredCluster(objects, { snapshot, counter })
+  // With autolock, the keys must already be encrypted when they are first written, because
+  // overwritten data can be recovered from a disk.
+  const { unlockKey } = cluster
   await saveNodeKeys(place, head.nodeKeys)
   const keys = { ...head.managerKeys, dataKeys }
   await saveManagerKeys(place, { keys, unlockKey })
   const storage = await openIdleLog(directory, dataKeys, clock)
   try {
     // Build the log as if this manager had joined, received a snapshot and then been recovered.
-    const { hardState } = joinState(snapshot.epoch)
+    const { hardState } = joinState({ ...snapshot.epoch, counter: counter - 1 })
     const { term, index } = snapshot
     const base = { hardState: { ...hardState, term, commit: index }, entries: [] }
     await storage.begin({ ...base, snapshot: undefined })
-    const stored = await storage.takeSnapshot(snapshot, objects)
+    const state = objects.map((object) => (object.kind === 'cluster' ? cluster : object))
+    const stored = await storage.takeSnapshot(snapshot, state)
     await storage.save({ id: 1, commit: index, install: stored })
     const recovery = { id: memberId, address: addresses.managerAddress, epochId }
     const recovered = recoverState({ ...base, snapshot: stored }, recovery)
@@ -146,7 +155,7 @@ async function writeManager(
     const { listenOn: listenAddress, ...own } = addresses
     const { epoch } = recovered.hardState
     // Drop the data path address, which belonged to the original machine.
-    const { dataPathAddress: _before, ...kept } = identity
+    const { dataPathAddress: _before, ...kept } = recertified(identity, cluster, counter)
     await saveIdentity(directory, { ...kept, ...own, listenAddress, epoch })
   } finally {
     await storage.close()
@@ -156,13 +165,41 @@ async function writeManager(
 }
 
 /**
- * Returns the cluster's unlock key from the backup. With autolock, the restored keys must already
- * be encrypted with the unlock key when they are first written. Overwriting them later would not be
- * safe, because overwritten data can be recovered from a disk.
+ * Returns the counter of the epoch that a restore starts. Nodes follow only a higher counter, and
+ * the backup cannot know which recoveries and restores have happened since it was made. The counter
+ * is therefore the time of the restore. If the clock is wrong, nodes may have to be re-admitted.
  */
-function unlockKeyIn(objects: readonly unknown[]): Uint8Array | undefined {
-  const all = objects as readonly ClusterObject[]
-  return all.find((object) => object.kind === 'cluster')?.unlockKey
+function restoredEpochOf(savedCounter: number, nowMs: number): number {
+  return Math.max(savedCounter + 1, Math.floor(nowMs))
+}
+
+/** Returns the backup's cluster object, with a record of the restore. */
+function restoredCluster(
+  objects: readonly ClusterObject[],
+  { snapshot, counter }: { readonly snapshot: SnapshotHead; readonly counter: number },
+): Cluster {
+  const saved = objects.find((object) => object.kind === 'cluster')
+  const nodeIds = objects.flatMap((object) => (object.kind === 'node' ? [object.id] : []))
+  const backup = { epoch: snapshot.epoch.counter, index: snapshot.index }
+  return {
+    ...present(saved, 'the cluster of a backup'),
+    restored: { epoch: counter, backup, nodeIds },
+  }
+}
+
+/**
+ * Signs the manager's certificates again for the new epoch. A node whose member table lists a later
+ * key of this manager can then see that its table is outdated.
+ */
+function recertified(identity: NodeIdentity, { key }: Cluster, epoch: number): NodeIdentity {
+  const sign = (before: Uint8Array): Uint8Array =>
+    encodeCertificate({ ...readUnverified(before), epoch }, key.privateKey)
+  const { certificate, manager } = identity
+  return {
+    ...identity,
+    certificate: sign(certificate),
+    ...(manager && { manager: { ...manager, certificate: sign(manager.certificate) } }),
+  }
 }
 
 /**

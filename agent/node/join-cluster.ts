@@ -122,7 +122,7 @@ export async function joinCluster(
 }
 
 /** Creates the temporary peer connections of a machine that is not a member yet. */
-function createJoiningPeers({ clock, log, onFatal }: NodeOptions): Peers {
+export function createJoiningPeers({ clock, log, onFatal }: NodeOptions): Peers {
   return createPeers({
     identity: () => {
       throw new CodedError('internal', 'a joining node has no identity')
@@ -217,7 +217,7 @@ async function listenBefore(peers: Peers, address: string): Promise<CodedError |
  * Sends the join request. If the response is lost, the request is repeated with the same identity
  * until the deadline passes.
  */
-async function askUntilAnswered(
+export async function askUntilAnswered(
   peers: Peers,
   call: Omit<CallOptions, 'timeoutMs'>,
   clock: Clock,
@@ -235,8 +235,9 @@ async function askUntilAnswered(
   }
 }
 
-function managersOf(
-  request: JoinRequest,
+/** Returns the addresses to dial: those of the request, or else those of the token. */
+export function managersOf(
+  request: Pick<JoinRequest, 'remoteAddresses'>,
   known: readonly JoinAddress[],
 ): readonly { readonly host: string; readonly port: number }[] {
   const given = request.remoteAddresses.map((text) => parseHostPort(text, joinPort))

@@ -55,6 +55,7 @@ import type { RecoveryPlan } from './requests.ts'
 import { createServiceImages, type ServiceImages } from './service-images.ts'
 import { swarmTexts } from './swarm-texts.ts'
 import { createTableCatchUp, type TableCatchUp } from './table-catch-up.ts'
+import { TrustRepair } from './trust-repair.ts'
 
 const pollMs = 50
 /**
@@ -81,6 +82,7 @@ export class ClusterNode {
   readonly #rotation: KeyRotation
   readonly #memberTable: MemberTablePublisher
   readonly #tableCatchUp: TableCatchUp
+  readonly #trustRepair: TrustRepair
   readonly #lifecycle: ManagerLifecycle
   readonly #membership: Membership
   readonly #recovery: ManagerRecovery
@@ -101,7 +103,19 @@ export class ClusterNode {
     this.#options = options
     this.#parts = parts
     this.#incarnation = Buffer.from(clock.randomBytes(16)).toString('hex')
-    this.trust = createTrust([identity.clusterKey, ...identity.formerKeys], identity.successions)
+    this.#trustRepair = new TrustRepair({
+      submit: async (command) => this.submit(command),
+      cutOffMs: () => this.#session.cutOffMs,
+      redial: () => this.#peers.redial(),
+      disconnect: (id) => this.#peers.disconnect(id),
+      clock,
+      log,
+      onFatal: options.onFatal,
+    })
+    this.trust = createTrust([identity.clusterKey, ...identity.formerKeys], identity.successions, {
+      view: () => this.#manager?.machine.view,
+      listener: this.#trustRepair,
+    })
     this.trust.watch(() => this.#membership.followTable())
     const { trust } = this
     this.#certificates = new NodeCertificates({
@@ -215,7 +229,12 @@ export class ClusterNode {
 
   /** The problem that keeps this node from performing its role, if any. */
   get trouble(): string | undefined {
-    return this.#membership.trouble
+    return this.#membership.trouble ?? this.#trustRepair.trouble
+  }
+
+  /** The nodes that have recently failed to authenticate with this manager. */
+  get untrustedNodes(): readonly NodeId[] {
+    return this.#trustRepair.untrustedNodes()
   }
 
   /**
@@ -535,7 +554,10 @@ export class ClusterNode {
       onReached: (isReached, silentMs) => host.setReached(isReached, silentMs),
       onLease: (sentAtMs, heartbeatMs) => lease.renew(sentAtMs, heartbeatMs),
       onRefused: (manager, error, isFinal) => this.#membership.refused(manager, error, isFinal),
-      onFailed: () => this.#tableCatchUp.ask(),
+      onFailed: (error) => {
+        this.#trustRepair.sessionFailed(error)
+        this.#tableCatchUp.ask()
+      },
     })
   }
 

@@ -75,7 +75,7 @@ export interface SessionClientOptions {
    * Called when a session could not be opened or was lost. The next attempt follows within two
    * seconds.
    */
-  readonly onFailed?: () => void
+  readonly onFailed?: (error: CodedError) => void
   readonly clock: Clock
   readonly log: Log
 }
@@ -382,7 +382,7 @@ export class SessionClient {
       log('info', 'session.refused', { manager: gateway, reason: error.message })
     }
     this.#lose(gateway, error)
-    this.#options.onFailed?.()
+    this.#options.onFailed?.(error)
     this.#failures++
     const mostMs = Math.min(pauseMsMax, pauseMsMin * 2 ** Math.min(this.#failures - 1, 10))
     const jitter = 0.5 + ((clock.randomBytes(1)[0] ?? 0) / 255) * 0.5

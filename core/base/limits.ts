@@ -208,10 +208,15 @@ export const limits = {
   /** The maximum heartbeat period. With this period, a lost node is noticed after about three hours. */
   heartbeatPeriodNsMax: 3_600_000_000_000,
   /**
-   * The maximum number of previous cluster keys to keep. Nodes that were offline during a key
-   * rotation need these keys. Each manual key rotation adds one key.
+   * The maximum number of cluster key rotations that a handshake or a member table carries. Nodes
+   * that were offline during a key rotation need them.
    */
   formerKeysMax: 16,
+  /**
+   * The maximum number of cluster key rotations after which an offline node reconnects by itself.
+   * This covers a daily rotation for 13 years. Each rotation adds 90 bytes to the cluster object.
+   */
+  retiredKeysMax: 5_000,
   /**
    * The maximum nesting depth and the maximum total number of included or extended Compose files.
    * Typical projects have only a few such files.

@@ -95,13 +95,17 @@ function checkNameIsKnown(draft: Draft, name: string | undefined): void {
  * rotation has happened since the new key was signed.
  */
 function rotatedKey(
-  { key, formerKeys = [] }: Cluster,
+  { key, formerKeys = [], retiredKeys = [] }: Cluster,
   next: Extract<Command, { type: 'cluster.update' }>['nextKey'],
-): Pick<Cluster, 'key' | 'formerKeys'> | undefined {
+): Pick<Cluster, 'key' | 'formerKeys' | 'retiredKeys'> | undefined {
   if (next === undefined) return undefined
-  if (next.signature === undefined) return { key: next.key, formerKeys: [] }
+  if (next.signature === undefined) return { key: next.key, formerKeys: [], retiredKeys: [] }
   const present = { publicKey: key.publicKey, signature: next.signature }
-  return { key: next.key, formerKeys: [...formerKeys, present].slice(-limits.formerKeysMax) }
+  return {
+    key: next.key,
+    formerKeys: [...formerKeys, present].slice(-limits.formerKeysMax),
+    retiredKeys: [...retiredKeys, key].slice(-limits.retiredKeysMax),
+  }
 }
 
 /** Records the time of a backup, so that the cluster can warn when the last backup is old. */

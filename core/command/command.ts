@@ -119,12 +119,16 @@ export type Command =
        * is 1.
        */
       readonly stateLevel?: number
+      /** The initial number of key rotations of a re-admitted node. The default is 0. */
+      readonly rotation?: number
     }
   /** Replaces a node's keys. The previous keys in `from` prove the node's identity. */
   | {
       readonly type: 'node.rekey'
       readonly id: NodeId
       readonly from: NodePublicKeys
+      /** Present if the node got the new key in the history that a restore or recovery has lost. */
+      readonly origin?: { readonly epoch: number; readonly rotation: number }
       /** The new keys. The manager key is present only if the node is a manager. */
       readonly keys: NodePublicKeys
     }

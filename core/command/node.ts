@@ -8,6 +8,7 @@ import { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { releaseNodeVolumes } from '../control/volumes.ts'
+import { epochOf, succeedsKey } from '../dispatch/lost-history.ts'
 import {
   memberIdOf,
   type Node,
@@ -60,6 +61,8 @@ export function joinNode(
     spec: { labels: {}, role, availability },
     keys,
     generation: 1,
+    ...defined({ rotation: command.rotation }),
+    ...keyEpochOf(draft),
     status: { state: 'unknown', address },
     ...(keys.manager === undefined || managerAddress === undefined
       ? {}
@@ -96,7 +99,7 @@ export function rekeyNode(
   draft: Draft,
   command: Extract<Command, { type: 'node.rekey' }>,
 ): CommandAnswer {
-  const { id, from, keys } = command
+  const { id, from, keys, origin } = command
   const node = nodeOf(draft, id)
   const isManagers = keys.manager !== undefined
   const isDone =
@@ -105,7 +108,7 @@ export function rekeyNode(
   const isHeld =
     equal(node.keys.worker, from.worker) &&
     (!isManagers || (node.keys.manager !== undefined && equal(node.keys.manager, from.manager)))
-  if (!isHeld) {
+  if (!isHeld || (origin !== undefined && !succeedsKey(draft, node, origin))) {
     throw new CodedError(
       'conflict',
       `node ${nodeName(node)} is registered with a different key than the one that it reports`,
@@ -114,9 +117,16 @@ export function rekeyNode(
   draft.put<Node>({
     ...node,
     keys: { ...node.keys, ...keys },
-    rotation: (node.rotation ?? 0) + 1,
+    rotation: origin?.rotation ?? (node.rotation ?? 0) + 1,
+    ...(origin === undefined ? keyEpochOf(draft) : { keyEpoch: origin.epoch }),
   })
   return { id, warnings: [] }
+}
+
+/** Marks a key as recorded in the current epoch. The first epoch has no earlier keys to revoke. */
+function keyEpochOf(draft: Draft): Pick<Node, 'keyEpoch'> {
+  const keyEpoch = epochOf(draft)
+  return keyEpoch === 1 ? {} : { keyEpoch }
 }
 
 /**

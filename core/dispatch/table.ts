@@ -41,6 +41,8 @@ export interface Claim {
   readonly key: Uint8Array
   /** The log index at which the certificate was issued. */
   readonly tableIndex: number
+  /** The epoch in which the certificate was issued. Older agents do not record it. */
+  readonly epoch?: number
 }
 
 /**
@@ -152,7 +154,17 @@ export function roleInTable(
     if (isManager) return 'manager'
     if (equal(row.keys.worker, claim.key)) return 'worker'
   }
-  return claim.tableIndex > table.index ? 'newcomer' : undefined
+  return isIssuedAfter(claim, table) ? 'newcomer' : undefined
+}
+
+/**
+ * Reports whether a certificate is newer than the state at the given position. Log indexes of
+ * different epochs cannot be compared, because a restore takes the log back.
+ */
+export function isIssuedAfter(claim: Claim, state: Pick<MemberTable, 'epoch' | 'index'>): boolean {
+  const stateEpoch = state.epoch ?? 1
+  const { epoch = stateEpoch, tableIndex } = claim
+  return epoch === stateEpoch ? tableIndex > state.index : epoch > stateEpoch
 }
 
 /**

@@ -2,7 +2,7 @@
 // share.
 
 import { equal } from '../base/equal.ts'
-import type { ClusterId } from '../base/id.ts'
+import type { ClusterId, NodeId } from '../base/id.ts'
 import type { StoredAlertState } from './alert.ts'
 import type { Annotations, Meta } from './meta.ts'
 
@@ -67,6 +67,16 @@ export interface ClusterEpoch {
   readonly isForced: boolean
 }
 
+/** The record of a restore, which core/dispatch/lost-history.ts uses. */
+export interface ClusterRestore {
+  /** The counter of the epoch that the restore started. */
+  readonly epoch: number
+  /** The epoch counter and the log index at which the backup was made. */
+  readonly backup: { readonly epoch: number; readonly index: number }
+  /** The nodes that the backup contains. */
+  readonly nodeIds: readonly NodeId[]
+}
+
 /** The ACME server from which the cluster obtains certificates for public host names. */
 export interface AcmeSettings {
   /**
@@ -121,6 +131,13 @@ export interface Cluster extends Meta<ClusterId> {
   readonly key: ClusterKey
   /** The previous cluster keys, oldest first. Absent if the key has never been rotated. */
   readonly formerKeys?: readonly FormerKey[]
+  /**
+   * The previous key pairs, oldest first, for nodes that have missed more rotations than
+   * `formerKeys` holds (agent/keys/key-shortcuts.ts).
+   */
+  readonly retiredKeys?: readonly ClusterKey[]
+  /** The last restore. Absent if the cluster has never been restored from a backup. */
+  readonly restored?: ClusterRestore
   /**
    * The 32-byte key with which managers encrypt their private keys on disk. Absent while autolock
    * is off.

@@ -216,6 +216,11 @@ export interface Node extends Meta<NodeId> {
    * it joined with.
    */
   readonly rotation?: number
+  /**
+   * The epoch in which the node got its recorded worker key. It may be absent for the first epoch.
+   * A certificate from an earlier epoch never replaces that key.
+   */
+  readonly keyEpoch?: number
   readonly description?: NodeDescription
   readonly status: NodeStatus
   /**

@@ -127,6 +127,8 @@ export interface StatusContext {
    * cannot be read from the store, because the store does not show that a manager is locked.
    */
   readonly silentManagers?: ReadonlyMap<NodeId, number>
+  /** The nodes that have recently failed to authenticate with this manager. */
+  readonly untrustedNodes?: readonly { readonly id: NodeId; readonly sinceMs: number }[]
   /** Set if the view contains only the queried node (see own-view.ts). */
   readonly alone?: Isolation
 }

@@ -22,12 +22,14 @@ import { findMachineConditions } from './machine-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
+import { findTrustConditions } from './trust-conditions.ts'
 import { asSentence } from './wording.ts'
 
 type Finder = (view: View, circumstances: StatusContext) => readonly FoundCondition[]
 
 const finders: readonly Finder[] = [
   findAgentConditions,
+  findTrustConditions,
   findNodeConditions,
   findMachineConditions,
   findServiceConditions,

@@ -13,7 +13,11 @@ export function findNodeConditions(
   const nodes = view.all('node')
   const managers = nodes.filter(({ memberId }) => memberId !== undefined)
   const { leaderlessSinceMs, silentManagers } = circumstances
-  const down = nodes.filter(isUnexpectedlyDown).map((node) => nodeDown(node, circumstances))
+  // trust-conditions.ts reports the nodes that are down because trust is missing.
+  const untrusted = new Set(circumstances.untrustedNodes?.map(({ id }) => id))
+  const down = nodes
+    .filter((node) => isUnexpectedlyDown(node) && !untrusted.has(node.id))
+    .map((node) => nodeDown(node, circumstances))
   // Only a leader marks nodes as down. Without a leader, the store therefore does not show how many
   // managers remain.
   if (leaderlessSinceMs !== undefined) {

@@ -3,7 +3,8 @@
 // table shows whether the node has since been removed.
 //
 //   certificate  [ body, signature, 64 ]    MessagePack
-//   body         { version, clusterId, nodeId, role, key, generation, tableIndex, issuedAtMs }
+//   body         { version, clusterId, nodeId, role, key, generation, tableIndex, issuedAtMs,
+//                  epoch, rotation }
 //   signed       "skep certificate\n" + body, with the cluster's Ed25519 key
 //
 // Certificates do not expire, so a node whose clock is wrong by years can still join. When the
@@ -15,7 +16,7 @@ import { concatBytes } from '../../core/base/bytes.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { ClusterId, NodeId } from '../../core/base/id.ts'
 import { encodeText } from '../../core/base/text.ts'
-import { bytes, count, id, oneOf, refine, struct } from '../wire/check.ts'
+import { bytes, count, id, oneOf, optional, refine, struct } from '../wire/check.ts'
 import { decode, encode } from '../wire/codec.ts'
 import { keyBytes, sign, signatureBytes, verify } from './crypto.ts'
 
@@ -37,6 +38,10 @@ export interface Certificate {
    * older than the certificate.
    */
   readonly tableIndex: number
+  /** The epoch in which the certificate was issued. Older agents do not record it. */
+  readonly epoch?: number
+  /** The number of key rotations that led to `key`. Older agents do not record it. */
+  readonly rotation?: number
   /** Milliseconds since 1970 on the signer's clock. The value is displayed but never compared. */
   readonly issuedAtMs: number
 }
@@ -60,6 +65,8 @@ const readBody = refine(
     key: bytes(keyBytes),
     generation: count(),
     tableIndex: count(),
+    epoch: optional(count()),
+    rotation: optional(count()),
     issuedAtMs: count(),
   }),
   ({ version: _, ...certificate }): Certificate => certificate,
@@ -107,9 +114,14 @@ export function isSignedBy(certificate: Uint8Array, clusterKeys: readonly Uint8A
 
 /** Returns the key in one of this node's own certificates, without verifying the signature. */
 export function keyInCertificate(bytes: Uint8Array): Uint8Array {
+  return readUnverified(bytes).key
+}
+
+/** Decodes a certificate without verifying its signature. Throws `bad-request` if it is malformed. */
+export function readUnverified(bytes: Uint8Array): Certificate {
   const parts = decode(bytes, limits)
   const [body] = Array.isArray(parts) ? parts : []
-  return readBody(decode(bodyBytes(body, 'body'), limits)).key
+  return readBody(decode(bodyBytes(body, 'body'), limits))
 }
 
 /**

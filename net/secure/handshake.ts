@@ -3,7 +3,7 @@
 // certificate. An initiator that is joining the cluster sends the secret of its join token instead.
 //
 //   initiator                                    responder
-//     | -- 1: empty payload -------------------> |
+//     | -- 1: hint of the known cluster key ---> |
 //     | <- 2: cluster key, certificate --------- |
 //     |    checks the cluster and membership     |
 //     | -- 3: certificate or token secret -----> |
@@ -12,7 +12,8 @@
 //
 // This is a pure state machine. secure-stream.ts handles the sockets and timeouts.
 
-import { CodedError } from '../../core/base/error.ts'
+import { defined } from '../../core/base/defined.ts'
+import { CodedError, type ErrorCode } from '../../core/base/error.ts'
 import type { ClusterId, NodeId } from '../../core/base/id.ts'
 import { limits as coreLimits } from '../../core/base/limits.ts'
 import { encodeText } from '../../core/base/text.ts'
@@ -21,6 +22,7 @@ import {
   field,
   list,
   oneOf,
+  optional,
   type Shape,
   struct,
   text,
@@ -37,6 +39,7 @@ import {
   followSuccessions,
   isSignedBy,
   readSuccession,
+  readUnverified,
   type Succession,
 } from './certificate.ts'
 import { isEqual, type KeyPair, keyBytes } from './crypto.ts'
@@ -111,6 +114,35 @@ export interface TrustPolicy {
   readonly isSuperseded?: (certificate: Certificate) => boolean
   /** Returns the cluster keys that may have signed a certificate, newest first. */
   readonly clusterKeys: () => readonly Uint8Array[]
+  /** Handles peers that have missed many key rotations, or whose history differs after a restore. */
+  readonly history?: TrustHistory
+}
+
+export interface TrustHistory {
+  /** Reports whether the cluster has used this key. Managers know more keys than `clusterKeys`. */
+  readonly isOwnKey: (key: Uint8Array) => boolean
+  /**
+   * Returns the current cluster key, signed with the key that a peer's hint names, if that key is
+   * too old for the chain of successions.
+   */
+  readonly shortcutFrom: (hint: Uint8Array) => Succession | undefined
+  /** Reports whether the certificate belongs to a later epoch than the member table. */
+  readonly isFromLaterEpoch: (certificate: Certificate) => boolean
+  /**
+   * Reports whether a rejected peer may be a genuine member that the operator can re-admit.
+   * `isCurrent` is set if the newest cluster key has signed the certificate.
+   */
+  readonly isReadmittable: (certificate: Certificate, isCurrent: boolean) => boolean
+  /**
+   * Called for an accepted peer whose certificate is signed with the newest cluster key.
+   * `shortcutKey` is that key, if only the peer's shortcut has led to it.
+   */
+  readonly accepted: (certificate: Certificate, shortcutKey: Uint8Array | undefined) => void
+  /**
+   * Called when trust is missing on either side. The peer holds the key in the certificate, but
+   * the other fields are only claims unless `isVerified` is set.
+   */
+  readonly untrusted: (certificate: Certificate, isVerified: boolean) => void
 }
 
 export type InitiatorOptions =
@@ -151,6 +183,12 @@ export const successionsMax = coreLimits.formerKeysMax
 const limits = { bytesMax: 4096, depthMax: 4, itemsMax: 256 }
 const prologue = encodeText('skep channel 1')
 const nothing = new Uint8Array(0)
+const keyHintBytes = 8
+
+/** Returns the bytes by which the initiator names its newest cluster key. They are not encrypted. */
+export function keyHintOf(clusterKey: Uint8Array): Uint8Array {
+  return clusterKey.subarray(0, keyHintBytes)
+}
 
 /**
  * The initiator's side of a handshake. Each call takes one complete message, and a CodedError
@@ -159,6 +197,8 @@ const nothing = new Uint8Array(0)
 export interface HandshakeInitiator {
   readonly first: () => Uint8Array
   readonly third: (second: Uint8Array) => { readonly message: Uint8Array } & Outcome
+  /** Throws the responder's error, unless its first record accepts the connection. */
+  readonly checkVerdict: (record: Uint8Array) => void
 }
 
 /** The responder's side of a handshake. */
@@ -184,23 +224,31 @@ export interface HandshakeRefusal {
 export function createInitiator(options: InitiatorOptions): HandshakeInitiator {
   const staticKeys = options.type === 'member' ? options.identity.keys : options.keys
   const noise = createNoise({ side: 'initiator', staticKeys, prologue })
+  const trust = options.type === 'member' ? options.trust : undefined
+  let certificate: Certificate | undefined
   return {
-    first: () => noise.write(nothing),
+    first: () => noise.write(keyHintOf(trust?.clusterKeys()[0] ?? nothing)),
     third: (second) => {
       const responder = readIntroduction(noise.read(second))
+      const key = noise.peersKey() ?? nothing
       const peer =
         options.type === 'member'
-          ? checkResponder(responder, options)
+          ? checkResponder(responder, key, options)
           : checkByToken(responder, options)
-      if (!isEqual(peer.certificate.key, noise.peersKey() ?? nothing)) throw foreignCertificate()
+      if (!isEqual(peer.certificate.key, key)) throw foreignCertificate()
+      certificate = peer.certificate
       const lane = options.type === 'member' ? options.lane : 'control'
-      const message = noise.write(thirdPayload(options))
+      const message = noise.write(thirdPayload(options, responder))
       return {
         message,
         noise: noise.finish(),
         peer: { type: 'member', ...peer, incarnation: responder.incarnation, lane },
       }
     },
+    checkVerdict: (record) =>
+      checkVerdict(record, () => {
+        if (certificate !== undefined) trust?.history?.untrusted(certificate, true)
+      }),
   }
 }
 
@@ -208,10 +256,7 @@ export function createResponder(options: HandshakeResponderOptions): HandshakeRe
   const { identity } = options
   const noise = createNoise({ side: 'responder', staticKeys: identity.keys, prologue })
   return {
-    second: (first) => {
-      noise.read(first)
-      return noise.write(encode(introductionOf(identity)))
-    },
+    second: (first) => noise.write(encode(introductionOf(options, noise.read(first)))),
     finish: async (third) => {
       const payload = noise.read(third)
       const result = noise.finish()
@@ -231,16 +276,31 @@ interface Introduction {
   readonly clusterKey: Uint8Array
   readonly successions: readonly Succession[]
   readonly incarnation: string
+  /** The cluster key that signed the certificate, if that is not `clusterKey`. */
+  readonly signer?: Uint8Array
+  /** The current cluster key, signed with the key that the peer knows. */
+  readonly shortcut?: Succession
 }
 
-function introductionOf(identity: Identity): Introduction {
-  const { certificate, clusterKey, successions, incarnation } = identity
-  return { certificate, clusterKey, successions: successions.slice(-successionsMax), incarnation }
+interface Member {
+  readonly identity: Identity
+  readonly trust: TrustPolicy
 }
 
-function thirdPayload(options: InitiatorOptions): Uint8Array {
+function introductionOf({ identity, trust }: Member, peersHint: Uint8Array): Introduction {
+  const { certificate, clusterKey, incarnation } = identity
+  const successions = identity.successions.slice(-successionsMax)
+  const known = trust.clusterKeys()
+  const found = known.length > 1 ? known.find((key) => isSignedBy(certificate, [key])) : undefined
+  const signer = found === undefined || isEqual(found, clusterKey) ? undefined : found
+  const shortcut = trust.history?.shortcutFrom(peersHint)
+  return { certificate, clusterKey, successions, incarnation, ...defined({ signer, shortcut }) }
+}
+
+function thirdPayload(options: InitiatorOptions, responder: Introduction): Uint8Array {
+  const hint = keyHintOf(responder.clusterKey)
   return options.type === 'member'
-    ? encode({ type: 'member', lane: options.lane, ...introductionOf(options.identity) })
+    ? encode({ type: 'member', lane: options.lane, ...introductionOf(options, hint) })
     : encode({ type: 'guest', secret: options.token.secret })
 }
 
@@ -249,6 +309,8 @@ const introductionShape: Shape<Introduction> = {
   clusterKey: bytes(keyBytes),
   successions: list(readSuccession, successionsMax),
   incarnation: text(64),
+  signer: optional(bytes(keyBytes)),
+  shortcut: optional(readSuccession),
 }
 
 type InitiatorIntroduction =
@@ -275,9 +337,10 @@ interface CheckedPeer {
 /** Verifies the responder's certificate on behalf of an initiator that is a member. */
 function checkResponder(
   responder: Introduction,
+  key: Uint8Array,
   options: InitiatorOptions & { readonly type: 'member' },
 ): CheckedPeer {
-  const peer = checkMember(responder, { ...options, refusal: 'permission-denied' })
+  const peer = checkMember(responder, key, { ...options, refusal: 'permission-denied' })
   const { nodeId, role } = peer.certificate
   if (options.nodeId !== undefined && nodeId !== options.nodeId) {
     throw new CodedError(
@@ -326,8 +389,7 @@ async function checkInitiator(
     return { type: 'guest', key, role: await options.admitGuest(secret), secret }
   }
   const { incarnation, lane } = introduction
-  const peer = checkMember(introduction, { ...options, refusal: 'not-a-member' })
-  if (!isEqual(peer.certificate.key, key)) throw foreignCertificate()
+  const peer = checkMember(introduction, key, { ...options, refusal: 'not-a-member' })
   return { type: 'member', ...peer, incarnation, lane }
 }
 
@@ -339,37 +401,80 @@ async function checkInitiator(
  */
 function checkMember(
   introduction: Introduction,
-  options: {
-    readonly identity: Identity
-    readonly trust: TrustPolicy
-    readonly refusal: 'not-a-member' | 'permission-denied'
-  },
+  peersKey: Uint8Array,
+  options: Member & { readonly refusal: 'not-a-member' | 'permission-denied' },
 ): CheckedPeer {
-  const { identity, trust } = options
+  const { trust, refusal } = options
+  const { history } = trust
+  const { certificate, isCurrent, clusterKey, shortcutKey } = verify(
+    introduction,
+    peersKey,
+    options,
+  )
+  const { nodeId } = certificate
+  const role = trust.roleOf(certificate)
+  // An old cluster key is good only for a key that the member table lists. Otherwise, anyone who
+  // has stolen that key could claim any node ID. For the same reason it cannot start a new epoch,
+  // which is what a backup from before the rotation would do.
+  const isOldRestore = !isCurrent && history?.isFromLaterEpoch(certificate) === true
+  if (role !== undefined && (isCurrent || (role !== 'newcomer' && !isOldRestore))) {
+    if (isCurrent) history?.accepted(certificate, shortcutKey)
+    return { certificate, role, clusterKey, successions: introduction.successions }
+  }
+  if (isOldRestore || history?.isReadmittable(certificate, isCurrent) === true) {
+    history?.untrusted(certificate, true)
+    // A worker stops its tasks on `not-a-member`, whereas a manager retries with its worker key.
+    throw untrustedError(
+      certificate.role === 'manager' ? refusal : 'permission-denied',
+      `the key of node ${nodeId} comes from another history of this cluster; ${readmitHint}`,
+    )
+  }
+  throw new CodedError(
+    refusal,
+    `node ${nodeId} is not a member of this cluster with that key; ` +
+      'if it was removed, make it leave and join again',
+  )
+}
+
+const readmitHint = 'run "agent join --readmit TOKEN" on the node that is cut off'
+
+/** Verifies that this cluster has signed the peer's certificate, and that the peer has its key. */
+function verify(introduction: Introduction, peersKey: Uint8Array, { identity, trust }: Member) {
+  const { successions, shortcut, signer: named = introduction.clusterKey } = introduction
   const known = trust.clusterKeys()
-  const newest = followSuccessions(known[0] ?? identity.clusterKey, introduction.successions)
-  const certificate = decodeCertificate(introduction.certificate, [newest, ...known])
-  if (certificate.clusterId !== identity.clusterId) {
+  const own = known[0] ?? identity.clusterKey
+  const byChain = followSuccessions(own, successions)
+  const clusterKey = shortcut === undefined ? byChain : followSuccessions(byChain, [shortcut])
+  const isCurrent = isSignedBy(introduction.certificate, [clusterKey, own])
+  const older = trust.history?.isOwnKey(named) === true ? [named, ...known] : known
+  const certificate = readUnverified(introduction.certificate)
+  const isOwnCluster = certificate.clusterId === identity.clusterId
+  const hasKey = isEqual(certificate.key, peersKey)
+  if (!isCurrent && !isSignedBy(introduction.certificate, older)) {
+    const text = 'the certificate is signed by another cluster'
+    if (!isOwnCluster || !hasKey) throw new CodedError('permission-denied', text)
+    trust.history?.untrusted(certificate, false)
+    throw untrustedError('permission-denied', `${text} key; ${readmitHint}`)
+  }
+  if (!isOwnCluster) {
     throw new CodedError(
       'permission-denied',
       `node ${certificate.nodeId} belongs to cluster ${certificate.clusterId}, ` +
         `not to ${identity.clusterId}`,
     )
   }
-  const role = trust.roleOf(certificate)
-  // A node that is not yet in the member table is rejected if its certificate was signed with an
-  // old cluster key. Otherwise, anyone who has stolen that key could claim any node ID.
-  const current = [newest, known[0] ?? newest]
-  const isNewByOldKey =
-    role === 'newcomer' && known.length > 1 && !isSignedBy(introduction.certificate, current)
-  if (role === undefined || isNewByOldKey) {
-    throw new CodedError(
-      options.refusal,
-      `node ${certificate.nodeId} is not a member of this cluster with that key; ` +
-        'if it was removed, make it leave and join again',
-    )
-  }
-  return { certificate, role, clusterKey: newest, successions: introduction.successions }
+  if (!hasKey) throw foreignCertificate()
+  const isShortcut = clusterKey !== byChain && isSignedBy(introduction.certificate, [clusterKey])
+  return { certificate, isCurrent, clusterKey, shortcutKey: isShortcut ? clusterKey : undefined }
+}
+
+/** Returns an error which says that the operator must re-admit one of the two nodes. */
+export function untrustedError(code: ErrorCode, text: string): CodedError {
+  return new CodedError(code, text, { detail: { isUntrusted: true } })
+}
+
+export function isUntrusted(error: CodedError): boolean {
+  return error.detail['isUntrusted'] === true
 }
 
 function foreignCertificate(): CodedError {
@@ -383,22 +488,30 @@ function foreignCertificate(): CodedError {
 export function encodeVerdict(refusal: CodedError | undefined): Uint8Array {
   if (refusal === undefined) return encode({ isAccepted: true })
   const message = refusal.message.slice(0, verdictBytesMax / 4)
-  return encode({ isAccepted: false, code: refusal.code, message: message.toWellFormed() })
+  return encode({
+    isAccepted: false,
+    code: refusal.code,
+    message: message.toWellFormed(),
+    isUntrusted: isUntrusted(refusal),
+  })
 }
 
 const readIsAccepted = field('verdict', 'isAccepted', (value) => value === true)
 const readRefusal = struct('verdict', {
   code: errorCode,
   message: withDefault(text(verdictBytesMax), ''),
+  isUntrusted: (value) => value === true,
 })
 
 /**
  * Returns normally if the responder accepted the connection, and throws the responder's error
  * otherwise.
  */
-export function checkVerdict(record: Uint8Array): void {
+function checkVerdict(record: Uint8Array, onUntrusted: () => void): void {
   const verdict = decode(record, { ...limits, bytesMax: verdictBytesMax })
   if (readIsAccepted(verdict)) return
-  const { code, message } = readRefusal(verdict)
-  throw new CodedError(code, message)
+  const { code, message, ...refusal } = readRefusal(verdict)
+  if (!refusal.isUntrusted) throw new CodedError(code, message)
+  onUntrusted()
+  throw untrustedError(code, message)
 }

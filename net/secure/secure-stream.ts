@@ -13,7 +13,6 @@ import { writeAtOnce } from '../linux/sockets/stream-handle.ts'
 import { isTcp } from '../linux/sockets/tcp-socket.ts'
 import { noteBuffer } from '../native/gc-pressure.ts'
 import {
-  checkVerdict,
   createInitiator,
   createResponder,
   encodeVerdict,
@@ -79,7 +78,7 @@ export async function dialSecure(
     const { message, ...outcome } = machine.third(await units.read(handshakeBytesMax[1]))
     units.write(encodeUnit(message))
     const stream = new SecureStream(units, { ...outcome, timers: options.timers })
-    checkVerdict(await stream.readFirst(verdictBytesMax))
+    machine.checkVerdict(await stream.readFirst(verdictBytesMax))
     return stream
   })
 }

@@ -233,7 +233,9 @@ function checkSignature(
   const clusterKeys = isOld ? [clusterKey, ...known] : [clusterKey]
   const message = signedPart(body)
   if (clusterKeys.some((key) => verify(key, { message, signature }))) return clusterKey
-  throw new CodedError('permission-denied', 'the member table is signed by another cluster')
+  throw new CodedError('permission-denied', 'the member table is signed by another cluster', {
+    detail: { isUnknownSigner: true },
+  })
 }
 
 /**

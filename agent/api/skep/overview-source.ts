@@ -125,6 +125,9 @@ function clusterOverviewInput(
     view: isExamined && own !== undefined ? withOwnMachine(view, own, backend) : view,
     ownName: own === undefined ? '' : nodeName(own),
     ...(isLed || unreachable !== undefined ? { silentManagers } : {}),
+    untrustedNodes: backend
+      .untrustedNodes()
+      .map((id) => ({ id, sinceMs: since(`untrusted:${id}`, nowMs) })),
     nowMs,
     wallMs,
     utcOffsetMs: localOffsetMs(nowMs),

@@ -26,7 +26,7 @@ export async function backupSwarm({ api, args, flags, io }: CommandContext): Pro
     return bytes
   })
   io.stdout.write(
-    `Saved the cluster state to ${path} (${size} bytes).\nThe backup contains neither volume data nor images. Back up your volumes separately.\n`,
+    `Saved the cluster state to ${path} (${size} bytes).\nThe backup contains neither volume data nor images. Back up your volumes separately.\nMake a new backup after you add or remove a node, and after "agent ca --rotate".\n`,
   )
   if (made !== undefined) {
     io.stdout.write(
@@ -55,7 +55,10 @@ export async function restoreSwarm({ api, args, flags, io }: CommandContext): Pr
   })
   const lines = [
     `Restored the cluster state. This machine (node ${nodeId}) is now the only manager.`,
-    'Workers that are reachable from this machine reconnect automatically. The other former managers must leave the cluster and join it again.',
+    'All changes since the backup are lost. If you removed a node or replaced a key or token since then, do so again.',
+    'Nodes that this machine can reach reconnect automatically, and the other former managers return as workers.',
+    'A node needs "agent join --readmit TOKEN" if it joined after the backup, or if "agent ca --rotate" was run after the backup. The node keeps its ID, containers, volumes and images.',
+    'Run "agent status" here and on each node that does not reconnect. It names the command that the node needs.',
     'The machine on which the backup was made must not run again. If it is still running, stop it.',
   ]
   io.stdout.write(`${lines.join('\n')}\n`)

@@ -49,7 +49,7 @@ async function writeNodesToRejoin({ api, io }: CommandContext): Promise<void> {
   if (workers.length === 0) return
   writeLine(
     io.stdout,
-    'The following nodes must rejoin. On each, run "agent leave --force" and then "agent join":',
+    'The following nodes must rejoin. On each, run "agent join --readmit TOKEN" with the new worker token:',
   )
   for (const node of workers) {
     writeLine(io.stdout, `  ${node.ID ?? ''}  ${node.Description?.Hostname ?? ''}`)

@@ -99,7 +99,19 @@ export function joinSwarm(context: CommandContext): Promise<undefined> {
  * managers' addresses.
  */
 export function joinByToken(context: CommandContext): Promise<undefined> {
-  return join(context, joinRequest(context))
+  const body = joinRequest(context)
+  return context.flags.isOn('readmit') ? readmit(context, body) : join(context, body)
+}
+
+async function readmit(
+  { api, io }: CommandContext,
+  body: ReturnType<typeof requestOf>,
+): Promise<undefined> {
+  const query = { readmit: '1' }
+  writeWarnings(io, await api.post<WarningsJson | undefined>('/swarm/join', { body, query }))
+  const info = await api.get<InfoJson>('/info')
+  writeLine(io.stdout, `This node (${info.Swarm?.NodeID ?? ''}) was re-admitted as a worker.`)
+  return undefined
 }
 
 /** Builds the request body of `join`. Throws if the token is missing or a flag is invalid. */

@@ -240,6 +240,7 @@ export function createMemoryBackend(): MemoryBackend {
     portReports: async (_service, nodes) => nodes.map((id) => ({ nodeId: id, reports: [] })),
     kernelLacks: () => ['Network: no IPv6'],
     damages: () => [],
+    untrustedNodes: () => [],
     namesWithoutKey: () => [],
     nowMs: () => Date.now(),
   }
