@@ -146,7 +146,7 @@ async function writeManager(
     const { term, index } = snapshot
     const base = { hardState: { ...hardState, term, commit: index }, entries: [] }
     await storage.begin({ ...base, snapshot: undefined })
-    const state = objects.map((object) => (object.kind === 'cluster' ? cluster : object))
+    const state = objects.map((object) => (object.kind === 'cluster' ? cluster : unheard(object)))
     const stored = await storage.takeSnapshot(snapshot, state)
     await storage.save({ id: 1, commit: index, install: stored })
     const recovery = { id: memberId, address: addresses.managerAddress, epochId }
@@ -185,6 +185,12 @@ function restoredCluster(
     ...present(saved, 'the cluster of a backup'),
     restored: { epoch: counter, backup, nodeIds },
   }
+}
+
+/** A node that was ready when the backup was made is not ready until it has reconnected. */
+function unheard(object: ClusterObject): ClusterObject {
+  if (object.kind !== 'node' || object.status.state !== 'ready') return object
+  return { ...object, status: { ...object.status, state: 'unknown' } }
 }
 
 /**

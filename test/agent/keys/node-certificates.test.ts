@@ -51,7 +51,7 @@ t.test(
         successions: [],
         manager: { certificate: before.certificate, memberId: nodeId },
       },
-      machine: () => ({ view, appliedIndex: 10 }) as never,
+      machine: () => ({ view, appliedIndex: 10, raft: { epoch: { counter: 1 } } }) as never,
     })
     await certificates.replace({ manager: after.certificate })
     const shown = decodeCertificate(certificates.current.manager ?? new Uint8Array(), [

@@ -17,6 +17,7 @@ import {
 } from '../../../agent/storage/keystore.ts'
 import { asId, type ClusterId, type NodeId } from '../../../core/base/id.ts'
 import type { ClusterObject } from '../../../core/object/object.ts'
+import { makeClusterKeys } from '../../support/cluster-keys.ts'
 import { snapshotAt } from './wal-model.ts'
 
 const key = new Uint8Array(32).fill(7)
@@ -48,6 +49,8 @@ t.test('with autolock, a restored manager never stores its keys unencrypted', as
   const { id: _, sizeBytes: __, ...snapshot } = snapshotAt(7)
   const nodeId = asId<NodeId>('n'.repeat(25))
   const address = '10.0.0.1:2377'
+  const keys = makeClusterKeys()
+  const { certificate } = keys.identity(1)
   const identity: NodeIdentity = {
     nodeId,
     clusterId: asId<ClusterId>('c'.repeat(25)),
@@ -57,12 +60,12 @@ t.test('with autolock, a restored manager never stores its keys unencrypted', as
     formerKeys: [],
     successions: [],
     clusterKey: new Uint8Array(32),
-    certificate: new Uint8Array(1),
-    manager: { certificate: new Uint8Array(1), memberId: nodeId },
+    certificate,
+    manager: { certificate, memberId: nodeId },
   }
   for (const lock of [undefined, unlockKey]) {
     rmSync(directory, { recursive: true, force: true })
-    const cluster = { kind: 'cluster', unlockKey: lock } as unknown as ClusterObject
+    const cluster = { kind: 'cluster', key: keys.key, unlockKey: lock } as unknown as ClusterObject
     const managerKeys = makeManagerKeys()
     const parts = { madeAtMs: 1, identity, nodeKeys: makeNodeKeys(1), managerKeys, snapshot }
     const bytes = makeBackup({ ...parts, objects: [cluster] }, unlockKey)
