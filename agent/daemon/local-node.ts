@@ -159,6 +159,7 @@ export class LocalNode {
       await this.resume()
       if (unlockKey !== undefined) await this.member().unlock(unlockKey)
       await this.member().ready(readyMsMax)
+      this.member().callLostNodes()
       return nodeId
     })
   }

@@ -346,6 +346,12 @@ export class ClusterNode {
     }
   }
 
+  /** Calls the nodes that are not ready now, instead of at the next regular time. */
+  callLostNodes(): void {
+    this.#lostNodes.close()
+    this.#lostNodes.start()
+  }
+
   managerStatus(id: NodeId): ManagerStatus | undefined {
     return this.#lifecycle.statusOf(id)
   }
@@ -545,7 +551,9 @@ export class ClusterNode {
       clock,
       log,
       // All managers in this node's table may have been replaced while the node was away.
-      managers: () => [...this.trust.managers().map(({ id }) => id), ...newManagers(this.#peers)],
+      managers: () => [
+        ...new Set([...this.trust.managers().map(({ id }) => id), ...newManagers(this.#peers)]),
+      ],
       router: () => this.#manager?.router,
       openRequest: () => this.#openRequest(),
       onWelcome: (welcome) => this.#membership.welcomed(welcome),
