@@ -214,12 +214,12 @@ function createHistory(
       if (node !== undefined && !isEqual(node.keys.worker, certificate.key))
         listener?.rotatedKey(node, certificate)
     },
-    untrusted: ({ nodeId, role, key }, isVerified) => {
+    untrusted: ({ nodeId, role }, isVerified) => {
       const isManager = viewOf() !== undefined
       // Anyone can present an unverified certificate, which must not change a manager's status.
       if (role === 'manager' && (isVerified || !isManager)) listener?.untrustedManager()
-      const listed = known.member(nodeId)?.keys[role]
-      if (isManager && (isVerified || (listed !== undefined && isEqual(listed, key))))
+      // For a member, the report only changes the advice while that member is not ready.
+      if (isManager && (isVerified || known.member(nodeId) !== undefined))
         listener?.untrustedNode(nodeId)
     },
   }

@@ -20,6 +20,7 @@ import { encodeText } from '../../core/base/text.ts'
 import {
   bytes,
   field,
+  flag,
   list,
   oneOf,
   optional,
@@ -196,7 +197,13 @@ export function keyHintOf(clusterKey: Uint8Array): Uint8Array {
  */
 export interface HandshakeInitiator {
   readonly first: () => Uint8Array
-  readonly third: (second: Uint8Array) => { readonly message: Uint8Array } & Outcome
+  /**
+   * Checks the second message. If trust is missing, the result has a refusal, and its message only
+   * informs the responder, so that both nodes can tell the operator.
+   */
+  readonly third: (
+    second: Uint8Array,
+  ) => { readonly message: Uint8Array } & (Outcome | Pick<HandshakeRefusal, 'refusal'>)
   /** Throws the responder's error, unless its first record accepts the connection. */
   readonly checkVerdict: (record: Uint8Array) => void
 }
@@ -231,10 +238,16 @@ export function createInitiator(options: InitiatorOptions): HandshakeInitiator {
     third: (second) => {
       const responder = readIntroduction(noise.read(second))
       const key = noise.peersKey() ?? nothing
-      const peer =
-        options.type === 'member'
-          ? checkResponder(responder, key, options)
-          : checkByToken(responder, options)
+      let peer: CheckedPeer
+      try {
+        peer =
+          options.type === 'member'
+            ? checkResponder(responder, key, options)
+            : checkByToken(responder, options)
+      } catch (refusal) {
+        if (!(refusal instanceof CodedError && isUntrusted(refusal))) throw refusal
+        return { message: noise.write(thirdPayload(options, responder, true)), refusal }
+      }
       if (!isEqual(peer.certificate.key, key)) throw foreignCertificate()
       certificate = peer.certificate
       const lane = options.type === 'member' ? options.lane : 'control'
@@ -297,10 +310,14 @@ function introductionOf({ identity, trust }: Member, peersHint: Uint8Array): Int
   return { certificate, clusterKey, successions, incarnation, ...defined({ signer, shortcut }) }
 }
 
-function thirdPayload(options: InitiatorOptions, responder: Introduction): Uint8Array {
+function thirdPayload(
+  options: InitiatorOptions,
+  responder: Introduction,
+  isRefusal = false,
+): Uint8Array {
   const hint = keyHintOf(responder.clusterKey)
   return options.type === 'member'
-    ? encode({ type: 'member', lane: options.lane, ...introductionOf(options, hint) })
+    ? encode({ type: 'member', lane: options.lane, isRefusal, ...introductionOf(options, hint) })
     : encode({ type: 'guest', secret: options.token.secret })
 }
 
@@ -314,12 +331,20 @@ const introductionShape: Shape<Introduction> = {
 }
 
 type InitiatorIntroduction =
-  | ({ readonly type: 'member'; readonly lane: ConnectionClass } & Introduction)
+  | ({
+      readonly type: 'member'
+      readonly lane: ConnectionClass
+      readonly isRefusal: boolean
+    } & Introduction)
   | { readonly type: 'guest'; readonly secret: string }
 
 const readResponder = struct<Introduction>('introduction', introductionShape)
 const readInitiator = union<InitiatorIntroduction>('introduction', {
-  member: { lane: oneOf(...connectionClasses), ...introductionShape },
+  member: {
+    lane: oneOf(...connectionClasses),
+    isRefusal: withDefault(flag, false),
+    ...introductionShape,
+  },
   guest: { secret: text(64) },
 })
 
@@ -390,6 +415,11 @@ async function checkInitiator(
   }
   const { incarnation, lane } = introduction
   const peer = checkMember(introduction, key, { ...options, refusal: 'not-a-member' })
+  if (introduction.isRefusal) {
+    options.trust.history?.untrusted(peer.certificate, true)
+    const text = `node ${peer.certificate.nodeId} does not trust this node; ${readmitHint}`
+    throw untrustedError('permission-denied', text)
+  }
   return { type: 'member', ...peer, incarnation, lane }
 }
 
@@ -500,7 +530,7 @@ const readIsAccepted = field('verdict', 'isAccepted', (value) => value === true)
 const readRefusal = struct('verdict', {
   code: errorCode,
   message: withDefault(text(verdictBytesMax), ''),
-  isUntrusted: (value) => value === true,
+  isUntrusted: withDefault(flag, false),
 })
 
 /**

@@ -169,6 +169,7 @@ async function meet(from: Side, to: Side): Promise<string> {
   const responder = createResponder({ ...to, admitGuest: () => 'worker' })
   const third = initiator.third(responder.second(initiator.first()))
   const outcome = await responder.finish(third.message)
+  if ('refusal' in third) return third.refusal.code
   if ('refusal' in outcome) return outcome.refusal.code
   return outcome.peer.type === 'member' ? outcome.peer.role : 'guest'
 }
@@ -239,8 +240,8 @@ t.test('a worker rejects a backup from before a rotation of the cluster key', as
   )
   world.rotate()
   const worker = world.side(workerId, {}, world.workerKeys)
-  await t.rejects(meet(worker, restored), { detail: { isUntrusted: true } })
-  t.same(world.reports, ['manager'])
+  t.equal(await meet(worker, restored), 'permission-denied')
+  t.same(world.reports, ['manager', workerId], 'both sides know it')
 })
 
 t.test('a worker token does not take over the ID of another node', async (t) => {
@@ -281,7 +282,8 @@ t.test('no shortcut leads from a compromised cluster key to its replacement', as
   const worker = world.side(workerId, {}, world.workerKeys)
   world.rotate()
   world.rotate({ isCompromised: true })
-  await t.rejects(meet(worker, world.manager()), { detail: { isUntrusted: true } })
-  await t.rejects(meet(world.manager(), worker), { detail: { isUntrusted: true } })
-  t.same(world.reports, ['manager', workerId])
+  t.equal(await meet(worker, world.manager()), 'permission-denied')
+  t.same(world.reports.splice(0), ['manager', workerId])
+  t.equal(await meet(world.manager(), worker), 'permission-denied')
+  t.same(world.reports, [workerId, 'manager'])
 })
