@@ -14,9 +14,9 @@ import {
   type MemberTable,
   roleInTable,
 } from '../../core/dispatch/table.ts'
+import type { ManagerMachine } from '../../core/machine/manager.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
 import type { Node } from '../../core/object/node.ts'
-import type { View } from '../../core/store/view.ts'
 import type { Certificate, Succession } from '../../net/secure/certificate.ts'
 import { isEqual } from '../../net/secure/crypto.ts'
 import type { PeerRole, TrustHistory, TrustPolicy } from '../../net/secure/handshake.ts'
@@ -27,6 +27,8 @@ import {
   type TableChange,
 } from '../../net/secure/signed-table.ts'
 import { isRetiredKey, shortcutFrom } from './key-shortcuts.ts'
+
+type View = ManagerMachine['view']
 
 /** Receives what handshakes reveal about keys that the member table does not list. */
 export interface TrustListener {

@@ -8,7 +8,6 @@ import { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { releaseNodeVolumes } from '../control/volumes.ts'
-import { epochOf, succeedsKey } from '../dispatch/lost-history.ts'
 import {
   memberIdOf,
   type Node,
@@ -18,6 +17,7 @@ import {
 } from '../object/node.ts'
 import { validateNode } from '../spec/validate.ts'
 import type { Draft } from '../store/draft.ts'
+import { epochOf, succeedsKey } from '../store/key-order.ts'
 import { agentOf, checkLevel, levelFault } from '../store/level.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'

@@ -9,8 +9,8 @@
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import type { NodeId } from '../base/id.ts'
-import { isManager, type KeyClaim, originOf, succeedsKey } from '../dispatch/lost-history.ts'
 import { type NodeAvailability, type NodeRole, nodeName } from '../object/node.ts'
+import { isManager, type KeyClaim, originOf, succeedsKey } from '../store/key-order.ts'
 import type { View } from '../store/view.ts'
 import type { Command } from './command.ts'
 

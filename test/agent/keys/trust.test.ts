@@ -8,12 +8,12 @@ import { numberedRandom } from '../../../core/base/random.ts'
 import type { Command } from '../../../core/command/command.ts'
 import { readmitCommand } from '../../../core/command/readmit.ts'
 import { runCommand } from '../../../core/command/run.ts'
-import { originOf } from '../../../core/dispatch/lost-history.ts'
 import { tableOf } from '../../../core/dispatch/table.ts'
 import type { Cluster } from '../../../core/object/cluster.ts'
 import { defaultClusterSpec } from '../../../core/object/defaults.ts'
 import type { NodeRole } from '../../../core/object/node.ts'
 import type { Draft } from '../../../core/store/draft.ts'
+import { originOf } from '../../../core/store/key-order.ts'
 import { Store } from '../../../core/store/store.ts'
 import {
   type Certificate,
