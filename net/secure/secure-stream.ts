@@ -76,11 +76,8 @@ export async function dialSecure(
     const machine = createInitiator(initiator)
     units.write(encodeUnit(machine.first()))
     const { message, ...outcome } = machine.third(await units.read(handshakeBytesMax[1]))
-    if ('refusal' in outcome) {
-      await units.end(encodeUnit(message))
-      throw outcome.refusal
-    }
     units.write(encodeUnit(message))
+    if ('refusal' in outcome) throw outcome.refusal
     const stream = new SecureStream(units, { ...outcome, timers: options.timers })
     machine.checkVerdict(await stream.readFirst(verdictBytesMax))
     return stream
