@@ -152,6 +152,11 @@ export class ManagerMachine {
     return this.#snapshots.copy()
   }
 
+  /** Identifies the run of the node's agent, if the node has a session with this leader. */
+  incarnationOf(nodeId: Parameters<Sessions['isOpen']>[0]): string | undefined {
+    return this.#sessions.incarnationOf(nodeId)
+  }
+
   /** Whether this manager is the leader and accepts commands. */
   get isReady(): boolean {
     return this.#isReady

@@ -173,6 +173,7 @@ export function createMemoryBackend(): MemoryBackend {
     },
     init: async (request) => init(request),
     join: async () => [],
+    reconnect: async () => ({ results: [], isConnected: true, isLocked: false }),
     recover: async () => ({
       epoch: 2,
       index: 1,
@@ -216,6 +217,8 @@ export function createMemoryBackend(): MemoryBackend {
     makeJoinSecret: () => crypto.randomUUID().replaceAll('-', '').slice(0, 25),
     stale: () => ({ view: store.committed, ageMs: 0 }),
     leaderTime: () => ({ nowMs: Date.now(), wallMs: Date.now() }),
+    leaderReport: async () => ({ type: 'report', awaitedIds: [], learnerIds: [] }),
+    verdict: async () => ({ kinds: [], problemCount: 0, isUrgent: false, transitionCount: 0 }),
     own: () => {
       const { description } = store.committed.get('node', nodeId ?? '') ?? {}
       return ownNode(backend.state(), { ...(description && { description }), found: {} })
