@@ -14,9 +14,11 @@ export function findMemberConditions(
 ): readonly FoundCondition[] {
   if (context.alone !== undefined) return []
   const nodes = view.all('node')
+  // trust-conditions.ts reports the nodes that are silent because trust is missing.
+  const untrusted = new Set(context.untrustedNodes?.map(({ id }) => id))
   const inService = nodes.filter(({ spec }) => spec.availability !== 'drain')
   return [
-    ...inService.filter(isUnknown).map(nodeUnknown),
+    ...inService.filter((node) => isUnknown(node) && !untrusted.has(node.id)).map(nodeUnknown),
     ...inService.filter(hasLeft).map(nodeLeft),
     ...nodesUnconfirmed(inService.filter(isReady), context),
     ...nodes.filter(isReady).flatMap((node) => roleChanging(node, context)),

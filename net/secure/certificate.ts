@@ -96,9 +96,7 @@ export function decodeCertificate(
   }
   const message = concatBytes([purpose, body])
   if (!clusterKeys.some((key) => verify(key, { message, signature }))) {
-    throw new CodedError('permission-denied', 'the certificate is signed by another cluster', {
-      detail: { isOtherCluster: true },
-    })
+    throw new CodedError('permission-denied', 'the certificate is signed by another cluster')
   }
   return readBody(decode(body, limits))
 }

@@ -484,7 +484,8 @@ function verify(introduction: Introduction, peersKey: Uint8Array, { identity, tr
   const hasKey = isEqual(certificate.key, peersKey)
   if (!isCurrent && !isSignedBy(introduction.certificate, older)) {
     const text = 'the certificate is signed by another cluster'
-    if (!isOwnCluster || !hasKey) throw new CodedError('permission-denied', text)
+    if (!isOwnCluster || !hasKey)
+      throw new CodedError('permission-denied', text, { detail: { isOtherCluster: true } })
     trust.history?.untrusted(certificate, false)
     throw untrustedError('permission-denied', `${text} key; ${readmitHint}`)
   }
