@@ -74,10 +74,7 @@ async function awaitFollows(index: number): Promise<void> {
   const isReady = (line: { id: string; status: string }): boolean =>
     line.id === id && line.status === 'Ready'
   await cluster.awaitNodes((lines) => lines.some(isReady), { timeoutMs })
-  await waitFor(
-    { what: `a connected node ${index}`, timeoutMs, everyMs: 500 },
-    async () => (await cluster.cli(index, 'status')).code === 0,
-  )
+  await awaitStatus(index, /: no problems/)
 }
 
 const create = ['service', 'create', '--detach', '--name', 'db', '--mount', 'src=data,dst=/data']
@@ -158,8 +155,8 @@ t.test('nodes that do not share trust with a restored manager are re-admitted', 
   for (const index of [worker, other, late]) {
     const id = await idOf(index)
     t.match(await cluster.must(index, 'join', '--readmit', right), `(${id}) was re-admitted`)
-    await awaitFollows(index)
   }
+  for (const index of [worker, other, late]) await awaitFollows(index)
   t.equal(await starts(), 'run', 'the container has kept running')
   await awaitFollows(manager)
 })
