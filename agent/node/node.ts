@@ -61,6 +61,7 @@ import type { Reconnection, RecoveryPlan } from './requests.ts'
 import { createServiceImages, type ServiceImages } from './service-images.ts'
 import { swarmTexts } from './swarm-texts.ts'
 import { createTableCatchUp, type TableCatchUp } from './table-catch-up.ts'
+import { TrustRepair } from './trust-repair.ts'
 
 const pollMs = 50
 /**
@@ -89,6 +90,7 @@ export class ClusterNode {
   readonly #rotation: KeyRotation
   readonly #memberTable: MemberTablePublisher
   readonly #tableCatchUp: TableCatchUp
+  readonly #trustRepair: TrustRepair
   readonly #lifecycle: ManagerLifecycle
   readonly #membership: Membership
   readonly #recovery: ManagerRecovery
@@ -109,7 +111,19 @@ export class ClusterNode {
     this.#options = options
     this.#parts = parts
     this.#incarnation = Buffer.from(clock.randomBytes(16)).toString('hex')
-    this.trust = createTrust([identity.clusterKey, ...identity.formerKeys], identity.successions)
+    this.#trustRepair = new TrustRepair({
+      submit: async (command) => this.submit(command),
+      cutOffMs: () => this.#session.cutOffMs,
+      redial: () => this.#peers.redial(),
+      disconnect: (id) => this.#peers.disconnect(id),
+      clock,
+      log,
+      onFatal: options.onFatal,
+    })
+    this.trust = createTrust([identity.clusterKey, ...identity.formerKeys], identity.successions, {
+      view: () => this.#manager?.machine.view,
+      listener: this.#trustRepair,
+    })
     this.trust.watch(() => this.#membership.followTable())
     const { trust } = this
     this.#certificates = new NodeCertificates({
@@ -240,7 +254,12 @@ export class ClusterNode {
 
   /** The problem that keeps this node from performing its role, if any. */
   get trouble(): string | undefined {
-    return this.#membership.trouble
+    return this.#membership.trouble ?? this.#trustRepair.trouble
+  }
+
+  /** The nodes that have recently failed to authenticate with this manager. */
+  get untrustedNodes(): readonly NodeId[] {
+    return this.#trustRepair.untrustedNodes()
   }
 
   /**
@@ -350,6 +369,12 @@ export class ClusterNode {
         return
       }
     }
+  }
+
+  /** Calls the nodes that are not ready now, instead of at the next regular time. */
+  callLostNodes(): void {
+    this.#lostNodes.close()
+    this.#lostNodes.start()
   }
 
   /** Adds the problems with this node's addresses to the findings about its machine. */
@@ -629,7 +654,9 @@ export class ClusterNode {
       clock,
       log,
       // All managers in this node's table may have been replaced while the node was away.
-      managers: () => [...this.trust.managers().map(({ id }) => id), ...newManagers(this.#peers)],
+      managers: () => [
+        ...new Set([...this.trust.managers().map(({ id }) => id), ...newManagers(this.#peers)]),
+      ],
       router: () => this.#manager?.router,
       openRequest: () => this.#openRequest(),
       onWelcome: (welcome) => this.#membership.welcomed(welcome),
@@ -640,7 +667,10 @@ export class ClusterNode {
       onReached: (isReached, silentMs) => host.setReached(isReached, silentMs),
       onLease: (sentAtMs, heartbeatMs) => lease.renew(sentAtMs, heartbeatMs),
       onRefused: (manager, error, isFinal) => this.#membership.refused(manager, error, isFinal),
-      onFailed: () => this.#tableCatchUp.ask(),
+      onFailed: (error) => {
+        this.#trustRepair.sessionFailed(error)
+        this.#tableCatchUp.ask()
+      },
     })
   }
 

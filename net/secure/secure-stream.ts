@@ -13,7 +13,6 @@ import { writeAtOnce } from '../linux/sockets/stream-handle.ts'
 import { isTcp } from '../linux/sockets/tcp-socket.ts'
 import { noteBuffer } from '../native/gc-pressure.ts'
 import {
-  checkVerdict,
   createInitiator,
   createResponder,
   encodeVerdict,
@@ -78,8 +77,9 @@ export async function dialSecure(
     units.write(encodeUnit(machine.first()))
     const { message, ...outcome } = machine.third(await units.read(handshakeBytesMax[1]))
     units.write(encodeUnit(message))
+    if ('refusal' in outcome) throw outcome.refusal
     const stream = new SecureStream(units, { ...outcome, timers: options.timers })
-    checkVerdict(await stream.readFirst(verdictBytesMax))
+    machine.checkVerdict(await stream.readFirst(verdictBytesMax))
     return stream
   })
 }
