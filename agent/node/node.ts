@@ -371,10 +371,9 @@ export class ClusterNode {
     }
   }
 
-  /** Calls the nodes that are not ready now, instead of at the next regular time. */
+  /** Calls all nodes now, because they do not know this manager's address after a restore. */
   callLostNodes(): void {
-    this.#lostNodes.close()
-    this.#lostNodes.start()
+    this.#lostNodes.callEveryone()
   }
 
   /** Adds the problems with this node's addresses to the findings about its machine. */

@@ -38,8 +38,8 @@ type Reported = Extract<ManagerEvent, { type: 'reported' }>
 /** Clock differences below this value are ignored. */
 const skewMsMin = 2_000
 /**
- * If a manager is restarting when a leader is elected, the cluster may have had no leader for a
- * while. The nodes then try to reconnect less often, so the leader waits for them this long.
+ * After a restore, or if a manager is restarting when a leader is elected, the cluster may have had
+ * no leader for a while. The nodes then try to reconnect less often, so the leader waits this long.
  */
 const reconnectMs = 15_000
 /** The status message of a silent node that gets the grace period of a restart. */
@@ -99,10 +99,14 @@ export class Sessions {
       .filter((node) => node.status.state === 'ready' || node.status.state === 'unknown')
       .filter((node) => node.memberId !== raft.id)
     const restarting = store.newest.all('node').filter(isRestarting)
+    const isRestored =
+      store.newest.cluster()?.restored?.epoch === raft.epoch.counter &&
+      watched.some(({ status }) => status.state === 'unknown')
+    const wasLeaderless = isRestored || restarting.some(({ memberId }) => memberId !== undefined)
     this.#liveness.begin(
       watched.map((node) => node.id),
       nowMs,
-      restarting.some(({ memberId }) => memberId !== undefined) ? reconnectMs : 0,
+      wasLeaderless ? reconnectMs : 0,
     )
     for (const { id } of restarting) this.#liveness.awaitRestart(id, nowMs)
     this.#restartLeases(nowMs)

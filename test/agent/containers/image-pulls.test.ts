@@ -30,7 +30,7 @@ function fixture(): Fixture {
   const pulled: string[] = []
   const clock: Clock = {
     ...systemClock,
-    nowMs: () => made.nowMs,
+    steadyMs: () => made.nowMs,
     sleep: () => (made.isLate ? Promise.resolve() : new Promise(() => {})),
   }
   const pulls = createImagePulls({

@@ -33,8 +33,11 @@ function report(cluster: SmallCluster, id: ServiceId, ending: Ending): void {
   cluster.hear({ type: 'reported', nowMs, nodeId, reports, sentAtMs: nowMs })
 }
 
-function messages(cluster: SmallCluster): readonly string[] {
-  return findServiceConditions(cluster.view, { nowMs: cluster.nowMs }).map(({ message }) => message)
+/** Returns the problems of the services. A task that is merely starting is not a problem. */
+function messages({ view, nowMs }: SmallCluster): readonly string[] {
+  return findServiceConditions(view, { nowMs })
+    .filter(({ expectedUntilMs = nowMs }) => expectedUntilMs <= nowMs)
+    .map(({ message }) => message)
 }
 
 t.test('reboots use up no attempts, and crashes between them do', async (t) => {

@@ -227,6 +227,7 @@ const decoded = [
       cidr: 'fe80::ff:fe00:1/64',
       scope: 'link',
       isPermanent: true,
+      isUnstable: true,
     },
   },
   {
