@@ -142,6 +142,9 @@ const silenceMsMax = 60_000
  * Returns the new location of a volume whose machine has rejoined the cluster as a new node. A
  * matching creation time (`isSameDisk`) is not sufficient proof, because cloned machines have
  * separate copies of the volume with the same creation time.
+ *
+ * A node that has left without reaching a manager still counts as ready for a while. It can have a
+ * successor only at its own address, because a running clone has another address.
  */
 export function successorOf(
   view: Pick<View, 'get'>,
@@ -149,16 +152,19 @@ export function successorOf(
   place: VolumePlace,
 ): VolumePlace | undefined {
   const node = view.get('node', place.nodeId)
-  if (node === undefined || node.status.state === 'ready') return undefined
-  const { downAtMs = node.updatedAtMs } = node.status
+  if (node === undefined) return undefined
+  const { state, address, downAtMs = node.updatedAtMs } = node.status
   const joinedAtMs = ({ nodeId }: VolumePlace): number =>
     view.get('node', nodeId)?.createdAtMs ?? -Infinity
   const isReady = ({ nodeId }: VolumePlace): boolean =>
     view.get('node', nodeId)?.status.state === 'ready'
   const others = places.filter((each) => each !== place && isSameDisk(each, place))
-  const isCopied =
-    others.some((each) => joinedAtMs(each) < downAtMs - silenceMsMax) ||
-    others.filter(isReady).length > 1
+  const isElsewhere = (each: VolumePlace): boolean =>
+    view.get('node', each.nodeId)?.status.address !== address ||
+    joinedAtMs(each) <= node.createdAtMs
+  const isCopy = (each: VolumePlace): boolean =>
+    state === 'ready' ? isElsewhere(each) : joinedAtMs(each) < downAtMs - silenceMsMax
+  const isCopied = others.some(isCopy) || others.filter(isReady).length > 1
   // The machine may have rejoined more than once, so the newest node is used.
   return isCopied ? undefined : others.sort((a, b) => joinedAtMs(b) - joinedAtMs(a))[0]
 }

@@ -15,6 +15,7 @@ import type { Mount } from '../../../core/object/service.ts'
 import type { Task } from '../../../core/object/task.ts'
 import type { Volume, VolumePlace } from '../../../core/object/volume.ts'
 import { scheduleTasks } from '../../../core/schedule/scheduler.ts'
+import { successorOf } from '../../../core/schedule/volumes.ts'
 import { Store } from '../../../core/store/store.ts'
 
 const times = { version: 1, createdAtMs: 0, updatedAtMs: 0 }
@@ -322,6 +323,19 @@ t.test(
     }
   },
 )
+
+t.test('a node that still counts as ready has a successor only at its own address', async (t) => {
+  const successor = (address: string, createdAtMs: number) => {
+    const old = node('c', { createdAtMs: 50, status: { state: 'ready', address: '10.0.0.3' } })
+    const joined = node('b', { createdAtMs, status: { state: 'ready', address } })
+    const data = ofOneDisk(volume('data', { c: ['pg.1'] }), byHand('data', 'b'))
+    const place = data.places.find(({ nodeId }) => nodeId === 'c') as VolumePlace
+    return successorOf(scheduled([old, joined, data]).committed, data, place)?.nodeId
+  }
+  t.equal(successor('10.0.0.3', 100), 'b', 'the machine has left unheard and joined again')
+  t.equal(successor('10.0.0.2', 100), undefined, 'a clone is running')
+  t.equal(successor('10.0.0.3', 10), undefined, 'the other node is older')
+})
 
 t.test('a volume is recorded when the task that creates it is scheduled', async (t) => {
   const mounts = [named('data'), named('conf', { readOnly: true })]
