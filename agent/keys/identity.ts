@@ -3,7 +3,7 @@
 // (agent/storage/keystore.ts).
 
 import { existsSync, readdirSync, rmSync, statSync } from 'node:fs'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { asId, type ClusterId, type NodeId } from '../../core/base/id.ts'
 import type { Epoch } from '../../core/raft/types.ts'
@@ -20,9 +20,11 @@ import { type Damages, isUnreadable } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { loadState, replaceFile, saveState } from '../storage/files.ts'
 import { loadNodeKeys } from '../storage/keystore.ts'
+import { formerManagerPrefix } from '../storage/manager-files.ts'
 import { removeMembers } from '../storage/members.ts'
 import { forgetStarts } from '../storage/starts.ts'
 import { markStateDirectory } from '../storage/state-directory.ts'
+import { tenureFileName } from '../storage/tenure-file.ts'
 
 export interface NodeIdentity {
   readonly nodeId: NodeId
@@ -114,9 +116,10 @@ export async function saveIdentity(directory: string, identity: NodeIdentity): P
   await saveState(realDisk, pathOf(directory), { value: identity })
 }
 
-const workerFiles = ['assignments', 'files', 'overlay', 'mesh', 'volumes.json'].map(
-  (name) => `worker/${name}`,
-)
+/** Returns the paths of the entries of a directory, which may be missing. */
+function pathsIn(directory: string): readonly string[] {
+  return existsSync(directory) ? readdirSync(directory).map((name) => join(directory, name)) : []
+}
 
 /**
  * Erases the state of a node that cannot be opened. Unreadable files are moved aside. The
@@ -177,18 +180,24 @@ export async function eraseUnfinished(directory: string): Promise<boolean> {
  */
 function wasUsedSinceMarker(directory: string): boolean {
   const begunMs = statSync(unfinishedPathOf(directory)).mtimeMs
-  const log = join(directory, 'raft')
-  const files = existsSync(log) ? readdirSync(log).map((name) => join(log, name)) : []
   // A worker has no Raft log, so the identity file and the worker's files are also checked.
-  const written = [...files, pathOf(directory), ...workerFiles.map((name) => join(directory, name))]
+  const files = ['raft', 'worker'].flatMap((name) => pathsIn(join(directory, name)))
+  const written = [...files, pathOf(directory)]
   return written.some((path) => existsSync(path) && statSync(path).mtimeMs > begunMs + initMsMax)
 }
 
-/** Resets the state directory to that of a node outside any cluster. */
+/**
+ * Resets the state directory to that of a node outside any cluster. Everything in `worker/` belongs
+ * to the cluster, so a new file in that directory needs no entry here.
+ */
 export async function eraseState(directory: string): Promise<void> {
-  for (const name of ['raft', 'manager.key', 'node.key', ...workerFiles]) {
-    rmSync(join(directory, name), { recursive: true, force: true })
-  }
+  const paths = [
+    ...['raft', 'manager.key', 'node.key', tenureFileName].map((name) => join(directory, name)),
+    ...pathsIn(directory).filter((path) => basename(path).startsWith(formerManagerPrefix)),
+    ...pathsIn(join(directory, 'worker')),
+  ]
+  for (const path of paths) rmSync(path, { recursive: true, force: true })
+  if (existsSync(join(directory, 'worker'))) await realDisk.syncDirectory(join(directory, 'worker'))
   await removeMembers(directory)
   await forgetStarts(realDisk, directory)
   await realDisk.remove(pathOf(directory))

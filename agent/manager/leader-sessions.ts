@@ -46,18 +46,9 @@ export type Admission = Pick<SessionWelcome, 'heartbeatMs' | 'isQuorate'>
 interface LeaderSession {
   readonly gateway: NodeId
   readonly id: string
-  /**
-   * Identifies the run of the node's agent that opened the session. The value changes whenever that
-   * agent restarts. `earlier` lists the values of its previous runs.
-   */
-  readonly incarnation: string
-  readonly earlier: readonly string[]
   /** The sequence number of the last assignment message. */
   seq: number
 }
-
-/** The maximum number of previous runs of a node's agent that the leader remembers. */
-const earlierMax = 8
 
 export class LeaderSessions {
   readonly #options: LeaderSessionsOptions
@@ -69,7 +60,7 @@ export class LeaderSessions {
 
   /**
    * Accepts a session, replacing the node's previous session. Throws `not-found` if the node is not
-   * a member, or `permission-denied`.
+   * a member.
    */
   accept(
     nodeId: NodeId,
@@ -82,8 +73,7 @@ export class LeaderSessions {
       throw new CodedError('not-found', text, { detail: { isExpelled: true } })
     }
     const { session: id, incarnation } = open
-    const earlier = earlierStarts(this.#sessions.get(nodeId), nodeId, incarnation)
-    this.#sessions.set(nodeId, { gateway, id, incarnation, earlier, seq: 0 })
+    this.#sessions.set(nodeId, { gateway, id, seq: 0 })
     const { description, address, reports, volumes, sentAtMs, fault, manager, trustedKey } = open
     const { startCpuMs } = open
     dispatch({
@@ -177,23 +167,4 @@ export class LeaderSessions {
     if (nodeId !== ownId) dispatch({ type: 'heard', nowMs: clock.nowMs(), nodeId })
     return seq
   }
-}
-
-/**
- * Returns the IDs of the previous runs of the node's agent. Throws `permission-denied` if
- * `incarnation` is one of them. In that case, an old agent process is still running although a
- * newer one has replaced it. The two processes must then be using copies of the same state
- * directory.
- */
-function earlierStarts(
-  session: LeaderSession | undefined,
-  nodeId: NodeId,
-  incarnation: string,
-): readonly string[] {
-  if (session === undefined) return []
-  const { earlier, incarnation: current } = session
-  if (current === incarnation) return earlier
-  if (!earlier.includes(incarnation)) return [...earlier, current].slice(-earlierMax)
-  const text = `two agents are running as node ${nodeId}, and the newer one holds the session; if the state directory was copied, make one of the two machines leave the cluster and join again`
-  throw new CodedError('permission-denied', text, { detail: { isExpelled: true } })
 }

@@ -5,8 +5,6 @@
 //   worker --promoted--> keys created --certificate--> open --demoted, removed--> closed, keys removed
 //                                         locked --unlock--^
 
-import { rmSync } from 'node:fs'
-import { join } from 'node:path'
 import { present } from '../../core/base/assert.ts'
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -17,9 +15,12 @@ import type { NodeIdentity } from '../keys/identity.ts'
 import { ManagerKeys } from '../keys/manager-keys.ts'
 import { type Damage, type Damages, isUnreadable, reasonWithoutRemedy } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
-import { type KeyLocation, removeManagerKeys } from '../storage/keystore.ts'
-import { forgetStarts } from '../storage/starts.ts'
-import { markStateDirectory } from '../storage/state-directory.ts'
+import type { KeyLocation } from '../storage/keystore.ts'
+import {
+  beginSettingAside,
+  hasManagerFiles,
+  releaseManagerFiles,
+} from '../storage/manager-files.ts'
 import { addHandlers, type Handlers, type HandlerTable, removeHandlers } from './handler-table.ts'
 import {
   beginLog,
@@ -163,6 +164,7 @@ export class ManagerLifecycle {
    */
   async makeKeys(): Promise<void> {
     if (this.#keys !== undefined) return
+    await this.finishDemotion()
     const place = { disk: realDisk, directory: this.#options.stateDirectory }
     // Reuse existing keys. An interrupted earlier attempt may already have registered its key with
     // the cluster, and the managers would then reject a different key.
@@ -222,17 +224,31 @@ export class ManagerLifecycle {
   }
 
   /**
-   * Removes the manager's files: its keys, its log and its startup record
-   * (agent/storage/starts.ts).
+   * Turns the closed manager into a worker. `saveAsWorker` must save the node's identity without the
+   * manager role. The log and the keys are then removed, or set aside if `isKept` is set.
    */
-  async clear(): Promise<void> {
-    const { stateDirectory } = this.#options
-    // This also removes key files that could not be read.
-    await removeManagerKeys({ disk: realDisk, directory: stateDirectory })
+  async demote(how: {
+    readonly isKept: boolean
+    readonly saveAsWorker: () => Promise<void>
+  }): Promise<void> {
+    if (how.isKept) await beginSettingAside(realDisk, this.#options.stateDirectory)
+    await how.saveAsWorker()
     this.#keys = undefined
-    rmSync(join(stateDirectory, 'raft'), { recursive: true, force: true })
-    await forgetStarts(realDisk, stateDirectory)
-    await markStateDirectory(realDisk, { path: stateDirectory, level: 1 })
+    await this.#releaseFiles()
+  }
+
+  /** Completes a demotion that was interrupted. Call this only on a worker. */
+  async finishDemotion(): Promise<void> {
+    if (hasManagerFiles(this.#options.stateDirectory)) await this.#releaseFiles()
+  }
+
+  async #releaseFiles(): Promise<void> {
+    const { stateDirectory, log } = this.#options
+    const path = await releaseManagerFiles(realDisk, stateDirectory)
+    if (path === undefined) return
+    const remedy =
+      'the cluster was recovered without this manager, which is now a worker; its old Raft log and keys contain the secrets of the cluster, so delete this directory when you no longer need it'
+    log('warn', 'manager.set-aside', { path, remedy })
   }
 
   /**

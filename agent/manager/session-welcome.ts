@@ -152,9 +152,9 @@ function sendTable(
 /**
  * Checks that the node's epoch is compatible with this manager's epoch. Each recovery of the
  * cluster starts a new epoch. A worker is allowed to move from its epoch to the immediately
- * following epoch. A manager that was left out of the recovery is not allowed to move, because it
+ * following epoch. A manager that was left out of the recovery must first become a worker, because it
  * might have acknowledged log entries that the recovery discarded. For such a manager, this
- * function throws `permission-denied` with `isExpelled`. If the epochs are incompatible, it throws
+ * function throws `permission-denied` with `isRecovered`, and with `isExpelled` for older agents. If the epochs are incompatible, it throws
  * `conflict`.
  */
 function checkEpoch(
@@ -172,5 +172,7 @@ function checkEpoch(
   }
   if (open.manager === undefined) return
   const text = `the cluster was recovered without this manager, and is now in epoch ${epoch.counter}`
-  throw new CodedError('permission-denied', text, { detail: { isExpelled: true } })
+  throw new CodedError('permission-denied', text, {
+    detail: { isExpelled: true, isRecovered: true },
+  })
 }

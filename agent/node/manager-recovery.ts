@@ -25,7 +25,7 @@ import type { RecoveryPlan } from './requests.ts'
 
 export interface ManagerRecoveryOptions {
   readonly stateDirectory: string
-  readonly lifecycle: Pick<ManagerLifecycle, 'keys' | 'isLocked' | 'close'>
+  readonly lifecycle: Pick<ManagerLifecycle, 'keys' | 'isLocked' | 'close' | 'finishDemotion'>
   readonly membership: Membership
   readonly certificates: Pick<NodeCertificates, 'identity' | 'setIdentity'>
   readonly rotation: Pick<KeyRotation, 'followTable'>
@@ -54,6 +54,10 @@ export class ManagerRecovery {
   /** Starts this node's manager during node startup. A locked manager waits for its unlock key. */
   async start(initialState: Restored | undefined): Promise<void> {
     const { stateDirectory, lifecycle, membership, certificates, openManager, log } = this.#options
+    // The stored member table may already have started a demotion, which must end first.
+    await membership.change(async () => {
+      if (certificates.identity.manager === undefined) await lifecycle.finishDemotion()
+    })
     const { nodeId, manager } = certificates.identity
     if (lifecycle.isLocked) log('warn', 'manager.locked', { node: nodeId })
     else if (manager === undefined) return
@@ -65,6 +69,8 @@ export class ManagerRecovery {
         if (initialState !== undefined) throw error
         this.#reportUnreadableLog(error)
       })
+      // The node may have met its original while the log was being read.
+      if (membership.isCopy) await lifecycle.close()
     }
   }
 

@@ -6,6 +6,8 @@
 //     ^                                                                                |
 //     '------- demoted in the table, or listed with a different Raft member ID --------'
 //
+//   manager --demoted in the table of a later epoch--> worker, with its Raft log set aside
+//   any role --another machine is running as this node--> copy
 //   any role --missing from the table, or rejected by most managers--> expelled --session welcome--> member
 //
 // Role changes run one at a time.
@@ -16,7 +18,7 @@ import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { memberIdOf } from '../../core/object/node.ts'
 import { joinState } from '../../core/raft/bootstrap.ts'
-import type { StopReason } from '../../core/raft/types.ts'
+import type { Epoch, StopReason } from '../../core/raft/types.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import type { SessionWelcome } from '../../net/wire/session-messages.ts'
 import type { NodeIdentity } from '../keys/identity.ts'
@@ -26,7 +28,7 @@ import type { Trust } from '../keys/trust.ts'
 import type { ManagerLifecycle, ManagerStart } from '../manager/manager-lifecycle.ts'
 
 export interface MembershipOptions {
-  readonly trust: Pick<Trust, 'take' | 'member' | 'managers'>
+  readonly trust: Pick<Trust, 'take' | 'table' | 'member' | 'managers'>
   readonly certificates: Pick<
     NodeCertificates,
     'identity' | 'setIdentity' | 'takeCertificate' | 'followClusterKey'
@@ -34,7 +36,7 @@ export interface MembershipOptions {
   readonly rotation: Pick<KeyRotation, 'setMaxAge' | 'followTable' | 'hasNext' | 'refused'>
   readonly lifecycle: Pick<
     ManagerLifecycle,
-    'manager' | 'keys' | 'isLocked' | 'makeKeys' | 'beginLog' | 'close' | 'clear' | 'awaitRelease'
+    'manager' | 'keys' | 'isLocked' | 'makeKeys' | 'beginLog' | 'close' | 'demote' | 'awaitRelease'
   >
   readonly peers: Pick<Peers, 'list' | 'disconnect'>
   readonly openManager: (start: ManagerStart) => Promise<unknown>
@@ -47,6 +49,8 @@ export interface MembershipOptions {
    * autolock protection.
    */
   readonly followLock: () => Promise<void>
+  /** Asks a manager of a later epoch for its member table. */
+  readonly askEpoch: (manager: NodeId) => void
   readonly dropTasks: () => void
   readonly isClosing: () => boolean
   readonly log: Log
@@ -63,6 +67,9 @@ export class Membership {
   /** The managers that have rejected this node since its last successful session. */
   readonly #refusers = new Set<NodeId>()
   #isLeaving = false
+  #isSteppingDown = false
+  /** If this machine is a copy of a running node, the explanation for the operator. */
+  #copied: string | undefined
   #lastChange: Promise<void> = Promise.resolve()
 
   constructor(options: MembershipOptions) {
@@ -71,7 +78,17 @@ export class Membership {
 
   /** The problem that keeps this node from performing its role, if any. */
   get trouble(): string | undefined {
-    return this.#expelled ?? this.managerTrouble
+    return this.#copied ?? this.#expelled ?? this.managerTrouble
+  }
+
+  get isCopy(): boolean {
+    return this.#copied !== undefined
+  }
+
+  /** The epoch of this node's Raft log, or undefined if this node is a worker. */
+  get managerEpoch(): Epoch | undefined {
+    const { epoch, manager } = this.#identity
+    return this.#options.lifecycle.manager?.machine.raft.epoch ?? (manager && epoch)
   }
 
   /**
@@ -87,6 +104,29 @@ export class Membership {
     this.managerTrouble = undefined
     this.#isRejectedAsManager = false
     this.reconnect()
+  }
+
+  /**
+   * Records the epoch that a recovery without this manager has started. Call this after the member
+   * table of that epoch has been accepted, which demotes this node.
+   */
+  superseded(epoch: Epoch): void {
+    const { certificates, renewSession } = this.#options
+    this.change(async () => {
+      if (this.#identity.manager !== undefined) return
+      await certificates.setIdentity({ ...this.#identity, epoch })
+      renewSession()
+    })
+  }
+
+  /** Stops this node's manager and tasks for good, because another machine is this node. */
+  copied(why: string): void {
+    const { lifecycle, peers, dropTasks, log } = this.#options
+    this.#copied = why
+    log('error', 'node.expelled', { why })
+    dropTasks()
+    for (const { nodeId } of peers.list()) peers.disconnect(nodeId)
+    this.change(() => lifecycle.close())
   }
 
   /** Stops following role changes in the member table, because the node is leaving. */
@@ -118,10 +158,11 @@ export class Membership {
       this.#expelled = undefined
     }
     const { epoch, certificate, managerCertificate } = welcome
+    // The table comes first, so that a locked manager is demoted while its own epoch is still known.
+    if (welcome.table.length > 0) trust.take(welcome.table)
     if (epoch.id !== this.#identity.epoch?.id) {
       this.change(() => certificates.setIdentity({ ...this.#identity, epoch }))
     }
-    if (welcome.table.length > 0) trust.take(welcome.table)
     rotation.setMaxAge(welcome.keyMsMax)
     this.change(() => certificates.takeCertificate(certificate))
     if (this.#isRejectedAsManager && this.#isStillManager()) {
@@ -137,7 +178,7 @@ export class Membership {
   followTable(): void {
     const { trust, certificates, rotation, lifecycle, onFatal } = this.#options
     this.#options.followConnections()
-    if (this.#isLeaving) return
+    if (this.#isLeaving || this.#copied !== undefined) return
     rotation.followTable().catch(onFatal)
     this.change(() => certificates.followClusterKey())
     const { nodeId, manager } = this.#identity
@@ -150,8 +191,10 @@ export class Membership {
     const hasKeys = lifecycle.keys !== undefined || manager !== undefined
     if (member === undefined) this.#expel(`this node (${nodeId}) was removed from the cluster`)
     else if (member.role === 'manager' && !hasKeys) this.change(() => this.#prepareManager())
-    else if ((member.role === 'worker' || isOver) && hasKeys && !lifecycle.isLocked) {
-      this.change(() => this.#stepDown())
+    else if ((member.role === 'worker' || isOver) && hasKeys) {
+      // Setting the files aside loses nothing, so it does not have to wait for the unlock key.
+      const isSuperseded = (trust.table()?.epoch ?? 1) > (this.managerEpoch?.counter ?? Infinity)
+      if (isSuperseded || !lifecycle.isLocked) this.change(() => this.#stepDown({ isSuperseded }))
     }
   }
 
@@ -160,7 +203,10 @@ export class Membership {
    * the node, or if two agents are running as this node.
    */
   refused(by: NodeId, error: CodedError, isFinal: boolean): void {
-    const { rotation, lifecycle, log } = this.#options
+    const { rotation, lifecycle, askEpoch, log } = this.#options
+    if (error.detail['isRecovered'] === true) return askEpoch(by)
+    // The rejection is probably about the manager key, which this node is about to give up.
+    if (this.#isSteppingDown) return
     if (isFinal) return this.#expel(error.message)
     if (rotation.hasNext()) {
       // A key rotation is in progress, so try this node's other key. The cluster may already have
@@ -199,7 +245,8 @@ export class Membership {
     this.change(async () => {
       if (lifecycle.manager === undefined) return
       await lifecycle.close()
-      if (!this.#isStillManager()) await this.#stepDown()
+      if (!this.#isStillManager())
+        await this.#stepDown({ isSuperseded: reason.type === 'superseded' })
       else if (reason.type !== 'removed') this.managerTrouble = why
       renewSession()
     })
@@ -239,19 +286,32 @@ export class Membership {
   }
 
   /**
-   * Handles a demotion. The manager's log and keys are removed once Raft has removed this member.
+   * Handles a demotion. The manager's log and keys are removed once Raft has removed this member. If
+   * the cluster was recovered without this manager, they are set aside immediately instead, because
+   * the log may hold changes that the cluster has lost.
    */
-  async #stepDown(): Promise<void> {
+  async #stepDown({ isSuperseded }: { readonly isSuperseded: boolean }): Promise<void> {
     const { certificates, lifecycle, followLock, log } = this.#options
-    await lifecycle.awaitRelease()
-    await lifecycle.manager?.handOver()
+    // Several changes of the table may have requested the same demotion.
+    const isManager = this.#identity.manager !== undefined
+    if (!isManager && lifecycle.keys === undefined) return
+    if (!isSuperseded) {
+      await lifecycle.awaitRelease()
+      await lifecycle.manager?.handOver()
+    }
+    this.#isSteppingDown = true
     await lifecycle.close()
-    await lifecycle.clear()
+    await lifecycle.demote({
+      isKept: isSuperseded && isManager,
+      saveAsWorker: () => {
+        const { manager: _manager, ...worker } = this.#identity
+        return certificates.setIdentity(worker)
+      },
+    })
     await followLock()
+    this.#isSteppingDown = false
     this.#isRejectedAsManager = false
     this.managerTrouble = undefined
-    const { manager: _manager, ...worker } = this.#identity
-    await certificates.setIdentity(worker)
     this.reconnect()
     log('info', 'manager.closed', { node: this.#identity.nodeId })
   }
@@ -261,7 +321,7 @@ export class Membership {
    * nodes.
    */
   #expel(why: string): void {
-    if (this.#expelled !== undefined) return
+    if (this.#expelled !== undefined || this.#copied !== undefined) return
     this.#expelled = `${why}; this node no longer runs tasks; to rejoin, run "agent leave --force" here, which erases the keys and cluster state on this node, and join again`
     this.#options.log('error', 'node.expelled', { why: this.#expelled })
     this.#options.dropTasks()
@@ -296,6 +356,6 @@ function explainStop({ type }: StopReason, member: string): string {
     removed: `this manager (Raft member ${member}) was removed from the managers: ${remedy}`,
     outdated: `the managers know of another start of this manager (Raft member ${member}): its state directory was copied or restored from an older copy, so it may have forgotten a vote; ${remedy}`,
     superseded:
-      'the cluster was recovered without this manager, so changes that only this manager knows are not in the cluster; to rejoin, run "agent leave --force" here, which erases those changes and removes the task containers on this node, and join again',
+      'the cluster was recovered without this manager, so changes that only this manager knows are not in the cluster; it becomes a worker when it reaches an upgraded manager; if it does not, run "agent leave --force" here, which erases those changes and removes the task containers on this node, and join again',
   }[type]
 }

@@ -20,6 +20,7 @@ import type { View } from '../../core/store/view.ts'
 import type { Ingress } from '../../net/balance/ingress.ts'
 import { createPeers, type Peers } from '../../net/cluster/peers.ts'
 import { isForDataPlane } from '../../net/overlay/adopt-stream.ts'
+import type { CertificateRole } from '../../net/secure/certificate.ts'
 import type { Identity } from '../../net/secure/handshake.ts'
 import type { SessionOpen } from '../../net/wire/session-messages.ts'
 import { parseHostPort } from '../base/addresses.ts'
@@ -43,6 +44,8 @@ import type { PortReports } from '../peers/port-reports.ts'
 import { LazyUsage } from '../usage/lazy-usage.ts'
 import { SessionClient } from '../worker/session-client.ts'
 import type { BackupParts } from './backup.ts'
+import { CloneWatch } from './clone-watch.ts'
+import { EpochExchange } from './epoch-exchange.ts'
 import { createLostNodeCaller, type LostNodeCaller } from './lost-nodes.ts'
 import { ManagerRecovery, type RecoverRequest } from './manager-recovery.ts'
 import { Membership } from './membership.ts'
@@ -82,6 +85,8 @@ export class ClusterNode {
   readonly #rotation: KeyRotation
   readonly #memberTable: MemberTablePublisher
   readonly #tableCatchUp: TableCatchUp
+  readonly #epochs: EpochExchange
+  readonly #clones: CloneWatch
   readonly #lifecycle: ManagerLifecycle
   readonly #membership: Membership
   readonly #recovery: ManagerRecovery
@@ -150,6 +155,8 @@ export class ClusterNode {
       onMeshNodes: (nodes) => this.#addresses.setNodes(nodes),
     })
     this.#tableCatchUp = this.#createTableCatchUp()
+    this.#epochs = this.#createEpochExchange()
+    this.#clones = this.#createCloneWatch()
     this.#session = this.#createSession()
     this.#lifecycle = this.#createLifecycle()
     this.#rotation = this.#createRotation()
@@ -173,6 +180,8 @@ export class ClusterNode {
       certificateHandlers(() => this.#openedManager(), { clock }),
       this.#session.handlers,
       this.#tableCatchUp.handlers,
+      this.#epochs.handlers,
+      this.#peers.handlers,
       { streams: this.usage.streams },
       ...this.#services.nodeHandlers(),
     ])
@@ -211,7 +220,7 @@ export class ClusterNode {
   }
 
   get isLocked(): boolean {
-    return this.#lifecycle.isLocked
+    return this.#lifecycle.isLocked && !this.#clones.isCopy
   }
 
   /** The problem that keeps this node from performing its role, if any. */
@@ -225,9 +234,10 @@ export class ClusterNode {
    */
   async open(initialState?: Restored): Promise<void> {
     await this.#worker.open({ isLocked: this.isLocked })
+    await this.#clones.open()
     this.#lostNodes.start()
     this.#serviceImages.start()
-    await this.#recovery.start(initialState)
+    if (!this.#clones.isCopy) await this.#recovery.start(initialState)
     await this.#listen().catch((error: unknown) => {
       // A worker can run without listening, because other nodes can reach it through a manager.
       this.#options.log('warn', 'peers.not-listening', { reason: reasonOf(error) })
@@ -404,9 +414,10 @@ export class ClusterNode {
     this.#certificates.close()
     this.#memberTable.close()
     this.#lostNodes.close()
+    this.#epochs.close()
     this.#serviceImages.close()
     this.usage.close()
-    await Promise.all([this.#worker.close(), this.#manager?.close()])
+    await Promise.all([this.#worker.close(), this.#manager?.close(), this.#clones.close()])
     this.#services.close()
     await this.#peers.close()
     await this.#worker.executor.close()
@@ -494,6 +505,14 @@ export class ClusterNode {
       features: levelFeatures,
       clock,
       log,
+      clones: {
+        key: () => this.#channelRole(),
+        onCopy: (host) => this.#clones.noteCopy(host),
+        onOriginal: (host) => this.#clones.noteOriginal(host),
+        onRumor: (host) => this.#clones.checkRumor(host),
+      },
+      onKeyRefused: (id, address) => this.#epochs.start(id, address),
+      onPeerUp: () => this.#clones.noteAdmission(),
       onPeerDown: (id) => {
         this.#session.peerDown(id)
         this.#manager?.peerDown(id)
@@ -534,7 +553,10 @@ export class ClusterNode {
       onTable: (change) => {
         if (!this.trust.takeChange(change)) this.#session.renew()
       },
-      onReached: (isReached, silentMs) => host.setReached(isReached, silentMs),
+      onReached: (isReached, silentMs) => {
+        host.setReached(isReached, silentMs)
+        this.#clones.noteAdmission()
+      },
       onLease: (sentAtMs, heartbeatMs) => lease.renew(sentAtMs, heartbeatMs),
       onRefused: (manager, error, isFinal) => this.#membership.refused(manager, error, isFinal),
       onFailed: () => this.#tableCatchUp.ask(),
@@ -552,6 +574,39 @@ export class ClusterNode {
         const raft = this.#manager?.machine.raft
         return raft && { epochId: raft.epoch.id, hasLeader: raft.leaderId !== undefined }
       },
+    })
+  }
+
+  #createEpochExchange(): EpochExchange {
+    const { clock, log, onFatal } = this.#options
+    return new EpochExchange({
+      trust: this.trust,
+      peers: this.#peers,
+      epoch: () => this.#membership.managerEpoch,
+      workerIdentity: () => this.#channelIdentity('worker'),
+      hasSession: () => this.#session.isOpen,
+      onRecovered: (epoch) => this.#membership.superseded(epoch),
+      clock,
+      log,
+      onFatal,
+    })
+  }
+
+  #createCloneWatch(): CloneWatch {
+    const { stateDirectory, clock, log, onFatal } = this.#options
+    return new CloneWatch({
+      stateDirectory,
+      identity: () => this.identity,
+      trust: this.trust,
+      peers: this.#peers,
+      hasSession: () => this.#session.isOpen,
+      onCopy: (why) => {
+        this.#session.close()
+        this.#membership.copied(why)
+      },
+      clock,
+      log,
+      onFatal,
     })
   }
 
@@ -621,7 +676,11 @@ export class ClusterNode {
         this.#peers.recheck()
         this.#services.connections.recheck()
       },
-      followLock: () => this.#followSealing(),
+      followLock: () => {
+        this.#worker.host.setLocked(false)
+        return this.#followSealing()
+      },
+      askEpoch: (id) => this.#epochs.start(id),
       dropTasks: () => this.#worker.dropTasks(),
       isClosing: () => this.#closing.signal.aborted,
     })
@@ -643,21 +702,22 @@ export class ClusterNode {
     })
   }
 
-  /**
-   * Returns the identity to present to peers: the manager's if its keys are unlocked, and the
-   * worker's otherwise.
-   */
-  #channelIdentity(): Identity {
-    const { clusterId, nodeId, clusterKey, successions, manager } = this.identity
-    const isOpen = this.#managerKeys?.isLocked === false
-    const isManager = manager !== undefined && isOpen && !this.#membership.isRejectedAsManager
+  /** Returns the key to present to peers: the manager's if it is unlocked, or else the worker's. */
+  #channelRole(): CertificateRole {
+    const isOpen = this.identity.manager !== undefined && this.#managerKeys?.isLocked === false
+    return isOpen && !this.#membership.isRejectedAsManager ? 'manager' : 'worker'
+  }
+
+  #channelIdentity(role = this.#channelRole()): Identity {
+    const { clusterId, nodeId, clusterKey, successions } = this.identity
     return {
       clusterId,
       nodeId,
       clusterKey,
       successions,
       incarnation: this.#incarnation,
-      ...this.#rotation.inUse(isManager ? 'manager' : 'worker'),
+      tenure: this.#clones.tenure,
+      ...this.#rotation.inUse(role),
     }
   }
 

@@ -2,7 +2,8 @@
 //
 //   Both nodes dial at the same time    The connection dialed by the smaller node ID is kept.
 //   The peer's agent has restarted      All earlier connections are closed.
-//   An earlier incarnation reconnects   It is rejected, because its state directory was copied.
+//
+// clone-guard.ts has already checked that a new run of the peer's agent is not a copy of the node.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
@@ -11,14 +12,11 @@ import { type Connection, closeGraceMs } from './connection.ts'
 
 /** Two connections that open within this time are treated as simultaneous dials. */
 const crossingMs = 10_000
-/** The maximum number of earlier incarnations (runs of the peer's agent) that are remembered. */
-const formerIncarnationsMax = 8
 
 export class PeerConnections {
   readonly #nodeId: NodeId
   readonly #byClass = new Map<ConnectionClass, Connection>()
   #incarnation: string | undefined
-  readonly #formerIncarnations = new Set<string>()
 
   constructor(nodeId: NodeId) {
     this.#nodeId = nodeId
@@ -54,11 +52,6 @@ export class PeerConnections {
   add(connection: Connection, ownId: () => NodeId): boolean {
     const { connectionClass, mux, proof } = connection
     const incarnation = proof.type === 'member' ? proof.incarnation : ''
-    const refusal = this.refusalOf(incarnation)
-    if (refusal !== undefined) {
-      mux.destroy(refusal)
-      return false
-    }
     const old = this.#byClass.get(connectionClass)
     const isRestarted = this.#incarnation !== undefined && this.#incarnation !== incarnation
     if (isRestarted) this.#endFormer()
@@ -71,20 +64,6 @@ export class PeerConnections {
     return true
   }
 
-  /**
-   * Returns an error if `incarnation` identifies an earlier run of the peer's agent while a later
-   * run is connected. Returns undefined otherwise.
-   */
-  refusalOf(incarnation: string): CodedError | undefined {
-    if (!this.#formerIncarnations.has(incarnation) || this.#byClass.size === 0) return undefined
-    return new CodedError(
-      'permission-denied',
-      `node ${this.#nodeId} runs twice: a more recently started agent with the same key is connected; ` +
-        'if its state directory was copied, remove one of the two nodes and join it again',
-      { detail: { isExpelled: true } },
-    )
-  }
-
   #isPreferred(connection: Connection, old: Connection, ownId: () => NodeId): boolean {
     if (!old.mux.isUsable) return true
     if (old.isDialer === connection.isDialer) return true
@@ -95,9 +74,6 @@ export class PeerConnections {
   }
 
   #endFormer(): void {
-    const former = this.#formerIncarnations
-    if (this.#incarnation !== undefined) former.add(this.#incarnation)
-    for (const first of former) if (former.size > formerIncarnationsMax) former.delete(first)
     const restarted = new CodedError('unavailable', `node ${this.#nodeId} has restarted`)
     for (const { mux } of this.all()) mux.destroy(restarted)
     this.#incarnation = undefined

@@ -10,25 +10,28 @@
 //   dialer.ts         dials addresses            peer-connections.ts  resolves duplicate connections
 //   peer-dialer.ts    retries with backoff       keepalive.ts         closes dead and idle connections
 //   bulk-routing.ts   chooses control or bulk    newcomer-call.ts     sends a joining node's request
+//   clone-guard.ts    refuses copies of a node
 //
 // The handlers define the meaning of each kind of message.
 
 import type { Socket } from 'node:net'
 import { assert } from '../../core/base/assert.ts'
 import { defined } from '../../core/base/defined.ts'
-import { CodedError } from '../../core/base/error.ts'
+import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { CertificateRole } from '../secure/certificate.ts'
 import type { ConnectionClass, Identity, PeerProof, TrustPolicy } from '../secure/handshake.ts'
 import type { SecureStream } from '../secure/secure-stream.ts'
-import { encodeEnvelope } from '../wire/messages.ts'
+import { encodeFrame, makeFrame } from '../wire/frames.ts'
+import { encodeEnvelope, encodeError } from '../wire/messages.ts'
 import type { MuxStream } from '../wire/mux-stream.ts'
 import { createSendQueue, type SendOptions, type SendQueue } from '../wire/send-queue.ts'
 import type { AdmissionLimits } from './admission.ts'
 import { type BulkRouting, createBulkRouting } from './bulk-routing.ts'
+import { CloneGuard, type CloneHooks } from './clone-guard.ts'
 import { type Connection, closeGraceMs, type MemberPeer, type PeerHandlers } from './connection.ts'
-import { dialFirst, dialStream, probeAddress } from './dialer.ts'
+import { dialAborted, dialFirst, dialStream, probeAddress } from './dialer.ts'
 import { type Listener, openListener } from './listener.ts'
 import { type CallOptions, type CallReply, callAsNewcomer } from './newcomer-call.ts'
 import { OpenConnections } from './open-connections.ts'
@@ -59,6 +62,12 @@ export interface PeersOptions {
   readonly onPeerUp?: (peer: MemberPeer) => void
   /** Called when the last control connection to the peer closes. The peer may still be running. */
   readonly onPeerDown?: (nodeId: NodeId, error: CodedError | undefined) => void
+  /**
+   * Called when a dial has failed because one of the two nodes does not accept the other's key. One
+   * of them may have an outdated member table.
+   */
+  readonly onKeyRefused?: (nodeId: NodeId, address: Address) => void
+  readonly clones?: CloneHooks
   /** Called when a handler throws an unexpected error, which indicates a bug. */
   readonly onFault: (error: unknown) => void
   readonly admissionLimits?: AdmissionLimits
@@ -91,7 +100,19 @@ export interface RequestOptions {
   readonly lane?: ConnectionClass
 }
 
+/** A request on a connection of its own, with other credentials than the node's usual ones. */
+export interface SingleRequest {
+  readonly nodeId: NodeId
+  readonly identity: Identity
+  readonly trust: TrustPolicy
+  readonly kind: string
+  readonly body: unknown
+  readonly timeoutMs: number
+}
+
 export interface Peers {
+  /** The handlers of clone-guard.ts. The caller adds them to `PeersOptions.handlers`. */
+  readonly handlers: Pick<PeerHandlers, 'messages' | 'requests'>
   /** Starts accepting connections. Rejects with `unavailable` if the address cannot be bound. */
   readonly listen: (address: Address) => Promise<Address>
   /**
@@ -137,6 +158,13 @@ export interface Peers {
    * error that names the address and the reason.
    */
   readonly probe: (address: Address, timeoutMs: number) => Promise<void>
+  /**
+   * Performs only the handshake with the node at the address, so that both sides learn each other's
+   * tenure. The node may be this node. Rejects with the error of the dial.
+   */
+  readonly knock: (nodeId: NodeId, address: Address) => Promise<void>
+  /** Dials the address, sends one request and closes the connection. */
+  readonly requestOnce: (address: Address, request: SingleRequest) => Promise<unknown>
   /** Sends one request on behalf of a joining node, which authenticates with a join token. */
   readonly call: (options: CallOptions) => Promise<CallReply>
   /**
@@ -195,9 +223,11 @@ export function createPeers(options: PeersOptions): Peers {
 }
 
 class PeerTable implements Peers {
+  readonly handlers: Peers['handlers']
   readonly #options: PeersOptions
   readonly #peers = new Map<NodeId, Peer>()
   readonly #connections: OpenConnections
+  readonly #clones: CloneGuard
   readonly #closing = new AbortController()
   #listener: Listener | undefined
   /**
@@ -209,6 +239,19 @@ class PeerTable implements Peers {
   constructor(options: PeersOptions) {
     this.#options = options
     const { trust, agentVersion, features = [], clock, log, onFault } = options
+    this.#clones = new CloneGuard({
+      identity: options.identity,
+      connectionsTo: (nodeId) => this.#peers.get(nodeId)?.connections.all() ?? [],
+      managers: () =>
+        [...this.#peers.values()]
+          .flatMap(({ connections }) => connections.usable('control') ?? [])
+          .filter(({ proof }) => proof.type === 'member' && proof.certificate.role === 'manager'),
+      hooks: options.clones,
+      clock,
+      log,
+      onFault,
+    })
+    this.handlers = this.#clones.handlers
     this.#connections = new OpenConnections({
       trust,
       agentVersion,
@@ -240,7 +283,7 @@ class PeerTable implements Peers {
       admitGuest,
       clock,
       log,
-      onStream: (stream, from) => this.#accepted(stream, from),
+      onStream: (stream, from) => void this.#accepted(stream, from).catch(this.#options.onFault),
       ...defined({ limits: admissionLimits, others }),
     })
     return this.#listener.address
@@ -328,6 +371,33 @@ class PeerTable implements Peers {
   probe(address: Address, timeoutMs: number): Promise<void> {
     const { signal } = this.#closing
     return probeAddress(address, { timers: this.#options.clock, timeoutMs, signal })
+  }
+
+  async knock(nodeId: NodeId, address: Address): Promise<void> {
+    const { identity, trust, clock: timers } = this.#options
+    const { signal } = this.#closing
+    const own = identity()
+    const initiator = { type: 'member', identity: own, trust, lane: 'control', nodeId } as const
+    const { stream } = await dialStream(address, initiator, { timers, signal })
+    stream.destroy()
+    const { peer: proof } = stream
+    if (proof.type !== 'member' || nodeId !== own.nodeId) return
+    await this.#clones.check(proof, { host: address.host, isDialer: true })
+  }
+
+  async requestOnce(address: Address, request: SingleRequest): Promise<unknown> {
+    const { clock: timers, handlers } = this.#options
+    const { nodeId, identity, trust, kind, body, timeoutMs } = request
+    const { signal } = this.#closing
+    // The peer would take a control connection for a replacement of the usual one.
+    const initiator = { type: 'member', identity, trust, lane: 'bulk', nodeId } as const
+    const { stream, socket } = await dialStream(address, initiator, { timers, signal })
+    const how = { host: address.host, socket, isDialer: true, isSingleUse: true }
+    const none = { ...handlers, messages: {}, requests: {}, streams: {} }
+    const { mux } = await this.#connections.open(stream, { ...how, handlers: none }).opened
+    return mux
+      .request(kind, body, { timeoutMs, signal })
+      .finally(() => void mux.close(closeGraceMs))
   }
 
   call(options: CallOptions): Promise<CallReply> {
@@ -458,30 +528,57 @@ class PeerTable implements Peers {
   }
 
   async #dialMember(address: Address, want: DialedMember): Promise<Connection> {
-    const { identity, trust, clock: timers, handlers } = this.#options
+    const { identity, trust, clock: timers, handlers, onKeyRefused } = this.#options
     const { connectionClass: lane, nodeId, signal } = want
     const initiator = { type: 'member' as const, identity: identity(), trust, lane, nodeId }
-    const { stream, socket } = await dialStream(address, initiator, { timers, signal })
+    const { stream, socket } = await dialStream(address, initiator, { timers, signal }).catch(
+      (error: unknown) => {
+        if (hasCode(error, 'not-a-member', 'permission-denied')) onKeyRefused?.(nodeId, address)
+        throw error
+      },
+    )
     const how = { host: address.host, socket, isDialer: true, handlers }
+    const refusal = await this.#refuseClone(stream, how)
+    // The refusal is about the peer. Its code and detail must not look like a refusal of this node.
+    if (refusal !== undefined) throw new CodedError('unavailable', refusal.message)
     return this.#connections.open(stream, how).opened
   }
 
-  #accepted(stream: SecureStream, from: { readonly host: string; readonly socket: Socket }): void {
+  async #accepted(
+    stream: SecureStream,
+    from: { readonly host: string; readonly socket: Socket },
+  ): Promise<void> {
     const { peer: proof } = stream
-    const { handlers, log, onPortsConnection } = this.#options
+    const { handlers, onPortsConnection } = this.#options
     const how = { ...from, isDialer: false, handlers }
     if (this.#closing.signal.aborted) return stream.destroy()
     if (proof.type === 'guest') return this.#connections.openForNewcomer(stream, how)
-    const { nodeId } = proof.certificate
-    const refusal = this.#ensurePeer(nodeId).connections.refusalOf(proof.incarnation)
-    if (proof.lane === 'ports') {
-      if (refusal !== undefined || onPortsConnection === undefined) return stream.destroy()
-      return onPortsConnection({ stream, proof, socket: from.socket, isDialer: false })
+    if ((await this.#refuseClone(stream, how)) !== undefined) return
+    if (proof.lane !== 'ports') this.#connections.open(stream, how)
+    else if (onPortsConnection === undefined) stream.destroy()
+    else onPortsConnection({ stream, proof, socket: from.socket, isDialer: false })
+  }
+
+  /**
+   * Closes the stream and returns the reason if the connection must not open. No multiplexer is
+   * created for such a stream, so nothing that the peer has already sent is handled.
+   */
+  async #refuseClone(
+    stream: SecureStream,
+    from: { readonly host: string; readonly isDialer: boolean },
+  ): Promise<CodedError | undefined> {
+    const { peer: proof } = stream
+    assert(proof.type === 'member', 'a guest cannot be a copy')
+    const checked = await this.#clones.check(proof, from)
+    const refusal = this.#closing.signal.aborted ? dialAborted() : checked
+    if (refusal === undefined) return undefined
+    if (proof.lane === 'ports' || this.#closing.signal.aborted) stream.destroy()
+    else {
+      stream.send(encodeFrame(makeFrame('leave', 0, encodeError(refusal))), () => {})
+      stream.close()
+      stream.listen({ onRecord: () => {}, onClose: () => {} })
     }
-    const { connection } = this.#connections.open(stream, how)
-    if (refusal === undefined) return
-    log('error', 'peer.twin', { node: nodeId, host: from.host, reason: refusal.message })
-    connection.mux.destroy(refusal)
+    return refusal
   }
 
   /**
@@ -509,6 +606,7 @@ class PeerTable implements Peers {
   }
 
   #closed(connection: Connection, error: CodedError | undefined): void {
+    this.#clones.closed(connection, error)
     const peer = this.#peerOf(connection)
     if (peer === undefined) return
     peer.connections.delete(connection)

@@ -12,6 +12,7 @@
 //
 // This is a pure state machine. secure-stream.ts handles the sockets and timeouts.
 
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { ClusterId, NodeId } from '../../core/base/id.ts'
 import { limits as coreLimits } from '../../core/base/limits.ts'
@@ -21,6 +22,7 @@ import {
   field,
   list,
   oneOf,
+  optional,
   type Shape,
   struct,
   text,
@@ -42,6 +44,7 @@ import {
 import { isEqual, type KeyPair, keyBytes } from './crypto.ts'
 import { checkFingerprint, type JoinToken } from './join-token.ts'
 import { createNoise, type Noise, type NoiseResult } from './noise.ts'
+import { readTenure, type Tenure } from './tenure.ts'
 
 /**
  * The kinds of connection between two nodes. `control` and `bulk` connections multiplex messages,
@@ -74,6 +77,7 @@ export interface Identity {
    * from a clone that has the same identity.
    */
   readonly incarnation: string
+  readonly tenure?: Tenure
 }
 
 /** The peer's identity, as established by the handshake. */
@@ -83,6 +87,8 @@ export type PeerProof =
       readonly certificate: Certificate
       readonly role: PeerRole
       readonly incarnation: string
+      /** Older agents do not send this field. */
+      readonly tenure?: Tenure
       readonly lane: ConnectionClass
       /**
        * The newest cluster key, found by following the chain of key rotations (successions) that
@@ -195,10 +201,11 @@ export function createInitiator(options: InitiatorOptions): HandshakeInitiator {
       if (!isEqual(peer.certificate.key, noise.peersKey() ?? nothing)) throw foreignCertificate()
       const lane = options.type === 'member' ? options.lane : 'control'
       const message = noise.write(thirdPayload(options))
+      const { incarnation, tenure } = responder
       return {
         message,
         noise: noise.finish(),
-        peer: { type: 'member', ...peer, incarnation: responder.incarnation, lane },
+        peer: { type: 'member', ...peer, incarnation, ...defined({ tenure }), lane },
       }
     },
   }
@@ -231,11 +238,13 @@ interface Introduction {
   readonly clusterKey: Uint8Array
   readonly successions: readonly Succession[]
   readonly incarnation: string
+  readonly tenure?: Tenure
 }
 
 function introductionOf(identity: Identity): Introduction {
-  const { certificate, clusterKey, successions, incarnation } = identity
-  return { certificate, clusterKey, successions: successions.slice(-successionsMax), incarnation }
+  const { certificate, clusterKey, incarnation, tenure } = identity
+  const successions = identity.successions.slice(-successionsMax)
+  return { certificate, clusterKey, successions, incarnation, ...defined({ tenure }) }
 }
 
 function thirdPayload(options: InitiatorOptions): Uint8Array {
@@ -249,6 +258,7 @@ const introductionShape: Shape<Introduction> = {
   clusterKey: bytes(keyBytes),
   successions: list(readSuccession, successionsMax),
   incarnation: text(64),
+  tenure: optional(readTenure),
 }
 
 type InitiatorIntroduction =
@@ -325,10 +335,10 @@ async function checkInitiator(
     const { secret } = introduction
     return { type: 'guest', key, role: await options.admitGuest(secret), secret }
   }
-  const { incarnation, lane } = introduction
+  const { incarnation, tenure, lane } = introduction
   const peer = checkMember(introduction, { ...options, refusal: 'not-a-member' })
   if (!isEqual(peer.certificate.key, key)) throw foreignCertificate()
-  return { type: 'member', ...peer, incarnation, lane }
+  return { type: 'member', ...peer, incarnation, ...defined({ tenure }), lane }
 }
 
 /**

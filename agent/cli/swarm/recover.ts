@@ -32,7 +32,7 @@ export async function recoverSwarm({ api, flags, io }: CommandContext): Promise<
     `Changes that only the other managers had received ${isDryRun ? 'would be' : 'are'} lost.`,
     others.length === 0
       ? 'There is no other manager.'
-      : `These nodes ${will} no longer be managers, and must leave the cluster and join it again: ${others.join(', ')}.`,
+      : `These nodes ${will} no longer be managers: ${others.join(', ')}. If one of them returns, it becomes a worker by itself, keeps its volumes, and moves its old Raft log to former-manager-N in its state directory. Do not run "agent recover" there. To make it a manager again, run "agent node promote".`,
     `A worker ${will} reconnect automatically, unless both the worker and this node have a new address.`,
   ]
   for (const line of lines) writeLine(io.stdout, line)

@@ -13,7 +13,7 @@ import { CodedError } from '../../../core/base/error.ts'
 
 /** Starts a manager whose `open` throws, and returns the error that the operator sees. */
 async function troubleOf(open: () => unknown): Promise<string> {
-  const membership = { managerTrouble: '' }
+  const membership = { managerTrouble: '', change: (run: () => Promise<void>) => run() }
   const reported: Damage[] = []
   const options = {
     stateDirectory: '/state',

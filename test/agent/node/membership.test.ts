@@ -1,7 +1,7 @@
 // Tests how a node reacts to role changes and rejections. The node has real keys, certificates and
 // a manager on disk, and the test plays the other managers.
 
-import { existsSync, mkdtempSync, rmSync } from 'node:fs'
+import { existsSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import t, { type Test } from 'tap'
 import { type Clock, systemClock } from '../../../agent/base/clock.ts'
@@ -11,7 +11,10 @@ import { ManagerKeys } from '../../../agent/keys/manager-keys.ts'
 import { NodeCertificates } from '../../../agent/keys/node-certificates.ts'
 import { NodeKeys } from '../../../agent/keys/node-keys.ts'
 import { createTrust } from '../../../agent/keys/trust.ts'
-import { ManagerLifecycle } from '../../../agent/manager/manager-lifecycle.ts'
+import {
+  ManagerLifecycle,
+  type ManagerLifecycleOptions,
+} from '../../../agent/manager/manager-lifecycle.ts'
 import { Membership } from '../../../agent/node/membership.ts'
 import { realDisk } from '../../../agent/storage/disk.ts'
 import { makeUnlockKey, saveManagerKeys } from '../../../agent/storage/keystore.ts'
@@ -42,7 +45,7 @@ interface Stage {
   readonly counts: { sessions: number; drops: number }
   readonly events: string[]
   /** Delivers a newer member table. Pass undefined to omit this node from the table. */
-  readonly table: (own: Partial<MemberRow> | undefined) => Promise<void>
+  readonly table: (own: Partial<MemberRow> | undefined, epoch?: number) => Promise<void>
   /** Delivers a session welcome, with a manager certificate if `isManager` is set. */
   readonly welcome: (options?: { readonly isManager: boolean }) => Promise<void>
   /** Waits for all pending changes. */
@@ -51,7 +54,11 @@ interface Stage {
 
 async function openStage(
   t: Test,
-  start: { readonly isManager?: boolean; readonly unlockKey?: Uint8Array } = {},
+  start: {
+    readonly isManager?: boolean
+    readonly unlockKey?: Uint8Array
+    readonly onDemoted?: (membership: Membership) => void
+  } = {},
 ): Promise<Stage> {
   const directory = mkdtempSync(`${tmpdir()}/skep-membership-`)
   const place = { disk: realDisk, directory }
@@ -154,7 +161,8 @@ async function openStage(
     isClosing,
     openManager: (options) => lifecycle.open(options),
     followConnections: () => undefined,
-    followLock: async () => undefined,
+    followLock: async () => start.onDemoted?.(membership),
+    askEpoch: (id) => void events.push(`ask ${id}`),
     dropTasks: () => void counts.drops++,
   })
   trust.watch(() => membership.followTable())
@@ -184,7 +192,7 @@ async function openStage(
     counts,
     events,
     settle,
-    table: async (own) => {
+    table: async (own, epoch = 1) => {
       const key = new Uint8Array(32)
       const others = [1, 2, 3].map((number) => ({
         ...({
@@ -198,7 +206,7 @@ async function openStage(
       const keys = { worker: nodeKeys.inUse.publicKey }
       const row = { id: ownId, role: 'worker', keys, generation: 1, ...own } as const
       const rows = own === undefined ? others : [...others, row]
-      trust.take(encodeTable({ clusterId, index: ++index, rows }, clusterKey.privateKey))
+      trust.take(encodeTable({ clusterId, epoch, index: ++index, rows }, clusterKey.privateKey))
       await settle()
     },
     welcome: async ({ isManager } = { isManager: false }) => {
@@ -341,6 +349,72 @@ t.test('a manager that runs from copied state stops and reports the reason', asy
   await settle()
   t.equal(lifecycle.manager, undefined)
   t.match(membership.trouble, /its state directory was copied/)
+})
+
+t.test('a manager that a recovery has left out sets its files aside, even if locked', async (t) => {
+  for (const lock of [{}, { unlockKey: makeUnlockKey() }]) {
+    const stage = await openStage(t, { isManager: true, ...lock })
+    const { table, membership, lifecycle, identity, directory, counts, settle } = stage
+    const files = readdirSync(directory).filter((name) => ['manager.key', 'raft'].includes(name))
+    const recovered = { counter: 2, id: 'f', parent: epoch.id }
+    await table({ role: 'worker' }, 2)
+    membership.superseded(recovered)
+    await settle()
+    t.same([lifecycle.manager, lifecycle.keys, identity().manager], Array(3).fill(undefined))
+    t.same(identity().epoch, recovered)
+    t.same(readdirSync(`${directory}/former-manager-1`), files)
+    t.notOk(files.some((name) => existsSync(`${directory}/${name}`)))
+    t.same([membership.trouble, counts.drops], [undefined, 0])
+  }
+})
+
+t.test('a manager that is told of a recovery asks for the table and keeps its tasks', async (t) => {
+  const { table, membership, counts, events } = await openStage(t, { isManager: true })
+  await table({ role: 'manager' })
+  const detail = { isExpelled: true, isRecovered: true }
+  membership.refused(
+    nodeIdOf(1),
+    new CodedError('permission-denied', 'recovered', { detail }),
+    true,
+  )
+  t.ok(events.includes(`ask ${nodeIdOf(1)}`))
+  t.equal(counts.drops, 0)
+})
+
+t.test('a late rejection of the manager key does not expel a demoted manager', async (t) => {
+  const onDemoted = (membership: Membership): void => {
+    for (const number of [1, 2]) membership.refused(nodeIdOf(number), unknown, false)
+  }
+  const { table, counts } = await openStage(t, { isManager: true, onDemoted })
+  await table({ role: 'worker' }, 2)
+  t.equal(counts.drops, 0)
+})
+
+t.test('a demotion keeps the keys until the identity has been saved', async (t) => {
+  const { lifecycle, directory } = await openStage(t, { isManager: true })
+  await lifecycle.close()
+  const saveAsWorker = () => Promise.reject(new Error('the power failed'))
+  await t.rejects(lifecycle.demote({ isKept: false, saveAsWorker }))
+  t.ok(existsSync(`${directory}/manager.key`) && existsSync(`${directory}/raft`))
+})
+
+t.test('a promotion after an interrupted demotion does not reuse the old files', async (t) => {
+  const { lifecycle, directory } = await openStage(t, { isManager: true })
+  await lifecycle.close()
+  const restarted = new ManagerLifecycle({ stateDirectory: directory } as ManagerLifecycleOptions)
+  await restarted.makeKeys()
+  t.notSame(restarted.keys?.managerKey.publicKey, lifecycle.keys?.managerKey.publicKey)
+  t.notOk(existsSync(`${directory}/raft`) || existsSync(`${directory}/starts`))
+})
+
+t.test('a copy closes its manager, drops its tasks and ignores the member table', async (t) => {
+  const { table, membership, lifecycle, counts, identity } = await openStage(t, { isManager: true })
+  membership.copied('this machine is a copy')
+  await table({ role: 'worker' })
+  membership.refused(nodeIdOf(1), unknown, true)
+  t.same([lifecycle.manager, membership.trouble], [undefined, 'this machine is a copy'])
+  t.equal(counts.drops, 1)
+  t.ok(identity().manager)
 })
 
 t.test('a node that is leaving ignores the member table', async (t) => {

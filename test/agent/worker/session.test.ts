@@ -393,7 +393,7 @@ t.test('a node that was marked down opens a new session after its next heartbeat
   t.equal(opened(leader).length, 2)
 })
 
-t.test('a replaced run of an agent is told that two agents are running as one node', async (t) => {
+t.test('an original gets its session back after a copy has held it', async (t) => {
   const stage = await openStage(t)
   stage.lead(0)
   const { router } = stage.managers[0]
@@ -410,13 +410,8 @@ t.test('a replaced run of an agent is told that two agents are running as one no
   await open('a', 'first')
   await open('b', 'first')
   await open('c', 'second')
-  await t.rejects(open('d', 'first'), {
-    code: 'permission-denied',
-    message: /two agents are running as node .*state directory was copied/,
-    detail: { isExpelled: true },
-  })
-  await open('e', 'second')
-  await open('f', 'third')
+  await t.resolves(open('d', 'first'))
+  t.throws(() => router.heartbeat(nodeIdOf(7), 'c'), { code: 'conflict' })
 })
 
 t.test(

@@ -35,6 +35,14 @@ function awaitError(index: number, text: RegExp): Promise<unknown> {
   )
 }
 
+/** Waits until the node is a worker without an error. */
+function awaitWorker(index: number): Promise<unknown> {
+  return waitFor({ what: `node ${index} as a worker`, timeoutMs: 60_000 }, async () => {
+    const swarm = await swarmOf(index)
+    return swarm.LocalNodeState === 'active' && !swarm.ControlAvailable
+  })
+}
+
 /** Waits until no container runs on the host. */
 function awaitIdle(index: number): Promise<unknown> {
   return waitFor({ what: `idle engine ${index}`, timeoutMs: 60_000 }, async () => {
@@ -79,10 +87,7 @@ t.test('a manager that was demoted while offline returns as a worker', async (t)
     (lines) => lines.some((line) => line.hostname === name && line.status === 'Ready'),
     { index: leader },
   )
-  await waitFor({ what: 'a worker', timeoutMs: 30_000 }, async () => {
-    const swarm = await swarmOf(away)
-    return swarm.LocalNodeState === 'active' && !swarm.ControlAvailable
-  })
+  await awaitWorker(away)
   await cluster.must(leader, 'node', 'promote', name)
   await cluster.awaitNodes(
     (lines) => lines.some((line) => line.hostname === name && line.manager === 'Reachable'),
@@ -92,7 +97,7 @@ t.test('a manager that was demoted while offline returns as a worker', async (t)
 })
 
 t.test(
-  'when two nodes run with copies of one state directory, the first reports an error',
+  'when two nodes run with copies of one state directory, the second reports an error',
   async (t) => {
     const [one, two] = [cluster.agent(3), cluster.agent(4)]
     await cluster.must(4, 'leave')
@@ -101,13 +106,15 @@ t.test(
     rmSync(two.stateDirectory, { recursive: true })
     cpSync(one.stateDirectory, two.stateDirectory, { recursive: true })
     await one.start()
-    await waitFor({ what: 'session', timeoutMs: 30_000 }, () => /session\.open/.test(one.log()))
+    await waitFor({ what: 'session', timeoutMs: 30_000 }, async () => {
+      return (await cluster.cli(3, 'status')).code === 0
+    })
     await two.start()
-    await awaitError(3, /(runs twice|two agents are running as node).*state directory was copied/)
-    await awaitIdle(3)
-    t.equal((await swarmOf(4)).LocalNodeState, 'active')
-    await cluster.must(3, 'leave', '--force')
-    await cluster.must(3, 'join', await cluster.must(0, 'token', 'worker', '-q'))
+    await awaitError(4, /this machine is a copy of node .*agent leave --force/)
+    await awaitIdle(4)
+    t.equal((await swarmOf(3)).LocalNodeState, 'active')
+    await cluster.must(4, 'leave', '--force')
+    await cluster.must(4, 'join', await cluster.must(0, 'token', 'worker', '-q'))
     await cluster.awaitNodes(
       (lines) => lines.filter(({ status }) => status === 'Ready').length === 5,
     )
@@ -152,12 +159,10 @@ t.test(
   },
 )
 
-t.test('a manager from before the recovery is rejected until it joins again', async (t) => {
+t.test('a manager from before the recovery returns as a worker and can be promoted', async (t) => {
   await cluster.agent(1).start()
-  await awaitError(1, /recovered without this manager.*agent leave --force/)
-  await awaitIdle(1)
-  await cluster.must(1, 'leave', '--force')
-  await cluster.must(1, 'join', await cluster.must(0, 'token', 'manager', '-q'))
+  await awaitWorker(1)
+  await cluster.must(0, 'node', 'promote', 'n2')
   await cluster.awaitNodes((lines) =>
     lines.some(({ hostname, manager }) => hostname === 'n2' && manager === 'Reachable'),
   )
@@ -179,6 +184,6 @@ t.test('--yes-the-others-are-gone recovers the cluster even though it has a lead
     ),
   )
   t.equal(lines.filter(({ manager }) => manager !== '').length, 1)
-  await awaitError(1, /recovered without this manager.*agent leave --force/)
+  await awaitWorker(1)
   await cluster.awaitRunning('web', 6)
 })

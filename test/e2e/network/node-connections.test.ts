@@ -501,7 +501,7 @@ t.test('a limited number of one-way messages is queued for an unreachable peer',
   t.equal(one.peers.counts()['messagesDropped'], 976)
 })
 
-t.test('a restarted peer replaces its earlier incarnation', async (t) => {
+t.test('a new incarnation is accepted only after the earlier one has gone', async (t) => {
   const cluster = makeClusterKeys()
   const host = await startNode(t, cluster, { number: 1 })
   const keys = makeExchangeKeys()
@@ -514,27 +514,17 @@ t.test('a restarted peer replaces its earlier incarnation', async (t) => {
   const first = await start(1)
   await first.peers.request(host.id, 'echo', 1, { timeoutMs })
   const second = await start(2)
-  t.equal(await second.peers.request(host.id, 'echo', 2, { timeoutMs }), 2)
+  await t.rejects(second.peers.request(host.id, 'echo', 2, { timeoutMs }), /runs twice/)
+  t.match(host.logged.join(), /warn peer.copy-refused/)
+  t.equal(await first.peers.request(host.id, 'echo', 3, { timeoutMs }), 3)
+  t.same([host.ups, first.downs], [['2.1'], []])
+  await first.peers.close()
+  await waitFor(
+    { what: 'connection of the second incarnation', timeoutMs },
+    async () => (await second.peers.request(host.id, 'echo', 'up', { timeoutMs })) === 'up',
+  )
   t.same(host.ups, ['2.1', '2.2'])
   t.equal(host.peers.peer(second.id)?.incarnation, '2.2')
-  // The earlier incarnation is still running, as if its state directory had been copied. Each of
-  // its attempts to reconnect is rejected with that reason.
-  await waitFor(
-    { what: 'disconnection of the first incarnation', timeoutMs },
-    () => first.downs.length > 0,
-  )
-  await waitFor({ what: 'rejection of the first incarnation', timeoutMs }, async () => {
-    const asked = first.peers.request(host.id, 'echo', 1, { timeoutMs })
-    const error: unknown = await asked.catch((error: unknown) => error)
-    return error instanceof CodedError && /runs twice/.test(error.message)
-  })
-  t.match(host.logged.join(), /error peer.twin/)
-  t.equal(await second.peers.request(host.id, 'echo', 3, { timeoutMs }), 3)
-  await second.peers.close()
-  await waitFor(
-    { what: 'reconnection of the first incarnation', timeoutMs },
-    async () => (await first.peers.request(host.id, 'echo', 'back', { timeoutMs })) === 'back',
-  )
 })
 
 t.test(

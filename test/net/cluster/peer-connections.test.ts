@@ -51,19 +51,10 @@ t.test('a much later dial replaces the earlier connection', async (t) => {
   t.equal(connections.get('control'), connection)
 })
 
-t.test('an earlier incarnation is rejected while a later incarnation is connected', async (t) => {
+t.test('the connection of another incarnation closes the earlier connections', async (t) => {
   const { connections, open } = makePeer(1)
   const before = await open({ isDialer: false })
   const after = await open({ isDialer: false, start: 2 })
   t.match(before.closed, [{ message: `node ${nodeIdOf(2)} has restarted` }])
   t.equal(connections.get('control'), after.connection)
-  const copy = await open({ isDialer: false })
-  t.notOk(copy.isKept)
-  t.match(copy.closed, [{ code: 'permission-denied', message: /runs twice/ }])
-  t.equal(connections.get('control'), after.connection)
-  after.connection.mux.destroy()
-  t.ok(
-    (await open({ isDialer: false })).isKept,
-    'it is accepted after the later one has disconnected',
-  )
 })
