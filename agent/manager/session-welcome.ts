@@ -7,6 +7,7 @@ import type { NodeId } from '../../core/base/id.ts'
 import { nsPerMs } from '../../core/base/time.ts'
 import type { ManagerMachine } from '../../core/machine/manager.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
+import { followsFrom } from '../../core/raft/bootstrap.ts'
 import { levelInUse } from '../../core/store/level.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import { isEqual } from '../../net/secure/crypto.ts'
@@ -151,11 +152,11 @@ function sendTable(
 
 /**
  * Checks that the node's epoch is compatible with this manager's epoch. Each recovery of the
- * cluster starts a new epoch. A worker is allowed to move from its epoch to the immediately
- * following epoch. A manager that was left out of the recovery must first become a worker, because it
- * might have acknowledged log entries that the recovery discarded. For such a manager, this
- * function throws `permission-denied` with `isRecovered`, and with `isExpelled` for older agents. If the epochs are incompatible, it throws
- * `conflict`.
+ * cluster starts a new epoch. A worker is allowed to move to an epoch that follows from its own. A
+ * manager that was left out of the recovery must first become a worker, because it might have
+ * acknowledged log entries that the recovery discarded. For such a manager, this function throws
+ * `permission-denied` with `isRecovered`, and with `isExpelled` for older agents. If the epochs are
+ * incompatible, it throws `conflict`.
  */
 function checkEpoch(
   id: NodeId,
@@ -165,7 +166,7 @@ function checkEpoch(
   const { epoch } = machine.raft
   const theirs = open.epoch
   if (theirs === undefined || theirs.id === epoch.id) return
-  const isChild = epoch.parent === theirs.id || clusterOf(machine).epoch?.isForced === true
+  const isChild = followsFrom(epoch, theirs) || clusterOf(machine).epoch?.isForced === true
   if (!isChild) {
     const text = `node ${id} belongs to cluster epoch ${theirs.counter} (${theirs.id}), but this manager is in epoch ${epoch.counter} (${epoch.id}), which was not recovered from that epoch; if this is the right cluster, make the node leave and join again`
     throw new CodedError('conflict', text)

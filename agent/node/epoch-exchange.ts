@@ -13,6 +13,7 @@
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { followsFrom } from '../../core/raft/bootstrap.ts'
 import type { Epoch } from '../../core/raft/types.ts'
 import type { PeerHandlers } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
@@ -57,13 +58,6 @@ const readState = struct<EpochState>(kind, {
   epoch: readEpoch,
   table: bytes({ max: signedTableBytesMax }),
 })
-
-/** Reports whether `later` began with a recovery of `earlier`, as far as the two epochs show. */
-export function followsFrom(later: Epoch, earlier: Epoch): boolean {
-  if (later.counter <= earlier.counter) return false
-  // Every epoch follows from the cluster's first epoch.
-  return later.parent === earlier.id || earlier.parent === undefined
-}
 
 export class EpochExchange {
   readonly #options: EpochExchangeOptions

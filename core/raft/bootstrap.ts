@@ -70,3 +70,10 @@ export function recoverState(
     entries: [...entries, entry],
   }
 }
+
+/** Reports whether `later` began with a recovery of `earlier`, as far as the two epochs show. */
+export function followsFrom(later: Epoch, earlier: Epoch): boolean {
+  if (later.counter <= earlier.counter) return false
+  // Every epoch follows from the cluster's first epoch.
+  return later.parent === earlier.id || earlier.parent === undefined
+}
