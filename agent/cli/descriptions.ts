@@ -59,7 +59,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'node update':
     'Changes the labels, role or availability of a node. "drain" moves its tasks to other nodes, "pause" keeps them but assigns no new tasks, and "active" returns the node to service. A task whose named volume is on a drained node stops, and waits until the node is active again.',
   recover:
-    'Use this command only if half or more of the managers are permanently lost. Run it on one remaining manager, with --dry-run first. Changes that only the lost managers had received ARE LOST. Workers reconnect automatically, but the other managers must leave the cluster and join it again.',
+    'Use this command only if half or more of the managers are permanently lost. Run it on one remaining manager, with --dry-run first. Changes that only the lost managers had received ARE LOST. Workers reconnect automatically. The other managers become workers if they return.',
   restore: `Restores a file written by "agent backup". You need the key of the backup, and a machine that is not part of a cluster. Changes made after the backup are lost, and volume data and images are not restored. The machine on which the backup was made must not run again. ${startsAgent}`,
   'secret create':
     'Stores sensitive data in the cluster. A service that is given the secret with --secret reads it from /run/secrets/NAME. The content cannot be displayed or changed later.',

@@ -55,7 +55,7 @@ export async function restoreSwarm({ api, args, flags, io }: CommandContext): Pr
   })
   const lines = [
     `Restored the cluster state. This machine (node ${nodeId}) is now the only manager.`,
-    'Workers that are reachable from this machine reconnect automatically. The other former managers must leave the cluster and join it again.',
+    'Workers that are reachable from this machine reconnect automatically. The other former managers return as workers.',
     'The machine on which the backup was made must not run again. If it is still running, stop it.',
   ]
   io.stdout.write(`${lines.join('\n')}\n`)

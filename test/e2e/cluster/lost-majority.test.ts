@@ -106,9 +106,9 @@ t.test(
     rmSync(two.stateDirectory, { recursive: true })
     cpSync(one.stateDirectory, two.stateDirectory, { recursive: true })
     await one.start()
-    await waitFor({ what: 'session', timeoutMs: 30_000 }, async () => {
-      return (await cluster.cli(3, 'status')).code === 0
-    })
+    await waitFor({ what: 'session', timeoutMs: 30_000 }, () =>
+      /session\.open/.test(one.log().split('agent.started').at(-1) ?? ''),
+    )
     await two.start()
     await awaitError(4, /this machine is a copy of node .*agent leave --force/)
     await awaitIdle(4)
