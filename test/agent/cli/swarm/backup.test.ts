@@ -81,7 +81,11 @@ t.test('recover reports its plan with --dry-run, and its result otherwise', asyn
   const done = await run(['-H', server.host, 'recover', '--yes-the-others-are-gone'])
   t.match(done.out, 'This node is now the only manager')
   for (const { out } of [dry, done])
-    t.match(out, 'join it again: n2, m3.\n', 'known nodes are named')
+    t.match(
+      out,
+      'no longer be managers: n2, m3. If one of them returns, it becomes a worker',
+      'known nodes are named',
+    )
   t.strictSame(
     server.requests.filter(({ method }) => method === 'POST').map(({ body }) => body),
     [
