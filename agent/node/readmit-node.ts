@@ -5,7 +5,6 @@
 // Nothing changes on this machine until a manager has accepted the request. The request can be
 // repeated, so a crash at any point is repaired by running the command again.
 
-import { rmSync } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
 import { keyInCertificate } from '../../net/secure/certificate.ts'
 import { isEqual } from '../../net/secure/crypto.ts'
@@ -14,10 +13,8 @@ import { type NodeIdentity, saveIdentity } from '../keys/identity.ts'
 import { NodeKeys } from '../keys/node-keys.ts'
 import { type ReadmitRequestMessage, readGrant } from '../manager/join-service.ts'
 import { realDisk } from '../storage/disk.ts'
-import { removeManagerKeys } from '../storage/keystore.ts'
+import { beginSettingAside, releaseManagerFiles } from '../storage/manager-files.ts'
 import { saveMembers } from '../storage/members.ts'
-import { forgetStarts } from '../storage/starts.ts'
-import { markStateDirectory } from '../storage/state-directory.ts'
 import {
   askUntilAnswered,
   createJoiningPeers,
@@ -93,7 +90,7 @@ async function requestRenewal(
 
 async function saveRenewal(
   directory: string,
-  { manager: _manager, ...identity }: NodeIdentity,
+  { manager, ...identity }: NodeIdentity,
   { trust, table }: Renewal,
 ): Promise<void> {
   if (!isEqual(keyInCertificate(identity.certificate), keyInCertificate(trust.certificate))) {
@@ -101,9 +98,8 @@ async function saveRenewal(
     throw new CodedError('conflict', text)
   }
   await saveMembers(directory, table)
+  // A former manager's log may hold changes that the cluster has lost.
+  if (manager !== undefined) await beginSettingAside(realDisk, directory)
   await saveIdentity(directory, { ...identity, ...trust, formerKeys: [] })
-  await removeManagerKeys({ disk: realDisk, directory })
-  rmSync(`${directory}/raft`, { recursive: true, force: true })
-  await forgetStarts(realDisk, directory)
-  await markStateDirectory(realDisk, { path: directory, level: 1 })
+  await releaseManagerFiles(realDisk, directory)
 }

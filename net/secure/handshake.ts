@@ -46,6 +46,7 @@ import {
 import { isEqual, type KeyPair, keyBytes } from './crypto.ts'
 import { checkFingerprint, type JoinToken } from './join-token.ts'
 import { createNoise, type Noise, type NoiseResult } from './noise.ts'
+import { readTenure, type Tenure } from './tenure.ts'
 
 /**
  * The kinds of connection between two nodes. `control` and `bulk` connections multiplex messages,
@@ -78,6 +79,7 @@ export interface Identity {
    * from a clone that has the same identity.
    */
   readonly incarnation: string
+  readonly tenure?: Tenure
 }
 
 /** The peer's identity, as established by the handshake. */
@@ -87,6 +89,8 @@ export type PeerProof =
       readonly certificate: Certificate
       readonly role: PeerRole
       readonly incarnation: string
+      /** Older agents do not send this field. */
+      readonly tenure?: Tenure
       readonly lane: ConnectionClass
       /**
        * The newest cluster key, found by following the chain of key rotations (successions) that
@@ -254,10 +258,11 @@ export function createInitiator(options: InitiatorOptions): HandshakeInitiator {
       certificate = peer.certificate
       const lane = options.type === 'member' ? options.lane : 'control'
       const message = noise.write(thirdPayload(options, responder))
+      const { incarnation, tenure } = responder
       return {
         message,
         noise: noise.finish(),
-        peer: { type: 'member', ...peer, incarnation: responder.incarnation, lane },
+        peer: { type: 'member', ...peer, incarnation, ...defined({ tenure }), lane },
       }
     },
     checkVerdict: (record) =>
@@ -295,6 +300,7 @@ interface Introduction {
   readonly signer?: Uint8Array
   /** The current cluster key, signed with the key that the peer knows. */
   readonly shortcut?: Succession
+  readonly tenure?: Tenure
 }
 
 interface Member {
@@ -303,13 +309,19 @@ interface Member {
 }
 
 function introductionOf({ identity, trust }: Member, peersHint: Uint8Array): Introduction {
-  const { certificate, clusterKey, incarnation } = identity
+  const { certificate, clusterKey, incarnation, tenure } = identity
   const successions = identity.successions.slice(-successionsMax)
   const known = trust.clusterKeys()
   const found = known.length > 1 ? known.find((key) => isSignedBy(certificate, [key])) : undefined
   const signer = found === undefined || isEqual(found, clusterKey) ? undefined : found
   const shortcut = trust.history?.shortcutFrom(peersHint)
-  return { certificate, clusterKey, successions, incarnation, ...defined({ signer, shortcut }) }
+  return {
+    certificate,
+    clusterKey,
+    successions,
+    incarnation,
+    ...defined({ signer, shortcut, tenure }),
+  }
 }
 
 function thirdPayload(
@@ -330,6 +342,7 @@ const introductionShape: Shape<Introduction> = {
   incarnation: text(64),
   signer: optional(bytes(keyBytes)),
   shortcut: optional(readSuccession),
+  tenure: optional(readTenure),
 }
 
 type InitiatorIntroduction =
@@ -415,14 +428,14 @@ async function checkInitiator(
     const { secret } = introduction
     return { type: 'guest', key, role: await options.admitGuest(secret), secret }
   }
-  const { incarnation, lane } = introduction
+  const { incarnation, tenure, lane } = introduction
   const peer = checkMember(introduction, key, { ...options, refusal: 'not-a-member' })
   if (introduction.isRefusal) {
     options.trust.history?.untrusted(peer.certificate, true)
     const text = `node ${peer.certificate.nodeId} does not trust this node; ${readmitHint}`
     throw untrustedError('permission-denied', text)
   }
-  return { type: 'member', ...peer, incarnation, lane }
+  return { type: 'member', ...peer, incarnation, ...defined({ tenure }), lane }
 }
 
 /**
