@@ -1,15 +1,21 @@
 // The state directory holds everything that a node keeps on disk. Its default path is
 // /var/lib/skep.
 //
-//   version       the state level that an agent must support; a higher level is rejected
-//   lock          locked by the running agent; lock-holder names that agent for error messages
-//   starts        how often this member was started (starts.ts)
-//   node.key      the worker's keys (keystore.ts)
-//   manager.key   the manager's keys (keystore.ts)
-//   raft/         a manager's log and snapshots
-//   worker/       a worker's assignments, its encrypted secrets, and the volumes its tasks have used
-//   unfinished    exists while init, join or restore is in progress (agent/keys/identity.ts)
-//   damaged.json  the list of unreadable files that were renamed (damage.ts)
+//   version            the state level that an agent must support; a higher level is rejected
+//   lock               locked by the running agent; lock-holder names that agent for error messages
+//   starts             how often this member was started (starts.ts)
+//   node.key           the worker's keys (keystore.ts)
+//   manager.key        the manager's keys (keystore.ts)
+//   tenure.state       since when this machine has been its node, or that it is a copy (tenure-file.ts)
+//   raft/              a manager's log and snapshots
+//   former-manager-N/  the log and keys of a former manager, which were set aside (manager-files.ts)
+//   worker/            a worker's assignments, its encrypted secrets, and the volumes its tasks have used
+//   unfinished         exists while init, join or restore is in progress (agent/keys/identity.ts)
+//   damaged.json       the list of unreadable files that were renamed (damage.ts)
+//   last-crash         the error that crashed the previous run of the agent (crash-record.ts)
+//   docker-containers.json
+//                      the containers that a reboot ended, or that were removed to free space
+//                      (agent/containers/docker/container-record.ts)
 //
 // Only root has access. Directories have mode 0700 and files have mode 0600.
 
