@@ -477,7 +477,7 @@ function checkMember(
   throw new CodedError(
     refusal,
     `node ${nodeId} is not a member of this cluster with that key; ` +
-      'if it was removed, make it leave and join again',
+      'if it was removed by mistake, run "agent join --readmit TOKEN" on it',
   )
 }
 

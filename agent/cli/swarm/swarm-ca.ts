@@ -36,7 +36,7 @@ export async function manageCa(context: CommandContext): Promise<undefined> {
 }
 
 /**
- * Lists the workers that must join again. These workers identify the cluster only by the
+ * Lists the workers that must be re-admitted. These workers identify the cluster only by the
  * compromised cluster key, which can no longer be trusted.
  */
 async function writeNodesToRejoin({ api, io }: CommandContext): Promise<void> {

@@ -84,7 +84,7 @@ const caCommand: CliCommand = {
     {
       name: 'compromised',
       kind: 'bool',
-      help: 'Treat the current CA key as compromised, and list the workers, which must join again',
+      help: 'Treat the current CA key as compromised, and list the workers, which must be re-admitted',
     },
     {
       name: 'detach',
