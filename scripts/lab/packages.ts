@@ -62,6 +62,18 @@ export const arm64MachineNeeds: readonly Need[] = [
   { program: 'qemu-system-aarch64', debianPackage: 'qemu-system-arm' },
 ]
 
+const architecture = process.arch === 'arm64' ? 'aarch64' : 'x86_64'
+/** This library shifts the wall clock of a single process. */
+export const faketimeLibrary = `/usr/lib/${architecture}-linux-gnu/faketime/libfaketimeMT.so.1`
+
+/** The programs that the chaos test needs. */
+export const chaosNeeds: readonly Need[] = [
+  { program: 'strip', debianPackage: 'binutils' },
+  { program: 'mke2fs', debianPackage: 'e2fsprogs' },
+  { program: 'losetup', debianPackage: 'mount' },
+  { program: faketimeLibrary, debianPackage: 'libfaketime' },
+]
+
 const arm64Libraries = '/usr/aarch64-linux-gnu/lib'
 
 /** The programs that `make test` needs. */
@@ -80,6 +92,7 @@ export const shortNeeds: readonly Need[] = [
 export const testNeeds: readonly Need[] = [
   ...shortNeeds,
   ...machineNeeds,
+  ...chaosNeeds,
   { program: 'git', debianPackage: 'git' },
   // Image archives can also be compressed with xz and bzip2.
   { program: 'xz', debianPackage: 'xz-utils' },

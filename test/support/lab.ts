@@ -243,6 +243,14 @@ export class Host {
     return ['nsenter', `--target=${pid}`, '--mount', '--uts', '--net', '--pid', '--']
   }
 
+  /** Returns the path at which the test can reach a file in this host's mount namespace. */
+  pathOf(path: string): string {
+    if (this.isolation === 'network') return path
+    const pid = this.#init?.pid
+    if (pid === undefined) throw new Error(`host ${this.name} is powered off`)
+    return `/proc/${pid}/root${path}`
+  }
+
   /** Runs a program on this host and waits for it to exit. */
   run(command: readonly string[], timeoutMs = 30_000): Promise<ProcessResult> {
     const [program = '', ...args] = [...this.enter, ...command]
@@ -316,6 +324,16 @@ export class Host {
         `host ${this.name} cannot be powered off, because its isolation is ${this.isolation}`,
       )
     await init.kill()
+  }
+
+  /**
+   * Replaces the network namespace of a host that is powered off. As after a real boot, the links,
+   * firewall rules and connections of the previous boot are gone.
+   */
+  resetNetwork(): void {
+    ip('-n', this.lab.namespace('sw'), 'link', 'delete', this.#port)
+    ip('netns', 'delete', this.namespace)
+    this.#plugIn()
   }
 
   /**

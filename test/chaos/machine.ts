@@ -1,0 +1,215 @@
+// Turns a lab host into a small edge device that runs the agent with the built-in runtime and without
+// address flags. Only the disk survives a boot. The network stack, /run, the cgroups and the boot ID
+// are new each time.
+//
+// libfaketime shifts the wall clock of the agent and its commands. Monotonic clocks, file times and
+// containers keep the real time.
+
+import { appendFileSync, renameSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
+import { faketimeLibrary } from '../../scripts/lab/packages.ts'
+import { type ProcessResult, run } from '../../scripts/process.ts'
+import { agentCommand } from '../support/agent.ts'
+import { type Daemon, tail } from '../support/daemon.ts'
+import type { Host } from '../support/lab.ts'
+import { type Answer, type Ask, request } from '../support/unix-http.ts'
+import { waitFor } from '../support/wait.ts'
+import { awaitRelease, dropUnsyncedData } from './disk.ts'
+
+/** All machines use the same paths, so that a copy of a disk can boot on another machine. */
+const mountPath = '/run/disk'
+const socketPath = '/run/skep/agent.sock'
+const startTimeoutMs = 90_000
+const stopTimeoutMs = 90_000
+/** libfaketime reads the clock file at this interval. */
+const clockCacheSeconds = 1
+
+export class Machine {
+  readonly host: Host
+  readonly name: string
+  readonly image: string
+  readonly logPath: string
+  readonly #clockPath: string
+  #address: string
+  #agent: Daemon | undefined
+  #isOn = false
+
+  constructor(host: Host) {
+    this.host = host
+    this.name = host.name
+    this.image = join(host.directory, 'disk.img')
+    this.logPath = join(host.directory, 'agent.log')
+    this.#clockPath = join(host.directory, 'clock')
+    this.#address = host.address
+    this.#writeClock(0)
+  }
+
+  get address(): string {
+    return this.#address
+  }
+
+  get isAgentRunning(): boolean {
+    return this.#agent?.isRunning === true
+  }
+
+  /** Boots the machine and waits until the agent responds. */
+  async boot(): Promise<void> {
+    await this.host.powerOff()
+    this.host.resetNetwork()
+    await this.host.powerOn()
+    this.#isOn = true
+    const cgroup = `${this.host.lab.label}/${this.name}-${this.host.boots}`
+    const mac = `02:00:00:00:00:${this.name.slice(1).padStart(2, '0')}`
+    await this.#shell(bootScript, this.image, cgroup, mac)
+    await this.lease(this.#address)
+    await this.startAgent()
+  }
+
+  /** Cuts the power. The machine sends no further packet and loses all unsynced data. */
+  async cutPower(): Promise<void> {
+    this.#isOn = false
+    this.host.cut()
+    await this.killAgent()
+    await dropUnsyncedData(this.image, this.host.pathOf(mountPath))
+    await this.host.powerOff()
+    await awaitRelease(this.image)
+  }
+
+  /** Shuts the machine down as an init system does. The marker tells the agent about the shutdown. */
+  async shutDown(): Promise<void> {
+    writeFileSync(this.host.pathOf(`${socketPath}.stop`), '')
+    await this.stopAgent()
+    await this.#shell(`sync --file-system ${mountPath}`)
+    await this.cutPower()
+  }
+
+  async startAgent(): Promise<void> {
+    const flags = ['--state-dir', `${mountPath}/skep`, '--runtime', 'embedded']
+    const agent = this.host.start('agent', [...this.#command(), 'daemon', ...flags])
+    this.#agent = agent
+    const what = `response from the agent on ${this.name}`
+    await waitFor(
+      { what, timeoutMs: startTimeoutMs, everyMs: 100, describe: () => tail(agent.log()) },
+      async () => (await this.request({ path: '/_ping' })).status === 200,
+    )
+  }
+
+  async stopAgent(): Promise<void> {
+    await this.#agent?.stop(stopTimeoutMs)
+  }
+
+  async killAgent(): Promise<void> {
+    await this.#agent?.kill()
+  }
+
+  freezeAgent(): void {
+    this.#agent?.pause()
+  }
+
+  thawAgent(): void {
+    this.#agent?.resume()
+  }
+
+  /** Replaces the address and announces it, as a DHCP client does. The machine may be off. */
+  async lease(address: string): Promise<void> {
+    this.#address = address
+    if (this.#isOn) await this.#shell(leaseScript, address)
+  }
+
+  /**
+   * Sets the wall clock's offset from the real time, and waits until the agent can see it. Offsets
+   * are whole minutes, so that a minute starts at the same moment on all clocks.
+   */
+  async setClock(offsetMinutes: number): Promise<void> {
+    this.#writeClock(offsetMinutes)
+    if (this.isAgentRunning) await sleep(2 * clockCacheSeconds * 1000)
+  }
+
+  async fillDisk(): Promise<void> {
+    await this.#shell(fillScript)
+  }
+
+  async freeDisk(): Promise<void> {
+    await this.#shell(`rm ${mountPath}/filler-*`)
+  }
+
+  /** Runs `agent ARGS` on this machine. Throws if the machine is off. */
+  async cli(args: readonly string[], input = ''): Promise<ProcessResult> {
+    const [program = '', ...rest] = [...this.host.enter, ...this.#command(), ...args]
+    const env = { ...process.env, AGENT_HOST: `unix://${socketPath}`, NO_COLOR: '1' }
+    return run(program, rest, { timeoutMs: 30_000, env, input })
+  }
+
+  async request(ask: Omit<Ask, 'socket'>): Promise<Answer> {
+    return request({ ...ask, socket: this.host.pathOf(socketPath) })
+  }
+
+  /** Adds a line to the agent's log, so that the log shows what the test did at that moment. */
+  note(line: string): void {
+    appendFileSync(this.logPath, `--- ${line}\n`)
+  }
+
+  #command(): readonly string[] {
+    return [
+      'env',
+      `LD_PRELOAD=${faketimeLibrary}`,
+      `FAKETIME_TIMESTAMP_FILE=${this.#clockPath}`,
+      `FAKETIME_CACHE_DURATION=${clockCacheSeconds}`,
+      'FAKETIME_DONT_FAKE_MONOTONIC=1',
+      'FAKETIME_FORCE_MONOTONIC_FIX=0',
+      'NO_FAKE_STAT=1',
+      ...agentCommand(),
+    ]
+  }
+
+  #writeClock(offsetMinutes: number): void {
+    const sign = offsetMinutes < 0 ? '' : '+'
+    writeFileSync(`${this.#clockPath}.new`, `${sign}${offsetMinutes * 60}\n`)
+    renameSync(`${this.#clockPath}.new`, this.#clockPath)
+  }
+
+  async #shell(script: string, ...args: readonly string[]): Promise<void> {
+    const ended = await this.host.run(['sh', '-ec', script, 'sh', ...args], 60_000)
+    if (ended.code !== 0) throw new Error(`a script on ${this.name} failed: ${ended.stderr.trim()}`)
+  }
+}
+
+/**
+ * Each boot sees a new subtree as the root of every cgroup hierarchy, of either version. Otherwise a
+ * clone would share the cgroups of the original's containers. Taking eth0 down removes the lab's
+ * static IPv6 address, which would give the nodes a path that never changes.
+ */
+const bootScript = `
+image=$1 cgroup=$2 mac=$3
+for tree in $(awk '$3 ~ /^cgroup2?$/ && $2 ~ "^/sys/fs/cgroup" { print $2 }' /proc/self/mounts | sort -u); do
+  mkdir -p "$tree/$cgroup"
+  for controller in $(cat "$tree/cgroup.controllers" 2>/dev/null); do
+    case $controller in cpu | memory | pids) ;; *) continue ;; esac
+    for parent in "$tree" "$tree/\${cgroup%/*}"; do
+      echo "+$controller" >"$parent/cgroup.subtree_control" || true
+    done
+  done
+  mount --bind "$tree/$cgroup" "$tree"
+done
+cat /proc/sys/kernel/random/uuid >/run/boot_id
+mount --bind /run/boot_id /proc/sys/kernel/random/boot_id
+mount -t tmpfs tmpfs /dev/shm
+mkdir ${mountPath}
+mount -o loop,noinit_itable "$image" ${mountPath}
+ip link set eth0 down
+ip link set eth0 address "$mac" up
+`
+
+const leaseScript = `
+ip -4 address flush dev eth0
+ip address add "$1/24" dev eth0
+ip route replace default via "\${1%.*}.1"
+timeout 0.2 busybox arping -q -U -c 1 -I eth0 "$1" || true
+`
+
+/** Both commands end with ENOSPC. The second takes the blocks that the first one leaves. */
+const fillScript = `
+fallocate --length 1G ${mountPath}/filler-1 || true
+cat /dev/zero >${mountPath}/filler-2 || true
+`
