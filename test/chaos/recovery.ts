@@ -42,7 +42,9 @@ const checks: readonly Check[] = [
  */
 export async function awaitRecovery(site: Site): Promise<void> {
   const deadlineMs = performance.now() + recoverySecondsMax * 1000
-  while (site.problems.size === 0) {
+  for (;;) {
+    const [violation] = site.problems
+    if (violation !== undefined) throw new Error(violation)
     const problems = await findProblems(site).catch((error) => [reasonOf(error)])
     if (problems.length === 0) return
     if (performance.now() > deadlineMs) {
@@ -51,7 +53,6 @@ export async function awaitRecovery(site: Site): Promise<void> {
     }
     await sleep(500)
   }
-  throw new Error('the round was stopped before the cluster had recovered')
 }
 
 async function findProblems(site: Site): Promise<readonly string[]> {

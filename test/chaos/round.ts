@@ -54,7 +54,7 @@ async function operate(
     if (running.length === 0) return false
     const manager = pick(healthy.length > 0 ? healthy : running, target)
     const { code, stderr } = await manager.cli(args, input)
-    const result = code === 0 ? '' : ` (failed: ${stderr.trim().split('\n')[0] || 'timed out'})`
+    const result = code === 0 ? '' : ` (failed: ${stderr.trim().split('\n').at(-1) || 'timed out'})`
     site.say(`  ${manager.name}$ agent ${args.join(' ')}${result}`)
     report.commands += 1
     if (code === 0) report.commandsAcknowledged += 1

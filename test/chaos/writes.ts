@@ -37,11 +37,14 @@ export async function auditWrites(site: Site): Promise<number> {
     site.problems.add(`${losses.length} acknowledged writes were lost: ${examples}.`)
     return checked
   }
-  for (const { ID, Spec } of old.filter(({ Spec }) => Spec.Name.startsWith(secretPrefix))) {
-    await site.ledger.write(`secret ${Spec.Name}`, absent, async () => {
-      return (await manager.request({ method: 'DELETE', path: `/secrets/${ID}` })).status === 204
-    })
-  }
+  const removals = old
+    .filter(({ Spec }) => Spec.Name.startsWith(secretPrefix))
+    .map(({ ID, Spec }) =>
+      site.ledger.write(`secret ${Spec.Name}`, absent, async () => {
+        return (await manager.request({ method: 'DELETE', path: `/secrets/${ID}` })).status === 204
+      }),
+    )
+  await Promise.allSettled(removals)
   return checked
 }
 
