@@ -58,6 +58,8 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Removes a node that is down. Run "agent leave" on the node first, and demote a manager before that. --force also removes a worker that is still running. Volume data on the node is not moved to another node.',
   'node update':
     'Changes the labels, role or availability of a node. "drain" moves its tasks to other nodes, "pause" keeps them but assigns no new tasks, and "active" returns the node to service. A task whose named volume is on a drained node stops, and waits until the node is active again.',
+  reconnect:
+    'Use this command if a node cannot find its managers because their addresses have changed. Give the address of at least one manager as HOST or HOST:PORT, or a current join token. The node keeps its identity, tasks and volumes, and remembers the addresses after a restart. Nodes on the same local network normally find each other without this command.',
   recover:
     'Use this command only if half or more of the managers are permanently lost. Run it on one remaining manager, with --dry-run first. Changes that only the lost managers had received ARE LOST. Workers reconnect automatically, but the other managers must leave the cluster and join it again.',
   restore: `Restores a file written by "agent backup". You need the key of the backup, and a machine that is not part of a cluster. Changes made after the backup are lost, and volume data and images are not restored. The machine on which the backup was made must not run again. ${startsAgent}`,
@@ -82,7 +84,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'stack rm':
     'Removes the services, networks, secrets and configs of the stacks, without asking for confirmation. Named volumes and their data are kept.',
   status:
-    'Lists the current problems of the cluster with their causes and suggested fixes. Exits with status 1 if there is a problem, so you can use it in scripts and health checks.',
+    'Lists the current problems of the cluster with their causes and suggested fixes. Exits with status 0 only if all nodes, apart from drained ones, are reachable and all services run as specified. A problem or a change in progress gives status 1, so you can use the command in scripts and health checks.',
   stop: 'The node stays a member of the cluster, and other nodes take over its tasks where they can. The agent starts again at the next boot, or with "systemctl start skep". To stop a single service, use "agent service scale SERVICE=0".',
   'swarm ca': ca,
   'swarm init': `${init} Unlike "agent init", this command requires a running agent.`,

@@ -4,9 +4,11 @@
 import type { Socket } from 'node:net'
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
+import type { NodeId } from '../../core/base/id.ts'
 import { withDeadline } from '../base/abort.ts'
 import type { Timers } from '../base/clock.ts'
-import type { InitiatorOptions } from '../secure/handshake.ts'
+import type { Certificate } from '../secure/certificate.ts'
+import type { Identity, InitiatorOptions, TrustPolicy } from '../secure/handshake.ts'
 import { dialSecure, type SecureStream } from '../secure/secure-stream.ts'
 import { type Address, dial, formatAddress } from './tcp.ts'
 
@@ -114,6 +116,36 @@ export async function probeAddress(
       throw new CodedError('timeout', text)
     }
   })
+}
+
+/**
+ * Returns the certificate of the member at the address. The connection is closed after the handshake,
+ * so it never replaces a working connection to that member. Rejects like `dialStream`. If the member
+ * has authenticated but does not accept this node's key, the error's detail `refusedBy` is its ID.
+ */
+export async function identifyMember(
+  address: Address,
+  options: DialOptions & { readonly identity: Identity; readonly trust: TrustPolicy },
+): Promise<Certificate> {
+  const { identity } = options
+  let refusedBy: NodeId | undefined
+  const trust: TrustPolicy = {
+    ...options.trust,
+    roleOf: (certificate) => {
+      refusedBy = certificate.nodeId
+      return options.trust.roleOf(certificate)
+    },
+  }
+  const initiator = { type: 'member', identity, trust, lane: 'control', isAnyMember: true } as const
+  const { stream } = await dialStream(address, initiator, options).catch((error: unknown) => {
+    // Only a responder sends this code, and only after this node has verified the responder.
+    if (!(error instanceof CodedError) || error.code !== 'not-a-member') throw error
+    throw new CodedError(error.code, error.message, { detail: { refusedBy }, cause: error })
+  })
+  const { peer } = stream
+  stream.destroy()
+  assert(peer.type === 'member', 'a responder is a member')
+  return peer.certificate
 }
 
 export function dialAborted(): CodedError {
