@@ -26,14 +26,13 @@ export async function sampleStatus(site: Site, machine: Machine): Promise<Status
 
 /**
  * Returns the problems that `status` on the machine must report now. The key of a problem changes
- * if the problem was interrupted. A worker has to know only about its own faults.
+ * if the problem was interrupted. Only a manager can list the tasks.
  */
 async function knownProblems(site: Site, machine: Machine): Promise<ReadonlyMap<unknown, string>> {
   const isManager = site.managers.includes(machine)
   const problems = new Map<unknown, string>(isManager ? await missingTasks(machine) : [])
   for (const alarm of site.alarms) {
-    const isVisible = isManager || (alarm.machine === machine && alarm.what === 'cable-cut')
-    if (isVisible && performance.now() > alarm.dueMs && !site.drained.includes(alarm.machine)) {
+    if (performance.now() > alarm.dueMs && !site.drained.includes(alarm.machine)) {
       problems.set(
         alarm,
         `the fault ${alarm.what} on ${alarm.machine.name} had outlasted its grace period`,
