@@ -91,8 +91,9 @@ export class Machine {
     const what = `response from the agent on ${this.name}`
     await waitFor(
       { what, timeoutMs: startTimeoutMs, everyMs: 100, describe: () => tail(agent.log()) },
-      async () => (await this.request({ path: '/_ping' })).status === 200,
+      async () => !agent.isRunning || (await this.request({ path: '/_ping' })).status === 200,
     )
+    if (!agent.isRunning) throw new Error(`the agent on ${this.name} exited:\n${tail(agent.log())}`)
   }
 
   async stopAgent(): Promise<void> {
