@@ -33,11 +33,13 @@ import { LocalNode } from './local-node.ts'
 import { ownCpuMs, startTrimming } from './memory.ts'
 import { startRepairLoop } from './repair-loop.ts'
 import { chooseRuntime } from './runtime-choice.ts'
+import { createSocketMounts } from './socket-mounts.ts'
 
 export interface Daemon {
   /**
-   * Stops the daemon and normally leaves containers running. If the machine is shutting down, it
-   * stops the containers gracefully and notifies the managers.
+   * Stops the daemon. It normally leaves containers running and announces a restart to the
+   * managers. If the machine is shutting down, it stops the containers gracefully, and the managers
+   * replace the tasks immediately.
    */
   readonly close: (why?: { readonly isMachineStopping: boolean }) => Promise<void>
 }
@@ -105,10 +107,11 @@ async function startParts(
     kind === 'embedded'
       ? await (await import('./embedded.ts')).openEmbedded({ config, clock, log, damages })
       : undefined
+  const socketMounts = createSocketMounts({ socketPath: config.socketPath, clock, log })
   const machine = createMachineWatch({
     stateDirectory: config.stateDirectory,
     init: initKind(),
-    errors: () => [...options.errors.findings(), ...damages.findings()],
+    errors: () => [...options.errors.findings(), ...damages.findings(), ...socketMounts.findings()],
     clock,
     otherDirectories: kind === 'docker' ? dockerDirectories : [],
   })
@@ -142,6 +145,7 @@ async function startParts(
     log,
   })
   await server.listen()
+  await socketMounts.repair()
   metrics?.serve(() => scrapeCluster(backend))
   const stopTrimming = startTrimming({ clock })
   const stopRepairLoop = startRepairLoop({
@@ -161,6 +165,9 @@ async function startParts(
     close: async ({ isMachineStopping } = { isMachineStopping: false }) => {
       stopTrimming()
       stopRepairLoop()
+      socketMounts.close()
+      // The announcement comes first, so that nothing that is slow to close can prevent it.
+      if (!isMachineStopping) await local.node?.announceRestart()
       await metrics?.close()
       await server.close()
       if (isMachineStopping) {
@@ -248,6 +255,7 @@ function nodeOptions(
         neighbors,
         volumeMemory,
         forwarding: new Forwarding(join(stateDirectory, forwardingFile), [6]),
+        recordPath: join(stateDirectory, 'docker-containers.json'),
       }),
     images: embedded?.images ?? dockerImageExchange(config),
   }

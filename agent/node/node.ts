@@ -14,6 +14,7 @@ import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { OverlayState } from '../../core/dispatch/overlay.ts'
 import type { MachineState, ManagerStatus } from '../../core/object/node.ts'
+import type { LeaderTime } from '../../core/object/node-clock.ts'
 import type { Task } from '../../core/object/task.ts'
 import type { Restored } from '../../core/raft/types.ts'
 import type { View } from '../../core/store/view.ts'
@@ -32,7 +33,6 @@ import { createTrust, type Trust } from '../keys/trust.ts'
 import { certificateHandlers, createCertificateService } from '../manager/certificate-service.ts'
 import { addHandlers, type HandlerTable } from '../manager/handler-table.ts'
 import { createJoinService } from '../manager/join-service.ts'
-import type { LeaderTime } from '../manager/leader-client.ts'
 import type { Manager } from '../manager/manager.ts'
 import { ManagerLifecycle, type ManagerStart } from '../manager/manager-lifecycle.ts'
 import { createMemberTablePublisher, type MemberTablePublisher } from '../manager/member-table.ts'
@@ -42,6 +42,7 @@ import type { TaskLog } from '../peers/log-merge.ts'
 import type { LogRequest } from '../peers/node-logs.ts'
 import type { PortReports } from '../peers/port-reports.ts'
 import { LazyUsage } from '../usage/lazy-usage.ts'
+import { announceRestart } from '../worker/restart-announcement.ts'
 import { SessionClient } from '../worker/session-client.ts'
 import { AddressFollower } from './address-follower.ts'
 import type { BackupParts } from './backup.ts'
@@ -294,8 +295,7 @@ export class ClusterNode {
   }
 
   /**
-   * Returns the leader's cluster time and wall clock time, as measured during the last read request
-   * to the leader. Throws an error with the code `locked` or `not-a-manager`.
+   * Returns the time in the cluster. Throws an error with the code `locked` or `not-a-manager`.
    */
   leaderTime(): LeaderTime {
     return this.#openedManager().leaderClient.leaderTime()
@@ -433,6 +433,30 @@ export class ClusterNode {
       this.#session.isOpen && (this.#managerKeys === undefined || this.#lifecycle.isCaughtUp)
     while (!isReady() && clock.steadyMs() < deadlineMs) await clock.sleep(pollMs)
     return isReady()
+  }
+
+  /**
+   * Tells the managers that the agent is restarting, so that they keep this node's tasks for a
+   * while. Returns within a few seconds, even if no manager responds. Call `close` afterwards.
+   */
+  async announceRestart(): Promise<void> {
+    const { clock, log } = this.#options
+    const isAlone = (this.trust.table()?.rows.length ?? 0) < 2
+    if (isAlone || (this.trouble !== undefined && !this.#session.isOpen)) return
+    const { gateway } = this.#session
+    const others = this.trust.managers().flatMap(({ id }) => (id === gateway ? [] : [id]))
+    this.#session.close()
+    const sentAtMs = clock.bootMs()
+    const isRecorded = await announceRestart({
+      ownId: this.identity.nodeId,
+      incarnation: this.#incarnation,
+      managers: gateway === undefined ? others : [gateway, ...others],
+      router: this.#manager?.router,
+      peers: this.#peers,
+      clock,
+      log,
+    })
+    if (isRecorded) await this.#worker.lease.extendForRestart(sentAtMs)
   }
 
   /**
@@ -746,6 +770,7 @@ export class ClusterNode {
   #openRequest(): Omit<SessionOpen, 'session' | 'sentAtMs'> | undefined {
     const described = this.#worker.description.describe()
     if (described === undefined) return undefined
+    this.#worker.lease.endRestart()
     const { description, fault } = described
     const { address, managerAddress } = this.identity
     const keys = this.#managerKeys

@@ -136,6 +136,17 @@ export class WorkerMachine {
   }
 
   /**
+   * Returns the finished tasks whose containers are needed only for their logs. Without a manager,
+   * the container of a task that should be running is the only record of the task's result.
+   */
+  finished(): readonly Task[] {
+    const isReported = this.#cutOffSinceMs === undefined
+    return this.tasks().filter(
+      (task) => isEnded(task.status.state) && (isReported || !isWanted(task)),
+    )
+  }
+
+  /**
    * Returns the named volumes on this node, which are sent when a session opens. Returns undefined
    * if they have not been listed yet.
    */
@@ -275,7 +286,7 @@ export class WorkerMachine {
         this.#set(reassign(driver, task, nowMs))
         continue
       }
-      const fresh = newDriver(task)
+      const fresh = newDriver(task, nowMs)
       this.#set(this.#isConnected ? adopt(fresh, this.#found.get(task.id), nowMs) : fresh)
     }
     const gone = assignments.isComplete
@@ -318,7 +329,7 @@ export class WorkerMachine {
   #restore({ tasks, files, overlay, mesh, sites }: WorkerMemory, nowMs: number): void {
     this.#cutOffSinceMs = nowMs
     this.#isRestored = true
-    for (const task of tasks) this.#set(newDriver(task))
+    for (const task of tasks) this.#set(newDriver(task, nowMs))
     for (const file of files) this.#files.set(file.id, file)
     this.#overlay.restore(overlay)
     this.#ports.assign(mesh, true)

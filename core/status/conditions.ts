@@ -11,6 +11,7 @@ import { limits } from '../base/limits.ts'
 import { dayMs, formatDay } from '../base/time.ts'
 import type { View } from '../store/view.ts'
 import { findAgentConditions } from './agent-conditions.ts'
+import { findClockConditions } from './clock-conditions.ts'
 import type { Condition, Consequence, FoundCondition, Status, StatusContext } from './condition.ts'
 import { findHostConditions } from './host-conditions.ts'
 import { findMachineConditions } from './machine-conditions.ts'
@@ -19,6 +20,7 @@ import { findNodeConditions } from './node-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
 import { findVerdictConditions } from './verdict.ts'
+import { findVolumeConditions } from './volume-conditions.ts'
 import { asSentence } from './wording.ts'
 
 type Finder = (view: View, circumstances: StatusContext) => readonly FoundCondition[]
@@ -29,7 +31,9 @@ const finders: readonly Finder[] = [
   findMemberConditions,
   findVerdictConditions,
   findMachineConditions,
+  findClockConditions,
   findServiceConditions,
+  findVolumeConditions,
   findHostConditions,
   findOldBackup,
   findTargetConditions,

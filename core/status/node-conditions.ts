@@ -1,5 +1,6 @@
 // Finds nodes that are down, managers that are unreachable, and the loss of quorum.
 
+import { notRestartedMessage } from '../object/agent-restart.ts'
 import { hasLeft, type Node, nodeName, silentMessage } from '../object/node.ts'
 import { agentOf, levelFault } from '../store/level.ts'
 import type { View } from '../store/view.ts'
@@ -59,6 +60,10 @@ function nodeDown(node: Node, circumstances: StatusContext): FoundCondition {
   const sinceMs = downSinceMs(node)
   const { message = silentMessage } = node.status
   const why = message === silentMessage || message === '' ? '' : `: ${message}`
+  const help =
+    message === notRestartedMessage
+      ? `Start the agent on ${name}, for example with "systemctl start skep".`
+      : `${name} rejoins automatically when it has power and a network connection.`
   return {
     id: `node:${node.id}`,
     kind: 'node',
@@ -69,9 +74,7 @@ function nodeDown(node: Node, circumstances: StatusContext): FoundCondition {
     sinceMs,
     isUrgent: true,
     follows: [],
-    ...(hasFault(node)
-      ? commandOn(node, 'info')
-      : { help: `${name} rejoins automatically when it has power and a network connection.` }),
+    ...(hasFault(node) ? commandOn(node, 'info') : { help }),
   }
 }
 

@@ -43,6 +43,8 @@ const kindWords: ReadonlyMap<string, string> = new Map<ConditionKind, string>([
   ['disk', 'a disk is almost full'],
   ['port', 'a published port is unavailable'],
   ['machine', 'a node has a system problem'],
+  ['volume', 'a volume exists on two nodes'],
+  ['clock', 'a clock is wrong'],
   ['host', 'a host name is not working'],
   ['certificate', 'a certificate is expiring or has expired'],
   ['backup', 'the last backup is out of date'],

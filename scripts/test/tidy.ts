@@ -278,6 +278,17 @@ const nameRestrictions: readonly NameRestriction[] = [
     doors: [clock, 'agent/ui/page.ts'],
   },
   {
+    // The date can be stepped at any time, so durations use steadyMs or hostTimeMs. These files
+    // compare the date with a date from another source.
+    pattern: /\bclock\.nowMs\(\) [-+<>]|\s[-+<>]=? [\w.#]*\bclock\.nowMs\(\)/,
+    what: 'arithmetic with the date',
+    doors: [
+      ...['agent/base/date-watch.ts', 'agent/api/embedded/', 'agent/hosts/'],
+      ...['agent/keys/key-rotation.ts', 'agent/worker/worker-host.ts'],
+      ...['agent/containers/runtime/containers.ts', 'agent/containers/runtime/health.ts'],
+    ],
+  },
+  {
     pattern: /\bperformance\.(now|timeOrigin)\b|\bprocess\.hrtime\b/,
     what: 'reading the clock',
     doors: [clock, 'net/linux/clock.ts', 'agent/ui/follow.ts'],
@@ -342,12 +353,13 @@ const nameRestrictions: readonly NameRestriction[] = [
   {
     // A launcher resolves paths with the privileges of the host's root user, so only a few files
     // may make it do so. The first file opens container paths, including symbolic links, and the
-    // other files open host paths.
+    // other files open host paths. The last file replaces the mount of the agent's socket.
     pattern: /\.callPath\b/,
     what: 'path resolution in a launcher',
-    doors: ['inside-program', 'own-program', 'host-program', 'launch', 'log-program'].map(
-      (name) => `agent/containers/runtime/launcher/${name}.ts`,
-    ),
+    doors: [
+      ...['inside-program', 'own-program', 'host-program', 'launch', 'log-program'],
+      'remount-program',
+    ].map((name) => `agent/containers/runtime/launcher/${name}.ts`),
   },
 ]
 

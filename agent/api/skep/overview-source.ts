@@ -19,6 +19,7 @@ import { verdictOf } from '../../../core/status/verdict.ts'
 import type { View } from '../../../core/store/view.ts'
 import { localOffsetMs } from '../../base/time-zones.ts'
 import type { ControlApi, OwnNode } from '../backend.ts'
+import { withOwnClock } from './own-clock.ts'
 
 export interface ViewSource {
   /**
@@ -164,7 +165,7 @@ function clusterOverviewInput(
   },
 ): OverviewInput {
   const { view, ageMs, isLeaderHeard, unreachable, isExamined, since } = known
-  const { nowMs, wallMs } = backend.leaderTime()
+  const { nowMs, wrongClocks } = backend.leaderTime()
   const own = view.get('node', backend.state().nodeId ?? '')
   const silentManagers = new Map<NodeId, number>()
   const isLed = ageMs === 0 && isLeaderHeard
@@ -183,7 +184,7 @@ function clusterOverviewInput(
     ownName: own === undefined ? '' : nodeName(own),
     ...(isLed || unreachable !== undefined ? { silentManagers } : {}),
     nowMs,
-    wallMs,
+    wrongClocks: withOwnClock(wrongClocks, { nodeId: own?.id, dateMs: backend.nowMs(), nowMs }),
     utcOffsetMs: localOffsetMs(nowMs),
     ...(isLed ? {} : { leaderlessSinceMs: since('leaderless', nowMs - ageMs) }),
     ...(isLed && leaderId !== undefined ? { leaderId } : {}),
@@ -214,6 +215,7 @@ function nodeOverviewInput(
   return {
     view: ownView(node, own.tasks),
     ownName: nodeName(node),
+    wrongClocks: withOwnClock([], { nodeId: node.id, dateMs: nowMs, nowMs }),
     nowMs,
     utcOffsetMs: localOffsetMs(nowMs),
     alone: isolationOf(backend, { own, since }),

@@ -3,6 +3,7 @@
 import t, { type Test } from 'tap'
 import { localCommands } from '../../../../agent/local/local-commands.ts'
 import type { ClusterObject } from '../../../../core/object/object.ts'
+import { plainTimeline } from '../../../../core/object/timeline.ts'
 import { Store } from '../../../../core/store/store.ts'
 import { berlin, cluster, manager, nowMs, worker } from '../../../core/status/objects.ts'
 import { startApi, startCluster } from '../../api/api.ts'
@@ -20,7 +21,7 @@ async function openAgent(t: Test, objects: readonly ClusterObject[]) {
   Object.assign(api.backend, {
     read: async () => store.committed,
     stale: () => ({ view: store.committed, ageMs: 0 }),
-    leaderTime: () => ({ nowMs, wallMs: nowMs }),
+    leaderTime: () => ({ nowMs, clusterMs: nowMs, timeline: plainTimeline, wrongClocks: [] }),
   })
   return (...args: readonly string[]) =>
     run(['-H', `unix://${api.socket}`, ...args], {}, localCommands)
@@ -40,7 +41,7 @@ edge-3 has been down since 02:58.
 iot_collector.1 has failed 6 times: out of memory, limit 128 MiB.
   agent service update --limit-memory 256M iot_collector
 edge-4 is running out of disk space: the disk is 93% full, with 1.9 GB free.
-  Free up space on edge-4, or enlarge its disk. If its images can be pulled or imported again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".
+  Free up space on edge-4, or enlarge its disk. Skep removes the logs of finished tasks by itself, and "du -xh / | sort -h | tail -20" shows what else uses the space. If the node has unused images that can be pulled or imported again, you can DELETE ALL UNUSED IMAGES there with "agent image prune --all".
   agent --host ssh://root@edge-4 image ls
 `,
   })
