@@ -27,11 +27,11 @@ export interface Fault {
   readonly inject: (context: FaultContext) => Promise<Repair | undefined>
 }
 
-/** A silent node counts as down after about 3 seconds. The rest is a margin for a busy machine. */
+/** A silent node or a clone is noticed within about 3 seconds. The rest is a margin for a busy machine. */
 const silenceMs = 20_000
 /** An agent that announces its stop gets a grace period of about a minute. */
 const announcedMs = 90_000
-/** A wrong clock or a clone is noticed by periodic checks. */
+/** A wrong clock is noticed by periodic checks. */
 const noticeMs = 60_000
 const hourMinutes = 60
 const dayMinutes = 24 * hourMinutes
@@ -123,7 +123,7 @@ export const faults = {
       return () => victim.freeDisk()
     },
   },
-  clone: { scope: 'site', alarmMs: noticeMs, inject: bootClone },
+  clone: { scope: 'site', alarmMs: silenceMs, inject: bootClone },
 } satisfies Readonly<Record<string, Fault>>
 
 export type FaultKind = keyof typeof faults
