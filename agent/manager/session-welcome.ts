@@ -5,8 +5,10 @@
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import { nsPerMs } from '../../core/base/time.ts'
+import { isBeforeRestore } from '../../core/dispatch/lost-history.ts'
 import type { ManagerMachine } from '../../core/machine/manager.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
+import { followsFrom } from '../../core/raft/bootstrap.ts'
 import { levelInUse } from '../../core/store/level.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import { isEqual } from '../../net/secure/crypto.ts'
@@ -15,6 +17,7 @@ import type { Clock } from '../base/clock.ts'
 import { certify } from '../keys/certify.ts'
 import type { Trust } from '../keys/trust.ts'
 import type { SessionRouterOptions } from './session-router.ts'
+import { checkTrustedKey, refuseUntrusted } from './session-trust.ts'
 import type { TableUpdates } from './table-updates.ts'
 
 export interface SessionWelcomeOptions {
@@ -38,7 +41,10 @@ export function sessionWelcome(
   const { trust, machine, clock } = options
   return {
     heartbeatMs: () => clusterOf(machine).spec.dispatcher.heartbeatPeriodNs / nsPerMs,
-    checkEpoch: (id, open) => checkEpoch(id, open, machine),
+    checkEpoch: (id, open) => {
+      checkTrustedKey(id, open, trust)
+      checkEpoch(id, open, options)
+    },
     welcome: (id, open) => ({
       table: sendTable(id, open, options),
       epoch: machine.raft.epoch,
@@ -151,26 +157,28 @@ function sendTable(
 
 /**
  * Checks that the node's epoch is compatible with this manager's epoch. Each recovery of the
- * cluster starts a new epoch. A worker is allowed to move from its epoch to the immediately
- * following epoch. A manager that was left out of the recovery is not allowed to move, because it
- * might have acknowledged log entries that the recovery discarded. For such a manager, this
- * function throws `permission-denied` with `isExpelled`. If the epochs are incompatible, it throws
- * `conflict`.
+ * cluster starts a new epoch. A worker is allowed to move to an epoch that follows from its own. A
+ * manager that was left out of the recovery must first become a worker, because it might have
+ * acknowledged log entries that the recovery discarded. For such a manager, this function throws
+ * `permission-denied` with `isRecovered`, and with `isExpelled` for older agents. If the epochs are
+ * incompatible, it throws `conflict`.
  */
 function checkEpoch(
   id: NodeId,
   open: Pick<SessionOpen, 'epoch' | 'manager'>,
-  machine: ManagerMachine,
+  { machine, trust }: SessionWelcomeOptions,
 ): void {
   const { epoch } = machine.raft
   const theirs = open.epoch
   if (theirs === undefined || theirs.id === epoch.id) return
-  const isChild = epoch.parent === theirs.id || clusterOf(machine).epoch?.isForced === true
-  if (!isChild) {
-    const text = `node ${id} belongs to cluster epoch ${theirs.counter} (${theirs.id}), but this manager is in epoch ${epoch.counter} (${epoch.id}), which was not recovered from that epoch; if this is the right cluster, make the node leave and join again`
-    throw new CodedError('conflict', text)
+  const isChild = followsFrom(epoch, theirs) || clusterOf(machine).epoch?.isForced === true
+  if (!isChild && !isBeforeRestore(machine.view, theirs.counter)) {
+    const text = `node ${id} belongs to cluster epoch ${theirs.counter} (${theirs.id}), but this manager is in epoch ${epoch.counter} (${epoch.id}), which was not recovered from that epoch`
+    throw refuseUntrusted(id, text, trust)
   }
   if (open.manager === undefined) return
   const text = `the cluster was recovered without this manager, and is now in epoch ${epoch.counter}`
-  throw new CodedError('permission-denied', text, { detail: { isExpelled: true } })
+  throw new CodedError('permission-denied', text, {
+    detail: { isExpelled: true, isRecovered: true },
+  })
 }

@@ -22,6 +22,7 @@ import type { Ingress } from '../../net/balance/ingress.ts'
 import type { IsStale } from '../../net/cluster/open-connections.ts'
 import { createPeers, type Peers } from '../../net/cluster/peers.ts'
 import { isForDataPlane } from '../../net/overlay/adopt-stream.ts'
+import type { CertificateRole } from '../../net/secure/certificate.ts'
 import type { Identity } from '../../net/secure/handshake.ts'
 import type { SessionOpen } from '../../net/wire/session-messages.ts'
 import { levelFeatures, version } from '../base/version.ts'
@@ -46,6 +47,8 @@ import { announceRestart } from '../worker/restart-announcement.ts'
 import { SessionClient } from '../worker/session-client.ts'
 import { AddressFollower } from './address-follower.ts'
 import type { BackupParts } from './backup.ts'
+import { CloneWatch } from './clone-watch.ts'
+import { EpochExchange } from './epoch-exchange.ts'
 import { createLostNodeCaller, type LostNodeCaller } from './lost-nodes.ts'
 import { ManagerRecovery, type RecoverRequest } from './manager-recovery.ts'
 import { ManagerSearch } from './manager-search.ts'
@@ -61,6 +64,7 @@ import type { Reconnection, RecoveryPlan } from './requests.ts'
 import { createServiceImages, type ServiceImages } from './service-images.ts'
 import { swarmTexts } from './swarm-texts.ts'
 import { createTableCatchUp, type TableCatchUp } from './table-catch-up.ts'
+import { TrustRepair } from './trust-repair.ts'
 
 const pollMs = 50
 /**
@@ -89,6 +93,9 @@ export class ClusterNode {
   readonly #rotation: KeyRotation
   readonly #memberTable: MemberTablePublisher
   readonly #tableCatchUp: TableCatchUp
+  readonly #trustRepair: TrustRepair
+  readonly #epochs: EpochExchange
+  readonly #clones: CloneWatch
   readonly #lifecycle: ManagerLifecycle
   readonly #membership: Membership
   readonly #recovery: ManagerRecovery
@@ -109,7 +116,19 @@ export class ClusterNode {
     this.#options = options
     this.#parts = parts
     this.#incarnation = Buffer.from(clock.randomBytes(16)).toString('hex')
-    this.trust = createTrust([identity.clusterKey, ...identity.formerKeys], identity.successions)
+    this.#trustRepair = new TrustRepair({
+      submit: async (command) => this.submit(command),
+      cutOffMs: () => this.#session.cutOffMs,
+      redial: () => this.#peers.redial(),
+      disconnect: (id) => this.#peers.disconnect(id),
+      clock,
+      log,
+      onFatal: options.onFatal,
+    })
+    this.trust = createTrust([identity.clusterKey, ...identity.formerKeys], identity.successions, {
+      view: () => this.#manager?.machine.view,
+      listener: this.#trustRepair,
+    })
     this.trust.watch(() => this.#membership.followTable())
     const { trust } = this
     this.#certificates = new NodeCertificates({
@@ -165,6 +184,8 @@ export class ClusterNode {
       onMeshNodes: (nodes) => this.#addresses.setNodes(nodes),
     })
     this.#tableCatchUp = this.#createTableCatchUp()
+    this.#epochs = this.#createEpochExchange()
+    this.#clones = this.#createCloneWatch()
     this.#session = this.#createSession()
     this.#lifecycle = this.#createLifecycle()
     this.#rotation = this.#createRotation()
@@ -197,6 +218,8 @@ export class ClusterNode {
       certificateHandlers(() => this.#openedManager(), { clock }),
       this.#session.handlers,
       this.#tableCatchUp.handlers,
+      this.#epochs.handlers,
+      this.#peers.handlers,
       { streams: this.usage.streams },
       ...this.#services.nodeHandlers(),
     ])
@@ -235,12 +258,17 @@ export class ClusterNode {
   }
 
   get isLocked(): boolean {
-    return this.#lifecycle.isLocked
+    return this.#lifecycle.isLocked && !this.#clones.isCopy
   }
 
   /** The problem that keeps this node from performing its role, if any. */
   get trouble(): string | undefined {
-    return this.#membership.trouble
+    return this.#membership.trouble ?? this.#trustRepair.trouble
+  }
+
+  /** The nodes that have recently failed to authenticate with this manager. */
+  get untrustedNodes(): readonly NodeId[] {
+    return this.#trustRepair.untrustedNodes()
   }
 
   /**
@@ -251,9 +279,10 @@ export class ClusterNode {
     await this.#ownAddresses.start()
     this.#search.start()
     await this.#worker.open({ isLocked: this.isLocked })
+    await this.#clones.open()
     this.#lostNodes.start()
     this.#serviceImages.start()
-    await this.#recovery.start(initialState)
+    if (!this.#clones.isCopy) await this.#recovery.start(initialState)
     await this.#ownAddresses.listen().catch((error: unknown) => {
       // A worker can run without listening, because other nodes can reach it through a manager.
       this.#options.log('warn', 'peers.not-listening', { reason: reasonOf(error) })
@@ -350,6 +379,11 @@ export class ClusterNode {
         return
       }
     }
+  }
+
+  /** Calls all nodes now, because they do not know this manager's address after a restore. */
+  callLostNodes(): void {
+    this.#lostNodes.callEveryone()
   }
 
   /** Adds the problems with this node's addresses to the findings about its machine. */
@@ -473,9 +507,10 @@ export class ClusterNode {
     this.#lostNodes.close()
     this.#search.close()
     await this.#ownAddresses.close()
+    this.#epochs.close()
     this.#serviceImages.close()
     this.usage.close()
-    await Promise.all([this.#worker.close(), this.#manager?.close()])
+    await Promise.all([this.#worker.close(), this.#manager?.close(), this.#clones.close()])
     this.#services.close()
     await this.#peers.close()
     await this.#worker.executor.close()
@@ -563,6 +598,14 @@ export class ClusterNode {
       features: levelFeatures,
       clock,
       log,
+      clones: {
+        key: () => this.#channelRole(),
+        onCopy: (host) => this.#clones.noteCopy(host),
+        onOriginal: (host) => this.#clones.noteOriginal(host),
+        onRumor: (host) => this.#clones.checkRumor(host),
+      },
+      onKeyRefused: (id, address) => this.#epochs.start(id, address),
+      onPeerUp: () => this.#clones.noteAdmission(),
       onPeerDown: (id) => {
         this.#session.peerDown(id)
         this.#manager?.peerDown(id)
@@ -629,7 +672,9 @@ export class ClusterNode {
       clock,
       log,
       // All managers in this node's table may have been replaced while the node was away.
-      managers: () => [...this.trust.managers().map(({ id }) => id), ...newManagers(this.#peers)],
+      managers: () => [
+        ...new Set([...this.trust.managers().map(({ id }) => id), ...newManagers(this.#peers)]),
+      ],
       router: () => this.#manager?.router,
       openRequest: () => this.#openRequest(),
       onWelcome: (welcome) => this.#membership.welcomed(welcome),
@@ -637,10 +682,16 @@ export class ClusterNode {
       onTable: (change) => {
         if (!this.trust.takeChange(change)) this.#session.renew()
       },
-      onReached: (isReached, silentMs) => host.setReached(isReached, silentMs),
+      onReached: (isReached, silentMs) => {
+        host.setReached(isReached, silentMs)
+        this.#clones.noteAdmission()
+      },
       onLease: (sentAtMs, heartbeatMs) => lease.renew(sentAtMs, heartbeatMs),
       onRefused: (manager, error, isFinal) => this.#membership.refused(manager, error, isFinal),
-      onFailed: () => this.#tableCatchUp.ask(),
+      onFailed: (error) => {
+        this.#trustRepair.sessionFailed(error)
+        this.#tableCatchUp.ask()
+      },
     })
   }
 
@@ -655,6 +706,39 @@ export class ClusterNode {
         const raft = this.#manager?.machine.raft
         return raft && { epochId: raft.epoch.id, hasLeader: raft.leaderId !== undefined }
       },
+    })
+  }
+
+  #createEpochExchange(): EpochExchange {
+    const { clock, log, onFatal } = this.#options
+    return new EpochExchange({
+      trust: this.trust,
+      peers: this.#peers,
+      epoch: () => this.#membership.managerEpoch,
+      workerIdentity: () => this.#channelIdentity('worker'),
+      hasSession: () => this.#session.isOpen,
+      onRecovered: (epoch) => this.#membership.superseded(epoch),
+      clock,
+      log,
+      onFatal,
+    })
+  }
+
+  #createCloneWatch(): CloneWatch {
+    const { stateDirectory, clock, log, onFatal } = this.#options
+    return new CloneWatch({
+      stateDirectory,
+      identity: () => this.identity,
+      trust: this.trust,
+      peers: this.#peers,
+      hasSession: () => this.#session.isOpen,
+      onCopy: (why) => {
+        this.#session.close()
+        this.#membership.copied(why)
+      },
+      clock,
+      log,
+      onFatal,
     })
   }
 
@@ -724,7 +808,11 @@ export class ClusterNode {
         this.#peers.recheck()
         this.#services.connections.recheck()
       },
-      followLock: () => this.#followSealing(),
+      followLock: () => {
+        this.#worker.host.setLocked(false)
+        return this.#followSealing()
+      },
+      askEpoch: (id) => this.#epochs.start(id),
       dropTasks: () => this.#worker.dropTasks(),
       isClosing: () => this.#closing.signal.aborted,
     })
@@ -746,21 +834,22 @@ export class ClusterNode {
     })
   }
 
-  /**
-   * Returns the identity to present to peers: the manager's if its keys are unlocked, and the
-   * worker's otherwise.
-   */
-  #channelIdentity(): Identity {
-    const { clusterId, nodeId, clusterKey, successions, manager } = this.identity
-    const isOpen = this.#managerKeys?.isLocked === false
-    const isManager = manager !== undefined && isOpen && !this.#membership.isRejectedAsManager
+  /** Returns the key to present to peers: the manager's if it is unlocked, or else the worker's. */
+  #channelRole(): CertificateRole {
+    const isOpen = this.identity.manager !== undefined && this.#managerKeys?.isLocked === false
+    return isOpen && !this.#membership.isRejectedAsManager ? 'manager' : 'worker'
+  }
+
+  #channelIdentity(role = this.#channelRole()): Identity {
+    const { clusterId, nodeId, clusterKey, successions } = this.identity
     return {
       clusterId,
       nodeId,
       clusterKey,
       successions,
       incarnation: this.#incarnation,
-      ...this.#rotation.inUse(isManager ? 'manager' : 'worker'),
+      tenure: this.#clones.tenure,
+      ...this.#rotation.inUse(role),
     }
   }
 

@@ -67,6 +67,12 @@ export const errorEvents = {
     'read the agent\'s log with "agent node logs"',
     30_000,
   ),
+  'cluster.split': {
+    text: 'the cluster is split, because two of its managers were recovered separately',
+    remedy:
+      'the two parts are never merged, and may run the same services twice; choose the part to keep, and on every node of the other part run "agent leave --force", which erases the changes made in that part, and join again',
+    endsWith: ['cluster.split-ended', 'cluster.left'],
+  },
   'container.hiding-not-followed': retried(
     'the autolock setting cannot be applied to the files of a container',
     checkDisk,
@@ -122,9 +128,10 @@ export const errorEvents = {
   'overlay.not-followed': bug('a change of the overlay networks could not be applied'),
   'overlay.refused': bug('the overlay data plane rejected a change'),
   'peer.twin': {
-    text: 'two agents are using the identity of one node',
-    remedy: 'shut down the machine that was started from a copy of the disk',
-    quietMs: 60_000,
+    text: 'a copy of its disk was booted on another machine',
+    remedy:
+      'change nothing on this node; shut the copy down, or make it a node of its own: run "agent leave --force" ON THE COPY, which erases the copied keys and cluster state, and join again',
+    endsWith: ['peer.twin-gone', 'cluster.left'],
   },
   'raft.letter-unfit': bug('a Raft message could not be encoded'),
   'raft.piece-failed': bug('a snapshot could not be sent to another manager'),

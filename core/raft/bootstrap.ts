@@ -70,3 +70,20 @@ export function recoverState(
     entries: [...entries, entry],
   }
 }
+
+/**
+ * A recovery adds 1 to the epoch counter, whereas a restore sets the counter to the time in
+ * milliseconds. Counters that are this far apart therefore have a restore between them.
+ */
+const restoreGapMin = 1_000
+
+/**
+ * Reports whether `later` replaces `earlier`, as far as the two epochs show. A recovery replaces the
+ * epoch that it continues, and a restore replaces all epochs before it.
+ */
+export function followsFrom(later: Epoch, earlier: Epoch): boolean {
+  if (later.counter <= earlier.counter) return false
+  if (later.counter - earlier.counter >= restoreGapMin) return true
+  // Every epoch follows from the cluster's first epoch.
+  return later.parent === earlier.id || earlier.parent === undefined
+}

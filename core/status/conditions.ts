@@ -19,6 +19,7 @@ import { findMemberConditions } from './member-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
+import { findTrustConditions } from './trust-conditions.ts'
 import { findVerdictConditions } from './verdict.ts'
 import { findVolumeConditions } from './volume-conditions.ts'
 import { asSentence } from './wording.ts'
@@ -27,6 +28,7 @@ type Finder = (view: View, circumstances: StatusContext) => readonly FoundCondit
 
 const finders: readonly Finder[] = [
   findAgentConditions,
+  findTrustConditions,
   findNodeConditions,
   findMemberConditions,
   findVerdictConditions,

@@ -183,6 +183,9 @@ function clusterOverviewInput(
         : view,
     ownName: own === undefined ? '' : nodeName(own),
     ...(isLed || unreachable !== undefined ? { silentManagers } : {}),
+    untrustedNodes: backend
+      .untrustedNodes()
+      .map((id) => ({ id, sinceMs: since(`untrusted:${id}`, nowMs) })),
     nowMs,
     wrongClocks: withOwnClock(wrongClocks, { nodeId: own?.id, dateMs: backend.nowMs(), nowMs }),
     utcOffsetMs: localOffsetMs(nowMs),
