@@ -60,7 +60,7 @@ export async function initSwarm(context: CommandContext): Promise<undefined> {
 /** Builds the request body of `init`. Throws for the first invalid flag. */
 export async function initRequest({ flags, io }: Pick<CommandContext, 'flags' | 'io'>) {
   return {
-    ListenAddr: parseNodeAddress(flags.text('listen-addr')),
+    ListenAddr: listenAddressOf(flags),
     AdvertiseAddr: flags.text('advertise-addr'),
     DataPathAddr: flags.text('data-path-addr'),
     DataPathPort: readUint(flags.text('data-path-port') || '0'),
@@ -71,6 +71,11 @@ export async function initRequest({ flags, io }: Pick<CommandContext, 'flags' | 
     DefaultAddrPool: flags.all('default-addr-pool').flatMap(parseAddressRanges),
     SubnetSize: readUint(flags.text('default-addr-pool-mask-length') || '24'),
   }
+}
+
+/** Returns the empty string if the flag is absent, so that the daemon's --listen-addr applies. */
+function listenAddressOf(flags: FlagValues): string {
+  return flags.isSet('listen-addr') ? parseNodeAddress(flags.text('listen-addr')) : ''
 }
 
 /** Prints the daemon's warnings about a firewall that may block other nodes. */
@@ -132,7 +137,7 @@ function requestOf(
   to: { readonly token: string; readonly remotes: readonly string[] },
 ) {
   return {
-    ListenAddr: parseNodeAddress(flags.text('listen-addr')),
+    ListenAddr: listenAddressOf(flags),
     AdvertiseAddr: flags.text('advertise-addr'),
     DataPathAddr: flags.text('data-path-addr'),
     RemoteAddrs: to.remotes,

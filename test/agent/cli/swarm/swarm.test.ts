@@ -137,6 +137,18 @@ t.test('join accepts a Skep token alone, and a Swarm token with an address', asy
   t.match(bare.err, 'a join token is required')
 })
 
+t.test("init and join keep the daemon's listen address unless the flag is given", async (t) => {
+  const server = await startApiServer(manager(ours))
+  t.teardown(server.close)
+  const sent = async (...args: readonly string[]): Promise<unknown> => {
+    await run(['-H', server.host, ...args], {}, [joinCommand])
+    return server.requests.findLast((request) => request.method === 'POST')?.body
+  }
+  t.has(await sent('swarm', 'init'), { ListenAddr: '' })
+  t.has(await sent('join', 'T'), { ListenAddr: '' })
+  t.has(await sent('join', '--listen-addr', '0.0.0.0', 'T'), { ListenAddr: '0.0.0.0:2377' })
+})
+
 t.test('swarm update changes only the given settings', async (t) => {
   const server = await startApiServer(manager(ours))
   t.teardown(server.close)
