@@ -25,7 +25,10 @@ import type { RecoveryPlan } from './requests.ts'
 
 export interface ManagerRecoveryOptions {
   readonly stateDirectory: string
-  readonly lifecycle: Pick<ManagerLifecycle, 'keys' | 'isLocked' | 'close' | 'finishDemotion'>
+  readonly lifecycle: Pick<
+    ManagerLifecycle,
+    'manager' | 'keys' | 'isLocked' | 'close' | 'finishDemotion'
+  >
   readonly membership: Membership
   readonly certificates: Pick<NodeCertificates, 'identity' | 'setIdentity'>
   readonly rotation: Pick<KeyRotation, 'followTable'>
@@ -52,26 +55,18 @@ export class ManagerRecovery {
   }
 
   /** Starts this node's manager during node startup. A locked manager waits for its unlock key. */
-  async start(initialState: Restored | undefined): Promise<void> {
-    const { stateDirectory, lifecycle, membership, certificates, openManager, log } = this.#options
-    // The stored member table may already have started a demotion, which must end first.
-    await membership.change(async () => {
-      if (certificates.identity.manager === undefined) await lifecycle.finishDemotion()
+  start(initialState: Restored | undefined): Promise<void> {
+    const { stateDirectory, lifecycle, membership, certificates, log } = this.#options
+    return this.#asRoleChange(async () => {
+      const { nodeId, manager } = certificates.identity
+      if (manager === undefined) await lifecycle.finishDemotion()
+      if (lifecycle.isLocked) log('warn', 'manager.locked', { node: nodeId })
+      else if (manager === undefined) return
+      else if (lifecycle.keys === undefined) {
+        const path = `${stateDirectory}/manager.key`
+        membership.managerTrouble = `${path} cannot be read: ${managerRemedy}`
+      } else await this.#open(initialState)
     })
-    const { nodeId, manager } = certificates.identity
-    if (lifecycle.isLocked) log('warn', 'manager.locked', { node: nodeId })
-    else if (manager === undefined) return
-    else if (lifecycle.keys === undefined) {
-      const path = `${stateDirectory}/manager.key`
-      membership.managerTrouble = `${path} cannot be read: ${managerRemedy}`
-    } else {
-      await openManager({ initialState }).catch((error: unknown) => {
-        if (initialState !== undefined) throw error
-        this.#reportUnreadableLog(error)
-      })
-      // The node may have met its original while the log was being read.
-      if (membership.isCopy) await lifecycle.close()
-    }
   }
 
   /**
@@ -79,7 +74,7 @@ export class ManagerRecovery {
    * wrong.
    */
   async unlock(key: Uint8Array): Promise<void> {
-    const { lifecycle, membership, rotation, openManager, onUnlocked } = this.#options
+    const { lifecycle, membership, rotation, onUnlocked } = this.#options
     const { keys } = lifecycle
     if (keys?.isLocked !== true) throw new CodedError('conflict', 'swarm is not locked')
     await keys.unlock(key)
@@ -87,7 +82,7 @@ export class ManagerRecovery {
     // Other nodes may have rejected this manager while it was locked. Clear that error, because it
     // does not indicate a problem with the manager's Raft log.
     membership.managerTrouble = undefined
-    await openManager().catch((error: unknown) => this.#reportUnreadableLog(error))
+    await this.#asRoleChange(() => this.#open(undefined))
     onUnlocked()
     membership.reconnect()
     const { managerTrouble } = membership
@@ -103,18 +98,45 @@ export class ManagerRecovery {
     const plan = planRecovery(machine, request)
     if (request.isDryRun) return plan
     const { lifecycle, membership, certificates, openManager, clock, log } = this.#options
-    const address = request.managerAddress ?? certificates.identity.managerAddress
-    log('warn', 'cluster.recovering', { ...plan, forgotten: plan.forgotten.join(' ') })
-    await lifecycle.close()
-    const epochId = makeId(seededRandom(clock.randomBytes(16)))
-    await certificates.setIdentity({ ...certificates.identity, managerAddress: address })
-    const { isForced } = request
-    const manager = await openManager({ recovery: { epochId, address, isForced } })
-    const { epoch } = manager.machine.raft
-    await certificates.setIdentity({ ...certificates.identity, epoch })
+    const manager = await this.#asRoleChange(async () => {
+      if (lifecycle.manager?.machine !== machine) {
+        const text = 'the role of this node has just changed, so nothing was recovered'
+        throw new CodedError('conflict', `${text}; run "agent status" to see the current state`)
+      }
+      const address = request.managerAddress ?? certificates.identity.managerAddress
+      log('warn', 'cluster.recovering', { ...plan, forgotten: plan.forgotten.join(' ') })
+      await lifecycle.close()
+      const epochId = makeId(seededRandom(clock.randomBytes(16)))
+      await certificates.setIdentity({ ...certificates.identity, managerAddress: address })
+      const { isForced } = request
+      const opened = await openManager({ recovery: { epochId, address, isForced } })
+      const { epoch } = opened.machine.raft
+      await certificates.setIdentity({ ...certificates.identity, epoch })
+      return opened
+    })
     membership.recovered()
     await manager.leaderClient.read()
     return plan
+  }
+
+  /**
+   * Runs between the node's other role changes. Reading a log takes a while, and a demotion that
+   * began meanwhile would find no manager to close. A failure is not fatal, but is thrown.
+   */
+  #asRoleChange<Result>(run: () => Promise<Result>): Promise<Result> {
+    return new Promise((resolve, reject) => {
+      void this.#options.membership.change(() => run().then(resolve, reject))
+    })
+  }
+
+  /** Opens the manager, unless the node has been demoted or has met its original. */
+  async #open(initialState: Restored | undefined): Promise<void> {
+    const { membership, certificates, openManager } = this.#options
+    if (membership.isCopy || certificates.identity.manager === undefined) return
+    await openManager({ initialState }).catch((error: unknown) => {
+      if (initialState !== undefined) throw error
+      this.#reportUnreadableLog(error)
+    })
   }
 
   /**

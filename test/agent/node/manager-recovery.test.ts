@@ -1,5 +1,6 @@
-// Tests the advice that a manager gives when it cannot read its state.
+// Tests how a manager starts, and the advice that it gives when it cannot read its state.
 
+import { setImmediate } from 'node:timers/promises'
 import t from 'tap'
 import { managerRemedy } from '../../../agent/manager/manager-lifecycle.ts'
 import {
@@ -51,3 +52,31 @@ t.test('an error that needs a specific remedy is reported with only that remedy'
   const wrongKey = await troubleOf(() => findDataKey(keys, { id: 'k', path: '/state/raft/wal/1' }))
   t.match(wrongKey, /from the same backup, .*\): this manager does not vote, but [a-z ]+$/)
 })
+
+for (const how of ['start', 'unlock'] as const) {
+  t.test(`a demotion during the ${how} waits until the manager is open`, async (t) => {
+    const steps: string[] = []
+    let lastChange = Promise.resolve()
+    const change = (run: () => Promise<void>): Promise<void> => {
+      lastChange = lastChange.then(run)
+      return lastChange
+    }
+    const nothing = async (): Promise<void> => undefined
+    const options = {
+      lifecycle: { keys: { isLocked: true, unlock: nothing }, isLocked: false },
+      membership: { change, reconnect: nothing },
+      certificates: { identity: { nodeId: 'n1', manager: {} } },
+      rotation: { followTable: nothing },
+      onUnlocked: nothing,
+      openManager: async () => {
+        void change(async () => void steps.push('demoted'))
+        await setImmediate()
+        steps.push('opened')
+      },
+    }
+    const recovery = new ManagerRecovery(options as unknown as ManagerRecoveryOptions)
+    await (how === 'start' ? recovery.start(undefined) : recovery.unlock(new Uint8Array()))
+    await lastChange
+    t.same(steps, ['opened', 'demoted'])
+  })
+}
