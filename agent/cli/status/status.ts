@@ -154,9 +154,10 @@ function below({ Kind, Follows, Help, Command }: ConditionRow): readonly string[
   const consequences = Follows.map(({ Message }) => Message)
   // For a node problem, the advice is printed before the consequences. The advice says that the
   // node rejoins automatically. The user should know this first, because the consequences may
-  // mention a command that abandons the node's volumes.
-  const lines =
-    Kind === 'node' ? [Help, ...consequences, Command] : [...consequences, Help, Command]
+  // mention a command that abandons the node's volumes. Advice that introduces the command stays with it.
+  const isIntroduced = Help?.endsWith(':') === true
+  const ofNode = isIntroduced ? [Help, Command, ...consequences] : [Help, ...consequences, Command]
+  const lines = Kind === 'node' ? ofNode : [...consequences, Help, Command]
   return lines.filter((line) => line !== undefined)
 }
 

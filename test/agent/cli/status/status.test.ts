@@ -1,9 +1,11 @@
 // Tests the output and the exit code of `agent status`.
 
 import t, { type Test } from 'tap'
+import { formatStatus } from '../../../../agent/cli/status/status.ts'
 import { localCommands } from '../../../../agent/local/local-commands.ts'
 import type { ClusterObject } from '../../../../core/object/object.ts'
 import { plainTimeline } from '../../../../core/object/timeline.ts'
+import type { Overview } from '../../../../core/status/overview.ts'
 import { Store } from '../../../../core/store/store.ts'
 import { berlin, cluster, manager, nowMs, worker } from '../../../core/status/objects.ts'
 import { startApi, startCluster } from '../../api/api.ts'
@@ -83,6 +85,22 @@ t.test(
     })
   },
 )
+
+t.test('the command follows the advice that introduces it', async (t) => {
+  const row = {
+    Kind: 'node',
+    Message: 'n2 cannot connect.',
+    Help: 'To print the token, run:',
+    Command: 'agent token worker -q',
+    Follows: [{ Message: 'db.1 is waiting.' }],
+  }
+  const overview = { Cluster: { Name: 'c' }, Conditions: [row], Transitions: [], Nodes: [] }
+  const io = { env: {}, stdout: {} } as Parameters<typeof formatStatus>[1]
+  t.match(
+    formatStatus(overview as unknown as Overview, io),
+    'run:\n  agent token worker -q\n  db.1 is waiting.\n',
+  )
+})
 
 t.test('status fails if the agent is unreachable or too old', async (t) => {
   const api = await startApi()
