@@ -25,6 +25,7 @@ import {
   failureReason,
   formatWait,
   isOutOfMemory,
+  missingVolumeOf,
   placeOf,
   shortName,
   waitOf,
@@ -249,6 +250,7 @@ function tasksWait(
       subject,
       title: `${name} is pending`,
       message: `${name} ${formatWait(wait)}`,
+      ...missingVolumeHelp(view, task),
       sinceMs,
       ...(isExpected ? { expectedUntilMs: sinceMs + minuteMs } : {}),
       isUrgent: waiting.some(({ active }) => !active.some(isUp)),
@@ -261,6 +263,15 @@ function tasksWait(
       ...(node === undefined ? {} : { asConsequence: `${name} ${waitsForNode(node, wait)}` }),
     },
   ]
+}
+
+/** The command that abandons the data is part of the text, so that it follows the warning. */
+function missingVolumeHelp(view: View, { status, nodeId = '' }: Task): { readonly help?: string } {
+  const [volume, node] = [missingVolumeOf(status), view.get('node', nodeId)]
+  if (volume === undefined || node === undefined) return {}
+  return {
+    help: `The task starts automatically when the volume is back on ${nodeName(node)}. A cluster backup does not contain the data of volumes. If the data is permanently lost, you can start the task WITHOUT THE EXISTING DATA by running "agent volume rm -f --node ${node.id} ${volume}".`,
+  }
 }
 
 /** Reports whether a task is on its way to running or completing, and has no failures behind it. */

@@ -129,7 +129,9 @@ function deviationOf(subject: Subject, { tasks, active }: TaskSlot): Deviation |
   return mayStay ? undefined : { text: `${shortName(task)} still has to leave ${nodeName(node)}` }
 }
 
-function startingWords({ status: { state }, spec, restarts }: Task): string {
+function startingWords({ status: { state, error = '' }, spec, restarts }: Task): string {
+  // The node may be waiting for a secret, an unlock or the previous writer of a volume.
+  if (/^(waiting|waits) for /.test(error)) return error.replace(/^\w+/, 'is waiting')
   if (state === 'preparing') return 'is being prepared, which may include pulling its image'
   if (state === 'starting') {
     const hasCheck = spec.container.health !== undefined

@@ -64,13 +64,18 @@ export function failureReason(task: Task): string {
 
 /**
  * Returns the reason why a task is waiting, or undefined if the task is not waiting. The reason was
- * stored by the scheduler or by the dependency check.
+ * stored by the scheduler, by the dependency check, or by a node that lacks one of the volumes.
  */
 export function waitOf({ status, isHeldBack, hold, desiredState }: Task): string | undefined {
   if (desiredState === 'shutdown' || desiredState === 'remove' || isHeldBack === true)
     return undefined
   const isWaiting = status.state === 'pending' || (status.state === 'ready' && hold !== undefined)
-  return isWaiting ? status.error : undefined
+  return isWaiting || missingVolumeOf(status) !== undefined ? status.error : undefined
+}
+
+/** Returns the name of the volume that the task's node lacks (core/machine/task-volumes.ts). */
+export function missingVolumeOf({ error = '' }: Task['status']): string | undefined {
+  return /^waits for volume (\S+): /.exec(error)?.[1]
 }
 
 /**

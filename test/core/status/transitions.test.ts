@@ -44,6 +44,10 @@ const table: readonly {
     want: ['web: 0 of 1 task is running; web.1 is restarting after a failure.'],
   },
   {
+    given: [web, on(web, { state: 'accepted', error: 'waiting for unlock: key' }, { restarts })],
+    want: ['web: 0 of 1 task is running; web.1 is waiting for unlock: key.'],
+  },
+  {
     given: [{ ...web, updateStatus: { state: 'updating', message: '' } }, on(web, {})],
     want: [
       'web: an update is in progress, and 1 of 1 task is running; the new tasks are being monitored.',
@@ -121,6 +125,16 @@ t.test('the start period of a health check does not count as a stall', async (t)
   const slow = service('slow', { container: { image: 'slow', health } })
   const view = viewOf([n1, slow, on(slow, { state: 'starting' })])
   t.same(linesOf(view, { nowMs: nowMs + 30 * 60_000 }), [])
+})
+
+t.test('a volume that is missing from its node is a problem at once', async (t) => {
+  const error = 'waits for volume data: the volume is missing from its node'
+  const view = viewOf([n1, db, on(db, { state: 'accepted', error, atMs: nowMs }, { restarts })])
+  t.same(linesOf(view, { nowMs }), [
+    '! db.1 is waiting for volume data: the volume is missing from its node.',
+  ])
+  const [condition] = conditionsOf(view, { nowMs }).conditions
+  t.match(condition?.help, `EXISTING DATA by running "agent volume rm -f --node ${n1.id} data".`)
 })
 
 t.test('an unknown node is a problem, and its tasks are listed under it', async (t) => {
