@@ -266,8 +266,8 @@ function tasksWait(
 }
 
 /** The command that abandons the data is part of the text, so that it follows the warning. */
-function missingVolumeHelp(view: View, { status, nodeId = '' }: Task): { readonly help?: string } {
-  const [volume, node] = [missingVolumeOf(status), view.get('node', nodeId)]
+function missingVolumeHelp(view: View, { status, nodeId }: Task): { readonly help?: string } {
+  const [volume, node] = [missingVolumeOf(status), view.get('node', nodeId ?? '')]
   if (volume === undefined || node === undefined) return {}
   return {
     help: `The task starts automatically when the volume is back on ${nodeName(node)}. A cluster backup does not contain the data of volumes. If the data is permanently lost, you can start the task WITHOUT THE EXISTING DATA by running "agent volume rm -f --node ${node.id} ${volume}".`,
