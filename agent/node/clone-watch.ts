@@ -10,6 +10,7 @@
 
 import { statSync } from 'node:fs'
 import { parseNodeAddress } from '../../core/base/address.ts'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -30,7 +31,7 @@ import {
 
 export interface CloneWatchOptions {
   readonly stateDirectory: string
-  readonly identity: () => Pick<NodeIdentity, 'nodeId' | 'address' | 'listenAddress'>
+  readonly identity: () => Pick<NodeIdentity, 'nodeId' | 'address' | 'listenAddress' | 'epoch'>
   readonly trust: Pick<Trust, 'table' | 'member' | 'managers'>
   readonly peers: Pick<Peers, 'knock' | 'list'>
   readonly hasSession: () => boolean
@@ -46,6 +47,11 @@ const knockMs = 4_000
 const copyGoneMs = 3 * knockMs + 2_000
 /** A manager looks for its original for ten minutes after a boot, because its network may be late. */
 const searchesMax = (10 * 60_000) / knockMs
+/**
+ * How long this machine must stay admitted before its epoch counts. A backup that was restored next
+ * to its running manager is refused sooner, because the restored manager calls all nodes at once.
+ */
+const settleMs = 4_000
 /** Limits the length of the report. Further copies are reported when the first ones are gone. */
 const copiesMax = 8
 
@@ -53,6 +59,8 @@ export class CloneWatch {
   readonly #options: CloneWatchOptions
   #place = ''
   #sinceMs: number | undefined
+  #epoch: number | undefined
+  #cancelSettling: (() => void) | undefined
   #originalHost: string | undefined
   /** Maps the host of each running copy to the function that cancels its expiry. */
   readonly #copies = new Map<string, () => void>()
@@ -68,7 +76,7 @@ export class CloneWatch {
   get tenure(): Tenure {
     const nowMs = this.#options.clock.bootMs()
     const heldMs = this.#sinceMs === undefined ? 0 : Math.max(1, Math.round(nowMs - this.#sinceMs))
-    return { heldMs, isCopy: this.isCopy }
+    return { heldMs, isCopy: this.isCopy, ...defined({ epoch: this.#epoch }) }
   }
 
   get isCopy(): boolean {
@@ -83,6 +91,7 @@ export class CloneWatch {
     this.#place = `${bootId()} ${dev} ${ino}`
     const stored = await loadTenure(stateDirectory)
     if (stored?.originalHost !== undefined) return this.#becomeCopy(stored.originalHost)
+    this.#epoch = stored?.epoch
     if (stored?.place === this.#place) {
       this.#sinceMs = stored.sinceMs
       return
@@ -98,10 +107,12 @@ export class CloneWatch {
    */
   noteAdmission(): void {
     const { trust, peers, hasSession, clock } = this.#options
-    if (this.#sinceMs !== undefined || this.isCopy || !hasSession()) return
-    if (peers.list().length === 0 && trust.table()?.rows.length !== 1) return
+    if (this.isCopy || this.#isClosed || !hasSession()) return
+    const hasPeers = peers.list().length > 0
+    if (hasPeers) this.#cancelSettling ??= clock.after(settleMs, () => this.#settle())
+    if (this.#sinceMs !== undefined || (!hasPeers && trust.table()?.rows.length !== 1)) return
     this.#sinceMs = Math.round(clock.bootMs())
-    this.#save({ place: this.#place, sinceMs: this.#sinceMs })
+    this.#save({ place: this.#place, sinceMs: this.#sinceMs, ...defined({ epoch: this.#epoch }) })
   }
 
   /** Reports a copy of this node, until it stops knocking. */
@@ -136,8 +147,18 @@ export class CloneWatch {
   async close(): Promise<void> {
     this.#isClosed = true
     this.#cancelKnock?.()
+    this.#cancelSettling?.()
     for (const cancel of this.#copies.values()) cancel()
     await this.#lastSave
+  }
+
+  /** Records the node's epoch, unless this machine has turned out to be a copy. */
+  #settle(): void {
+    this.#cancelSettling = undefined
+    const [epoch, sinceMs] = [this.#options.identity().epoch?.counter ?? 1, this.#sinceMs]
+    if (this.isCopy || sinceMs === undefined || epoch === (this.#epoch ?? 1)) return
+    this.#epoch = epoch
+    this.#save({ place: this.#place, sinceMs, epoch })
   }
 
   #becomeCopy(host: string): void {

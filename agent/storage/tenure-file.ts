@@ -11,6 +11,8 @@ export interface StoredTenure {
   readonly place: string
   /** The time (Clock.bootMs) at which the cluster admitted the node in that place. */
   readonly sinceMs: number
+  /** See `Tenure.epoch`. It applies in every place. */
+  readonly epoch?: number
   /** If this machine is a copy, the address of the original. It applies in every place. */
   readonly originalHost?: string
 }
@@ -20,6 +22,7 @@ export const tenureFileName = 'tenure.state'
 const readTenure = struct<StoredTenure>('tenure', {
   place: text(200),
   sinceMs: count(),
+  epoch: optional(count()),
   originalHost: optional(text(64)),
 })
 

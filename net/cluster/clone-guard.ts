@@ -89,6 +89,7 @@ const readChallenger = struct<Challenger>(kinds.contest, {
   key: oneOf('manager', 'worker'),
   heldMs: count(),
   isCopy: flag,
+  epoch: optional(count()),
 })
 const readIncumbent = field(
   kinds.contest,

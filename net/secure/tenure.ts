@@ -2,7 +2,7 @@
 // disk. Each agent therefore states its tenure in the handshake, and the machine that has been the
 // node for longer keeps that place. A tenure is a duration, so wrong clocks do not affect it.
 
-import { count, flag, struct } from '../wire/check.ts'
+import { count, flag, optional, struct } from '../wire/check.ts'
 import type { CertificateRole } from './certificate.ts'
 
 export interface Tenure {
@@ -13,9 +13,18 @@ export interface Tenure {
   readonly heldMs: number
   /** Whether the agent knows that it is a copy. Such an agent connects only to be reported. */
   readonly isCopy: boolean
+  /**
+   * The latest epoch in which other nodes have accepted this machine, in any boot. It is absent for
+   * the first epoch. It lets a restored manager outrank the machine on which the backup was made.
+   */
+  readonly epoch?: number
 }
 
-export const readTenure = struct<Tenure>('tenure', { heldMs: count(), isCopy: flag })
+export const readTenure = struct<Tenure>('tenure', {
+  heldMs: count(),
+  isCopy: flag,
+  epoch: optional(count()),
+})
 
 /** One of two agents that use the keys of the same node. */
 export interface Claimant extends Tenure {
@@ -38,6 +47,8 @@ export function chooseOriginal(
   if (incumbent.key !== challenger.key) {
     return incumbent.key === 'manager' ? 'incumbent' : 'challenger'
   }
+  const epochsAhead = (challenger.epoch ?? 1) - (incumbent.epoch ?? 1)
+  if (epochsAhead !== 0) return epochsAhead > 0 ? 'challenger' : 'incumbent'
   if (challenger.heldMs > incumbent.heldMs) return 'challenger'
   return incumbent.heldMs > 0 ? 'incumbent' : undefined
 }

@@ -97,6 +97,16 @@ t.test('an original that was cut off takes its place back from a copy', async (t
   t.same(original.events, [])
 })
 
+t.test('a machine of a later epoch outranks one that has run for longer', async (t) => {
+  const [one, two] = await startManagers(t)
+  const outdated = await start(t, 7, 'worker', senior)
+  const restored = await start(t, 7, 'worker', { ...fresh, epoch: 2 })
+  await outdated.call(one)
+  await restored.call(two)
+  await outdated.awaitEvent('original')
+  t.same(restored.events, [])
+})
+
 t.test('a known copy is refused even while the original is away', async (t) => {
   const [one] = await startManagers(t)
   const copy = await start(t, 7, 'worker', { heldMs: 0, isCopy: true })
