@@ -144,6 +144,15 @@ export class CloneWatch {
     void this.#knock(this.#options.identity().nodeId, this.#withOwnPort(host))
   }
 
+  /**
+   * Compares this machine with an agent that has presented this node's keys at `address`. A machine
+   * without a tenure does not ask, because it would lose a tie against its own copy.
+   */
+  checkAddress(address: Address): void {
+    if (this.isCopy || this.#sinceMs === undefined) return
+    void this.#knock(this.#options.identity().nodeId, address)
+  }
+
   async close(): Promise<void> {
     this.#isClosed = true
     this.#cancelKnock?.()

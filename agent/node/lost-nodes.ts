@@ -5,6 +5,7 @@
 import type { NodeId } from '../../core/base/id.ts'
 import { hostsOf } from '../../core/dispatch/node-hosts.ts'
 import type { ManagerMachine } from '../../core/machine/manager.ts'
+import { isUnexpectedlyDown } from '../../core/status/node-conditions.ts'
 import type { Clock } from '../base/clock.ts'
 import type { NodeStreams } from '../peers/node-streams.ts'
 
@@ -45,4 +46,12 @@ export function createLostNodeCaller(options: {
     callEveryone: () => call({ isEveryone: true }),
     close: () => cancel?.(),
   }
+}
+
+/** Reports whether the manager is the leader and one of the nodes does not respond. */
+export function isMissingNode(
+  machine: Pick<ManagerMachine, 'isReady' | 'view'> | undefined,
+): boolean {
+  const nodes = machine?.isReady ? machine.view.all('node') : []
+  return nodes.some((node) => node.status.state === 'unknown' || isUnexpectedlyDown(node))
 }

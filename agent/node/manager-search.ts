@@ -1,4 +1,6 @@
-// Searches for the managers while this node has no session or, on a manager, no leader.
+// Searches for the managers while this node has no session or, on a manager, no leader. The
+// leader also searches while a node is missing. That node may be with managers of another epoch, and
+// the two parts of the cluster would never meet if both had moved.
 //
 //   the addresses of all managers   \
 //   this node's former address       |    handshake: which       the node is also dialed
@@ -34,6 +36,10 @@ export interface ManagerSearchOptions extends Pick<NodeOptions, 'clock' | 'log' 
   readonly peers: Pick<Peers, 'identify' | 'peer' | 'reach'>
   /** Reports whether the node has a session and, if it runs a manager, a leader. */
   readonly isConnected: () => boolean
+  /** Reports whether this node is the leader and one of the nodes does not respond. */
+  readonly isMissingNode: () => boolean
+  /** Called when an agent with this node's own keys has authenticated at an address. */
+  readonly onOwnKeys: (address: Address) => void
   /** Called when a member has authenticated at an address. */
   readonly onFound: (nodeId: NodeId, address: Address) => void
 }
@@ -124,8 +130,9 @@ export class ManagerSearch {
   }
 
   #connect(nodeId: NodeId, address: Address): void {
-    const { identity, peers, onFound, onFatal } = this.#options
-    if (nodeId === identity().nodeId || this.#isClosed) return
+    const { identity, peers, onFound, onOwnKeys, onFatal } = this.#options
+    if (this.#isClosed) return
+    if (nodeId === identity().nodeId) return onOwnKeys(address)
     onFound(nodeId, address)
     peers.reach(nodeId).catch((error: unknown) => {
       if (!(error instanceof CodedError)) onFatal(error)
@@ -133,10 +140,10 @@ export class ManagerSearch {
   }
 
   #check(): void {
-    const { clock, isConnected } = this.#options
+    const { clock, isConnected, isMissingNode } = this.#options
     this.#cancelCheck = clock.after(checkMs, () => this.#check())
     const nowMs = clock.steadyMs()
-    if (isConnected()) {
+    if (isConnected() && !isMissingNode()) {
       this.#searchAtMs = undefined
       this.#pauseMs = pauseMsMin
       return
@@ -149,12 +156,9 @@ export class ManagerSearch {
 
   #search(): void {
     const { identity, trust } = this.#options
-    const { nodeId, managerAddress, addressNotes: notes } = identity()
-    const managers = trust.managers()
-    // The only manager of a cluster has nobody to find.
-    if (managers.length === 1 && managers[0]?.id === nodeId) return
+    const { managerAddress, addressNotes: notes } = identity()
     const known = [
-      ...managers.map((manager) => manager.managerAddress),
+      ...trust.managers().map((manager) => manager.managerAddress),
       notes?.formerAddress,
       ...(notes?.contacts ?? []),
     ].flatMap((text) => parseNodeAddress(text ?? '') ?? [])

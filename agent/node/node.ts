@@ -49,7 +49,7 @@ import { AddressFollower } from './address-follower.ts'
 import type { BackupParts } from './backup.ts'
 import { CloneWatch } from './clone-watch.ts'
 import { EpochExchange } from './epoch-exchange.ts'
-import { createLostNodeCaller, type LostNodeCaller } from './lost-nodes.ts'
+import { createLostNodeCaller, isMissingNode, type LostNodeCaller } from './lost-nodes.ts'
 import { ManagerRecovery, type RecoverRequest } from './manager-recovery.ts'
 import { ManagerSearch } from './manager-search.ts'
 import { Membership } from './membership.ts'
@@ -644,6 +644,8 @@ export class ClusterNode {
       identity: () => this.identity,
       machine: () => this.#ownAddresses.machine,
       isConnected: () => this.#isConnected(),
+      isMissingNode: () => isMissingNode(this.#manager?.machine),
+      onOwnKeys: (address) => this.#clones.checkAddress(address),
       onFound: (nodeId, address) => this.#addresses.setFound(nodeId, address),
     })
   }

@@ -1,4 +1,4 @@
-// Tests which epoch a machine states when it meets another machine with the same keys.
+// Tests what a machine states when it meets another machine with the same keys.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -12,7 +12,8 @@ function makeDirectory(t: Test): string {
 }
 
 /** Opens the watch of a manager that was restored into epoch 7 and has a session. */
-async function openWatch(stateDirectory: string, peerCount: number) {
+async function openWatch(stateDirectory: string, peerCount: number, nodeCount = 1) {
+  const knocks: unknown[] = []
   const timers: (() => void)[] = []
   const after = (_ms: number, run: () => void): (() => void) => {
     timers.push(run)
@@ -21,8 +22,15 @@ async function openWatch(stateDirectory: string, peerCount: number) {
   const options = {
     stateDirectory,
     identity: () => ({ nodeId: 'n1', listenAddress: '127.0.0.1:2377', epoch: { counter: 7 } }),
-    trust: { table: () => ({ rows: [{}] }), member: () => undefined, managers: () => [] },
-    peers: { list: () => Array.from({ length: peerCount }), knock: async () => undefined },
+    trust: {
+      table: () => ({ rows: Array.from({ length: nodeCount }) }),
+      member: () => undefined,
+      managers: () => [],
+    },
+    peers: {
+      list: () => Array.from({ length: peerCount }),
+      knock: async (_id: string, address: unknown) => void knocks.push(address),
+    },
     hasSession: () => true,
     onCopy: () => undefined,
     clock: { after, bootMs: () => 1_000 },
@@ -33,7 +41,7 @@ async function openWatch(stateDirectory: string, peerCount: number) {
   const pass = (): void => {
     for (const run of timers.splice(0)) run()
   }
-  return { watch, pass }
+  return { watch, pass, knocks }
 }
 
 t.test('an epoch counts after other nodes have followed it, and is remembered', async (t) => {
@@ -64,4 +72,14 @@ t.test('a restored machine that meets its running original stays a copy', async 
   const again = await openWatch(directory, 1)
   t.same(again.watch.tenure, { heldMs: 0, isCopy: true })
   await again.watch.close()
+})
+
+t.test('only an admitted machine challenges another one that a search has found', async (t) => {
+  const address = { host: '127.0.0.2', port: 2377 }
+  for (const peerCount of [0, 1]) {
+    const { watch, knocks } = await openWatch(makeDirectory(t), peerCount, 2)
+    watch.checkAddress(address)
+    t.same(knocks, peerCount === 0 ? [] : [address])
+    await watch.close()
+  }
 })

@@ -16,65 +16,73 @@ import { nodeIdOf } from '../../support/cluster-keys.ts'
 import { manualClock } from '../../support/memory-net.ts'
 import { machineOf } from './machine.ts'
 
-t.test('a node searches only while it is disconnected, and backs off', async (t) => {
-  const clock = manualClock()
-  const visits: { readonly address: string; readonly atMs: number }[] = []
-  const found = new Set<string>()
-  let isConnected = true
-  const search = new ManagerSearch({
-    clock,
-    log: () => undefined,
-    onFatal: (error: unknown) => t.error(error),
-    identity: () =>
-      ({
-        nodeId: nodeIdOf(1),
-        address: '127.0.0.1',
-        listenAddress: '127.0.0.1:2377',
-        addressNotes: { formerAddress: 'former:2377', contacts: ['contact:2377'] },
-      }) as unknown as NodeIdentity,
-    machine: () => undefined,
-    trust: { managers: () => [{ id: nodeIdOf(2), managerAddress: 'recorded:2377' }] },
-    peers: {
-      peer: () => undefined,
-      reach: async () => undefined,
-      identify: async ({ host }: { readonly host: string }) => {
-        visits.push({ address: host, atMs: clock.steadyMs() })
-        if (host === 'former') return { nodeId: nodeIdOf(2) }
-        if (host === 'recorded') throw new CodedError('timeout', 'no response')
-        throw new CodedError('not-a-member', 'refused', { detail: { refusedBy: nodeIdOf(3) } })
+t.test(
+  'a node searches only while it is disconnected or misses a node, and backs off',
+  async (t) => {
+    const clock = manualClock()
+    const visits: { readonly address: string; readonly atMs: number }[] = []
+    const found = new Set<string>()
+    let isConnected = true
+    let isMissingNode = false
+    const search = new ManagerSearch({
+      clock,
+      log: () => undefined,
+      onFatal: (error: unknown) => t.error(error),
+      identity: () =>
+        ({
+          nodeId: nodeIdOf(1),
+          address: '127.0.0.1',
+          listenAddress: '127.0.0.1:2377',
+          addressNotes: { formerAddress: 'former:2377', contacts: ['contact:2377'] },
+        }) as unknown as NodeIdentity,
+      machine: () => undefined,
+      trust: { managers: () => [{ id: nodeIdOf(2), managerAddress: 'recorded:2377' }] },
+      peers: {
+        peer: () => undefined,
+        reach: async () => undefined,
+        identify: async ({ host }: { readonly host: string }) => {
+          visits.push({ address: host, atMs: clock.steadyMs() })
+          if (host === 'former') return { nodeId: nodeIdOf(2) }
+          if (host === 'recorded') throw new CodedError('timeout', 'no response')
+          throw new CodedError('not-a-member', 'refused', { detail: { refusedBy: nodeIdOf(3) } })
+        },
       },
-    },
-    isConnected: () => isConnected,
-    onFound: (nodeId: string, { host }: { readonly host: string }) =>
-      found.add(`${nodeId} ${host}`),
-  } as unknown as ManagerSearchOptions)
-  t.teardown(() => search.close())
-  const pass = async (seconds: number): Promise<void> => {
-    for (let passed = 0; passed < seconds; passed++) {
-      clock.advance(1_000)
-      await new Promise((resolve) => setImmediate(resolve))
+      isConnected: () => isConnected,
+      isMissingNode: () => isMissingNode,
+      onFound: (nodeId: string, { host }: { readonly host: string }) =>
+        found.add(`${nodeId} ${host}`),
+    } as unknown as ManagerSearchOptions)
+    t.teardown(() => search.close())
+    const pass = async (seconds: number): Promise<void> => {
+      for (let passed = 0; passed < seconds; passed++) {
+        clock.advance(1_000)
+        await new Promise((resolve) => setImmediate(resolve))
+      }
     }
-  }
-  search.start()
-  await pass(30)
-  t.same(visits, [])
-  isConnected = false
-  await pass(40)
-  const times = visits.filter(({ address }) => address === 'recorded').map(({ atMs }) => atMs)
-  t.same(
-    times.slice(1).map((atMs, index) => atMs - (times[index] ?? 0)),
-    [2_000, 4_000, 8_000, 10_000, 10_000],
-  )
-  t.same([...found].sort(), [`${nodeIdOf(2)} former`, `${nodeIdOf(3)} contact`])
-  const before = visits.length
-  search.followAddresses()
-  t.equal(visits.length, before + 3, 'a new address ends the back-off')
-  isConnected = true
-  const count = visits.length
-  search.followAddresses()
-  await pass(30)
-  t.equal(visits.length, count)
-})
+    search.start()
+    await pass(30)
+    t.same(visits, [])
+    isConnected = false
+    await pass(40)
+    const times = visits.filter(({ address }) => address === 'recorded').map(({ atMs }) => atMs)
+    t.same(
+      times.slice(1).map((atMs, index) => atMs - (times[index] ?? 0)),
+      [2_000, 4_000, 8_000, 10_000, 10_000],
+    )
+    t.same([...found].sort(), [`${nodeIdOf(2)} former`, `${nodeIdOf(3)} contact`])
+    const before = visits.length
+    search.followAddresses()
+    t.equal(visits.length, before + 3, 'a new address ends the back-off')
+    isConnected = true
+    const count = visits.length
+    search.followAddresses()
+    await pass(30)
+    t.equal(visits.length, count)
+    isMissingNode = true
+    await pass(2)
+    t.equal(visits.length, count + 3)
+  },
+)
 
 t.test('queries never use loopback, container or overlay interfaces', async (t) => {
   const machine = machineOf(
