@@ -1,5 +1,6 @@
 // Implements `recover`, which lets one manager continue alone after the cluster has lost quorum.
 
+import { formatCount } from '../../../core/status/wording.ts'
 import type { CommandContext } from '../command.ts'
 import { writeLine } from '../messages.ts'
 import { objectName } from '../object-names.ts'
@@ -25,10 +26,10 @@ export async function recoverSwarm({ api, flags, io }: CommandContext): Promise<
   const others: string[] = []
   for (const id of Forgotten) others.push(await objectName(api, 'node', id))
   const lines = [
-    `This node ${isDryRun ? 'would become' : 'is now'} the only manager, in epoch ${Epoch}, with ${Services} services and ${Nodes} nodes.`,
+    `This node ${isDryRun ? 'would become' : 'is now'} the only manager, in epoch ${Epoch}, with ${formatCount(Services, 'service')} and ${formatCount(Nodes, 'node')}.`,
     Uncommitted === 0
       ? `Its Raft log ends at entry ${Index}.`
-      : `Its Raft log ends at entry ${Index}. The last ${Uncommitted} entries are not known to be committed, and ${will} be kept.`,
+      : `Its Raft log ends at entry ${Index}. The last ${Uncommitted === 1 ? 'entry is' : `${Uncommitted} entries are`} not known to be committed, and ${will} be kept.`,
     `Changes that only the other managers had received ${isDryRun ? 'would be' : 'are'} lost.`,
     others.length === 0
       ? 'There is no other manager.'

@@ -139,7 +139,7 @@ t.test(
       return (await swarmOf(0)).Error.includes('does not have a leader')
     })
     const dry = await cluster.must(0, 'recover', '--dry-run')
-    t.match(dry, /would become the only manager, in epoch 2, with 1 services and [56] nodes/)
+    t.match(dry, /would become the only manager, in epoch 2, with 1 service and [56] nodes/)
     t.match(dry, /Nothing was changed/)
     t.match((await swarmOf(0)).Error, /does not have a leader/)
     const done = await cluster.must(0, 'recover')
