@@ -59,7 +59,9 @@ export class CloneWatch {
   readonly #options: CloneWatchOptions
   #place = ''
   #sinceMs: number | undefined
+  /** The epoch that this machine states. It follows `#savedEpoch` after `settleMs` or a restart. */
   #epoch: number | undefined
+  #savedEpoch: number | undefined
   #cancelSettling: (() => void) | undefined
   #originalHost: string | undefined
   /** Maps the host of each running copy to the function that cancels its expiry. */
@@ -92,6 +94,7 @@ export class CloneWatch {
     const stored = await loadTenure(stateDirectory)
     if (stored?.originalHost !== undefined) return this.#becomeCopy(stored.originalHost)
     this.#epoch = stored?.epoch
+    this.#savedEpoch = stored?.epoch
     if (stored?.place === this.#place) {
       this.#sinceMs = stored.sinceMs
       return
@@ -106,13 +109,23 @@ export class CloneWatch {
    * counts only if another node is connected or the cluster has no other node.
    */
   noteAdmission(): void {
-    const { trust, peers, hasSession, clock } = this.#options
+    const { identity, trust, peers, hasSession, clock } = this.#options
     if (this.isCopy || this.#isClosed || !hasSession()) return
     const hasPeers = peers.list().length > 0
-    if (hasPeers) this.#cancelSettling ??= clock.after(settleMs, () => this.#settle())
-    if (this.#sinceMs !== undefined || (!hasPeers && trust.table()?.rows.length !== 1)) return
-    this.#sinceMs = Math.round(clock.bootMs())
-    this.#save({ place: this.#place, sinceMs: this.#sinceMs, ...defined({ epoch: this.#epoch }) })
+    if (!hasPeers && trust.table()?.rows.length !== 1) return
+    const counter = identity().epoch?.counter ?? 1
+    const isNewEpoch = hasPeers && counter !== (this.#savedEpoch ?? 1)
+    if (this.#sinceMs !== undefined && !isNewEpoch) return
+    this.#sinceMs ??= Math.round(clock.bootMs())
+    if (isNewEpoch) {
+      this.#savedEpoch = counter
+      this.#cancelSettling?.()
+      this.#cancelSettling = clock.after(settleMs, () => {
+        this.#epoch = counter
+      })
+    }
+    const epoch = this.#savedEpoch
+    this.#save({ place: this.#place, sinceMs: this.#sinceMs, ...defined({ epoch }) })
   }
 
   /** Reports a copy of this node, until it stops knocking. */
@@ -159,15 +172,6 @@ export class CloneWatch {
     this.#cancelSettling?.()
     for (const cancel of this.#copies.values()) cancel()
     await this.#lastSave
-  }
-
-  /** Records the node's epoch, unless this machine has turned out to be a copy. */
-  #settle(): void {
-    this.#cancelSettling = undefined
-    const [epoch, sinceMs] = [this.#options.identity().epoch?.counter ?? 1, this.#sinceMs]
-    if (this.isCopy || sinceMs === undefined || epoch === (this.#epoch ?? 1)) return
-    this.#epoch = epoch
-    this.#save({ place: this.#place, sinceMs, epoch })
   }
 
   #becomeCopy(host: string): void {

@@ -44,13 +44,17 @@ async function openWatch(stateDirectory: string, peerCount: number, nodeCount = 
   return { watch, pass, knocks }
 }
 
-t.test('an epoch counts after other nodes have followed it, and is remembered', async (t) => {
-  const directory = makeDirectory(t)
-  const { watch, pass } = await openWatch(directory, 1)
+t.test('an epoch counts after other nodes have followed it for a while', async (t) => {
+  const { watch, pass } = await openWatch(makeDirectory(t), 1)
   t.equal(watch.tenure.epoch, undefined)
   pass()
   t.equal(watch.tenure.epoch, 7)
   await watch.close()
+})
+
+t.test('an epoch that other nodes have followed counts at once after a restart', async (t) => {
+  const directory = makeDirectory(t)
+  await (await openWatch(directory, 1)).watch.close()
   const again = await openWatch(directory, 0)
   t.equal(again.watch.tenure.epoch, 7)
   await again.watch.close()
