@@ -474,6 +474,10 @@ function checkMember(
       `the key of node ${nodeId} comes from another history of this cluster; ${readmitHint}`,
     )
   }
+  // A former manager that has seen a later cluster key will not accept this node's member table.
+  if (certificate.role === 'manager' && history?.isOwnKey(clusterKey) === false) {
+    history.untrusted(certificate, false)
+  }
   throw new CodedError(
     refusal,
     `node ${nodeId} is not a member of this cluster with that key; ` +

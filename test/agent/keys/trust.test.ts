@@ -217,6 +217,18 @@ t.test('a node that joined after the backup needs a token, and is reported', asy
   t.equal(await meet(late, world.manager()), 'worker')
 })
 
+t.test('a former manager is reported only if it has a later cluster key', async (t) => {
+  for (const isRotated of [false, true]) {
+    const world = new World()
+    world.restore()
+    const restored = world.manager()
+    if (isRotated) world.rotate()
+    const former = world.side(workerId, { role: 'manager', epoch: 1 })
+    t.equal(await meet(former, restored), 'not-a-member')
+    t.same(world.reports, isRotated ? [workerId] : [])
+  }
+})
+
 t.test('a removed node stays out and is not offered for re-admission', async (t) => {
   for (const isRemovedFirst of [true, false]) {
     const world = new World()
