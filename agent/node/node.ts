@@ -391,8 +391,14 @@ export class ClusterNode {
     return this.#ownAddresses.withFindings(state)
   }
 
-  /** Tells this node where its managers are. Throws `bad-request` or `disk-full`. */
-  reconnect(targets: readonly string[]): Promise<Reconnection> {
+  /** Throws `conflict` with the remedy if this machine is a copy, which no manager would accept. */
+  checkNotCopy(): void {
+    if (this.#clones.isCopy) throw new CodedError('conflict', present(this.trouble, 'the reason'))
+  }
+
+  /** Tells this node where its managers are. Throws `bad-request`, `conflict` or `disk-full`. */
+  async reconnect(targets: readonly string[]): Promise<Reconnection> {
+    this.checkNotCopy()
     return reconnect(targets, {
       identity: () => this.identity,
       changeIdentity: (change) => this.#changeIdentity(change),

@@ -43,11 +43,12 @@ export async function readmitNode(
   options: NodeOptions,
   request: ReadmitRequest,
   local: {
-    readonly node: Pick<ClusterNode, 'identity'>
+    readonly node: Pick<ClusterNode, 'identity' | 'checkNotCopy'>
     readonly reopen: (whileClosed: () => Promise<void>) => Promise<void>
   },
 ): Promise<readonly string[]> {
   const { node, reopen } = local
+  node.checkNotCopy()
   const renewal = await requestRenewal(options, request, node.identity)
   await reopen(() => saveRenewal(options.stateDirectory, node.identity, renewal))
   options.log('info', 'node.readmitted', { node: node.identity.nodeId })
