@@ -3,7 +3,7 @@
 
 import type { Socket } from 'node:net'
 import { assert } from '../../core/base/assert.ts'
-import { CodedError } from '../../core/base/error.ts'
+import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import { withDeadline } from '../base/abort.ts'
 import type { Timers } from '../base/clock.ts'
@@ -121,7 +121,8 @@ export async function probeAddress(
 /**
  * Returns the certificate of the member at the address. The connection is closed after the handshake,
  * so it never replaces a working connection to that member. Rejects like `dialStream`. If the member
- * has authenticated but does not accept this node's key, the error's detail `refusedBy` is its ID.
+ * has authenticated but one side does not accept the other's key, the error's detail `refusedBy` is
+ * the member's ID.
  */
 export async function identifyMember(
   address: Address,
@@ -138,9 +139,11 @@ export async function identifyMember(
   }
   const initiator = { type: 'member', identity, trust, lane: 'control', isAnyMember: true } as const
   const { stream } = await dialStream(address, initiator, options).catch((error: unknown) => {
-    // Only a responder sends this code, and only after this node has verified the responder.
-    if (!(error instanceof CodedError) || error.code !== 'not-a-member') throw error
-    throw new CodedError(error.code, error.message, { detail: { refusedBy }, cause: error })
+    // `roleOf` is called only after the responder's certificate and key have been verified.
+    const isRefusal = error instanceof CodedError && refusedBy !== undefined
+    if (!isRefusal || !hasCode(error, 'not-a-member', 'permission-denied')) throw error
+    const detail = { ...error.detail, refusedBy }
+    throw new CodedError(error.code, error.message, { detail, cause: error })
   })
   const { peer } = stream
   stream.destroy()

@@ -140,3 +140,10 @@ t.test('an agent that finds itself at its last address is not a copy', async (t)
   await manager.peers.knock(manager.id, manager.address)
   t.same(manager.events, [])
 })
+
+t.test('a search learns which node is at an address even if its key is not accepted', async (t) => {
+  const [one, former] = [await start(t, 1, 'manager', senior), await start(t, 8, 'manager', senior)]
+  cluster.removed.add(former.id)
+  t.teardown(() => void cluster.removed.delete(former.id))
+  await t.rejects(one.peers.identify(former.address), { detail: { refusedBy: former.id } })
+})
