@@ -10,6 +10,7 @@
 
 import { statSync } from 'node:fs'
 import { parseNodeAddress } from '../../core/base/address.ts'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -30,7 +31,7 @@ import {
 
 export interface CloneWatchOptions {
   readonly stateDirectory: string
-  readonly identity: () => Pick<NodeIdentity, 'nodeId' | 'address' | 'listenAddress'>
+  readonly identity: () => Pick<NodeIdentity, 'nodeId' | 'address' | 'listenAddress' | 'epoch'>
   readonly trust: Pick<Trust, 'table' | 'member' | 'managers'>
   readonly peers: Pick<Peers, 'knock' | 'list'>
   readonly hasSession: () => boolean
@@ -46,6 +47,11 @@ const knockMs = 4_000
 const copyGoneMs = 3 * knockMs + 2_000
 /** A manager looks for its original for ten minutes after a boot, because its network may be late. */
 const searchesMax = (10 * 60_000) / knockMs
+/**
+ * How long this machine must stay admitted before its epoch counts. A backup that was restored next
+ * to its running manager is refused sooner, because the restored manager calls all nodes at once.
+ */
+const settleMs = 4_000
 /** Limits the length of the report. Further copies are reported when the first ones are gone. */
 const copiesMax = 8
 
@@ -53,6 +59,10 @@ export class CloneWatch {
   readonly #options: CloneWatchOptions
   #place = ''
   #sinceMs: number | undefined
+  /** The epoch that this machine states. It follows `#savedEpoch` after `settleMs` or a restart. */
+  #epoch: number | undefined
+  #savedEpoch: number | undefined
+  #cancelSettling: (() => void) | undefined
   #originalHost: string | undefined
   /** Maps the host of each running copy to the function that cancels its expiry. */
   readonly #copies = new Map<string, () => void>()
@@ -68,7 +78,7 @@ export class CloneWatch {
   get tenure(): Tenure {
     const nowMs = this.#options.clock.bootMs()
     const heldMs = this.#sinceMs === undefined ? 0 : Math.max(1, Math.round(nowMs - this.#sinceMs))
-    return { heldMs, isCopy: this.isCopy }
+    return { heldMs, isCopy: this.isCopy, ...defined({ epoch: this.#epoch }) }
   }
 
   get isCopy(): boolean {
@@ -83,6 +93,8 @@ export class CloneWatch {
     this.#place = `${bootId()} ${dev} ${ino}`
     const stored = await loadTenure(stateDirectory)
     if (stored?.originalHost !== undefined) return this.#becomeCopy(stored.originalHost)
+    this.#epoch = stored?.epoch
+    this.#savedEpoch = stored?.epoch
     if (stored?.place === this.#place) {
       this.#sinceMs = stored.sinceMs
       return
@@ -97,11 +109,23 @@ export class CloneWatch {
    * counts only if another node is connected or the cluster has no other node.
    */
   noteAdmission(): void {
-    const { trust, peers, hasSession, clock } = this.#options
-    if (this.#sinceMs !== undefined || this.isCopy || !hasSession()) return
-    if (peers.list().length === 0 && trust.table()?.rows.length !== 1) return
-    this.#sinceMs = Math.round(clock.bootMs())
-    this.#save({ place: this.#place, sinceMs: this.#sinceMs })
+    const { identity, trust, peers, hasSession, clock } = this.#options
+    if (this.isCopy || this.#isClosed || !hasSession()) return
+    const hasPeers = peers.list().length > 0
+    if (!hasPeers && trust.table()?.rows.length !== 1) return
+    const counter = identity().epoch?.counter ?? 1
+    const isNewEpoch = hasPeers && counter !== (this.#savedEpoch ?? 1)
+    if (this.#sinceMs !== undefined && !isNewEpoch) return
+    this.#sinceMs ??= Math.round(clock.bootMs())
+    if (isNewEpoch) {
+      this.#savedEpoch = counter
+      this.#cancelSettling?.()
+      this.#cancelSettling = clock.after(settleMs, () => {
+        this.#epoch = counter
+      })
+    }
+    const epoch = this.#savedEpoch
+    this.#save({ place: this.#place, sinceMs: this.#sinceMs, ...defined({ epoch }) })
   }
 
   /** Reports a copy of this node, until it stops knocking. */
@@ -133,9 +157,19 @@ export class CloneWatch {
     void this.#knock(this.#options.identity().nodeId, this.#withOwnPort(host))
   }
 
+  /**
+   * Compares this machine with an agent that has presented this node's keys at `address`. A machine
+   * without a tenure does not ask, because it would lose a tie against its own copy.
+   */
+  checkAddress(address: Address): void {
+    if (this.isCopy || this.#sinceMs === undefined) return
+    void this.#knock(this.#options.identity().nodeId, address)
+  }
+
   async close(): Promise<void> {
     this.#isClosed = true
     this.#cancelKnock?.()
+    this.#cancelSettling?.()
     for (const cancel of this.#copies.values()) cancel()
     await this.#lastSave
   }

@@ -49,7 +49,7 @@ import { AddressFollower } from './address-follower.ts'
 import type { BackupParts } from './backup.ts'
 import { CloneWatch } from './clone-watch.ts'
 import { EpochExchange } from './epoch-exchange.ts'
-import { createLostNodeCaller, type LostNodeCaller } from './lost-nodes.ts'
+import { createLostNodeCaller, isMissingNode, type LostNodeCaller } from './lost-nodes.ts'
 import { ManagerRecovery, type RecoverRequest } from './manager-recovery.ts'
 import { ManagerSearch } from './manager-search.ts'
 import { Membership } from './membership.ts'
@@ -391,8 +391,14 @@ export class ClusterNode {
     return this.#ownAddresses.withFindings(state)
   }
 
-  /** Tells this node where its managers are. Throws `bad-request` or `disk-full`. */
-  reconnect(targets: readonly string[]): Promise<Reconnection> {
+  /** Throws `conflict` with the remedy if this machine is a copy, which no manager would accept. */
+  checkNotCopy(): void {
+    if (this.#clones.isCopy) throw new CodedError('conflict', present(this.trouble, 'the reason'))
+  }
+
+  /** Tells this node where its managers are. Throws `bad-request`, `conflict` or `disk-full`. */
+  async reconnect(targets: readonly string[]): Promise<Reconnection> {
+    this.checkNotCopy()
     return reconnect(targets, {
       identity: () => this.identity,
       changeIdentity: (change) => this.#changeIdentity(change),
@@ -644,6 +650,8 @@ export class ClusterNode {
       identity: () => this.identity,
       machine: () => this.#ownAddresses.machine,
       isConnected: () => this.#isConnected(),
+      isMissingNode: () => isMissingNode(this.#manager?.machine),
+      onOwnKeys: (address) => this.#clones.checkAddress(address),
       onFound: (nodeId, address) => this.#addresses.setFound(nodeId, address),
     })
   }

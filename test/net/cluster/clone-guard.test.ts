@@ -97,6 +97,16 @@ t.test('an original that was cut off takes its place back from a copy', async (t
   t.same(original.events, [])
 })
 
+t.test('a machine of a later epoch outranks one that has run for longer', async (t) => {
+  const [one, two] = await startManagers(t)
+  const outdated = await start(t, 7, 'worker', senior)
+  const restored = await start(t, 7, 'worker', { ...fresh, epoch: 2 })
+  await outdated.call(one)
+  await restored.call(two)
+  await outdated.awaitEvent('original')
+  t.same(restored.events, [])
+})
+
 t.test('a known copy is refused even while the original is away', async (t) => {
   const [one] = await startManagers(t)
   const copy = await start(t, 7, 'worker', { heldMs: 0, isCopy: true })
@@ -129,4 +139,11 @@ t.test('an agent that finds itself at its last address is not a copy', async (t)
   const manager = await start(t, 1, 'manager', fresh)
   await manager.peers.knock(manager.id, manager.address)
   t.same(manager.events, [])
+})
+
+t.test('a search learns which node is at an address even if its key is not accepted', async (t) => {
+  const [one, former] = [await start(t, 1, 'manager', senior), await start(t, 8, 'manager', senior)]
+  cluster.removed.add(former.id)
+  t.teardown(() => void cluster.removed.delete(former.id))
+  await t.rejects(one.peers.identify(former.address), { detail: { refusedBy: former.id } })
 })
