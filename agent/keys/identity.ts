@@ -4,8 +4,9 @@
 
 import { existsSync, readdirSync, rmSync, statSync } from 'node:fs'
 import { basename, join } from 'node:path'
-import { CodedError, reasonOf } from '../../core/base/error.ts'
+import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import { asId, type ClusterId, type NodeId } from '../../core/base/id.ts'
+import type { Log } from '../../core/base/log-record.ts'
 import type { Epoch } from '../../core/raft/types.ts'
 import {
   certificateBytesMax,
@@ -117,6 +118,22 @@ export function hasIdentity(directory: string): boolean {
 /** Saves the identity atomically. Throws `disk-full`. */
 export async function saveIdentity(directory: string, identity: NodeIdentity): Promise<void> {
   await saveState(realDisk, pathOf(directory), { value: identity })
+}
+
+/**
+ * Saves an identity in which only addresses have changed. A full disk must not cut the node off, and
+ * is only logged, because the next start finds the machine's addresses again.
+ */
+export async function saveAddresses(
+  identity: NodeIdentity,
+  { stateDirectory, log }: { readonly stateDirectory: string; readonly log: Log },
+): Promise<void> {
+  try {
+    await saveIdentity(stateDirectory, identity)
+  } catch (error) {
+    if (!hasCode(error, 'disk-full')) throw error
+    log('warn', 'node.address-not-saved', { reason: reasonOf(error) })
+  }
 }
 
 /** Returns the paths of the entries of a directory, which may be missing. */

@@ -8,7 +8,7 @@ import { type CertificateRole, isSignedBy, keyInCertificate } from '../../net/se
 import { isEqual } from '../../net/secure/crypto.ts'
 import type { Clock } from '../base/clock.ts'
 import { certify } from './certify.ts'
-import { type NodeIdentity, saveIdentity } from './identity.ts'
+import { type NodeIdentity, saveAddresses, saveIdentity } from './identity.ts'
 import type { KeyCertificates } from './key-rotation.ts'
 import type { NodeKeys } from './node-keys.ts'
 import type { Trust } from './trust.ts'
@@ -50,6 +50,12 @@ export class NodeCertificates {
   /** Saves a new identity to disk and then starts using it. Throws `disk-full`. */
   async setIdentity(identity: NodeIdentity): Promise<void> {
     await saveIdentity(this.#options.stateDirectory, identity)
+    this.#identity = identity
+  }
+
+  /** Starts using an identity with other addresses, even if the disk is full. */
+  async setAddresses(identity: NodeIdentity): Promise<void> {
+    await saveAddresses(identity, this.#options)
     this.#identity = identity
   }
 

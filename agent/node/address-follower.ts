@@ -23,7 +23,7 @@ export interface AddressFollowerOptions extends Pick<NodeOptions, 'clock' | 'log
   readonly configured: NodeOptions['configured']
   readonly peers: Pick<Peers, 'listen'>
   readonly identity: () => NodeIdentity
-  /** Changes and saves the identity, after any other change has finished. Throws `disk-full`. */
+  /** Changes and saves the identity, after any other change has finished. */
   readonly changeIdentity: (change: (identity: NodeIdentity) => NodeIdentity) => Promise<void>
   readonly dropConnections: (isStale: IsStale) => void
   /**

@@ -13,7 +13,7 @@
 // Role changes run one at a time.
 
 import { present } from '../../core/base/assert.ts'
-import type { CodedError } from '../../core/base/error.ts'
+import { type CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { memberIdOf } from '../../core/object/node.ts'
@@ -21,6 +21,7 @@ import { joinState } from '../../core/raft/bootstrap.ts'
 import type { Epoch, StopReason } from '../../core/raft/types.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import type { SessionWelcome } from '../../net/wire/session-messages.ts'
+import type { Clock } from '../base/clock.ts'
 import type { NodeIdentity } from '../keys/identity.ts'
 import type { KeyRotation } from '../keys/key-rotation.ts'
 import type { NodeCertificates } from '../keys/node-certificates.ts'
@@ -53,10 +54,14 @@ export interface MembershipOptions {
   readonly askEpoch: (manager: NodeId) => void
   readonly dropTasks: () => void
   readonly isClosing: () => boolean
+  readonly clock: Pick<Clock, 'after'>
   readonly log: Log
   /** Called with an error that must terminate the process. */
   readonly onFatal: (error: unknown) => void
 }
+
+/** The delay before a change that failed because of a full disk is tried again. */
+const diskRetryMs = 2_000
 
 export class Membership {
   readonly #options: MembershipOptions
@@ -135,15 +140,22 @@ export class Membership {
   }
 
   /**
-   * Runs a change after all earlier changes have finished. If the change throws, the process
-   * terminates.
+   * Runs a change after all earlier changes have finished. If the disk is full, the change is queued
+   * again later, and the promise resolves only when it has succeeded. Any other error terminates the
+   * process.
    */
-  change(run: () => Promise<void>): Promise<void> {
-    const { isClosing, onFatal } = this.#options
-    this.#lastChange = this.#lastChange.then(run).catch((error: unknown) => {
-      if (!isClosing()) onFatal(error)
+  change(run: () => Promise<void>, { isRetry } = { isRetry: false }): Promise<void> {
+    const { isClosing, clock, log, onFatal } = this.#options
+    return new Promise((resolve) => {
+      const retry = (): void => {
+        if (!isClosing()) resolve(this.change(run, { isRetry: true }))
+      }
+      this.#lastChange = this.#lastChange.then(run).then(resolve, (error: unknown) => {
+        if (!hasCode(error, 'disk-full')) return resolve(isClosing() ? undefined : onFatal(error))
+        if (!isRetry) log('warn', 'node.change-postponed', { reason: reasonOf(error) })
+        clock.after(diskRetryMs, retry)
+      })
     })
-    return this.#lastChange
   }
 
   /** Handles the response that a manager sends when this node opens a session. */
@@ -179,7 +191,10 @@ export class Membership {
     const { trust, certificates, rotation, lifecycle, onFatal } = this.#options
     this.#options.followConnections()
     if (this.#isLeaving || this.#copied !== undefined) return
-    rotation.followTable().catch(onFatal)
+    rotation.followTable().catch((error: unknown) => {
+      // The old key is erased after the next change of the table, or at the next start.
+      if (!hasCode(error, 'disk-full')) onFatal(error)
+    })
     this.change(() => certificates.followClusterKey())
     const { nodeId, manager } = this.#identity
     const member = trust.member(nodeId)

@@ -396,7 +396,7 @@ export class ClusterNode {
     if (this.#clones.isCopy) throw new CodedError('conflict', present(this.trouble, 'the reason'))
   }
 
-  /** Tells this node where its managers are. Throws `bad-request`, `conflict` or `disk-full`. */
+  /** Tells this node where its managers are. Throws `bad-request` or `conflict`. */
   async reconnect(targets: readonly string[]): Promise<Reconnection> {
     this.checkNotCopy()
     return reconnect(targets, {
@@ -799,8 +799,9 @@ export class ClusterNode {
   }
 
   #createMembership(): Membership {
-    const { log, onFatal } = this.#options
+    const { clock, log, onFatal } = this.#options
     return new Membership({
+      clock,
       trust: this.trust,
       certificates: this.#certificates,
       rotation: this.#rotation,
@@ -919,12 +920,12 @@ export class ClusterNode {
     this.#services.connections.drop(isStale)
   }
 
-  /** Saves a change of the identity after any role change. A failure is not fatal, but is thrown. */
+  /** Changes the identity's addresses after any role change. A failure is not fatal, but is thrown. */
   async #changeIdentity(change: (identity: NodeIdentity) => NodeIdentity): Promise<void> {
     if (change(this.identity) === this.identity) return
     let saved: Promise<void> | undefined
     await this.#membership.change(() => {
-      saved = this.#certificates.setIdentity(change(this.identity))
+      saved = this.#certificates.setAddresses(change(this.identity))
       return saved.catch(() => undefined)
     })
     await saved

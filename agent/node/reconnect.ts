@@ -31,7 +31,7 @@ const pollMs = 50
 
 /**
  * Contacts the targets, which are addresses or join tokens, and waits until the node is connected.
- * Throws `bad-request` for an invalid target, and `disk-full`.
+ * Throws `bad-request` for an invalid target.
  */
 export async function reconnect(
   targets: readonly string[],

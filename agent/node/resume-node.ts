@@ -1,10 +1,9 @@
 // Restarts the node that is stored in the state directory, using the machine's current addresses.
 
 import { defined } from '../../core/base/defined.ts'
-import { equal } from '../../core/base/equal.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { type MachineAddresses, readMachineAddresses } from '../base/machine-addresses.ts'
-import { loadIdentity, type NodeIdentity, saveIdentity } from '../keys/identity.ts'
+import { loadIdentity, type NodeIdentity, saveAddresses } from '../keys/identity.ts'
 import { NodeKeys } from '../keys/node-keys.ts'
 import { findManagerKeys } from '../manager/manager-lifecycle.ts'
 import { realDisk } from '../storage/disk.ts'
@@ -57,10 +56,7 @@ async function withCurrentAddresses(
   const identity = followAddresses(stored, { configured, machine: readAddressesOrNone() })
   const [before, now] = [stored.managerAddress, identity.managerAddress]
   if (before !== now) log('info', 'node.address', { before, now })
-  // The address notes alone are not worth failing for on a full disk. The running node saves them.
-  const isChanged = !equal({ ...identity, addressNotes: {} }, { ...stored, addressNotes: {} })
-  if (!isChanged) return stored
-  await saveIdentity(stateDirectory, identity)
+  if (identity !== stored) await saveAddresses(identity, { stateDirectory, log })
   return identity
 }
 

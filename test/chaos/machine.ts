@@ -132,7 +132,8 @@ export class Machine {
   }
 
   async freeDisk(): Promise<void> {
-    await this.#shell(`rm ${mountPath}/filler-*`)
+    // Without the sync, a power cut in the next round would bring the files back.
+    await this.#shell(`rm ${mountPath}/filler-* && sync --file-system ${mountPath}`)
   }
 
   /** Runs `agent ARGS` on this machine. Throws if the machine is off. */

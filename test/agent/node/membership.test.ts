@@ -150,6 +150,7 @@ async function openStage(
     redial: () => undefined,
   })
   const membership = new Membership({
+    clock: systemClock,
     trust,
     certificates,
     rotation,
