@@ -23,6 +23,8 @@ export interface ControlContext {
    * tasks may be stale.
    */
   readonly isHeard: (node: NodeId) => boolean
+  /** The time at which this manager became the leader. The cluster may have been down before. */
+  readonly leadingSinceMs: number
 }
 
 /**

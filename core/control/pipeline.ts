@@ -52,15 +52,17 @@ export function runControllers(
      * Reports whether this leader has heard from the node. The default returns true for every node.
      */
     readonly isHeard?: (node: NodeId) => boolean
+    readonly leadingSinceMs?: number
   },
 ): void {
-  const { isHeard = () => true } = options
+  const { isHeard = () => true, leadingSinceMs = -Infinity } = options
   for (const id of options.services) {
     const pass: ControlPass = {
       draft,
       random: options.random,
       wake: (atMs) => options.wake(id, atMs),
       isHeard,
+      leadingSinceMs,
     }
     for (const control of controllers) {
       const service = draft.get('service', id)

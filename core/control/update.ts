@@ -71,6 +71,11 @@ const placeMsMax = 30_000
  * old task to stop and free its place on a node. This limit is longer than `placeMsMax`.
  */
 const turnMsMax = 300_000
+/**
+ * The longest time for which a new leader extends the monitoring period. Within this time, a node
+ * reports the tasks that a power failure has ended, or is marked down.
+ */
+const recheckMsMax = 30_000
 
 /**
  * Runs the rolling update controller once for a service. Read `service` from the draft of the
@@ -329,7 +334,10 @@ function completeUpdate(pass: ControlPass, service: Service, progress: Progress)
   const { failed, watched, placeless } = progress
   const sinceMs = service.updateStatus?.startedAtMs ?? 0
   const lastMs = Math.max(sinceMs, ...watched.map((task) => task.status.runningSinceMs ?? sinceMs))
-  const doneMs = lastMs + monitorMsOf(updateConfigOf(service))
+  const monitorMs = monitorMsOf(updateConfigOf(service))
+  // The time during which the cluster was down must not pass for a successful monitoring period.
+  const recheckedMs = pass.leadingSinceMs + Math.min(monitorMs, recheckMsMax)
+  const doneMs = Math.max(lastMs + monitorMs, recheckedMs)
   if (doneMs > pass.draft.nowMs) {
     pass.wake(doneMs)
     return

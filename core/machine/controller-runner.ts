@@ -51,6 +51,7 @@ export class ControllerRunner {
   readonly #wakes = new Map<ServiceId, number>()
   /** The number of tasks that each service had when it was last processed. */
   readonly #sizes = new Map<ServiceId, number>()
+  #leadingSinceMs = -Infinity
 
   constructor(context: ManagerContext, options: ControllerRunnerOptions) {
     this.#context = context
@@ -68,6 +69,7 @@ export class ControllerRunner {
    * leader.
    */
   begin(nowMs: number): void {
+    this.#leadingSinceMs = nowMs
     const { newest } = this.#context.store
     for (const service of newest.all('service')) this.#wake(service.id, nowMs)
     // The tasks of removed services must still be cleaned up.
@@ -131,6 +133,7 @@ export class ControllerRunner {
           services: due,
           random: this.#options.random,
           isHeard: this.#options.isHeard,
+          leadingSinceMs: this.#leadingSinceMs,
           wake: (id, atMs) => later.set(id, Math.min(atMs, later.get(id) ?? Infinity)),
         })
       }

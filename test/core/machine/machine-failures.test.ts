@@ -147,6 +147,25 @@ t.test('an update survives a failure of the machine at any moment, but not a cra
   }
 })
 
+t.test('downtime does not count as the monitoring period of an update', async (t) => {
+  const cluster = open()
+  const rest = { update: { parallelism: 1, monitorNs: 20e9, failureAction: 'rollback' } } as const
+  const id = create(cluster, spec('good', {}, rest))
+  cluster.advance(30_000)
+  update(cluster, id, spec('crash:10000', {}, rest))
+  cluster.advance(3_000)
+  cluster.worker('n1').isOver = true
+  cluster.nowMs += 300_000
+  cluster.changeLeader()
+  cluster.advance(500)
+  t.equal(service(cluster, id).updateStatus?.state, 'updating')
+  report(cluster, id, rebooted)
+  cluster.restart('n1', { isReboot: true })
+  cluster.advance(60_000)
+  t.equal(service(cluster, id).updateStatus?.state, 'rollback_completed')
+  t.same(places(cluster, id), ['good@n1'])
+})
+
 t.test('an update waits for a node that is down if only that node fits', async (t) => {
   const cluster = open('n2')
   const on = (name: string) => ({ placement: { constraints: [`node.hostname==${name}`] } })
