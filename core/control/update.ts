@@ -10,7 +10,7 @@
 import { nsPerMs } from '../base/time.ts'
 import { fullUpdate } from '../object/defaults.ts'
 import type { Service, UpdateConfig, UpdateStatus } from '../object/service.ts'
-import { isEnded, isExcused, type Task } from '../object/task.ts'
+import { isEnded, isExcused, slotKey, type Task } from '../object/task.ts'
 import { usageOf } from '../schedule/node-usage.ts'
 import { isEligible } from '../schedule/ranking.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
@@ -338,6 +338,7 @@ function completeUpdate(pass: ControlPass, service: Service, progress: Progress)
   // The time during which the cluster was down must not pass for a successful monitoring period.
   const recheckedMs = pass.leadingSinceMs + Math.min(monitorMs, recheckMsMax)
   const doneMs = Math.max(lastMs + monitorMs, recheckedMs)
+  if (placeless.some((task) => isMonitoringInterrupted(pass, service, task))) return
   if (doneMs > pass.draft.nowMs) {
     pass.wake(doneMs)
     return
@@ -356,6 +357,20 @@ function completeUpdate(pass: ControlPass, service: Service, progress: Progress)
       message: `${isRollback ? 'rollback' : 'update'} completed${left === '' ? '' : `, except for ${left}: see "agent service ps" for the reason`}`,
     },
   })
+}
+
+/**
+ * Reports whether the unschedulable task replaces a task of this update that lost its node during
+ * the monitoring period. The new spec can then be judged only after that node has returned.
+ */
+function isMonitoringInterrupted(pass: ControlPass, service: Service, task: Task): boolean {
+  const sinceMs = service.updateStatus?.startedAtMs ?? 0
+  const tries = pass.draft
+    .tasksOfService(service.id)
+    .filter((other) => other.id !== task.id && slotKey(other) === slotKey(task))
+    .filter((other) => other.createdAtMs >= sinceMs && !isDirty(service, other))
+  const isProved = tries.some((other) => hasProved(pass, other, updateConfigOf(service)))
+  return tries.length > 0 && !isProved && fitsAbsentNode(pass, task)
 }
 
 function causeOf({ failed: [first] }: Progress): string {

@@ -26,7 +26,10 @@ function newest(cluster: SmallCluster, id: ServiceId): Task {
 
 /** Makes the node of the service's newest task report that the task has ended. */
 function report(cluster: SmallCluster, id: ServiceId, ending: Ending): void {
-  const task = newest(cluster, id)
+  reportTask(cluster, newest(cluster, id), ending)
+}
+
+function reportTask(cluster: SmallCluster, task: Task, ending: Ending): void {
   const { nowMs } = cluster
   const reports = [{ id: task.id, status: { ...ending, atMs: nowMs, message: 'started' } }]
   const nodeId = present(task.nodeId, 'a node')
@@ -164,6 +167,29 @@ t.test('downtime does not count as the monitoring period of an update', async (t
   cluster.advance(60_000)
   t.equal(service(cluster, id).updateStatus?.state, 'rollback_completed')
   t.same(places(cluster, id), ['good@n1'])
+})
+
+t.test('an update is judged after its only node returns from a power failure', async (t) => {
+  const outcomes = { 'good:2': 'completed good:2@n2', 'crash:15000': 'rollback_completed good@n2' }
+  for (const [image, outcome] of Object.entries(outcomes)) {
+    const cluster = open('n2')
+    const pinned = { placement: { constraints: ['node.hostname==n2'] } }
+    const update20s = { parallelism: 1, monitorNs: 20e9, failureAction: 'rollback' } as const
+    const id = create(cluster, spec('good', pinned, { update: update20s }))
+    cluster.advance(30_000)
+    update(cluster, id, spec(image, pinned, { update: update20s }))
+    cluster.advance(3_000)
+    const interrupted = newest(cluster, id)
+    cluster.cut('n2')
+    cluster.worker('n2').isOver = true
+    cluster.advance(300_000)
+    t.equal(service(cluster, id).updateStatus?.state, 'updating')
+    reportTask(cluster, interrupted, rebooted)
+    cluster.worker('n2').isCut = false
+    cluster.restart('n2', { isReboot: true })
+    cluster.advance(60_000)
+    t.equal(`${service(cluster, id).updateStatus?.state} ${places(cluster, id)}`, outcome)
+  }
 })
 
 t.test('an update waits for a node that is down if only that node fits', async (t) => {
