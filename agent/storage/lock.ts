@@ -61,7 +61,8 @@ export function lockPathOf(directory: string): string {
 function lockFile(path: string): DatabaseSync {
   const database = new DatabaseSync(path, { timeout: 0 })
   try {
-    database.exec('PRAGMA journal_mode = OFF; BEGIN EXCLUSIVE')
+    // A journal file cannot be written on a full disk. Node's SQLite ignores the mode OFF.
+    database.exec('PRAGMA journal_mode = MEMORY; BEGIN EXCLUSIVE')
     return database
   } catch (error) {
     database.close()

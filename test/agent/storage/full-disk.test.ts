@@ -1,6 +1,6 @@
 // Tests that the agent can start on a full disk by skipping files that are not essential.
 
-import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, readdirSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
@@ -24,6 +24,12 @@ t.test('the lock works even if the lock-holder file cannot be written', async (t
   refuse(join(directory, 'lock-holder'))
   const lock = await lockDirectory(directory)
   await t.rejects(lockDirectory(directory), { code: 'conflict' })
+  lock.release()
+})
+
+t.test('the lock needs no journal file', async (t) => {
+  const lock = await lockDirectory(directory)
+  t.notOk(readdirSync(directory).includes('lock-journal'))
   lock.release()
 })
 
