@@ -87,7 +87,7 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
     makeDirectory({ path: config.stateDirectory, flag: 'state-dir', mode: 0o700 })
     makeDirectory({ path: dirname(config.socketPath), flag: 'socket', mode: 0o755 })
     const daemon = await startDaemon({ config, clock: systemClock, log, recentLog, onFatal })
-    writeVolatile(pidPath, String(process.pid))
+    writePidFile(pidPath, log)
     startWatchdog({
       socketPath: process.env['NOTIFY_SOCKET'],
       watchdogUsec: process.env['WATCHDOG_USEC'],
@@ -105,6 +105,16 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
     log('error', 'agent.failed', { error: describe(error) })
     terminateAfter(exitSecondsMax)
     return exitSoon(1)
+  }
+}
+
+/** A failure is only logged, because a full disk must not keep the agent from running. */
+function writePidFile(path: string, log: Log): void {
+  try {
+    writeVolatile(path, String(process.pid))
+  } catch (error) {
+    rmSync(path, { force: true })
+    log('warn', 'agent.pid-not-stored', { error: reasonOf(error) })
   }
 }
 

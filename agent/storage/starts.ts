@@ -6,7 +6,7 @@
 // managers detect that case through the member's incarnation number, which increases at each
 // startup.
 
-import { CodedError } from '../../core/base/error.ts'
+import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { HardState } from '../../core/raft/types.ts'
 import type { Disk } from './disk.ts'
 import { loadState, saveState } from './files.ts'
@@ -52,7 +52,14 @@ export async function recordStart(
   }
   const count = (before?.count ?? 0) + 1
   const rewound = findRewind(before, now)
-  if (rewound === undefined) await saveState(disk, path, { value: { count, bootId, ...now } })
+  if (rewound !== undefined) return { count, rewound }
+  try {
+    await saveState(disk, path, { value: { count, bootId, ...now } })
+  } catch (error) {
+    // A full disk must not keep the agent from starting. The previous record remains valid, because
+    // the log's position only advances.
+    if (before === undefined || !hasCode(error, 'disk-full')) throw error
+  }
   return { count, rewound }
 }
 
