@@ -9,7 +9,7 @@ import { waitFor } from '../../support/wait.ts'
 
 t.setTimeout(200_000)
 
-const lab = await openLab({ hosts: 1 })
+const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
 
 t.test('a manager starts on a full disk, reports it, and accepts changes later', async (t) => {
@@ -37,4 +37,35 @@ t.test('a manager starts on a full disk, reports it, and accepts changes later',
     return code === 0 || undefined
   })
   t.notMatch(agent.log(), 'agent.failed')
+})
+
+t.test('a worker with a full disk follows a new address and a new cluster key', async (t) => {
+  const host = lab.host(2)
+  const state = join(host.directory, 'state')
+  mkdirSync(state)
+  await host.run(['mount', '-t', 'tmpfs', '-o', 'size=64m', 'tmpfs', state])
+  const manager = await startAgent(lab.host(1))
+  const flags = ['--listen-addr', '0.0.0.0:2377', '--advertise-addr', 'eth0']
+  const worker = await startAgent(host, { flags })
+  await manager.mustCli('swarm', 'init')
+  await worker.mustCli('join', await manager.mustCli('token', 'worker', '-q'))
+  await worker.stop()
+  await host.run(['sh', '-c', `cat /dev/zero > ${state}/ballast`])
+  const address = host.readdress()
+
+  await worker.start()
+  await waitFor({ what: 'a ready worker at its new address', timeoutMs: 60_000 }, async () => {
+    const format = '{{.Status.State}} {{.Status.Addr}}'
+    const shown = await manager.mustCli('node', 'inspect', '--format', format, host.name)
+    return shown === `ready ${address}`
+  })
+  await manager.mustCli('ca', '--rotate', '--detach')
+  const logged = (event: string): Promise<unknown> =>
+    waitFor({ what: event, timeoutMs: 60_000, describe: () => worker.log() }, () =>
+      worker.log().includes(event),
+    )
+  await logged('node.change-postponed')
+  await host.run(['rm', `${state}/ballast`])
+  await logged('cluster.key-followed')
+  t.notMatch(worker.log(), /agent\.(failed|fatal)/)
 })
