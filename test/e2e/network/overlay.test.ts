@@ -124,7 +124,8 @@ t.test('frames use the configured data path port', async (t) => {
   for (const host of cluster.lab.hosts) {
     const ports = (await host.run(['ss', '-Hlun'])).stdout
     t.match(ports, new RegExp(`:${dataPort}\\b`), host.name)
-    t.notMatch(ports, /:2377\b/, host.name)
+    // The search for managers listens on the cluster port, but only for broadcasts and multicasts.
+    t.notMatch(ports, /(?<!255\.255\.255\.255|\[ff15:[\w:]+\]):2377\b/, host.name)
   }
 })
 
