@@ -79,7 +79,7 @@ export function findVerdictConditions(
     ...common,
     id: 'cluster:transitions',
     title: 'The cluster is changing',
-    message: `The cluster has ${formatCount(transitionCount, 'change')} in progress.`,
+    message: 'Services or nodes of the cluster are changing.',
     sinceMs: nowMs,
     // The manager decides when a transition has become a problem.
     expectedUntilMs: Infinity,

@@ -61,7 +61,7 @@ t.test('a deployment fails the status calmly until its task is healthy', async (
     await awaitStatus(manager, /health check/),
     /^n1: 1 change in progress\n\nweb: 0 of 1 task is running; web\.1 is starting and has not passed/,
   )
-  t.notMatch(await awaitStatus(worker, /The cluster has 1 change in progress\./), 'web')
+  t.notMatch(await awaitStatus(worker, /Services or nodes of the cluster are changing\./), 'web')
   const metrics = await manager.request({ path: '/skep/metrics?scope=cluster' })
   t.match(String(metrics.body), /^skep_conditions\{.*\} 0$/m)
   writeFileSync(join(gate, 'open'), '')
@@ -74,7 +74,7 @@ t.test('a manager that has just started does not trust the stored state of a nod
   await manager.start()
   t.match(await manager.cli('status'), { code: 1 })
   await awaitStatus(manager, /The leader is waiting for a report from n3,/)
-  t.notMatch(await awaitStatus(worker, /The cluster has 1 change in progress\./), 'n3')
+  t.notMatch(await awaitStatus(worker, /Services or nodes of the cluster are changing\./), 'n3')
   await other.start()
   await awaitHealthy()
 })
