@@ -179,7 +179,7 @@ const refusals: readonly {
   {
     name: 'a node that was removed',
     responder: { ...host, trust: withoutThree },
-    dialed: { code: 'not-a-member', message: /node 0+2 is not a member .*leave and join/ },
+    dialed: { code: 'not-a-member', message: /node 0+2 is not a member .*join --readmit/ },
     accepted: { code: 'not-a-member', message: /not a member/ },
   },
   {
