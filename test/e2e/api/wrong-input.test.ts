@@ -100,6 +100,8 @@ class MonitoredAgent {
 async function surface(name: string, run: (t: Test) => Promise<void>): Promise<void> {
   if (!name.includes(only)) return
   await t.test(name, async (t) => {
+    // Random requests may have removed or renamed the image.
+    await importImage(patient.agent, shellImage('shell'))
     await createTestObjects(patient)
     await run(t)
     await patient.examine(t)
