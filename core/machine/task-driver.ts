@@ -352,7 +352,11 @@ function settle(driver: TaskDriver, nowMs: number): TaskDriver {
       ? driver
       : move(driver, 'shutdown', 'shutdown', nowMs)
   }
-  if (driver.started === undefined) return driver
+  // The managers wait for `ready` before they stop the previous task. The state must therefore be
+  // reported even if an earlier run of the agent created the container.
+  if (driver.started === undefined) {
+    return driver.isPrepared ? move(driver, 'ready', 'prepared', nowMs) : driver
+  }
   if (driver.started.hasHealthCheck && driver.health !== 'healthy') {
     return move(driver, 'starting', 'starting', nowMs)
   }

@@ -131,3 +131,27 @@ t.test(
     }
   },
 )
+
+t.test('a task whose container an earlier run of the agent created becomes ready', async (t) => {
+  const { task, memory } = runningTask()
+  const containers = new Map([[task.id, { state: 'created', health: 'none' } as const]])
+  for (const state of ['assigned', 'preparing'] as const) {
+    const waiting: Task = {
+      ...task,
+      desiredState: 'ready',
+      status: { state, atMs: 0, message: '' },
+    }
+    for (const stored of [[waiting], []]) {
+      const machine = new WorkerMachine()
+      machine.step({ type: 'restored', nowMs: 0, ...memory, tasks: stored })
+      machine.step({ type: 'listed', nowMs: 1, containers })
+      machine.step({ type: 'sessionOpened', nowMs: 5 })
+      machine.step(assign([waiting]))
+      t.match(
+        machine.reports(),
+        [{ status: { state: 'ready' } }],
+        `${state}, ${stored.length} stored`,
+      )
+    }
+  }
+})
