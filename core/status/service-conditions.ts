@@ -49,7 +49,10 @@ export function findServiceConditions(
     .filter(isUnexpectedlyDown)
     .toSorted((a, b) => downSinceMs(a) - downSinceMs(b) || (a.id < b.id ? -1 : 1))
   return view.all('service').flatMap((service) => {
-    const slots = presentSlots(view, service)
+    // A single node cannot tell whether a slot without an active task is running elsewhere.
+    const slots = presentSlots(view, service).filter(
+      ({ active }) => context.alone === undefined || active.length > 0,
+    )
     const waiting = slots.filter((slot) => waitIn(slot) !== undefined)
     const failures = slots.flatMap((slot) =>
       waitIn(slot) === undefined ? (failureIn(slot, nowMs) ?? []) : [],
@@ -60,7 +63,7 @@ export function findServiceConditions(
       ...findPreventedTasks(view, service, slots),
       ...tasksWait(view, service, { waiting, missed }),
     ]
-    return found.length > 0 ? found : findProgress(view, service, { present: slots, context })
+    return found.length > 0 ? found : findProgress(view, service, { slots, context })
   })
 }
 

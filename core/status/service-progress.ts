@@ -35,16 +35,14 @@ interface Subject {
   readonly isPartial: boolean
 }
 
-/** `present` are the slots that should currently have a task. */
+/** `slots` are the slots that should currently have a task. */
 export function findProgress(
   view: View,
   service: Service,
-  { present, context }: { readonly present: readonly TaskSlot[]; readonly context: StatusContext },
+  { slots, context }: { readonly slots: readonly TaskSlot[]; readonly context: StatusContext },
 ): readonly FoundCondition[] {
   const isPartial = context.alone !== undefined
   const subject = { view, service, isPartial }
-  // A node cannot tell whether a slot without an active task is running elsewhere.
-  const slots = isPartial ? present.filter(({ active }) => active.length > 0) : present
   const deviations = slots.flatMap((slot) => deviationOf(subject, slot) ?? [])
   const wantedCount = isPartial ? slots.length : wantedCountOf(subject, slots)
   const detail = deviations[0]?.text ?? serviceDeviationOf(subject, wantedCount - slots.length)

@@ -3,12 +3,13 @@
 
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
-import type { ServiceId } from '../../../core/base/id.ts'
+import { asId, type ServiceId, type TaskId } from '../../../core/base/id.ts'
 import { decideRestart } from '../../../core/control/restart.ts'
 import { isActive } from '../../../core/control/slots.ts'
 import { adopt, newDriver } from '../../../core/machine/task-driver.ts'
 import type { RestartPolicy } from '../../../core/object/service.ts'
 import { failureCauses, type Task, type TaskStatus } from '../../../core/object/task.ts'
+import { ownView } from '../../../core/status/own-view.ts'
 import { findServiceConditions } from '../../../core/status/service-conditions.ts'
 import { create, open, places, service, spec, update } from './support/one-service.ts'
 import type { SmallCluster } from './support/small-cluster.ts'
@@ -215,6 +216,28 @@ t.test('the status reports a task that a full disk keeps from starting', async (
   t.same(messages(cluster), ['web.1 cannot start: the disk of node n1 is full'])
   cluster.advance(12_000)
   t.same(messages(cluster), [])
+})
+
+t.test('a worker does not report an old failure of a slot that has moved elsewhere', async (t) => {
+  const cluster = open()
+  const id = create(cluster, spec('good'))
+  cluster.advance(3_000)
+  const running = newest(cluster, id)
+  const moved: Task = {
+    ...running,
+    id: asId<TaskId>('moved'),
+    slot: 2,
+    desiredState: 'shutdown',
+    status: { ...full, atMs: cluster.nowMs, message: 'preparing' },
+  }
+  const node = present(cluster.view.get('node', running.nodeId ?? ''), 'the node')
+  const context = { nowMs: cluster.nowMs, alone: { type: 'worker' } } as const
+  const view = ownView(node, [
+    { ...running, slot: 3 },
+    { ...running, id: asId<TaskId>('other') },
+    moved,
+  ])
+  t.same(findServiceConditions(view, context), [])
 })
 
 t.test(
