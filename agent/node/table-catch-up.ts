@@ -18,6 +18,7 @@ import type { Peers } from '../../net/cluster/peers.ts'
 import { bytes, field, text } from '../../net/wire/check.ts'
 import { signedTableBytesMax } from '../../net/wire/session-messages.ts'
 import type { Trust } from '../keys/trust.ts'
+import { newManagers } from './new-managers.ts'
 
 export interface TableCatchUpOptions {
   readonly trust: Pick<Trust, 'signedTable' | 'take'>
@@ -64,9 +65,8 @@ export function createTableCatchUp(options: TableCatchUpOptions): TableCatchUp {
     ask: () => {
       const own = raft()
       if (own === undefined || own.hasLeader) return
-      for (const { nodeId, role, certificate } of peers.list()) {
-        const isUnknown = role === 'newcomer' && certificate.role === 'manager'
-        if (isUnknown && !asking.has(nodeId)) void askNode(nodeId, own.epochId)
+      for (const nodeId of newManagers(peers)) {
+        if (!asking.has(nodeId)) void askNode(nodeId, own.epochId)
       }
     },
     handlers: {
