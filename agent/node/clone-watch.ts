@@ -99,7 +99,8 @@ export class CloneWatch {
       this.#sinceMs = stored.sinceMs
       return
     }
-    // The copy of an only manager dials nobody, so it looks for the original at the last address.
+    // The copy of a cluster's only manager has no other manager to dial, so it looks for the
+    // original at its last address.
     const address = parseNodeAddress(trust.member(identity().nodeId)?.managerAddress ?? '')
     if (address !== undefined) this.#search(address, searchesMax)
   }

@@ -95,7 +95,7 @@ export class ManagerSearch {
     this.#check()
   }
 
-  /** Follows a change of this machine's addresses. A disconnected node searches at once. */
+  /** Follows a change of this machine's addresses. A disconnected node searches immediately. */
   followAddresses(): void {
     const { identity, machine } = this.#options
     this.#discovery?.setLinks(discoveryLinks(identity(), machine()))

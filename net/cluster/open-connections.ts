@@ -159,7 +159,7 @@ export class OpenConnections {
     for (const connection of [...this.#all]) this.#recheck(connection)
   }
 
-  /** Closes the stale connections to members at once, because nothing can be sent on them. */
+  /** Immediately closes the stale connections to members, because nothing can be sent on them. */
   drop(isStale: IsStale): void {
     for (const { proof, socket, mux } of [...this.#all]) {
       if (proof.type !== 'member') continue
