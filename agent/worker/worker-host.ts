@@ -77,11 +77,6 @@ export interface WorkerHostOptions {
  * state changes of a starting container.
  */
 const reportDelayMs = 1_000
-/**
- * The fraction of the stop grace period that is reserved for stopping the container after its
- * connections have drained.
- */
-const stopShare = 0.3
 const retryMsMin = 500
 const retryMsMax = 15_000
 
@@ -98,6 +93,7 @@ export class WorkerHost {
   #volumes: NodeVolumes | undefined
   #cancelReport: (() => void) | undefined
   #isRelisting = false
+  #isLeaseGood = true
   #cancelTimer: (() => void) | undefined
   /**
    * Allows one container operation in each event loop iteration. An operation blocks the event loop
@@ -163,6 +159,7 @@ export class WorkerHost {
    * on an expired lease are stopped.
    */
   setLease(isGood: boolean): void {
+    this.#isLeaseGood = isGood
     this.#dispatch({ type: isGood ? 'leaseRenewed' : 'leaseEnded', nowMs: this.#nowMs() })
   }
 
@@ -458,21 +455,21 @@ export class WorkerHost {
   }
 
   /**
-   * Drains the task's connections and then stops its container, both within the stop grace period.
+   * Drains the task's connections and then stops its container. The stop grace period begins with
+   * the stop signal, so draining takes no time from the program.
    */
   async #stop(task: Task, signal: AbortSignal): Promise<void> {
-    const { clock, executor, ingress } = this.#options
-    // For a task that depends on the node's lease, the stop grace period is counted from the expiry
-    // of the lease. This applies even if the computer was suspended at that time.
-    const lateMs = isLeased(task) ? this.#options.leaseOverMs() : 0
-    const graceMs = Math.max(0, stopGraceMsOf(task) - lateMs)
-    const beganMs = clock.steadyMs()
+    const { executor, ingress } = this.#options
+    const graceMs = stopGraceMsOf(task)
+    // The managers replace a leased task one grace period after its node's lease has expired. The
+    // task must have stopped by then, even if the lease expires during the drain or a suspension.
+    const leasedDrainMs = this.#isLeaseGood ? graceMs : 0
     this.#draining.add(task.id)
-    await ingress.drain(task.id, this.#nowMs() + graceMs * (1 - stopShare))
+    await ingress.drain(task.id, isLeased(task) ? this.#nowMs() + leasedDrainMs : Infinity)
     this.#draining.delete(task.id)
     this.#options.usage?.stopping(task.id)
-    const leftMs = Math.max(graceMs * stopShare, graceMs - (clock.steadyMs() - beganMs))
-    await executor.stop(task, Math.round(leftMs) * nsPerMs, signal)
+    const lateMs = isLeased(task) ? this.#options.leaseOverMs() : 0
+    await executor.stop(task, Math.round(Math.max(0, graceMs - lateMs)) * nsPerMs, signal)
   }
 
   async #removeStray(taskId: TaskId): Promise<void> {

@@ -50,6 +50,13 @@ const rules: Readonly<Record<string, Rule>> = {
       return idleTimeoutMs === undefined ? undefined : { idleTimeoutMs }
     },
   },
+  'drain-timeout': {
+    allowed: 'a duration from 0s to 1h',
+    parse: (text) => {
+      const drainTimeoutMs = parseMs(text, { least: 0, most: 3_600_000 })
+      return drainTimeoutMs === undefined ? undefined : { drainTimeoutMs }
+    },
+  },
   'client-connections-max': {
     allowed: `0 (no per-client limit) to ${clientConnectionsMax}`,
     parse: (text) =>

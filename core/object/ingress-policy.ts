@@ -8,6 +8,7 @@
 //   skep.ingress.trusted-proxies 10.1.0.0/16,...     load balancers whose PROXY header is trusted
 //   skep.ingress.connect-timeout 3s                  time for a task to accept a connection
 //   skep.ingress.idle-timeout    1h                  idle time after which a connection is closed
+//   skep.ingress.drain-timeout   10s                 time for connections to end before a task stops
 //   skep.ingress.client-connections-max  0           concurrent connections per address; 0 means no limit
 
 export interface IngressPolicy {
@@ -18,6 +19,7 @@ export interface IngressPolicy {
   readonly trustedProxies: readonly string[]
   readonly connectTimeoutMs: number
   readonly idleTimeoutMs: number
+  readonly drainTimeoutMs: number
   /** The connection limit per client address. With 0, only the port's overall limit applies. */
   readonly clientConnectionsMax: number
 }
@@ -29,5 +31,6 @@ export const defaultIngressPolicy: IngressPolicy = {
   trustedProxies: [],
   connectTimeoutMs: 3_000,
   idleTimeoutMs: 3_600_000,
+  drainTimeoutMs: 10_000,
   clientConnectionsMax: 0,
 }

@@ -4,7 +4,8 @@
 // the same object as before are skipped. A removed port stops listening immediately, but its
 // connections continue. A task is drained before it stops, so that a rolling update loses no
 // request. A draining task gets no new connections, and the ingress waits for its existing
-// connections to close.
+// connections to close. It does not wait if no other task can serve the clients, because waiting
+// would only prolong the outage.
 //
 // Host names have their own table (web/hosts.ts). They need ports 80 and 443, even if no service
 // publishes those ports.
@@ -16,7 +17,7 @@ import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { HostTable } from '../../core/dispatch/host-table.ts'
-import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
+import { defaultIngressPolicy, type IngressPolicy } from '../../core/object/ingress-policy.ts'
 import type { PortReport, PortTotals } from '../../core/object/port-report.ts'
 import { type PortProtocol, portKey } from '../../core/object/service.ts'
 import {
@@ -67,9 +68,9 @@ export interface Ingress {
   readonly setHosts: (table: HostTable) => void
   /**
    * Removes a task from the ingress table immediately and permanently. Each connection to the task
-   * is closed once it has been idle for 2 s. Resolves when all these connections have closed, or at
-   * `deadlineMs` (Unix time) at the latest. TCP connections that are still busy at the deadline
-   * stay open until the task stops.
+   * is closed once it has been idle for 2 s. Resolves when all these connections have closed, when
+   * no other task can take over, after the service's drain timeout, or at `deadlineMs`. TCP
+   * connections that are still busy then stay open until the task stops.
    */
   readonly drain: (taskId: TaskId, deadlineMs: number) => Promise<void>
   /**
@@ -379,21 +380,40 @@ class NodeIngress {
     }
     this.#hosts.drain(taskId, this.#drained)
     const signal = this.#closing.signal
+    const beganMs = this.#clock.nowMs()
+    // The table that lists the task's successor may be set later in this event loop iteration.
+    await Promise.resolve()
     for (;;) {
       const isOver = backendsOf(taskId, this.#owners()).every(isUnused)
       if (isOver || signal.aborted) return
       const nowMs = this.#clock.nowMs()
-      const isLate = nowMs >= deadlineMs
+      const endMs = Math.min(deadlineMs, beganMs + this.#drainTimeoutMsOf(taskId))
       // Connections that were routed by host name are skipped. The web thread on the node that
       // accepted the client closes them between requests.
       for (const flow of backendsOf(taskId, this.#ports()).flatMap(({ flows }) => [...flows])) {
         const isIdle = nowMs - flow.activeAtMs() >= this.#limits.drainIdleMs
         if (isIdle && !flow.isAwaited()) flow.end()
       }
-      if (isLate) return this.#endDatagrams(taskId)
-      const leftMs = Math.min(drainLookMs, deadlineMs - nowMs)
+      if (nowMs >= endMs) return this.#endDatagrams(taskId)
+      const leftMs = Math.min(drainLookMs, endMs - nowMs)
       await this.#clock.sleep(leftMs, signal).catch(() => undefined)
     }
+  }
+
+  /** Returns how long the task's connections may delay its stop, or 0 if no task can take over. */
+  #drainTimeoutMsOf(taskId: TaskId): number {
+    const hosts = this.#hosts
+    const rows = [...this.#entries.values()].map(({ row, port }) => ({ ...row, owner: port }))
+    const upstreams = hosts.table.upstreams.map((one) => ({
+      ...one,
+      owner: hosts.connectorOf(one.key),
+    }))
+    const timeouts = [...rows, ...upstreams].map(({ owner, policy = defaultIngressPolicy }) => {
+      const backends = owner?.pool.all() ?? []
+      const isUsed = backends.some((one) => one.place.taskId === taskId && !isUnused(one))
+      return isUsed && backends.some(({ isChosen }) => isChosen) ? policy.drainTimeoutMs : 0
+    })
+    return Math.max(0, ...timeouts)
   }
 
   /**

@@ -179,6 +179,7 @@ eachWay('a drain does not close an idle WebSocket', async (t, way) => {
   await web.setTasks([task])
   const client = new RawClient(t, web.ports.http)
   await client.send(get('/', 'Connection: Upgrade\r\nUpgrade: websocket\r\n')).hear(/ 101 /)
+  await web.setTasks([task, await echoTask(t, 'two')])
   await web.drain(task, 500)
   await client.send('still here').hear(/still here/)
   t.notOk(client.hasEnded)

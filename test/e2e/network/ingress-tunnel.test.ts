@@ -275,7 +275,8 @@ t.test('a client uses the multiplexer if the tunnel does not respond in time', a
 
 t.test('a drain closes idle clients, but not a client that has just sent data', async (t) => {
   const { port, publish, far } = await openPair(t, { drainIdleMs: 200 })
-  await publish({ a: await listenOn(t, echo) })
+  const a = await listenOn(t, echo)
+  await publish({ a })
   const [silent, late] = [
     connect({ port, host: '127.0.0.1' }),
     connect({ port, host: '127.0.0.1' }),
@@ -285,6 +286,7 @@ t.test('a drain closes idle clients, but not a client that has just sent data', 
     await once(socket, 'data')
   }
   const ended = Promise.all([once(silent, 'end'), once(late, 'end')])
+  await publish({ a, b: a })
   const drained = far.drain(asId<TaskId>('a'), Date.now() + farMs)
   late.write('late')
   const untilMs = Date.now() + 400

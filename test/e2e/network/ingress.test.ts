@@ -361,11 +361,13 @@ t.test(
   async (t) => {
     const ingress = open(t, { drainIdleMs: 200 })
     const port = await freePort()
-    ingress.setTable([row(port, backend('a', await serve(t, echo)))])
+    const a = backend('a', await serve(t, echo))
+    ingress.setTable([row(port, a)])
     await listening(ingress)
     const socket = connect({ port, host: '127.0.0.1' })
     socket.write('x')
     await once(socket, 'data')
+    ingress.setTable([row(port, a, backend('b', 1))])
     const drained = ingress.drain(asId<TaskId>('a'), Date.now() + farMs)
     socket.write('late')
     const untilMs = Date.now() + 500
@@ -390,23 +392,54 @@ t.test('a client and a task that never close their side do not delay a drain', a
   t.teardown(() => socket.destroy())
   socket.write('x')
   await once(socket, 'data')
+  ingress.setTable([row(port, backend('a', deaf), backend('b', 1))])
   await ingress.drain(asId<TaskId>('a'), Date.now() + farMs)
 })
 
-t.test('a drain finishes at its deadline even if a connection is busy', async (t) => {
+/** Opens a busy connection to task `a`, whose service has the given drain timeout. */
+async function openBusy(t: Test, drainTimeoutMs: number) {
   const ingress = open(t)
   const port = await freePort()
-  ingress.setTable([row(port, backend('a', await serve(t, echo)))])
+  const a = backend('a', await serve(t, echo))
+  const policy = { ...defaultIngressPolicy, drainTimeoutMs }
+  const publish = (...others: readonly string[]): void =>
+    ingress.setTable([{ ...row(port, a, ...others.map((name) => backend(name, 1))), policy }])
+  publish()
   await listening(ingress)
   const socket = connect({ port, host: '127.0.0.1' })
-  socket.on('data', () => setTimeout(() => socket.write('x'), 20))
+  socket.on('data', () => setTimeout(() => socket.destroyed || socket.write('x'), 20))
   t.teardown(() => socket.destroy())
   socket.write('x')
   await once(socket, 'data')
-  const startMs = Date.now()
-  await ingress.drain(asId<TaskId>('a'), startMs + 300)
-  t.ok(Date.now() - startMs >= 290)
-  t.notOk(socket.destroyed, 'the connection stays open until its task stops')
+  return { ingress, socket, publish }
+}
+
+for (const [limit, drainTimeoutMs, deadlineMs] of [
+  ['its deadline', farMs, 300],
+  ["the service's drain timeout", 300, farMs],
+] as const) {
+  t.test(`a drain finishes at ${limit} even if a connection is busy`, async (t) => {
+    const { ingress, socket, publish } = await openBusy(t, drainTimeoutMs)
+    publish('b')
+    const startMs = Date.now()
+    await ingress.drain(asId<TaskId>('a'), startMs + deadlineMs)
+    t.ok(Date.now() - startMs >= 290)
+    t.notOk(socket.destroyed, 'the connection stays open until its task stops')
+  })
+}
+
+t.test('a drain waits only as long as another task can take over', async (t) => {
+  const { ingress, socket, publish } = await openBusy(t, farMs)
+  let isDrained = false
+  const drained = ingress.drain(asId<TaskId>('a'), Infinity).then(() => {
+    isDrained = true
+  })
+  publish('b')
+  for (let count = 0; count < 10; count++) await once(socket, 'data')
+  t.notOk(isDrained, 'a successor that is listed in the same iteration counts')
+  publish()
+  await drained
+  await once(socket, 'data')
 })
 
 interface WebServer {
