@@ -9,7 +9,6 @@
 // depends_on list in a Compose file produces that condition. The wait is limited because a service
 // that has run before must not stay down just because another service is down.
 
-import { equal } from '../base/equal.ts'
 import { formatTime } from '../base/time.ts'
 import {
   type Dependency,
@@ -19,6 +18,7 @@ import {
 import { nextRunDateMs } from '../object/schedule.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isWanted, type RestartHistory, slotKey, type Task } from '../object/task.ts'
+import { isSameTask } from '../spec/same-task.ts'
 import type { View } from '../store/view.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 
@@ -176,7 +176,7 @@ function tasksOfCurrentRun({ draft }: ControlPass, { id, job }: Service): readon
 
 function hasReached(service: Service, task: Task, condition: DependencyCondition): boolean {
   const { state } = task.status
-  const isDone = state === 'complete' && equal(task.spec, service.spec.task)
+  const isDone = state === 'complete' && isSameTask(task.spec, service.spec.task)
   if (condition === 'completed') return isDone
   // A completed job also satisfies the conditions `started` and `healthy`.
   if (service.job !== undefined && isDone) return true
@@ -191,7 +191,7 @@ function hasReached(service: Service, task: Task, condition: DependencyCondition
  * stopped.
  */
 function isBeingReplaced({ spec, updateStatus }: Service, task: Task): boolean {
-  return updateStatus?.state === 'updating' && !equal(task.spec, spec.task)
+  return updateStatus?.state === 'updating' && !isSameTask(task.spec, spec.task)
 }
 
 function isComplete({ spec: { mode } }: Service, tasks: readonly Task[], done: readonly Task[]) {

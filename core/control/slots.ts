@@ -3,9 +3,7 @@
 // task and a few finished tasks. During a restart or an update, it has two active tasks.
 
 import { defined } from '../base/defined.ts'
-import { equal } from '../base/equal.ts'
 import { makeId, type TaskId } from '../base/id.ts'
-import { hostLabels } from '../object/host-access.ts'
 import type { PortConfig, Service, ServiceSpec, TaskSpec } from '../object/service.ts'
 import {
   type DesiredState,
@@ -17,6 +15,7 @@ import {
   type TaskHold,
 } from '../object/task.ts'
 import { fitsAfterPredecessor } from '../schedule/scheduler.ts'
+import { isSameHostAccess, isSamePorts, isSameTask } from '../spec/same-task.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 
@@ -89,18 +88,18 @@ export function hasCompleted(task: Task): boolean {
 export function isDirty(service: Service, task: Task): boolean {
   if (task.specVersion === service.specVersion) return false
   return (
-    !equal(hostLabels(task.serviceLabels), hostLabels(service.spec.labels)) ||
-    !equal(task.spec, service.spec.task) ||
-    !equal(hostPorts(task.ports), hostPorts(service.endpoint.ports))
+    !isSameHostAccess(task.serviceLabels, service.spec.labels) ||
+    !isSameTask(task.spec, service.spec.task) ||
+    !isSamePorts(hostPorts(task.ports), hostPorts(service.endpoint.ports))
   )
 }
 
 /** Reports whether changing from one spec to the other requires new tasks. */
 export function isTaskChange(from: ServiceSpec, to: ServiceSpec): boolean {
   return (
-    !equal(hostLabels(from.labels), hostLabels(to.labels)) ||
-    !equal(from.task, to.task) ||
-    !equal(hostPorts(from.endpoint?.ports ?? []), hostPorts(to.endpoint?.ports ?? []))
+    !isSameHostAccess(from.labels, to.labels) ||
+    !isSameTask(from.task, to.task) ||
+    !isSamePorts(hostPorts(from.endpoint?.ports ?? []), hostPorts(to.endpoint?.ports ?? []))
   )
 }
 

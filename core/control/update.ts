@@ -10,7 +10,7 @@
 import { nsPerMs } from '../base/time.ts'
 import { fullUpdate } from '../object/defaults.ts'
 import type { Service, UpdateConfig, UpdateStatus } from '../object/service.ts'
-import { isEnded, isExcused, slotKey, type Task } from '../object/task.ts'
+import { isEnded, isExcused, isUp, slotKey, type Task } from '../object/task.ts'
 import { usageOf } from '../schedule/node-usage.ts'
 import { isEligible } from '../schedule/ranking.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
@@ -85,6 +85,9 @@ export function updateTasks(pass: ControlPass, service: Service): void {
   // Jobs have no rolling updates. They simply run again.
   if (service.job !== undefined) return
   const status = service.updateStatus
+  // Clients that wait for the update to complete need a status, even if no task is replaced.
+  if (keepWellPlaced(pass, service) && status === undefined)
+    return updateTasks(pass, startUpdate(pass, service))
   if (status?.state === 'paused' || status?.state === 'rollback_paused') return
   const config = updateConfigOf(service)
   const slots = dropObsoleteReplacements(pass, service).filter((slot) =>
@@ -114,6 +117,25 @@ export function updateTasks(pass: ControlPass, service: Service): void {
     beginSlot(pass, current, slot)
     begun++
   }
+}
+
+/**
+ * Gives the service's new spec to the running tasks that differ from it only in their constraints,
+ * and whose nodes satisfy the new constraints. As in Swarm, such tasks are not replaced.
+ * Returns true if there were any.
+ */
+function keepWellPlaced({ draft }: ControlPass, service: Service): boolean {
+  const { task: spec } = service.spec
+  const constraints = spec.placement?.constraints ?? []
+  const kept = draft.tasksOfService(service.id).filter((task) => {
+    if (!isUp(task) || task.nodeId === undefined || !isDirty(service, task)) return false
+    const placement = { ...task.spec.placement, constraints }
+    if (isDirty(service, { ...task, spec: { ...task.spec, placement } })) return false
+    const node = draft.get('node', task.nodeId)
+    return node !== undefined && matchesNode(parseConstraints(constraints), node)
+  })
+  for (const task of kept) draft.put<Task>({ ...task, spec })
+  return kept.length > 0
 }
 
 /**

@@ -207,6 +207,32 @@ t.test('an update of a global service skips nodes that accept no tasks', async (
   t.equal(service(cluster, id).updateStatus?.state, 'completed')
 })
 
+t.test('a new constraint replaces only the tasks whose nodes do not satisfy it', async (t) => {
+  const more = { mode: { type: 'replicated', replicas: 3 } } as const
+  const cluster = open('n2', 'n3')
+  const id = create(cluster, spec('good', {}, more))
+  cluster.advance(10_000)
+  const before = running(cluster, id).map((task) => task.id)
+  update(cluster, id, spec('good', { placement: { constraints: ['node.hostname!=n2'] } }, more))
+  cluster.advance(60_000)
+  t.equal(running(cluster, id).filter((task) => before.includes(task.id)).length, 2)
+  t.equal(places(cluster, id).filter((place) => place !== 'good@n2').length, 3)
+  t.equal(service(cluster, id).updateStatus?.state, 'completed')
+})
+
+t.test('an update that only reorders the mounts keeps the task', async (t) => {
+  const mounts = ['/z', '/a'].map((target) => ({ type: 'tmpfs', target }) as const)
+  const cluster = open('n2')
+  const id = create(cluster, spec('good', { container: { image: 'good', mounts } }))
+  cluster.advance(10_000)
+  const ids = () => running(cluster, id).map((task) => task.id)
+  const before = ids()
+  update(cluster, id, spec('good', { container: { image: 'good', mounts: mounts.toReversed() } }))
+  cluster.advance(60_000)
+  t.not(before.length, 0)
+  t.same(ids(), before)
+})
+
 t.test('updates in quick succession keep the working task running', async (t) => {
   const cluster = open()
   const task = { resources: { reservations: { memoryBytes: 2 * 2 ** 30 } } }
