@@ -11,6 +11,8 @@
 // verified. Only managers are trusted to resolve a name or a registry digest, so that a compromised
 // worker cannot run its own images on other nodes.
 //
+// A node downloads one image at a time, so that a layer that several images share arrives only once.
+//
 // Two rules keep a worker from stalling downloads. If a node offers an image but does not send it,
 // that node is asked last in later searches. In addition, each worker receives only one image at a
 // time.
@@ -21,7 +23,7 @@ import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
-import { withDeadline } from '../../net/base/abort.ts'
+import { untilAborted, withDeadline } from '../../net/base/abort.ts'
 import { createSemaphore, type Semaphore } from '../../net/base/semaphore.ts'
 import type { MemberPeer, PeerHandlers, StreamHandler } from '../../net/cluster/connection.ts'
 import { struct, text } from '../../net/wire/check.ts'
@@ -139,6 +141,12 @@ class ImageFetcher {
   readonly #options: NodeImagesOptions
   /** Nodes that offered an image but failed to send it. */
   readonly #failedSenders = new Set<NodeId>()
+  /**
+   * The download in progress, by the role of its sender. The roles are separate, so that a slow
+   * worker cannot delay the images that managers send.
+   */
+  readonly #downloads = new Map<ImageOffer['role'], Promise<unknown>>()
+  #downloadCount = 0
 
   constructor(options: NodeImagesOptions) {
     this.#options = options
@@ -152,6 +160,7 @@ class ImageFetcher {
     let left = this.#candidates(image)
     while (left.length > 0) {
       const layers = images.layers().slice(0, layersMax)
+      const countBefore = this.#downloadCount
       const asked = left.slice(0, askedMax).map((member) =>
         this.#ask(member, { header: { image: name, layers }, signal }).catch((error: unknown) => {
           noteLoss(search, { member, error })
@@ -168,7 +177,19 @@ class ImageFetcher {
       for (const each of asked) {
         each.then((other) => other !== offer && other.stream.reset()).catch(() => undefined)
       }
-      if (await this.#take(offer, search)) return true
+      const other = this.#downloads.get(offer.role)
+      if (other !== undefined || this.#downloadCount !== countBefore) {
+        // Ask again after the other download, with the layers that it has brought.
+        offer.stream.reset()
+        await untilAborted(other ?? Promise.resolve(), signal)
+        continue
+      }
+      const download = this.#take(offer, search).finally(() => this.#downloads.delete(offer.role))
+      this.#downloads.set(
+        offer.role,
+        download.catch(() => undefined),
+      )
+      if (await download) return true
       // If layers were removed to make room, the sender may have omitted layers that are now missing.
       const remaining = new Set(images.layers())
       const isWorthRepeating = layers.some((layer) => !remaining.has(layer))
@@ -224,6 +245,7 @@ class ImageFetcher {
       const isTrusted = role === 'manager'
       const content = contentOf(offer, isTrusted ? undefined : clock)
       await images.take(content, { image, isTrusted, signal })
+      this.#downloadCount += 1
       this.#failedSenders.delete(nodeId)
       const ms = Math.round(clock.steadyMs() - startMs)
       log('info', 'image.from-node', { image: name, node: nodeId, ms })

@@ -1,6 +1,7 @@
 // Tests image transfers between nodes over real streams. Neither a node that offers an image
 // without sending it nor a node that stops reading may block other transfers.
 
+import { zstdDecompressSync } from 'node:zlib'
 import t from 'tap'
 import type { LocalImages } from '../../../agent/containers/neighbor-images.ts'
 import { createNodeImages, imageKind, type NodeImages } from '../../../agent/peers/node-images.ts'
@@ -153,4 +154,29 @@ t.test('a worker that stops reading occupies only one transfer slot', async (t) 
   const seen: Uint8Array[] = []
   for await (const bytes of stream) seen.push(bytes)
   t.ok(Buffer.concat(seen).length > 1, 'another node is served')
+})
+
+t.test('images that are needed at the same time bring their shared layer once', async (t) => {
+  const base = `sha256:${'b'.repeat(64)}`
+  const holder = makeNode(good, {
+    images: {
+      open: async (_image, { without }) =>
+        (async function* () {
+          yield Buffer.from(without.includes(base) ? 'top' : 'base and top')
+        })(),
+    },
+  })
+  const received: string[] = []
+  const node = makeNode(asker, {
+    others: new Map([[good, serve(holder)]]),
+    images: {
+      layers: () => (received.length === 0 ? [] : [base]),
+      take: async (archive) => {
+        received.push(String(zstdDecompressSync(Buffer.concat(await Array.fromAsync(archive)))))
+      },
+    },
+  })
+  const brought = ['a', 'b', 'c'].map((path) => node.bring({ ...image, path }, signal))
+  t.same(await Promise.all(brought), [true, true, true])
+  t.same(received, ['base and top', 'top', 'top'])
 })
