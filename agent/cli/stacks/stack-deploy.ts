@@ -80,6 +80,7 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
       configs: configs.current,
     })
     await removeVersions(context, stack, [...secrets.superseded, ...configs.superseded])
+    await writeUnchanged(context, stack, changes)
     await followStack(context, changes)
   } catch (error) {
     throw explain(error)
@@ -90,6 +91,23 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
 /** A service that the deployment has created or updated. */
 interface DeployedService extends ServiceChange {
   readonly id: string
+}
+
+/**
+ * Names the services that the deployment left as they were. As in Docker, the line "Updating
+ * service" appears for those too.
+ */
+async function writeUnchanged(
+  { api, io }: CommandContext,
+  stack: string,
+  changes: readonly DeployedService[],
+): Promise<void> {
+  if (changes.every(({ before }) => before === undefined)) return
+  const specs = new Map((await stackServices(api, stack)).map(({ ID, Spec }) => [ID, Spec]))
+  const names = changes
+    .filter(({ id, before }) => before !== undefined && equal(before.Spec, specs.get(id)))
+    .map(({ name }) => name)
+  if (names.length > 0) writeLine(io.stdout, `Unchanged services: ${names.join(', ')}`)
 }
 
 /** Waits for all services if --detach=false is given, and reports the state of their host names. */
