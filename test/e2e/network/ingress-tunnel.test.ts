@@ -23,6 +23,7 @@ import { Memory } from '../../../net/native/memory.ts'
 import { InPlaceSealer, inPlaceHeaderBytes } from '../../../net/secure/in-place-records.ts'
 import { openTunnels, socketPair } from '../../support/tunnel-pair.ts'
 import { waitFor } from '../../support/wait.ts'
+import { freePorts } from '../../support/web/web.ts'
 
 t.setTimeout(120_000)
 
@@ -46,15 +47,6 @@ async function listenOn(t: Test, handle: (socket: Socket) => void): Promise<numb
   return (server.address() as AddressInfo).port
 }
 
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '::')
-  await once(server, 'listening')
-  const { port } = server.address() as AddressInfo
-  server.close()
-  await once(server, 'close')
-  return port
-}
-
 interface Pair {
   readonly port: number
   readonly near: Ingress
@@ -70,7 +62,7 @@ interface Pair {
 
 /** Opens a node for the clients, a node for the tasks, and a tunnel between them. */
 async function openPair(t: Test, limits: Partial<IngressLimits> = {}): Promise<Pair> {
-  const [port, farPort] = [await freePort(), await freePort()]
+  const [port = 0, farPort = 0] = await freePorts(2)
   const viaStreams: TaskId[] = []
   const ends: (CodedError | undefined)[] = []
   const mesh: MeshDialer = {
