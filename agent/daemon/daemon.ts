@@ -5,6 +5,7 @@ import { dirname, join } from 'node:path'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
 import { watchKernelChanges } from '../../net/linux/netlink/kernel-changes.ts'
 import { createApiServer } from '../api/server.ts'
 import { scrapeCluster } from '../api/skep/metrics.ts'
@@ -54,11 +55,8 @@ export interface DaemonOptions {
   readonly onFatal: (error: unknown) => void
 }
 
-/**
- * The time limit for stopping containers if the engine hangs. The systemd unit (service-unit.ts)
- * allows the agent 90 s in total.
- */
-const stopMsMax = 80_000
+/** The time limit for stopping containers if the engine hangs. */
+const stopMsMax = (shutdownGraceSecondsMax + 10) * 1_000
 
 /** Docker's default image directories, which may be on a separate disk. */
 const dockerDirectories = ['/var/lib/docker', '/var/lib/containerd']

@@ -3,6 +3,7 @@
 
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
 import { formatShellWords } from '../base/shell.ts'
 import { daemonEnvironment } from './service-unit.ts'
 
@@ -15,7 +16,7 @@ const pidPath = `/run/${scriptName}.pid`
 const newPath = `/etc/${scriptName}.new`
 const enabler = '/usr/sbin/update-rc.d'
 /** The stop timeout is longer than the time that daemon.ts allows for stopping containers. */
-const stopSecondsMax = 100
+const stopSecondsMax = shutdownGraceSecondsMax + 30
 
 /** The settings needed to install the service under any init system. */
 export interface ServicePlan {

@@ -5,6 +5,7 @@ import { rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
 import { terminateAfter } from '../../net/linux/alarm.ts'
 import { preferThisThread } from '../../net/linux/thread-priority.ts'
 import { systemClock } from '../base/clock.ts'
@@ -20,7 +21,7 @@ import { boundLogFile, logPathIn } from './log-file.ts'
 import { ownCpuMs } from './memory.ts'
 import { isMachineStopping, renewUnit } from './service-unit.ts'
 import { hasStopMark } from './stop-daemon.ts'
-import { startWatchdog } from './watchdog.ts'
+import { extendStopTimeout, startWatchdog } from './watchdog.ts'
 
 /**
  * The PID file exists for scripts and for the uninstall command of older agents. This version finds
@@ -31,9 +32,9 @@ const pidFileName = 'agent.pid'
 /**
  * The time limits for an orderly stop, after which the agent exits anyway. That loses no data,
  * because the state on disk survives a crash at any moment. A machine shutdown also has to stop the
- * containers, and must end within the 90 s that the systemd unit allows.
+ * containers.
  */
-const closeSecondsMax = { restart: 8, shutdown: 84 } as const
+const closeSecondsMax = { restart: 8, shutdown: shutdownGraceSecondsMax + 14 } as const
 /** The kernel ends the process if it still has not exited this long after the time limit. */
 const exitSecondsMax = 4
 /** How long the process may keep running after the daemon has stopped. */
@@ -134,6 +135,7 @@ async function closeInTime(
 ): Promise<void> {
   const seconds = closeSecondsMax[isMachineStopping ? 'shutdown' : 'restart']
   terminateAfter(seconds + exitSecondsMax)
+  extendStopTimeout(process.env['NOTIFY_SOCKET'], { seconds: seconds + 2 * exitSecondsMax, log })
   const late = Promise.withResolvers<void>()
   const cancel = systemClock.after(seconds * 1_000, () => {
     log('warn', 'agent.stop-timed-out', { seconds })

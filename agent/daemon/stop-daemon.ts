@@ -11,6 +11,7 @@ import {
 } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
+import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
 import { lockOwner } from '../../net/linux/file.ts'
 import type { Clock } from '../base/clock.ts'
 import { defaultSocket } from '../base/daemon-flags.ts'
@@ -23,7 +24,7 @@ import { bootService } from './boot-service.ts'
 
 const stopMsMax = 30_000
 /** The stop timeout is longer than the time that daemon.ts allows for stopping containers. */
-const stopAllMsMax = 100_000
+const stopAllMsMax = (shutdownGraceSecondsMax + 30) * 1_000
 
 export interface StopOptions {
   readonly stateDirectory: string

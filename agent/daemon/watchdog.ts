@@ -62,3 +62,19 @@ export function startWatchdog(options: WatchdogOptions): () => void {
   speak()
   return () => cancel()
 }
+
+/**
+ * Asks systemd for more time to stop than the unit's TimeoutStopSec, which is shorter than the grace
+ * periods of some containers. `socketPath` is undefined without systemd.
+ */
+export function extendStopTimeout(
+  socketPath: string | undefined,
+  { seconds, log }: { readonly seconds: number; readonly log: Log },
+): void {
+  if (socketPath === undefined) return
+  try {
+    notifyService(socketPath, [`EXTEND_TIMEOUT_USEC=${seconds * 1_000_000}`])
+  } catch (error) {
+    log('warn', 'watchdog.not-told', { reason: reasonOf(error) })
+  }
+}

@@ -24,6 +24,9 @@ export const defaultRestart = {
 
 export const defaultStopGraceNs = 10 * nsPerSecond
 
+/** The longest stop grace period that a shutdown of the machine waits for. */
+export const shutdownGraceSecondsMax = 600
+
 export const defaultClusterSpec: ClusterSpec = {
   name: 'default',
   labels: {},

@@ -13,6 +13,7 @@ import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { parseJson } from '../../../core/base/loose-json.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
+import { shutdownGraceSecondsMax } from '../../../core/object/defaults.ts'
 import { withDeadline } from '../../../net/base/abort.ts'
 import { SIGKILL } from '../../../net/linux/constants.ts'
 import { waitForEnd } from '../../../net/linux/spawn.ts'
@@ -88,11 +89,6 @@ export interface StartOptions {
 
 /** How long to wait for all processes to exit after SIGKILL. */
 const killMsMax = 10_000
-/**
- * The maximum grace period for stopping a container during a machine shutdown. systemd gives the
- * agent 90 s in total to exit.
- */
-const lastGraceMsMax = 70_000
 /** The exit code of a container whose real exit code was lost in a reboot. */
 const lostExitCode = 255
 const rebooted = {
@@ -363,7 +359,7 @@ export class ContainerSupervisor {
    */
   async stopForShutdown(held: HeldContainer, signal: AbortSignal): Promise<void> {
     held.isShutDown = true
-    const graceMs = Math.min(held.config.stopGraceMs, lastGraceMsMax)
+    const graceMs = Math.min(held.config.stopGraceMs, shutdownGraceSecondsMax * 1_000)
     await this.stop(held, { graceMs, signal })
   }
 
