@@ -240,7 +240,8 @@ t.test('a reset from either side is forwarded as a reset', async (t) => {
 
 t.test('a client is retried on another task if a task refuses the connection', async (t) => {
   const { port, publish, near, rowOf, viaStreams } = await openPair(t)
-  await publish({ dead: await freePort(), a: await listenOn(t, echo) })
+  const [dead = 0] = await freePorts(1)
+  await publish({ dead, a: await listenOn(t, echo) })
   for (let at = 0; at < 6; at++) t.equal(await exchange(port, `r${at}`), `r${at}`)
   const refused = rowOf(near)?.backends.find((one) => one.taskId === 'dead')
   t.equal(refused?.failures, 1, 'the task is avoided after its first failure')
