@@ -21,6 +21,7 @@ import type { TaskLogEntry, UnavailableLog } from './backend.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 import { readTime } from './events.ts'
 import { isOn, param } from './http/request-context.ts'
+import { joinFragments } from './log-fragments.ts'
 import { readView } from './read-view.ts'
 
 /**
@@ -137,9 +138,11 @@ async function copyLogs(
   { tasks, reader }: { readonly tasks: readonly Task[]; readonly reader: Reader },
 ): Promise<void> {
   const { options } = asked
-  const serviceOf = new Map(tasks.map((task) => [task.id, task.serviceId]))
+  const serviceOf = new Map(tasks.filter(mayHaveLogs).map((task) => [task.id, task.serviceId]))
   const format = formatOf(call, asked)
-  for await (const entries of call.api.backend.logs([...serviceOf.keys()], options, reader)) {
+  const log = call.api.backend.logs([...serviceOf.keys()], options, reader)
+  // The output of a terminal is a stream of bytes, in which a newline may never come.
+  for await (const entries of asked.isTerminal ? log : joinFragments(log)) {
     if (reader.signal.aborted) return
     const pieces = entries
       .filter((entry) => options[entry.stream])
@@ -251,9 +254,18 @@ async function follow(call: ClusterRequestContext, asked: LogRequest): Promise<v
   }
 }
 
-/** Reports whether the task has reached a state in which it may have produced logs. */
-function hasBegun(task: Task): boolean {
-  return stateRank(task.status.state) >= stateRank('running')
+/** Reports whether it is worth asking the task's node for logs. */
+function mayHaveLogs({ status: { state, container } }: Task): boolean {
+  if (container !== undefined) return true
+  return stateRank(state) >= stateRank('starting') && state !== 'rejected'
+}
+
+/**
+ * Reports whether the task's log can be followed. The log of a container that is still being
+ * started would end immediately.
+ */
+function hasBegun({ status: { state, container } }: Task): boolean {
+  return container !== undefined || stateRank(state) >= stateRank('running')
 }
 
 /** Encodes one log entry for the response. */

@@ -298,6 +298,7 @@ export interface TaskJson {
     readonly State?: string
     readonly Message?: string
     readonly Err?: string
+    readonly FailedHealthCheck?: { readonly ExitCode: number; readonly Output: string }
     readonly PortStatus?: { readonly Ports?: readonly PortJson[] }
     readonly ContainerStatus?: { readonly ContainerID?: string }
   }

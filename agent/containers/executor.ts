@@ -8,6 +8,7 @@
 
 import type { NetworkId, TaskId } from '../../core/base/id.ts'
 import type { OverlayNetwork } from '../../core/dispatch/overlay.ts'
+import type { FailedCheck } from '../../core/object/failed-check.ts'
 import type { NodeDescription } from '../../core/object/node.ts'
 import type { PortConfig } from '../../core/object/service.ts'
 import type { ContainerStatus, FailureCause, Task, TaskEndpoint } from '../../core/object/task.ts'
@@ -60,6 +61,8 @@ export interface Executor {
    * missing container is not an error.
    */
   readonly remove: (id: TaskId, signal: AbortSignal) => Promise<void>
+  /** Returns the current health of the task's container. Throws `not-found`. */
+  readonly health: (id: TaskId, signal: AbortSignal) => Promise<CheckState>
   /** Lists the running and stopped containers that have this node's label. */
   readonly list: (signal: AbortSignal) => Promise<readonly ExistingContainer[]>
   /**
@@ -246,9 +249,13 @@ export interface ExistingContainer {
   readonly containerId: string
   readonly state: 'created' | 'running' | 'ended'
   readonly health: ContainerHealth
+  /** The latest health check, if that check failed. */
+  readonly failedCheck?: FailedCheck
   readonly exit?: Exit
   readonly started?: Started
 }
+
+export type CheckState = Pick<ExistingContainer, 'state' | 'health' | 'failedCheck'>
 
 export type ExecutorEvent =
   | { readonly type: 'exited'; readonly taskId: TaskId; readonly exit: Exit }

@@ -1,6 +1,7 @@
 // Merges the logs of several tasks into one stream. Existing lines are sorted by time. When logs
 // are followed, lines are passed on as they arrive.
 
+import { hasCode } from '../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { LogSelection } from '../../net/wire/log-messages.ts'
 import type { Executor, LogEntry } from '../containers/executor.ts'
@@ -27,8 +28,12 @@ export function mergeLogs(
   const logOf = async function* (taskId: TaskId): AsyncIterable<readonly TaskLog[]> {
     const sinceMs = log.sinceMsByTask?.[taskId] ?? log.sinceMs
     const wanted = sinceMs === undefined ? log : { ...log, sinceMs }
-    for await (const entries of executor.logs(taskId, wanted, signal)) {
-      yield entries.map((entry) => ({ ...entry, taskId, nodeId }))
+    try {
+      for await (const entries of executor.logs(taskId, wanted, signal)) {
+        yield entries.map((entry) => ({ ...entry, taskId, nodeId }))
+      }
+    } catch (error) {
+      if (!hasCode(error, 'not-found')) throw error
     }
   }
   return mergeEntries(tasks.map(logOf), log)

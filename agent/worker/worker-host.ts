@@ -30,6 +30,7 @@ import { isDiskFull, nodeDiskFull } from '../containers/disk-reclaimer.ts'
 import type { Executor, ExecutorEvent, Started } from '../containers/executor.ts'
 import { networksOf, type OverlayKeeper } from '../network/overlay-keeper.ts'
 import { ContainerExitWatcher } from './container-exit-watcher.ts'
+import { HealthWatch } from './health-watch.ts'
 import { ListenerWatch } from './listener-watch.ts'
 
 /** The parts of the ingress proxy that the worker uses. */
@@ -92,6 +93,7 @@ export class WorkerHost {
   readonly #reports = new Map<TaskId, TaskReport>()
   readonly #ends: ContainerExitWatcher
   readonly #listeners: ListenerWatch
+  readonly #health: HealthWatch
   /** Tasks whose client connections are being drained. */
   readonly #draining = new Set<TaskId>()
   /** The complete list of volumes, if it still has to be reported to the managers. */
@@ -116,6 +118,14 @@ export class WorkerHost {
       clock: options.clock,
       onSeen: (container, listening) =>
         this.#dispatch({ type: 'listenersSeen', nowMs: this.#nowMs(), ...container, listening }),
+    })
+    this.#health = new HealthWatch({
+      executor: options.executor,
+      clock: options.clock,
+      signal: this.#closing.signal,
+      onFailed: (taskId, check) =>
+        this.#dispatch({ type: 'checkFailed', nowMs: this.#nowMs(), taskId, check }),
+      onBug: options.onFatal,
     })
     this.#turn = createTurnLimiter(options.clock, 1)
     this.#networkTurn = createTurnLimiter(options.clock, 1)
@@ -314,9 +324,13 @@ export class WorkerHost {
         this.#dispatch({ ...event, nowMs })
         this.#options.usage?.started(event.taskId)
         return
-      case 'health':
-        this.#dispatch({ type: 'healthChanged', nowMs, taskId: event.taskId, health: event.health })
+      case 'health': {
+        const { taskId, health } = event
+        const found = health === 'unhealthy' ? await this.#health.read(taskId) : undefined
+        const failedCheck = found?.failedCheck
+        this.#dispatch({ type: 'healthChanged', nowMs: this.#nowMs(), taskId, health, failedCheck })
         return
+      }
       default:
         event satisfies never
     }
@@ -329,7 +343,8 @@ export class WorkerHost {
       this.#dispatch({ type: 'volumesListed', nowMs: this.#nowMs(), ...volumes })
       const found = await executor.list(this.#closing.signal)
       const containers = new Map(found.map((container) => [container.taskId, container]))
-      for (const { taskId, started } of found) {
+      for (const { taskId, started, health } of found) {
+        if (health === 'starting') this.#health.follow(taskId)
         await this.#turn()
         this.#follow(taskId, started)
       }
@@ -417,6 +432,7 @@ export class WorkerHost {
         // must not wait behind containers that have yet to start.
         await this.#networkTurn()
         this.#follow(task.id, started)
+        if (started.hasHealthCheck) this.#health.follow(task.id)
         return { type: 'started', started }
       }
       case 'stop':

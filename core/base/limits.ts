@@ -267,6 +267,8 @@ export const limits = {
   consequencesMax: 10,
   /** The maximum length of a task's error when the error is quoted in a problem description. */
   reasonCharactersMax: 500,
+  /** The maximum length of a health check's output in a task's status, which every manager stores. */
+  checkOutputCharactersMax: 500,
   /**
    * The maximum number of `agent doctor` findings for one machine. There are about a dozen checks.
    */

@@ -51,6 +51,7 @@ const statusRules: Rules<TaskStatus, TaskContext> = {
   runningSinceMs: sinceCreation,
   message: own,
   error: own,
+  failedCheck: own,
   // A false cause gives the node's task another attempt, which the node can also get by going down.
   // The restart controller limits the rate of such attempts.
   cause: own,

@@ -53,5 +53,7 @@ function isNewer(had: TaskStatus, said: TaskStatus): boolean {
   // A different container ID means that the node restarted the task while it was disconnected.
   const isOther = said.container !== undefined && said.container.id !== had.container?.id
   const isListeningNews = said.listening !== undefined && !equal(said.listening, had.listening)
-  return isOther || isListeningNews || said.message !== had.message || said.error !== had.error
+  const isCheckNews = said.failedCheck !== undefined && !equal(said.failedCheck, had.failedCheck)
+  if (isOther || isListeningNews || isCheckNews) return true
+  return said.message !== had.message || said.error !== had.error
 }

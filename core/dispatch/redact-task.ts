@@ -122,6 +122,7 @@ const rules: Rules<Task> = {
     // The error message is removed because it might quote the container's command, which is
     // confidential.
     error: dropped,
+    failedCheck: dropped,
     cause: clear,
     ports: clear,
     addresses: clear,

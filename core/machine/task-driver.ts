@@ -14,6 +14,8 @@ import { unreachable } from '../base/assert.ts'
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { TaskId } from '../base/id.ts'
+import { minuteMs } from '../base/time.ts'
+import type { FailedCheck } from '../object/failed-check.ts'
 import type { PortConfig } from '../object/service.ts'
 import {
   type ContainerStatus,
@@ -94,6 +96,8 @@ export interface TaskDriver {
    */
   readonly endedPid?: number
   readonly health: HealthFacts
+  /** How often and when the output of a failed check was last reported while the task was starting. */
+  readonly checkReports?: { readonly count: number; readonly atMs: number }
   /** The reason why this node is stopping the task on its own initiative. */
   readonly fault?: string
   /**
@@ -276,10 +280,45 @@ export function restarted(driver: TaskDriver, started: StartedFacts): TaskDriver
   return isRunning(driver) ? { ...driver, started } : driver
 }
 
-/** Handles a new health check result. */
-export function healthChanged(driver: TaskDriver, health: HealthFacts, nowMs: number): TaskDriver {
-  const fault = health === 'unhealthy' ? { fault: 'dockerexec: unhealthy container' } : {}
-  return settle({ ...driver, health, ...fault }, nowMs)
+/** Handles a change of the health status. `failedCheck` is the latest check, if that check failed. */
+export function healthChanged(
+  driver: TaskDriver,
+  change: { readonly health: HealthFacts; readonly failedCheck?: FailedCheck | undefined },
+  nowMs: number,
+): TaskDriver {
+  const { health, failedCheck } = change
+  if (health !== 'unhealthy') return settle({ ...driver, health }, nowMs)
+  const isNews = failedCheck !== undefined && !isEnded(driver.status.state)
+  const status = isNews ? { ...driver.status, failedCheck } : driver.status
+  return settle({ ...driver, status, health, fault: 'dockerexec: unhealthy container' }, nowMs)
+}
+
+/** The first pause between two reports of a check's output. The pause doubles with each report. */
+const checkPauseMs = 3_000
+/** The first pause if only numbers have changed, because these are usually times or counters. */
+const similarCheckPauseMs = minuteMs
+const checkPauseMsMax = 10 * minuteMs
+
+/**
+ * Records a failed health check of a starting task. Each report is a write on every manager's disk,
+ * so an output that keeps changing is reported less and less often.
+ */
+export function checkFailed(driver: TaskDriver, check: FailedCheck, nowMs: number): TaskDriver {
+  const { status, checkReports: last } = driver
+  if (status.state !== 'starting' || driver.fault !== undefined) return driver
+  if (equal(check, status.failedCheck)) return driver
+  if (last !== undefined && status.failedCheck !== undefined) {
+    const isSimilar = withoutNumbers(check) === withoutNumbers(status.failedCheck)
+    const pauseMs = (isSimilar ? similarCheckPauseMs : checkPauseMs) * 2 ** (last.count - 1)
+    if (nowMs - last.atMs < Math.min(pauseMs, checkPauseMsMax)) return driver
+  }
+  const checkReports = { count: (last?.count ?? 0) + 1, atMs: nowMs }
+  return { ...driver, checkReports, status: { ...status, failedCheck: check } }
+}
+
+/** Hexadecimal numbers are removed too, because request IDs are usually written that way. */
+function withoutNumbers({ exitCode, output }: FailedCheck): string {
+  return `${exitCode} ${output.replace(/\b[\da-f]{4,}\b|\d+/gi, '')}`
 }
 
 /** Records the ports on which the container with this main process is listening. */
@@ -303,6 +342,7 @@ export function listenersSeen(
 export interface ContainerFacts {
   readonly state: 'created' | 'running' | 'ended'
   readonly health: HealthFacts
+  readonly failedCheck?: FailedCheck
   readonly started?: StartedFacts
   readonly exit?: ExitFacts
 }
@@ -340,7 +380,7 @@ export function adopt(
   }
   // Docker marks every stopped container as unhealthy, even if Docker itself stopped the container.
   const isUnhealthy = found.health === 'unhealthy' && found.exit?.cause === undefined
-  return settle(isUnhealthy ? healthChanged(seen, 'unhealthy', nowMs) : seen, nowMs)
+  return settle(isUnhealthy ? healthChanged(seen, found, nowMs) : seen, nowMs)
 }
 
 /** Advances the task's status to match the known state of its container. */
@@ -358,9 +398,16 @@ function settle(driver: TaskDriver, nowMs: number): TaskDriver {
     return driver.isPrepared ? move(driver, 'ready', 'prepared', nowMs) : driver
   }
   if (driver.started.hasHealthCheck && driver.health !== 'healthy') {
-    return move(driver, 'starting', 'starting', nowMs)
+    return withContainer(move(driver, 'starting', 'starting', nowMs), driver.started.container)
   }
   return move(driver, 'running', 'started', nowMs)
+}
+
+/** Reports the container of a starting task, so that managers can route `exec` and logs to it. */
+function withContainer(driver: TaskDriver, container: ContainerStatus): TaskDriver {
+  const { status } = driver
+  if (status.state !== 'starting' || status.container?.id === container.id) return driver
+  return { ...driver, status: { ...status, container } }
 }
 
 function finish(driver: TaskDriver, exit: ExitFacts, nowMs: number): TaskDriver {
@@ -415,6 +462,7 @@ function move(
   const { listening } = before
   const runningSinceMs = before.runningSinceMs ?? (state === 'running' ? nowMs : undefined)
   const isBegun = stateRank(state) >= stateRank('starting')
+  const failedCheck = driver.fault === undefined ? undefined : before.failedCheck
   const keptError =
     error ?? (isBegun ? (isEnded(state) ? undefined : started?.warning) : before.error)
   return {
@@ -423,7 +471,7 @@ function move(
       state,
       atMs: nowMs,
       message,
-      ...defined({ error: keptError, cause, runningSinceMs }),
+      ...defined({ error: keptError, cause, failedCheck, runningSinceMs }),
       ...(listening === undefined || isEnded(state) ? {} : { listening }),
       ...(started === undefined
         ? {}

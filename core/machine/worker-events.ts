@@ -8,6 +8,7 @@ import type { MeshChange, MeshNode } from '../dispatch/mesh.ts'
 import type { OverlayState } from '../dispatch/overlay.ts'
 import type { Assignments, FileContent } from '../dispatch/protocol.ts'
 import type { SiteState } from '../dispatch/sites.ts'
+import type { FailedCheck } from '../object/failed-check.ts'
 import type { IngressPolicy } from '../object/ingress-policy.ts'
 import type { PortProtocol } from '../object/service.ts'
 import type { Listening, Task, TaskReport } from '../object/task.ts'
@@ -87,6 +88,14 @@ export type WorkerEvent =
       readonly nowMs: number
       readonly taskId: TaskId
       readonly health: HealthFacts
+      readonly failedCheck?: FailedCheck | undefined
+    }
+  /** The latest health check of a starting container has failed. */
+  | {
+      readonly type: 'checkFailed'
+      readonly nowMs: number
+      readonly taskId: TaskId
+      readonly check: FailedCheck
     }
   /** The ports on which a watched container is listening. */
   | ({

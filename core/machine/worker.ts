@@ -29,6 +29,7 @@ import {
   adopt,
   begin,
   type ContainerFacts,
+  checkFailed,
   end,
   exited,
   fence,
@@ -253,7 +254,10 @@ export class WorkerMachine {
         this.#update(event.taskId, (driver) => restarted(driver, event.started))
         return
       case 'healthChanged':
-        this.#update(event.taskId, (driver) => healthChanged(driver, event.health, event.nowMs))
+        this.#update(event.taskId, (driver) => healthChanged(driver, event, event.nowMs))
+        return
+      case 'checkFailed':
+        this.#update(event.taskId, (driver) => checkFailed(driver, event.check, event.nowMs))
         return
       case 'listenersSeen':
         this.#update(event.taskId, (driver) => listenersSeen(driver, event, event.nowMs))

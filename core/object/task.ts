@@ -11,6 +11,7 @@
 // `desiredState` is the target state, which only managers change. Both move only forward.
 
 import type { NetworkId, NodeId, ServiceId, TaskId } from '../base/id.ts'
+import type { FailedCheck } from './failed-check.ts'
 import type { Labels, Meta } from './meta.ts'
 import type { NetworkAttachment } from './network.ts'
 import type { GenericResource } from './node.ts'
@@ -96,6 +97,11 @@ export interface TaskStatus {
    * report a cause, and older managers ignore it.
    */
   readonly cause?: FailureCause
+  /**
+   * The latest failed health check of a task that is starting or was stopped as unhealthy. Older
+   * workers never report it, and older managers ignore it.
+   */
+  readonly failedCheck?: FailedCheck
   readonly container?: ContainerStatus
   /**
    * The time at which the worker saw the task start running. It is kept after the task has

@@ -40,12 +40,17 @@ export function formatTask(
 }
 
 function formatStatus(status: TaskStatus): unknown {
-  const { container, ports } = status
+  const { container, ports, failedCheck } = status
   return compact({
     Timestamp: formatTime(status.atMs),
     State: status.state,
     Message: status.message === '' ? undefined : status.message,
     Err: status.error === '' ? undefined : status.error,
+    // This field is Skep's own. `Err` keeps Swarm's text, because programs match that text.
+    FailedHealthCheck: failedCheck && {
+      ExitCode: failedCheck.exitCode,
+      Output: failedCheck.output,
+    },
     ContainerStatus:
       container === undefined
         ? undefined

@@ -116,6 +116,11 @@ export interface Consequence {
    * object, the message starts with that name.
    */
   readonly message: string
+  /**
+   * A sentence that follows the message and quotes the output of a user's program. It is shown only
+   * to clients of the API. Alerts omit it, because they go to third parties.
+   */
+  readonly quote?: string
   /** The affected node and service, if any. A problem with a published port has both. */
   readonly nodeId?: NodeId
   readonly serviceId?: ServiceId

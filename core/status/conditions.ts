@@ -106,13 +106,13 @@ function punctuated<Row extends Consequence>(row: Row): Row {
 }
 
 function consequenceOf(found: FoundCondition): Consequence {
-  const { id, kind, subject, message, asConsequence = message, nodeId, serviceId } = found
+  const { id, kind, subject, message, asConsequence = message, quote, nodeId, serviceId } = found
   return {
     id,
     kind,
     subject,
     message: asConsequence,
-    ...defined({ nodeId, serviceId }),
+    ...defined({ quote, nodeId, serviceId }),
   }
 }
 

@@ -7,6 +7,7 @@ import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
 import { isDirty, type TaskSlot } from '../control/slots.ts'
 import { updateConfigOf } from '../control/update-settings.ts'
+import { describeCheck } from '../object/failed-check.ts'
 import { formatRoute } from '../object/host-labels.ts'
 import { hasLeft, type Node } from '../object/node.ts'
 import type { PortConfig, Service } from '../object/service.ts'
@@ -151,14 +152,20 @@ function shownTasks({ tasks, active }: TaskSlot): readonly Task[] {
 
 function taskRow(view: View, service: Service, task: Task): TaskRow {
   const { state, atMs, runningSinceMs = atMs } = task.status
-  const error = shownError(view, task) ?? ''
+  const { failedCheck } = task.status
+  const error = [
+    sanitizeText(shownError(view, task) ?? '', limits.reasonCharactersMax),
+    failedCheck === undefined ? '' : `the health check ${describeCheck(failedCheck)}`,
+  ]
+    .filter((part) => part !== '')
+    .join('; ')
   return {
     ID: shortId(task.id),
     Slot: shownSlot(task),
     NodeID: shortId(task.nodeId ?? ''),
     SinceMs: Math.floor((state === 'running' ? runningSinceMs : atMs) / 1000) * 1000,
     State: state,
-    ...(error === '' ? {} : { Error: sanitizeText(error, limits.reasonCharactersMax) }),
+    ...(error === '' ? {} : { Error: error }),
     ...(isDirty(service, task) ? { OldImage: imageOf(task.spec) } : {}),
   }
 }
@@ -181,6 +188,7 @@ function consequenceRow({
   kind,
   subject,
   message,
+  quote,
   nodeId,
   serviceId,
 }: Consequence): ConsequenceRow {
@@ -188,7 +196,7 @@ function consequenceRow({
     ID: id,
     Kind: kind,
     Subject: subject,
-    Message: message,
+    Message: quote === undefined ? message : `${message} ${quote}`,
     ...(nodeId === undefined ? {} : { NodeID: shortId(nodeId) }),
     ...(serviceId === undefined ? {} : { ServiceID: shortId(serviceId) }),
   }

@@ -8,6 +8,7 @@ import { minuteMs } from '../base/time.ts'
 import { takesNewTasks } from '../control/global.ts'
 import { decideRestart, stableMs } from '../control/restart.ts'
 import { hasCompleted, isActive, isDirty, slotsOf, type TaskSlot } from '../control/slots.ts'
+import { describeCheck } from '../object/failed-check.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
 import { isExcused, isUp, type Task, type TaskState } from '../object/task.ts'
@@ -24,6 +25,7 @@ import {
   adviceOf,
   failureReason,
   formatWait,
+  isFailedStart,
   isOutOfMemory,
   missingVolumeOf,
   placeOf,
@@ -63,8 +65,38 @@ export function findServiceConditions(
       ...findPreventedTasks(view, service, slots),
       ...tasksWait(view, service, { waiting, missed }),
     ]
-    return found.length > 0 ? found : findProgress(view, service, { slots, context })
+    const all = found.length > 0 ? found : findProgress(view, service, { slots, context })
+    return withCheckOutput(view, all, slots)
   })
+}
+
+/** Adds the output of a failing health check to the most specific condition that it explains. */
+function withCheckOutput(
+  view: View,
+  found: readonly FoundCondition[],
+  slots: readonly TaskSlot[],
+): readonly FoundCondition[] {
+  const target = found.findLast(({ kind }) => ['update', 'task-fails', 'service'].includes(kind))
+  if (target === undefined) return found
+  const sick = slots.flatMap((slot) => sickTaskIn(slot) ?? [])
+  const task = sick.find((each) => shortName(each) === target.subject) ?? sick[0]
+  if (task?.status.failedCheck === undefined) return found
+  const name = `${shortName(task)}${placeOf(view, task)}`
+  const quote = asSentence(`The health check of ${name} ${describeCheck(task.status.failedCheck)}`)
+  return found.map((each) => (each === target ? { ...each, quote } : each))
+}
+
+/**
+ * Returns the slot's newest task if its health check fails. Until that task has become healthy, a
+ * predecessor that was stopped as unhealthy is returned instead.
+ */
+function sickTaskIn({ tasks, active }: TaskSlot): Task | undefined {
+  const newest = active.at(-1) ?? tasks.at(-1)
+  if (newest === undefined || newest.status.failedCheck !== undefined) return newest
+  const isRecovered = isUp(newest) && (newest.restarts?.failures ?? 0) < failuresMin
+  const before = tasks[tasks.indexOf(newest) - 1]
+  const isStale = isRecovered || active.length === 0
+  return isStale || before?.status.failedCheck === undefined ? undefined : before
 }
 
 /**
@@ -200,8 +232,7 @@ function remedyOf({ spec: { name } }: Service, ended: Task | undefined): string 
   const isLost =
     ended !== undefined && (ended.status.state === 'orphaned' || isExcused(ended.status))
   if (isLost) return `agent service update --force ${name}`
-  // A rejected task never had a container, so it has no logs.
-  const isLogged = ended?.status.state !== 'rejected'
+  const isLogged = ended === undefined || !isFailedStart(ended.status)
   return `agent service ${isLogged ? 'logs --tail 20' : 'ps --no-trunc'} ${name}`
 }
 

@@ -127,12 +127,13 @@ function deviationOf(subject: Subject, { tasks, active }: TaskSlot): Deviation |
   return mayStay ? undefined : { text: `${shortName(task)} still has to leave ${nodeName(node)}` }
 }
 
-function startingWords({ status: { state, error = '' }, spec, restarts }: Task): string {
+function startingWords({ status, spec, restarts }: Task): string {
+  const { state, error = '', failedCheck } = status
   // The node may be waiting for a secret, an unlock or the previous writer of a volume.
   if (/^(waiting|waits) for /.test(error)) return error.replace(/^\w+/, 'is waiting')
   if (state === 'preparing') return 'is being prepared, which may include pulling its image'
   if (state === 'starting') {
-    const hasCheck = spec.container.health !== undefined
+    const hasCheck = spec.container.health !== undefined || failedCheck !== undefined
     return hasCheck ? 'is starting and has not passed its health check yet' : 'is starting'
   }
   return (restarts?.failures ?? 0) > 0 ? 'is restarting after a failure' : 'is waiting to start'
@@ -163,9 +164,12 @@ function isRoutineRun({ job, spec }: Service, slots: readonly TaskSlot[]): boole
 }
 
 function lastChangeMs(view: View, service: Service): number {
+  // New output of a failing health check updates the task, but is no progress.
+  const changeMsOf = ({ status, updatedAtMs }: Task): number =>
+    status.failedCheck === undefined ? Math.max(updatedAtMs, status.atMs) : status.atMs
   return view
     .tasksOfService(service.id)
-    .reduce((last, task) => Math.max(last, task.updatedAtMs, task.status.atMs), service.updatedAtMs)
+    .reduce((last, task) => Math.max(last, changeMsOf(task)), service.updatedAtMs)
 }
 
 /** Returns how long the service's own settings can make a transition stand still. */

@@ -42,6 +42,23 @@ export function shownError(view: View, { status, nodeId, ports }: Task): string 
   return own.length === 0 ? status.error : own.map(({ reason }) => reason).join('; ')
 }
 
+/** Matches the errors of a program that has run (see `finish` in core/machine/task-driver.ts). */
+const ownExit = /^task(: non-zero exit \(\d+\))?($|: (out of memory|dockerexec|this machine))/
+
+/**
+ * Reports whether the task ended before its program ran, so that it has no logs. A program that
+ * exits immediately has no container in its status either, so the error text tells the two apart.
+ */
+export function isFailedStart(status: {
+  readonly state: string
+  readonly error?: string | undefined
+  readonly container?: unknown
+}): boolean {
+  const { state, error = 'task', container } = status
+  if (state === 'rejected') return true
+  return state === 'failed' && container === undefined && !ownExit.test(error)
+}
+
 /** Reports whether the kernel killed the task because it ran out of memory. */
 export function isOutOfMemory({ status }: Task): boolean {
   return status.error?.endsWith('out of memory: killed by the kernel') === true

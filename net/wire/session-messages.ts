@@ -25,6 +25,7 @@ import { sanitizeText } from '../../core/base/text.ts'
 import { noMeshChange } from '../../core/dispatch/mesh.ts'
 import { noOverlayChange } from '../../core/dispatch/overlay.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
+import type { FailedCheck } from '../../core/object/failed-check.ts'
 import {
   type EnginePlugin,
   type Finding,
@@ -379,6 +380,12 @@ const taskStatus = struct<TaskStatus>('status', {
   error: optional(shown(longTextMax)),
   // A cause that only a newer worker knows is dropped, so that the failure counts as an ordinary one.
   cause: optional(refine(text(nameMax), (word) => failureCauses.find((cause) => cause === word))),
+  failedCheck: optional(
+    struct<FailedCheck>('failedCheck', {
+      exitCode: count(Number.MIN_SAFE_INTEGER),
+      output: shown(limits.checkOutputCharactersMax),
+    }),
+  ),
   container: optional(container),
   runningSinceMs: optional(timeMs),
   ports: optional(list(portConfig, itemsMax)),

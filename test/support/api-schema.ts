@@ -38,8 +38,9 @@ export const documentedRoutes: readonly string[] = Object.keys(routes)
  * The paths have no array indexes.
  */
 const undocumented = [
-  // Agent is Skep's own field (see docs/api.md).
+  // Agent and FailedHealthCheck are Skep's own fields (see docs/api.md).
   /^(\[\]\.)?Agent$/,
+  /^(\[\]\.)?Status\.FailedHealthCheck$/,
   /^(\[\]\.)?PreviousSpec$/,
   /^(\[\]\.)?Status\.PortStatus$/,
   /^(\[\]\.)?NetworksAttachments\[\]\.Network\./,

@@ -122,9 +122,10 @@ export function taskOfContainer(view: View, reference: string): Task | undefined
   const similar: Task[] = []
   for (const task of view.all('task')) {
     const id = task.status.container?.id
-    if (id === undefined) continue
+    // An older agent does not report the container's ID until the task is healthy.
+    if (id === undefined && task.status.state !== 'starting') continue
     if (taskName(task) === reference) return task
-    if (id.startsWith(reference)) similar.push(task)
+    if (id?.startsWith(reference)) similar.push(task)
   }
   const exact = similar.filter(({ status }) => status.container?.id === reference)
   if (exact.length > 1) {

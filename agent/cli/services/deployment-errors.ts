@@ -3,9 +3,11 @@
 // names the service, describes its state and suggests the next command.
 
 import type { CodedError } from '../../../core/base/error.ts'
+import { isFailedStart } from '../../../core/status/task-messages.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
 import { exitError } from '../command.ts'
+import { checkError } from '../tasks/task-errors.ts'
 
 /** Returns the error for a service whose update or rollback is paused. */
 export function pauseError(service: ServiceJson): CodedError {
@@ -30,13 +32,11 @@ export async function rollbackError(
 ): Promise<CodedError> {
   const name = nameOf(service)
   const filters = formatFilters({ service: [service.ID] })
-  const cause =
-    reason ||
-    newestTaskError(await api.get<readonly TaskJson[]>('/tasks', { query: { filters } })) ||
-    'the new tasks failed or could not start'
+  const failed = newestFailure(await api.get<readonly TaskJson[]>('/tasks', { query: { filters } }))
+  const cause = reason || failed?.Status?.Err || 'the new tasks failed or could not start'
   const verb = service.UpdateStatus?.State === 'rollback_completed' ? 'was' : 'is being'
   const advice = `Service ${name} ${verb} rolled back, so your change is not deployed. ${inspectAdvice(name)}.`
-  return exitError(`service update failed: ${cause}\n${advice}`, 1)
+  return exitError(`service update failed: ${cause}\n${checkLine(failed)}${advice}`, 1)
 }
 
 /** Returns the error for a job that has failed. `summary` counts the tasks that did not complete. */
@@ -45,10 +45,13 @@ export function jobError(
   summary: string,
 ): CodedError {
   const name = nameOf(job.service)
-  const error = newestTaskError(job.tasks)
+  const failed = newestFailure(job.tasks)
+  const { State: state = '', Err: error, ContainerStatus: container } = failed?.Status ?? {}
   const cause = error === undefined ? '' : ` (${error})`
-  const advice = `Job ${name} failed${cause}. Run "agent service logs ${name}" to see its output.`
-  return exitError(`${summary}\n${advice}`, 1)
+  const next = isFailedStart({ state, error, container })
+    ? inspectAdvice(name)
+    : `Run "agent service logs ${name}" to see its output`
+  return exitError(`${summary}\n${checkLine(failed)}Job ${name} failed${cause}. ${next}.`, 1)
 }
 
 /**
@@ -58,7 +61,10 @@ export function jobError(
 export function retryError(service: ServiceJson, task: TaskJson): CodedError {
   const name = nameOf(service)
   const advice = `The tasks of ${name} still fail with this version. ${inspectAdvice(name)}.`
-  return exitError(`service update failed: ${task.Status?.Err ?? 'a task failed'}\n${advice}`, 1)
+  return exitError(
+    `service update failed: ${task.Status?.Err ?? 'a task failed'}\n${checkLine(task)}${advice}`,
+    1,
+  )
 }
 
 function inspectAdvice(name: string): string {
@@ -69,10 +75,15 @@ function nameOf({ ID: id, Spec: spec }: ServiceJson): string {
   return spec?.Name || id
 }
 
-function newestTaskError(tasks: readonly TaskJson[]): string | undefined {
+function checkLine(task: TaskJson | undefined): string {
+  const text = task === undefined ? '' : checkError(task)
+  return text === '' ? '' : `${text.replace(/^the/, 'The')}\n`
+}
+
+function newestFailure(tasks: readonly TaskJson[]): TaskJson | undefined {
   const createdAtMs = ({ CreatedAt: time = '' }: TaskJson): number => Date.parse(time) || 0
   return tasks
     .filter(({ Status: status }) => (status?.Err ?? '') !== '')
     .toSorted((one, other) => createdAtMs(one) - createdAtMs(other))
-    .at(-1)?.Status?.Err
+    .at(-1)
 }

@@ -7,6 +7,7 @@ import { exitError } from '../command.ts'
 import { invalid } from '../flags/invalid.ts'
 import type { ProgressWriter } from '../output/progress-lines.ts'
 import { truncateId } from '../output/table.ts'
+import { fullError } from '../tasks/task-errors.ts'
 
 /** A snapshot of a service. It includes only the tasks that match the service's current spec. */
 export interface ServiceProgress {
@@ -179,7 +180,7 @@ function writeTask(
 ): void {
   const { id, task, total } = line
   const state = task.Status?.State ?? ''
-  const error = task.Status?.Err ?? ''
+  const error = fullError(task)
   if (error !== '') {
     write({ id, action: error.replaceAll('\n', ' ') })
     return

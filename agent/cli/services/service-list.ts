@@ -159,12 +159,10 @@ export async function listServiceTasks(context: CommandContext): Promise<undefin
   const found = await findServices(api, args)
   if (found.ids.length === 0) throw exitError(found.missing.join('\n'), 1)
   const filters = { ...filtersOf(flags.all('filter')), service: found.ids }
-  const tasks = await printFiltered(context, filters)
+  await printFiltered(context, filters, async () =>
+    (await import('../status/status.ts')).warnOfTasks(context, found.ids),
+  )
   if (!flags.isOn('quiet')) {
-    // Omit the explanation of task errors if the user chose a custom format.
-    if (flags.text('format') === '' && tasks.some(({ Status }) => (Status?.Err ?? '') !== '')) {
-      await (await import('../status/status.ts')).warnOfTasks(context, found.ids)
-    }
     await warnOfServicePorts(context, found.names)
     await warnOfHosts(context, found.ids, { arePortsTold: true })
   }
@@ -181,15 +179,15 @@ export async function listTasks(context: CommandContext): Promise<undefined> {
 async function printFiltered(
   context: CommandContext,
   filters: FilterValues,
-): Promise<readonly TaskJson[]> {
+  warn?: () => Promise<readonly string[]>,
+): Promise<void> {
   const nodes: string[] = []
   for (const node of filters['node'] ?? []) nodes.push(await nodeReference(context.api, node))
   const resolved = nodes.length === 0 ? filters : { ...filters, node: nodes }
   const tasks = await context.api.get<readonly TaskJson[]>('/tasks', {
     query: { filters: formatFilters(resolved) },
   })
-  await printTasks(context, tasks)
-  return tasks
+  await printTasks(context, tasks, { warn })
 }
 
 async function findServices(

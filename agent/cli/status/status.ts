@@ -131,7 +131,7 @@ export function formatStatus(overview: Overview, io: Pick<CliIo, 'env' | 'stdout
     ]
   })
   const blocks = [
-    [plain(`${Cluster.Name}: ${headline}`)],
+    [plain(`${Cluster.Scope === 'cluster' ? 'Cluster ' : ''}${Cluster.Name}: ${headline}`)],
     [...wrong, ...(MoreConditions === 0 ? [] : [`... and ${MoreConditions} more.`])],
     isOnlyChanging || changing.length === 0
       ? changing
@@ -186,13 +186,12 @@ function plain(text: string): string {
 }
 
 /**
- * Prints the problems of the given services to stderr. `service ps` calls this function to show the
- * full messages, because its ERROR column is truncated.
+ * Prints the problems of the given services to stderr, and returns the printed messages.
  */
 export async function warnOfTasks(
   { api, io }: Pick<CommandContext, 'api' | 'io'>,
   serviceIds: readonly string[],
-): Promise<void> {
+): Promise<readonly string[]> {
   const { Conditions = [] } = await readConditions(api).catch((error: unknown) => {
     // The request for the cluster overview can fail with an older agent, with Docker or behind a
     // restrictive proxy. The task listing must still succeed in that case.
@@ -202,10 +201,13 @@ export async function warnOfTasks(
   const isAsked = ({ Kind, ServiceID = '-' }: ConditionRow['Follows'][number]): boolean =>
     ['task-fails', 'task-waits', 'update', 'service'].includes(Kind) &&
     serviceIds.some((id) => id.startsWith(ServiceID))
+  const messages: string[] = []
   for (const row of Conditions) {
     const Follows = row.Follows.filter(isAsked)
     if (!isAsked(row) && Follows.length === 0) continue
     writeLine(io.stderr, `WARNING: ${plain(row.Message)}`)
     for (const line of below({ ...row, Follows })) writeLine(io.stderr, `  ${plain(line)}`)
+    messages.push(...[row, ...Follows].map(({ Message }) => Message))
   }
+  return messages
 }

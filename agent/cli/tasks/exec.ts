@@ -6,7 +6,8 @@ import type { ApiClient } from '../api.ts'
 import type { TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { runExec } from '../containers/exec.ts'
-import { slotTasks } from './slot-tasks.ts'
+import { isLive, slotTasks } from './slot-tasks.ts'
+import { nameResolver, taskName } from './task-list.ts'
 
 /** Runs `agent exec`. */
 export async function execInTask(context: CommandContext): Promise<number | undefined> {
@@ -14,17 +15,19 @@ export async function execInTask(context: CommandContext): Promise<number | unde
   return runExec(context, { find: () => containerOf(context.api, name), command })
 }
 
-/**
- * Returns the container ID of the named task. For a replica name such as "web.1", returns the
- * container ID of that replica's running task.
- */
+/** Returns the ID or name of the container of the named task, which need not be healthy yet. */
 async function containerOf(api: ApiClient, name: string): Promise<string> {
   const task = await findTask(api, name)
-  const id = task.Status?.ContainerStatus?.ContainerID
-  if (id !== undefined && task.Status?.State === 'running') return id
-  throw new CodedError(
-    'failed-precondition',
-    `task ${task.ID} is ${task.Status?.State}: commands can only be run in a running task`,
+  if (!isLive(task)) {
+    throw new CodedError(
+      'failed-precondition',
+      `task ${task.ID} is ${task.Status?.State}: commands can only be run in a task that is starting or running`,
+    )
+  }
+  // An older agent does not report the container's ID until the task is healthy.
+  return (
+    task.Status?.ContainerStatus?.ContainerID ??
+    `${await taskName(nameResolver(api, { isResolving: true }), task)}.${task.ID}`
   )
 }
 
@@ -34,16 +37,44 @@ async function findTask(api: ApiClient, name: string): Promise<TaskJson> {
   } catch (error) {
     if (!hasCode(error, 'not-found')) throw error
   }
-  const tasks = await slotTasks(api, name, { isRunningOnly: true })
-  // A replica slot such as "web.1" has two tasks during an update. It also has two while a new task
-  // waits for the node on which the previous task ran. The running task is preferred.
-  const isSlot = /\.[^.]+$/.test(name)
-  const running = isSlot ? tasks.filter(({ Status }) => Status?.State === 'running') : []
-  const found = running.length > 0 ? running : tasks
+  const all = await slotTasks(api, name)
+  const wanted = all.filter(({ DesiredState: state }) => state !== 'shutdown' && state !== 'remove')
+  const present = wanted.filter(({ Status }) => Status?.State !== 'complete')
+  const slots = [...new Map(present.map((task) => [task.Slot || task.NodeID, task])).values()]
+  if (slots.length > 1) throw ambiguous(name, await slotNames(api, name, slots))
+  // A slot has two tasks during an update, and while a new task waits for its predecessor to stop.
+  const found =
+    [
+      wanted.filter(({ Status }) => Status?.State === 'running'),
+      wanted.filter(isLive),
+      all.filter(isLive).slice(0, 1),
+      present.slice(0, 1),
+    ].find((tasks) => tasks.length > 0) ?? all.slice(0, 1)
   const [first] = found
   if (first === undefined) throw exitError(`no such task or slot: ${name}`, 1)
-  if (found.length === 1 || (isSlot && running.length === 0)) return first
-  const names = found.map(({ ID, Slot, NodeID }) => (isSlot ? ID : `${name}.${Slot || NodeID}`))
+  if (found.length === 1) return first
+  throw ambiguous(
+    name,
+    found.map(({ ID }) => ID),
+  )
+}
+
+/** Returns a name for each task that selects only that task. */
+async function slotNames(
+  api: ApiClient,
+  name: string,
+  tasks: readonly TaskJson[],
+): Promise<readonly string[]> {
+  const resolver = nameResolver(api, { isResolving: true })
+  const names: string[] = []
+  for (const { Slot, NodeID = '' } of tasks) {
+    names.push(`${name}.${Slot || (await resolver.node(NodeID))}`)
+  }
+  // Several nodes can have the same host name.
+  return new Set(names).size === names.length ? names : tasks.map(({ ID }) => ID)
+}
+
+function ambiguous(name: string, names: readonly string[]): CodedError {
   const list = names.toSorted().join(', ')
-  throw exitError(`${name} has ${found.length} tasks; specify one of them: ${list}`, 1)
+  return exitError(`${name} has ${names.length} tasks; specify one of them: ${list}`, 1)
 }

@@ -4,31 +4,43 @@
 
 import { hasCode } from '../../../core/base/error.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
-import type { TaskJson } from '../api-json.ts'
+import type { NodeJson, TaskJson } from '../api-json.ts'
+import { compareText } from '../output/natural-order.ts'
 
 /**
- * Returns the tasks that match a name of the form SERVICE or SERVICE.SLOT, or an empty list if the
- * service does not exist. SLOT is a replica number, or a node ID for a global service.
+ * Returns the tasks that match a name of the form SERVICE or SERVICE.SLOT, newest first, or an
+ * empty list if the service does not exist. SLOT is a replica number. For a global service, it is
+ * the name of a node or a prefix of the node's ID.
  */
-export async function slotTasks(
-  api: ApiClient,
-  name: string,
-  { isRunningOnly }: { readonly isRunningOnly: boolean },
-): Promise<readonly TaskJson[]> {
-  const [, service = name, slot] = /^(.+)\.([^.]+)$/.exec(name) ?? []
-  const filters = formatFilters({
-    service: [service],
-    ...(isRunningOnly ? { 'desired-state': ['running'] } : {}),
-  })
+export async function slotTasks(api: ApiClient, name: string): Promise<readonly TaskJson[]> {
+  // The name of a node may contain dots, but the name of a service may not.
+  const [, service = name, slot] = /^([^.]+)\.(.+)$/.exec(name) ?? []
+  const tasks = (await tasksOfService(api, service)).toSorted((one, other) =>
+    compareText(other.CreatedAt ?? '', one.CreatedAt ?? ''),
+  )
+  if (slot === undefined) return tasks
+  const numbered = tasks.filter(({ Slot = 0 }) => Slot !== 0 && String(Slot) === slot)
+  const unnumbered = tasks.filter(({ Slot = 0 }) => Slot === 0)
+  if (numbered.length > 0 || unnumbered.length === 0) return numbered
+  const named = (await api.get<readonly NodeJson[]>('/nodes'))
+    .filter(({ Spec, Description }) => Spec?.Name === slot || Description?.Hostname === slot)
+    .map(({ ID }) => ID)
+  return unnumbered.filter(({ NodeID = '' }) =>
+    named.length > 0 ? named.includes(NodeID) : NodeID.startsWith(slot),
+  )
+}
+
+async function tasksOfService(api: ApiClient, service: string): Promise<readonly TaskJson[]> {
+  const filters = formatFilters({ service: [service] })
   try {
-    const tasks = await api.get<readonly TaskJson[]>('/tasks', { query: { filters } })
-    return tasks.filter((task) => slot === undefined || isSlot(task, slot))
+    return await api.get<readonly TaskJson[]>('/tasks', { query: { filters } })
   } catch (error) {
     if (!hasCode(error, 'not-found')) throw error
     return []
   }
 }
 
-function isSlot({ Slot = 0, NodeID = '' }: TaskJson, slot: string): boolean {
-  return Slot === 0 ? NodeID.startsWith(slot) : String(Slot) === slot
+/** Reports whether the task's container is running, whether or not it is healthy. */
+export function isLive({ Status }: TaskJson): boolean {
+  return Status?.State === 'starting' || Status?.State === 'running'
 }

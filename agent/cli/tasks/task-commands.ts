@@ -30,7 +30,7 @@ const commands: readonly CliCommand[] = [
     type: 'command',
     name: 'exec',
     usage: '[OPTIONS] TASK|SERVICE.SLOT COMMAND [ARG...]',
-    short: 'Run a command in a running task on any node',
+    short: 'Run a command in a starting or running task on any node',
     arguments: atLeast(2),
     isInterspersed: false,
     flags: execFlags,

@@ -7,10 +7,12 @@ import type { ApiClient } from '../api.ts'
 import type { NodeJson, PortJson, ServiceJson, TaskJson } from '../api-json.ts'
 import type { CommandContext } from '../command.ts'
 import { displayImage } from '../images/image-names.ts'
+import { writeLine } from '../messages.ts'
 import { capitalize, isTableFormat, type ListForm, listFormat, writeList } from '../output/list.ts'
 import { compareNatural } from '../output/natural-order.ts'
-import { ellipsis, truncateId } from '../output/table.ts'
+import { truncateId } from '../output/table.ts'
 import { formatHumanDuration } from '../output/units.ts'
+import { errorCell, errorNotes, fullError } from './task-errors.ts'
 
 const taskForm: ListForm = {
   typeName: '*task.taskContext',
@@ -32,13 +34,15 @@ const taskForm: ListForm = {
   },
 }
 
-const errorWidthMax = 30
-
 /** Prints tasks according to the --format, --quiet, --no-trunc and --no-resolve flags. */
 export async function printTasks(
   context: CommandContext,
   tasks: readonly TaskJson[],
-  options: { readonly isQuietTruncated?: boolean } = {},
+  options: {
+    readonly isQuietTruncated?: boolean
+    /** Prints the problems behind task errors below the default table, and returns their messages. */
+    readonly warn?: (() => Promise<readonly string[]>) | undefined
+  } = {},
 ): Promise<void> {
   const { flags, io } = context
   const isQuiet = flags.isOn('quiet')
@@ -66,6 +70,10 @@ export async function printTasks(
     previous = name
   }
   writeList(io.stdout, { form: taskForm, format, rows })
+  if (isQuiet || flags.text('format') !== '' || tasks.every((task) => fullError(task) === ''))
+    return
+  const warnings = (await options.warn?.()) ?? []
+  for (const note of isTruncated ? errorNotes(named, warnings) : []) writeLine(io.stderr, note)
 }
 
 /** Returns a task's display name, such as "web.1", or "web.NODE" for a global service. */
@@ -85,8 +93,6 @@ function taskFields(
   },
 ): Readonly<Record<string, unknown>> {
   const image = task.Spec?.ContainerSpec?.Image ?? ''
-  const error = task.Status?.Err ?? ''
-  const cut = shown.isTruncated ? ellipsis(error, errorWidthMax) : error
   const ageMs = shown.nowMs - Date.parse(task.Status?.Timestamp ?? '')
   return {
     ID: shown.isTruncated ? truncateId(task.ID) : task.ID,
@@ -95,7 +101,7 @@ function taskFields(
     Node: shown.node,
     DesiredState: capitalize(task.DesiredState ?? ''),
     CurrentState: `${capitalize(task.Status?.State ?? '')} ${formatHumanDuration(ageMs).toLowerCase()} ago`,
-    Error: cut === '' ? '' : `"${cut}"`,
+    Error: errorCell(task, shown),
     Ports: (task.Status?.PortStatus?.Ports ?? []).map(formatTaskPort).join(','),
   }
 }

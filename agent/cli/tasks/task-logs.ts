@@ -14,8 +14,10 @@ import { cut } from '../flags/key-value.ts'
 import { parseTimestamp } from '../flags/timestamp.ts'
 import { compareText } from '../output/natural-order.ts'
 import { truncateId } from '../output/table.ts'
-import { slotTasks } from './slot-tasks.ts'
+import { isLive, slotTasks } from './slot-tasks.ts'
 import { type NameResolver, nameResolver } from './task-list.ts'
+
+const newline = 10
 
 /** Runs `service logs` and `logs`. Aborting the signal stops the stream. */
 export async function showLogs(
@@ -46,10 +48,16 @@ export async function showLogs(
   }
   const names = nameResolver(api, { isResolving: !flags.isOn('no-resolve') })
   const prefix = taskPrefix({ context, names, width: source.slotWidth })
+  // The last line of a task may lack a newline. The next line must still start with its prefix.
+  const unfinished = new Set<CliOutput>()
   for await (const frame of readFrames(answer.body)) {
     const output = frame.isError ? io.stderr : io.stdout
     if (isRaw) output.write(frame.bytes)
-    else await writeLogLine(output, { context, line: frame.bytes, prefix })
+    else {
+      if (unfinished.delete(output)) output.write('\n')
+      await writeLogLine(output, { context, line: frame.bytes, prefix })
+      if (frame.bytes.at(-1) !== newline) unfinished.add(output)
+    }
     await output.drained()
   }
   return undefined
@@ -97,15 +105,16 @@ async function findTask(api: ApiClient, encoded: string): Promise<TaskJson | und
 }
 
 /**
- * Finds the tasks of a replica such as "web.1", and returns the newest task that has had a
- * container. Tasks without a container are skipped, because they have no logs yet.
+ * Returns the live task of a replica such as "web.1". While the next task is not yet starting, the
+ * logs of its predecessor are the ones that explain what happened.
  */
 async function newestOfSlot(api: ApiClient, name: string): Promise<TaskJson | undefined> {
-  const tasks = await slotTasks(api, name, { isRunningOnly: false })
-  return tasks
-    .filter(({ Status }) => (Status?.ContainerStatus?.ContainerID ?? '') !== '')
-    .toSorted((one, other) => compareText(one.CreatedAt ?? '', other.CreatedAt ?? ''))
-    .at(-1)
+  const tasks = await slotTasks(api, name)
+  const hasRun = ({ Status }: TaskJson): boolean =>
+    Status?.ContainerStatus !== undefined ||
+    Status?.State === 'failed' ||
+    Status?.State === 'complete'
+  return tasks.find(isLive) ?? tasks.find(hasRun) ?? tasks[0]
 }
 
 type TaskPrefix = (from: {

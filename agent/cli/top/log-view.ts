@@ -18,6 +18,8 @@ export interface LogViewOptions {
 }
 
 const linesMax = 200
+/** Longer lines are truncated, because they would fill the whole screen. */
+const lineCharactersMax = 16_384
 
 export class LogView {
   readonly #options: LogViewOptions
@@ -60,7 +62,9 @@ export class LogView {
   }
 
   #add(text: string, colour?: Line['colour']): void {
-    const texts = text.replace(/\n$/, '').split('\n')
+    // A lone newline only ends an unfinished line, which is already shown.
+    if (text === '\n') return
+    const texts = text.slice(0, lineCharactersMax).replace(/\n$/, '').split('\n')
     const added = texts.map((line) => ({ text: shown(stripVTControlCharacters(line)), colour }))
     this.#lines = [...this.#lines, ...added].slice(-linesMax)
     this.#options.onChange()

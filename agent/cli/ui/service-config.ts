@@ -23,6 +23,7 @@ import type {
   TaskJson,
   UpdateConfigJson,
 } from '../api-json.ts'
+import { fullError } from '../tasks/task-errors.ts'
 
 /** Sends a GET request to the agent. */
 export type Get = <T>(path: string, query?: Query) => Promise<T>
@@ -73,7 +74,8 @@ export function rollbackCauseOf(
     .filter((task) => task.Status?.Err && Date.parse(task.CreatedAt ?? '') <= startMs)
     .filter((task) => distanceMs(task) < causeWindowMs)
     .sort((a, b) => distanceMs(a) - distanceMs(b))
-  return cause?.Status?.Err?.slice(0, limits.reasonCharactersMax)
+  const lengthMax = limits.reasonCharactersMax + limits.checkOutputCharactersMax
+  return cause && fullError(cause).slice(0, lengthMax)
 }
 
 /** Returns the settings of a service. `networks` contains the names of its networks. */

@@ -142,6 +142,11 @@ class DockerExecutor {
       stopAll: (signal) => this.#stopAll(signal),
       release: async (id) => this.#options.files?.remove(id),
       remove: (id, signal) => this.#remove(id, signal),
+      health: (id, signal) =>
+        this.#inspects.run(
+          async () => this.#mustInspect(id, await this.#idOf(id, signal), signal),
+          signal,
+        ),
       list: (signal) => this.#list(signal),
       logs: (id, logOptions, signal) => this.#logs(id, logOptions, signal),
       watch: (signal) => this.#watch(signal),

@@ -1,8 +1,10 @@
 // Converts Docker's description of a container to the types of the executor interface. This file
 // does no I/O.
 
+import { defined } from '../../../core/base/defined.ts'
 import { asId, type NetworkId, type TaskId } from '../../../core/base/id.ts'
 import { list, number, record, text, texts } from '../../../core/base/loose-json.ts'
+import { type FailedCheck, failedCheckOf } from '../../../core/object/failed-check.ts'
 import type { PortConfig, PortProtocol } from '../../../core/object/service.ts'
 import type { ContainerHealth, ExistingContainer, Exit, Started } from '../executor.ts'
 import { nodeLabel, taskLabel } from '../labels.ts'
@@ -15,6 +17,7 @@ export interface InspectedContainer {
   readonly nodeId: string
   readonly state: ExistingContainer['state']
   readonly health: ContainerHealth
+  readonly failedCheck?: FailedCheck
   readonly exit: Exit
   readonly started: Omit<Started, 'endpoints'>
   /** The container's actual endpoints on Docker's networks. */
@@ -52,6 +55,7 @@ export function parseInspect(
     nodeId: labels[nodeLabel] ?? '',
     state: parseState(text(state['Status'])),
     health: parseHealth(text(record(state['Health'])['Status'])),
+    ...defined({ failedCheck: parseFailedCheck(state['Health']) }),
     exit: {
       exitCode,
       isOomKilled: state['OOMKilled'] === true,
@@ -76,8 +80,8 @@ export function parseInspect(
  * the overlay that it represents.
  */
 export function existing(container: InspectedContainer, overlayOf: OverlayOf): ExistingContainer {
-  const { taskId, id: containerId, state, health, exit } = container
-  const common = { taskId, containerId, state, health }
+  const { taskId, id: containerId, state, health, failedCheck, exit } = container
+  const common = { taskId, containerId, state, health, ...defined({ failedCheck }) }
   if (state === 'created') return common
   if (state === 'ended') return { ...common, exit }
   return { ...common, started: startedOf(container, overlayOf) }
@@ -108,6 +112,12 @@ function parseState(status: string): ExistingContainer['state'] {
 /** Parses a health status from an inspect response or an event. */
 export function parseHealth(status: string): ContainerHealth {
   return status === 'starting' || status === 'healthy' || status === 'unhealthy' ? status : 'none'
+}
+
+/** Returns the newest entry of the health log, which Docker lists last, if that check failed. */
+function parseFailedCheck(health: unknown): FailedCheck | undefined {
+  const last = record(list(record(health)['Log']).at(-1))
+  return failedCheckOf({ exitCode: number(last['ExitCode']), output: text(last['Output']) })
 }
 
 function hasHealthCheck(health: unknown): boolean {

@@ -189,10 +189,15 @@ export function statBelow(root: string, path: string): Stats | undefined {
  * file. Throws `too-large`.
  */
 export function readTextBelow(root: string, path: string): string {
+  return readText(openFileBelow(root, path), path)
+}
+
+/** Opens a regular file, resolving links within `root`. Returns undefined if there is no such file. */
+export function openFileBelow(root: string, path: string): number | undefined {
   const found = findBelow(root, path)
-  if (found === undefined) return ''
+  if (found === undefined) return undefined
   try {
-    return readText(reopen(found), path)
+    return reopen(found)
   } finally {
     closeSync(found)
   }

@@ -50,10 +50,11 @@ import {
   spawnLauncher,
 } from './launcher/launcher.ts'
 import type { Program } from './launcher/syscall-program.ts'
+import { explainInStopped } from './missing-interpreter.ts'
 import type { ForwardedPort } from './network/host-ports.ts'
 import { hostsEntries } from './network/hosts-entries.ts'
 import type { Networks } from './network/networks.ts'
-import { deviceRulesOf, type PlanSources, planOf } from './plan.ts'
+import { deviceRulesOf, layerPathsOf, type PlanSources, planOf } from './plan.ts'
 
 export interface SupervisorOptions {
   readonly files: ContainerFiles
@@ -149,7 +150,11 @@ export class ContainerSupervisor {
     await isStarted.promise
     const status = readStatus(directory)
     if (status !== undefined && Number(status.phase) !== phases.failed) return
-    const failure = failureOf(status, program)
+    const failure = failureOf(status, program, () => {
+      const sources = this.#options.sourcesOf(held.config)
+      const layers = layerPathsOf(sources)
+      return explainInStopped(held.config, { layers, volumes: sources.volumes })
+    })
     const { error, exitCode } = failure
     const state = { ...createdState, status: 'ended' as const, exitCode, ...explain(error) }
     await this.#ended(held, { ...state, endedAtMs: clock.nowMs() })
@@ -404,7 +409,8 @@ export class ContainerSupervisor {
     // If the launcher was killed together with the agent, everything on the machine was killed. A
     // machine that is itself a container keeps its boot ID when it restarts.
     const isKilled = Number(readStatus(directory)?.phase) !== phases.ended
-    this.#recordMissedExit(held, isKilled ? { ...seen, cause: 'machine' } : seen)
+    const error = 'this machine went down or its processes were killed'
+    this.#recordMissedExit(held, isKilled ? { ...seen, error, cause: 'machine' } : seen)
   }
 
   /**
@@ -470,6 +476,7 @@ export async function waitForExit(
 function failureOf(
   status: LaunchStatus | undefined,
   program: Program,
+  explainMissing: () => string | undefined,
 ): { readonly error: CodedError; readonly exitCode: number } {
   if (status === undefined) {
     return { error: new CodedError('engine', 'its launcher was killed'), exitCode: 128 + SIGKILL }
@@ -478,6 +485,7 @@ function failureOf(
     program,
     Number(status.failedInstruction),
     Number(status.failedResult),
+    explainMissing,
   )
   const error = new CodedError(
     Number(status.failedResult) === -ENOSPC ? 'disk-full' : 'engine',

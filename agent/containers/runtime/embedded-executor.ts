@@ -103,6 +103,7 @@ class EmbeddedExecutor {
         if (id !== undefined) await containers.remove(id, signal, { hasVolumes: true })
         await files?.remove(taskId)
       },
+      health: async (id) => this.#existingOf(this.#containerOf(id)),
       list: () => this.#list(),
       logs: (id, logOptions, signal) => this.#logs(id, logOptions, signal),
       watch: (signal) => watch(runtime, signal),
@@ -227,8 +228,12 @@ class EmbeddedExecutor {
 
   /** Returns the ID of the task's container. Throws `not-found`. */
   #mustFind(id: TaskId): string {
+    return this.#containerOf(id).config.id
+  }
+
+  #containerOf(id: TaskId): Container {
     const found = this.#find(id)
-    if (found !== undefined) return found.config.id
+    if (found !== undefined) return found
     throw new CodedError('not-found', `task ${id} has no container on this node`)
   }
 
@@ -257,6 +262,7 @@ class EmbeddedExecutor {
       containerId: config.id,
       state: state.status,
       health: this.#options.runtime.health.statusOf(config.id),
+      ...defined({ failedCheck: this.#options.runtime.health.failedCheckOf(config.id) }),
       ...(state.status === 'ended' ? { exit: exitOf(state) } : {}),
       ...(state.status === 'running' ? { started: this.#startedOf(container) } : {}),
     }

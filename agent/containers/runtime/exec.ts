@@ -9,7 +9,7 @@
 // The helper lives as long as the program, even if the agent exits. After the agent has exited,
 // nothing reads the program's output.
 
-import { closeSync, constants, openSync } from 'node:fs'
+import { closeSync, constants, openSync, readlinkSync } from 'node:fs'
 import type { Socket, SocketConstructorOpts } from 'node:net'
 import { getSystemErrorName } from 'node:util'
 import { present } from '../../../core/base/assert.ts'
@@ -37,6 +37,8 @@ import {
   runProgram,
 } from './launcher/process-program.ts'
 import { failureAddress, type Program, ProgramBuilder } from './launcher/syscall-program.ts'
+import { explainInRunning } from './missing-interpreter.ts'
+import { killFamily, killProcess } from './process-family.ts'
 import { type ContainerTerminal, openTerminal } from './terminal.ts'
 
 export interface ExecRequest {
@@ -65,6 +67,8 @@ export interface Execution {
   readonly resize: ContainerTerminal['resize']
   /** Sends a signal to the program. Does nothing if the program has exited. */
   readonly kill: (signal: number) => void
+  /** Kills the program and the processes that it has started, as soon as the program has a process ID. */
+  readonly killAll: () => void
 }
 
 export interface ExecExit {
@@ -107,6 +111,9 @@ const terminalMsMax = 10_000
  */
 export async function startExec(plan: ExecPlan, spawn: SpawnInMemory): Promise<Execution> {
   const program = execProgram(plan)
+  const root = `${readlinkSync(`/proc/self/fd/${plan.processFd}`)}/root/.`
+  const describe: Describe = (instruction, result) =>
+    describeFailure(program, instruction, result, () => explainInRunning(root, plan.process))
   const { control, nothing, input, output, errors } = openStreams(plan)
   const given = [input?.read, output?.write, errors?.write]
   const kept = [input?.write, output?.read, errors?.read]
@@ -120,11 +127,12 @@ export async function startExec(plan: ExecPlan, spawn: SpawnInMemory): Promise<E
     for (const fd of [control.other, nothing, ...given]) if (fd !== undefined) closeSync(fd)
   }
   const [own, ...ends] = socketsOf([{ fd: control.own }, ...kept.map(endOf)])
-  const helper = new HelperControl(present(own, 'the control socket of the helper'), program)
+  const helper = new HelperControl(present(own, 'the control socket of the helper'), describe)
   const common = {
     pid: () => helper.pid,
     ended: helper.ended,
     kill: (signal: number) => killProcess(helper.pid, signal),
+    killAll: () => helper.withPid((pid) => killFamily(pid, plan.procsFiles)),
   }
   const [writeTo, readFrom, readErrors] = ends
   if (readFrom !== undefined) {
@@ -197,29 +205,23 @@ function socketsOf(ends: readonly (End | undefined)[]): readonly (Socket | undef
   }
 }
 
-function killProcess(pid: number, signal: number): void {
-  if (pid === 0) return
-  try {
-    process.kill(pid, signal)
-  } catch (error) {
-    if ((error as NodeJS.ErrnoException).code !== 'ESRCH') throw error
-  }
-}
+type Describe = (instruction: number, result: number) => string
 
 /** The agent's end of the helper's control socket. */
 class HelperControl {
   readonly ended: Promise<ExecExit>
   pid = 0
   readonly #socket: Socket
-  readonly #program: Program
+  readonly #describe: Describe
   readonly #terminal = Promise.withResolvers<number>()
   #rest: Buffer = Buffer.alloc(0)
   #error: string | undefined
   #wait: number | undefined
+  #onPid: ((pid: number) => void) | undefined
 
-  constructor(socket: Socket, program: Program) {
+  constructor(socket: Socket, describe: Describe) {
     this.#socket = socket
-    this.#program = program
+    this.#describe = describe
     this.#terminal.promise.catch(() => undefined)
     const end = Promise.withResolvers<ExecExit>()
     this.ended = end.promise
@@ -230,6 +232,12 @@ class HelperControl {
       this.#terminal.reject(new CodedError('engine', result.error ?? 'the program has exited'))
       end.resolve(result)
     })
+  }
+
+  /** Calls `use` as soon as the program has started, unless the program has already exited. */
+  withPid(use: (pid: number) => void): void {
+    if (this.pid === 0) this.#onPid = use
+    else if (this.#wait === undefined) use(this.pid)
   }
 
   /** Waits for the helper's terminal and returns the descriptor of its master side. */
@@ -252,8 +260,11 @@ class HelperControl {
   }
 
   #receive(kind: number, one: number, two: number): void {
-    if (kind === kinds.pid) this.pid = one
-    if (kind === kinds.fault) this.#error = describeFailure(this.#program, one, two)
+    if (kind === kinds.pid) {
+      this.pid = one
+      this.#onPid?.(one)
+    }
+    if (kind === kinds.fault) this.#error = this.#describe(one, two)
     if (kind === kinds.end) this.#wait = one
     if (kind !== kinds.terminal) return
     try {
@@ -282,10 +293,20 @@ const words: Readonly<Record<string, string>> = {
   ELOOP: 'the path contains a symbolic link that is not allowed',
 }
 
-/** Describes the step that failed and the reason, using Docker's wording for well-known errors. */
-export function describeFailure(program: Program, instruction: number, result: number): string {
+/**
+ * Describes the step that failed and the reason, using Docker's wording for well-known errors.
+ * `explainMissing` returns what an existing program lacks, because execve then fails with ENOENT too.
+ */
+export function describeFailure(
+  program: Program,
+  instruction: number,
+  result: number,
+  explainMissing?: () => string | undefined,
+): string {
   const step = program.stepAt(instruction)
   const errno = getSystemErrorName(result)
+  const lack = errno === 'ENOENT' && step.startsWith('exec ') ? explainMissing?.() : undefined
+  if (lack !== undefined) return `${step}: ${words[errno]}: ${lack}`
   const isByPath = step.startsWith('exec ') && !step.includes('/')
   if (errno === 'ENOENT' && isByPath) return `${step}: executable file not found in $PATH`
   return `${step}: ${words[errno] ?? errno}`

@@ -9,8 +9,8 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { reasonOf } from '../../../core/base/error.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
+import { type FailedCheck, failedCheckOf } from '../../../core/object/failed-check.ts'
 import type { HealthConfig } from '../../../core/object/service.ts'
-import { SIGKILL } from '../../../net/linux/constants.ts'
 import type { Clock } from '../../base/clock.ts'
 import { writeVolatile } from '../../base/volatile-file.ts'
 import type { ContainerHealth } from '../executor.ts'
@@ -59,6 +59,11 @@ export class HealthChecks {
   /** Returns the health status, or 'none' if the container has no health check. */
   statusOf(id: string): ContainerHealth {
     return this.#states.get(id)?.status ?? 'none'
+  }
+
+  /** Returns the latest check, if that check failed. */
+  failedCheckOf(id: string): FailedCheck | undefined {
+    return failedCheckOf(this.#states.get(id)?.log.at(-1))
   }
 
   stateOf(id: string): HealthState | undefined {
@@ -164,7 +169,7 @@ export class HealthChecks {
       run.output.on('data', keep)
       run.errors?.on('data', keep)
       let isLate = false
-      const kill = (): void => run.kill(SIGKILL)
+      const kill = (): void => run.killAll()
       const cancel = clock.after(timeoutMs, () => {
         isLate = true
         kill()
@@ -173,8 +178,10 @@ export class HealthChecks {
       const { exitCode, error } = await run.ended
       cancel()
       signal.removeEventListener('abort', kill)
-      if (isLate) return end(-1, `Health check exceeded timeout (${timeoutMs / 1_000}s)`)
-      return end(exitCode, error ?? output.slice(0, outputBytesMax))
+      const printed = output.slice(0, outputBytesMax)
+      if (!isLate) return end(exitCode, error ?? printed)
+      const late = `Health check exceeded timeout (${timeoutMs / 1_000}s)`
+      return end(-1, printed === '' ? late : `${late}: ${printed}`)
     } catch (error) {
       return end(-1, reasonOf(error))
     }

@@ -117,7 +117,7 @@ export function processOf(
 }
 
 /** Returns the container's writable layer and its image layers, top layer first. */
-function layerPathsOf({
+export function layerPathsOf({
   directory,
   layersDirectory,
   layers,

@@ -165,10 +165,10 @@ t.test('service ps puts old tasks under the newest of their slot', async (t) => 
   t.equal(
     (await at('service ps web-fe')).out,
     [
-      'ID             NAME           IMAGE     NODE      DESIRED STATE   CURRENT STATE               ERROR                              PORTS',
-      'newxxxxxxxxx   web-fe.1       web:1.0   n2        Running         Running 6 seconds ago                                          *:9->90/tcp',
-      'oldxxxxxxxxx    \\_ web-fe.1   web:1.0   n2        Shutdown        Failed about a minute ago   "task: non-zero exit (137): OO…"   ',
-      'tenxxxxxxxxx   web-fe.10      web:1.0             Running         Running 6 seconds ago                                          ',
+      'ID             NAME           IMAGE     NODE      DESIRED STATE   CURRENT STATE               ERROR                                     PORTS',
+      'newxxxxxxxxx   web-fe.1       web:1.0   n2        Running         Running 6 seconds ago                                                 *:9->90/tcp',
+      'oldxxxxxxxxx    \\_ web-fe.1   web:1.0   n2        Shutdown        Failed about a minute ago   "task: non-zero exit (137): OOM killed"   ',
+      'tenxxxxxxxxx   web-fe.10      web:1.0             Running         Running 6 seconds ago                                                 ',
       '',
     ].join('\n'),
   )

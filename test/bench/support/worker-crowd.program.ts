@@ -98,6 +98,7 @@ function makeExecutor(): Executor {
     stop: (_task, _graceNs, signal) => pause(startMs, signal),
     release: async () => {},
     remove: (_id, signal) => pause(prepareMs, signal),
+    health: async () => ({ state: 'running', health: 'none' }),
     list: async () => [],
     logs: async function* () {},
     ensureNetwork: async () => {},

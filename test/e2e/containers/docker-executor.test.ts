@@ -347,6 +347,7 @@ t.test('changes in health are reported as events', async (t) => {
   await mustDocker(cli, 'kill', '--signal', 'USR1', taskName(task))
   await waitFor({ what: 'unhealthy', timeoutMs: 20_000 }, () => seen().length === 2)
   t.strictSame(seen(), ['healthy', 'unhealthy'])
+  t.match(await executor.health(task.id, soon()), { failedCheck: { exitCode: 1 } })
 })
 
 t.test('a container that ignores the stop signal is killed after the grace period', async (t) => {

@@ -36,7 +36,7 @@ t.test(
     await create('edge', 'node.hostname==n4', shell, 'sleep', '3600')
     await cluster.awaitRunning('report', 1)
     await cluster.awaitRunning('edge', 1)
-    t.equal((await awaitStatus(1, /^n1: no problems\n/)).code, 0)
+    t.equal((await awaitStatus(1, /^Cluster n1: no problems\n/)).code, 0)
     const alone = await awaitStatus(3, /^n4: no problems\n/)
     t.match(
       alone.stdout,
@@ -73,7 +73,7 @@ t.test(
     await cluster.agent(2).kill()
     const { stdout, code } = await awaitStatus(1, /(?=.*has failed)(?=.*is pending until)/s)
     t.equal(code, 1)
-    t.match(stdout, /^n1: 2 problems\n\n/)
+    t.match(stdout, /^Cluster n1: 2 problems\n\n/)
     t.match(
       stdout,
       /^n3 has been down since \d\d:\d\d\.\n {2}n3 rejoins automatically .*\n {2}report\.1 is pending until n3 returns: no node satisfies node\.labels\.printer==yes\.\n {2}2 of 3 managers are reachable\. If one more manager fails, the cluster loses quorum and you cannot make changes\.\n/m,

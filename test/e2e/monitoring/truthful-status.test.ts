@@ -37,7 +37,7 @@ async function awaitStatus(agent: Agent, pattern: RegExp): Promise<string> {
   return stdout
 }
 
-const healthy = /^n\d: no problems\n/
+const healthy = /^(Cluster )?n\d: no problems\n/
 
 async function awaitHealthy(): Promise<void> {
   for (const agent of [manager, worker]) await awaitStatus(agent, healthy)
@@ -59,7 +59,7 @@ t.test('a deployment fails the status calmly until its task is healthy', async (
   )
   t.match(
     await awaitStatus(manager, /health check/),
-    /^n1: 1 change in progress\n\nweb: 0 of 1 task is running; web\.1 is starting and has not passed/,
+    /^Cluster n1: 1 change in progress\n\nweb: 0 of 1 task is running; web\.1 is starting and has not passed/,
   )
   t.notMatch(await awaitStatus(worker, /Services or nodes of the cluster are changing\./), 'web')
   const metrics = await manager.request({ path: '/skep/metrics?scope=cluster' })
@@ -93,7 +93,7 @@ t.test(
     for (const name of readdirSync(directory)) {
       if (name.includes('.damaged')) rmSync(join(directory, name))
     }
-    t.match(await awaitStatus(manager, /^n1: 1 problem\n/), 'the agent crashed')
+    t.match(await awaitStatus(manager, /^Cluster n1: 1 problem\n/), 'the agent crashed')
     await other.restart()
     await awaitHealthy()
   },

@@ -219,7 +219,8 @@ export function runProgram(
   execInside(program, candidates(name, env), { args, env, what: `exec ${JSON.stringify(name)}` })
 }
 
-function candidates(name: string, env: readonly string[]): readonly string[] {
+/** Returns the paths at which a program is searched, in order. */
+export function candidates(name: string, env: readonly string[]): readonly string[] {
   if (name.includes('/')) return [name]
   const given = env.findLast((each) => each.startsWith('PATH='))?.slice('PATH='.length)
   return (given ?? defaultPath)

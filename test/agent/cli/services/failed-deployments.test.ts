@@ -175,7 +175,7 @@ t.test('a failed job is reported with its name, its error and the next command',
   const task = {
     JobIteration,
     DesiredState: 'shutdown',
-    Status: { State: 'failed', Err: 'exit 3' },
+    Status: { State: 'failed', Err: 'exit 3', ContainerStatus: { ContainerID: 'c1' } },
   }
   const server = await startApiServer({
     'POST /services/create': () => ({ body: { ID: 'id' } }),

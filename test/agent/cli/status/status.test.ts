@@ -34,7 +34,7 @@ t.test("status prints the manual's example, in every output format", async (t) =
   t.same(await agent('status'), {
     exitCode: 1,
     err: '',
-    out: `berlin: 3 problems
+    out: `Cluster berlin: 3 problems
 
 edge-3 has been down since 02:58.
   edge-3 rejoins automatically when it has power and a network connection.
@@ -81,7 +81,7 @@ t.test(
     t.same(await agent('status'), {
       exitCode: 0,
       err: '',
-      out: 'n1: no problems\n\nThere are warnings on n1, n2 [2J. Run "agent doctor" there to see them.\n',
+      out: 'Cluster n1: no problems\n\nThere are warnings on n1, n2 [2J. Run "agent doctor" there to see them.\n',
     })
   },
 )

@@ -18,6 +18,13 @@ async function start(t: Test, tasks: readonly object[], talk: (socket: Duplex) =
     {
       'GET /tasks/': () => ({ status: 404, body: { message: 'no such task' } }),
       'GET /tasks': () => ({ body: tasks }),
+      'GET /services/s': () => ({ body: { Spec: { Name: 'web' } } }),
+      'GET /nodes': () => ({
+        body: [
+          { ID: 'n2', Description: { Hostname: 'n1' } },
+          { ID: 'n1abc', Description: { Hostname: 'edge.example.com' } },
+        ],
+      }),
       'POST /containers/': () => ({ body: { Id: 'e1' } }),
       'GET /exec/e1/json': () => ({ body: { ExitCode: 3 } }),
     },
@@ -66,9 +73,33 @@ t.test('a service with several tasks has to be named with a slot', async (t) => 
   const waiting = await start(t, [task(1, 'pending'), away], () => undefined)
   const none = await run(['-H', waiting.host, 'exec', 'web.1', 'ls'])
   t.match(none.err, /^task task1 is pending: /)
-  const other = await start(t, [task(1, 'starting')], () => undefined)
+  const other = await start(t, [task(1, 'preparing')], () => undefined)
   t.match(
     (await run(['-H', other.host, 'exec', 'web.1', 'ls'])).err,
-    'task task1 is starting: commands can only be run in a running task',
+    'task task1 is preparing: commands can only be run in a task that is starting or running',
   )
+})
+
+t.test('exec chooses the live task of a slot or node, even if it is not healthy', async (t) => {
+  const dead = { ...task(1, 'failed'), ID: 'dead', DesiredState: 'shutdown', CreatedAt: '2030' }
+  const global = [
+    { ...task(1, 'starting'), Slot: 0, NodeID: 'n2' },
+    { ...task(2, 'starting'), Slot: 0, NodeID: 'n1abc' },
+  ]
+  const table = [
+    ['web.1', [dead, task(2), task(1, 'starting')], 'container1'],
+    ['web', [dead, task(1, 'starting')], 'container1'],
+    ['web.1', [{ ...task(1), DesiredState: 'complete' }], 'container1'],
+    ['web.1', [{ ...task(1), DesiredState: 'shutdown' }, task(1, 'ready')], 'container1'],
+    ['web.1', [{ ...task(1), ServiceID: 's', Status: { State: 'starting' } }], 'web.1.task1'],
+    ['web.n1', global, 'container1'],
+    ['web.n1a', global, 'container2'],
+    ['web.edge.example.com', global, 'container2'],
+  ] as const
+  for (const [name, tasks, container] of table) {
+    const server = await start(t, tasks, (socket) => socket.end())
+    await run(['-H', server.host, 'exec', name, 'ls'])
+    const created = server.requests.find(({ method }) => method === 'POST')
+    t.equal(created?.path, `/containers/${container}/exec`, name)
+  }
 })
