@@ -4,11 +4,12 @@
 //
 // An image that is in no registry is fetched from any node that has it. The image ID recorded when
 // the service was created identifies the right version (see withoutRegistry). A service's pull
-// policy can skip the registry entirely (see core/object/pull-policy.ts).
+// policy can skip the registry entirely (see core/object/pull-policy.ts), and so does an image that
+// was pushed to the cluster under a "localhost/" name.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import { pullPolicyOf } from '../../core/object/pull-policy.ts'
+import { pullPolicyLabel, pullPolicyOf } from '../../core/object/pull-policy.ts'
 import type { Task } from '../../core/object/task.ts'
 import { type ImageReference, parseImage } from '../../core/spec/image.ts'
 import { explainPull } from '../../core/spec/pull-faults.ts'
@@ -98,6 +99,11 @@ export function createImagePulls(options: {
         const present = found ?? (await fetch(image))
         if (present !== undefined) return { name: present.name }
       }
+      if (isPushed(task, image)) {
+        if (found?.id === task.imageId) return {}
+        const present = await fetch({ ...image, digest: task.imageId })
+        if (present !== undefined) return { name: present.name }
+      }
       const policy = pullPolicyOf(task.serviceLabels)
       const isAsking = policy === 'always' || (policy === 'missing' && found === undefined)
       const wanted = { image, auth: task.registryAuth }
@@ -118,6 +124,16 @@ export function createImagePulls(options: {
       return { ...result, obstacle }
     },
   }
+}
+
+/**
+ * Reports whether the task's image has a "localhost/" name and was on the manager when the service
+ * was created. Ports 80 and 443 of a node belong to the cluster's websites, so they are asked for
+ * such an image only as a last resort, or if the service explicitly sets the pull policy "always".
+ */
+function isPushed(task: Task, image: ImageReference): task is Task & { readonly imageId: string } {
+  if (image.domain !== 'localhost' || image.digest !== undefined) return false
+  return task.imageId !== undefined && task.serviceLabels[pullPolicyLabel] !== 'always'
 }
 
 /**

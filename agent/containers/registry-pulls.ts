@@ -6,6 +6,7 @@
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { explainOwnProxy } from '../../core/spec/pull-faults.ts'
 import { untilAborted } from '../../net/base/abort.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
@@ -139,7 +140,8 @@ export class RegistryPulls {
     }
     if (isUnreachable === true) this.#markUnreachable(domain)
     const ms = Math.round(clock.steadyMs() - startMs)
-    log('info', 'image.pull-failed', { ...wanted.image, reason: failure, ms })
+    const reason = explainOwnProxy(failure) ?? failure
+    log('info', 'image.pull-failed', { ...wanted.image, reason, ms })
     return { failure, ...defined({ obstacle }) }
   }
 }

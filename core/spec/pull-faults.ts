@@ -173,6 +173,15 @@ export function lacksRemedy(failure: string): boolean {
 }
 
 /**
+ * Explains a failure in which Skep's own web proxy has responded instead of a registry. Returns
+ * undefined for any other failure. The proxy's response is written in net/web/client.ts.
+ */
+export function explainOwnProxy(failure: string): string | undefined {
+  const [, host] = /no service in this cluster has the host name ([\w.:-]+)/.exec(failure) ?? []
+  return host === undefined ? undefined : `no registry is running on ${host}`
+}
+
+/**
  * Explains why an image could not be pulled. `login` holds the credentials that were sent to the
  * registry.
  */
@@ -187,11 +196,15 @@ export function explainPull(
   const { failure, login, owner = 'cluster' } = pull
   const domain = parseImage(name)?.domain ?? 'docker.io'
   const logIn = domain === 'docker.io' ? 'agent login' : `agent login ${domain}`
+  const missing = (why: string): string =>
+    `No such image: ${name}: ${why}; check the name, or run agent image push ${name}`
+  const ofProxy = explainOwnProxy(failure)
+  if (ofProxy !== undefined) return missing(ofProxy)
   for (const { said, text } of refusals) {
     const [whole, ...parts] = said.exec(failure) ?? []
     if (whole !== undefined) return text({ name, domain, login, logIn, owner }, ...parts)
   }
   const { text } = explainEngine(failure)
   if (domain !== 'localhost' || !/^localhost\S* refuses connections/.test(text)) return text
-  return `No such image: ${name}: no registry is running on localhost; check the name, or run agent image push ${name}`
+  return missing('no registry is running on localhost')
 }

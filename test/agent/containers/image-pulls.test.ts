@@ -2,7 +2,11 @@
 
 import t from 'tap'
 import { type Clock, systemClock } from '../../../agent/base/clock.ts'
-import { createImagePulls, type ImagePulls } from '../../../agent/containers/image-pulls.ts'
+import {
+  createImagePulls,
+  type ImagePulls,
+  missingImage,
+} from '../../../agent/containers/image-pulls.ts'
 import type { PullOutcome } from '../../../agent/containers/pull-source.ts'
 import { formatImage } from '../../../core/spec/image.ts'
 import { makeTask } from './task.ts'
@@ -103,6 +107,33 @@ t.test("a service's pull policy decides when the registry is queried", async (t)
   other.elsewhere.set('web:1', id)
   t.same(await other.pulls.ensure(labelled('never'), signal), { name: 'web:1' })
   t.same(other.pulled, [])
+})
+
+t.test('no registry is asked for a "localhost/" image that the cluster has', async (t) => {
+  const image = 'localhost/db:1'
+  const { pulls, here, elsewhere, pulled } = fixture()
+  const task = makeTask({ image }, { imageId: id })
+  elsewhere.set(id, id)
+  t.same(await pulls.ensure(task, signal), { name: id }, 'another node has the image')
+  here.set(image, id)
+  t.same(await pulls.ensure(task, signal), {}, 'this node has the image')
+  t.same(pulled, [])
+  await pulls.ensure({ ...task, serviceLabels: { 'skep.pull': 'always' } }, signal)
+  await pulls.ensure(makeTask({ image: 'localhost:5000/db:1' }, { imageId: id }), signal)
+  t.same(pulled, [image, 'localhost:5000/db:1'], 'a real registry can still be used')
+})
+
+t.test("a response of the node's web proxy is not reported as a registry's", async (t) => {
+  const said = 'no service in this cluster has the host name localhost'
+  for (const failure of [
+    `manifest for localhost/db:1 not found: ${said}`,
+    `error parsing HTTP 404 response body: invalid character 'o' in literal null: "${said}\\n"`,
+  ]) {
+    t.equal(
+      missingImage(makeTask({ image: 'localhost/db:1' }), { failure }).message,
+      'No such image: localhost/db:1: no registry is running on localhost; check the name, or run agent image push localhost/db:1',
+    )
+  }
 })
 
 t.test('tasks that need the same image share one pull', async (t) => {
