@@ -1,7 +1,7 @@
 // Handles a client connection that the web thread has decided to serve, and routes each of its
 // requests:
 //
-//   host name --> certificate check --> ACME challenge? --> path --> redirect to HTTPS? --> password --> task
+//   host name --> certificate check --> ACME challenge? --> path --> redirect? --> password --> task
 
 import { parseIp } from '../../core/base/address.ts'
 import type { Descriptors } from '../balance/descriptors.ts'
@@ -184,7 +184,7 @@ export class WebClient {
     if (found === undefined)
       return { status: 404, text: `no service is configured for this path of ${name}` }
     if (found === 'ambiguous') return ambiguous
-    return { route: found.route, target: found.target, site }
+    return { ...found, site }
   }
 
   #siteOf(sites: Sites, name: string): Site | LocalResponse {
@@ -199,7 +199,7 @@ export class WebClient {
     return isCovered ? site : misdirected
   }
 
-  /** Redirects the request to HTTPS, asks for a password, or forwards the request. */
+  /** Redirects the request, asks for a password, or forwards the request. */
   #admit(exchange: Exchange, head: RequestHead, found: Routed & { readonly site: Site }): void {
     const { route, site } = found
     const { upstream, basicAuth } = route
@@ -209,7 +209,9 @@ export class WebClient {
     this.#idleMsMax = upstream.policy.idleTimeoutMs
     const hasHttps = route.http === 'redirect' && site.certificate?.isStandIn === false
     if (hasHttps && !isSecure(head, visit.origin))
-      return exchange.answer(redirect(name, head.target))
+      return exchange.answer(isGrpc(head) ? grpcNeedsTls(name) : redirectToHttps(name, head.target))
+    if (found.withSlash !== undefined && isPageRequest(head))
+      return exchange.answer(redirect(found.withSlash))
     if (basicAuth === undefined) return this.#forward(exchange, head, { ...found, visit, name })
     const authorization = fieldOf(head.fields, 'authorization')
     const onVerdict = exchange.awaitVerdict((verdict) => {
@@ -350,11 +352,38 @@ function isSecure(head: RequestHead, origin: Origin): boolean {
 }
 
 /**
- * Builds a redirect to HTTPS. The response has a max-age, because browsers would otherwise keep
- * using the cached redirect even after HTTPS is disabled.
+ * Reports whether the response may be a page with relative links. Other requests are not redirected
+ * to add a slash, because API and WebSocket clients often do not follow redirects.
  */
-function redirect(name: string, target: string): LocalResponse {
-  const place = `https://${name.includes(':') ? `[${name}]` : name}${target === '*' ? '' : target}`
+function isPageRequest({ method, upgrade }: RequestHead): boolean {
+  return (method === 'GET' || method === 'HEAD') && upgrade === undefined
+}
+
+function isGrpc({ fields }: RequestHead): boolean {
+  return /^application\/grpc(?:[+;]|$)/i.test(fieldOf(fields, 'content-type') ?? '')
+}
+
+/**
+ * Builds a gRPC error with the status FAILED_PRECONDITION. gRPC clients follow no redirects, and
+ * show only the message in these fields ("Trailers-Only" in gRPC's PROTOCOL-HTTP2.md).
+ */
+function grpcNeedsTls(name: string): LocalResponse {
+  const message = `${name} requires TLS; connect to port 443 with TLS, or set the label skep.host.http=serve on the service`
+  const fields = ['grpc-status', '9', 'grpc-message', message]
+  return { status: 200, text: '', fields, contentType: 'application/grpc' }
+}
+
+function redirectToHttps(name: string, target: string): LocalResponse {
+  return redirect(
+    `https://${name.includes(':') ? `[${name}]` : name}${target === '*' ? '' : target}`,
+  )
+}
+
+/**
+ * Builds a redirect. The response has a max-age, because browsers would otherwise keep using the
+ * cached redirect even after the service's labels have changed.
+ */
+function redirect(place: string): LocalResponse {
   return { status: 308, text: place, fields: ['Location', place, 'Cache-Control', 'max-age=3600'] }
 }
 

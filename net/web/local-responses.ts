@@ -8,6 +8,8 @@ export interface LocalResponse {
   /** The body, in ASCII. A newline is appended unless the status is 200. */
   readonly text: string
   readonly fields?: Fields
+  /** The default is text/plain. */
+  readonly contentType?: string
 }
 
 export const busy: LocalResponse = {
@@ -35,12 +37,12 @@ const reasons: Readonly<Record<number, string>> = {
 
 /** Builds the head and body of a response. The body is empty for a HEAD request. */
 export function buildResponse(
-  { status, text, fields = [] }: LocalResponse,
+  { status, text, fields = [], contentType = 'text/plain' }: LocalResponse,
   method: string,
 ): { readonly head: ResponseHead; readonly body: Buffer } {
   const whole = Buffer.from(status === 200 ? text : `${text}\n`, 'latin1')
   const body = method === 'HEAD' ? whole.subarray(0, 0) : whole
-  const own = ['Content-Type', 'text/plain', 'X-Content-Type-Options', 'nosniff']
+  const own = ['Content-Type', contentType, 'X-Content-Type-Options', 'nosniff']
   const all = [...fields, ...own, 'Content-Length', String(whole.length)]
   return { head: { status, reason: reasons[status] ?? '', fields: all, length: body.length }, body }
 }

@@ -23,6 +23,12 @@ export interface Routed {
   readonly route: Route
   /** The request target to send to the task. */
   readonly target: string
+  /**
+   * Present if the request names a stripped path without a trailing slash. The value is the same
+   * target with that slash. Routes from Traefik and Caddy labels never have it, because those
+   * proxies do not redirect.
+   */
+  readonly withSlash?: string
 }
 
 export class Sites {
@@ -153,6 +159,8 @@ export function findRoute(site: Site, target: string): Routed | 'ambiguous' | un
   if (site.hasPasswords && isAmbiguous(routes, route, path)) return 'ambiguous'
   if (route.isStripped && route.path !== '/') {
     const rest = path.slice(route.path.length)
+    if (rest === '' && route.prefix === undefined)
+      return { route, target: `/${query}`, withSlash: `${path}/${query}` }
     // Removing the route's prefix can leave a path that starts with "." or "..". For example,
     // removing "/app" from "/app../x" leaves "../x". Such segments are resolved here.
     return { route, target: (rest.startsWith('/') ? rest : withoutDots(`/${rest}`)) + query }

@@ -38,6 +38,54 @@ const digest = (bytes: Buffer | string): string =>
     .update(typeof bytes === 'string' ? Buffer.from(bytes, 'latin1') : bytes)
     .digest('hex')
 
+t.test('a page request for a stripped path is redirected to the path with a slash', async (t) => {
+  const web = await openWeb(t)
+  const foreign = { path: '/old', isStripped: true, prefix: { text: '/old', isCaseless: false } }
+  await web.serve({
+    sites: [site('shop.test', { path: '/wiki', isStripped: true }, { path: '/kept' }, foreign)],
+    upstreams: [upstream('shop', [await echoTask(t, 'shop')])],
+  })
+  for (const [path, location, method] of [
+    ['/wiki', '/wiki/', 'GET'],
+    ['/wiki?a=%2F&b', '/wiki/?a=%2F&b', 'GET'],
+    ['/x/../wik%69', '/wiki/', 'HEAD'],
+  ]) {
+    const answer = await web.ask(`https://shop.test${path}`, { method })
+    t.match(answer, { status: 308 }, path)
+    t.equal(answer.headers.location, location)
+  }
+  const urlOf = async (path: string, options = {}): Promise<string> =>
+    echoOf(await web.ask(`http://shop.test${path}`, options)).url
+  t.equal(await urlOf('/wiki?a', { method: 'POST', body: 'x' }), '/?a')
+  t.equal(await urlOf('/wiki', { headers: { connection: 'upgrade', upgrade: 'websocket' } }), '/')
+  t.equal(await urlOf('/kept'), '/kept')
+  t.equal(await urlOf('/old'), '/', 'Traefik and Caddy do not redirect')
+})
+
+t.test('a gRPC client without TLS gets a gRPC error instead of a redirect', async (t) => {
+  const web = await openWeb(t)
+  await web.serve({
+    sites: [site('shop.test', { http: 'redirect', protocol: 'h2c' })],
+    upstreams: [upstream('shop', [])],
+  })
+  const session = connectHttp2(`http://127.0.0.1:${web.ports.http}`)
+  t.teardown(() => session.destroy())
+  const call = session.request({
+    ':authority': 'shop.test',
+    ':method': 'POST',
+    ':path': '/a.B/C',
+    'content-type': 'application/grpc+proto',
+  })
+  const [headers, flags] = await once(call.end(Buffer.alloc(5)), 'response')
+  t.match(headers, {
+    ':status': 200,
+    'content-type': 'application/grpc',
+    'grpc-status': '9',
+    'grpc-message': /^shop\.test requires TLS; connect to port 443/,
+  })
+  t.equal(flags & 1, 1, 'the headers end the stream')
+})
+
 t.test('requests are routed by host name and path, with and without TLS', async (t) => {
   const web = await openWeb(t)
   const names = ['shop', 'api', 'any']
@@ -53,7 +101,7 @@ t.test('requests are routed by host name and path, with and without TLS', async 
   const table = [
     ['shop.test/', 'shop /'],
     ['shop.test/apix?a=/api', 'shop /apix?a=/api'],
-    ['shop.test/api', 'api /'],
+    ['shop.test/api/', 'api /'],
     ['shop.test/api/v1?q=%2F', 'api /v1?q=%2F'],
     ['shop.test/x/../api/v1', 'api /v1'],
     ['shop.test/api/../x', 'shop /x'],
