@@ -1,4 +1,5 @@
-// Serves one published UDP port. A client's address and port identify its flow. All datagrams of a
+// Serves one published UDP port. A flow is identified by the client's address and port, and by the
+// local address that the client has contacted. Responses leave from that address. All datagrams of a
 // flow go to the backend that received the first one, until the flow has been idle for a minute. A
 // flow with a single datagram expires after 10 s, because DNS clients use a new port for each
 // query. When there are too many flows, the flow that has been idle for the longest time is
@@ -12,6 +13,7 @@ import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { EAGAIN } from '../linux/constants.ts'
 import { EPOLLIN } from '../linux/sockets/epoll.ts'
+import { localAddressKey, responseControl } from '../linux/sockets/packet-info.ts'
 import type { PolledDescriptor } from '../linux/sockets/poller.ts'
 import { openUdpSocket } from '../linux/sockets/socket.ts'
 import { decodeDualStackAddress, socketAddressKey } from '../linux/sockets/socket-address.ts'
@@ -40,8 +42,8 @@ import { type RelayTools, relayTools } from './relay-tools.ts'
  */
 const batchesPerTurn = 8
 
-/** Identifies a client's address and port. */
-type FlowKey = number | string
+/** Identifies a client's address and port, and the local address. */
+type FlowKey = string
 
 interface Client extends ClientAddress {
   readonly key: FlowKey
@@ -183,15 +185,21 @@ export class UdpPort implements ProtocolPort {
   #openListener(tools: RelayTools): PolledDatagrams {
     const socket = new PolledDatagrams({
       tools,
-      fd: openDualStack(this.#options.port, openUdpSocket),
+      fd: openDualStack(this.#options.port, (address) =>
+        // Free binding permits a source address that is local only through a route.
+        openUdpSocket({ ...address, hasPacketInfo: true, isFreeBind: true }),
+      ),
       onMessage: (data, index) => {
         const { datagrams, poller } = tools
-        const key = socketAddressKey(datagrams.memory.view, datagrams.addressAt(index))
+        const control = datagrams.controlOf(index)
+        const client = socketAddressKey(datagrams.memory.view, datagrams.addressAt(index))
+        const key = `${client}>${localAddressKey(control)}`
         const flow = this.#flows.get(key)
         if (flow?.isPolled === true) return this.#pass(key, flow, data)
         const name = datagrams.addressOf(index)
         const { host, port } = decodeDualStackAddress(name)
-        const answer = (answer: Uint8Array): void => socket.sendTo(answer, name)
+        const source = responseControl(control)
+        const answer = (answer: Uint8Array): void => socket.sendTo(answer, name, source)
         const copy = Buffer.from(data)
         poller.again(() => this.#receive(copy, { key, address: host, port, answer }))
       },
@@ -350,8 +358,8 @@ export class PolledDatagrams implements PolledDescriptor {
   }
 
   /** Sends to an encoded socket address. Errors are ignored, because they concern only that recipient. */
-  sendTo(data: Uint8Array, name: Uint8Array): void {
-    if (this.#isOpen) this.#plan.tools.calls.sendTo(this.#plan.fd, data, name)
+  sendTo(data: Uint8Array, name: Uint8Array, control: Uint8Array): void {
+    if (this.#isOpen) this.#plan.tools.calls.sendTo(this.#plan.fd, data, name, control)
   }
 
   close(): void {

@@ -87,6 +87,7 @@ export function openRuntime(options: RuntimeOptions): Runtime {
     path: join(directory, 'networks.json'),
     files,
     forwarding: new Forwarding(join(directory, forwardingFile)),
+    log,
   })
   const containers = new Containers({
     directory: join(directory, 'containers'),

@@ -114,6 +114,18 @@ export function deleteFlows(...filters: readonly FlowFilter[]): number {
   return withSocket((socket) => deleteFlowsBy(socket, filters))
 }
 
+/** Like `deleteFlows`, but deletes only the matching flows for which `isOutdated` returns true. */
+export function deleteFlowsIf(
+  filter: FlowFilter,
+  isOutdated: (flow: ConntrackFlow) => boolean,
+): void {
+  withSocket((socket) => {
+    for (const { flow, attributes } of findFlows(socket, [filter])) {
+      if (isOutdated(flow)) deleteFlow(socket, flow, attributes)
+    }
+  })
+}
+
 /** Like `deleteFlows`, but uses an open netfilter socket and acts on that socket's namespace. */
 export function deleteFlowsBy(socket: NetlinkSocket, filters: readonly FlowFilter[]): number {
   const found = filters.length === 0 ? [] : findFlows(socket, filters)
@@ -178,6 +190,13 @@ export function encodeFlowDump(filter: FlowFilter): NetlinkRequest {
     if (direction === undefined) continue
     attributes.push(nested(tuple, direction.attributes))
     flags.push(u32(flag, direction.flags))
+  }
+  // The kernel accepts a filter without addresses only for a specific IP version.
+  if (flags.length === 0 && protocol !== undefined && version !== undefined) {
+    attributes.push(
+      nested(CTA_TUPLE_ORIG, [nested(CTA_TUPLE_PROTO, [u8(CTA_PROTO_NUM, protocol)])]),
+    )
+    flags.push(u32(CTA_FILTER_ORIG_FLAGS, CTA_FILTER_F_PROTO_NUM))
   }
   const family = version === undefined ? 0 : familyOf(version)
   if (flags.length > 0) attributes.push(nested(CTA_FILTER, flags))

@@ -8,6 +8,7 @@ import { errno } from '../../native/ffi.ts'
 import type { Memory } from '../../native/memory.ts'
 import { syscallBatch } from '../../native/syscall-batch.ts'
 import { MSG_DONTWAIT } from '../constants.ts'
+import { packetInfoBytes } from './packet-info.ts'
 import { socketAddressBytes } from './socket-address.ts'
 
 export const SOL_UDP = 17
@@ -15,7 +16,7 @@ export const UDP_GRO = 104
 export const messageHeaderBytes = 64
 
 const addressBytes = 32
-const controlBytes = 64
+const controlBytes = packetInfoBytes
 const iovecBytes = 16
 /**
  * The size of one receive buffer. It holds the largest possible datagram, or several datagrams that
@@ -105,6 +106,13 @@ export class ReceiveBatch {
   addressOf(index: number): Uint8Array {
     const at = this.addressAt(index)
     return this.memory.bytes.slice(at, at + socketAddressBytes)
+  }
+
+  /** Returns a view of a message's control messages. */
+  controlOf(index: number): DataView {
+    const { view } = this.memory
+    const used = view.getUint32(this.#headersAt + index * messageHeaderBytes + 40, true)
+    return new DataView(view.buffer, this.#controlsAt + index * controlBytes, used)
   }
 
   /**

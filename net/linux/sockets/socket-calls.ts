@@ -24,6 +24,7 @@ import {
   TCP_NODELAY,
 } from '../constants.ts'
 import { decodeIp, encodeIp } from './ip-bytes.ts'
+import { packetInfoBytes } from './packet-info.ts'
 import type { SocketAddress } from './socket-address.ts'
 
 // SOCK_CLOEXEC | SOCK_NONBLOCK. The corresponding flags for pipes have the same values.
@@ -53,6 +54,7 @@ export const bufferBytes = 65_536
  */
 export const pipeBytes = 1_048_576
 const ip4Bytes = 16
+const noControl = new Uint8Array(0)
 const ip6Bytes = 28
 /** Equivalent to setKeepAlive(true, 60_000) of net.Socket. */
 const keepAliveSeconds = 60
@@ -75,6 +77,10 @@ export class SocketCalls {
   readonly #idle: number
   readonly #pipeAt = this.#memory.take(8)
   readonly #pipe = this.#memory.locate(this.#pipeAt)
+  /** A struct msghdr (receive-batch.ts), and the iovec and control messages that it refers to. */
+  readonly #messageAt = this.#memory.take(56)
+  readonly #iovecAt = this.#memory.take(16)
+  readonly #controlAt = this.#memory.take(packetInfoBytes)
 
   constructor() {
     const { view } = this.#memory
@@ -88,6 +94,11 @@ export class SocketCalls {
     // SO_LINGER with a timeout of zero makes close send a reset.
     this.#linger = take(1, 0)
     this.#idle = take(keepAliveSeconds)
+    this.#memory.setPointer(this.#messageAt, this.#nameAt)
+    this.#memory.setPointer(this.#messageAt + 16, this.#iovecAt)
+    this.#memory.setSize(this.#messageAt + 24, 1)
+    this.#memory.setPointer(this.#messageAt + 32, this.#controlAt)
+    this.#memory.setPointer(this.#iovecAt, this.#bufferAt)
   }
 
   /**
@@ -217,14 +228,19 @@ export class SocketCalls {
     return this.sendRead(fd, bytes.length)
   }
 
-  /** Sends a datagram to an encoded socket address (socket-address.ts). */
-  sendTo(fd: number, bytes: Uint8Array, name: Uint8Array): Result {
-    this.#memory.bytes.set(bytes, this.#bufferAt)
-    this.#memory.bytes.set(name, this.#nameAt)
-    const { sendto } = this.#callees
-    const flags = sendFlags
-    this.#syscalls.add(sendto, fd, this.#buffer, bytes.length, flags, this.#name, name.length)
-    return resultOf(this.#syscalls.run())
+  /**
+   * Sends a datagram to an encoded socket address (socket-address.ts). `control` can select the
+   * source address (packet-info.ts).
+   */
+  sendTo(fd: number, bytes: Uint8Array, name: Uint8Array, control: Uint8Array = noControl): Result {
+    const memory = this.#memory
+    memory.bytes.set(bytes, this.#bufferAt)
+    memory.bytes.set(name, this.#nameAt)
+    memory.bytes.set(control, this.#controlAt)
+    memory.setSize(this.#iovecAt + 8, bytes.length)
+    memory.setSize(this.#messageAt + 8, name.length)
+    memory.setSize(this.#messageAt + 40, control.length)
+    return this.#call(this.#callees.sendmsg, fd, memory.locate(this.#messageAt), sendFlags)
   }
 
   /** Moves bytes between a socket and a pipe, inside the kernel. */

@@ -29,6 +29,7 @@ import {
 } from './socket-address.ts'
 
 const F_DUPFD_CLOEXEC = 1030
+const SIOCOUTQ = 0x5411n
 const TCP_INFO = 11
 const TCP_THIN_LINEAR_TIMEOUTS = 16
 
@@ -45,6 +46,8 @@ const options = {
   freeBind4: { level: 0, name: 15 },
   transparent6: { level: 41, name: 75 },
   freeBind6: { level: 41, name: 78 },
+  packetInfo4: { level: 0, name: 8 },
+  packetInfo6: { level: 41, name: 49 },
   onlyIp6: { level: 41, name: 26 },
 } as const
 
@@ -62,6 +65,8 @@ export interface SocketOptions {
   readonly hasReuseAddress?: boolean
   /** Allows a UDP socket to send to a broadcast address. */
   readonly canBroadcast?: boolean
+  /** Makes a UDP socket report the local address of each datagram (packet-info.ts). */
+  readonly hasPacketInfo?: boolean
   /** Makes an IPv6 socket accept IPv4 as well. */
   readonly hasBothVersions?: boolean
   /** The firewall mark (SO_MARK) for all packets that the socket sends. Requires CAP_NET_ADMIN. */
@@ -130,6 +135,16 @@ export function tcpInfoOf(fd: number): TcpInfo {
   }
 }
 
+/**
+ * Returns the number of written bytes that the peer has not acknowledged. For a socket pair, the
+ * result is 0 once the peer has read everything.
+ */
+export function unacknowledgedBytesOf(fd: number): number {
+  const count = Buffer.alloc(4)
+  checked('ioctl SIOCOUTQ', libc().ioctl(fd, SIOCOUTQ, count))
+  return count.readInt32LE()
+}
+
 function readInfo(fd: number): Buffer {
   const info = Buffer.alloc(infoBytes)
   const length = Buffer.alloc(4)
@@ -191,6 +206,8 @@ function setOptions(fd: number, isIp6: boolean, wanted: SocketOptions): void {
   if (hasReusePort === true) set(options.reusePort, 1)
   if (wanted.hasReuseAddress === true) set(options.reuseAddress, 1)
   if (wanted.canBroadcast === true) set(options.broadcast, 1)
+  if (wanted.hasPacketInfo === true) set(options.packetInfo4, 1)
+  if (wanted.hasPacketInfo === true && isIp6) set(options.packetInfo6, 1)
   if (mark !== undefined) set(options.mark, mark)
 }
 

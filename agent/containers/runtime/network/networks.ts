@@ -4,6 +4,7 @@
 import { existsSync, readFileSync } from 'node:fs'
 import { CodedError } from '../../../../core/base/error.ts'
 import type { NetworkId } from '../../../../core/base/id.ts'
+import type { Log } from '../../../../core/base/log-record.ts'
 import type { PortConfig } from '../../../../core/object/service.ts'
 import {
   formatResolvConf,
@@ -30,6 +31,7 @@ import {
 import { NetworkList, type NetworkListOptions } from './network-list.ts'
 import { connectContainer, disconnectContainer, openNetwork } from './network-namespace.ts'
 import { changeNetworks, changePorts, ruleCount, writeRules } from './network-rules.ts'
+import { forgetPortFlows } from './port-flows.ts'
 
 /** A node-local network that a user created. */
 export interface LocalRuntimeNetwork extends RuntimeNetwork {
@@ -52,6 +54,7 @@ export interface NetworksOptions extends NetworkListOptions {
   /** Controls IP forwarding on this host. */
   readonly forwarding: Forwarding
   readonly resolvConf?: string
+  readonly log: Log
 }
 
 /** The file that lists the upstream servers of systemd-resolved. */
@@ -226,6 +229,7 @@ export class Networks {
         closeFd(networkFd)
         throw error
       }
+      this.#forgetFlows('add', ports)
       this.#running.set(config.id, { config, ports })
       const addresses = endpoints.flatMap((endpoint) => endpoint.addresses)
       return { networkFd, portFds: held.map(({ fd }) => fd), ports, addresses, resolvConf }
@@ -270,6 +274,17 @@ export class Networks {
     const ports = this.#running.get(config.id)?.ports ?? []
     this.#running.delete(config.id)
     changePorts('delete', ports)
+    this.#forgetFlows('delete', ports)
+  }
+
+  /** A failure is only logged, because the ports still work for all new clients. */
+  #forgetFlows(how: 'add' | 'delete', ports: readonly ForwardedPort[]): void {
+    try {
+      forgetPortFlows(how, ports)
+    } catch (error) {
+      if (!(error instanceof CodedError)) throw error
+      this.#options.log('warn', 'runtime.flows-not-deleted', { reason: error.message })
+    }
   }
 
   /** Registers a running container that an earlier agent process started. */
@@ -349,6 +364,8 @@ export class Networks {
     const ports = [...this.#running.values()].flatMap((each) => each.ports)
     const networks = this.all()
     this.#ruleCount = writeRules(networks, ports)
+    // Flows that began while the rules were missing lead to the host instead of a container.
+    this.#forgetFlows('add', ports)
     this.#guard(networks)
   }
 
