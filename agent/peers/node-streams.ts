@@ -18,6 +18,7 @@ import { anything, id, struct, text } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { Clock } from '../base/clock.ts'
 import { answerGatewaySearch, findGateway } from './gateway.ts'
+import { joinStreams } from './stream-failure.ts'
 
 export interface NodeStreamsOptions {
   readonly ownId: NodeId
@@ -201,21 +202,7 @@ async function relay(
   }
   await row.check?.(peer, header)
   const onward = await opener.openOnward(nodeId, { kind, header, signal: stream.signal })
-  await Promise.all([copy(stream, onward), copy(onward, stream)])
-}
-
-/** Copies one direction of a relayed stream. An error on either side resets both streams. */
-async function copy(from: MuxStream, to: MuxStream): Promise<void> {
-  try {
-    for (let bytes = await from.read(); bytes !== undefined; bytes = await from.read()) {
-      await to.write(bytes)
-    }
-    to.end()
-  } catch (error) {
-    const reason = error instanceof CodedError ? error : undefined
-    from.reset(reason)
-    to.reset(reason)
-  }
+  await joinStreams(stream, onward)
 }
 
 function notReached(nodeId: NodeId): CodedError {

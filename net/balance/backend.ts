@@ -116,6 +116,7 @@ export class FlowMeter {
    * longer counts as a failure of the task.
    */
   #isJudged = false
+  #hasResponded = false
 
   constructor(backend: TaskBackend, nowMs: () => number) {
     this.backend = backend
@@ -126,6 +127,11 @@ export class FlowMeter {
   /** True until either side has sent a byte or the task has closed the connection. */
   get isSilent(): boolean {
     return !this.#isAwaited && !this.#isJudged
+  }
+
+  /** True once the task has sent a byte. */
+  get hasResponded(): boolean {
+    return this.#hasResponded
   }
 
   activeAtMs(): number {
@@ -148,6 +154,7 @@ export class FlowMeter {
       return
     }
     this.backend.bytesOut += count
+    this.#hasResponded = true
     if (this.#isJudged) return
     this.#isJudged = true
     noteResponse(this.backend)

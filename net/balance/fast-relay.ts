@@ -5,9 +5,10 @@
 //
 // The relay preserves TCP semantics: it forwards a half-close as a half-close and a reset as a reset, and it stops
 // reading from one side while the other side is full. Epoll is edge-triggered here, so each direction remembers whether
-// it is waiting for data, waiting for room, or has ended.
+// it is waiting for data, waiting for room, or has ended. A reset is forwarded only after the data that preceded it
+// (linger.ts).
 
-import { EAGAIN } from '../linux/constants.ts'
+import { EAGAIN, EPIPE } from '../linux/constants.ts'
 import {
   EPOLLERR,
   EPOLLET,
@@ -19,6 +20,7 @@ import {
 import type { PolledDescriptor } from '../linux/sockets/poller.ts'
 import { bufferBytes, pipeBytes } from '../linux/sockets/socket-calls.ts'
 import { type ClientFlow, FlowMeter, type TaskBackend } from './backend.ts'
+import { TimedLinger } from './linger.ts'
 import type { Pipe, RelayTools } from './relay-tools.ts'
 
 const allEvents = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET
@@ -57,8 +59,12 @@ class Direction {
    */
   isEnding = false
   hasEnded = false
-  /** The half-close has been forwarded. */
+  /** All data has been forwarded, and so has the half-close if there was one. */
   isShut = false
+  /** The sender has failed without a half-close, so the end of its data must not look like one. */
+  isCutOff = false
+  /** The receiver has failed, so the data is read and discarded. */
+  isDiscarded = false
 
   constructor(from: number, to: number) {
     this.from = from
@@ -85,6 +91,8 @@ export class FastRelay extends FlowMeter implements ClientFlow, PolledDescriptor
   readonly #up: Direction
   readonly #down: Direction
   #isOpen = true
+  /** Present after one side has failed. */
+  #linger: TimedLinger | undefined
 
   constructor(plan: RelayPlan) {
     super(plan.backend, plan.nowMs)
@@ -107,7 +115,7 @@ export class FastRelay extends FlowMeter implements ClientFlow, PolledDescriptor
     const wasAwaited = this.isAwaited()
     // On a busy node, the client may have sent data that has not been read yet.
     if (!this.#up.isBlocked) this.#pump(this.#up)
-    if (!this.#isOpen || (this.isAwaited() && !wasAwaited)) return
+    if (!this.#isOpen || this.#linger !== undefined || (this.isAwaited() && !wasAwaited)) return
     // The relay is closed only if all data has been delivered. Otherwise the caller repeats the
     // close request later.
     if (!this.#up.isBlocked && !this.#down.isBlocked) this.#close(false)
@@ -121,9 +129,7 @@ export class FastRelay extends FlowMeter implements ClientFlow, PolledDescriptor
     const isClient = fd === this.#up.from
     const out = isClient ? this.#up : this.#down
     const into = isClient ? this.#down : this.#up
-    // The relay no longer reads from a socket whose peer has half-closed. If that peer then resets
-    // the connection, EPOLLERR is the only sign of the reset.
-    if ((events & EPOLLERR) !== 0 && out.hasEnded) return this.#close(true)
+    if ((events & EPOLLERR) !== 0) return void this.#break(fd, -EPIPE)
     if ((events & endEvents) !== 0) out.isEnding = true
     if ((events & EPOLLOUT) !== 0 && into.isBlocked) {
       into.isBlocked = false
@@ -152,7 +158,7 @@ export class FastRelay extends FlowMeter implements ClientFlow, PolledDescriptor
     const { calls } = this.#tools
     if (direction.rest !== undefined) {
       const sent = calls.send(direction.to, direction.rest)
-      if (sent < 0 && sent !== -EAGAIN) return this.#break(direction.to)
+      if (sent < 0 && sent !== -EAGAIN) return this.#break(direction.to, sent)
       if (sent < direction.rest.length) {
         if (sent > 0) direction.rest = direction.rest.subarray(sent)
         return this.#block(direction)
@@ -162,7 +168,7 @@ export class FastRelay extends FlowMeter implements ClientFlow, PolledDescriptor
     while (direction.piped > 0 && direction.pipe !== undefined) {
       const sent = calls.splice(direction.pipe.out, direction.to, direction.piped)
       if (sent === -EAGAIN) return this.#block(direction)
-      if (sent <= 0) return this.#break(direction.to)
+      if (sent <= 0) return this.#break(direction.to, sent)
       direction.piped -= sent
     }
     if (direction.pipe !== undefined) this.#tools.returnPipe(direction.pipe)
@@ -183,11 +189,16 @@ export class FastRelay extends FlowMeter implements ClientFlow, PolledDescriptor
       direction.hasEnded = true
       return true
     }
-    if (read < 0) return read === -EAGAIN ? false : this.#break(direction.from)
+    if (read < 0) return read === -EAGAIN ? false : this.#breakReading(direction, read)
+    if (direction.isDiscarded) {
+      direction.movedBytes += read
+      this.#linger?.noteDiscarded()
+      return true
+    }
     this.#note(direction, read)
     direction.largeReads = read >= largeReadBytes ? direction.largeReads + 1 : 0
     const sent = calls.sendRead(direction.to, read)
-    if (sent < 0 && sent !== -EAGAIN) return this.#break(direction.to)
+    if (sent < 0 && sent !== -EAGAIN) return this.#break(direction.to, sent)
     if (sent < read) {
       direction.rest = calls.bytes(read).slice(Math.max(0, sent))
       return this.#block(direction)
@@ -217,38 +228,76 @@ export class FastRelay extends FlowMeter implements ClientFlow, PolledDescriptor
       direction.hasEnded = true
       return true
     }
-    return taken === -EAGAIN ? false : this.#break(direction.from)
+    return taken === -EAGAIN ? false : this.#breakReading(direction, taken)
   }
 
   #note(direction: Direction, bytes: number): void {
     direction.movedBytes += bytes
+    this.#linger?.noteProgress()
     this.noteBytes(bytes, direction === this.#up)
   }
 
   /** Forwards a half-close, and closes the relay when both directions have ended. */
   #shut(direction: Direction): void {
-    if (direction.isShut) return
-    if (direction === this.#down) this.noteTaskGone(this.#up.isEnding)
+    if (direction.isShut || direction.isDiscarded) return
+    if (direction === this.#down) this.noteTaskGone(this.#up.isEnding && !direction.isCutOff)
     direction.isShut = true
+    if (direction.isCutOff) return
     if (this.#up.isShut && this.#down.isShut) this.#close(false)
     else this.#tools.calls.end(direction.to)
   }
 
-  /** Resets both sides, because a failure must not look like an orderly close to the other side. */
-  #break(side: number): false {
-    if (side === this.#down.from) this.noteTaskGone(false)
-    this.#close(true)
+  /** Handles a failed read. The kernel reports the error only after all data has been read. */
+  #breakReading(direction: Direction, result: number): false {
+    direction.hasEnded = true
+    return this.#break(direction.from, result)
+  }
+
+  /**
+   * Handles the failure of one side. The other side receives the remaining data, and is then reset.
+   *
+   * `result` is the negative errno. The kernel reports an error only once, and later reads look
+   * like a half-close. The exception is EPIPE, which means that a half-close did precede the reset.
+   * Pass EPIPE also for an error that is still pending, because a read will report that error.
+   */
+  #break(side: number, result: number): false {
+    const isClient = side === this.#up.from
+    const [remaining, discarded] = isClient ? [this.#up, this.#down] : [this.#down, this.#up]
+    // If the other side has failed too, no receiver is left.
+    if (remaining.isDiscarded) this.#close(true)
+    if (!this.#isOpen) return false
+    remaining.isEnding = true
+    remaining.isCutOff ||= result !== -EPIPE
+    this.#dropPending(discarded)
+    discarded.isDiscarded = true
+    discarded.isBlocked = false
+    discarded.largeReads = 0
+    const plan = {
+      fd: remaining.to,
+      isFlushed: () => remaining.isShut,
+      mayUpload: () => !isClient && this.hasResponded && !discarded.hasEnded,
+    }
+    this.#linger ??= new TimedLinger(plan, () => this.destroy())
+    this.#pump(remaining)
+    this.#pump(discarded)
+    this.#linger.check()
     return false
+  }
+
+  #dropPending(direction: Direction): void {
+    if (direction.pipe !== undefined) this.#tools.dropPipe(direction.pipe)
+    direction.pipe = undefined
+    direction.piped = 0
+    direction.rest = undefined
   }
 
   #close(isBroken: boolean): void {
     if (!this.#isOpen) return
     this.#isOpen = false
     const { calls, poller } = this.#tools
+    this.#linger?.close()
     for (const direction of [this.#up, this.#down]) {
-      if (direction.pipe !== undefined) this.#tools.dropPipe(direction.pipe)
-      direction.pipe = undefined
-      direction.rest = undefined
+      this.#dropPending(direction)
       poller.forget(direction.from)
       if (isBroken) calls.reset(direction.from)
       else calls.close(direction.from)

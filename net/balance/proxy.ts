@@ -8,25 +8,22 @@
 //
 // The port owns the client's descriptor until it either starts a relay or resets the client.
 
-import type { Duplex } from 'node:stream'
 import { unreachable } from '../../core/base/assert.ts'
-import { reasonOf } from '../../core/base/error.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
 import { EPOLLET } from '../linux/sockets/epoll.ts'
 import type { SocketAddress } from '../linux/sockets/socket-address.ts'
-import type { BackendPool, TaskBackend } from './backend.ts'
+import type { BackendPool } from './backend.ts'
 import { ClientAdmission } from './client-admission.ts'
 import { FastRelay } from './fast-relay.ts'
 import { destinationOf, listenWithRetries } from './listen.ts'
 import { TcpListener } from './listener.ts'
-import { reset } from './mesh/mesh.ts'
 import type { ClientAddress } from './mesh/mesh-target.ts'
 import { TunnelRelay } from './mesh/tunnel-relay.ts'
 import { readProxyHeader } from './proxy-header.ts'
 import { encodeProxyHeader } from './proxy-protocol.ts'
 import type { PortOptions, PortState, ProtocolPort } from './published-port.ts'
 import { relayTools } from './relay-tools.ts'
-import { adoptSocket, StreamRelay } from './stream-relay.ts'
+import { StreamRelay } from './stream-relay.ts'
 import { type ConnectRequest, TaskConnector, type Upstream } from './task-connector.ts'
 
 /** How long a load balancer may take to send its PROXY header. */
@@ -40,6 +37,8 @@ const exhausted =
  * eventually closes it.
  */
 type Borrower = (fd: number) => void
+
+type AnyRelay = FastRelay | TunnelRelay | StreamRelay
 
 /** A client that has been admitted, but whose data is not yet being relayed to a task. */
 interface Arrival extends ConnectRequest {
@@ -63,7 +62,7 @@ export class TcpPort implements ProtocolPort {
    * The relays of the clients that connected to this port directly. Clients that other nodes
    * forward to this node are not included.
    */
-  readonly #relays = new Set<FastRelay | TunnelRelay | StreamRelay>()
+  readonly #relays = new Set<AnyRelay>()
   #listener: TcpListener | undefined
   #borrower: Borrower | undefined
   #state: PortState = { state: 'starting' }
@@ -234,31 +233,15 @@ export class TcpPort implements ProtocolPort {
         })
         return this.#remember(relay).start(head)
       }
-      case 'stream':
-        if (head !== undefined) upstream.stream.write(head)
-        return this.#joinStream(arrival, backend, upstream.stream)
+      case 'stream': {
+        const { stream } = upstream
+        const plan = { tools, stream, fd, isClient: true, backend, clientAddress, nowMs, onClosed }
+        if (head !== undefined) stream.write(head)
+        return this.#remember(new StreamRelay(plan)).start()
+      }
       default:
         unreachable(upstream)
     }
-  }
-
-  #joinStream({ fd, peerAddress }: Arrival, backend: TaskBackend, upstream: Duplex): void {
-    const { clock, log } = this.#options
-    let client: Duplex
-    try {
-      client = adoptSocket(fd)
-    } catch (error) {
-      log('warn', 'ingress.connection-failed', { reason: reasonOf(error) })
-      reset(upstream)
-      return this.#dismiss(peerAddress)
-    }
-    const relay = new StreamRelay({ client, backend, upstream, nowMs: clock.nowMs })
-    this.#relays.add(relay)
-    this.connector.track(relay, upstream)
-    client.once('close', () => {
-      this.#relays.delete(relay)
-      this.#dismiss(peerAddress)
-    })
   }
 
   /** Returns the PROXY header for the task, if the service has asked for one. */
@@ -269,13 +252,13 @@ export class TcpPort implements ProtocolPort {
     return encodeProxyHeader(version, pair)
   }
 
-  #remember<Relay extends FastRelay | TunnelRelay>(relay: Relay): Relay {
+  #remember<Relay extends AnyRelay>(relay: Relay): Relay {
     relay.backend.flows.add(relay)
     this.#relays.add(relay)
     return relay
   }
 
-  readonly #forget = (relay: FastRelay | TunnelRelay): void => {
+  readonly #forget = (relay: AnyRelay): void => {
     relay.backend.flows.delete(relay)
     this.#relays.delete(relay)
     this.#dismiss(relay.clientAddress)

@@ -36,7 +36,7 @@ import { frame } from './mesh/tunnel-frame.ts'
 import { TunnelRelay } from './mesh/tunnel-relay.ts'
 import type { PortOptions } from './published-port.ts'
 import { relayTools } from './relay-tools.ts'
-import { adoptSocket, StreamRelay } from './stream-relay.ts'
+import { StreamRelay } from './stream-relay.ts'
 
 /**
  * The interval at which the failed backends are retried for a waiting client. Retrying helps
@@ -194,10 +194,19 @@ export class TaskConnector {
         throw new CodedError('unavailable', text)
       }
       assert(upstream.type === 'socket', 'a carried client goes to a task on this node')
-      const socket = adoptSocket(upstream.fd)
       onConnected()
-      const relay = new StreamRelay({ client, backend, upstream: socket, nowMs: clock.nowMs })
-      this.track(relay, socket)
+      const relay = new StreamRelay({
+        tools: relayTools(),
+        stream: client,
+        fd: upstream.fd,
+        isClient: false,
+        backend,
+        clientAddress: from.address,
+        nowMs: clock.nowMs,
+        onClosed: this.#untrack,
+      })
+      backend.flows.add(relay)
+      relay.start()
     }
     await new Promise<void>((resolve, reject) => {
       this.connect({ client: from, only: backend }, (upstream) => {
@@ -254,16 +263,6 @@ export class TaskConnector {
       tunnel.send(frame.opened, id)
       relay.start()
     })
-  }
-
-  /**
-   * Counts the relay as an open connection of its backend until the connection to the task has
-   * closed.
-   */
-  track(relay: StreamRelay, upstream: Duplex): void {
-    relay.backend.flows.add(relay)
-    if (upstream.closed) this.#untrack(relay)
-    else upstream.once('close', () => this.#untrack(relay))
   }
 
   readonly #untrack = (relay: ClientFlow & { readonly backend: TaskBackend }): void => {

@@ -12,6 +12,7 @@ export const CLONE_NEWNS = 0x2_0000
 
 export const EACCES = 13
 export const EAGAIN = 11
+export const EPIPE = 32
 export const EINPROGRESS = 115
 export const EINTR = 4
 export const EINVAL = 22

@@ -30,6 +30,8 @@ export interface ByteStream {
   readonly close: () => void
   /** Closes the stream immediately, so that the peer sees a reset. No more events are delivered. */
   readonly reset: () => void
+  /** Like `reset`, but the peer first receives all written data (net/balance/linger.ts). */
+  readonly resetAfterDelivery: () => void
   /** Runs `act` after all ready descriptors of this event loop iteration have been served. */
   readonly soon: (act: () => void) => void
   /** Returns the monotonic time at the start of this event loop iteration. */

@@ -1,13 +1,15 @@
 // Implements ByteStream on a socket with raw system calls, with or without TLS.
 //
 //   open --close()--> closing: pending data is sent --> lingering: incoming data is discarded --> closed
+//     |--resetAfterDelivery()--> resetting: pending data is sent, and incoming data is discarded ------|
 //     \--reset() or a failure----------------------------------------------------------------------^
 //
 // Only client connections linger. Lingering is needed because closing a socket with unread data
 // resets the connection, and the client could then lose the error response. Epoll is edge-triggered
 // here, so the stream remembers the events that it has received.
 
-import { EAGAIN } from '../linux/constants.ts'
+import { Linger } from '../balance/linger.ts'
+import { EAGAIN, EPIPE } from '../linux/constants.ts'
 import {
   EPOLLERR,
   EPOLLET,
@@ -39,8 +41,8 @@ export interface SocketStreamOptions {
   /** The stream takes ownership of this descriptor. */
   readonly fd: number
   /**
-   * A task's socket is read to the end even after a failure, because the task may have sent a
-   * response before the failure.
+   * The data that preceded a failure is still delivered. For a client, this applies only while the
+   * stream is not paused, so that a failed client never waits for a slow task.
    */
   readonly peer: 'client' | 'task'
   /**
@@ -75,7 +77,9 @@ export class SocketStream implements ByteStream, LoopHandler {
   readonly #fd: number
   #user = noUser
   #tls: TlsSession | undefined
-  #state: 'open' | 'closing' | 'lingering' | 'closed' = 'open'
+  #state: 'open' | 'closing' | 'lingering' | 'resetting' | 'closed' = 'open'
+  /** Present in the state 'resetting'. */
+  #linger: Linger | undefined
   /** Outgoing wire data that the socket has not accepted yet. */
   #backlog: Buffer[] | undefined
   /** Data that was written before the TLS handshake completed. */
@@ -88,8 +92,10 @@ export class SocketStream implements ByteStream, LoopHandler {
    */
   #isEnding = false
   #hasEnded = false
-  /** Sending is no longer possible, and the end of the stream will be reported as a failure. */
+  /** Sending is no longer possible. */
   #isFailing = false
+  /** True if the stream has failed without a half-close, so its end is reported as a failure. */
+  #isCutOff = false
   #isToEnd = false
   #isShut = false
   #isDrainOwed = false
@@ -203,6 +209,22 @@ export class SocketStream implements ByteStream, LoopHandler {
     this.#finish('reset')
   }
 
+  resetAfterDelivery(): void {
+    if (this.#state !== 'open' || this.#isFailing) return this.reset()
+    this.flush()
+    this.#user = noUser
+    this.#state = 'resetting'
+    this.#isPaused = false
+    const wasUploading = this.#options.peer === 'client' && this.#isReadable
+    this.#linger = new Linger({
+      fd: this.#fd,
+      isFlushed: () => this.#backlog === undefined,
+      mayUpload: () => wasUploading && !this.#hasEnded,
+    })
+    if (this.#linger.isOver()) this.#finish('reset')
+    else this.#tools.loop.again(this.#fd, this)
+  }
+
   /** Closes the stream and reports a failure to its `ByteStreamUser`. */
   fail(): void {
     this.#finish('broken')
@@ -212,6 +234,7 @@ export class SocketStream implements ByteStream, LoopHandler {
   expire(nowMs: number): void {
     if (this.#state === 'lingering' && nowMs - this.activeAtMs >= lingerMsMax)
       this.#finish('closed')
+    if (this.#state === 'resetting' && this.#linger?.isOver() === true) this.#finish('reset')
   }
 
   soon(act: () => void): void {
@@ -226,15 +249,20 @@ export class SocketStream implements ByteStream, LoopHandler {
     if ((events & endEvents) !== 0) this.#isEnding = true
     if ((events & (EPOLLIN | endEvents)) !== 0) this.#isReadable = true
     if ((events & EPOLLERR) !== 0) this.#isFailing = true
-    const isWorthReading =
-      this.#options.peer === 'task' && this.#state === 'open' && !this.#hasEnded
-    if (this.#isFailing && !isWorthReading) return this.fail()
+    if (this.#isFailing && !this.#isWorthReading) return this.fail()
     if ((events & EPOLLOUT) !== 0 && this.#backlog !== undefined) this.#sendBacklog()
     for (let count = 0; this.#isReadable && !this.#isPaused && !this.#hasEnded; count++) {
       if (this.#state === 'closed') return
       if (count === readsPerTurn) return this.#tools.loop.again(this.#fd, this)
       this.#readOnce()
     }
+    if (this.#isFailing && !this.#isWorthReading) this.fail()
+  }
+
+  /** Reports whether the data that preceded a failure can still be delivered. */
+  get #isWorthReading(): boolean {
+    if (this.#state !== 'open' || this.#hasEnded) return false
+    return this.#options.peer === 'task' || !this.#isPaused
   }
 
   onFault(): void {
@@ -260,7 +288,7 @@ export class SocketStream implements ByteStream, LoopHandler {
     }
     if (count < 0) return this.fail()
     if (count === 0) return this.#noteEnd()
-    if (this.#state !== 'open') return
+    if (this.#state !== 'open') return this.#linger?.noteDiscarded()
     this.activeAtMs = loop.nowMs
     this.receivedBytes += count
     if (tls === undefined) return this.#user.onData(received.bytes.subarray(0, count))
@@ -291,8 +319,8 @@ export class SocketStream implements ByteStream, LoopHandler {
   #noteEnd(): void {
     this.#hasEnded = true
     if (this.#state === 'lingering') return this.#finish('closed')
-    const isCutOff = this.#isFailing || this.#tls?.state === 'handshake'
-    if (isCutOff) this.fail()
+    const isGone = this.#isFailing && this.#options.peer === 'client'
+    if (isGone || this.#isCutOff || this.#tls?.state === 'handshake') this.fail()
     else this.#user.onEnd()
   }
 
@@ -344,8 +372,10 @@ export class SocketStream implements ByteStream, LoopHandler {
   #sendFrom(at: number, count: number): number {
     const { loop } = this.#tools
     const sent = loop.calls.sendFrom(this.#fd, at, count)
-    if (sent < 0 && sent !== -EAGAIN) this.noteFailure()
+    // EPIPE means that the peer has half-closed the connection before it reset the connection.
+    if (sent < 0 && sent !== -EAGAIN) this.noteFailure({ isCutOff: sent !== -EPIPE })
     if (sent <= 0) return 0
+    this.#linger?.noteProgress()
     this.activeAtMs = loop.nowMs
     this.sentBytes += sent
     return sent
@@ -374,7 +404,8 @@ export class SocketStream implements ByteStream, LoopHandler {
    * Marks the stream as failed. The `ByteStreamUser` is notified in a later event loop iteration,
    * because it might be calling one of this stream's methods right now.
    */
-  noteFailure(): void {
+  noteFailure({ isCutOff = true } = {}): void {
+    this.#isCutOff ||= isCutOff
     if (this.#isFailing) return
     this.#isFailing = true
     this.#isReadable = true

@@ -117,6 +117,8 @@ export class TaskLinks {
   /** Enforces the idle timeouts. It is called once a second. */
   expire(nowMs: number): void {
     for (const { link, idleTimeoutMs } of this.#open.values()) {
+      link.stream.expire(nowMs)
+      if (link.stream.isClosed) continue
       const silentMs = nowMs - link.stream.activeAtMs
       if (link.connection.isIdle && silentMs >= unusedMsMax) link.connection.retire()
       if (silentMs < idleTimeoutMs) continue

@@ -9,7 +9,7 @@
 //                +------------- credit <----------------+
 //
 // Each direction is ended separately. The stream closes when both directions have ended or either
-// side resets it.
+// side resets it. Data that has arrived before the peer's reset can still be read.
 
 import { CodedError } from '../../core/base/error.ts'
 import { frameHeaderBytes, type MuxFrame } from './frames.ts'
@@ -97,6 +97,27 @@ export class MuxStream {
     return this.#gone.signal
   }
 
+  /** The error with which the stream has failed, if any. */
+  get failure(): CodedError | undefined {
+    return this.#failure
+  }
+
+  /** Resolves when the stream has closed, with or without a failure. */
+  async closed(): Promise<void> {
+    if (this.#isClosed) return
+    await new Promise((resolve) => this.signal.addEventListener('abort', resolve, { once: true }))
+  }
+
+  /**
+   * Resolves when all written data and any `end` have been sent, or when the stream fails. A reset
+   * discards unsent data, so await this first if the peer must receive that data.
+   */
+  async sent(): Promise<void> {
+    while (!this.#isClosed && (this.#unsentBytes > 0 || (this.#hasEnded && !this.#hasSentEnd))) {
+      await new Promise<void>((resolve) => this.#drained.push(resolve))
+    }
+  }
+
   /**
    * Sends bytes, which the caller must not modify until the promise resolves. Resolves when more
    * may be written, and rejects if the stream is reset. Calling it after `end` is a bug.
@@ -136,8 +157,8 @@ export class MuxStream {
    */
   async read(): Promise<Uint8Array | undefined> {
     while (this.#received.length === 0) {
-      if (this.#failure !== undefined) throw this.#failure
       if (this.#peerEnded) return undefined
+      if (this.#failure !== undefined) throw this.#failure
       await new Promise<void>((resolve) => {
         this.#reader = resolve
       })
@@ -146,7 +167,8 @@ export class MuxStream {
     const count = bytes?.length ?? 0
     this.#receivedBytes -= count
     this.#owed += count
-    if (this.#owed >= this.#windowBytes / 2 && !this.#peerEnded) this.#host.credit(this)
+    const isOpen = !this.#peerEnded && !this.#isClosed
+    if (this.#owed >= this.#windowBytes / 2 && isOpen) this.#host.credit(this)
     return bytes
   }
 
@@ -173,6 +195,7 @@ export class MuxStream {
     if (!this.hasFrame) return undefined
     if (this.#unsentBytes === 0) {
       this.#hasSentEnd = true
+      this.#wakeWriters()
       this.#closeIfDone()
       return { type: 'end', id: this.id, isPart: false, payload: nothing }
     }
@@ -234,14 +257,22 @@ export class MuxStream {
     if (this.hasFrame) this.#host.wake(this)
   }
 
-  /** Fails the stream because it was reset or its connection has closed. */
+  /** Fails the stream because this side has reset it or its connection has closed. */
   fail(error: CodedError): void {
+    if (this.#isClosed) return
+    // The unread data is discarded together with the peer's end, so that the next read fails.
+    this.#received.length = 0
+    this.#tail = undefined
+    this.#peerEnded = false
+    this.receiveReset(error)
+  }
+
+  /** Fails the stream. The reader still gets everything that has arrived before the reset. */
+  receiveReset(error: CodedError): void {
     if (this.#isClosed) return
     this.#failure = error
     this.#unsent.length = 0
     this.#unsentBytes = 0
-    this.#received.length = 0
-    this.#tail = undefined
     this.#wakeWriters()
     this.#wakeReader()
     this.#close(error)

@@ -406,7 +406,7 @@ export class Mux {
     },
     data: ({ id, payload }) => this.#streams.get(id)?.receive(payload),
     end: ({ id }) => this.#streams.get(id)?.receiveEnd(),
-    reset: ({ id, payload }) => this.#streams.get(id)?.fail(decodeError(payload)),
+    reset: ({ id, payload }) => this.#streams.get(id)?.receiveReset(decodeError(payload)),
     credit: ({ id, payload }) => {
       if (payload.length !== 4) throw protocolError('sends a malformed credit frame')
       const bytes = new DataView(payload.buffer, payload.byteOffset, 4).getUint32(0)

@@ -10,7 +10,7 @@
 // the client's node to close the connection, because only the client's node knows whether the
 // client has just sent something.
 
-import { EAGAIN } from '../../linux/constants.ts'
+import { EAGAIN, EPIPE } from '../../linux/constants.ts'
 import {
   EPOLLERR,
   EPOLLET,
@@ -22,6 +22,7 @@ import {
 import type { PolledDescriptor } from '../../linux/sockets/poller.ts'
 import { bufferBytes } from '../../linux/sockets/socket-calls.ts'
 import { type ClientFlow, FlowMeter, type TaskBackend } from '../backend.ts'
+import { TimedLinger } from '../linger.ts'
 import type { RelayTools } from '../relay-tools.ts'
 import { type IngressTunnel, type TunnelStreamUser, windowBytesMin } from './tunnel.ts'
 import { frame } from './tunnel-frame.ts'
@@ -92,6 +93,11 @@ export class TunnelRelay
   #isShut = false
   /** If true, the relay closes as soon as all buffered data has been written to the socket. */
   #isClosing = false
+  /** The side that has failed. The relay then only delivers the data that this side has sent. */
+  #failed: 'socket' | 'stream' | undefined
+  /** True if the socket has failed without a half-close. */
+  #isCutOff = false
+  #linger: TimedLinger | undefined
 
   constructor(plan: TunnelRelayPlan) {
     super(plan.backend, plan.nowMs)
@@ -116,6 +122,7 @@ export class TunnelRelay
 
   end(): void {
     const { tunnel, id, isClient } = this.#plan
+    if (this.#failed !== undefined) return
     if (!isClient) return tunnel.send(frame.drain, id)
     this.#endSilent(this.isAwaited())
   }
@@ -127,9 +134,7 @@ export class TunnelRelay
   }
 
   onReady(_fd: number, events: number): void {
-    // The relay no longer reads from a socket whose peer has half-closed. If that peer then resets
-    // the connection, EPOLLERR is the only sign of the reset.
-    if ((events & EPOLLERR) !== 0 && this.#hasEnded) return this.#break()
+    if ((events & EPOLLERR) !== 0) return this.#break(-EPIPE)
     if ((events & endEvents) !== 0) this.#isEnding = true
     if ((events & EPOLLOUT) !== 0 && this.#isBlocked) {
       this.#isBlocked = false
@@ -140,6 +145,7 @@ export class TunnelRelay
 
   onFrame(type: number, at: number, length: number): void {
     const { tunnel, isClient } = this.#plan
+    if (this.#failed === 'stream') return
     switch (type) {
       case frame.data:
         return this.#receive(at, length)
@@ -148,8 +154,7 @@ export class TunnelRelay
         this.#hasTunnelEnded = true
         return this.#shutWhenEmpty()
       case frame.reset:
-        if (isClient) this.noteTaskGone(false)
-        return this.#close(true)
+        return this.onLost()
       case frame.credit:
         if (length !== 4) return tunnel.closeForViolation('sent a malformed credit frame')
         this.#credit += tunnel.input.view.getUint32(at)
@@ -171,9 +176,23 @@ export class TunnelRelay
     this.#pump(true)
   }
 
+  /** Handles a failure of the stream. The socket receives the backlog, and is then reset. */
   onLost(): void {
-    if (this.#plan.isClient) this.noteTaskGone(false)
-    this.#close(true)
+    const { fd, isClient, resetPair } = this.#plan
+    if (!this.#isOpen || this.#failed === 'stream') return
+    if (isClient) this.noteTaskGone(false)
+    if (this.#failed === 'socket') return this.#close(true)
+    this.#failed = 'stream'
+    const isPair = resetPair !== undefined
+    const plan = {
+      fd: isPair ? undefined : fd,
+      // The web thread closes a socket pair when it has read the half-close.
+      isFlushed: () => this.#backlog.length === 0 && !(isPair && this.#hasTunnelEnded),
+      mayUpload: () => isClient && !isPair && this.hasResponded && !this.#hasEnded,
+    }
+    this.#linger = new TimedLinger(plan, () => this.#close(true))
+    this.#pump()
+    this.#linger.check()
   }
 
   // From the socket to the tunnel
@@ -192,12 +211,14 @@ export class TunnelRelay
     const { tunnel, fd, id, tools } = this.#plan
     for (let moved = 0; moved < turnBytesMax; ) {
       if (!this.#isOpen || this.#hasEnded) return
+      if (this.#failed === 'stream') return this.#discard()
       const room = this.#credit === 0 ? 0 : tunnel.roomFor(this.#credit, this.#isLight)
       if (room === 0 || (isOnePiece && moved > 0)) return this.#pause()
       const read = tunnel.readFrom(fd, id, room)
       if (read === 0) return this.#passEnd()
-      if (read < 0) return read === -EAGAIN ? undefined : this.#break()
+      if (read < 0) return read === -EAGAIN ? undefined : this.#breakReading(read)
       moved += read
+      this.#linger?.noteProgress()
       this.#credit -= read
       this.#isLight = read < room
       this.noteBytes(read, this.#plan.isClient)
@@ -205,6 +226,21 @@ export class TunnelRelay
       // needed only if epoll has reported the end of the stream.
       if (read < room && !this.#isEnding) return
     }
+    tools.poller.again(() => this.#pump())
+  }
+
+  /** Reads and drops the data that the socket receives after the stream has failed. */
+  #discard(): void {
+    const { fd, tools } = this.#plan
+    const read = tools.calls.read(fd)
+    if (read === -EAGAIN) return
+    if (read < 0) return this.#close(true)
+    if (read === 0) {
+      this.#hasEnded = true
+      if (this.#isShut) this.#close(false)
+      return
+    }
+    this.#linger?.noteDiscarded()
     tools.poller.again(() => this.#pump())
   }
 
@@ -218,9 +254,10 @@ export class TunnelRelay
   #passEnd(): void {
     const { tunnel, id, isClient } = this.#plan
     this.#hasEnded = true
-    if (!isClient) this.noteTaskGone(this.#hasTunnelEnded)
-    tunnel.send(frame.end, id)
-    if (this.#isShut) this.#close(false)
+    if (!isClient) this.noteTaskGone(this.#hasTunnelEnded && !this.#isCutOff)
+    if (!this.#isCutOff) tunnel.send(frame.end, id)
+    if (this.#failed === 'socket') this.destroy()
+    else if (this.#isShut) this.#close(false)
   }
 
   // From the tunnel to the socket
@@ -232,11 +269,16 @@ export class TunnelRelay
     if (this.#backlog.length + this.#ungrantedBytes + length > this.#windowBytes) {
       return tunnel.closeForViolation(`sent more than its window of ${this.#windowBytes} bytes`)
     }
+    // Discarded data is credited too, so that a client can finish its upload and start to read.
+    if (this.#failed === 'socket') return this.#grantCredit(length)
     this.noteBytes(length, !isClient)
     let sent = 0
     if (!this.#isBlocked && this.#backlog.length === 0) {
       sent = tools.calls.sendFrom(fd, tunnel.input.locate(at), length)
-      if (sent < 0 && sent !== -EAGAIN) return this.#break()
+      if (sent < 0 && sent !== -EAGAIN) {
+        this.#ungrantedBytes += length
+        return this.#break(sent)
+      }
     }
     sent = Math.max(0, sent)
     if (sent < length) {
@@ -252,8 +294,9 @@ export class TunnelRelay
     while (this.#backlog.length > 0) {
       const next = this.#backlog.next(bufferBytes)
       const sent = tools.calls.send(fd, next)
-      if (sent < 0 && sent !== -EAGAIN) return this.#break()
+      if (sent < 0 && sent !== -EAGAIN) return this.#break(sent)
       const count = Math.max(0, sent)
+      if (count > 0) this.#linger?.noteProgress()
       this.#backlog.drop(count)
       this.#grantCredit(count)
       if (count < next.length) {
@@ -274,6 +317,7 @@ export class TunnelRelay
     const { tunnel, id } = this.#plan
     this.#ungrantedBytes += bytes
     if (this.#ungrantedBytes < this.#windowBytes / 2 || this.#hasTunnelEnded) return
+    if (!this.#isOpen || this.#failed === 'stream') return
     let more = this.#ungrantedBytes
     this.#ungrantedBytes = 0
     if (this.#backlog.length === 0 && tunnel.widen(this.#windowBytes)) {
@@ -305,21 +349,44 @@ export class TunnelRelay
     if (!this.#isOpen || (this.isAwaited() && !mayBeAwaited)) return
     // The relay is closed only if all data has been delivered. Otherwise the caller tries again
     // later.
-    if (this.#isBlocked || this.#isPaused) return
+    if (this.#isBlocked || this.#isPaused || this.#failed !== undefined) return
     tunnel.send(frame.close, id)
     this.#close(false)
   }
 
-  /** Resets the stream, because a failed socket must not look like an orderly close to the other side. */
-  #break(): void {
-    if (!this.#plan.isClient) this.noteTaskGone(false)
-    this.destroy()
+  /** Handles a failed read. The kernel reports the error only after all data has been read. */
+  #breakReading(result: number): void {
+    this.#hasEnded = true
+    this.#break(result)
+  }
+
+  /**
+   * Handles a failure of the socket. The stream receives the data that the socket still holds, and
+   * is then reset. `result` has the same meaning as in fast-relay.ts.
+   */
+  #break(result: number): void {
+    if (this.#failed === 'stream') return this.#close(true)
+    if (this.#hasEnded) {
+      if (!this.#plan.isClient) this.noteTaskGone(false)
+      return this.destroy()
+    }
+    this.#failed = 'socket'
+    this.#isCutOff ||= result !== -EPIPE
+    this.#isEnding = true
+    this.#isBlocked = false
+    const plan = { fd: undefined, isFlushed: () => false, mayUpload: () => false }
+    this.#linger ??= new TimedLinger(plan, () => this.destroy())
+    const discardedBytes = this.#backlog.length
+    this.#backlog.drop(discardedBytes)
+    this.#grantCredit(discardedBytes)
+    this.#pump()
   }
 
   #close(isBroken: boolean): void {
     if (!this.#isOpen) return
     this.#isOpen = false
     const { fd, id, tunnel, tools, resetPair } = this.#plan
+    this.#linger?.close()
     tools.poller.forget(fd)
     if (!isBroken) tools.calls.close(fd)
     else if (resetPair === undefined) tools.calls.reset(fd)

@@ -7,7 +7,6 @@
 
 import { hasCode } from '../../../core/base/error.ts'
 import { SOCK_NONBLOCK } from '../../linux/constants.ts'
-import { copyDescriptor } from '../../linux/sockets/socket.ts'
 import { openSocketPair } from '../../linux/spawn.ts'
 import { closeFd } from '../../native/ffi.ts'
 import type { Descriptors } from '../descriptors.ts'
@@ -15,7 +14,7 @@ import { reset } from '../mesh/mesh.ts'
 import { frame } from '../mesh/tunnel-frame.ts'
 import { TunnelRelay } from '../mesh/tunnel-relay.ts'
 import type { RelayTools } from '../relay-tools.ts'
-import { adoptSocket, StreamRelay } from '../stream-relay.ts'
+import { StreamRelay } from '../stream-relay.ts'
 import type { Upstream } from '../task-connector.ts'
 
 export interface PairOptions {
@@ -59,11 +58,7 @@ export function descriptorFor(
   if (upstream.type === 'socket') return upstream
   try {
     const pair = takePair(options.descriptors)
-    if (pair !== undefined) {
-      return upstream.type === 'tunnel'
-        ? joinTunnel(upstream, pair, options)
-        : joinStream(upstream, pair, options)
-    }
+    if (pair !== undefined) return join(upstream, pair, options)
   } catch (error) {
     if (!hasCode(error, 'unavailable')) throw error
   }
@@ -79,20 +74,18 @@ export function discardUpstream(upstream: Upstream): void {
   upstream.tunnel.send(frame.reset, upstream.id)
 }
 
-function joinTunnel(
-  { backend, tunnel, id }: Extract<Upstream, { type: 'tunnel' }>,
+function join(
+  upstream: Exclude<Upstream, { type: 'socket' }>,
   pair: SocketPair,
   { tools, descriptors, nowMs, clientAddress, onBroken }: PairOptions,
 ): UpstreamDescriptor {
   let isBroken = false
   let isReleased = false
-  const relay = new TunnelRelay({
+  const plan = {
     tools,
-    tunnel,
-    id,
     fd: pair.own,
     isClient: true,
-    backend,
+    backend: upstream.backend,
     clientAddress,
     nowMs,
     onClosed: () => descriptors.release(),
@@ -104,47 +97,17 @@ function joinTunnel(
       tools.poller.remove(pair.own)
       onBroken()
     },
-  })
+  }
+  const relay =
+    upstream.type === 'tunnel'
+      ? new TunnelRelay({ ...plan, tunnel: upstream.tunnel, id: upstream.id })
+      : new StreamRelay({ ...plan, stream: upstream.stream })
   const release = (isAborted: boolean): void => {
     isReleased = true
     if (isBroken) tools.calls.close(pair.own)
     else if (isAborted) relay.destroy()
   }
   return { fd: pair.other, start: () => relay.start(), release }
-}
-
-/**
- * Relays between a socket pair and a stream of the multiplexer. This needs one more descriptor. If
- * none is free, closes the socket pair and throws `unavailable`.
- */
-function joinStream(
-  { backend, stream }: Extract<Upstream, { type: 'stream' }>,
-  pair: SocketPair,
-  { descriptors, nowMs, onBroken }: PairOptions,
-): UpstreamDescriptor {
-  let relay: StreamRelay | undefined
-  let isReleased = false
-  const release = (isAborted: boolean): void => {
-    isReleased = true
-    if (isAborted) relay?.destroy()
-    closeFd(pair.own)
-    descriptors.release()
-  }
-  try {
-    // The Node.js socket gets a duplicate of the descriptor, because Node.js closes its descriptor
-    // when the stream fails. The original descriptor keeps the socket pair open until the web
-    // thread has been told of the failure.
-    const client = adoptSocket(copyDescriptor(pair.own))
-    relay = new StreamRelay({ client, backend, upstream: stream, nowMs })
-    client.once('close', () => {
-      if (!isReleased && !client.writableFinished) onBroken()
-    })
-    return { fd: pair.other, release }
-  } catch (error) {
-    closeFd(pair.other)
-    release(true)
-    throw error
-  }
 }
 
 /** Opens a socket pair and counts it against the descriptor budget. Returns undefined if the budget is used up. */

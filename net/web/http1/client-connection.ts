@@ -210,7 +210,8 @@ class Http1Client implements ClientConnection, ByteStreamUser {
   abort(): void {
     this.turn = undefined
     this.#state = 'closed'
-    this.#stream.reset()
+    this.#endedAtMs = undefined
+    this.#stream.resetAfterDelivery()
   }
 
   // Requests
@@ -327,7 +328,9 @@ class Http1Client implements ClientConnection, ByteStreamUser {
 
   #breakOff(): void {
     const request = this.turn?.request
-    this.abort()
+    this.turn = undefined
+    this.#state = 'closed'
+    this.#stream.reset()
     request?.abort()
   }
 }

@@ -97,9 +97,12 @@ class Http1Task implements TaskConnection, ByteStreamUser {
   }
 
   abort(): void {
+    // After a protocol upgrade, the client's last messages count even if the client then resets.
+    const isUpgraded = this.turn?.request.upgrade !== undefined && this.turn.hasAnswer
     this.turn = undefined
     this.#isLast = true
-    this.stream.reset()
+    if (isUpgraded) this.stream.resetAfterDelivery()
+    else this.stream.reset()
   }
 
   onData(bytes: Buffer): void {

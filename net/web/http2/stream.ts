@@ -193,6 +193,8 @@ export class Http2Stream implements ResponseSink {
     this.#peer = undefined
     if (this.#isAborted) return
     this.#isAborted = true
+    // nghttp2 drops the unsent frames of a stream that is reset, so a partial response is sent first.
+    if (this.#session.isServer && !this.isClosed && !this.body.isEnded) this.#session.flush()
     if (!this.isClosed) {
       const { isServer, native } = this.#session
       // If the response is already complete, it is still delivered to the client. Only the rest of

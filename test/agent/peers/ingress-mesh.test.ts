@@ -2,7 +2,7 @@
 // validated, and clients of a missing task are rejected.
 
 import { text } from 'node:stream/consumers'
-import t, { type Test } from 'tap'
+import t from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
 import { createMeshDialer, meshHandlers, meshKinds } from '../../../agent/peers/ingress-mesh.ts'
 import { asDuplex } from '../../../agent/peers/stream-duplex.ts'
@@ -11,45 +11,11 @@ import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
 import { BackendPool, type RemoteBackend } from '../../../net/balance/backend.ts'
 import { readClient } from '../../../net/balance/mesh/mesh-target.ts'
 import type { MemberPeer } from '../../../net/cluster/connection.ts'
-import { Mux, muxLimits } from '../../../net/wire/mux.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
-import { type MemoryLink, manualClock, memoryLinks } from '../../support/memory-net.ts'
+import { twoNodes } from '../../support/mux-pair.ts'
 import { waitFor } from '../../support/wait.ts'
 
 const nothing = new Uint8Array(0)
-
-function makeMux(link: MemoryLink, isDialer: boolean, onStream: (stream: MuxStream) => void): Mux {
-  const mux = new Mux({
-    link,
-    isDialer,
-    timers: manualClock(),
-    hello: { versionMin: 1, versionMax: 1, agentVersion: 'test', features: [], ...muxLimits },
-    handlers: {
-      onOpen: () => {},
-      onMessage: () => {},
-      onRequest: async () => null,
-      onStream,
-      onLeave: () => {},
-      onClose: () => {},
-      onFault: (error) => t.fail(String(error)),
-    },
-  })
-  mux.start()
-  return mux
-}
-
-/** Connects two nodes. Streams that the first node opens are passed to `onStream` on the second. */
-async function twoNodes(t: Test, onStream: (stream: MuxStream) => void): Promise<Mux> {
-  const links = memoryLinks()
-  makeMux(links[1], false, onStream)
-  const mux = makeMux(links[0], true, () => {})
-  const moving = setInterval(() => {
-    for (const link of links) link.deliver()
-  }, 0)
-  t.teardown(() => clearInterval(moving))
-  await mux.opened()
-  return mux
-}
 
 t.test('a response arrives completely after the client has half-closed', async (t) => {
   const answer = 'honey'.repeat(30_000)

@@ -55,6 +55,10 @@ export class MemoryStream implements ByteStream {
     this.#user = undefined
   }
 
+  resetAfterDelivery(): void {
+    this.reset()
+  }
+
   soon(act: () => void): void {
     this.#soon.push(act)
   }

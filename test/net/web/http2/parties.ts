@@ -56,6 +56,10 @@ export class MemoryBytes implements ByteStream {
     this.state = 'reset'
   }
 
+  resetAfterDelivery(): void {
+    this.reset()
+  }
+
   soon(act: () => void): void {
     if (this.#soon === undefined) act()
     else this.#soon.push(act)
