@@ -149,6 +149,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   expire(nowMs: number): void {
     this.#failuresLeft = Math.min(failuresMax, this.#failuresLeft + failuresPerSecond)
     this.#resetAnswered()
+    for (const stream of this.#streams.values()) stream.expire()
     if (this.#headSinceMs === undefined || nowMs - this.#headSinceMs < headMsMax) return
     this.#terminate(errorCodes.enhanceYourCalm)
     this.schedule()

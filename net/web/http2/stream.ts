@@ -117,6 +117,12 @@ export class Http2Stream implements ResponseSink {
   #isFull = false
   #hasRoomAgain = false
   #isAborted = false
+  /**
+   * The head of an error response to an unfinished upload. It waits for the end of a small body,
+   * for at most two calls of `expire`. When curl sees such a head, it ends the request short of its
+   * Content-Length. nghttp2 then resets the stream, which would cut the response off.
+   */
+  #early: { readonly head: ResponseHead; isDue: boolean } | undefined
   /** The stream's error code, which is set when nghttp2 closes the stream. */
   #closeCode: number | undefined
 
@@ -149,12 +155,32 @@ export class Http2Stream implements ResponseSink {
     if (!this.#canSend()) return
     // A final response head (status 200 or above) also ends the stream if the response has no body.
     if (head.status >= 200 && head.length === 0) this.#endBody()
+    if (head.status >= 300 && head.length !== 0 && !this.#isReceived)
+      this.#early = { head, isDue: false }
+    else this.#submit(head)
+  }
+
+  /** Limits the wait of an early response head. It is called once a second. */
+  expire(): void {
+    if (this.#early?.isDue === true) this.#submitEarly()
+    else if (this.#early !== undefined) this.#early.isDue = true
+  }
+
+  #submitEarly(): void {
+    const head = this.#early?.head
+    this.#early = undefined
+    if (head !== undefined && !this.isClosed) this.#submit(head)
+  }
+
+  #submit(head: ResponseHead): void {
     if (this.#session.native?.submitResponse(this.id, head) === false)
       this.fail(errorCodes.internal)
     this.#session.schedule()
   }
 
   data(bytes: Uint8Array): boolean {
+    if (this.body.size + bytes.length >= batchBytesMax || this.#session.isCongested)
+      this.#submitEarly()
     if (!this.#canSend()) return true
     this.#resumeBody()
     if (this.body.size + bytes.length < batchBytesMax) this.body.push(bytes)
@@ -178,6 +204,7 @@ export class Http2Stream implements ResponseSink {
     this.#endBody()
     if (!canSend) return
     if (trailers !== undefined && trailers.length > 0) this.body.trailers = trailers
+    this.#submitEarly()
     this.#resumeBody()
     this.#session.schedule()
   }
@@ -193,6 +220,7 @@ export class Http2Stream implements ResponseSink {
     this.#peer = undefined
     if (this.#isAborted) return
     this.#isAborted = true
+    this.#submitEarly()
     // nghttp2 drops the unsent frames of a stream that is reset, so a partial response is sent first.
     if (this.#session.isServer && !this.isClosed && !this.body.isEnded) this.#session.flush()
     if (!this.isClosed) {

@@ -266,6 +266,28 @@ t.test(
   },
 )
 
+t.test('an error response to an unfinished upload waits briefly for its body', async (t) => {
+  const steps = {
+    'the body ends': ({ exchange }: Served) => exchange(0).response.end(),
+    'the body grows large': ({ exchange }: Served) => exchange(0).response.data(piece),
+    'the task fails': ({ exchange }: Served) => exchange(0).response.abort(),
+    'time passes': ({ connection }: Served) => {
+      for (const nowMs of [1_000, 2_000]) connection.expire(nowMs)
+    },
+  }
+  for (const [name, step] of Object.entries(steps)) {
+    const server = served()
+    const { bytes, exchange } = server
+    bytes.receive(headers(1, post))
+    exchange(0).response.head({ ...ok(unknownLength), status: 413 })
+    exchange(0).response.data(Buffer.from('too large'))
+    t.equal(bytes.frames(types.headers, 1).length, 0)
+    bytes.turn(() => step(server))
+    t.equal(bytes.frames(types.headers, 1).length, 1, name)
+    t.match(`${bytes.body(1)}`, /^too large/, name)
+  }
+})
+
 t.test('a full peer gets no more data, and the window stays closed until it resumes', async (t) => {
   const server = served()
   server.bytes.receive(headers(1, post))

@@ -150,6 +150,10 @@ export function socketBytes(socket: Socket): ByteStream {
       last()
       socket.resetAndDestroy()
     },
+    resetAfterDelivery: () => {
+      last()
+      socket.write('', () => socket.resetAndDestroy())
+    },
     soon: (act) => act(),
     nowMs: () => 0,
   }
