@@ -16,9 +16,9 @@ import type { Peers } from '../../net/cluster/peers.ts'
 import type { Address } from '../../net/cluster/tcp.ts'
 import { anything, id, struct, text } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
+import { joinStreams } from '../../net/wire/stream-failure.ts'
 import type { Clock } from '../base/clock.ts'
 import { answerGatewaySearch, findGateway } from './gateway.ts'
-import { joinStreams } from './stream-failure.ts'
 
 export interface NodeStreamsOptions {
   readonly ownId: NodeId

@@ -3,7 +3,7 @@
 
 import { Duplex } from 'node:stream'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
-import { limitDelivery } from './stream-failure.ts'
+import { limitDelivery } from '../../net/wire/stream-failure.ts'
 
 /**
  * Returns a Duplex for the stream. `head` is data that has already been read from it. As with

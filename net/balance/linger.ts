@@ -14,7 +14,7 @@ import { steadyMs } from '../linux/clock.ts'
 import { unacknowledgedBytesOf } from '../linux/sockets/socket.ts'
 
 /** The remaining data is abandoned if its receiver accepts nothing for this long. */
-export const stallMsMax = 10_000
+const stallMsMax = 10_000
 /** A client that has sent nothing for this long is assumed to have stopped its upload. */
 const quietMs = 100
 /** The maximum time for which a client can continue its upload after the response has arrived. */

@@ -2,8 +2,10 @@
 // that rejects an upload, for example, sends its response and then resets the stream.
 
 import type { CodedError } from '../../core/base/error.ts'
-import { stallMsMax } from '../../net/balance/linger.ts'
-import type { MuxStream } from '../../net/wire/mux-stream.ts'
+import type { MuxStream } from './mux-stream.ts'
+
+/** The last data of a failed stream is abandoned if its receiver has not accepted it in this time. */
+const deliveryMsMax = 10_000
 
 /**
  * Limits the time for delivering the last data of a failed stream. Calls `giveUp` when that time is
@@ -13,7 +15,7 @@ export function limitDelivery(stream: MuxStream, giveUp: (error: CodedError) => 
   let timer: NodeJS.Timeout | undefined
   const start = (): void => {
     const { failure } = stream
-    if (failure !== undefined) timer = setTimeout(giveUp, stallMsMax, failure).unref()
+    if (failure !== undefined) timer = setTimeout(giveUp, deliveryMsMax, failure).unref()
   }
   if (stream.signal.aborted) start()
   else stream.signal.addEventListener('abort', start, { once: true })
