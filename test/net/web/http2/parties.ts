@@ -56,6 +56,10 @@ export class MemoryBytes implements ByteStream {
     this.state = 'reset'
   }
 
+  resetAfterDelivery(): void {
+    this.reset()
+  }
+
   soon(act: () => void): void {
     if (this.#soon === undefined) act()
     else this.#soon.push(act)
@@ -145,6 +149,10 @@ export function socketBytes(socket: Socket): ByteStream {
     reset: () => {
       last()
       socket.resetAndDestroy()
+    },
+    resetAfterDelivery: () => {
+      last()
+      socket.write('', () => socket.resetAndDestroy())
     },
     soon: (act) => act(),
     nowMs: () => 0,
