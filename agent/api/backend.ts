@@ -6,7 +6,7 @@ import type { ClusterId, NodeId, TaskId } from '../../core/base/id.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { OverlayState } from '../../core/dispatch/overlay.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
-import type { ManagerStatus, Node } from '../../core/object/node.ts'
+import type { FoundPath, ManagerStatus, Node } from '../../core/object/node.ts'
 import type { LeaderTime } from '../../core/object/node-clock.ts'
 import type { NodePorts } from '../../core/object/port-report.ts'
 import type { Task } from '../../core/object/task.ts'
@@ -160,6 +160,8 @@ export interface ControlApi {
    * worker, it covers only that worker. Throws `not-in-swarm`.
    */
   readonly usage: () => Promise<ClusterUsage>
+  /** Reports what exists at the given paths of this machine. */
+  readonly checkPaths: (paths: readonly string[]) => Promise<readonly FoundPath[]>
   /**
    * Collects statistics of a service's published ports from the given nodes. The result also lists
    * nodes that did not respond.

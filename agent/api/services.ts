@@ -41,6 +41,7 @@ import { findImageId, pinImage } from './proxy/digest.ts'
 import { engineNetworks } from './proxy/engine-networks.ts'
 import { readView } from './read-view.ts'
 import { authFor } from './skep/logins.ts'
+import { placementWarnings } from './skep/placement.ts'
 import { portStats } from './skep/port-stats.ts'
 
 /** GET /services. With `status=true` (API 1.41), the response includes task counts. */
@@ -184,13 +185,16 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
  * the user about the server's terms of service.
  */
 async function submitSpec(
-  { api: { backend } }: ClusterRequestContext,
+  call: ClusterRequestContext,
   command: Extract<Command, { type: 'service.create' | 'service.update' }>,
 ): Promise<CommandAnswer> {
+  const { backend } = call.api
+  const placement = await placementWarnings(call, command)
   const isAnyRead = backend.stale().view.cluster()?.hostLabels !== undefined
-  if (!(isAnyRead ? mayNameHosts : hasHostLabel)(command.spec.labels))
-    return backend.submit(command)
-  return (await import('./skep/acme.ts')).submitWithTerms(backend, command)
+  const answer = (isAnyRead ? mayNameHosts : hasHostLabel)(command.spec.labels)
+    ? await (await import('./skep/acme.ts')).submitWithTerms(backend, command)
+    : await backend.submit(command)
+  return { ...answer, warnings: [...placement, ...answer.warnings] }
 }
 
 /**

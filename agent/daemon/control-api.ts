@@ -273,6 +273,10 @@ export class LocalControlApi implements ControlApi {
     return this.#local.member().usage.cluster()
   }
 
+  async checkPaths(paths: readonly string[]): ReturnType<ControlApi['checkPaths']> {
+    return await this.#local.member().checkPaths(paths)
+  }
+
   async portReports(
     serviceName: string,
     nodes: readonly NodeId[],

@@ -1,7 +1,7 @@
 // Maintains the description that a node sends when it opens a session. The description covers the
 // node's engine, the node's networks, the published ports that the node cannot listen on, whether
-// the node's disk is full, and the findings of `agent doctor`. Any change reopens the session, so
-// the managers always have a consistent description.
+// the node's disk is full, the findings of `agent doctor`, and the paths that services use. Any
+// change reopens the session, so the managers always have a consistent description.
 
 import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
@@ -11,10 +11,12 @@ import {
   type MachineState,
   type NetworkDescription,
   type NodeDescription,
+  type PathReport,
   type UnavailablePort,
   unavailablePortsMax,
 } from '../../core/object/node.ts'
 import type { PortReport } from '../../core/object/port-report.ts'
+import { reportedFeatures } from '../../core/schedule/features.ts'
 import type { TemplateHost } from '../../core/template/expand.ts'
 import type { Clock } from '../base/clock.ts'
 import { commit, stateLevel, version } from '../base/version.ts'
@@ -33,6 +35,8 @@ export interface DescriptionKeeperOptions {
   readonly machine: () => MachineState
   /** Calls the listener when the result of `machine` may have changed. */
   readonly watchMachine: (listener: () => void) => () => void
+  /** Returns the report on the paths that services use. */
+  readonly paths?: () => PathReport
   /** Returns the port for peer connections, once the node is listening. */
   readonly listenPort: () => number | undefined
   /** Called when the description has changed. */
@@ -97,6 +101,7 @@ export class DescriptionKeeper {
       ...this.#engine,
       ...this.#machine,
       network: this.#network,
+      ...defined({ paths: this.#options.paths?.() }),
       ...(ports.length === 0 ? {} : { deafPorts: ports }),
     }
     return { description, fault: this.#fault }
@@ -216,8 +221,10 @@ export class DescriptionKeeper {
       try {
         const answer = await executor.describe(signal)
         const port = listenPort()
+        const plugins = [...answer.engine.plugins, ...reportedFeatures(executor.kind)]
         const next = {
           ...answer,
+          engine: { ...answer.engine, plugins },
           runtime: executor.kind,
           agentVersion: version,
           stateLevel,

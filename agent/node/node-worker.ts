@@ -2,15 +2,17 @@
 // overlay networks, the published ports and the local store. The local store lets tasks start
 // without a manager.
 
+import { hostname } from 'node:os'
 import { join } from 'node:path'
 import { reasonOf } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import { emptyHostTable, type HostTable } from '../../core/dispatch/host-table.ts'
 import { type MeshNode, noMeshChange } from '../../core/dispatch/mesh.ts'
 import { emptyOverlay, noOverlayChange, type OverlayState } from '../../core/dispatch/overlay.ts'
+import type { Assignments } from '../../core/dispatch/protocol.ts'
 import { WorkerMachine } from '../../core/machine/worker.ts'
 import type { NetworkDescription } from '../../core/object/node.ts'
-import type { TaskReport } from '../../core/object/task.ts'
+import { isEnded, type TaskReport } from '../../core/object/task.ts'
 import type { NodeVolumes } from '../../core/object/volume.ts'
 import { createIngress, type Ingress } from '../../net/balance/ingress.ts'
 import { startWorker } from '../../net/base/assets.ts'
@@ -37,6 +39,8 @@ import { createTaskFiles, type HostedTaskFiles } from '../worker/task-files.ts'
 import { type UsagePort, WorkerHost } from '../worker/worker-host.ts'
 import { DescriptionKeeper } from './node-description.ts'
 import type { NodeOptions } from './node-options.ts'
+import { createPathProbe, type PathProbe } from './path-probe.ts'
+import { PathWatch } from './path-watch.ts'
 import type { PeerServices } from './peer-services.ts'
 
 export interface NodeWorkerParts {
@@ -64,6 +68,7 @@ export class NodeWorker {
   readonly networks: OverlayKeeper
   readonly standalone: StandaloneContainers
   readonly description: DescriptionKeeper
+  readonly paths: PathWatch
   readonly lease: LeaseKeeper
   readonly host: WorkerHost
   readonly #options: NodeOptions
@@ -90,6 +95,7 @@ export class NodeWorker {
       bring: (image, signal) => services.images.bring(image, signal),
     })
     const { executor } = this
+    this.paths = new PathWatch({ probe: this.#createProbe(), onChange: parts.onChange, clock })
     this.description = new DescriptionKeeper({
       executor,
       clock,
@@ -98,6 +104,7 @@ export class NodeWorker {
       onChange: parts.onChange,
       readNetwork: () => readNetwork(parts.identity()),
       ports: () => this.ingress.status(),
+      paths: () => this.paths.report,
       machine: options.machine,
       watchMachine: options.watchMachine,
     })
@@ -172,7 +179,13 @@ export class NodeWorker {
   dropTasks(): void {
     const nothing = { tasks: [], removed: [], files: [], removedFiles: [] }
     const changes = { overlay: noOverlayChange, mesh: noMeshChange }
-    this.host.assign({ isComplete: true, ...nothing, ...changes })
+    this.assign({ isComplete: true, ...nothing, ...changes })
+  }
+
+  /** Applies the leader's assignments. */
+  assign(assignments: Assignments): void {
+    this.paths.assign(assignments)
+    this.host.assign(assignments)
   }
 
   /**
@@ -190,6 +203,7 @@ export class NodeWorker {
    */
   async close(): Promise<void> {
     this.lease.close()
+    this.paths.close()
     this.host.close()
     await Promise.all([
       this.ingress.close(),
@@ -232,6 +246,18 @@ export class NodeWorker {
     await this.executor.hide?.(false)
   }
 
+  /**
+   * If Docker reports another hostname, the agent probably runs in a container and does not see the
+   * engine's files. All paths then remain unchecked.
+   */
+  #createProbe(): PathProbe {
+    const probe = createPathProbe({ clock: this.#options.clock })
+    return async (paths) =>
+      this.executor.kind === 'docker' && this.description.templateNode().hostname !== hostname()
+        ? paths.map((path) => ({ path, kind: 'unchecked' }))
+        : await probe(paths)
+  }
+
   #createHost(machine: WorkerMachine): WorkerHost {
     const { clock, log, onFatal } = this.#options
     const { usage, onReport, onMeshNodes } = this.#parts
@@ -243,7 +269,11 @@ export class NodeWorker {
       clock,
       log,
       onFatal,
-      report: onReport,
+      report: (reports, volumes) => {
+        // A task may have ended because its device or directory has disappeared.
+        if (reports.some(({ status }) => isEnded(status.state))) void this.paths.refresh()
+        onReport(reports, volumes)
+      },
       ingress: {
         setTable: (rows, nodes) => {
           onMeshNodes(nodes)

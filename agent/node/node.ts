@@ -13,7 +13,7 @@ import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { OverlayState } from '../../core/dispatch/overlay.ts'
-import type { MachineState, ManagerStatus } from '../../core/object/node.ts'
+import type { FoundPath, MachineState, ManagerStatus } from '../../core/object/node.ts'
 import type { LeaderTime } from '../../core/object/node-clock.ts'
 import type { Task } from '../../core/object/task.ts'
 import type { Restored } from '../../core/raft/types.ts'
@@ -346,6 +346,11 @@ export class ClusterNode {
   ): AsyncIterable<readonly TaskLog[]> {
     const { machine } = this.#openedManager()
     return this.#services.readLogs(tasks, request, () => machine.view)
+  }
+
+  /** Reports what exists at the given paths of this machine. */
+  checkPaths(paths: readonly string[]): Promise<readonly FoundPath[]> {
+    return this.#worker.paths.check(paths)
   }
 
   /** Opens a connection to another node's API. Throws an error with the code `locked`, `not-a-manager` or `unavailable`. */
@@ -686,7 +691,7 @@ export class ClusterNode {
       router: () => this.#manager?.router,
       openRequest: () => this.#openRequest(),
       onWelcome: (welcome) => this.#membership.welcomed(welcome),
-      onAssign: (assignments) => host.assign(assignments),
+      onAssign: (assignments) => this.#worker.assign(assignments),
       onTable: (change) => {
         if (!this.trust.takeChange(change)) this.#session.renew()
       },

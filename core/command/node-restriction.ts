@@ -86,6 +86,8 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   runtime: own,
   agentVersion: own,
   agentCommit: own,
+  // A false path can only attract or repel tasks whose constraints already allow this node.
+  paths: own,
   // The supported state level (data format version) matters only if the node is a manager
   // (core/store/level.ts).
   stateLevel: own,

@@ -78,6 +78,20 @@ function* checkObject(place: DocumentPath, check: () => void): Findings {
   }
 }
 
+/** Returns a service's spec with placeholders for the IDs of objects that may not exist yet. */
+export function trialService(key: string, { stack, file, data }: Stack): Json {
+  const known = (objects = {}) =>
+    new Map(Object.keys(objects).map((name) => [name, { name, id: name }]))
+  return stackService(key, {
+    stack,
+    file,
+    secrets: known(file.secrets),
+    configs: known(file.configs),
+    image: file.services[key]?.image ?? '',
+    seccompProfile: data,
+  })
+}
+
 function* checkService(key: string, { stack, file, data }: Stack): Findings {
   const place = ['services', key]
   const image = file.services[key]?.image ?? ''
@@ -90,17 +104,9 @@ function* checkService(key: string, { stack, file, data }: Stack): Findings {
     const message = `invalid image reference for service ${key}: ${why}`
     yield { place: [...place, 'image'], message }
   }
-  const known = (objects = {}) =>
-    new Map(Object.keys(objects).map((name) => [name, { name, id: name }]))
-  const around = {
-    secrets: known(file.secrets),
-    configs: known(file.configs),
-    image,
-    seccompProfile: data,
-  }
   let problems: readonly Problem[] = []
   yield* checkObject(place, () => {
-    const spec = parseServiceSpec(stackService(key, { stack, file, ...around }))
+    const spec = parseServiceSpec(trialService(key, { stack, file, data }))
     problems = [...findProblems(spec)]
     checkSupported(spec)
   })

@@ -70,5 +70,5 @@ export function runControllers(
     }
     reapTasks(pass, id)
   }
-  scheduleTasks(draft)
+  scheduleTasks(draft, options.wake)
 }

@@ -13,6 +13,7 @@ import {
   type RestartHistory,
   type Task,
 } from '../object/task.ts'
+import { withFailedNode } from '../schedule/failed-nodes.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { hasCompleted, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
@@ -88,7 +89,8 @@ function replaceTask(
 ): boolean {
   const decision = decideRestart(task, pass.draft.nowMs)
   if (!decision.isAllowed) return false
-  const { delayMs, restarts } = decision
+  const { delayMs } = decision
+  const restarts = withFailedNode(decision.restarts, task, { isStable: ranMsOf(task) >= stableMs })
   putTask(pass, service, {
     slot: task,
     desiredState: 'ready',
@@ -152,8 +154,7 @@ export interface RestartDecision {
 export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const policy = fullRestart(task.spec.restart)
   const before: RestartHistory = task.restarts ?? { count: 0, failures: 0 }
-  const ranMs = task.status.atMs - (task.status.runningSinceMs ?? task.status.atMs)
-  const failures = ranMs >= stableMs ? 0 : before.failures
+  const failures = ranMsOf(task) >= stableMs ? 0 : before.failures
   const failingSinceMs = (failures > 0 ? before.failingSinceMs : undefined) ?? task.status.atMs
   // A task is in the state `shutdown` here if it was stopped because its node's lease expired.
   const isLost = task.status.state === 'orphaned' || task.status.state === 'shutdown'
@@ -190,6 +191,10 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
         : {}),
     },
   }
+}
+
+function ranMsOf({ status: { atMs, runningSinceMs = atMs } }: Task): number {
+  return atMs - runningSinceMs
 }
 
 /** Returns the delay after a failure for which the service is not to blame. It never grows. */

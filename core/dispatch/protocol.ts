@@ -31,6 +31,17 @@ export interface Assignments {
    * are no host names. In an incremental message, it means that they are unchanged.
    */
   readonly sites?: SiteChange
+  /**
+   * The paths that this node must check. In a complete message, an absent field means that there are
+   * none. In an incremental message, it means that they are unchanged.
+   */
+  readonly paths?: PathQuestion
+}
+
+export interface PathQuestion {
+  readonly paths: readonly string[]
+  /** True if a pending task may be waiting for one of the paths. */
+  readonly isAwaited: boolean
 }
 
 /** The ID of a secret or a config. IDs are unique across both kinds. */

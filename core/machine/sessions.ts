@@ -30,6 +30,7 @@ import type { Applied } from '../store/change.ts'
 import { levelInUse } from '../store/level.ts'
 import type { ManagerContext } from './manager-context.ts'
 import type { ManagerEvent } from './manager-events.ts'
+import { PathFeed } from './path-feed.ts'
 
 type SessionOpened = Extract<ManagerEvent, { type: 'sessionOpened' }>
 type SessionClosed = Extract<ManagerEvent, { type: 'sessionClosed' }>
@@ -55,6 +56,8 @@ export class Sessions {
   #overlay: OverlayTable | undefined
   /** The host names that were sent to the nodes. This field is set only on the leader. */
   #hosts: HostFeed | undefined
+  /** The paths that the nodes were asked to check. This field is set only on the leader. */
+  #paths: PathFeed | undefined
   /**
    * The complete mesh at one log index. The mesh is cached because every node requests it after a
    * change of leader.
@@ -94,6 +97,7 @@ export class Sessions {
     const { store, raft } = this.#context
     this.#overlay = new OverlayTable(store.committed)
     this.#hosts = new HostFeed(store.committed)
+    this.#paths = new PathFeed(() => store.committed)
     const watched = store.newest
       .all('node')
       .filter((node) => node.status.state === 'ready' || node.status.state === 'unknown')
@@ -117,6 +121,7 @@ export class Sessions {
     this.#heldVolumes.clear()
     this.#overlay = undefined
     this.#hosts = undefined
+    this.#paths = undefined
     this.#mesh = undefined
     this.#judgeAtMs = Infinity
   }
@@ -267,6 +272,9 @@ export class Sessions {
       overlay: this.#overlay.take(applied),
       sites: this.#hosts.take(applied, this.#open),
     }
+    for (const [nodeId, question] of this.#paths?.take(applied, this.#open) ?? []) {
+      this.#assign(nodeId, question)
+    }
     if (changesOffline(applied)) {
       // The setting that decides which secrets may be stored on disk has changed. Incremental
       // assignments cannot express this change, so all assignments are sent again. Such a change is
@@ -286,7 +294,8 @@ export class Sessions {
     const { committed, appliedIndex: index } = this.#context.store
     if (this.#mesh?.index !== index) this.#mesh = { index, whole: completeMesh(committed) }
     const parts = { overlay, sites: this.#hosts?.complete(nodeId), mesh: this.#mesh.whole }
-    this.#assign(nodeId, completeAssignments(committed, nodeId, parts))
+    const paths = defined({ paths: this.#paths?.complete(nodeId) })
+    this.#assign(nodeId, { ...completeAssignments(committed, nodeId, parts), ...paths })
   }
 
   #assign(nodeId: NodeId, changes: Assignments): void {

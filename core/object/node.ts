@@ -44,6 +44,32 @@ export interface EnginePlugin {
   readonly name: string
 }
 
+/** The plugin type under which an agent lists its features (core/schedule/features.ts). */
+export const featurePluginType = 'Feature'
+
+/**
+ * What a node has found at a path. `file` includes sockets and pipes. `unchecked` means that the
+ * node cannot tell, for example because the path is on a network file system.
+ */
+export const pathKinds = ['directory', 'file', 'device', 'missing', 'unchecked'] as const
+
+export type PathKind = (typeof pathKinds)[number]
+
+export interface FoundPath {
+  readonly path: string
+  readonly kind: PathKind
+}
+
+/** A node's report on the paths that services use (core/schedule/host-paths.ts). */
+export interface PathReport {
+  readonly found: readonly FoundPath[]
+  /** True if the report omits paths. Those paths count as unchecked. */
+  readonly isPartial?: boolean
+}
+
+/** The limits of a path report, which keep it well below the size limit of a description. */
+export const reportedPaths = { countMax: 1_000, pathCharactersMax: 4_096, charactersMax: 40_000 }
+
 /** A node's report of its addresses, routes and networking capabilities. */
 export interface NetworkDescription {
   /** The addresses at which other nodes may reach this node, with the advertised address first. */
@@ -160,6 +186,8 @@ export interface NodeDescription {
    * to report them.
    */
   readonly findings?: readonly Finding[]
+  /** Absent if the agent, or the manager that relays its session, is too old to report paths. */
+  readonly paths?: PathReport
 }
 
 export interface NodeStatus {

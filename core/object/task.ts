@@ -179,6 +179,8 @@ export interface RestartHistory {
    * restart policy counts restarts within a time window.
    */
   readonly timesMs?: readonly number[]
+  /** The nodes on which the slot has failed since it was stable (core/schedule/failed-nodes.ts). */
+  readonly failedOn?: readonly { readonly nodeId: NodeId; readonly attempts: number }[]
 }
 
 /** Marks a task that is waiting for its service's dependencies (core/control/dependencies.ts). */

@@ -2,7 +2,7 @@
 // excluded nodes in Swarm's wording, and adds a more specific explanation.
 
 import { shownStateOf } from '../object/agent-restart.ts'
-import { nodeName, type Platform } from '../object/node.ts'
+import { type Node, nodeName, type Platform } from '../object/node.ts'
 import type { Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { routesOfService, supportsHosts } from '../store/hosts.ts'
@@ -10,6 +10,8 @@ import type { View } from '../store/view.ts'
 import { claim, formatAmounts } from './generic-resources.ts'
 import { networkFault } from './networks.ts'
 import { type NodeUsage, tasksOf } from './node-usage.ts'
+import { explainObstacles } from './obstacle.ts'
+import { certainObstaclesOn } from './requirements.ts'
 import { nameVolumePlaces } from './volume-waits.ts'
 import { mayHaveVolumes } from './volumes.ts'
 
@@ -38,15 +40,12 @@ export const filters: readonly Filter[] = [
   },
   {
     name: 'ready',
-    passes: ({ node }) => node.status.state === 'ready' && node.spec.availability === 'active',
+    passes: ({ node }) => isAvailable(node),
     explain: (count) => `${nodes(count)} not available for new tasks`,
     advise: (out) =>
       out
         .slice(0, 3)
-        .map(
-          ({ node }) =>
-            `${nodeName(node)} is ${node.status.state === 'ready' ? availabilityWords[node.spec.availability] : shownStateOf(node)}`,
-        )
+        .map(({ node }) => `${nodeName(node)} is ${unavailableState(node)}`)
         .join(', '),
   },
   {
@@ -76,14 +75,19 @@ export const filters: readonly Filter[] = [
   },
   {
     name: 'platform',
-    passes: ({ node }, task) => {
-      const wanted = task.spec.placement?.platforms ?? []
-      const has = node.description?.platform
-      return wanted.length === 0 || (has !== undefined && wanted.some((each) => matches(each, has)))
-    },
+    passes: ({ node }, task) => hasPlatform(node, task),
     explain: (count) => `unsupported platform on ${nodes(count)}`,
     advise: (_out, task) =>
       `the image is available only for ${(task.spec.placement?.platforms ?? []).map((each) => `${each.os ?? ''}/${each.architecture ?? ''}`).join(', ')}`,
+  },
+  {
+    name: 'requirements',
+    passes: ({ node }, task) => certainObstaclesOn(node, task).length === 0,
+    explain: (count) => `missing path, device or feature on ${nodes(count)}`,
+    advise: (out, task) =>
+      explainObstacles(
+        out.map(({ node }) => ({ node, obstacles: certainObstaclesOn(node, task) })),
+      ),
   },
   {
     name: 'network',
@@ -134,6 +138,24 @@ export const filters: readonly Filter[] = [
       `the service allows at most ${task.spec.placement?.maxReplicas} per node`,
   },
 ]
+
+/** Reports whether the node accepts new tasks. */
+export function isAvailable({ status, spec }: Node): boolean {
+  return status.state === 'ready' && spec.availability === 'active'
+}
+
+/** Returns a word such as "down" or "drained" for a node that accepts no new tasks. */
+export function unavailableState(node: Node): string {
+  const { status, spec } = node
+  return status.state === 'ready' ? availabilityWords[spec.availability] : shownStateOf(node)
+}
+
+/** Reports whether the task's image is available for the node's platform. */
+export function hasPlatform(node: Node, task: Task): boolean {
+  const wanted = task.spec.placement?.platforms ?? []
+  const has = node.description?.platform
+  return wanted.length === 0 || (has !== undefined && wanted.some((each) => matches(each, has)))
+}
 
 /** Maps Docker's architecture names to the kernel's names. */
 const sameArchitecture: Readonly<Record<string, string>> = {

@@ -1,6 +1,7 @@
 // Ranks the nodes that are eligible for a task, using these criteria in order:
 //
-//   no recent failures of the service, fewest tasks of the service, fewest tasks in total
+//   fewest failed attempts of the slot, no recent failures of the service, fewest tasks of the service,
+//   known to meet the task's requirements, fewest tasks in total
 //
 // If the service has placement preferences, spread.ts chooses among the ranked nodes. Equivalent
 // tasks share one ranking.
@@ -11,8 +12,11 @@ import { mayRun, type Task } from '../object/task.ts'
 import { hasVolumes } from '../object/volume.ts'
 import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
+import { roundsOn } from './failed-nodes.ts'
 import { filters } from './filters.ts'
+import { hasPathTemplates } from './host-paths.ts'
 import { forTask, type NodeUsage, tasksOf } from './node-usage.ts'
+import { obstaclesOn } from './requirements.ts'
 import { createSpread, type Spread } from './spread.ts'
 import { explainVolumes } from './volume-waits.ts'
 
@@ -27,6 +31,8 @@ export interface Ranking {
    */
   readonly spread: Spread | undefined
   readonly troubled: ReadonlySet<NodeId>
+  /** The nodes that pass the filters, but have yet to report on the task's paths. */
+  readonly unanswered: readonly NodeUsage[]
   /** The cached explanation of why no node is eligible. */
   why: string | undefined
 }
@@ -40,6 +46,10 @@ interface Candidate {
    * last.
    */
   readonly isTroubled: boolean
+  /** The number of times that the slot has used up its attempts on the node. */
+  readonly rounds: number
+  /** True if the node is not known to meet all requirements of the task. */
+  readonly isDoubtful: boolean
 }
 
 /**
@@ -57,9 +67,14 @@ export function rankNodes(
   const isSameVersion =
     before?.task.serviceId === task.serviceId && before.task.specVersion === task.specVersion
   const troubled = isSameVersion ? before.troubled : failingNodes(view, task)
-  const candidates = eligibleNodes(usages, task)
+  const eligible = eligibleNodes(usages, task)
     .map((usage) => forTask(usage, task))
     .filter((usage) => isEligible(view, usage, task))
+  const isUnanswered = ({ node }: NodeUsage): boolean =>
+    obstaclesOn(node, task).some(({ type }) => type === 'unanswered')
+  const unanswered = eligible.filter(isUnanswered)
+  const candidates = eligible
+    .filter((usage) => unanswered.length === 0 || !isUnanswered(usage))
     .map((usage) => candidateOf(usage, task, troubled))
     .sort(compare)
   const spread = createSpread(task.spec.placement, () =>
@@ -67,7 +82,7 @@ export function rankNodes(
       (usage) => [usage.node, tasksOf(forTask(usage, task), task.serviceId)] as const,
     ),
   )
-  return { view, task, candidates, spread, troubled, why: undefined }
+  return { view, task, candidates, spread, troubled, unanswered, why: undefined }
 }
 
 /** Reports whether the scheduler can use the same ranking of nodes for both tasks. */
@@ -84,13 +99,22 @@ export function isAlike(a: Task, b: Task): boolean {
     // location of that volume then determines the node of the other tasks.
     !hasVolumes(a.spec) &&
     (a.spec === b.spec || equal(a.spec, b.spec)) &&
+    !hasPathTemplates(a) &&
+    equal(a.restarts?.failedOn, b.restarts?.failedOn) &&
+    (a.serviceLabels === b.serviceLabels || equal(a.serviceLabels, b.serviceLabels)) &&
     (a.ports === b.ports || equal(a.ports, b.ports))
   )
 }
 
 function candidateOf(usage: NodeUsage, task: Task, troubled: ReadonlySet<NodeId>): Candidate {
-  const own = tasksOf(usage, task.serviceId)
-  return { usage, own, isTroubled: troubled.has(usage.node.id) }
+  const { node } = usage
+  return {
+    usage,
+    own: tasksOf(usage, task.serviceId),
+    isTroubled: troubled.has(node.id),
+    rounds: roundsOn(task, node.id),
+    isDoubtful: obstaclesOn(node, task).length > 0,
+  }
 }
 
 /** A node is ranked last for a service after this many failures within `failuresMs`. */
@@ -116,7 +140,14 @@ export function isEligible(view: View, usage: NodeUsage, task: Task): boolean {
 /** Removes the best node from the ranking and returns it. */
 export function takeBest(ranking: Ranking): NodeUsage | undefined {
   if (ranking.spread === undefined) return ranking.candidates.shift()?.usage
-  const candidate = ranking.spread.choose(ranking.candidates)
+  // A placement preference must not send a failing slot back to the same nodes forever.
+  const [best] = ranking.candidates
+  const isEven = best?.rounds === ranking.candidates.at(-1)?.rounds
+  const candidate = ranking.spread.choose(
+    isEven
+      ? ranking.candidates
+      : ranking.candidates.filter(({ rounds }) => rounds === best?.rounds),
+  )
   if (candidate !== undefined) ranking.candidates.splice(ranking.candidates.indexOf(candidate), 1)
   return candidate?.usage
 }
@@ -182,14 +213,13 @@ export function explainUnschedulable(
   return `no suitable node${why === '' ? '' : ` (${why})`}${advice === '' ? '' : `: ${advice}`}`
 }
 
-/**
- * Orders nodes by recent failures, then by the number of the service's tasks, then by the total
- * number of tasks, and then by ID.
- */
+/** Orders nodes by the criteria at the top of this file, and then by ID. */
 function compare(a: Candidate, b: Candidate): number {
   return (
+    a.rounds - b.rounds ||
     Number(a.isTroubled) - Number(b.isTroubled) ||
     a.own - b.own ||
+    Number(a.isDoubtful) - Number(b.isDoubtful) ||
     a.usage.tasks.length - b.usage.tasks.length ||
     (a.usage.node.id < b.usage.node.id ? -1 : 1)
   )

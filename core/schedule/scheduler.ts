@@ -14,7 +14,9 @@ import { isWanted, slotKey, type Task } from '../object/task.ts'
 import { hasVolumes, type Volume } from '../object/volume.ts'
 import type { Draft } from '../store/draft.ts'
 import { claim } from './generic-resources.ts'
+import { usesHostPaths } from './host-paths.ts'
 import { forTask, type NodeUsage, tasksOf, usageOf, without, withTask } from './node-usage.ts'
+import { explainObstacles } from './obstacle.ts'
 import {
   explainUnschedulable,
   isAlike,
@@ -25,13 +27,17 @@ import {
   rankNodes,
   takeBest,
 } from './ranking.ts'
+import { obstaclesOn } from './requirements.ts'
 import { claimVolumes } from './volumes.ts'
 
 /**
  * Schedules the pending tasks of the draft, oldest first. A task that is bound to a node is
- * considered only for that node.
+ * considered only for that node. `wake` requests another call at a later time.
  */
-export function scheduleTasks(draft: Draft): void {
+export function scheduleTasks(
+  draft: Draft,
+  wake: (service: ServiceId, atMs: number) => void = () => {},
+): void {
   const waiting = draft.pendingTasks().filter((task) => isWanted(task) && task.isHeldBack !== true)
   if (waiting.length === 0) return
   const book = createAddressBook(draft)
@@ -52,9 +58,14 @@ export function scheduleTasks(draft: Draft): void {
   for (const task of waiting.filter(isOpen).sort(byAge)) {
     if (ranking === undefined || !isAlike(ranking.task, task))
       ranking = rankNodes(draft, usages, { task, before: ranking })
+    const untilMs = answersDueMs(draft, ranking, task)
+    if (untilMs > draft.nowMs) {
+      wake(task.serviceId, untilMs)
+      continue
+    }
     const chosen = takeBest(ranking)
     if (chosen === undefined) {
-      ranking.why ??= explainUnschedulable(draft, usages, task)
+      ranking.why ??= explainUnanswered(ranking) ?? explainUnschedulable(draft, usages, task)
       const explained = explain(draft, task, ranking.why)
       if (isAsBefore) unschedulable.set(explained, worldFor(task))
       continue
@@ -87,6 +98,29 @@ export function scheduleTasks(draft: Draft): void {
     ranking.spread?.add(chosen.node)
     putBack(ranking, usage)
   }
+}
+
+/** How long a task waits for the nodes that have not reported on its paths. */
+const answerMsMax = 3_000
+
+/**
+ * Returns the time until which the task waits for path reports. Without the wait, the first node to
+ * answer would get all replicas. If a node is known to be suitable, the wait is counted from the
+ * last change of the service, so that a node that never answers cannot delay every restart.
+ */
+function answersDueMs(draft: Draft, { unanswered, candidates }: Ranking, task: Task): number {
+  if (unanswered.length === 0) return -Infinity
+  const service = candidates.length === 0 ? undefined : draft.get('service', task.serviceId)
+  return Math.min(task.createdAtMs, service?.updatedAtMs ?? Infinity) + answerMsMax
+}
+
+function explainUnanswered({ unanswered, task }: Ranking): string | undefined {
+  if (unanswered.length === 0) return undefined
+  const nodes = unanswered.map(({ node }) => ({
+    node,
+    obstacles: obstaclesOn(node, task).filter(({ type }) => type === 'unanswered'),
+  }))
+  return `no suitable node (paths not checked yet): ${explainObstacles(nodes)}`
 }
 
 /**
@@ -152,14 +186,16 @@ export function findMisplaced(
 }
 
 /**
- * Reports whether the node would accept the task after the task's predecessors in its slot have
+ * Reports whether the node would accept the task only after the task's predecessors in its slot have
  * exited.
  */
 export function fitsAfterPredecessor(draft: Draft, nodeId: NodeId, task: Task): boolean {
   const node = draft.get('node', nodeId)
   if (node === undefined) return false
-  const usage = forTask(usageOf(draft, node), { ...task, desiredState: 'ready' })
-  return isEligible(draft, usage, task)
+  const usage = usageOf(draft, node)
+  // Such a task has only been waiting for a path report, so its predecessor is not in its way.
+  if (usesHostPaths(task) && isEligible(draft, forTask(usage, task), task)) return false
+  return isEligible(draft, forTask(usage, { ...task, desiredState: 'ready' }), task)
 }
 
 /**

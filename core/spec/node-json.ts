@@ -10,12 +10,13 @@ import {
   unlessZero,
   word,
 } from '../base/schema.ts'
-import type {
-  ManagerStatus,
-  Node,
-  NodeDescription,
-  NodeSpec,
-  UnavailablePort,
+import {
+  featurePluginType,
+  type ManagerStatus,
+  type Node,
+  type NodeDescription,
+  type NodeSpec,
+  type UnavailablePort,
 } from '../object/node.ts'
 import { compact, formatMeta, genericResourceJson } from './common-json.ts'
 
@@ -108,6 +109,7 @@ function formatDescription(description: NodeDescription | undefined, tls?: TlsIn
   if (description === undefined)
     return { Platform: {}, Resources: {}, Engine: {}, TLSInfo: tlsInfo }
   const { hostname, platform, resources, engine } = description
+  const plugins = engine.plugins.filter(({ type }) => type !== featurePluginType)
   return {
     Hostname: hostname,
     Platform: { Architecture: platform.architecture, OS: platform.os },
@@ -123,9 +125,9 @@ function formatDescription(description: NodeDescription | undefined, tls?: TlsIn
       EngineVersion: engine.version,
       Labels: Object.keys(engine.labels).length === 0 ? undefined : labels.format(engine.labels),
       Plugins:
-        engine.plugins.length === 0
+        plugins.length === 0
           ? undefined
-          : engine.plugins.map(({ type, name }) => ({ Type: type, Name: name })),
+          : plugins.map(({ type, name }) => ({ Type: type, Name: name })),
     }),
     TLSInfo: tlsInfo,
   }

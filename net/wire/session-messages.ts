@@ -28,13 +28,17 @@ import type { Assignments } from '../../core/dispatch/protocol.ts'
 import {
   type EnginePlugin,
   type Finding,
+  type FoundPath,
   type FullDisk,
   type GenericResource,
   type NetworkDescription,
   type NodeDescription,
   type NodeResources,
   type NodeRoute,
+  type PathReport,
   type Platform,
+  pathKinds,
+  reportedPaths,
   type UnavailablePort,
   unavailablePortsMax,
 } from '../../core/object/node.ts'
@@ -294,6 +298,17 @@ const nodeNetwork = struct<NetworkDescription>('network', {
   missing: list(shown(sentenceMax), 64, 'item'),
 })
 
+const foundPath = struct<FoundPath>('path', {
+  path: refine(text(reportedPaths.pathCharactersMax), (path) => path.toWellFormed()),
+  // A kind that only a newer worker knows does not exclude the worker.
+  kind: refine(text(nameMax), (word) => pathKinds.find((kind) => kind === word) ?? 'unchecked'),
+})
+
+const pathReport = struct<PathReport>('paths', {
+  found: list(foundPath, reportedPaths.countMax),
+  isPartial: optional(flag),
+})
+
 const nodeDescription = struct<NodeDescription>('description', {
   hostname: shown(textMax),
   platform: struct<Platform>('platform', { architecture: shown(nameMax), os: shown(nameMax) }),
@@ -316,6 +331,7 @@ const nodeDescription = struct<NodeDescription>('description', {
   fullDisk: optional(struct<FullDisk>('fullDisk', { percent: count(0, 100), freeBytes: count() })),
   findings: optional(list(finding, limits.findingsMax)),
   network: optional(nodeNetwork),
+  paths: optional(pathReport),
 })
 
 /**
@@ -497,6 +513,7 @@ const assignments = trusted<Omit<Assignments, 'overlay' | 'mesh'> & Partial<Assi
     ),
     mesh: optional(struct('mesh', { services: items, removedServices: items, nodes: items })),
     sites: optional(struct('sites', { sites: items, removedSites: items, blocks: items })),
+    paths: optional(struct('paths', { paths: items, isAwaited: flag })),
   }),
 )
 

@@ -28,6 +28,11 @@ interface ServiceResponse {
   readonly Warnings?: readonly string[] | null
 }
 
+/** With `strict`, the agent rejects a service that needs a feature which no node supports. */
+function headersOf(auth: string): Readonly<Record<string, string>> {
+  return { 'X-Skep-Placement': 'strict', ...(auth === '' ? {} : { 'X-Registry-Auth': auth }) }
+}
+
 /** Fetches a service by its ID, name or ID prefix. */
 export function getService(api: ApiClient, name: string): Promise<ServiceJson> {
   return api.get<ServiceJson>(`/services/${encodeURIComponent(name)}`)
@@ -72,7 +77,7 @@ export async function createService(context: CommandContext): Promise<undefined>
   )
   const answer = await api.post<ServiceResponse>('/services/create', {
     body: spec,
-    headers: auth === '' ? {} : { 'X-Registry-Auth': auth },
+    headers: headersOf(auth),
   })
   for (const warning of [...warnings, ...(answer.Warnings ?? [])]) writeLine(io.stderr, warning)
   warnOfIgnoredLogOptions(context)
@@ -191,7 +196,7 @@ async function sendUpdate({ api, io }: CommandContext, update: Update): Promise<
     {
       body: update.spec,
       query: { ...update.query, version: String(update.service.Version?.Index ?? 0) },
-      headers: auth === '' ? {} : { 'X-Registry-Auth': auth },
+      headers: headersOf(auth),
     },
   )
   for (const warning of [...(update.warnings ?? []), ...(answer?.Warnings ?? [])]) {

@@ -26,6 +26,7 @@ import { type Contents, deployFiles, readContents, removeVersions } from './secr
 import { checkCluster, checkStack } from './stack-check.ts'
 import { releaseRoutes } from './stack-hosts.ts'
 import { checkStackName, removeAll, stackFilter, stackServices } from './stack-list.ts'
+import { checkPlacement } from './stack-placement.ts'
 
 /**
  * The values of --resolve-image, which controls when a registry is queried for an image's digest.
@@ -55,6 +56,7 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
     )
   }
   const outside = await checkCluster(context, loaded)
+  await checkPlacement(context, loaded, contents)
   const logins = await readCredentials(context, file)
   try {
     if (flags.isOn('prune')) await pruneServices(context, loaded)
@@ -241,7 +243,10 @@ async function deployService(
       >(old === undefined ? '/services/create' : `/services/${old.ID}/update`, {
         body: spec,
         query: before === undefined ? {} : { version: String(before.Version?.Index ?? 0) },
-        headers: auth === '' ? {} : { 'X-Registry-Auth': auth },
+        headers: {
+          'X-Skep-Placement': 'checked',
+          ...(auth === '' ? {} : { 'X-Registry-Auth': auth }),
+        },
       })
     })
   await options.release()

@@ -246,6 +246,7 @@ export function createMemoryBackend(): MemoryBackend {
     },
     recentLog: createRecentLog(),
     metrics: () => [],
+    checkPaths: async (paths) => paths.map((path) => ({ path, kind: 'unchecked' })),
     portReports: async (_service, nodes) => nodes.map((id) => ({ nodeId: id, reports: [] })),
     kernelLacks: () => ['Network: no IPv6'],
     damages: () => [],

@@ -111,7 +111,7 @@ t.test('a task that cannot start reports the reason', async (t) => {
   )
   await node.awaitPs(
     'nofolder',
-    /Rejected .*"invalid mount config for type "bind": bind source path does not exist: \/no\/such"/,
+    /Pending .*"no suitable node .*: it needs bind source \/no\/such \(\S+: does not exist\)/,
   )
   await other.stop()
   await node.awaitRunning('taken', { count: 1, timeoutMs: 60_000 })

@@ -1,0 +1,192 @@
+// Checks before a deployment whether the nodes can run a service (core/schedule/placement-check.ts).
+// The paths of a new service are not in any node's description yet, so the nodes are asked directly.
+
+import { CodedError } from '../../../core/base/error.ts'
+import type { NodeId } from '../../../core/base/id.ts'
+import { list, record, text } from '../../../core/base/loose-json.ts'
+import type { Command } from '../../../core/command/command.ts'
+import { type FoundPath, type Node, pathKinds } from '../../../core/object/node.ts'
+import type { Service, ServiceSpec } from '../../../core/object/service.ts'
+import { isAvailable } from '../../../core/schedule/filters.ts'
+import { kindAt } from '../../../core/schedule/host-paths.ts'
+import {
+  findPlacementProblem,
+  type PlacementProblem,
+  pathsToCheck,
+  trialTasks,
+} from '../../../core/schedule/placement-check.ts'
+import { parseServiceSpec } from '../../../core/spec/service-json.ts'
+import { validateService } from '../../../core/spec/validate-service.ts'
+import type { View } from '../../../core/store/view.ts'
+import type { ClusterRequestContext } from '../cluster-context.ts'
+import { readJson, sendJson } from '../http/request-context.ts'
+
+/**
+ * The number of nodes that are asked at most. The other nodes of a larger cluster are assumed to
+ * have the paths, and the scheduler still places the tasks correctly.
+ */
+const nodesMax = 64
+const answerMsMax = 2_000
+const agreementMsMax = 1_000
+
+interface Deployment {
+  readonly spec: ServiceSpec
+  /** The service that is being updated. */
+  readonly before: Service | undefined
+}
+
+/**
+ * Returns the warnings for a request that creates or updates a service. The header X-Skep-Placement
+ * selects another behaviour: `strict` throws `failed-precondition` if no node supports a feature, and
+ * `checked` skips the check.
+ */
+export async function placementWarnings(
+  call: ClusterRequestContext,
+  command: Extract<Command, { type: 'service.create' | 'service.update' }>,
+): Promise<readonly string[]> {
+  const { spec } = command
+  const mode = call.request.headers['x-skep-placement']
+  const isUpdate = command.type === 'service.update'
+  if (mode === 'checked' || (isUpdate && command.rollback)) return []
+  if (trialTasks(spec).length === 0 || !isValid(spec)) return []
+  const view = await call.api.backend.read()
+  const before = isUpdate ? view.get('service', command.id) : undefined
+  const [problem] = await findProblems(call, view, [{ spec, before }])
+  if (problem === undefined) return []
+  if (mode !== 'strict' || !problem.isUnsupported) return [problem.message]
+  throw new CodedError('failed-precondition', asError(problem.message))
+}
+
+/**
+ * POST /skep/services/check takes `Services`, a list of service specs. It responds with `Problems`,
+ * each of which has the `Index` of its spec. Nothing is changed.
+ */
+export async function checkServices(call: ClusterRequestContext): Promise<void> {
+  const specs = list(record(await readJson(call))['Services']).map((each) => parseServiceSpec(each))
+  const view = await call.api.backend.read()
+  for (const spec of specs) validateService(spec)
+  const deployments = specs.map((spec) => ({ spec, before: view.named('service', spec.name) }))
+  const Problems = (await findProblems(call, view, deployments)).flatMap((problem, Index) => {
+    if (problem === undefined) return []
+    const { isUnsupported, key, message } = problem
+    const Message = isUnsupported ? asError(message) : message
+    return [{ Index, Unsupported: isUnsupported, ComposeKey: key, Message }]
+  })
+  sendJson(call, 200, { Problems })
+}
+
+/** POST /skep/paths/check takes `Paths`, and responds with what this node finds at each path. */
+export async function checkPaths(call: ClusterRequestContext): Promise<void> {
+  const paths = list(record(await readJson(call))['Paths']).map(text)
+  const relative = paths.find((path) => !path.startsWith('/'))
+  if (relative !== undefined) {
+    throw new CodedError('bad-request', `path ${JSON.stringify(relative)} must be absolute`)
+  }
+  const found = await call.api.backend.checkPaths(paths)
+  sendJson(call, 200, { Paths: found.map(({ path, kind }) => ({ Path: path, Kind: kind })) })
+}
+
+/** The leader reports the error of an invalid spec, which matters more than its placement. */
+function isValid(spec: ServiceSpec): boolean {
+  try {
+    validateService({ ...spec, name: spec.name || 'unnamed' })
+    return true
+  } catch (error) {
+    if (error instanceof CodedError) return false
+    throw error
+  }
+}
+
+function asError(sentence: string): string {
+  return `${sentence.charAt(0).toLowerCase()}${sentence.slice(1, -1)}`
+}
+
+async function findProblems(
+  call: ClusterRequestContext,
+  view: View,
+  deployments: readonly Deployment[],
+): Promise<readonly (PlacementProblem | undefined)[]> {
+  const trials = deployments.map(({ spec, before }) => ({
+    tasks: trialTasks(spec, before?.id),
+    before,
+  }))
+  const all = trials.flatMap(({ tasks }) => tasks)
+  const known = view.all('node')
+  const questions = known
+    .filter((node) => isAvailable(node) && node.description?.paths !== undefined)
+    .map((node) => ({ id: node.id, paths: pathsToCheck(all, node) }))
+    .filter(({ paths }) => paths.length > 0)
+    .slice(0, nodesMax)
+  const answers = new Map(
+    await Promise.all(
+      questions.map(async ({ id, paths }) => [id, await askNode(call, id, paths)] as const),
+    ),
+  )
+  await awaitAgreement(call, answers)
+  const nodes = known.map((node): Node => {
+    const { description } = node
+    const paths = { found: answers.get(node.id) ?? [], isPartial: true }
+    return description === undefined ? node : { ...node, description: { ...description, paths } }
+  })
+  return trials.map(({ tasks, before }) => findPlacementProblem(view, tasks, { nodes, before }))
+}
+
+/** Returns the node's valid answers to the question, or none if the node does not respond. */
+async function askNode(
+  { api: { backend, remote }, signal }: ClusterRequestContext,
+  id: NodeId,
+  paths: readonly string[],
+): Promise<readonly FoundPath[]> {
+  try {
+    if (id === backend.state().nodeId) return await backend.checkPaths(paths)
+    const { json } = await remote.agentOf(id).json(
+      { signal },
+      {
+        method: 'POST',
+        path: '/skep/paths/check',
+        body: { Paths: paths },
+        timeoutMs: answerMsMax,
+      },
+    )
+    const items = list(record(json)['Paths']).slice(0, paths.length).map(record)
+    const kinds = new Map(items.map((item) => [item['Path'], item['Kind']]))
+    return paths.map((path) => ({
+      path,
+      kind: pathKinds.find((kind) => kind === kinds.get(path)) ?? 'unchecked',
+    }))
+  } catch (error) {
+    if (error instanceof CodedError) return []
+    throw error
+  }
+}
+
+/**
+ * A node that is asked also updates its description. This function waits briefly for those updates,
+ * so that the scheduler does not place the new tasks according to an outdated report.
+ */
+async function awaitAgreement(
+  { api: { backend } }: ClusterRequestContext,
+  answers: ReadonlyMap<NodeId, readonly FoundPath[]>,
+): Promise<void> {
+  const isAgreed = (): boolean =>
+    [...answers].every(([id, found]) => {
+      const report = backend.stale().view.get('node', id)?.description?.paths
+      return found.every(({ path, kind }) => {
+        const stored = kindAt(report, path) ?? 'unchecked'
+        return stored === kind || stored === 'unchecked'
+      })
+    })
+  if (isAgreed()) return
+  const timeout = AbortSignal.timeout(agreementMsMax)
+  let next = Promise.withResolvers<void>()
+  timeout.addEventListener('abort', () => next.resolve(), { once: true })
+  const stop = backend.watch(() => next.resolve())
+  try {
+    while (!timeout.aborted && !isAgreed()) {
+      await next.promise
+      next = Promise.withResolvers<void>()
+    }
+  } finally {
+    stop()
+  }
+}

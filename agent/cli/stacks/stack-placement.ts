@@ -1,0 +1,52 @@
+// Asks the manager whether the nodes can run the services of a stack, before anything is created.
+
+import { hasCode } from '../../../core/base/error.ts'
+import { trialService } from '../../../core/compose/check.ts'
+import { type Finding, formatPlace } from '../../../core/compose/place.ts'
+import { trialTasks } from '../../../core/schedule/placement-check.ts'
+import { parseServiceSpec } from '../../../core/spec/service-json.ts'
+import type { CommandContext } from '../command.ts'
+import { writeWarning } from '../messages.ts'
+import type { LoadedFiles } from './compose-files.ts'
+import type { Contents } from './secret-versions.ts'
+
+interface ProblemJson {
+  readonly Index: number
+  readonly Unsupported: boolean
+  readonly ComposeKey: string
+  readonly Message: string
+}
+
+/**
+ * Throws if a service needs a feature that no node supports. Prints a warning for each service that
+ * would have to wait, for example for a directory or a device.
+ */
+export async function checkPlacement(
+  { api, io }: CommandContext,
+  { stack, file, refuse }: LoadedFiles,
+  contents: Contents,
+): Promise<void> {
+  const data = (key: string): string => contents.get(key) ?? ''
+  const services = Object.keys(file.services)
+    .map((key) => ({ key, spec: trialService(key, { stack, file, data }) }))
+    .filter(({ spec }) => trialTasks(parseServiceSpec(spec)).length > 0)
+  if (services.length === 0) return
+  const body = { Services: services.map(({ spec }) => spec) }
+  const answer = await api
+    .post<{ readonly Problems?: readonly ProblemJson[] }>('/skep/services/check', { body })
+    .catch((error: unknown) => {
+      // A released agent does not have this route.
+      if (hasCode(error, 'not-found') || hasCode(error, 'not-supported')) return undefined
+      throw error
+    })
+  const findingOf = ({ Index, ComposeKey, Message }: ProblemJson): Finding => {
+    const place = ['services', services[Index]?.key ?? '', ComposeKey]
+    return { place, message: `${formatPlace(place)}: ${Message}` }
+  }
+  const problems = answer?.Problems ?? []
+  for (const problem of problems) {
+    if (!problem.Unsupported) writeWarning(io, refuse([findingOf(problem)]).message)
+  }
+  const unsupported = problems.filter(({ Unsupported }) => Unsupported)
+  if (unsupported.length > 0) throw refuse(unsupported.map(findingOf))
+}

@@ -1,0 +1,258 @@
+// Lists the container settings that only some nodes support, and decides whether a node supports
+// the settings of a task. To keep a new setting away from released agents, add a row whose
+// `released` list is empty.
+//
+// An agent reports the features that released agents lack among its engine's plugins. A released
+// manager relays and stores the plugins, whereas it would drop a new field of the description.
+
+import { type EnginePlugin, featurePluginType, type NodeDescription } from '../object/node.ts'
+import type { Mount } from '../object/service.ts'
+import type { Task } from '../object/task.ts'
+import type { Obstacle } from './obstacle.ts'
+
+type Runtime = NodeDescription['runtime']
+export type FeatureUser = Pick<Task, 'spec' | 'ports' | 'serviceLabels'>
+
+interface Feature {
+  /** The name under which agents report the feature. It must never change. */
+  readonly name: string
+  /** The feature's name in messages. */
+  readonly label: string
+  /** The setting's key in a service of a Compose file. */
+  readonly key: string
+  readonly isUsed: (task: FeatureUser) => boolean
+  /** The runtimes on which this agent supports the feature. */
+  readonly runtimes: readonly Runtime[]
+  /** The runtimes on which every released agent supports the feature. The default is `runtimes`. */
+  readonly released?: readonly Runtime[]
+  /** The oldest Docker Engine with the feature (agent/containers/docker/field-versions.ts). */
+  readonly dockerMin?: string
+}
+
+const both: readonly Runtime[] = ['docker', 'embedded']
+
+const features: readonly Feature[] = [
+  {
+    name: 'volume-options',
+    label: 'volume driver options',
+    key: 'volumes',
+    isUsed: hasMount(
+      ({ volume }) =>
+        isLocalDriver(volume?.driver?.name) &&
+        Object.keys(volume?.driver?.options ?? {}).length > 0,
+    ),
+    runtimes: both,
+    released: ['docker'],
+  },
+  {
+    name: 'shared-propagation',
+    label: 'shared bind propagation',
+    key: 'volumes',
+    isUsed: hasMount(({ bind }) => /^r?shared$/.test(bind?.propagation ?? '')),
+    runtimes: ['docker'],
+  },
+  {
+    name: 'selinux-labels',
+    label: 'SELinux labels',
+    key: 'security_opt',
+    isUsed: ({ spec }) => {
+      const { seLinux = {} } = spec.container.privileges ?? {}
+      return seLinux.disable !== true && Object.keys(seLinux).length > 0
+    },
+    runtimes: ['docker'],
+  },
+  {
+    name: 'sctp-ports',
+    label: 'SCTP ports',
+    key: 'ports',
+    isUsed: ({ ports }) =>
+      ports.some(({ protocol, publishMode }) => protocol === 'sctp' && publishMode === 'host'),
+    runtimes: ['docker'],
+    dockerMin: '18.03',
+  },
+  {
+    name: 'init',
+    label: 'the init option',
+    key: 'init',
+    isUsed: ({ spec }) => spec.container.init !== undefined,
+    runtimes: both,
+    dockerMin: '1.13',
+  },
+  {
+    name: 'health-start-period',
+    label: 'the start period of health checks',
+    key: 'healthcheck',
+    isUsed: ({ spec }) => (spec.container.health?.startPeriodNs ?? 0) > 0,
+    runtimes: both,
+    dockerMin: '17.05',
+  },
+  {
+    name: 'health-start-interval',
+    label: 'the start interval of health checks',
+    key: 'healthcheck',
+    isUsed: ({ spec }) => (spec.container.health?.startIntervalNs ?? 0) > 0,
+    runtimes: both,
+    dockerMin: '25.0',
+  },
+  {
+    name: 'non-recursive-binds',
+    label: 'non-recursive bind mounts',
+    key: 'volumes',
+    isUsed: hasMount(({ bind }) => bind?.nonRecursive === true),
+    runtimes: both,
+    dockerMin: '19.03',
+  },
+  {
+    // An older engine creates the source only for a mount that its `Binds` field can express.
+    name: 'created-bind-sources',
+    label: 'creating the source of this bind mount',
+    key: 'volumes',
+    isUsed: hasMount(
+      ({ bind, source = '', target }) =>
+        bind?.createMountpoint === true &&
+        (bind.nonRecursive === true || `${source}${target}`.includes(':')),
+    ),
+    runtimes: both,
+    dockerMin: '23.0',
+  },
+  {
+    name: 'recursive-read-only',
+    label: 'the bind-recursive modes "writable" and "readonly"',
+    key: 'volumes',
+    isUsed: hasMount(
+      ({ bind }) => bind?.readOnlyNonRecursive === true || bind?.readOnlyForceRecursive === true,
+    ),
+    runtimes: both,
+    dockerMin: '25.0',
+  },
+  {
+    name: 'volume-subpaths',
+    label: 'volume subpaths',
+    key: 'volumes',
+    isUsed: hasMount(({ volume }) => (volume?.subpath ?? '') !== ''),
+    runtimes: both,
+    dockerMin: '26.0',
+  },
+]
+
+/** Returns the entries that this agent adds to the plugins in its node's description. */
+export function reportedFeatures(runtime: Runtime): readonly EnginePlugin[] {
+  return features
+    .filter(
+      ({ runtimes, released = runtimes }) =>
+        runtimes.includes(runtime) && !released.includes(runtime),
+    )
+    .map(({ name }) => ({ type: featurePluginType, name }))
+}
+
+/** Reports whether the task uses a setting that some nodes do not support. */
+export function usesFeatures(task: FeatureUser): boolean {
+  const { used, drivers } = needsOf(task)
+  return used.length + drivers.length > 0
+}
+
+/** Returns the settings of the task that the node does not support, or might not support. */
+export function featureObstacles(task: FeatureUser, node: NodeDescription): readonly Obstacle[] {
+  const { used, drivers } = needsOf(task)
+  return [
+    ...used.flatMap((feature) => featureObstacle(feature, node) ?? []),
+    ...drivers.flatMap((driver) => driverObstacle(driver, node) ?? []),
+  ]
+}
+
+interface Needs {
+  readonly used: readonly Feature[]
+  readonly drivers: readonly EnginePlugin[]
+}
+
+/** Caches the needs of each task, because they are compared with every node. */
+const known = new WeakMap<FeatureUser, Needs>()
+
+function needsOf(task: FeatureUser): Needs {
+  const needs = known.get(task) ?? {
+    used: features.filter(({ isUsed }) => isUsed(task)),
+    drivers: driversOf(task),
+  }
+  known.set(task, needs)
+  return needs
+}
+
+/** Returns the task's log and volume drivers, except those that every node has. */
+function driversOf({ spec: { logDriver, container } }: FeatureUser): readonly EnginePlugin[] {
+  const log = logDriver?.name ?? ''
+  const volumes = new Set((container.mounts ?? []).map(({ volume }) => volume?.driver?.name ?? ''))
+  return [
+    ...(['', 'none', 'json-file'].includes(log) ? [] : [{ type: 'Log', name: log }]),
+    ...[...volumes]
+      .filter((name) => !isLocalDriver(name))
+      .map((name) => ({ type: 'Volume', name })),
+  ]
+}
+
+function featureObstacle(feature: Feature, node: NodeDescription): Obstacle | undefined {
+  const { name, label, key, runtimes, released = runtimes, dockerMin } = feature
+  const { runtime, engine } = node
+  const lacking = (reason: string, remedy: string): Obstacle => ({
+    type: 'feature',
+    isCertain: true,
+    requirement: label,
+    key,
+    reason,
+    remedy,
+  })
+  if (!released.includes(runtime) && !hasPlugin(node, { type: featurePluginType, name })) {
+    if (runtimes.includes(runtime)) return lacking('the agent is too old', 'upgrade the agent')
+    return runtime === 'embedded'
+      ? lacking('not supported by the built-in runtime', 'use a node with Docker')
+      : lacking('not supported with Docker', 'use a node with the built-in runtime')
+  }
+  if (runtime !== 'docker' || dockerMin === undefined) return undefined
+  if (!isOlderDocker(engine.version, dockerMin)) return undefined
+  return lacking(`Docker ${engine.version} is too old`, `upgrade Docker to ${dockerMin} or newer`)
+}
+
+/**
+ * Docker's list of drivers omits managed plugins, and a plugin can be installed after the node has
+ * described itself. A driver that Docker does not list is therefore only doubtful.
+ */
+function driverObstacle(driver: EnginePlugin, node: NodeDescription): Obstacle | undefined {
+  if (hasPlugin(node, driver)) return undefined
+  const isDocker = node.runtime === 'docker'
+  const own = node.engine.plugins.filter(({ type }) => type === driver.type).map(({ name }) => name)
+  return {
+    type: 'feature',
+    isCertain: !isDocker,
+    requirement: `${driver.type.toLowerCase()} driver ${driver.name}`,
+    key: driver.type === 'Log' ? 'logging' : 'volumes',
+    reason: isDocker
+      ? 'not listed by Docker'
+      : `the built-in runtime has only ${own.slice(0, 8).join(', ')}`,
+    remedy: isDocker
+      ? 'make sure that its Docker plugin is installed'
+      : 'use a node that has the driver',
+  }
+}
+
+function hasPlugin({ engine }: NodeDescription, wanted: EnginePlugin): boolean {
+  return engine.plugins.some(({ type, name }) => type === wanted.type && name === wanted.name)
+}
+
+/**
+ * Docker went from version 1.13 to 17.03. Other numbers belong to other engines, such as Podman,
+ * which are assumed to support the feature.
+ */
+function isOlderDocker(version: string, least: string): boolean {
+  const [major = 0, minor = 0] = version.split('.').map((part) => Number.parseInt(part, 10))
+  const [leastMajor = 0, leastMinor = 0] = least.split('.').map(Number)
+  const isDocker = major >= 17 || (major === 1 && minor >= 12)
+  return isDocker && (major - leastMajor || minor - leastMinor) < 0
+}
+
+/** Reports whether the name refers to the volume driver that every node has. */
+export function isLocalDriver(name = ''): boolean {
+  return name === '' || name === 'local'
+}
+
+function hasMount(test: (mount: Mount) => boolean): Feature['isUsed'] {
+  return ({ spec }) => (spec.container.mounts ?? []).some(test)
+}

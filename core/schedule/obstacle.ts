@@ -1,0 +1,51 @@
+// Describes why a node cannot run a task, and words the obstacles of several nodes as one text.
+
+import { type Node, nodeName } from '../object/node.ts'
+
+export interface Obstacle {
+  /** `unanswered` means that the node has yet to report whether a path exists. */
+  readonly type: 'feature' | 'path' | 'unanswered'
+  /** False if the task might run nevertheless. Such a node is ranked lower, but is not excluded. */
+  readonly isCertain: boolean
+  /** What the task needs, such as "device /dev/ttyUSB0". */
+  readonly requirement: string
+  /** The setting's key in a service of a Compose file. */
+  readonly key: string
+  /** The reason and the remedy contain no node name, so that equal nodes can be listed together. */
+  readonly reason: string
+  readonly remedy: string
+}
+
+export interface NodeObstacles {
+  readonly node: Node
+  readonly obstacles: readonly Obstacle[]
+}
+
+const namesMax = 5
+const itemsMax = 4
+
+/**
+ * Returns a text such as "it needs device /dev/ttyUSB0 (n1, n2: does not exist); connect the
+ * device".
+ */
+export function explainObstacles(nodes: readonly NodeObstacles[]): string {
+  const all = nodes.flatMap(({ node, obstacles }) => obstacles.map((each) => ({ ...each, node })))
+  const needs = [...Map.groupBy(all, ({ requirement }) => requirement)].map(([name, same]) => {
+    const reasons = [...Map.groupBy(same, ({ reason }) => reason)].map(
+      ([reason, group]) => `${listNodes(group.map(({ node }) => node))}: ${reason}`,
+    )
+    return `${name} (${shortened(reasons, itemsMax).join('; ')})`
+  })
+  const remedies = [...new Set(all.map(({ remedy }) => remedy))].slice(0, itemsMax)
+  return `it needs ${shortened(needs, itemsMax).join(' and ')}; ${remedies.join(', or ')}`
+}
+
+/** Lists the names of the first few nodes in alphabetical order, and counts the other nodes. */
+export function listNodes(nodes: readonly Node[]): string {
+  return shortened([...new Set(nodes)].map(nodeName).sort(), namesMax).join(', ')
+}
+
+function shortened(items: readonly string[], countMax: number): readonly string[] {
+  if (items.length <= countMax) return items
+  return [...items.slice(0, countMax), `${items.length - countMax} more`]
+}

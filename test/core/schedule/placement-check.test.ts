@@ -1,0 +1,183 @@
+// Tests which settings each kind of node supports, and the problems that a deployment reports.
+
+import t from 'tap'
+import { createRequestOf } from '../../../agent/containers/docker/docker-container.ts'
+import { configOfTask } from '../../../agent/containers/task-container.ts'
+import { present } from '../../../core/base/assert.ts'
+import { asId, type NodeId, type ServiceId } from '../../../core/base/id.ts'
+import type { Node, NodeDescription, PathKind } from '../../../core/object/node.ts'
+import type { ContainerSpec, Mount, Service, ServiceSpec } from '../../../core/object/service.ts'
+import { reportedFeatures } from '../../../core/schedule/features.ts'
+import { findPlacementProblem, trialTasks } from '../../../core/schedule/placement-check.ts'
+import { certainObstaclesOn } from '../../../core/schedule/requirements.ts'
+import { makeTask, testNode } from '../../agent/containers/task.ts'
+
+function node(
+  id: string,
+  runtime: NodeDescription['runtime'],
+  { version = '28.0.1', isReleased = false, isDown = false, srv = 'missing' as PathKind } = {},
+): Node {
+  const logs = ['json-file', 'local'].map((name) => ({ type: 'Log', name }))
+  const plugins = [...logs, ...(isReleased ? [] : reportedFeatures(runtime))]
+  return {
+    kind: 'node',
+    id: asId<NodeId>(id),
+    keys: { worker: new Uint8Array(32) },
+    generation: 1,
+    version: 1,
+    createdAtMs: 0,
+    updatedAtMs: 0,
+    spec: { labels: {}, role: 'worker', availability: 'active' },
+    status: { state: isDown ? 'down' : 'ready' },
+    description: {
+      hostname: id,
+      platform: { architecture: 'x86_64', os: 'linux' },
+      resources: { nanoCpus: 2e9, memoryBytes: 2 ** 30, generic: [] },
+      engine: { version, labels: {}, plugins },
+      runtime,
+      agentVersion: '1',
+      ...(isReleased ? {} : { paths: { found: [{ path: '/srv', kind: srv }] } }),
+    },
+  }
+}
+
+function spec(mount: Mount | undefined, more: Partial<ServiceSpec['task']> = {}): ServiceSpec {
+  const container = { image: 'i', mounts: mount === undefined ? [] : [mount] }
+  return {
+    name: 'web',
+    labels: {},
+    mode: { type: 'replicated', replicas: 1 },
+    task: { container, networks: [], forceUpdate: 0, ...more },
+  }
+}
+
+function check(wanted: ServiceSpec, nodes: readonly Node[], before?: Service): string {
+  const view = { get: () => undefined }
+  const problem = findPlacementProblem(view, trialTasks(wanted), { nodes, before })
+  if (problem === undefined) return ''
+  return `${problem.isUnsupported ? 'error' : 'warning'}: ${problem.message}`
+}
+
+const bind = (options: Mount['bind'] = {}, source = '/srv'): Mount => ({
+  type: 'bind',
+  source,
+  target: '/x',
+  bind: options,
+})
+const volume = (options: NonNullable<Mount['volume']>): Mount => ({
+  type: 'volume',
+  source: 'v',
+  target: '/x',
+  volume: options,
+})
+const nfs = volume({ driver: { name: '', options: { type: 'nfs', device: ':/export' } } })
+const fluentd = spec(undefined, { logDriver: { name: 'fluentd', options: {} } })
+
+t.test('the scheduler excludes exactly the Docker engines that reject a task', async (t) => {
+  const apis = {
+    '1.13.1': '1.26',
+    '17.03.2-ce': '1.27',
+    '17.05.0-ce': '1.29',
+    '18.09.1': '1.39',
+    '19.03.15': '1.40',
+    '20.10.24+dfsg1': '1.41',
+    '23.0.6': '1.42',
+    '24.0.9': '1.43',
+    '25.0.5': '1.44',
+    '26.1.5+dfsg1': '1.45',
+  }
+  const mounts: readonly Mount[] = [
+    bind({ nonRecursive: true }),
+    bind({ createMountpoint: true, propagation: 'rshared' }),
+    bind({ createMountpoint: true, nonRecursive: true }),
+    bind({ createMountpoint: true }, '/a:b'),
+    bind({ readOnlyNonRecursive: true }),
+    bind({ readOnlyForceRecursive: true }),
+    volume({ subpath: 'a' }),
+    nfs,
+    { type: 'tmpfs', target: '/x', tmpfs: { options: [['uid', '1']] } },
+  ]
+  const containers: readonly Partial<ContainerSpec>[] = [
+    { init: true },
+    { health: { startPeriodNs: 1e9 } },
+    { health: { startIntervalNs: 1e9 } },
+    ...mounts.map((mount) => ({ mounts: [mount] })),
+  ]
+  const differences = Object.entries(apis).flatMap(([version, engineVersion]) =>
+    containers.flatMap((container) => {
+      const task = makeTask({ image: 'i', ...container })
+      const config = configOfTask(task, { nodeId: testNode, files: [] })
+      let isRejected = false
+      try {
+        createRequestOf(config, { engineVersion, endpoints: [] })
+      } catch {
+        isRejected = true
+      }
+      const obstacles = certainObstaclesOn(node('a', 'docker', { version, srv: 'directory' }), task)
+      return isRejected === obstacles.length > 0 ? [] : [{ version, container, isRejected }]
+    }),
+  )
+  t.same(differences, [])
+})
+
+t.test('a feature that no node supports is an error with the reason of each node', async (t) => {
+  const [old, current] = [node('a', 'embedded', { isReleased: true }), node('b', 'embedded')]
+  t.equal(
+    check(spec(nfs), [old]),
+    'error: No node can run service web: it needs volume driver options (a: the agent is too old); upgrade the agent, or remove the setting.',
+  )
+  t.equal(check(spec(nfs), [old, current]), '')
+  t.equal(check(spec(nfs), [node('a', 'docker', { isReleased: true })]), '')
+  t.match(check(fluentd, [old, current]), /^error: .*fluentd \(a, b: the built-in runtime has only/)
+  t.match(check(spec(bind({ propagation: 'rshared' })), [current]), /^error: .*node with Docker/)
+  const rexray = volume({ driver: { name: 'rexray', options: {} } })
+  t.match(check(spec(rexray), [current]), /^error: .*volume driver rexray/)
+  const subpath = spec(volume({ subpath: 'a' }))
+  t.match(check(subpath, [node('a', 'docker', { version: '24.0.9' })]), /Docker to 26.0 or newer/)
+  t.equal(check(subpath, [node('a', 'docker', { version: '5.2.0' })]), '')
+})
+
+t.test('a missing feature is not an error if a suitable node may come', async (t) => {
+  const builtIn = node('a', 'embedded')
+  t.match(
+    check(fluentd, [builtIn, node('b', 'docker', { isDown: true })]),
+    /^warning: No node can run service web now: .* Node b is down\./,
+  )
+  t.match(check(fluentd, [node('b', 'docker')]), /^warning: It is possible .*Docker plugin/)
+  const placement = { constraints: ['node.hostname==later'] }
+  t.equal(check({ ...fluentd, task: { ...fluentd.task, placement } }, [builtIn]), '')
+  t.equal(check({ ...fluentd, mode: { type: 'replicated', replicas: 0 } }, [builtIn]), '')
+  const before = (was: ServiceSpec): Service => ({
+    kind: 'service',
+    id: asId<ServiceId>('s'),
+    version: 1,
+    createdAtMs: 0,
+    updatedAtMs: 0,
+    spec: was,
+    specVersion: 1,
+    endpoint: { ports: [], virtualIps: [] },
+  })
+  t.match(check(fluentd, [builtIn], before(fluentd)), /^warning: /)
+  t.match(check(fluentd, [builtIn], before(spec(undefined))), /^error: /)
+})
+
+t.test('a missing path is a warning, unless the task can start without it', async (t) => {
+  const nodes = [node('a', 'embedded'), node('b', 'docker')]
+  const needs = /^warning: No node can run service web now: it needs \w+ source \/srv \(a, b: does/
+  t.match(check(spec(bind()), nodes), needs)
+  const options = { type: 'none', o: 'bind', device: '/srv' }
+  t.match(check(spec(volume({ driver: { name: 'local', options } })), nodes), needs)
+  t.equal(check(spec(bind({ createMountpoint: true })), nodes), '')
+  const labels = { 'skep.devices': '/srv', 'skep.privileged': 'true' }
+  t.equal(check({ ...spec(undefined), labels }, nodes), '')
+  t.equal(check(spec(bind()), [...nodes, node('c', 'docker', { isReleased: true })]), '')
+  t.equal(check(spec(bind()), [...nodes, node('c', 'docker', { srv: 'unchecked' })]), '')
+})
+
+t.test('a global service is checked on every node', async (t) => {
+  const nodes = [node('a', 'embedded'), node('b', 'embedded', { srv: 'directory' })]
+  t.equal(check(spec(bind()), nodes), '')
+  const global: ServiceSpec = { ...spec(bind()), mode: { type: 'global' } }
+  t.match(check(global, nodes), /^warning: Global service web cannot run on a: .*constraint\.$/)
+  t.equal(check(global, [present(nodes[1], 'b')]), '')
+})
