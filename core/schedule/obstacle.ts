@@ -29,7 +29,9 @@ const itemsMax = 4
  * device".
  */
 export function explainObstacles(nodes: readonly NodeObstacles[]): string {
-  const all = nodes.flatMap(({ node, obstacles }) => obstacles.map((each) => ({ ...each, node })))
+  const all = nodes
+    .toSorted((a, b) => (nodeName(a.node) < nodeName(b.node) ? -1 : 1))
+    .flatMap(({ node, obstacles }) => obstacles.map((each) => ({ ...each, node })))
   const needs = [...Map.groupBy(all, ({ requirement }) => requirement)].map(([name, same]) => {
     const reasons = [...Map.groupBy(same, ({ reason }) => reason)].map(
       ([reason, group]) => `${listNodes(group.map(({ node }) => node))}: ${reason}`,

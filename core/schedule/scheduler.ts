@@ -14,7 +14,7 @@ import { isWanted, slotKey, type Task } from '../object/task.ts'
 import { hasVolumes, type Volume } from '../object/volume.ts'
 import type { Draft } from '../store/draft.ts'
 import { claim } from './generic-resources.ts'
-import { usesHostPaths } from './host-paths.ts'
+import { hasPathTemplates, usesHostPaths } from './host-paths.ts'
 import { forTask, type NodeUsage, tasksOf, usageOf, without, withTask } from './node-usage.ts'
 import { explainObstacles } from './obstacle.ts'
 import {
@@ -166,7 +166,9 @@ export function findMisplaced(
   const usages = new Map<NodeId, NodeUsage>(
     draft.all('node').map((node) => [node.id, usageOf(draft, node)]),
   )
-  const { nodeId: _here, ...anywhere } = first
+  // One ranking cannot stand for tasks whose paths may differ.
+  if (hasPathTemplates(first)) return undefined
+  const { nodeId: _here, restarts: _own, ...anywhere } = first
   const ranking = rankNodes(draft, usages, { task: anywhere })
   const best = takeBest({
     ...ranking,

@@ -17,10 +17,14 @@ t.test('the previous network is reported while descriptors are exhausted', async
   let network: NetworkDescription | undefined
   let news = 0
   let machine: MachineState = {}
+  const engine = { version: '1', labels: {}, plugins: [] }
   const self = new DescriptionKeeper({
     machine: () => machine,
     watchMachine: () => () => {},
-    executor: { kind: 'embedded', describe: async () => ({ hostname: 'n1' }) as NodeDescription },
+    executor: {
+      kind: 'embedded',
+      describe: async () => ({ hostname: 'n1', engine }) as NodeDescription,
+    },
     readNetwork: () => {
       if (network === undefined) throw systemError('open of a netlink socket', 24)
       return network

@@ -74,8 +74,10 @@ for (const { files, changes } of recorded) {
       const ended = await run(argsOf(server.host, files), { env, isReadingFiles: true })
       t.equal(ended.exitCode, 0, ended.err)
     }
-    // Docker ignores the size of /dev/shm.
-    const asked = changesOf(server.requests).map((each) => each.replace(/"ShmSize":\d+,/, ''))
+    // Skep's placement check changes nothing, and Docker ignores the size of /dev/shm.
+    const asked = changesOf(server.requests)
+      .filter((each) => !each.startsWith('POST /skep/services/check '))
+      .map((each) => each.replace(/"ShmSize":\d+,/, ''))
     t.strictSame(asked, changes)
   })
 }
