@@ -45,6 +45,16 @@ const features: readonly Feature[] = [
     released: ['docker'],
   },
   {
+    name: 'volume-quotas',
+    label: 'the volume option "size"',
+    key: 'volumes',
+    isUsed: hasMount(
+      ({ volume }) =>
+        isLocalDriver(volume?.driver?.name) && volume?.driver?.options['size'] !== undefined,
+    ),
+    runtimes: ['docker'],
+  },
+  {
     name: 'shared-propagation',
     label: 'shared bind propagation',
     key: 'volumes',

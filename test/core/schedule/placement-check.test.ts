@@ -130,6 +130,8 @@ t.test('a feature that no node supports is an error with the reason of each node
   t.equal(check(spec(nfs), [node('a', 'docker', { isReleased: true })]), '')
   t.match(check(fluentd, [old, current]), /^error: .*fluentd \(a, b: the built-in runtime has only/)
   t.match(check(spec(bind({ propagation: 'rshared' })), [current]), /^error: .*node with Docker/)
+  const quota = volume({ driver: { name: 'local', options: { size: '1g' } } })
+  t.match(check(spec(quota), [current]), /^error: .*the volume option "size"/)
   const rexray = volume({ driver: { name: 'rexray', options: {} } })
   t.match(check(spec(rexray), [current]), /^error: .*volume driver rexray/)
   const subpath = spec(volume({ subpath: 'a' }))
