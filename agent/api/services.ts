@@ -37,7 +37,8 @@ import {
   sendJsonText,
   sendNothing,
 } from './http/request-context.ts'
-import { findImageId, pinImage } from './proxy/digest.ts'
+import { imageVolumeWarnings } from './image-volume-warnings.ts'
+import { imageIdOf, inspectLocalImage, pinImage } from './proxy/digest.ts'
 import { engineNetworks } from './proxy/engine-networks.ts'
 import { readView } from './read-view.ts'
 import { authFor } from './skep/logins.ts'
@@ -139,13 +140,13 @@ export async function createService(call: ClusterRequestContext): Promise<void> 
   const spec = await withNetworkIds(call, view, asked)
   const registryAuth = readAuth(call)
   const pinned = await pin(call, spec, registryAuth)
+  const local = await localImage(call, view, pinned.spec)
   const answer = await submitSpec(call, {
     type: 'service.create',
     spec: pinned.spec,
-    ...defined({ registryAuth }),
-    ...(await localImage(call, pinned.spec)),
+    ...defined({ registryAuth, imageId: local.imageId }),
   })
-  const warnings = [...pinned.warnings, ...answer.warnings]
+  const warnings = [...pinned.warnings, ...answer.warnings, ...local.warnings]
   sendJson(call, 201, { ID: answer.id, ...(warnings.length === 0 ? {} : { Warnings: warnings }) })
 }
 
@@ -164,17 +165,16 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
   const spec = await withNetworkIds(call, view, parseServiceSpec(body))
   const registryAuth = readAuth(call)
   const pinned = await pin(call, spec, registryAuth ?? service.registryAuth)
+  const local = rollback ? undefined : await localImage(call, view, pinned.spec)
   const answer = await submitSpec(call, {
     type: 'service.update',
     id: service.id,
     version,
     spec: pinned.spec,
     rollback,
-    ...defined({ registryAuth }),
-    ...(rollback ? {} : await localImage(call, pinned.spec)),
-    ...defined({ registryAuthFrom }),
+    ...defined({ registryAuth, imageId: local?.imageId, registryAuthFrom }),
   })
-  const warnings = [...pinned.warnings, ...answer.warnings]
+  const warnings = [...pinned.warnings, ...answer.warnings, ...(local?.warnings ?? [])]
   sendJson(call, 200, { Warnings: warnings.length === 0 ? null : warnings })
 }
 
@@ -269,17 +269,19 @@ async function networkId(
 }
 
 /**
- * Returns the ID that the service's image has on this node. Returns an empty object if the image is
- * pinned to a digest or is not found.
+ * Returns the ID that the service's image has on this node, and warnings about the image's volumes.
+ * The ID is absent if the image is pinned to a digest or is not found.
  */
 async function localImage(
   call: ClusterRequestContext,
+  view: View,
   spec: ServiceSpec,
-): Promise<{ readonly imageId?: string }> {
+): Promise<{ readonly imageId?: string; readonly warnings: readonly string[] }> {
   const { image } = spec.task.container
-  if (parseImage(image) === undefined || image.includes('@')) return {}
-  const imageId = await findImageId(call.api.engine, { image, signal: call.signal })
-  return imageId === undefined ? {} : { imageId }
+  if (parseImage(image) === undefined) return { warnings: [] }
+  const found = await inspectLocalImage(call.api.engine, { image, signal: call.signal })
+  const imageId = image.includes('@') ? undefined : imageIdOf(found)
+  return { ...defined({ imageId }), warnings: imageVolumeWarnings(view, spec, found) }
 }
 
 /**

@@ -11,6 +11,7 @@ import type { OverlayNetwork } from '../../core/dispatch/overlay.ts'
 import type { NodeDescription } from '../../core/object/node.ts'
 import type { PortConfig } from '../../core/object/service.ts'
 import type { ContainerStatus, FailureCause, Task, TaskEndpoint } from '../../core/object/task.ts'
+import type { TaskStorage } from '../../core/object/task-storage.ts'
 import type { NodeVolumes } from '../../core/object/volume.ts'
 
 export interface Executor {
@@ -228,6 +229,8 @@ export interface Started {
   readonly hasHealthCheck: boolean
   /** Describes requested settings that could not be applied to the container. */
   readonly warning?: string
+  /** Where the container stores data outside named volumes. */
+  readonly storage?: TaskStorage
 }
 
 export interface Exit {

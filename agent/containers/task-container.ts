@@ -7,8 +7,9 @@ import type { NodeId, TaskId } from '../../core/base/id.ts'
 import { hostAccessOf } from '../../core/object/host-access.ts'
 import type { Labels } from '../../core/object/meta.ts'
 import { nodeNetworkOf } from '../../core/object/network.ts'
-import type { ContainerSpec, TaskSpec } from '../../core/object/service.ts'
+import type { ContainerSpec, Mount, TaskSpec } from '../../core/object/service.ts'
 import { type Task, taskName } from '../../core/object/task.ts'
+import { cleanPath } from '../../core/object/task-storage.ts'
 import { parseImage } from '../../core/spec/image.ts'
 import type { ContainerConfig, ContainerLimits, PlacedFile } from './container-config.ts'
 import { nodeLabel, serviceLabel, taskLabel } from './labels.ts'
@@ -63,6 +64,7 @@ export function configOfTask(
   const network = nodeNetworkOf(networks)
   return {
     ...spec,
+    ...defined({ mounts: spec.mounts?.map((mount) => withoutRecreation(task, mount)) }),
     name: taskName(task),
     image: imageOf(container),
     labels: labelsOf(task, nodeId),
@@ -82,6 +84,17 @@ export function configOfTask(
 }
 
 /**
+ * Withdraws the permission to create a pinned directory that tasks have already used. If the
+ * directory's disk is not mounted, the task then fails instead of starting with an empty directory.
+ */
+function withoutRecreation({ directories = [] }: Task, mount: Mount): Mount {
+  const { createMountpoint, ...bind } = mount.bind ?? {}
+  if (createMountpoint !== true) return mount
+  const path = cleanPath(mount.source ?? '')
+  return directories.some(({ name, isNew }) => name === path && !isNew) ? { ...mount, bind } : mount
+}
+
+/**
  * Returns the image name as Docker shows it, such as `nginx:latest` for `docker.io/library/nginx`.
  * An image ID is returned unchanged.
  */
@@ -92,6 +105,13 @@ export function imageOf(spec: Pick<ContainerSpec, 'image'>): string {
   const name = domain === 'docker.io' ? path.replace(/^library\//, '') : `${domain}/${path}`
   const tag = image.tag ?? (digest === undefined ? 'latest' : undefined)
   return `${name}${tag === undefined ? '' : `:${tag}`}${digest === undefined ? '' : `@${digest}`}`
+}
+
+const slotLabel = 'skep.slot'
+
+/** Returns the labels that the containers of all tasks in the task's slot have on this node. */
+export function slotLabelsOf(task: Task, nodeId: NodeId): Labels {
+  return { [nodeLabel]: nodeId, [serviceLabel]: task.serviceId, [slotLabel]: String(task.slot) }
 }
 
 /**
@@ -108,7 +128,7 @@ function labelsOf(task: Task, nodeId: NodeId): Labels {
     [taskLabel]: task.id,
     'com.docker.swarm.task.name': taskName(task),
     [nodeLabel]: nodeId,
-    'skep.slot': String(task.slot),
+    [slotLabel]: String(task.slot),
     'skep.spec-version': String(task.specVersion),
   }
 }

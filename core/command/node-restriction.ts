@@ -68,6 +68,8 @@ const statusRules: Rules<TaskStatus, TaskContext> = {
       ),
     ),
   addresses: own,
+  // This field causes only warnings about the task's own service.
+  storage: own,
   // Other nodes send this port number to the worker when they forward client connections to the
   // worker. An incorrect port number is harmless, because the worker itself chooses the destination
   // address.

@@ -15,7 +15,7 @@ import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
 import { nextRunDateMs, scheduleLabel, scheduleOf } from '../object/schedule.ts'
 import type { JobStatus, Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
-import { hasVolumes, isSoleWriter, sharedVolumesLabel } from '../object/volume.ts'
+import { pinLabel, staysWithData } from '../object/volume.ts'
 import { isNodeKey } from '../spec/constraint.ts'
 import { validateReferences } from '../spec/references.ts'
 import { makeServiceName } from '../spec/service-name.ts'
@@ -27,12 +27,19 @@ import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { checkHosts, hostWarnings } from './hosts.ts'
 import { checkVersion } from './version.ts'
+import { volumeWarnings } from './volume-warnings.ts'
 
 /**
  * The state level (data format version) that introduced named time zones. Older agents treat a
  * schedule with a named zone as corrupt.
  */
 const timeZonesLevel = 2
+
+/**
+ * The state levels that introduced service labels. An older leader would ignore such a label when it
+ * places tasks, and would reject every update of the service.
+ */
+const levelOfLabel: Readonly<Record<string, number>> = { [pinLabel]: 4 }
 
 export function createService(
   draft: Draft,
@@ -83,12 +90,7 @@ function warningsOf(draft: Draft, spec: ServiceSpec, job?: JobStatus): readonly 
         ? []
         : [`These driver options of network ${network} have no effect: ${names.join(', ')}.`]
     }),
-    ...(spec.update?.order === 'start-first' &&
-    isSoleWriter({ spec: spec.task, serviceLabels: spec.labels })
-      ? [
-          `Service ${spec.name} writes to volumes, so start-first is ignored and each task stops before its replacement starts. Set the label ${sharedVolumesLabel}=true to let both tasks write at the same time.`,
-        ]
-      : []),
+    ...volumeWarnings(draft, spec),
     ...hostWarnings(draft, spec),
   ]
 }
@@ -207,12 +209,12 @@ export function rebalanceService(
   command: Extract<Command, { type: 'service.rebalance' }>,
 ): CommandAnswer {
   const service = serviceOf(draft, command.id)
-  const { mode, name, task } = service.spec
+  const { mode, name, task, labels } = service.spec
   if (mode.type !== 'replicated') {
     const text = `service ${name} is ${mode.type}: only replicated services can be rebalanced`
     throw new CodedError('invalid-argument', text)
   }
-  if (hasVolumes(task)) {
+  if (staysWithData({ spec: task, serviceLabels: labels })) {
     const text = `service ${name} cannot be rebalanced: its tasks must stay on the nodes that store its volumes`
     throw new CodedError('invalid-argument', text)
   }
@@ -229,10 +231,11 @@ function named(draft: Draft, spec: ServiceSpec, context: CommandContext): Servic
 
 /**
  * Throws if the spec refers to a missing secret, config, network or time zone, or if it creates a
- * dependency cycle.
+ * dependency cycle. Also throws if the spec needs a feature that some managers lack.
  */
 function checkReferences(draft: Draft, spec: ServiceSpec): void {
   checkTimeZone(draft, spec)
+  checkLabelLevels(draft, spec)
   checkDependencyCycles(draft, spec)
   validateReferences(spec, {
     secret: (id) => draft.get('secret', id),
@@ -261,6 +264,18 @@ function checkDependencyCycles(draft: Draft, { name, labels }: ServiceSpec): voi
   if (circle === undefined) return
   const text = `label ${dependsOnLabel}: these services would wait for each other, and none would start: ${circle.join(' -> ')}`
   throw new CodedError('invalid-argument', text)
+}
+
+function checkLabelLevels(draft: Draft, { labels }: ServiceSpec): void {
+  for (const [label, level] of Object.entries(levelOfLabel)) {
+    if ((labels[label] ?? '') === '') continue
+    try {
+      requireLevel(draft, level)
+    } catch (error) {
+      if (!(error instanceof CodedError)) throw error
+      throw new CodedError(error.code, `label ${label}: ${error.message}`, { cause: error })
+    }
+  }
 }
 
 function checkTimeZone(draft: Draft, { labels }: ServiceSpec): void {

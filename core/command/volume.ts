@@ -8,12 +8,15 @@ import { putPlaces, trackVolumes } from '../control/volumes.ts'
 import { hasLeft, nodeName } from '../object/node.ts'
 import { isEnded, isWanted, slotName, stateRank, type Task } from '../object/task.ts'
 import {
+  claimsOf,
+  isDirectoryName,
   isSameDisk,
   type PresentVolume,
   type TaskVolume,
   type Volume,
   type VolumePlace,
 } from '../object/volume.ts'
+import { mayMakeVolumes } from '../schedule/volumes.ts'
 import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 import type { Command, CommandAnswer } from './command.ts'
@@ -66,6 +69,8 @@ function reviewPlaces(
     const place = volume.places.find((each) => each.nodeId === nodeId)
     if (place === undefined) continue
     count++
+    // Nodes do not report pinned directories (core/control/pinned-directories.ts).
+    if (isDirectoryName(volume.name)) continue
     const isRemote = remote.has(volume.name)
     if (isRemote && place.isUnclaimed !== true) {
       draft.put<Volume>({ ...volume, places: [], isRemote })
@@ -89,7 +94,7 @@ function putPresent(
   hasRoom: boolean,
 ): boolean {
   const volume = draft.get('volume', name)
-  if (volume?.isRemote === true) return false
+  if (volume?.isRemote === true || isDirectoryName(name)) return false
   const places = volume?.places ?? []
   const time = createdAtMs === undefined ? {} : { createdAtMs }
   const place = places.find((each) => each.nodeId === nodeId)
@@ -128,16 +133,8 @@ function isGone(view: View, nodeId: NodeId): boolean {
   return node === undefined || hasLeft(node)
 }
 
-/**
- * Reports whether the task might still create its volumes. The result is also true for an orphaned
- * task, because its progress is unknown.
- */
-function mayMakeVolumes({ status: { state } }: Task): boolean {
-  return !isEnded(state) || state === 'orphaned'
-}
-
-function volumeNames({ volumes = [] }: Task): readonly string[] {
-  return volumes.map(({ name }) => name)
+function volumeNames(task: Task): readonly string[] {
+  return claimsOf(task).map(({ name }) => name)
 }
 
 /**
@@ -168,7 +165,7 @@ export function removeVolume(
   // Allow the tasks that are waiting for the volume to create an empty volume, provided that their
   // node is reachable.
   const waiting = tasks.filter((task) => isWanted(task) && !isNodeDownOrRemoved(draft, task.nodeId))
-  for (const task of waiting) draft.put<Task>({ ...task, volumes: allowCreation(task, name) })
+  for (const task of waiting) draft.put<Task>(allowCreation(task, name))
   const places = volume.places.flatMap((place) => {
     if (!gone.includes(place)) return [place]
     const { isMade: _gone, createdAtMs: _before, ...rest } = place
@@ -178,8 +175,12 @@ export function removeVolume(
   return { id: name, warnings: [] }
 }
 
-function allowCreation({ volumes = [] }: Task, name: string): readonly TaskVolume[] {
-  return volumes.map((volume) => (volume.name === name ? { ...volume, isNew: true } : volume))
+function allowCreation(task: Task, name: string): Task {
+  const allow = (volumes: readonly TaskVolume[] = []): readonly TaskVolume[] =>
+    volumes.map((volume) => (volume.name === name ? { ...volume, isNew: true } : volume))
+  return isDirectoryName(name)
+    ? { ...task, directories: allow(task.directories) }
+    : { ...task, volumes: allow(task.volumes) }
 }
 
 function hasStarted({ status: { state } }: Task): boolean {

@@ -6,6 +6,7 @@ import type { Random } from '../base/random.ts'
 import type { Service } from '../object/service.ts'
 import { scheduleTasks } from '../schedule/scheduler.ts'
 import type { Draft } from '../store/draft.ts'
+import { recordBindOrigins } from './bind-origins.ts'
 import type { ControlPass } from './controller.ts'
 import { evictTasks } from './enforce.ts'
 import { coverNodes } from './global.ts'
@@ -13,6 +14,7 @@ import { handOver } from './handover.ts'
 import { followIngress } from './ingress.ts'
 import { runJob, runSchedule } from './jobs.ts'
 import { haltOnFailedDependency } from './order.ts'
+import { followPins } from './pinned-directories.ts'
 import { reapTasks } from './reap.ts'
 import { rebalanceTasks } from './rebalance.ts'
 import { scaleReplicas } from './replicated.ts'
@@ -22,6 +24,7 @@ import { followNetworks } from './vips.ts'
 import { endOtherWriters, followVolumes } from './volumes.ts'
 
 const controllers: readonly ((pass: ControlPass, service: Service) => void)[] = [
+  followPins,
   followVolumes,
   evictTasks,
   restartTasks,
@@ -34,6 +37,7 @@ const controllers: readonly ((pass: ControlPass, service: Service) => void)[] = 
   rebalanceTasks,
   handOver,
   endOtherWriters,
+  recordBindOrigins,
   followIngress,
   followNetworks,
 ]

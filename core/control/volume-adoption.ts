@@ -29,7 +29,8 @@ export function adoptVolumes(draft: Draft): void {
   }
 }
 
-function hasRun({ status }: Task): boolean {
+/** Reports whether the task's container was started. */
+export function hasRun({ status }: Task): boolean {
   return status.runningSinceMs !== undefined || status.container !== undefined
 }
 
@@ -37,7 +38,7 @@ function hasRun({ status }: Task): boolean {
  * Sorts the task that holds a slot's current data first. That task is not always the newest one,
  * because a replacement is stopped if the node of the original task returns in time.
  */
-function currentFirst(one: Task, other: Task): number {
+export function currentFirst(one: Task, other: Task): number {
   const rank = (task: Task): number => {
     const { state, runningSinceMs } = task.status
     if (state === 'running') return isWanted(task) ? 0 : 1

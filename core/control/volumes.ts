@@ -7,7 +7,13 @@ import type { Node } from '../object/node.ts'
 import { levelOfKind } from '../object/object.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, slotKey, type Task } from '../object/task.ts'
-import { hasVolumes, isSoleWriter, type Volume, type VolumePlace } from '../object/volume.ts'
+import {
+  hasVolumes,
+  isSoleWriter,
+  staysWithData,
+  type Volume,
+  type VolumePlace,
+} from '../object/volume.ts'
 import { reclaimVolumes, successorOf, volumesOn } from '../schedule/volumes.ts'
 import type { Draft } from '../store/draft.ts'
 import { allManagersSupport, levelInUse, requireLevel } from '../store/level.ts'
@@ -46,7 +52,8 @@ export function trackVolumes(draft: Draft): boolean {
  * running tasks.
  */
 export function followVolumes({ draft }: ControlPass, { id, spec }: Service): void {
-  if (!hasVolumes(spec.task) || !trackVolumes(draft)) return
+  if (!staysWithData({ spec: spec.task, serviceLabels: spec.labels }) || !trackVolumes(draft))
+    return
   for (const { active } of slotsOf(draft.tasksOfService(id))) {
     const [task] = active
     if (active.length === 1 && task?.status.state === 'running') reclaimVolumes(draft, task)

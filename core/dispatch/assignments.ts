@@ -110,6 +110,7 @@ function mustBeSent(was: Task | undefined, is: Task): boolean {
     was.nodeId !== is.nodeId ||
     was.desiredState !== is.desiredState ||
     !equal(was.ports, is.ports) ||
-    !equal(was.volumes, is.volumes)
+    !equal(was.volumes, is.volumes) ||
+    !equal(was.directories, is.directories)
   )
 }

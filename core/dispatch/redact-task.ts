@@ -113,6 +113,7 @@ const rules: Rules<Task> = {
   networks: clear,
   genericResources: clear,
   volumes: clear,
+  directories: clear,
   status: {
     state: clear,
     atMs: clear,
@@ -127,6 +128,7 @@ const rules: Rules<Task> = {
     addresses: clear,
     endpoints: clear,
     listening: clear,
+    storage: clear,
   },
   desiredState: clear,
   startAtMs: clear,

@@ -30,6 +30,7 @@ import {
   type TaskState,
   type TaskStatus,
 } from '../object/task.ts'
+import type { TaskStorage } from '../object/task-storage.ts'
 import { taskWithTimes } from '../store/dated-view.ts'
 
 /** The executor's description of a container that has started. */
@@ -44,6 +45,7 @@ export interface StartedFacts {
    * status shows the warning while the container runs.
    */
   readonly warning?: string
+  readonly storage?: TaskStorage
 }
 
 export interface ExitFacts {
@@ -332,8 +334,12 @@ export function adopt(
     return settle({ ...driver, isPrepared: false }, nowMs)
   }
   if (found.state === 'created') return settle({ ...driver, isPrepared: true }, nowMs)
+  // An older agent may have started the container without reporting its storage.
+  const { storage } = found.started ?? {}
+  const isKnown = storage === undefined || equal(storage, driver.status.storage)
   const seen: TaskDriver = {
     ...driver,
+    status: isKnown ? driver.status : { ...driver.status, storage },
     isPrepared: true,
     health: found.health,
     ...defined({ started: found.started, exit: found.exit }),
@@ -425,6 +431,7 @@ function move(
       message,
       ...defined({ error: keptError, cause, runningSinceMs }),
       ...(listening === undefined || isEnded(state) ? {} : { listening }),
+      ...defined({ storage: started?.storage ?? before.storage }),
       ...(started === undefined
         ? {}
         : {

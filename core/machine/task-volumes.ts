@@ -3,7 +3,13 @@
 // would create an empty directory, and a database would start without its data.
 
 import { isWanted, type Task, taskName } from '../object/task.ts'
-import { isSoleWriter, type NodeVolumes, sharedVolumesLabel } from '../object/volume.ts'
+import {
+  claimsOf,
+  describeVolume,
+  isSoleWriter,
+  type NodeVolumes,
+  sharedVolumesLabel,
+} from '../object/volume.ts'
 import { isRunning, type TaskDriver } from './task-driver.ts'
 import type { ListedVolumes } from './worker-events.ts'
 
@@ -33,8 +39,8 @@ export function missingVolume({ volumes = [] }: Task, listed: ListedVolumes): st
  * database.
  */
 export function lastWriter({ task }: TaskDriver, drivers: Iterable<TaskDriver>): string {
-  const { volumes = [], serviceLabels } = task
-  if (volumes.length === 0 || serviceLabels[sharedVolumesLabel] === 'true') return ''
+  const volumes = claimsOf(task)
+  if (volumes.length === 0 || task.serviceLabels[sharedVolumesLabel] === 'true') return ''
   const names = new Set(volumes.map(({ name }) => name))
   for (const other of drivers) {
     if (other.task.id === task.id || !mayWrite(other)) continue
@@ -42,9 +48,9 @@ export function lastWriter({ task }: TaskDriver, drivers: Iterable<TaskDriver>):
     // running. However, a task that needs exclusive write access always waits for the other tasks
     // of its own slot.
     if (!isEnding(other) && !(isOfSlot(other.task, task) && isSoleWriter(task))) continue
-    const written = other.task.volumes?.find((each) => !each.isReadOnly && names.has(each.name))
+    const written = claimsOf(other.task).find((each) => !each.isReadOnly && names.has(each.name))
     if (written !== undefined) {
-      return `waits for ${taskName(other.task)} to stop, because that task still writes to volume ${written.name}`
+      return `waits for ${taskName(other.task)} to stop, because that task still writes to ${describeVolume(written.name)}`
     }
   }
   return ''

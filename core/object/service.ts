@@ -8,6 +8,7 @@ import type { ConfigId, NetworkId, SecretId, ServiceId } from '../base/id.ts'
 import type { Annotations, Labels, Meta } from './meta.ts'
 import type { GenericResource, Platform } from './node.ts'
 import type { SecretDriver } from './secret.ts'
+import type { BindOrigin } from './task-storage.ts'
 
 export interface ServiceSpec extends Annotations {
   readonly task: TaskSpec
@@ -312,6 +313,8 @@ export interface Service extends Meta<ServiceId> {
   readonly job?: JobStatus
   /** True while a requested one-time rebalancing is in progress. */
   readonly isRebalancing?: boolean
+  /** The nodes on which stopped tasks wrote to local bind mounts that are not pinned. */
+  readonly bindOrigins?: readonly BindOrigin[]
   /**
    * The X-Registry-Auth header that the client sent with the spec. Nodes use it to pull the image.
    */

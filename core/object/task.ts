@@ -15,6 +15,7 @@ import type { Labels, Meta } from './meta.ts'
 import type { NetworkAttachment } from './network.ts'
 import type { GenericResource } from './node.ts'
 import type { PortConfig, TaskSpec } from './service.ts'
+import type { TaskStorage } from './task-storage.ts'
 import type { TaskVolume } from './volume.ts'
 
 /** The task states in order. A task never returns to an earlier state. */
@@ -116,6 +117,11 @@ export interface TaskStatus {
    * port.
    */
   readonly listening?: Listening
+  /**
+   * Where the container stores data outside named volumes. Absent until the container has started,
+   * and if it has no such data. Older workers never report it, and older managers ignore it.
+   */
+  readonly storage?: TaskStorage
 }
 
 /** The TCP ports on which a container accepts connections, in ascending order. */
@@ -242,6 +248,11 @@ export interface Task extends Meta<TaskId> {
    * tracking.
    */
   readonly volumes?: readonly TaskVolume[]
+  /**
+   * The task's pinned bind directories, named by their paths on its node. They are not part of
+   * `volumes`, because an older worker would wait for named volumes with those names.
+   */
+  readonly directories?: readonly TaskVolume[]
   readonly status: TaskStatus
   readonly desiredState: DesiredState
   /** The earliest time at which a waiting task (desired state `ready`) may be started. */

@@ -1,16 +1,24 @@
 // A Volume object records the nodes on which a named volume is stored. The object is written in the
 // same log entry that assigns a task to a node, so that later tasks of the same slot find the same
-// data.
+// data. A pinned bind directory has such an object too, whose name is the directory's path.
 
 import type { NodeId, VolumeId } from '../base/id.ts'
 import type { Labels, Meta } from './meta.ts'
 import type { Mount, TaskSpec } from './service.ts'
+import { cleanPath, isSystemPath } from './task-storage.ts'
 
 /**
  * If this service label has the value `true`, an old task and a new task are allowed to write to
  * the same volumes during an update.
  */
 export const sharedVolumesLabel = 'skep.volume.shared'
+
+/**
+ * This service label keeps tasks on the node that has their bind directories. The value `true` pins
+ * all bind mounts except system paths, and a comma-separated list of mount targets pins only those
+ * mounts. The value `false` states that the tasks may move without their directories.
+ */
+export const pinLabel = 'skep.volume.pin'
 
 /** Matches the names that engines generate for anonymous volumes. */
 export const unnamedPattern = /^[0-9a-f]{64}$/
@@ -105,17 +113,68 @@ export function hasVolumes({ container }: TaskSpec): boolean {
   return container.mounts?.some(isNodeVolume) ?? false
 }
 
+/** The parts of a task, or of its service, that determine which data the task stays with. */
+interface MountOwner {
+  readonly spec: TaskSpec
+  readonly serviceLabels: Labels
+}
+
+/** Reports whether the task must stay on the node that has its volumes or pinned directories. */
+export function staysWithData(of: MountOwner): boolean {
+  return hasVolumes(of.spec) || hasPins(of)
+}
+
+export function hasPins({ spec, serviceLabels }: MountOwner): boolean {
+  return spec.container.mounts?.some((mount) => isPinned(mount, serviceLabels)) ?? false
+}
+
+export function hasPinLabel(serviceLabels: Labels): boolean {
+  return (serviceLabels[pinLabel] ?? '') !== ''
+}
+
+/** Reports whether the mount is a bind mount that the service's labels pin. */
+export function isPinned({ type, source = '', target }: Mount, serviceLabels: Labels): boolean {
+  const value = serviceLabels[pinLabel] ?? ''
+  if (type !== 'bind' || value === '' || value === 'false') return false
+  if (value === 'true') return !isSystemPath(cleanPath(source))
+  return pinnedTargets(value).includes(cleanPath(target))
+}
+
+/** Parses a value of `pinLabel` that lists mount targets. */
+export function pinnedTargets(value: string): readonly string[] {
+  return value.split(',').map((target) => cleanPath(target.trim()))
+}
+
+/** Reports whether a Volume object with this name stands for a pinned bind directory. */
+export function isDirectoryName(name: string): boolean {
+  return name.startsWith('/')
+}
+
+/** Returns "volume data" or "directory /srv/data", for messages. */
+export function describeVolume(name: string): string {
+  return `${isDirectoryName(name) ? 'directory' : 'volume'} ${name}`
+}
+
+/** Returns the named volumes and pinned directories that the scheduler has given to a task. */
+export function claimsOf(task: {
+  readonly volumes?: readonly TaskVolume[]
+  readonly directories?: readonly TaskVolume[]
+}): readonly TaskVolume[] {
+  const { volumes = [], directories } = task
+  return directories === undefined ? volumes : [...volumes, ...directories]
+}
+
 /**
  * Reports whether the task needs exclusive write access to its volumes. A second writer could
  * corrupt a database.
  */
-export function isSoleWriter(of: {
-  readonly spec: TaskSpec
-  readonly serviceLabels: Labels
-}): boolean {
+export function isSoleWriter(of: MountOwner): boolean {
   if (of.serviceLabels[sharedVolumesLabel] === 'true') return false
   const { mounts = [] } = of.spec.container
-  return mounts.some((mount) => isNodeVolume(mount) && mount.readOnly !== true)
+  return mounts.some(
+    (mount) =>
+      mount.readOnly !== true && (isNodeVolume(mount) || isPinned(mount, of.serviceLabels)),
+  )
 }
 
 /** Reports whether the mount is a named volume that is stored on one node. */

@@ -8,7 +8,7 @@
 import { equal } from '../base/equal.ts'
 import type { NodeId } from '../base/id.ts'
 import { mayRun, type Task } from '../object/task.ts'
-import { hasVolumes } from '../object/volume.ts'
+import { staysWithData } from '../object/volume.ts'
 import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 import { filters } from './filters.ts'
@@ -82,7 +82,7 @@ export function isAlike(a: Task, b: Task): boolean {
     mayRun(b) &&
     // Tasks with volumes cannot share a ranking. The first task may create a volume, and the
     // location of that volume then determines the node of the other tasks.
-    !hasVolumes(a.spec) &&
+    !staysWithData(a) &&
     (a.spec === b.spec || equal(a.spec, b.spec)) &&
     (a.ports === b.ports || equal(a.ports, b.ports))
   )

@@ -7,11 +7,10 @@
 // not checked again.
 
 import { createAddressBook } from '../allocate/addresses.ts'
-import { defined } from '../base/defined.ts'
 import type { NodeId, ServiceId } from '../base/id.ts'
 import type { Node } from '../object/node.ts'
 import { isWanted, slotKey, type Task } from '../object/task.ts'
-import { hasVolumes, type Volume } from '../object/volume.ts'
+import { staysWithData, type Volume } from '../object/volume.ts'
 import type { Draft } from '../store/draft.ts'
 import { claim } from './generic-resources.ts'
 import { forTask, type NodeUsage, tasksOf, usageOf, without, withTask } from './node-usage.ts'
@@ -42,10 +41,10 @@ export function scheduleTasks(draft: Draft): void {
   // A scheduling decision must be repeated when its inputs change. If any pending task uses
   // volumes, the volume locations are added to the inputs, because the nodes' resource usage does
   // not include them.
-  const withVolumes = waiting.some(({ spec }) => hasVolumes(spec))
+  const withVolumes = waiting.some(staysWithData)
     ? internInputs([...draft.all('volume'), ...nodes])
     : nodes
-  const worldFor = ({ spec }: Task): SchedulingInputs => (hasVolumes(spec) ? withVolumes : nodes)
+  const worldFor = (task: Task): SchedulingInputs => (staysWithData(task) ? withVolumes : nodes)
   const isOpen = (task: Task): boolean => unschedulable.get(task) !== worldFor(task)
   let isAsBefore = true
   let ranking: Ranking | undefined
@@ -73,7 +72,7 @@ export function scheduleTasks(draft: Draft): void {
       ...task,
       nodeId: chosen.node.id,
       networks,
-      ...defined({ volumes }),
+      ...volumes,
       ...(claimed.length === 0 ? {} : { genericResources: claimed }),
       status: {
         ...task.status,
@@ -128,7 +127,7 @@ export function findMisplaced(
 ): Task | undefined {
   const [first] = tasks
   // Tasks with volumes are never moved.
-  if (first === undefined || hasVolumes(first.spec)) return undefined
+  if (first === undefined || staysWithData(first)) return undefined
   const usages = new Map<NodeId, NodeUsage>(
     draft.all('node').map((node) => [node.id, usageOf(draft, node)]),
   )

@@ -1,10 +1,11 @@
 // Explains why a task cannot be scheduled because of its volumes, and suggests a remedy.
 
 import type { NodeId } from '../base/id.ts'
+import { shellWord } from '../base/shell-word.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Task } from '../object/task.ts'
-import type { VolumePlace } from '../object/volume.ts'
+import { describeVolume, isDirectoryName, type VolumePlace } from '../object/volume.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { View } from '../store/view.ts'
 import {
@@ -26,7 +27,7 @@ export function nameVolumePlaces(view: NodeLookup, node: Node, task: Task): stri
   const all = placedVolumes(view, node, task)
   const text = all.map(
     ({ name, places }) =>
-      `${placeNames(view, places)} ${places.length === 1 ? 'has' : 'have'} volume ${name}`,
+      `${placeNames(view, places)} ${places.length === 1 ? 'has' : 'have'} ${describeVolume(name)}`,
   )
   const isApart = all.some(({ places }) => !places.some((place) => hasAll(all, place)))
   const help = isApart
@@ -77,12 +78,15 @@ function explainPlace(
 ): string {
   const { place, volumes, isAllowed } = wait
   const names = volumes.map(({ name }) => name)
-  const which = `which stores its volume${names.length === 1 ? '' : 's'} ${names.join(', ')}`
+  const which = `which stores its ${listVolumes(names)}`
   const explain = (safeAdvice: string, precondition: string): string =>
     explainRemedies(view, task, { place, volumes, safeAdvice, precondition })
   const node = view.get('node', place.nodeId)
   if (node === undefined) {
-    const rejoin = 'To keep the data, join that machine to the cluster again.'
+    // Nodes do not report directories, so a machine that joins again is not recognized by them.
+    const rejoin = names.every(isDirectoryName)
+      ? 'To keep the data, bring it to the same path on a node of the cluster, and constrain the service to that node before you release the old location.'
+      : 'To keep the data, join that machine to the cluster again.'
     return `waits for node ${place.nodeId} (removed), ${which}. ${explain(rejoin, 'If the machine is permanently lost')}`
   }
   const name = nodeName(node)
@@ -121,7 +125,7 @@ function explainRemedies(
   },
 ): string {
   const { place, volumes, safeAdvice, precondition } = wait
-  const names = volumes.map(({ name }) => name).join(' ')
+  const names = volumes.map(({ name }) => shellWord(name)).join(' ')
   const next = volumes.map((volume) => successorOf(view, volume, place)).find(Boolean)
   if (next !== undefined) {
     const now = nameOf(view, next.nodeId)
@@ -135,7 +139,19 @@ function explainRemedies(
   const lead = `${safeAdvice} ${precondition}, you can start the task WITHOUT THE EXISTING DATA`
   if (other === undefined) return `${lead} by running "agent volume rm -f ${names}".`
   const its = nameOf(view, other.nodeId)
-  return `${lead}, using the separate volume on ${its}, by running "agent volume rm -f --node ${place.nodeId} ${names}".`
+  return `${lead}, using the separate ${volumes.every(({ name }) => isDirectoryName(name)) ? 'directory' : 'volume'} on ${its}, by running "agent volume rm -f --node ${place.nodeId} ${names}".`
+}
+
+/** Returns a text such as "volumes a, b" or "volume a and its directory /srv/b". */
+function listVolumes(names: readonly string[]): string {
+  const kinds = [
+    { one: 'volume', many: 'volumes', all: names.filter((name) => !isDirectoryName(name)) },
+    { one: 'directory', many: 'directories', all: names.filter(isDirectoryName) },
+  ]
+  return kinds
+    .filter(({ all }) => all.length > 0)
+    .map(({ one, many, all }) => `${all.length === 1 ? one : many} ${all.join(', ')}`)
+    .join(' and its ')
 }
 
 interface PlacedVolume {

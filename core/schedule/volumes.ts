@@ -10,6 +10,7 @@
 //
 // These rules do not apply to anonymous volumes, per-task volumes ({{.Task.ID}}), volumes of other
 // drivers, or network and memory volumes. A global service has a separate volume on each node.
+// A bind directory that the service has pinned counts as a volume whose name is the directory's path.
 
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
@@ -19,10 +20,14 @@ import type { Node } from '../object/node.ts'
 import { levelOfKind } from '../object/object.ts'
 import type { Mount, TaskSpec } from '../object/service.ts'
 import { isEnded, slotKey, type Task } from '../object/task.ts'
+import { cleanPath } from '../object/task-storage.ts'
 import {
-  hasVolumes,
+  claimsOf,
+  isDirectoryName,
   isNodeVolume,
+  isPinned,
   isSameDisk,
+  staysWithData,
   type TaskVolume,
   type Volume,
   type VolumePlace,
@@ -38,9 +43,9 @@ type Claimed = Omit<TaskVolume, 'isNew'>
 /** Caches the volumes of tasks whose volume names do not depend on the node. */
 const found = new WeakMap<Task, readonly Claimed[]>()
 
-/** Returns the persistent local volumes that the task would use on the given node. */
+/** Returns the local volumes and pinned directories that the task would use on the given node. */
 export function volumesOn(node: Node, task: Task): readonly Claimed[] {
-  if (!hasVolumes(task.spec)) return []
+  if (!staysWithData(task)) return []
   const known = found.get(task)
   if (known !== undefined) return known
   const volumes = claimsOn(node, task)
@@ -56,11 +61,14 @@ function claimsOn(node: Node, task: Task): readonly Claimed[] {
     const mounts = mountsOf(task.id)
     const others = hasTemplate(task.spec, 'Task') ? mountsOf(asId<TaskId>('another')) : mounts
     return mounts.flatMap((mount, at) => {
-      const { source: name = '', readOnly = false } = mount
-      // Skip a volume name that is too long, because the node will reject it anyway.
-      if (name.length > limits.volumeNameCharactersMax) return []
-      if (!isNodeVolume(mount) || name !== others[at]?.source) return []
-      return [{ name, ...(readOnly ? { isReadOnly: true } : {}) }]
+      const { source = '', readOnly = false } = mount
+      if (source !== others[at]?.source) return []
+      const access = readOnly ? { isReadOnly: true } : {}
+      const written = task.spec.container.mounts?.[at] ?? mount
+      if (isPinned(written, task.serviceLabels)) return [{ name: cleanPath(source), ...access }]
+      // Skip an invalid volume name, because the node will reject it anyway.
+      if (source.length > limits.volumeNameCharactersMax || isDirectoryName(source)) return []
+      return isNodeVolume(mount) ? [{ name: source, ...access }] : []
     })
   } catch (error) {
     // The error can be ignored here, because the node will reject the task with the same error.
@@ -189,17 +197,41 @@ export function mayHaveVolumes(view: Pick<View, 'get'>, node: Node, task: Task):
   return isHere && findAmbiguous(view, node, task) === undefined
 }
 
+/** Reports whether the task might still create its volumes. An orphaned task's progress is unknown. */
+export function mayMakeVolumes({ status: { state } }: Task): boolean {
+  return !isEnded(state) || state === 'orphaned'
+}
+
 /**
- * Records that the task's volumes are now on the node, and returns the volumes. `isNew` marks the
- * volumes that the node is allowed to create. Returns undefined if the task has no volumes, or if
- * some managers do not support volume tracking.
+ * Records that the task's volumes and pinned directories are now on the node, and returns them.
+ * `isNew` marks those that the node is allowed to create. A field is absent if the task has nothing
+ * of that kind, or if some managers do not support volume tracking.
  */
 export function claimVolumes(
   draft: Draft,
   task: Task,
   node: Node,
+): Pick<Task, 'volumes' | 'directories'> {
+  const named = volumesOn(node, task).filter(({ name }) => !isDirectoryName(name))
+  const volumes = claim(draft, { task, node }, named)
+  return defined({ volumes, directories: claimDirectories(draft, task, node) })
+}
+
+/** Works like `claimVolumes`, but only for the task's pinned directories. */
+export function claimDirectories(
+  draft: Draft,
+  task: Task,
+  node: Node,
 ): readonly TaskVolume[] | undefined {
-  const volumes = volumesOn(node, task)
+  const directories = volumesOn(node, task).filter(({ name }) => isDirectoryName(name))
+  return claim(draft, { task, node }, directories)
+}
+
+function claim(
+  draft: Draft,
+  { task, node }: { readonly task: Task; readonly node: Node },
+  volumes: readonly Claimed[],
+): readonly TaskVolume[] | undefined {
   if (volumes.length === 0 || levelInUse(draft) < levelOfKind.volume) return undefined
   return volumes.flatMap((volume) => {
     const known = draft.get('volume', volume.name)
@@ -220,10 +252,10 @@ export function claimVolumes(
  * replacement task that never ran.
  */
 export function reclaimVolumes(draft: Draft, task: Task): void {
-  const { nodeId, volumes = [] } = task
+  const { nodeId } = task
   if (nodeId === undefined || task.slot === 0) return
   const slot = slotOf(task)
-  for (const { name, isReadOnly } of volumes) {
+  for (const { name, isReadOnly } of claimsOf(task)) {
     const own = draft.get('volume', name)?.places.find(({ slots }) => slots.includes(slot))
     if (isReadOnly === true || own === undefined || own.nodeId === nodeId) continue
     putPlace(draft, { name, nodeId, slot, isMade: true })
@@ -241,7 +273,8 @@ interface Claim {
   readonly isMade: boolean
 }
 
-function putPlace(draft: Draft, { name, nodeId, slot, isMade }: Claim): void {
+/** Records a location of a volume. */
+export function putPlace(draft: Draft, { name, nodeId, slot, isMade }: Claim): void {
   const known = draft.get('volume', name)
   const places = known?.places ?? []
   const place = places.find((each) => each.nodeId === nodeId)
@@ -278,7 +311,7 @@ function makeRoom(draft: Draft, nodeId: NodeId): void {
   const all = draft.all('volume').filter(({ places }) => places.some(isHere))
   if (all.length < limits.volumesPerNodeMax) return
   const tasks = draft.tasksOfNode(nodeId).filter(({ status }) => !isEnded(status.state))
-  const used = new Set(tasks.flatMap(({ volumes = [] }) => volumes.map(({ name }) => name)))
+  const used = new Set(tasks.flatMap((task) => claimsOf(task).map(({ name }) => name)))
   const [oldest] = all
     .filter(({ name }) => !used.has(name))
     .sort(

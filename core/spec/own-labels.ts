@@ -19,9 +19,10 @@ import { pullPolicies, pullPolicyLabel } from '../object/pull-policy.ts'
 import { rebalanceLabel } from '../object/rebalance.ts'
 import { scheduleLabel } from '../object/schedule.ts'
 import { offlineLabel, offlineSecretsLabel, versionLabel } from '../object/secret.ts'
-import { isJob, type ServiceSpec } from '../object/service.ts'
+import { isJob, type ServiceSpec, type TaskSpec } from '../object/service.ts'
+import { cleanPath } from '../object/task-storage.ts'
 import { trafficProfileLabel, trafficProfiles } from '../object/traffic-profile.ts'
-import { sharedVolumesLabel } from '../object/volume.ts'
+import { pinLabel, pinnedTargets, sharedVolumesLabel } from '../object/volume.ts'
 import { alertLabelFault } from './alert-target.ts'
 import { hostRules } from './host-rules.ts'
 import { invalid, type Problem } from './problem.ts'
@@ -55,7 +56,7 @@ const rules = {
   },
 } as const satisfies Readonly<Record<string, Readonly<Record<string, Refuse>>>>
 
-function serviceRules({ mode, name }: ServiceSpec): Readonly<Record<string, Refuse>> {
+function serviceRules({ mode, name, task }: ServiceSpec): Readonly<Record<string, Refuse>> {
   const readHostAccess = (label: string): Refuse => {
     return (value) => {
       hostAccessOf({ [label]: value })
@@ -80,6 +81,7 @@ function serviceRules({ mode, name }: ServiceSpec): Readonly<Record<string, Refu
     [nameScopeLabel]: oneOf(...nameScopes),
     [pullPolicyLabel]: oneOf(...pullPolicies),
     [sharedVolumesLabel]: isEither,
+    [pinLabel]: (value) => pinFault(value, task),
     [dependsOnLabel]: (value) => {
       const isOwn = dependenciesOf({ [dependsOnLabel]: value }).some(
         ({ service }) => service === name,
@@ -87,6 +89,17 @@ function serviceRules({ mode, name }: ServiceSpec): Readonly<Record<string, Refu
       return isOwn ? `service ${name} cannot wait for itself` : undefined
     },
   }
+}
+
+function pinFault(value: string, { container: { mounts = [] } }: TaskSpec): string | undefined {
+  if (isEither(value) === undefined) return undefined
+  const targets = mounts
+    .filter(({ type }) => type === 'bind')
+    .map(({ target }) => cleanPath(target))
+  if (value.startsWith('/') && pinnedTargets(value).every((each) => targets.includes(each)))
+    return undefined
+  const known = targets.length === 0 ? 'the service has none' : targets.join(', ')
+  return `"${value}" must be true, false, or a comma-separated list of the targets of bind mounts (${known})`
 }
 
 /** Validates a service's `skep.` labels. An empty value is always accepted. */

@@ -18,6 +18,7 @@ import { findMachineConditions } from './machine-conditions.ts'
 import { findMemberConditions } from './member-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
+import { findStorageConditions } from './storage-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
 import { findTrustConditions } from './trust-conditions.ts'
 import { findVerdictConditions } from './verdict.ts'
@@ -36,6 +37,7 @@ const finders: readonly Finder[] = [
   findClockConditions,
   findServiceConditions,
   findVolumeConditions,
+  findStorageConditions,
   findHostConditions,
   findOldBackup,
   findTargetConditions,

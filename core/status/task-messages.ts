@@ -4,6 +4,7 @@ import { nodeName } from '../object/node.ts'
 import type { TaskSpec } from '../object/service.ts'
 import { shownSlot, type Task } from '../object/task.ts'
 import type { View } from '../store/view.ts'
+import { storageWarning } from './storage-conditions.ts'
 
 /**
  * Returns a name such as "shop_web.3". A task without a slot number has the name of its service.
@@ -31,15 +32,17 @@ export function imageOf({ container }: TaskSpec): string {
 
 /**
  * Returns the text of the ERROR column. A running task shows an error if its node cannot listen on
- * one of the task's published ports.
+ * one of the task's published ports, or if its data is at risk.
  */
-export function shownError(view: View, { status, nodeId, ports }: Task): string | undefined {
+export function shownError(view: View, task: Task): string | undefined {
+  const { status, nodeId, ports } = task
   if (nodeId === undefined || status.state !== 'running') return status.error
   const deaf = view.get('node', nodeId)?.description?.deafPorts ?? []
   const own = deaf.filter(({ port, protocol }) =>
     ports.some((each) => each.publishedPort === port && each.protocol === protocol),
   )
-  return own.length === 0 ? status.error : own.map(({ reason }) => reason).join('; ')
+  const errors = own.length === 0 ? [status.error] : own.map(({ reason }) => reason)
+  return [...errors, storageWarning(view, task)].filter(Boolean).join('; ') || undefined
 }
 
 /** Reports whether the kernel killed the task because it ran out of memory. */

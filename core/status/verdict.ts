@@ -43,7 +43,7 @@ const kindWords: ReadonlyMap<string, string> = new Map<ConditionKind, string>([
   ['disk', 'a disk is almost full'],
   ['port', 'a published port is unavailable'],
   ['machine', 'a node has a system problem'],
-  ['volume', 'a volume exists on two nodes'],
+  ['volume', 'a task may be separated from its data'],
   ['clock', 'a clock is wrong'],
   ['host', 'a host name is not working'],
   ['certificate', 'a certificate is expiring or has expired'],

@@ -9,6 +9,8 @@ export interface MountEntry {
   readonly root: string
   readonly point: string
   readonly isReadOnly: boolean
+  /** The type of the file system, such as "ext4" or "fuse.sshfs". */
+  readonly type: string
 }
 
 /**
@@ -25,7 +27,8 @@ export function mountEntries(
   return lines.map((line) => {
     const [, , device = '', root = '', point = '', options = ''] = line.split(' ')
     const isReadOnly = options.split(',').includes('ro')
-    return { device, root: decode(root), point: decode(point), isReadOnly }
+    const [type = ''] = line.slice(line.indexOf(' - ') + 3).split(' ')
+    return { device, root: decode(root), point: decode(point), isReadOnly, type }
   })
 }
 

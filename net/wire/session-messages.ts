@@ -49,6 +49,12 @@ import {
   type TaskStatus,
   taskStates,
 } from '../../core/object/task.ts'
+import {
+  type AnonymousVolume,
+  storagePathCharactersMax,
+  storagePathsMax,
+  type TaskStorage,
+} from '../../core/object/task-storage.ts'
 import type { NodeVolumes, PresentVolume } from '../../core/object/volume.ts'
 import type { Epoch } from '../../core/raft/types.ts'
 import {
@@ -372,6 +378,15 @@ const endpoint = refine(
 
 const listeningPorts = list(portNumber, limits.listeningPortsMax, 'port')
 
+const storagePath = shown(storagePathCharactersMax)
+const taskStorage = struct<TaskStorage>('storage', {
+  localBinds: list(storagePath, storagePathsMax),
+  anonymous: list(
+    struct<AnonymousVolume>('anonymous', { name: shown(nameMax), target: storagePath }),
+    storagePathsMax,
+  ),
+})
+
 const taskStatus = struct<TaskStatus>('status', {
   state: oneOf(...taskStates),
   atMs: timeMs,
@@ -387,6 +402,7 @@ const taskStatus = struct<TaskStatus>('status', {
   listening: optional(
     struct<Listening>('listening', { ports: listeningPorts, loopbackPorts: listeningPorts }),
   ),
+  storage: optional(taskStorage),
 })
 
 const taskReports = list(struct<TaskReport>('report', { id, status: taskStatus }), reportsMax)

@@ -3,7 +3,7 @@
 // tag only for older clients.
 
 import { CodedError } from '../../../core/base/error.ts'
-import { record } from '../../../core/base/loose-json.ts'
+import { type JsonRecord, record } from '../../../core/base/loose-json.ts'
 import { padAuth } from '../../../core/spec/registry-login.ts'
 import type { EngineProxy } from './engine.ts'
 
@@ -64,15 +64,17 @@ async function askDigest(
   }
 }
 
-/**
- * Returns the ID of the image on this node, or undefined if the image is absent or the lookup
- * fails.
- */
-export async function findImageId(
+/** Returns the ID of an image that `inspectLocalImage` has found. */
+export function imageIdOf({ Id: id }: JsonRecord): string | undefined {
+  return typeof id === 'string' && /^sha256:[a-f0-9]{64}$/.test(id) ? id : undefined
+}
+
+/** Inspects an image on this node. Returns an empty object if the image is absent or the lookup fails. */
+export async function inspectLocalImage(
   engine: EngineProxy,
   asked: { readonly image: string; readonly signal: AbortSignal },
-): Promise<string | undefined> {
-  if (engine.socketPath === undefined) return undefined
+): Promise<JsonRecord> {
+  if (engine.socketPath === undefined) return {}
   try {
     const answer = await engine.json(
       { signal: asked.signal },
@@ -81,10 +83,9 @@ export async function findImageId(
         timeoutMs: localTimeoutMs,
       },
     )
-    const id = answer.status === 200 ? record(answer.json)['Id'] : undefined
-    return typeof id === 'string' && /^sha256:[a-f0-9]{64}$/.test(id) ? id : undefined
+    return answer.status === 200 ? record(answer.json) : {}
   } catch (error) {
-    if (error instanceof CodedError) return undefined
+    if (error instanceof CodedError) return {}
     throw error
   }
 }

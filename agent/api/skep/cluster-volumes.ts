@@ -8,6 +8,7 @@
 // Outside a cluster, these routes cover only the local machine.
 
 import { hostname } from 'node:os'
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { type JsonRecord, list, record, text, texts } from '../../../core/base/loose-json.ts'
@@ -15,7 +16,8 @@ import { mayTrackVolumes } from '../../../core/control/volumes.ts'
 import { nodeName } from '../../../core/object/node.ts'
 import { type ClusterObject, levelOfKind } from '../../../core/object/object.ts'
 import { isEnded, slotName, type Task } from '../../../core/object/task.ts'
-import { isRemoteVolume } from '../../../core/object/volume.ts'
+import { cleanPath } from '../../../core/object/task-storage.ts'
+import { claimsOf, isDirectoryName, isRemoteVolume } from '../../../core/object/volume.ts'
 import { levelInUse } from '../../../core/store/level.ts'
 import { checkFilters, parseFilters } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
@@ -197,11 +199,15 @@ export async function inspectClusterVolume(call: ClusterRequestContext): Promise
   const { answers, missed } = await askAll({ call, members: all }, (member) =>
     volumesOf(call, member, filters),
   )
-  const found = all.flatMap((member) =>
-    (answers.get(member) ?? [])
+  const found = all.flatMap((member) => {
+    const listed = answers.get(member)
+    const volumes = isDirectoryName(name)
+      ? lostVolumes(view, member, { found: listed, filters })
+      : (listed ?? [])
+    return volumes
       .filter(({ Name }) => Name === name)
-      .map((volume) => ({ ...volume, ...factsOf(view, member, volume) })),
-  )
+      .map((volume) => ({ ...volume, ...factsOf(view, member, volume) }))
+  })
   if (found.length === 0) throw notFound(name, missed)
   sendJson(call, 200, found)
 }
@@ -244,15 +250,18 @@ function tasksWith(view: View | undefined, { id }: Member, name: string): readon
  * Returns the names of the volumes that a task uses. Tasks have a `volumes` field only after all
  * managers support volume tracking. Without that field, the names are taken from the task's mounts.
  */
-function volumeNames({ volumes, spec }: Task): readonly string[] {
-  if (volumes !== undefined) return volumes.map(({ name }) => name)
-  const mounts = spec.container.mounts ?? []
-  return mounts.flatMap(({ type, source }) => (type === 'volume' && source ? source : []))
+function volumeNames(task: Task): readonly string[] {
+  const claimed = claimsOf(task).map(({ name }) => name)
+  if (task.volumes !== undefined) return claimed
+  const mounts = task.spec.container.mounts ?? []
+  const named = mounts.flatMap(({ type, source }) => (type === 'volume' && source ? source : []))
+  return [...claimed, ...named]
 }
 
 /**
  * Returns the volumes that the managers have recorded for a node but that the node did not list. A
- * volume is not listed if the node is unreachable, or if the volume's disk is missing.
+ * volume is not listed if the node is unreachable, or if the volume's disk is missing. A pinned
+ * directory is never listed by its node.
  */
 function lostVolumes(
   view: View | undefined,
@@ -270,16 +279,26 @@ function lostVolumes(
     .filter(({ places }) => places.some((each) => each.nodeId === member.id && each.isMade))
     .filter(({ name }) => !known.has(name))
     .filter(({ name }) => names === undefined || [...names].some((part) => name.includes(part)))
-    .map(({ name }) => ({
-      Name: name,
-      Driver: 'local',
-      Scope: 'local',
-      Mountpoint: '',
-      Labels: null,
-      Options: null,
-      State: found === undefined ? 'unreachable' : 'missing',
-      ...factsOf(view, member, { Name: name }),
-    }))
+    .map(({ name }) => recordedVolume(view, member, { name, isReached: found !== undefined }))
+}
+
+function recordedVolume(
+  view: View,
+  member: Member,
+  { name, isReached }: { readonly name: string; readonly isReached: boolean },
+): JsonRecord {
+  const isDirectory = isDirectoryName(name)
+  const use = tasksWith(view, member, name).length > 0 ? 'used' : 'unused'
+  return {
+    Name: name,
+    Driver: isDirectory ? 'bind' : 'local',
+    Scope: 'local',
+    Mountpoint: isDirectory ? name : '',
+    Labels: null,
+    Options: null,
+    State: !isReached ? 'unreachable' : isDirectory ? use : 'missing',
+    ...factsOf(view, member, { Name: name }),
+  }
 }
 
 // Create, remove, prune
@@ -358,6 +377,7 @@ async function awaitPlace(
  */
 export async function removeClusterVolume(call: ClusterRequestContext): Promise<void> {
   const name = param(call)
+  if (isDirectoryName(name)) return await releaseDirectory(call, cleanPath(name))
   const isForced = isOn(call, 'force')
   const { all, removed, view } = await membersOf(call)
   const path = `/volumes/${encodeURIComponent(name)}`
@@ -404,6 +424,27 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
       if (!isTold) throw error
     }
   }
+  sendNothing(call, 204)
+}
+
+/**
+ * Makes the managers forget which nodes have a pinned directory. No files are deleted. Without
+ * `force`, throws `conflict` if a service would then start without the directory's data.
+ */
+async function releaseDirectory(call: ClusterRequestContext, name: string): Promise<void> {
+  const { all, removed, view } = await membersOf(call)
+  const ids = new Set([...all, ...removed].map(({ id }) => id))
+  const places = view?.get('volume', name)?.places.filter(({ nodeId }) => ids.has(nodeId)) ?? []
+  if (view === undefined || places.length === 0) throw notFound(name, [])
+  const user = places
+    .flatMap(({ slots }) => slots)
+    .find((slot) => view.named('service', slot.slice(0, slot.lastIndexOf('.'))) !== undefined)
+  if (user !== undefined && !isOn(call, 'force')) {
+    const text = `remove ${name}: ${user} is pinned to this directory; run "agent volume rm -f" to let it start on any node WITHOUT THE EXISTING DATA (no files are deleted)`
+    throw new CodedError('conflict', text)
+  }
+  const nodeId = (call.query.get('node') ?? '') === '' ? undefined : places[0]?.nodeId
+  await call.api.backend.submit({ type: 'volume.remove', name, ...defined({ nodeId }) })
   sendNothing(call, 204)
 }
 

@@ -21,8 +21,9 @@ import type { Executor, ExecutorEvent, Exit, LogEntry, LogOptions, Started } fro
 import { createImagePulls, type ImagePulls, missingImage } from '../image-pulls.ts'
 import { nodeLabel, taskLabel } from '../labels.ts'
 import type { Neighbors } from '../neighbor-images.ts'
+import { makeNestedDirectories, moveEarlierData } from '../nested-volumes.ts'
 import type { PullResult } from '../pull-source.ts'
-import { configOfTask, type TaskFiles } from '../task-container.ts'
+import { configOfTask, slotLabelsOf, type TaskFiles } from '../task-container.ts'
 import { VolumeKeeper, type VolumeMemory } from '../volume-keeper.ts'
 import { ContainerRecord, identifyEngineRun } from './container-record.ts'
 import { defaultGatewaysOf } from './default-gateway.ts'
@@ -42,6 +43,12 @@ import { logQuery, parseFrames, parseLines } from './docker-logs.ts'
 import { type EndpointPlan, endpointsAtCreation, HelperNetworks } from './docker-network.ts'
 import { createDockerReclaimer, isNoSpaceMessage } from './docker-space.ts'
 import { createDockerStandaloneRuntime } from './docker-standalone.ts'
+import {
+  findEarlierVolumes,
+  findMountableNested,
+  storageOf,
+  subpathMount,
+} from './docker-storage.ts'
 import { dockerVolumes } from './docker-volumes.ts'
 import { bypassResolvConf, hasResolverBug } from './resolver-bug.ts'
 import { awaitSwarmContainers } from './swarm-containers.ts'
@@ -198,14 +205,25 @@ class DockerExecutor {
     const endpoints = await this.#endpointsOf(config, signal)
     const request = createRequestOf(config, { engineVersion, endpoints })
     const pulled = await this.#images.ensure(task, signal)
-    const named = pulled.name === undefined ? request : withImage(request, pulled.name)
     // Volumes are created only after the image has been pulled. A volume that was created earlier
     // would be unused during a long pull, and might be removed.
     const volumes = await this.#volumes.place(task, signal)
+    const { mounts = [] } = config
+    const image = pulled.name ?? config.image
+    const nested = await findMountableNested(
+      this.#client,
+      { image, mounts, placed: volumes },
+      signal,
+    )
+    const extended = { ...config, mounts: [...mounts, ...nested.map(subpathMount)] }
+    const complete =
+      nested.length === 0 ? request : createRequestOf(extended, { engineVersion, endpoints })
+    const named = pulled.name === undefined ? complete : withImage(complete, pulled.name)
     const containerId = await this.#starts.run(() => this.#create(task, named, pulled), signal)
     this.#containerIds.set(task.id, containerId)
     try {
       await this.#volumes.confirm(volumes)
+      await makeNestedDirectories(volumes, nested)
       const atOnce = endpointsAtCreation(endpoints, engineVersion).length
       for (const endpoint of endpoints.slice(atOnce)) {
         await this.#networks.connect(containerId, endpoint, { engineVersion, signal })
@@ -340,7 +358,15 @@ class DockerExecutor {
     // The task's secrets and configs are written again, because the machine may have rebooted since
     // `prepare` ran. A reboot clears in-memory files and can leave disks unmounted.
     await this.#placeFiles(task, signal)
-    await this.#volumes.place(task, signal)
+    const placed = await this.#volumes.place(task, signal)
+    if (placed.size > 0) {
+      const { nodeId, log } = this.#options
+      const slot = { containerId: id, labels: slotLabelsOf(task, nodeId) }
+      await moveEarlierData(task, await findEarlierVolumes(this.#client, slot, signal), {
+        placed,
+        log,
+      })
+    }
     await this.#starts.run(async () => {
       try {
         await this.#client.slowCall({ method: 'POST', path: `/containers/${id}/start` }, signal)
@@ -574,12 +600,13 @@ class DockerExecutor {
   }
 
   async #inspect(idOrName: string, signal: AbortSignal): Promise<InspectedContainer | undefined> {
-    return await this.#ignoring('not-found', async () =>
-      parseInspect(
-        await this.#client.call({ method: 'GET', path: `/containers/${idOrName}/json` }, signal),
-        defaultGatewaysOf,
-      ),
-    )
+    return await this.#ignoring('not-found', async () => {
+      const path = `/containers/${idOrName}/json`
+      const answer = await this.#client.call({ method: 'GET', path }, signal)
+      const found = parseInspect(answer, defaultGatewaysOf)
+      const storage = found.state === 'created' ? undefined : storageOf(answer)
+      return { ...found, started: { ...found.started, ...defined({ storage }) } }
+    })
   }
 
   async #mustInspect(taskId: TaskId, id: string, signal: AbortSignal): Promise<InspectedContainer> {

@@ -31,6 +31,7 @@ import type {
   Started,
 } from '../executor.ts'
 import { nodeLabel, taskLabel } from '../labels.ts'
+import { findNestedVolumes, makeNestedDirectories } from '../nested-volumes.ts'
 import { configOfTask, type TaskFiles } from '../task-container.ts'
 import { VolumeKeeper, type VolumeMemory } from '../volume-keeper.ts'
 import type { ContainerState } from './container.ts'
@@ -39,6 +40,7 @@ import { namedVolumesOf } from './named-volumes.ts'
 import { resolveConfig } from './resolve-config.ts'
 import type { Runtime } from './runtime.ts'
 import { createStandaloneRuntime } from './standalone-containers.ts'
+import { inheritNestedData, storageOf, withoutNested } from './task-storage.ts'
 
 export interface EmbeddedExecutorOptions {
   readonly runtime: Runtime
@@ -148,8 +150,9 @@ class EmbeddedExecutor {
     const { containers, networks } = runtime
     const asked = configOfTask(task, { nodeId, files: await this.#placeFiles(task) })
     signal.throwIfAborted()
+    const nested = findNestedVolumes(asked.mounts ?? [], image.config.volumes)
     const config = resolveConfig(asked, {
-      image,
+      image: withoutNested(image, nested),
       nowMs: clock.nowMs(),
       id: Buffer.from(clock.randomBytes(32)).toString('hex'),
       ownAddress: () => networks.claim(containers.list().map((each) => each.config)),
@@ -163,6 +166,7 @@ class EmbeddedExecutor {
     await containers.create(config, { ...request, HostConfig })
     try {
       await this.#volumes.confirm(volumes)
+      await makeNestedDirectories(volumes, nested)
     } catch (error) {
       await containers.remove(config.id, signal, { hasVolumes: true })
       await this.#volumes.undo(volumes, signal)
@@ -188,7 +192,7 @@ class EmbeddedExecutor {
     // The task's secrets, configs and volumes are set up again, because the machine may have
     // rebooted since `prepare` ran. A reboot clears in-memory files and can leave disks unmounted.
     await this.#placeFiles(task)
-    await this.#volumes.place(task, signal)
+    await inheritNestedData(this.#options, task, await this.#volumes.place(task, signal))
     const options = { isAtMostOnce: task.spec.restart?.condition === 'none' }
     try {
       return this.#startedOf(await this.#starts.run(() => containers.start(id, options), signal))
@@ -246,6 +250,7 @@ class EmbeddedExecutor {
         networkId === undefined ? [] : [{ networkId, addresses, mac }],
       ),
       resolvers: config.dns.nameservers,
+      ...defined({ storage: storageOf(config) }),
       hasHealthCheck: config.health !== undefined,
     }
   }

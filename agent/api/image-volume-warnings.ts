@@ -1,0 +1,39 @@
+// Warns about the VOLUME paths of a service's image whose data will not be kept. The warning is
+// possible only if this node has the image. In any case, `service ps` reports such a path as soon as
+// a task runs (core/status/storage-conditions.ts).
+
+import { type JsonRecord, record } from '../../core/base/loose-json.ts'
+import { nodeName } from '../../core/object/node.ts'
+import type { ServiceSpec } from '../../core/object/service.ts'
+import { matchesNode, parseConstraints } from '../../core/spec/constraint.ts'
+import {
+  adviseUnkept,
+  describeUnkept,
+  findUnkeptVolumes,
+  keepsNested,
+} from '../../core/spec/image-volumes.ts'
+import type { View } from '../../core/store/view.ts'
+
+/** `image` is the engine's description of the service's image. */
+export function imageVolumeWarnings(
+  view: View,
+  { name, task }: ServiceSpec,
+  image: JsonRecord,
+): readonly string[] {
+  const paths = Object.keys(record(record(image['Config'])['Volumes']))
+  const unkept = findUnkeptVolumes(task.container, paths)
+  if (unkept.length === 0) return []
+  const constraints = parseConstraints(task.placement?.constraints ?? [])
+  const nodes = view.all('node').filter((node) => matchesNode(constraints, node))
+  return unkept.flatMap((each) => {
+    const problem = `${describeUnkept(each)}. ${adviseUnkept(each)}`
+    if (each.type !== 'nested' || each.mount.type === 'bind') {
+      return [`Service ${name} does not keep its data: ${problem}`]
+    }
+    const unable = nodes.filter((node) => !keepsNested(node, each.mount))
+    if (unable.length === 0) return []
+    const names = unable.slice(0, 3).map(nodeName).join(', ')
+    const more = unable.length > 3 ? ' and other nodes' : ''
+    return [`Service ${name} does not keep its data on ${names}${more}: ${problem}`]
+  })
+}

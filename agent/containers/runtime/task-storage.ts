@@ -1,0 +1,70 @@
+// Applies container-storage.ts and nested-volumes.ts to the containers of the embedded runtime.
+
+import type { NodeId } from '../../../core/base/id.ts'
+import type { Log } from '../../../core/base/log-record.ts'
+import type { Task } from '../../../core/object/task.ts'
+import {
+  type AnonymousVolume,
+  cleanPath,
+  type TaskStorage,
+} from '../../../core/object/task-storage.ts'
+import { describeStorage } from '../container-storage.ts'
+import { moveEarlierData, type NestedVolume } from '../nested-volumes.ts'
+import { slotLabelsOf } from '../task-container.ts'
+import type { PlacedVolumes } from '../volume-keeper.ts'
+import type { ResolvedConfig } from './container.ts'
+import type { ResolveContext } from './resolve-config.ts'
+import type { Runtime } from './runtime.ts'
+
+export function storageOf(config: ResolvedConfig): TaskStorage | undefined {
+  const { mounts } = config
+  return describeStorage({
+    binds: mounts.flatMap((mount) =>
+      mount.type === 'bind' && !mount.isReadOnly ? mount.source : [],
+    ),
+    anonymous: anonymousOf(config),
+  })
+}
+
+/** The name of an anonymous volume starts with the first half of its container's ID. */
+function anonymousOf({ id, mounts }: ResolvedConfig): readonly AnonymousVolume[] {
+  return mounts.flatMap((mount) =>
+    mount.type === 'volume' && mount.name.startsWith(id.slice(0, 32)) ? mount : [],
+  )
+}
+
+/** Moves the data of the slot's previous container into the task's named volumes. */
+export async function inheritNestedData(
+  {
+    runtime,
+    nodeId,
+    log,
+  }: { readonly runtime: Runtime; readonly nodeId: NodeId; readonly log: Log },
+  task: Task,
+  placed: PlacedVolumes,
+): Promise<void> {
+  if (placed.size === 0) return
+  const labels = Object.entries(slotLabelsOf(task, nodeId))
+  const [previous] = runtime.containers
+    .list()
+    .filter(({ state }) => state.status !== 'created')
+    .filter(({ config }) => labels.every(([label, value]) => config.labels[label] === value))
+    .sort((a, b) => b.config.createdAtMs - a.config.createdAtMs)
+  if (previous?.state.status !== 'ended') return
+  const earlier = anonymousOf(previous.config).map(({ name, target }) => ({
+    name,
+    target,
+    directory: runtime.volumes.directoryOf(name),
+  }))
+  await moveEarlierData(task, earlier, { placed, log })
+}
+
+/** Returns the image without the VOLUME paths whose data a named volume keeps. */
+export function withoutNested(
+  { id, config }: ResolveContext['image'],
+  nested: readonly NestedVolume[],
+): ResolveContext['image'] {
+  const isNested = (path: string): boolean =>
+    nested.some(({ target }) => target === cleanPath(path))
+  return { id, config: { ...config, volumes: config.volumes.filter((path) => !isNested(path)) } }
+}
