@@ -4,7 +4,7 @@
 import { CodedError } from '../base/error.ts'
 import { asId, type NodeId, type VolumeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
-import { putPlaces, trackVolumes } from '../control/volumes.ts'
+import { mayMakeVolumes, putPlaces, trackVolumes } from '../control/volumes.ts'
 import { hasLeft, nodeName } from '../object/node.ts'
 import { isEnded, isWanted, slotName, stateRank, type Task } from '../object/task.ts'
 import {
@@ -16,7 +16,6 @@ import {
   type Volume,
   type VolumePlace,
 } from '../object/volume.ts'
-import { mayMakeVolumes } from '../schedule/volumes.ts'
 import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 import type { Command, CommandAnswer } from './command.ts'

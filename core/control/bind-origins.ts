@@ -1,12 +1,11 @@
-// Remembers on which node each slot first wrote to a local bind mount, so that `agent status` can
+// Remembers on which nodes each slot has written to a local bind mount, so that `agent status` can
 // report a task that has moved away from its data (core/status/storage-conditions.ts). The record is
 // part of the service, because the task history is short and disappears when a service is scaled
 // down. The record is written only when a task stops, so a deployment does not change the service's
 // version.
 
-import type { Service } from '../object/service.ts'
+import type { BindOrigin, Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
-import type { BindOrigin } from '../object/task-storage.ts'
 import { hasPinLabel } from '../object/volume.ts'
 import type { ControlPass } from './controller.ts'
 import { isActive } from './slots.ts'
@@ -37,8 +36,8 @@ export function recordBindOrigins({ draft }: ControlPass, service: Service): voi
   if (bindOrigins.length > known.length) draft.put<Service>({ ...rest, bindOrigins })
 }
 
-function keyOf({ slot, source }: Pick<BindOrigin, 'slot' | 'source'>): string {
-  return `${slot} ${source}`
+function keyOf({ slot, nodeId, source }: BindOrigin): string {
+  return `${slot} ${nodeId} ${source}`
 }
 
 /** A task of a global service never moves, so it has no origins. */

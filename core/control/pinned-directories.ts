@@ -6,12 +6,12 @@
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { hasPins, pinLabel } from '../object/volume.ts'
-import { claimDirectories, mayMakeVolumes, putPlace } from '../schedule/volumes.ts'
+import { claimDirectories, putPlace } from '../schedule/volumes.ts'
 import type { Draft } from '../store/draft.ts'
 import type { ControlPass } from './controller.ts'
 import { isActive, isPlaced, slotsOf } from './slots.ts'
 import { currentFirst, hasRun } from './volume-adoption.ts'
-import { putPlaces } from './volumes.ts'
+import { mayMakeVolumes, putPlaces } from './volumes.ts'
 
 export function followPins({ draft }: ControlPass, service: Service): void {
   applyLabel(draft, service)

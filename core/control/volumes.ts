@@ -125,6 +125,14 @@ function globalPlacesOn(view: View, node: Node): (name: string, place: VolumePla
     (slots.length === 0 ? ofGlobal.has(name) : slots.every((slot) => slot.endsWith(ownSlot)))
 }
 
+/**
+ * Reports whether the task might still create its volumes. The result is also true for an orphaned
+ * task, because its progress is unknown.
+ */
+export function mayMakeVolumes({ status: { state } }: Task): boolean {
+  return !isEnded(state) || state === 'orphaned'
+}
+
 /** Stores a volume's locations, or deletes the volume object if no location is left. */
 export function putPlaces(draft: Draft, volume: Volume, places: Volume['places']): void {
   if (places.length === 0) draft.remove('volume', volume.id)

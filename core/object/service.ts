@@ -4,11 +4,10 @@
 //
 // Fields that the user did not set are absent. core/object/defaults.ts defines their defaults.
 
-import type { ConfigId, NetworkId, SecretId, ServiceId } from '../base/id.ts'
+import type { ConfigId, NetworkId, NodeId, SecretId, ServiceId } from '../base/id.ts'
 import type { Annotations, Labels, Meta } from './meta.ts'
 import type { GenericResource, Platform } from './node.ts'
 import type { SecretDriver } from './secret.ts'
-import type { BindOrigin } from './task-storage.ts'
 
 export interface ServiceSpec extends Annotations {
   readonly task: TaskSpec
@@ -297,6 +296,13 @@ export interface JobStatus {
   readonly served?: readonly { readonly fromMs: number; readonly toMs: number }[]
 }
 
+/** A node on which a slot has written to a local bind mount (core/control/bind-origins.ts). */
+export interface BindOrigin {
+  readonly slot: number
+  readonly source: string
+  readonly nodeId: NodeId
+}
+
 export interface Service extends Meta<ServiceId> {
   readonly kind: 'service'
   readonly spec: ServiceSpec
@@ -313,7 +319,7 @@ export interface Service extends Meta<ServiceId> {
   readonly job?: JobStatus
   /** True while a requested one-time rebalancing is in progress. */
   readonly isRebalancing?: boolean
-  /** The nodes on which stopped tasks wrote to local bind mounts that are not pinned. */
+  /** The nodes on which stopped tasks wrote to local bind mounts that are not pinned, oldest first. */
   readonly bindOrigins?: readonly BindOrigin[]
   /**
    * The X-Registry-Auth header that the client sent with the spec. Nodes use it to pull the image.

@@ -2,7 +2,6 @@
 // because the answer depends on the image and on the node's file systems. The managers use the
 // description to report data that a replacement task would not find.
 
-import type { NodeId } from '../base/id.ts'
 import type { Mount } from './service.ts'
 
 export interface TaskStorage {
@@ -16,13 +15,6 @@ export interface AnonymousVolume {
   readonly name: string
   /** The path in the container. */
   readonly target: string
-}
-
-/** The node on which a slot first wrote to a local bind mount (core/control/bind-origins.ts). */
-export interface BindOrigin {
-  readonly slot: number
-  readonly source: string
-  readonly nodeId: NodeId
 }
 
 /** The maximum length of each list in `TaskStorage`, which keeps the task's report small. */

@@ -197,11 +197,6 @@ export function mayHaveVolumes(view: Pick<View, 'get'>, node: Node, task: Task):
   return isHere && findAmbiguous(view, node, task) === undefined
 }
 
-/** Reports whether the task might still create its volumes. An orphaned task's progress is unknown. */
-export function mayMakeVolumes({ status: { state } }: Task): boolean {
-  return !isEnded(state) || state === 'orphaned'
-}
-
 /**
  * Records that the task's volumes and pinned directories are now on the node, and returns them.
  * `isNew` marks those that the node is allowed to create. A field is absent if the task has nothing

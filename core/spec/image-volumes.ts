@@ -31,7 +31,7 @@ export type UnkeptVolume =
 
 /** Matches the VOLUME paths of the official images of common databases. */
 const databasePaths =
-  /^\/(var\/lib\/(postgresql(\/data)?|mysql|influxdb2?|cassandra|rabbitmq|clickhouse)|data\/db|opt\/couchdb\/data)$/
+  /^\/(var\/lib\/([^/]+\/data|postgresql|mysql|influxdb2?|cassandra|clickhouse)|data\/db|opt\/couchdb\/data)$/
 
 /** Returns the paths among an image's VOLUME paths that the user should be told about. */
 export function findUnkeptVolumes(
@@ -71,8 +71,7 @@ export function unkeptVolumesOf({
  */
 function isNearMiss(mount: Mount, path: string): boolean {
   const target = cleanPath(mount.target)
-  if (databasePaths.test(path) && /^(\/var\/lib\/[^/]+)?\/(data|db|pgdata)$/.test(target))
-    return true
+  if (databasePaths.test(path) && /^\/(var\/lib\/.+|(data|db|pgdata)$)/.test(target)) return true
   // Short paths such as /data1 and /data2, and siblings such as /var/lib/app and /var/lib/app-logs,
   // are similar by design.
   const isComparable = path.lastIndexOf('/') > 0 && Math.abs(path.length - target.length) <= 2

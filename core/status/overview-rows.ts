@@ -11,7 +11,7 @@ import { formatRoute } from '../object/host-labels.ts'
 import { hasLeft, type Node } from '../object/node.ts'
 import type { PortConfig, Service } from '../object/service.ts'
 import { shownSlot, stateRank, type Task } from '../object/task.ts'
-import { hasVolumes } from '../object/volume.ts'
+import { staysWithData } from '../object/volume.ts'
 import { routesOfService } from '../store/hosts.ts'
 import { countTasks } from '../store/query.ts'
 import type { View } from '../store/view.ts'
@@ -105,7 +105,7 @@ function serviceRow(view: View, service: Service, slots: readonly TaskSlot[]): S
     Desired: desired,
     ...(job === undefined ? {} : { Completed: completed }),
     ...(limitBytes === 0 ? {} : { MemoryLimitBytes: limitBytes }),
-    ...(hasVolumes(spec.task) ? { HasVolume: true } : {}),
+    ...(staysWithData({ spec: spec.task, serviceLabels: spec.labels }) ? { HasVolume: true } : {}),
     ...(endpoint.ports.length === 0 ? {} : { Ports: endpoint.ports.map(portRow) }),
     ...(hosts.length === 0 ? {} : { Hosts: hosts }),
     ...defined({ Update: update }),

@@ -7,8 +7,8 @@ import { shellWord } from '../base/shell-word.ts'
 import { nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isWanted, slotName, type Task } from '../object/task.ts'
-import type { BindOrigin } from '../object/task-storage.ts'
 import { pinLabel } from '../object/volume.ts'
+import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import {
   adviseUnkept,
   describeUnkept,
@@ -35,9 +35,9 @@ export function findStorageConditions(view: View): readonly FoundCondition[] {
 export function storageWarning(view: View, task: Task): string | undefined {
   const service = isCurrent(task) ? view.get('service', task.serviceId) : undefined
   if (service === undefined) return undefined
-  const [origin] = leftOrigins(service, task)
-  if (origin !== undefined) {
-    return `data left on ${nameOf(view, origin.nodeId)}: the task has moved, and the earlier contents of ${origin.source} are not on this node. ${adviseMoved(view, service, { task, origin })}`
+  const left = findLeftData(view, service, task)
+  if (left !== undefined) {
+    return `data left on ${namesOf(view, left)}: the task has moved away from the data that it wrote to ${left.sources.join(', ')}. ${adviseMoved(view, service, { task, left })}`
   }
   const [unkept] = unkeptVolumesOf(task)
   if (unkept === undefined) return undefined
@@ -49,36 +49,58 @@ function isCurrent(task: Task): boolean {
   return task.status.storage !== undefined && isWanted(task) && !isEnded(task.status.state)
 }
 
-/** Returns the task's local bind mounts whose earlier data is on another node. */
-function leftOrigins({ bindOrigins = [] }: Service, task: Task): readonly BindOrigin[] {
+/** The data that a task has left on other nodes. */
+interface LeftData {
+  readonly sources: readonly string[]
+  /** The nodes that have the data, starting with the oldest data. */
+  readonly nodeIds: readonly NodeId[]
+  /** True if the task is back on the node that has its oldest data. */
+  readonly hasReturned: boolean
+}
+
+function findLeftData(view: View, { bindOrigins = [] }: Service, task: Task): LeftData | undefined {
   const { localBinds = [] } = task.status.storage ?? {}
-  return bindOrigins.filter(
-    ({ slot, source, nodeId }) =>
-      slot === task.slot && nodeId !== task.nodeId && localBinds.includes(source),
+  const own = bindOrigins.filter(
+    ({ slot, source }) => slot === task.slot && localBinds.includes(source),
   )
+  const hasReturned = own[0]?.nodeId === task.nodeId
+  // A user who has brought the task back with a constraint has chosen the oldest data.
+  const isRuledOut = (nodeId: NodeId): boolean => {
+    const node = view.get('node', nodeId)
+    const constraints = parseConstraints(task.spec.placement?.constraints ?? [])
+    return hasReturned && (node === undefined || !matchesNode(constraints, node))
+  }
+  const left = own.filter(({ nodeId }) => nodeId !== task.nodeId && !isRuledOut(nodeId))
+  if (left.length === 0) return undefined
+  return {
+    sources: [...new Set(left.map(({ source }) => source))],
+    nodeIds: [...new Set(left.map(({ nodeId }) => nodeId))],
+    hasReturned,
+  }
 }
 
 function movedTasks(view: View, service: Service, tasks: readonly Task[]): FoundCondition[] {
-  const moved = tasks.filter((task) => leftOrigins(service, task).length > 0)
-  const [task] = moved
-  const [origin, ...more] = task === undefined ? [] : leftOrigins(service, task)
-  if (task === undefined || origin === undefined) return []
-  const [subject, there] = [slotName(task), nameOf(view, origin.nodeId)]
-  const paths = [origin, ...more.filter(({ nodeId }) => nodeId === origin.nodeId)]
+  const [first, ...more] = tasks.flatMap((task) => {
+    const left = findLeftData(view, service, task)
+    return left === undefined ? [] : [{ task, left }]
+  })
+  if (first === undefined) return []
+  const { task, left } = first
+  const [subject, there] = [slotName(task), namesOf(view, left)]
   const others =
-    moved.length === 1 ? '' : ` The same applies to ${formatCount(moved.length - 1, 'more task')}.`
+    more.length === 0 ? '' : ` The same applies to ${formatCount(more.length, 'more task')}.`
   return [
     {
       id: `volume:moved:${service.id}`,
       kind: 'volume',
       subject,
       serviceId: service.id,
-      title: `${subject} has left its data on ${there}`,
-      message: `${subject} has moved to ${nameOf(view, task.nodeId)}, but the data that it wrote to ${paths.map(({ source }) => source).join(', ')} is still on ${there}.${others}`,
+      title: `${subject} has left data on ${there}`,
+      message: `${subject} has moved to ${nameOf(view, task.nodeId)}, but the data that it wrote to ${left.sources.join(', ')} is still on ${there}.${others}`,
       sinceMs: task.createdAtMs,
       isUrgent: false,
       follows: [],
-      help: adviseMoved(view, service, { task, origin }),
+      help: adviseMoved(view, service, first),
     },
   ]
 }
@@ -86,17 +108,28 @@ function movedTasks(view: View, service: Service, tasks: readonly Task[]): Found
 function adviseMoved(
   view: View,
   { spec: { name, mode } }: Service,
-  { task, origin }: { readonly task: Task; readonly origin: BindOrigin },
+  { task, left }: { readonly task: Task; readonly left: LeftData },
 ): string {
-  const [here, there] = [nameOf(view, task.nodeId), nameOf(view, origin.nodeId)]
+  const here = nameOf(view, task.nodeId)
   const update = (flags: string): string => `"agent service update ${flags} ${name}"`
+  const stay = `To stay on ${here}, copy the data that you need from ${namesOf(view, left)} and run ${update(`--label-add ${pinLabel}=true`)}. If the data does not have to follow the task, set that label to false. Each of these steps ends this report.`
+  const oldest = view.get('node', left.nodeIds[0] ?? '')
   // A constraint applies to all replicas, so it cannot move one of several replicas back.
   const isSingle = mode.type === 'replicated' && mode.replicas === 1
-  const back =
-    isSingle && view.get('node', origin.nodeId) !== undefined
-      ? `To return to the earlier data, run ${update(`--constraint-add ${shellWord(`node.hostname==${there}`)}`)}; newer data stays on ${here}. `
-      : ''
-  return `${back}To stay on ${here}, copy the data that you need from ${there} and run ${update(`--label-add ${pinLabel}=true`)}. If the data does not have to follow the task, set that label to false. Each of these steps ends this report.`
+  if (!isSingle || left.hasReturned || oldest === undefined) return stay
+  const excluding = (task.spec.placement?.constraints ?? []).filter(
+    (each) => !matchesNode(parseConstraints([each]), oldest),
+  )
+  const flags = [
+    ...excluding.map((each) => `--constraint-rm ${shellWord(each)}`),
+    `--constraint-add ${shellWord(`node.hostname==${nodeName(oldest)}`)}`,
+  ]
+  return `To return to the data on ${nodeName(oldest)} once that node is available, run ${update(flags.join(' '))}; newer data stays on ${here}. ${stay}`
+}
+
+function namesOf(view: View, { nodeIds }: LeftData): string {
+  const names = nodeIds.slice(0, 3).map((nodeId) => nameOf(view, nodeId))
+  return [...names, ...(nodeIds.length > 3 ? ['other nodes'] : [])].join(' and ')
 }
 
 /** Explains what happens to the data in a task's anonymous volume, and how to keep that data. */

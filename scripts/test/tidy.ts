@@ -342,6 +342,8 @@ const nameRestrictions: readonly NameRestriction[] = [
       ...['agent/containers/images/spool.ts', 'agent/containers/images/unpack.worker.ts'],
       // The initial files of a volume are synced before the volume is marked as populated.
       'agent/containers/runtime/volume-fill.ts',
+      // A directory is moved into a volume relative to an open directory, which is then synced.
+      'agent/containers/nested-volumes.ts',
       'agent/daemon/log-file.ts',
       // These files write data at the user's request: output files, the definition of the system
       // service, and a copy of the agent executable. The copy is placed where the system service is

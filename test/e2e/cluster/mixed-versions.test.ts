@@ -368,7 +368,7 @@ await t.test(
     const flags = ['--state-dir', stateDirectory, '--socket', socket]
     t.match(await cluster.lab.host(0).run([...cluster.commands.released, 'daemon', ...flags]), {
       code: 1,
-      stderr: /has version 4, this agent knows versions up to 1: start the newer agent again, or/,
+      stderr: /has version 5, this agent knows versions up to 1: start the newer agent again, or/,
     })
     t.match(await cluster.cli(1, 'node', 'promote', 'n4'), {
       code: 1,

@@ -13,6 +13,8 @@ export interface ImagePlan {
   /** The program that runs with the command as its arguments. */
   readonly entrypoint?: readonly string[]
   readonly exposed?: readonly string[]
+  /** The image's VOLUME paths. */
+  readonly volumes?: readonly string[]
   readonly files?: readonly TarMember[]
 }
 
@@ -122,6 +124,7 @@ export async function importImage(
     `CMD ${JSON.stringify(plan.command)}`,
     ...(plan.entrypoint === undefined ? [] : [`ENTRYPOINT ${JSON.stringify(plan.entrypoint)}`]),
     ...(plan.exposed ?? []).map((port) => `EXPOSE ${port}`),
+    ...(plan.volumes ?? []).map((path) => `VOLUME ${path}`),
   ]
   const query = new URLSearchParams({ fromSrc: '-', repo: plan.name, tag: plan.tag })
   for (const change of changes) query.append('changes', change)

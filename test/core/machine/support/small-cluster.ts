@@ -38,6 +38,7 @@ import type { NetworkDescription } from '../../../../core/object/node.ts'
 import { levelOfKind } from '../../../../core/object/object.ts'
 import type { PortConfig } from '../../../../core/object/service.ts'
 import type { Listening, Task } from '../../../../core/object/task.ts'
+import { isDataMount, type TaskStorage } from '../../../../core/object/task-storage.ts'
 import { bootstrapState } from '../../../../core/raft/bootstrap.ts'
 import { raftLimits } from '../../../../core/raft/limits.ts'
 import { createRaft } from '../../../../core/raft/raft.ts'
@@ -745,8 +746,15 @@ function startedFacts(task: Task): {
   ports: PortConfig[]
   addresses: string[]
   hasHealthCheck: boolean
+  storage?: TaskStorage
 } {
+  // Paths below /nfs stand for a network file system.
+  const localBinds = (task.spec.container.mounts ?? [])
+    .filter((mount) => mount.type === 'bind' && isDataMount(mount))
+    .map(({ source = '' }) => source)
+    .filter((source) => !source.startsWith('/nfs/'))
   return {
+    ...(localBinds.length === 0 ? {} : { storage: { localBinds, anonymous: [] } }),
     container: { id: task.id, pid: 1, exitCode: 0 },
     ports: [],
     addresses: [`172.17.0.${task.slot + 1}`],
