@@ -58,14 +58,16 @@ export async function findEarlierVolumes(
     await client.call({ method: 'GET', path: '/containers/json', query }, signal),
   ).map(record)
   const previous = all.find(({ State }) => State !== 'created')
-  if (previous?.['State'] !== 'exited') return []
+  if (previous === undefined) return []
   const own = anonymousOf(all.find(({ Id }) => Id === containerId))
   const isReplaced = ({ target }: EarlierVolume): boolean =>
     !own.some((each) => each.target === target)
   if (!anonymousOf(previous).some(isReplaced)) return []
-  // The list omits the directories of anonymous volumes.
+  // The list omits the directories of anonymous volumes, and it is read from a copy of Docker's
+  // state that may still show a container as running just after the container has stopped.
   const path = `/containers/${text(previous['Id'])}/json`
-  return anonymousOf(await client.call({ method: 'GET', path }, signal)).filter(isReplaced)
+  const found = record(await client.call({ method: 'GET', path }, signal))
+  return record(found['State'])['Running'] === false ? anonymousOf(found).filter(isReplaced) : []
 }
 
 /**

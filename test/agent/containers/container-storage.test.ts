@@ -21,7 +21,9 @@ import {
   makeNestedDirectories,
   moveEarlierData,
 } from '../../../agent/containers/nested-volumes.ts'
+import { configOfTask } from '../../../agent/containers/task-container.ts'
 import type { PlacedVolumes } from '../../../agent/containers/volume-keeper.ts'
+import { asId, type NodeId } from '../../../core/base/id.ts'
 import { service, task } from '../../core/status/objects.ts'
 
 /** Creates a tree from entries of the forms "directory/", "file=content" and "link->target". */
@@ -92,4 +94,20 @@ t.test('a link in the named volume is never followed', async (t) => {
   await t.rejects(move(root), { code: 'failed-precondition' })
   t.same(readdirSync(join(root, 'outside')), [])
   t.ok(existsSync(join(root, 'anonymous/table')))
+})
+
+t.test('a pinned directory is created only for its first task', async (t) => {
+  const mount = {
+    type: 'bind',
+    source: '/srv/db/',
+    target: '/data',
+    bind: { createMountpoint: true },
+  } as const
+  const mayCreate = (isNew: boolean): boolean => {
+    const owner = service('db', { container: { image: 'db', mounts: [mount] } })
+    const pinned = task(owner, {}, { directories: [{ name: '/srv/db', isNew }] })
+    const config = configOfTask(pinned, { nodeId: asId<NodeId>('n1'), files: [] })
+    return config.mounts?.[0]?.bind?.createMountpoint === true
+  }
+  t.same([mayCreate(true), mayCreate(false)], [true, false])
 })

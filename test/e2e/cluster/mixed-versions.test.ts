@@ -348,14 +348,14 @@ await t.test(
     await cluster.replace(t, 0, 'later')
     await cluster.agent(0).stop()
     t.match(await storeParcel(1), { status: 200 })
-    t.same([0, 1, 2].map(versionOf), ['1', '4', '4'])
+    t.same([0, 1, 2].map(versionOf), ['1', '5', '5'])
     await cluster.put(0, 'released')
     await awaitFault('n1')
     await cluster.awaitManager('n1', 'unreachable', 1)
     await cluster.awaitRunning('first', 4, { index: 1 })
     await cluster.replace(t, 0, 'later')
     t.same(await parcels(0), ['a'])
-    await awaitVersion(0, '4')
+    await awaitVersion(0, '5')
   },
 )
 
@@ -385,7 +385,7 @@ await t.test(
     await cluster.put(3, 'later')
     await cluster.must(3, 'join', token)
     t.same(await parcels(3), ['a'])
-    await awaitVersion(3, '4')
+    await awaitVersion(3, '5')
     await cluster.must(1, 'node', 'demote', 'n4')
     await awaitVersion(3, '1')
     // The node is promoted while it is offline, and then starts with the released agent.
