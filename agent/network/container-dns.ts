@@ -145,7 +145,7 @@ export class ContainerDns {
    * the maps.
    */
   view(): ZoneView {
-    return { networks: this.#networks, hasVips: this.hasVips }
+    return { askerId: this.place.taskId, networks: this.#networks, hasVips: this.hasVips }
   }
 
   /** Whether the VIP maps are installed and up to date. */

@@ -276,7 +276,11 @@ class NodeServices {
     if (known !== undefined) return known.respond
     const isAttached = Promise.withResolvers<void>()
     const view = (): ZoneView =>
-      this.#containers.get(id)?.view() ?? { networks: this.#networksOf(id), hasVips: true }
+      this.#containers.get(id)?.view() ?? {
+        askerId: id,
+        networks: this.#networksOf(id),
+        hasVips: true,
+      }
     const whenVipsStand = (): Promise<void> | undefined =>
       this.#containers.has(id) ? undefined : isAttached.promise
     const respond = this.#makeResponder({ view, whenVipsStand }, { taskId: id })

@@ -221,6 +221,7 @@ export class DescriptionKeeper {
           runtime: executor.kind,
           agentVersion: version,
           stateLevel,
+          hasSlotAddresses: true,
           agentCommit: commit,
           ...defined({ listenPort: port }),
         }

@@ -9,7 +9,8 @@
 // An address stays allocated until no container can be using it. A task on an unreachable node
 // keeps its address in every task state, because its container may still be running. Tasks on a
 // removed node release their addresses, because the other nodes no longer accept traffic from that
-// node.
+// node. A replacement inherits the addresses of its slot (slot-addresses.ts), which stay allocated
+// while the replacement waits for a node.
 
 import {
   type Cidr,
@@ -22,7 +23,7 @@ import {
   parseIp,
 } from '../base/address.ts'
 import { defined } from '../base/defined.ts'
-import type { NetworkId } from '../base/id.ts'
+import type { NetworkId, ServiceId } from '../base/id.ts'
 import {
   type IpamConfig,
   isNodeNetwork,
@@ -30,9 +31,10 @@ import {
   type NetworkAttachment,
 } from '../object/network.ts'
 import type { Service } from '../object/service.ts'
-import { isEnded, type Task } from '../object/task.ts'
+import { isEnded, isWanted, slotKey, type Task } from '../object/task.ts'
 import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
+import { addressesOn, compareUse, lastAddressed, mayShareAddress } from './slot-addresses.ts'
 
 /** Reports whether a container of the task may still be using the task's addresses. */
 export function holdsAddresses(view: View, task: Task): boolean {
@@ -46,6 +48,29 @@ export function holdsAddresses(view: View, task: Task): boolean {
 }
 
 /**
+ * Returns the tasks whose addresses are reserved for an unscheduled task of the same slot. `tasks`
+ * are the tasks of one service.
+ */
+export function tasksToInheritFrom(tasks: readonly Task[]): readonly Task[] {
+  const waiting = new Set(
+    tasks.filter((task) => task.status.state === 'pending' && isWanted(task)).map(slotKey),
+  )
+  if (waiting.size === 0) return []
+  const slots = groupBySlot(tasks.filter((task) => waiting.has(slotKey(task))))
+  return [...slots.values()].flatMap((slot) => lastAddressed(slot) ?? [])
+}
+
+function groupBySlot(tasks: readonly Task[]): ReadonlyMap<string, readonly Task[]> {
+  return Map.groupBy(tasks, slotKey)
+}
+
+/**
+ * Maps each allocated address of a network, in CIDR notation, to the task that used it last. The
+ * value is undefined for an address that does not belong to a task.
+ */
+type AddressUsers = Map<string, Task | undefined>
+
+/**
  * Allocates IP addresses within one draft (a set of uncommitted changes to the store). Do not use
  * this object after the draft has been proposed to Raft or discarded.
  */
@@ -55,7 +80,10 @@ export interface AddressBook {
    * message on failure.
    */
   readonly take: (networkId: NetworkId, options?: TakeOptions) => readonly string[] | string
-  /** Allocates the task's addresses on all of its networks. Returns an error message on failure. */
+  /**
+   * Returns the task's addresses on all of its networks, which are inherited from its slot or newly
+   * allocated. Returns an error message on failure.
+   */
   readonly attach: (task: Task) => readonly NetworkAttachment[] | string
 }
 
@@ -65,10 +93,11 @@ export interface TakeOptions {
 }
 
 export function createAddressBook(draft: Draft): AddressBook {
-  const taken = new Map<NetworkId, Set<string>>()
+  const taken = new Map<NetworkId, AddressUsers>()
+  const slots = new Map<ServiceId, ReadonlyMap<string, readonly Task[]>>()
   const exhausted = new Map<NetworkId, string>()
 
-  const takenOn = (id: NetworkId): Set<string> => {
+  const takenOn = (id: NetworkId): AddressUsers => {
     const found = taken.get(id) ?? readTaken(draft, id)
     taken.set(id, found)
     return found
@@ -79,7 +108,7 @@ export function createAddressBook(draft: Draft): AddressBook {
     if (network === undefined) return `network ${networkId} no longer exists`
     const known = exhausted.get(networkId)
     if (known !== undefined && wanted.length === 0) return known
-    const set = takenOn(networkId)
+    const users = takenOn(networkId)
     const given: string[] = []
     const stray = wanted.find((text) => !isOnNetwork(network, text))
     if (stray !== undefined)
@@ -90,26 +119,53 @@ export function createAddressBook(draft: Draft): AddressBook {
       const asked = wanted.find((text) => contains(subnet, text))
       const result =
         asked === undefined
-          ? next({ subnet, config, set, last: network.lastGiven?.[at] })
-          : takeRequested({ subnet, asked, set })
+          ? next({ subnet, config, users, last: network.lastGiven?.[at] })
+          : takeRequested({ subnet, asked, users })
       if (result === undefined) {
-        const why = exhaustedText(network, { config, subnet, set })
+        const why = exhaustedText(network, { config, subnet, users })
         exhausted.set(networkId, why)
         return why
       }
       if (result.type === 'refused') return result.why
       given.push(result.address)
     }
-    for (const address of given) set.add(address)
+    for (const address of given) users.set(address, undefined)
     draft.put<Network>({ ...network, lastGiven: given })
     return given
+  }
+
+  /** Returns the other tasks of the slot, as they are in the draft now. */
+  const othersInSlot = (task: Task): readonly Task[] => {
+    const found = slots.get(task.serviceId) ?? groupBySlot(draft.tasksOfService(task.serviceId))
+    slots.set(task.serviceId, found)
+    return (found.get(slotKey(task)) ?? []).flatMap(({ id }) =>
+      id === task.id ? [] : (draft.get('task', id) ?? []),
+    )
+  }
+
+  const inherit = (task: Task, networkId: NetworkId): readonly string[] | undefined => {
+    const others = othersInSlot(task)
+    const predecessor = lastAddressed(others)
+    const addresses = predecessor === undefined ? [] : addressesOn(predecessor, networkId)
+    const [first] = addresses
+    if (first === undefined || draft.get('network', networkId) === undefined) return undefined
+    const users = takenOn(networkId)
+    const isOfSlot = (address: string): boolean =>
+      !users.has(address) || others.some(({ id }) => id === users.get(address)?.id)
+    const isInTheWay = (other: Task): boolean =>
+      addressesOn(other, networkId).includes(first) &&
+      holdsAddresses(draft, other) &&
+      !mayShareAddress(draft, task, other)
+    if (!addresses.every(isOfSlot) || others.some(isInTheWay)) return undefined
+    for (const address of addresses) users.set(address, predecessor)
+    return addresses
   }
 
   const attach: AddressBook['attach'] = (task) => {
     const attachments: NetworkAttachment[] = []
     for (const { target, aliases = [] } of task.spec.networks) {
       if (isNodeNetwork(target)) continue
-      const addresses = take(target)
+      const addresses = inherit(task, target) ?? take(target)
       if (typeof addresses === 'string') return addresses
       const vni = draft.get('network', target)?.vni
       attachments.push({
@@ -131,12 +187,12 @@ type Taken =
 function takeRequested(options: {
   readonly subnet: Cidr
   readonly asked: string
-  readonly set: ReadonlySet<string>
+  readonly users: AddressUsers
 }): Taken {
-  const { subnet, asked, set } = options
+  const { subnet, asked, users } = options
   const ip = parseIp(asked)
   const address = ip === undefined ? '' : `${formatIp(ip)}/${subnet.prefix}`
-  const isFree = ip !== undefined && !set.has(address) && isHost(subnet, ip)
+  const isFree = ip !== undefined && !users.has(address) && isHost(subnet, ip)
   if (isFree) return { type: 'taken', address }
   return { type: 'refused', why: 'Address already in use' }
 }
@@ -148,10 +204,10 @@ function takeRequested(options: {
 function next(options: {
   readonly subnet: Cidr
   readonly config: IpamConfig
-  readonly set: ReadonlySet<string>
+  readonly users: AddressUsers
   readonly last: string | undefined
 }): Taken | undefined {
-  const { subnet, config, set, last } = options
+  const { subnet, config, users, last } = options
   const { first, final } = boundsOf(subnet, config)
   if (first > final) return undefined
   const { version } = subnet.ip
@@ -159,12 +215,12 @@ function next(options: {
   const isInside = before !== undefined && before.value >= first && before.value < final
   const start = isInside ? before.value + 1n : first
   // If n addresses are in use, checking n + 1 addresses is enough to find a free one.
-  const tries = BigInt(set.size) + 1n
+  const tries = BigInt(users.size) + 1n
   const size = final - first + 1n
   for (let step = 0n; step < (tries < size ? tries : size); step++) {
     const value = first + ((start - first + step) % size)
     const address = `${formatIp({ version, value })}/${subnet.prefix}`
-    if (!set.has(address)) return { type: 'taken', address }
+    if (!users.has(address)) return { type: 'taken', address }
   }
   return undefined
 }
@@ -198,42 +254,49 @@ function isOnNetwork({ ipam }: Network, text: string): boolean {
   })
 }
 
-/** Returns every address of the network that is or may be in use, in CIDR notation. */
-function readTaken(view: View, id: NetworkId): Set<string> {
-  const set = new Set<string>()
+/** Returns every address of the network that is in use, may be in use, or is reserved for a slot. */
+function readTaken(view: View, id: NetworkId): AddressUsers {
+  const users: AddressUsers = new Map()
+  const tasks = view.tasksOfNetwork(id)
+  const waiting = new Set(view.pendingTasks().map(({ serviceId }) => serviceId))
+  const reserving = [...new Set(tasks.map(({ serviceId }) => serviceId))]
+    .filter((serviceId) => waiting.has(serviceId))
+    .flatMap((serviceId) => tasksToInheritFrom(view.tasksOfService(serviceId)))
+  for (const task of [...tasks.filter((each) => holdsAddresses(view, each)), ...reserving]) {
+    for (const address of addressesOn(task, id)) {
+      const other = users.get(address)
+      if (other === undefined || compareUse(task, other) > 0) users.set(address, task)
+    }
+  }
   for (const { subnet = '', gateway, reserved } of view.get('network', id)?.ipam ?? []) {
     const prefix = parseCidr(subnet)?.prefix ?? 0
     const kept = [...(gateway === undefined ? [] : [gateway]), ...Object.values(reserved ?? {})]
     for (const address of kept) {
       const ip = parseIp(address)
-      if (ip !== undefined) set.add(`${formatIp(ip)}/${prefix}`)
-    }
-  }
-  for (const task of view.tasksOfNetwork(id)) {
-    if (!holdsAddresses(view, task)) continue
-    for (const { networkId, addresses } of task.networks) {
-      if (networkId === id) for (const address of addresses) set.add(address)
+      if (ip !== undefined) users.set(`${formatIp(ip)}/${prefix}`, undefined)
     }
   }
   for (const { endpoint } of view.all('service')) {
     for (const { networkId, address } of endpoint.virtualIps) {
-      if (networkId === id) set.add(address)
+      if (networkId === id) users.set(address, undefined)
     }
   }
   for (const { networkId, addresses } of view.all('attachment')) {
-    if (networkId === id) for (const address of addresses) set.add(address)
+    if (networkId === id) for (const address of addresses) users.set(address, undefined)
   }
-  return set
+  return users
 }
 
 function exhaustedText(
   network: Network,
-  found: { readonly config: IpamConfig; readonly subnet: Cidr; readonly set: ReadonlySet<string> },
+  found: { readonly config: IpamConfig; readonly subnet: Cidr; readonly users: AddressUsers },
 ): string {
-  const { config, subnet, set } = found
+  const { config, subnet, users } = found
   const { first, final } = boundsOf(subnet, config)
   const place = config.range ?? config.subnet
-  const count = [...set].filter((address) => contains(subnet, address.split('/', 1)[0] ?? ''))
+  const count = [...users.keys()].filter((address) =>
+    contains(subnet, address.split('/', 1)[0] ?? ''),
+  )
   return `network ${network.spec.name} has no free address: all ${final - first + 1n} addresses of ${place} are taken (${count.length} in use, including the gateway and tasks on nodes that are down); remove services, or move to a network with a larger --subnet`
 }
 

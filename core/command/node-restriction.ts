@@ -89,6 +89,7 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   // The supported state level (data format version) matters only if the node is a manager
   // (core/store/level.ts).
   stateLevel: own,
+  hasSlotAddresses: own,
   // Other nodes connect to this port. It is harmless if a node reports a wrong port, because the
   // handshake verifies the node's identity (core/dispatch/node-hosts.ts).
   listenPort: own,

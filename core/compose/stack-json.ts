@@ -2,11 +2,12 @@
 // empty fields.
 
 import { parseDuration } from '../base/time.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import { errorAt } from './place.ts'
 import { isZero } from './reader.ts'
 
-/** The label that holds the stack's name on every object of the stack. */
-export const namespaceLabel = 'com.docker.stack.namespace'
+export { namespaceLabel }
+
 /**
  * The service label that holds the image as written in the Compose file, before it was pinned to a
  * digest.

@@ -16,6 +16,7 @@
 // If the service has unsatisfied dependencies, the task waits for those first (see
 // dependencies.ts).
 
+import { displacedTasks, sharesAddress } from '../allocate/slot-addresses.ts'
 import { defined } from '../base/defined.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isHeldNewVersion, isWanted, type Task } from '../object/task.ts'
@@ -59,6 +60,7 @@ export function handOver(pass: ControlPass, service: Service): void {
   const summary = createSlotSummary(pass, service, slots)
   for (const slot of slots) {
     const newest = slot.active.at(-1)
+    if (dropDisplaced(pass, slot)) continue
     if (newest === undefined || dropOutdated(pass, slot, newest)) continue
     if (!isHeldNewVersion(newest) && dropUnschedulable(pass, slot, newest)) continue
     if (dropNeedless(pass, slot, newest) || dropIntermediate(pass, { service, slot, newest }))
@@ -173,7 +175,19 @@ function waitsForOtherSlot(
 function isAhead(service: Service, { tasks }: TaskSlot, other: Task, task: Task): boolean {
   const isLater = tasks.findIndex(({ id }) => id === other.id) > tasks.indexOf(task)
   const isWaiting = other.desiredState === 'ready' || other.status.state === 'pending'
-  return isLater && (isWaiting || nextStateOf(service) === 'running')
+  const mayOverlap = nextStateOf(service) === 'running' && !sharesAddress(task, other)
+  return isLater && (isWaiting || mayOverlap)
+}
+
+/**
+ * Stops tasks that came back with a lost node after their replacements had taken over their
+ * addresses. Returns true if there were any such tasks.
+ */
+function dropDisplaced(pass: ControlPass, { active }: TaskSlot): boolean {
+  const displaced = active.length < 2 ? [] : displacedTasks(active)
+  for (const task of displaced) putShutdown(pass, task)
+  if (displaced.length > 0) pass.wake(pass.draft.nowMs)
+  return displaced.length > 0
 }
 
 /**

@@ -2,7 +2,7 @@
 // deleted as soon as its node reports that the task has stopped. Other tasks are kept as the slot's
 // history, up to the history limit.
 
-import { holdsAddresses } from '../allocate/addresses.ts'
+import { holdsAddresses, tasksToInheritFrom } from '../allocate/addresses.ts'
 import type { ServiceId } from '../base/id.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, type Task } from '../object/task.ts'
@@ -26,9 +26,10 @@ export function reapTasks(pass: ControlPass, serviceId: ServiceId): void {
   const limit = pass.draft.cluster()?.spec.orchestration.taskHistoryLimit ?? 0
   if (limit < 0) return
   for (const slot of slotsOf(tasks)) {
-    const old = slot.tasks.filter(
-      (task) => !isActive(task) && !isCounted(service, task) && isGone(pass.draft, task),
-    )
+    const reserving = tasksToInheritFrom(slot.tasks)
+    const isNeeded = (task: Task): boolean =>
+      isActive(task) || isCounted(service, task) || reserving.includes(task)
+    const old = slot.tasks.filter((task) => !isNeeded(task) && isGone(pass.draft, task))
     const kept = Math.max(limit, slot.active.length, isInTrial(service, slot) ? triesKept : 1)
     const excess = Math.min(old.length, slot.tasks.length - kept)
     for (const task of old.slice(0, Math.max(0, excess))) pass.draft.remove('task', task.id)

@@ -8,6 +8,7 @@ import { makeId, type TaskId } from '../base/id.ts'
 import { hostLabels } from '../object/host-access.ts'
 import type { PortConfig, Service, ServiceSpec, TaskSpec } from '../object/service.ts'
 import {
+  compareInSlot,
   type DesiredState,
   isEnded,
   isWanted,
@@ -51,7 +52,7 @@ export function slotsOf(tasks: readonly Task[]): readonly TaskSlot[] {
   }
   return [...byKey]
     .map(([key, list]) => {
-      const sorted = list.sort(byAge)
+      const sorted = list.sort(compareInSlot)
       return { key, number: sorted[0]?.slot ?? 0, tasks: sorted, active: sorted.filter(isActive) }
     })
     .sort((a, b) => a.number - b.number || (a.key < b.key ? -1 : 1))
@@ -64,10 +65,6 @@ export function slotsOf(tasks: readonly Task[]): readonly TaskSlot[] {
 export function takenSlots(tasks: readonly Task[]): ReadonlySet<string> {
   const isThere = ({ status: { state } }: Task): boolean => state !== 'pending' && !isEnded(state)
   return new Set(tasks.filter(isThere).map(slotKey))
-}
-
-function byAge(a: Task, b: Task): number {
-  return a.specVersion - b.specVersion || a.createdAtMs - b.createdAtMs || (a.id < b.id ? -1 : 1)
 }
 
 /** Reports whether the task has not finished and is not supposed to stop. */

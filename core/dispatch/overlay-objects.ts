@@ -3,17 +3,19 @@
 
 import { endpointMac } from '../allocate/mac.ts'
 import { formatIp, isRemoteUnicast, parseIp, plainAddress } from '../base/address.ts'
+import { defined } from '../base/defined.ts'
 import type { NetworkId, ServiceId } from '../base/id.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import type { Attachment } from '../object/attachment.ts'
-import { resolvesToAllTasks } from '../object/name-scope.ts'
+import { namespaceLabel, resolvesToAllTasks } from '../object/name-scope.ts'
 import { mtuOption, type Network } from '../object/network.ts'
 import type { NetworkDescription, Node } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
-import { isEnded, type Task, taskName } from '../object/task.ts'
+import { isEnded, shownSlot, type Task, taskName } from '../object/task.ts'
 import type { View } from '../store/view.ts'
 import { hostsOf } from './node-hosts.ts'
 import type { OverlayEndpoint, OverlayNetwork, OverlayNode, OverlayService } from './overlay.ts'
+import { hostnameOf } from './overlay-hostname.ts'
 
 /** Converts a network to the form that is sent to nodes. */
 export function overlayNetworkOf({ id, spec, ipam, vni = 0 }: Network): OverlayNetwork {
@@ -93,6 +95,8 @@ function taskEndpoint(view: View, networkId: NetworkId, task: Task): OverlayEndp
     mac: endpointMac({ addresses, subnets: place.addresses }, reported?.mac),
     serviceId: task.serviceId,
     names: [taskName(task)],
+    slot: String(shownSlot(task) || nodeId),
+    ...hostnameOf(task, node),
     isServing: status.state === 'running' && isWanted && getsConnections(view, node, task),
   }
 }
@@ -146,6 +150,7 @@ export function serviceOn(
     id,
     name,
     aliases: place?.aliases ?? [],
+    ...defined({ stack: labels[namespaceLabel] }),
     vips,
     ...(resolvesToAllTasks(labels) ? { isNamingAll: true } : {}),
   }

@@ -8,8 +8,10 @@
 // The table is not stored in the log. A new leader rebuilds it from the objects, and all nodes open
 // new sessions.
 
+import { addressOwner } from '../allocate/slot-addresses.ts'
 import { equal } from '../base/equal.ts'
 import type { NetworkId, NodeId, ServiceId } from '../base/id.ts'
+import { Groups } from '../base/maps.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import type { ClusterObject } from '../object/object.ts'
 import type { Applied } from '../store/change.ts'
@@ -30,9 +32,14 @@ interface Entry {
    * stopping.
    */
   network: OverlayNetwork | undefined
+  /** The endpoints of all tasks and attachments, including tasks that do not own their address. */
+  readonly claims: Map<string, OverlayEndpoint>
+  /** The IDs of the claims, grouped by `addressKey`. */
+  readonly claimants: Groups<string, string, string>
+  /** The endpoints that are sent to the nodes, which are the owners of the addresses. */
   readonly endpoints: Map<string, OverlayEndpoint>
   readonly services: Map<ServiceId, OverlayService>
-  /** The number of endpoints that each node has on the network. */
+  /** The number of claims that each node has on the network. */
   readonly members: Map<NodeId, number>
 }
 
@@ -139,7 +146,7 @@ export class OverlayTable {
   #touchEndpoints(id: NodeId, deltas: Map<NetworkId, Delta>): void {
     for (const networkId of this.#memberships.get(id) ?? []) {
       const delta = deltaOf(deltas, networkId)
-      for (const endpoint of this.#entry(networkId).endpoints.values()) {
+      for (const endpoint of this.#entry(networkId).claims.values()) {
         if (endpoint.nodeId === id) delta.endpoints.add(endpoint.id)
       }
     }
@@ -192,15 +199,12 @@ export class OverlayTable {
     for (const [id, delta] of deltas) {
       const entry = this.#entry(id)
       if (delta.isNetworkNew) delta.isNetworkNew = this.#settleNetwork(id, entry)
+      const keys = new Set<string>()
       for (const endpointId of delta.endpoints) {
-        const before = entry.endpoints.get(endpointId)
+        const before = entry.claims.get(endpointId)
         const after = endpointOf(this.#view, id, endpointId)
-        if (equal(before, after)) {
-          delta.endpoints.delete(endpointId)
-          continue
-        }
-        if (after === undefined) entry.endpoints.delete(endpointId)
-        else entry.endpoints.set(endpointId, after)
+        setClaim(entry, endpointId, after)
+        for (const claim of [before, after]) if (claim !== undefined) keys.add(addressKey(claim))
         if (before?.nodeId === after?.nodeId) continue
         for (const nodeId of [before?.nodeId, after?.nodeId]) {
           if (nodeId === undefined) continue
@@ -209,6 +213,7 @@ export class OverlayTable {
           moved.set(nodeId, set.add(id))
         }
       }
+      this.#settleOwners(entry, keys, delta.endpoints)
       for (const serviceId of delta.services) {
         const before = entry.services.get(serviceId)
         const after = serviceOn(this.#view, id, serviceId)
@@ -216,10 +221,30 @@ export class OverlayTable {
         else if (after === undefined) entry.services.delete(serviceId)
         else entry.services.set(serviceId, after)
       }
-      const isEmpty = entry.endpoints.size === 0 && entry.services.size === 0
+      const isEmpty = entry.claims.size === 0 && entry.services.size === 0
       if (isEmpty && this.#view.get('network', id) === undefined) this.#networks.delete(id)
     }
     return this.#settleMembers(moved)
+  }
+
+  /**
+   * Chooses the owners of the addresses with these keys. `changed` lists the claims that may have
+   * changed, and afterwards lists the endpoints that did change.
+   */
+  #settleOwners(entry: Entry, keys: ReadonlySet<string>, changed: Set<string>): void {
+    const owners = new Set<string | undefined>()
+    for (const key of keys) {
+      const ids = entry.claimants.get(key)
+      const tasks = ids.length < 2 ? [] : ids.flatMap((id) => this.#view.get('task', id) ?? [])
+      owners.add(addressOwner(tasks)?.id ?? ids[0])
+      for (const id of ids) changed.add(id)
+    }
+    for (const id of changed) {
+      const after = owners.has(id) ? entry.claims.get(id) : undefined
+      if (equal(entry.endpoints.get(id), after)) changed.delete(id)
+      else if (after === undefined) entry.endpoints.delete(id)
+      else entry.endpoints.set(id, after)
+    }
   }
 
   #settleNetwork(id: NetworkId, entry: Entry): boolean {
@@ -404,6 +429,8 @@ export class OverlayTable {
   #entry(id: NetworkId): Entry {
     const found = this.#networks.get(id) ?? {
       network: undefined,
+      claims: new Map(),
+      claimants: new Groups(),
       endpoints: new Map(),
       services: new Map(),
       members: new Map(),
@@ -411,6 +438,21 @@ export class OverlayTable {
     this.#networks.set(id, found)
     return found
   }
+}
+
+function setClaim(entry: Entry, id: string, claim: OverlayEndpoint | undefined): void {
+  const before = entry.claims.get(id)
+  if (before !== undefined) entry.claimants.set(addressKey(before), id, undefined)
+  if (claim === undefined) entry.claims.delete(id)
+  else {
+    entry.claims.set(id, claim)
+    entry.claimants.set(addressKey(claim), id, id)
+  }
+}
+
+/** Returns a key that is the same for the tasks of a slot that have the same addresses. */
+function addressKey({ id, serviceId, slot, addresses }: OverlayEndpoint): string {
+  return slot === undefined ? id : `${serviceId} ${slot} ${addresses[0]}`
 }
 
 function deltaOf(deltas: Map<NetworkId, Delta>, id: NetworkId): Delta {

@@ -32,7 +32,7 @@ export interface OverlaySubnet {
 
 /**
  * One container's attachment to one network. The endpoint gets ARP and forwarding entries as soon
- * as it is assigned to a node.
+ * as it is assigned to a node and owns its addresses. No two endpoints have the same address.
  */
 export interface OverlayEndpoint {
   /** The ID of the task or attachment. */
@@ -51,6 +51,12 @@ export interface OverlayEndpoint {
    * or container aliases.
    */
   readonly names: readonly string[]
+  /** The task's slot as `service ps` shows it, which is a number or a node ID. */
+  readonly slot?: string
+  /** The task's hostname, which other tasks may have too. */
+  readonly hostname?: string
+  /** Set if the hostname contains text that the task's node has chosen. */
+  readonly isNamedByNode?: true
   /**
    * Whether the container is running and healthy on a node that is not down. Only then do the
    * service's virtual IPs and DNS names direct traffic to the container.
@@ -62,6 +68,8 @@ export interface OverlayService {
   readonly id: ServiceId
   readonly name: string
   readonly aliases: readonly string[]
+  /** The name of the stack that the service belongs to. */
+  readonly stack?: string
   /** The virtual IPs without a prefix length. The list is empty for DNS round robin. */
   readonly vips: readonly string[]
   /**

@@ -25,6 +25,7 @@ import type { NodeVolumes } from '../object/volume.ts'
 import { OverlayView } from './overlay-view.ts'
 import { PublishedPorts } from './published-ports.ts'
 import { ServedHosts } from './served-hosts.ts'
+import { addressWait } from './task-addresses.ts'
 import {
   adopt,
   begin,
@@ -453,6 +454,7 @@ export class WorkerMachine {
       this.#missingFiles(task) ||
       (this.#volumes === undefined ? '' : missingVolume(task, this.#volumes)) ||
       (operation === 'start' ? lastWriter(driver, this.#drivers.values()) : '') ||
+      (operation === 'start' ? addressWait(driver, this.#drivers.values()) : '') ||
       (order?.text ?? '')
     const waiting = waitFor(driver, text)
     this.#set(waiting)

@@ -1,6 +1,12 @@
-// Defines the label skep.dns, which selects the tasks that a service's DNS names resolve to.
+// Defines the service labels that affect what a DNS name resolves to.
 
 import type { Labels } from './meta.ts'
+
+/**
+ * The label that holds the stack's name on every object of the stack. If several services share a
+ * DNS name, a task reaches those of its own stack.
+ */
+export const namespaceLabel = 'com.docker.stack.namespace'
 
 /**
  * If this service label has the value "all", the service's DNS names also resolve to tasks that are

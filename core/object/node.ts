@@ -142,6 +142,11 @@ export interface NodeDescription {
    */
   readonly stateLevel?: number
   /**
+   * True if the agent, as the leader, can pass an overlay address from one task to the next
+   * (core/allocate/slot-addresses.ts).
+   */
+  readonly hasSlotAddresses?: boolean
+  /**
    * The TCP port on which the node accepts connections from other nodes. Absent if it does not
    * listen.
    */

@@ -292,6 +292,11 @@ export function shownSlot({ slot, jobIteration }: SlotOwner): number {
   return jobIteration === undefined ? slot : Math.max(0, slot - 1)
 }
 
+/** Orders the tasks of a slot by spec version and then by age, so that a successor comes later. */
+export function compareInSlot(a: Task, b: Task): number {
+  return a.specVersion - b.specVersion || a.createdAtMs - b.createdAtMs || (a.id < b.id ? -1 : 1)
+}
+
 /** Returns a key that identifies the task's slot within its service. */
 export function slotKey(task: Pick<Task, 'slot' | 'nodeId'>): string {
   return task.slot === 0 ? `node:${task.nodeId ?? ''}` : `slot:${task.slot}`

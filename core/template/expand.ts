@@ -78,10 +78,17 @@ export function expandContainer(task: TemplateTask, node: TemplateHost): Contain
     ...container,
     ...(all.length + resources.length === 0 ? {} : { env: [...all, ...resources] }),
     ...(mounts.length === 0 ? {} : { mounts }),
-    ...(hostname === undefined
-      ? {}
-      : { hostname: wrapped('expanding hostname failed', () => expand(hostname)) }),
+    ...(hostname === undefined ? {} : { hostname: expandHostname(task, node) }),
   }
+}
+
+/**
+ * Returns the task's hostname with its templates expanded, or '' if the task has none. Throws
+ * `invalid-argument` with Swarm's message.
+ */
+export function expandHostname(task: TemplateTask, node: TemplateHost): string {
+  const { hostname = '' } = task.spec.container
+  return wrapped('expanding hostname failed', () => expander(task, node)(hostname))
 }
 
 /**

@@ -5,15 +5,21 @@
 //   all.web        also includes starting tasks, because database members must find each other before they serve
 //   fe             an alias of the service on that network, which works in all of these forms
 //   web.1.<id>     one task, even if it is not serving; container names work in the same way
+//   web.1          the task of a slot, even if it is not serving; aliases work too
+//   member1        the tasks with this hostname, even if they are not serving
 //   web.uber-net   any of these names followed by a network name, for containers on several networks
 //   5.1.0.10.in-addr.arpa    web.1.<id>.uber-net
 //
 // With the label skep.dns=all, "web" and "tasks.web" resolve like "all.web". The VIP is not used in
-// that case, because it reaches only healthy tasks.
+// that case, because it reaches only healthy tasks. If several tasks have the same slot name or
+// hostname, the name resolves to the serving ones, or to all of them if none is serving.
+//
+// Inside a task of "web", that name leads to the task itself while the task is not serving, and
+// always if the service has no other replica. Health checks and listening sockets can use the name.
 //
 // A name that exists on several of the container's networks resolves to the addresses on all of
-// them. A standalone container (docker run) can choose any name, so a service or task with the same
-// name takes precedence. Unknown names are forwarded to other resolvers. Reverse lookups of the
+// them, but only to those of the container's own stack if that stack has the name. `lookups` ranks
+// the kinds of names. Unknown names are forwarded to other resolvers. Reverse lookups of the
 // networks' own addresses are not forwarded, because those addresses are private.
 //
 // Each index of a network is built on first use, and is cached until its input changes.
@@ -55,6 +61,8 @@ export const ttlS = 1
  * that container.
  */
 export interface ZoneView {
+  /** The ID of the querying container's endpoints. */
+  readonly askerId: string
   readonly networks: readonly NetworkState[]
   /**
    * If false, the container has no NAT rules for virtual IPs, so service names resolve to the
@@ -82,14 +90,15 @@ export type ZoneAnswer =
 interface Target {
   readonly ips: readonly Ip[]
   readonly isVip: boolean
-  /** True for a container that is not a task of a service. */
-  readonly isStandalone?: boolean
+  /** The addresses of the querying task. They come first in the response. */
+  readonly ownIps?: readonly Ip[]
+  readonly stack?: string | undefined
 }
 
 /**
- * Answers one question with at most `recordsMax` records. The list starts at a random record. This
- * spreads the load, because many clients use only the first address. Only the types A, AAAA, PTR
- * and ANY have records.
+ * Answers one question with at most `recordsMax` records. The list starts at a random record, unless
+ * the name leads to the querying task. This spreads the load, because many clients use only the
+ * first address. Only the types A, AAAA, PTR and ANY have records.
  */
 export function answerQuestion(
   view: ZoneView,
@@ -100,10 +109,13 @@ export function answerQuestion(
   const name = foldName(question.name)
   const address = parseReverseName(name)
   if (address !== undefined) return answerReverse(view, question, address)
-  const targets = findTargets(view, name)
+  const targets = findTargets(view, name, question.type)
   if (targets.length === 0) return { type: 'foreign' }
-  const ips = targets.flatMap(({ ips }) => ips.filter((ip) => isOfType(ip, question.type)))
-  const records = rotated(distinct(ips), how).map((ip) => addressRecord(question.name, ip))
+  const isAsked = (ip: Ip): boolean => isOfType(ip, question.type)
+  const own = targets.flatMap(({ ownIps = [] }) => ownIps.filter(isAsked))
+  const others = rotated(distinct(targets.flatMap(({ ips }) => ips.filter(isAsked))), how)
+  const ips = own.length === 0 ? others : distinct([...own, ...others]).slice(0, how.recordsMax)
+  const records = ips.map((ip) => addressRecord(question.name, ip))
   return { type: 'known', records, isVip: targets.some(({ isVip }) => isVip) }
 }
 
@@ -131,55 +143,159 @@ function addressRecord(name: string, ip: Ip): ResourceRecord {
   return { name, type, class: classInternet, ttlS, data: encodeAddress(ip) }
 }
 
-function findTargets({ networks, hasVips }: ZoneView, name: string): readonly Target[] {
-  const found = networks.flatMap((network) => targetsIn(network, name, hasVips))
-  const own = ofServices(found)
-  if (own.length > 0) return own
-  const suffixed = networks.flatMap((network) => {
-    const suffix = `.${foldName(network.network.name)}`
-    return name.endsWith(suffix) ? targetsIn(network, name.slice(0, -suffix.length), hasVips) : []
-  })
-  const ownSuffixed = ofServices(suffixed)
-  if (ownSuffixed.length > 0) return ownSuffixed
-  return found.length > 0 ? found : suffixed
+/** A name to look up on one network. */
+interface Search {
+  readonly view: ZoneView
+  readonly network: NetworkState
+  readonly name: string
+  /** The type of the requested records. */
+  readonly type: number
 }
 
-function ofServices(targets: readonly Target[]): readonly Target[] {
-  return targets.filter(({ isStandalone }) => isStandalone !== true)
+/**
+ * The kinds of names, in order of precedence. A hostname therefore cannot take over the name of a
+ * service. Names that a single node can choose come last.
+ */
+const lookups: readonly ((search: Search) => readonly Target[])[] = [
+  (search) => [...serviceTargets(search), ...containerTargets(search, { isTask: true })],
+  slotTargets,
+  (search) => hostnameTargets(search, { isNamedByNode: false }),
+  (search) => containerTargets(search, { isTask: false }),
+  (search) => hostnameTargets(search, { isNamedByNode: true }),
+]
+
+function findTargets(view: ZoneView, name: string, type: number): readonly Target[] {
+  const plain = view.networks.map((network) => ({ view, network, name, type }))
+  const suffixed = view.networks.flatMap((network) => {
+    const suffix = `.${foldName(network.network.name)}`
+    return name.endsWith(suffix) ? { view, network, name: name.slice(0, -suffix.length), type } : []
+  })
+  for (const lookup of lookups) {
+    for (const searches of [plain, suffixed]) {
+      const found = searches.flatMap(lookup)
+      if (found.length > 0) return preferOwnStack(view, found)
+    }
+  }
+  return []
+}
+
+function preferOwnStack(view: ZoneView, targets: readonly Target[]): readonly Target[] {
+  if (targets.length < 2) return targets
+  const [own] = view.networks.flatMap(
+    (network) => stackOf(network, network.endpoints.get(view.askerId)) ?? [],
+  )
+  return own === undefined ? targets : preferring(targets, ({ stack }) => stack === own)
+}
+
+function stackOf({ services }: NetworkState, endpoint?: OverlayEndpoint): string | undefined {
+  return endpoint?.serviceId === undefined ? undefined : services.get(endpoint.serviceId)?.stack
+}
+
+/** Returns the preferred items, or all items if none is preferred. */
+function preferring<T>(items: readonly T[], isPreferred: (item: T) => boolean): readonly T[] {
+  const preferred = items.filter(isPreferred)
+  return preferred.length > 0 ? preferred : items
 }
 
 const tasksPrefix = 'tasks.'
 const allPrefix = 'all.'
 
-function targetsIn(network: NetworkState, name: string, hasVips: boolean): Target[] {
-  const services = servicesByName(network.services)
-  const allOf = ({ id }: OverlayService): Target => ({
+function serviceTargets({ view, network, name }: Search): readonly Target[] {
+  const named = (prefix: string): readonly OverlayService[] =>
+    name.startsWith(prefix)
+      ? (servicesByName(network.services).get(name.slice(prefix.length)) ?? [])
+      : []
+  const allOf = ({ id, stack }: OverlayService): Target => ({
     ips: addressesOf(network.endpoints).present.get(id) ?? [],
     isVip: false,
+    stack,
   })
-  const tasksOf = (service: OverlayService): Target =>
-    service.isNamingAll === true
-      ? allOf(service)
-      : { ips: addressesOf(network.endpoints).serving.get(service.id) ?? [], isVip: false }
-  const byVip = (service: OverlayService): Target =>
-    hasVips && service.vips.length > 0 && service.isNamingAll !== true
-      ? { ips: parseIps(service.vips), isVip: true }
-      : tasksOf(service)
-  const alone = endpointsByName(network.endpoints).get(name) ?? []
+  const tasksOf = (service: OverlayService): Target => {
+    if (service.isNamingAll === true) return allOf(service)
+    const ips = addressesOf(network.endpoints).serving.get(service.id) ?? []
+    return { ips, isVip: false, stack: service.stack }
+  }
+  const serviceOf = (service: OverlayService): Target => {
+    const { vips, isNamingAll, stack } = service
+    const ownIps = ownAddresses(network, service, view.askerId)
+    // Without a VIP, tasks use the name to find each other, so it still lists the other tasks.
+    if (vips.length === 0 || isNamingAll === true) return { ...tasksOf(service), ownIps }
+    if (ownIps.length > 0) return { ips: [], isVip: false, ownIps, stack }
+    return view.hasVips ? { ips: parseIps(vips), isVip: true, stack } : tasksOf(service)
+  }
   return [
-    ...(services.get(name) ?? []).map(byVip),
-    ...alone.map(({ addresses, serviceId }) => ({
-      ips: parseIps(addresses),
-      isVip: false,
-      isStandalone: serviceId === undefined,
-    })),
-    ...(name.startsWith(allPrefix)
-      ? (services.get(name.slice(allPrefix.length)) ?? []).map(allOf)
-      : []),
-    ...(name.startsWith(tasksPrefix)
-      ? (services.get(name.slice(tasksPrefix.length)) ?? []).map(tasksOf)
-      : []),
+    ...named('').map(serviceOf),
+    ...named(allPrefix).map(allOf),
+    ...named(tasksPrefix).map(tasksOf),
   ]
+}
+
+/** Returns the addresses of the querying task, if the service's name must lead to that task. */
+function ownAddresses(
+  { endpoints }: NetworkState,
+  service: OverlayService,
+  askerId: string,
+): readonly Ip[] {
+  const asker = endpoints.get(askerId)
+  if (asker?.serviceId !== service.id) return []
+  const isOnlyReplica = slotsByService(endpoints).get(service.id)?.size === 1
+  return !asker.isServing || isOnlyReplica ? parseIps(asker.addresses) : []
+}
+
+function containerTargets(
+  { network, name }: Search,
+  { isTask }: { readonly isTask: boolean },
+): readonly Target[] {
+  return (endpointsByName(network.endpoints).get(name) ?? [])
+    .filter(({ serviceId }) => (serviceId !== undefined) === isTask)
+    .map(({ addresses }) => ({ ips: parseIps(addresses), isVip: false }))
+}
+
+function slotTargets(search: Search): readonly Target[] {
+  const { network, name } = search
+  const dot = name.lastIndexOf('.')
+  const services = dot < 0 ? [] : (servicesByName(network.services).get(name.slice(0, dot)) ?? [])
+  return services.flatMap(({ id }) =>
+    taskTargets(
+      search,
+      slotsByService(network.endpoints)
+        .get(id)
+        ?.get(name.slice(dot + 1)) ?? [],
+    ),
+  )
+}
+
+function hostnameTargets(
+  search: Search,
+  { isNamedByNode }: { readonly isNamedByNode: boolean },
+): readonly Target[] {
+  const { network, name, type } = search
+  const tasks = (endpointsByHostname(network.endpoints).get(name) ?? []).filter(
+    (task) => (task.isNamedByNode === true) === isNamedByNode,
+  )
+  // A hostname such as mail.example.com may also be a public name, whose other records must still
+  // be found.
+  const isAddress = type === recordTypes.a || type === recordTypes.aaaa || type === recordTypes.any
+  if (name.includes('.') && !isAddress) return []
+  const byService = Map.groupBy(tasks, ({ serviceId }) => serviceId)
+  return [...byService.values()].flatMap((ofService) => taskTargets(search, ofService))
+}
+
+/**
+ * Chooses among the tasks of one service that share a name. A task always finds itself. Other
+ * containers get the serving tasks if there are any.
+ */
+function taskTargets({ view, network }: Search, tasks: readonly OverlayEndpoint[]): Target[] {
+  const asker = tasks.find(({ id }) => id === view.askerId)
+  if (asker !== undefined) {
+    const ownIps = parseIps(asker.addresses)
+    return [{ ips: [], isVip: false, ownIps, stack: stackOf(network, asker) }]
+  }
+  return preferring(tasks, ({ isServing }) => isServing).map((task) => ({
+    ips: parseIps(task.addresses),
+    isVip: false,
+    stack: stackOf(network, task),
+  }))
 }
 
 function answerReverse(view: ZoneView, question: Question, address: Ip): ZoneAnswer {
@@ -216,6 +332,26 @@ const endpointsByName = memoized((endpoints: NetworkState['endpoints']) =>
   byNames(endpoints.values(), namesOfEndpoint),
 )
 const namesOfEndpoint = memoized(({ names }: OverlayEndpoint) => foldedNames(names))
+
+/** Maps each hostname to its tasks. */
+const endpointsByHostname = memoized((endpoints: NetworkState['endpoints']) =>
+  byNames(endpoints.values(), ({ hostname }) =>
+    hostname === undefined ? [] : [foldName(hostname)],
+  ),
+)
+
+/** For each service, maps each slot to its tasks. Older managers do not send the slots. */
+const slotsByService = memoized((endpoints: NetworkState['endpoints']) => {
+  const services = new Map<ServiceId, Map<string, OverlayEndpoint[]>>()
+  for (const endpoint of endpoints.values()) {
+    const { id, serviceId, slot = id } = endpoint
+    if (serviceId === undefined) continue
+    const slots = services.get(serviceId) ?? new Map<string, OverlayEndpoint[]>()
+    services.set(serviceId, slots)
+    append(slots, slot, endpoint)
+  }
+  return services
+})
 
 function byNames<Item>(
   items: Iterable<Item>,

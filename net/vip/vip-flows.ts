@@ -24,7 +24,8 @@ export function flowsToDelete(before: VipPlan, next: VipPlan): readonly FlowFilt
     for (const address of new Set([...row.backends, ...row.others])) {
       if (backends.has(address)) continue
       const flow = { originalDestination: row.vip, replySource: address }
-      if (!others.has(address)) filters.push(flow)
+      const isReplaced = row.tasks?.get(address) !== now?.tasks?.get(address)
+      if (isReplaced || !others.has(address)) filters.push(flow)
       else if (row.backends.includes(address)) {
         filters.push(...connectionless.map((protocol) => ({ ...flow, protocol })))
       }

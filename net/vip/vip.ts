@@ -29,6 +29,8 @@ export interface VipRow {
    * The addresses of tasks that exist but are not serving, because they are starting or stopping.
    */
   readonly others: readonly string[]
+  /** The ID of the task at each address. An address can pass from a task to its replacement. */
+  readonly tasks?: ReadonlyMap<string, string>
 }
 
 /** Maps each virtual IP (VIP) to the addresses of its tasks. */
@@ -66,10 +68,10 @@ export function planVips(state: NetworkState, before?: NetworkVips): NetworkVips
   })
   for (const service of [...ids].flatMap((id) => state.services.get(id) ?? [])) {
     for (const { vip, version } of vipsOf(service)) {
-      const { serving, others } = (groups.get(service.id) ?? noGroup)[version]
+      const { serving, others, tasks } = (groups.get(service.id) ?? noGroup)[version]
       const old = had.get(vip)
       const backends = placed(old?.backends ?? [], serving)
-      const row = { vip, version, serviceId: service.id, backends, others }
+      const row = { vip, version, serviceId: service.id, backends, others, tasks }
       plan.set(vip, old !== undefined && isSameRow(old, row) ? old : row)
     }
   }
@@ -125,7 +127,8 @@ function isSameRow(a: VipRow, b: VipRow): boolean {
     a.serviceId === b.serviceId &&
     a.backends === b.backends &&
     a.others.length === b.others.length &&
-    a.others.every((address, index) => address === b.others[index])
+    a.others.every((address, index) => address === b.others[index]) &&
+    [...(a.tasks ?? [])].every(([address, id]) => b.tasks?.get(address) === id)
   )
 }
 
@@ -138,29 +141,32 @@ function vipsOf(service: OverlayService): readonly { vip: string; version: 4 | 6
 
 /** The addresses of a service's tasks for one IP version. */
 interface Addresses {
-  readonly serving: readonly string[]
-  readonly others: readonly string[]
+  readonly serving: string[]
+  readonly others: string[]
+  readonly tasks: Map<string, string>
 }
 type Group = Readonly<Record<4 | 6, Addresses>>
 
-const noGroup: Group = { 4: { serving: [], others: [] }, 6: { serving: [], others: [] } }
+function emptyGroup(): Group {
+  const empty = (): Addresses => ({ serving: [], others: [], tasks: new Map() })
+  return { 4: empty(), 6: empty() }
+}
+
+const noGroup = emptyGroup()
 
 /** Collects the task addresses of the services in `ids`. */
 function groupsOf(state: NetworkState, ids: ReadonlySet<ServiceId>): ReadonlyMap<ServiceId, Group> {
-  const groups = new Map<
-    ServiceId,
-    Record<4 | 6, { readonly serving: string[]; readonly others: string[] }>
-  >()
-  for (const { serviceId, isServing, addresses } of state.endpoints.values()) {
+  const groups = new Map<ServiceId, Group>()
+  for (const { id, serviceId, isServing, addresses } of state.endpoints.values()) {
     if (serviceId === undefined || !ids.has(serviceId)) continue
-    const group = groups.get(serviceId) ?? {
-      4: { serving: [], others: [] },
-      6: { serving: [], others: [] },
-    }
+    const group = groups.get(serviceId) ?? emptyGroup()
     groups.set(serviceId, group)
     for (const text of addresses) {
       const ip = parseIp(text)
-      if (ip !== undefined) group[ip.version][isServing ? 'serving' : 'others'].push(formatIp(ip))
+      if (ip === undefined) continue
+      const address = formatIp(ip)
+      group[ip.version][isServing ? 'serving' : 'others'].push(address)
+      group[ip.version].tasks.set(address, id)
     }
   }
   return groups

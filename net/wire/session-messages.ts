@@ -311,6 +311,7 @@ const nodeDescription = struct<NodeDescription>('description', {
   agentVersion: shown(textMax),
   agentCommit: optional(shown(textMax)),
   stateLevel: optional(stateLevel),
+  hasSlotAddresses: optional(flag),
   listenPort: optional(portNumber),
   deafPorts: optional(list(unavailablePort, unavailablePortsMax)),
   fullDisk: optional(struct<FullDisk>('fullDisk', { percent: count(0, 100), freeBytes: count() })),

@@ -60,6 +60,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'core/raft',
     'core/store',
     'core/allocate',
+    'core/template',
   ],
   'core/usage': ['core/base', 'core/object', 'core/status'],
   'core/status': [

@@ -53,6 +53,7 @@ const NDA_IFINDEX = 8
 const NDA_MASTER = 9
 const NTF_SELF = 0x2
 const NTF_MASTER = 0x4
+const NTF_STICKY = 0x40
 const NUD_REACHABLE = 0x02
 const NUD_NOARP = 0x40
 const NUD_PERMANENT = 0x80
@@ -82,7 +83,8 @@ export function encodeNeighbor(neighbor: {
 
 /**
  * Encodes a permanent forwarding entry. If `destination` is given, the entry is for the forwarding
- * table of a VXLAN device.
+ * table of a VXLAN device. A bridge's entry is sticky, because the bridge would otherwise move it to
+ * any port from which it receives a frame with that source address.
  */
 export function encodeFdb(entry: {
   readonly index: number
@@ -90,7 +92,7 @@ export function encodeFdb(entry: {
   readonly destination?: string
 }): Encoded {
   const { index, mac, destination } = entry
-  const flags = destination === undefined ? NTF_MASTER : NTF_SELF
+  const flags = destination === undefined ? NTF_MASTER | NTF_STICKY : NTF_SELF
   const state = destination === undefined ? NUD_NOARP : NUD_PERMANENT
   const header = neighborHeader({ family: AF_BRIDGE, index, state, flags })
   const attributes = [bytesAttribute(NDA_LLADDR, macBytes(mac))]

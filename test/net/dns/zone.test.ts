@@ -87,7 +87,7 @@ const back = network('back', 2, {
   ],
 })
 
-const onFront: ZoneView = { networks: [front], hasVips: true }
+const onFront: ZoneView = { askerId: '', networks: [front], hasVips: true }
 
 /** Returns the answer as a string of sorted addresses or names, or as "unknown" or "foreign". */
 function ask(view: ZoneView, name: string, type: keyof typeof recordTypes = 'a'): string {
@@ -111,9 +111,9 @@ function reverse(address: string): string {
 }
 
 t.test('names resolve only within the networks of the querying container', async (t) => {
-  const onBoth: ZoneView = { networks: [front, back], hasVips: true }
-  const withoutVips: ZoneView = { networks: [front], hasVips: false }
-  const onNone: ZoneView = { networks: [], hasVips: true }
+  const onBoth: ZoneView = { askerId: '', networks: [front, back], hasVips: true }
+  const withoutVips: ZoneView = { askerId: '', networks: [front], hasVips: false }
+  const onNone: ZoneView = { askerId: '', networks: [], hasVips: true }
   const rows: readonly (readonly [what: string, got: string, want: string])[] = [
     ['a service', ask(onFront, 'web'), 'vip 10.0.1.2'],
     ['in IPv6', ask(onFront, 'web', 'aaaa'), 'vip fd00:1::2'],
@@ -226,4 +226,75 @@ t.test('a change of tasks does not rebuild the index of services', async (t) => 
   visits.take()
   t.equal(ask(second ?? onFront, 'web'), 'vip 10.0.1.2')
   t.same(visits.take(), ['web'])
+})
+
+t.test('slots, hostnames and stacks give tasks their names', async (t) => {
+  const task = (name: string, host: number, parts: Partial<OverlayEndpoint> = {}) =>
+    endpoint(name, [`10.0.3.${host}`], { slot: name.split('.')[1] ?? '', ...parts })
+  const shared = network('shared', 3, {
+    services: [
+      service('live_db', { aliases: ['db'], vips: ['10.0.3.2'], stack: 'live' }),
+      service('test_db', { aliases: ['db'], vips: ['10.0.3.3'], stack: 'test' }),
+      service('live_app', { aliases: ['app'], vips: ['10.0.3.4'], stack: 'live' }),
+      service('peers'),
+      service('odd'),
+    ],
+    endpoints: [
+      task('live_db.1.a', 11, { hostname: 'Member1' }),
+      task('live_db.1.b', 12, { hostname: 'Member1', isServing: false }),
+      task('live_db.2.c', 13, { hostname: 'member2.example', isServing: false }),
+      task('test_db.1.d', 21, { hostname: 'member1' }),
+      task('live_app.1.e', 31),
+      task('peers.1.f', 41, { hostname: 'peer', isServing: false }),
+      task('peers.2.g', 42, { hostname: 'peer' }),
+      task('peers.3.h', 43, { hostname: 'peer' }),
+      task('odd.1.i', 51, { hostname: 'app' }),
+      task('odd.2.j', 52, { hostname: 'tasks.app' }),
+      task('odd.3.k', 53, { hostname: 'peer', isNamedByNode: true }),
+      task('odd.4.l', 54, { hostname: 'n4', isNamedByNode: true }),
+    ],
+  })
+  const from = (name: string): ZoneView => ({
+    askerId: `id-${name}`,
+    networks: [shared],
+    hasVips: true,
+  })
+  const [app, other] = [from('live_app.1.e'), from('odd.1.i')]
+  const rows: readonly (readonly [what: string, got: string, want: string])[] = [
+    ['the hostname of a starting task', ask(app, 'MEMBER2.example'), '10.0.3.13'],
+    ['with the network', ask(app, 'member2.example.shared'), '10.0.3.13'],
+    ['other records of a dotted hostname', ask(app, 'member2.example', 'cname'), 'foreign'],
+    ['the serving task during an overlap', ask(app, 'member1'), '10.0.3.11'],
+    ['a starting task finds itself', ask(from('live_db.1.b'), 'member1'), '10.0.3.12'],
+    ['a shared hostname', ask(app, 'peer'), '10.0.3.42 10.0.3.43'],
+    ["a node's name", ask(app, 'n4'), '10.0.3.54'],
+    ['a service outranks a hostname', ask(from('peers.2.g'), 'app'), 'vip 10.0.3.4'],
+    ['its tasks too', ask(other, 'tasks.app'), '10.0.3.31'],
+    ['the reverse name', ask(app, reverse('10.0.3.13'), 'ptr'), 'live_db.2.c.shared'],
+    ['a slot', ask(other, 'live_db.2'), '10.0.3.13'],
+    ['a slot by its short name', ask(app, 'db.1'), '10.0.3.11'],
+    ['a slot without a task', ask(app, 'live_db.3'), 'foreign'],
+    ['the own stack', ask(app, 'db'), 'vip 10.0.3.2'],
+    ['its tasks', ask(app, 'tasks.db'), '10.0.3.11'],
+    ['with the network', ask(app, 'db.shared'), 'vip 10.0.3.2'],
+    ['another stack by its full name', ask(app, 'test_db'), 'vip 10.0.3.3'],
+    ['a caller outside both stacks', ask(other, 'db'), 'vip 10.0.3.2 10.0.3.3'],
+    ['the own service while starting', ask(from('live_db.2.c'), 'db'), '10.0.3.13'],
+    ['by its full name', ask(from('live_db.2.c'), 'live_db'), '10.0.3.13'],
+    ['the own service while serving', ask(from('live_db.1.a'), 'db'), 'vip 10.0.3.2'],
+    ['the own service of the only replica', ask(app, 'app'), '10.0.3.31'],
+    ['dnsrr while starting', ask(from('peers.1.f'), 'peers'), '10.0.3.41 10.0.3.42 10.0.3.43'],
+  ]
+  for (const [what, got, want] of rows) t.equal(got, want, what)
+  for (let seed = 0; seed < 10; seed++) {
+    const question = { name: 'peers', type: recordTypes.a, class: 1 }
+    const how = { random: numberedRandom(seed), recordsMax: 1 }
+    const answer = answerQuestion(from('peers.1.f'), question, how)
+    const records = answer.type === 'known' ? answer.records : []
+    t.same(
+      records.map(({ data }) => [...data]),
+      [[10, 0, 3, 41]],
+      'the own address is first',
+    )
+  }
 })

@@ -338,3 +338,15 @@ t.test('only the service whose task has changed is examined', async (t) => {
   const { from, to } = vipDifference([before.plan], [next.plan])
   t.same([...from.keys(), ...to.keys()], ['10.0.1.7', '10.0.1.7'])
 })
+
+t.test('the flows to a task are deleted when its replacement inherits the address', async (t) => {
+  const state = stateOf(web('-11'))
+  const before = planVips(state)
+  const endpoints = new Map(
+    [...state.endpoints.values()].map((one) => ['new', { ...one, id: 'new' }]),
+  )
+  const after = planVips({ ...state, endpoints }, before)
+  t.match(flowsToDelete(before.plan, after.plan), [
+    { originalDestination: vip, replySource: '10.0.0.11', protocol: undefined },
+  ])
+})

@@ -5,6 +5,7 @@
 // its veth pairs when the last process exits, so no cleanup is needed. The addresses come from the
 // container's stored config.
 
+import { createHash } from 'node:crypto'
 import { CodedError } from '../../../../core/base/error.ts'
 import {
   inNamespace,
@@ -17,7 +18,7 @@ import { Netlink } from '../../../../net/linux/netlink/netlink.ts'
 import { setSysctl } from '../../../../net/linux/sysctl.ts'
 import { highestGroup } from '../../../../net/linux/user-namespace.ts'
 import { closeFd } from '../../../../net/native/ffi.ts'
-import { mtuOf, type RuntimeEndpoint } from './network.ts'
+import { isOverlay, mtuOf, type RuntimeEndpoint } from './network.ts'
 
 /** The interface index of lo. */
 const loopback = 1
@@ -62,6 +63,18 @@ interface VethPlan {
   readonly fd: number
 }
 
+/**
+ * Returns the name of the host's end of a veth pair. On an overlay network, a task inherits the
+ * address of its predecessor, whose namespace lives on while it has unacknowledged TCP data. The
+ * name is derived from the address there, so that the new link replaces the old one.
+ */
+function vethName({ id, endpoint, number }: Omit<VethPlan, 'fd'>): string {
+  const { network, addresses } = endpoint
+  if (!isOverlay(network)) return `sv${id.slice(0, 11)}${number}`
+  const digest = createHash('sha256').update(`${network.bridge} ${addresses[0]}`).digest('hex')
+  return `sv${digest.slice(0, 13)}`
+}
+
 function addVethPair({ id, endpoint, number, fd }: VethPlan): void {
   const { name: network, bridge } = endpoint.network
   const outside = new Netlink()
@@ -73,9 +86,9 @@ function addVethPair({ id, endpoint, number, fd }: VethPlan): void {
         `network ${network}: bridge ${bridge} does not exist`,
       )
     }
-    const name = `sv${id.slice(0, 11)}${number}`
-    // Remove any veth link with this name first. The link can remain from an earlier attempt whose
-    // network namespace is still being destroyed.
+    const name = vethName({ id, endpoint, number })
+    // Remove any veth link with this name first. The link can remain from an earlier attempt or an
+    // earlier task whose network namespace is still being destroyed.
     outside.removeLink(name)
     const { index } = outside.addVeth({
       name,

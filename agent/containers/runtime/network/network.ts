@@ -81,7 +81,7 @@ export function createBridgeNetwork(network: RuntimeNetwork): boolean {
   return setSysctl(`net/ipv4/conf/${bridge}/route_localnet`, '1') || isChanged
 }
 
-function isOverlay({ id, local }: RuntimeNetwork): boolean {
+export function isOverlay({ id, local }: RuntimeNetwork): boolean {
   return id !== undefined && local === undefined
 }
 

@@ -143,6 +143,8 @@ export class SmallCluster {
   readonly locked = new Set<string>()
   /** The state level that agents report in new sessions. */
   stateLevel: number = Math.max(...Object.values(levelOfKind))
+  /** Whether agents report in new sessions that they keep the addresses of slots. */
+  hasSlotAddresses = true
 
   /** The contents of the manager's disk, together with `#log`. */
   #hardState: HardState
@@ -421,6 +423,7 @@ export class SmallCluster {
         runtime: 'docker',
         agentVersion: '1',
         stateLevel: this.stateLevel,
+        hasSlotAddresses: this.hasSlotAddresses,
         network: worker.network,
       },
     })

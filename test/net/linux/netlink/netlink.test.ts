@@ -130,7 +130,7 @@ const encoded = [
   {
     name: 'a static entry of the forwarding table',
     bytes: flat(encodeFdb({ index: 3, mac: '02:42:0a:00:01:09' })),
-    want: ['07000000 03000000 40000400', '0a00 0200 02420a000109 0000'],
+    want: ['07000000 03000000 40004400', '0a00 0200 02420a000109 0000'],
   },
 ]
 
