@@ -81,8 +81,10 @@ t.test('members become healthy by reaching each other by hostname', async () => 
 
 t.test("a task listens on its service's name, and a client finds its own stack", async (t) => {
   const flags = ['--network', 'name=net,alias=store', ...health('wget -qO- http://store/')]
+  // BusyBox's httpd accepts only a numeric address.
+  const listen = `$(nslookup -type=a store | sed -n 's/^Address: //p' | grep . || echo none):80`
   for (const name of ['live', 'test']) {
-    await create(`${name}_store`, 'store:80', '--hostname', name, ...flags, ...stack(name))
+    await create(`${name}_store`, listen, '--hostname', name, ...flags, ...stack(name))
   }
   await Promise.all([running('live_store', 1), running('test_store', 1)])
   await awaitPage(0, 'test_store', 'test')
