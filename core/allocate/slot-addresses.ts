@@ -10,7 +10,8 @@
 //
 // Nodes are sent only the owner's endpoint (core/dispatch/overlay-table.ts), and they drop frames
 // that any other node sends from that address. A task on a lost node may still be running when its
-// replacement takes the address. If the node returns, that task is stopped (core/control/handover.ts).
+// replacement takes the address. If the node returns, one of the two tasks is stopped: the
+// replacement if only the old task is healthy, and otherwise the old task (core/control/handover.ts).
 
 import type { NetworkId } from '../base/id.ts'
 import { compareInSlot, isEnded, mayRun, stateRank, type Task } from '../object/task.ts'
@@ -39,6 +40,7 @@ export function addressOwner(tasks: readonly Task[]): Task | undefined {
  */
 function claimOf(task: Task): number {
   if (!mayRun(task)) return isStarted(task) ? 1 : 0
+  if (task.status.state === 'running') return 4
   return isPrepared(task) ? 3 : 2
 }
 
@@ -51,14 +53,15 @@ function isPrepared({ status }: Task): boolean {
 }
 
 /**
- * Returns the tasks of a slot that must stop, because another task has taken over their address.
- * A task that is still being prepared takes nothing over, because its preparation may fail.
+ * Returns the tasks of a slot that must stop, because another task owns their address. A task that
+ * is still being prepared displaces no other task, because its preparation may fail.
  */
 export function displacedTasks(active: readonly Task[]): readonly Task[] {
-  const started = active.filter((task) => mayRun(task) && isPrepared(task))
-  return started.filter((task) =>
-    started.some((other) => compareInSlot(other, task) > 0 && sharesAddress(task, other)),
-  )
+  const started = active.filter(mayRun)
+  return started.filter((task) => {
+    const owner = addressOwner(started.filter((other) => sharesAddress(task, other)))
+    return owner !== undefined && owner !== task && isPrepared(owner)
+  })
 }
 
 /**

@@ -180,12 +180,16 @@ function isAhead(service: Service, { tasks }: TaskSlot, other: Task, task: Task)
 }
 
 /**
- * Stops tasks that came back with a lost node after their replacements had taken over their
- * addresses. Returns true if there were any such tasks.
+ * Ends one of two tasks that have the same address and are both allowed to run, which happens when a
+ * lost node returns. A needless replacement is removed, so that it does not count as a failed
+ * attempt. Returns true if a task was ended.
  */
 function dropDisplaced(pass: ControlPass, { active }: TaskSlot): boolean {
   const displaced = active.length < 2 ? [] : displacedTasks(active)
-  for (const task of displaced) putShutdown(pass, task)
+  for (const task of displaced) {
+    if (task === active.at(-1)) pass.draft.put<Task>({ ...task, desiredState: 'remove' })
+    else putShutdown(pass, task)
+  }
   if (displaced.length > 0) pass.wake(pass.draft.nowMs)
   return displaced.length > 0
 }

@@ -331,7 +331,7 @@ t.test(
       if (answer instanceof CodedError) throw answer
       story.networks.push(asId<NetworkId>(answer.id))
     }
-    for (let round = 0; round < 240; round++) {
+    for (let round = 0; round < 320; round++) {
       doOne(story, round)
       story.work(10)
       story.check()

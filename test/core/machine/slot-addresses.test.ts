@@ -186,6 +186,30 @@ t.test('an address moves away from a lost node, whose task stops when it returns
   t.same(site.addresses(id), before)
 })
 
+for (const image of ['well:30000', 'slow:30000']) {
+  t.test(`a healthy task that returns displaces its starting replacement (${image})`, async (t) => {
+    const site = new Site()
+    const task = { container: { image }, networks: [{ target: site.network }], forceUpdate: 0 }
+    const id = site.create('db', { task })
+    site.pass(35_000)
+    const before = site.up(id).map((each) => each.id)
+    site.cluster.cut('n2')
+    site.pass(10_000)
+    t.equal(site.cluster.view.tasksOfService(id).length, 4)
+    site.cluster.repair('n2')
+    site.pass(1_000)
+    t.same(site.unreachable(), [])
+    site.pass(60_000)
+    t.same(
+      site
+        .up(id)
+        .map((each) => each.id)
+        .sort(),
+      before.sort(),
+    )
+  })
+}
+
 t.test('a slot that waits for a node keeps its address in a full subnet', async (t) => {
   const site = new Site('10.9.0.0/29')
   const placement = { constraints: ['node.hostname==n2'] }
@@ -225,6 +249,8 @@ t.test('no address leads to two containers under random faults', async (t) => {
   for (let seed = 1; seed <= 12; seed++) {
     const random = numberedRandom(seed)
     const site = new Site('10.9.0.0/27')
+    const image = (): string =>
+      ['good', 'well:3000', 'slow:3000', 'busy:3000'][below(random, 4)] ?? ''
     const ids = [
       site.create('db'),
       site.create('all', { mode: { type: 'global' } }),
@@ -234,7 +260,7 @@ t.test('no address leads to two containers under random faults', async (t) => {
       const id = ids[below(random, ids.length)] ?? ids[0]
       const node = nodes[1 + below(random, 2)] ?? ''
       const faults = [
-        () => site.update(id),
+        () => site.update(id, { container: { image: image() } }),
         () => site.cluster.kill(site.up(id)[below(random, 3)]?.id ?? '', 1),
         () => site.cluster.cut(node),
         () => site.cluster.repair(node),

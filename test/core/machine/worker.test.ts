@@ -3,7 +3,7 @@
 
 import t from 'tap'
 import { present } from '../../../core/base/assert.ts'
-import { asId, type ServiceId } from '../../../core/base/id.ts'
+import { asId, type NetworkId, type ServiceId, type TaskId } from '../../../core/base/id.ts'
 import { limits } from '../../../core/base/limits.ts'
 import { noMeshChange } from '../../../core/dispatch/mesh.ts'
 import { noOverlayChange } from '../../../core/dispatch/overlay.ts'
@@ -154,4 +154,23 @@ t.test('a task whose container an earlier run of the agent created becomes ready
       )
     }
   }
+})
+
+t.test('a task does not start while a stopping task has the same address', async (t) => {
+  const running = runningTask()
+  const networks = [{ networkId: asId<NetworkId>('net'), addresses: ['10.0.1.3/24'], aliases: [] }]
+  const old = { ...running.task, networks }
+  const status = { state: 'ready', atMs: 0, message: '' } as const
+  const next = { ...old, id: asId<TaskId>('next'), status }
+  const machine = new WorkerMachine()
+  const operations = (event: WorkerEvent): readonly string[] =>
+    machine.step(event).flatMap((effect) => (effect.type === 'run' ? effect.operation : []))
+  machine.step(assign([{ ...old, desiredState: 'shutdown' }, next]))
+  const containers = new Map<TaskId, ContainerFacts>([
+    [old.id, container],
+    [next.id, { state: 'created', health: 'none' }],
+  ])
+  t.same(operations({ type: 'listed', nowMs: 11, containers }), ['stop'])
+  const result = { type: 'stopped' } as const
+  t.same(operations({ type: 'operationEnded', nowMs: 12, taskId: old.id, result }), ['start'])
 })

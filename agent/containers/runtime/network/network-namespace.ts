@@ -5,7 +5,7 @@
 // its veth pairs when the last process exits, so no cleanup is needed. The addresses come from the
 // container's stored config.
 
-import { createHash } from 'node:crypto'
+import { parseIp } from '../../../../core/base/address.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import {
   inNamespace,
@@ -70,9 +70,9 @@ interface VethPlan {
  */
 function vethName({ id, endpoint, number }: Omit<VethPlan, 'fd'>): string {
   const { network, addresses } = endpoint
-  if (!isOverlay(network)) return `sv${id.slice(0, 11)}${number}`
-  const digest = createHash('sha256').update(`${network.bridge} ${addresses[0]}`).digest('hex')
-  return `sv${digest.slice(0, 13)}`
+  const ip = parseIp(addresses[0] ?? '')
+  if (!isOverlay(network) || ip?.version !== 4) return `sv${id.slice(0, 11)}${number}`
+  return `sv${ip.value.toString(16).padStart(8, '0')}${network.bridge.slice(-5)}`
 }
 
 function addVethPair({ id, endpoint, number, fd }: VethPlan): void {
