@@ -549,7 +549,7 @@ t.test(
     const service = { id: web, name: 'shop', aliases: [], vips: ['10.97.5.200'] }
     const endpoints = ['asker', 'shop'].map((name, index) => ({
       ...endpoint(n4, { id: name, addresses: [`10.97.5.1${index}`], names: [`${name}.1.x`] }),
-      isServing: name === 'shop',
+      serviceId: name === 'shop' ? web : asId<ServiceId>('client'),
     }))
     const [state] = stateOf(endpoints, [service]).networks.values()
     const subnets = [{ subnet: '10.97.5.0/24', gateway: '10.97.5.1' }]
