@@ -4,7 +4,7 @@
 // would discover only in production that it has no effect.
 
 import { isIP } from 'node:net'
-import { hostname } from 'node:os'
+
 import { derivedMac } from '../../../core/base/address.ts'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -67,8 +67,7 @@ export function parseCreateRequest(body: JsonRecord, context: CreateContext): Co
     },
     logDriver: logDriverOf(body, record(host['LogConfig'])),
     ...defined({
-      // By default, a container that uses the host's network gets the same hostname as the host.
-      hostname: word(body['Hostname']) ?? (network === 'host' ? hostname() : undefined),
+      hostname: word(body['Hostname']),
       domainname: word(body['Domainname']),
       shmBytes: shmBytesOf(host),
     }),

@@ -23,6 +23,7 @@ import { nodeLabel, taskLabel } from '../labels.ts'
 import type { Neighbors } from '../neighbor-images.ts'
 import type { PullResult } from '../pull-source.ts'
 import { configOfTask, type TaskFiles } from '../task-container.ts'
+import { explainUlimitError } from '../ulimits.ts'
 import { VolumeKeeper, type VolumeMemory } from '../volume-keeper.ts'
 import { ContainerRecord, identifyEngineRun } from './container-record.ts'
 import { defaultGatewaysOf } from './default-gateway.ts'
@@ -346,9 +347,9 @@ class DockerExecutor {
         await this.#client.slowCall({ method: 'POST', path: `/containers/${id}/start` }, signal)
       } catch (error) {
         if (!(error instanceof CodedError) || error.code === 'unavailable') throw error
-        throw new CodedError('engine', `starting container failed: ${error.message}`, {
-          cause: error,
-        })
+        const { ulimits = [] } = task.spec.container ?? {}
+        const reason = explainUlimitError(error.message, ulimits) ?? error.message
+        throw new CodedError('engine', `starting container failed: ${reason}`, { cause: error })
       }
     }, signal)
     return startedOf(await this.#mustInspect(task.id, id, signal), this.#overlayOf)

@@ -56,8 +56,18 @@ export interface CgroupUsage {
   readonly processes: number
 }
 
+/** Describes the cgroup file systems that a container sees in /sys/fs/cgroup. */
+export type CgroupView =
+  | { readonly version: 2 }
+  | {
+      readonly version: 1
+      /** The controllers of each hierarchy in which the container has its own cgroup. */
+      readonly hierarchies: readonly (readonly string[])[]
+    }
+
 export interface Cgroups {
   readonly version: 1 | 2
+  readonly view: CgroupView
   /** Messages for the user about limits that this machine cannot enforce. */
   readonly lacks: readonly string[]
   /**
@@ -139,16 +149,53 @@ export function openCgroups(): Cgroups {
 export function cgroupsIn(mounts: string): Cgroups | undefined {
   const { trees: all, unified } = cgroupMountsIn(mounts)
   const trees = [...all].filter(([name]) => controllers.has(name))
-  // The blkio controller is used only for statistics. It must not be first in the list, because a
-  // container's processes are read from the cgroup of the first controller. Containers that older
-  // agents started have no blkio cgroup.
-  const counting = [...all].filter(([name]) => name === 'blkio')
-  if (trees.length > 0) return firstVersion(new Map([...trees, ...counting]))
-  return unified === undefined ? undefined : secondVersion(unified)
+  if (trees.length === 0) return unified === undefined ? undefined : secondVersion(unified)
+  // The passive controllers must not be first in the list, because a container's processes are read
+  // from the cgroup of the first controller.
+  const passive = [...all].filter(
+    ([name, tree]) => name === 'blkio' || (name === 'cpuset' && canUseCpuset(tree)),
+  )
+  const used = new Map([...trees, ...passive])
+  const hierarchies = [...new Set(used.values())].map((tree) =>
+    [...all].flatMap(([name, path]) => (path === tree && controllerPattern.test(name) ? name : [])),
+  )
+  return firstVersion(used, hierarchies)
 }
 
-/** The cgroup v1 controllers that the runtime uses. */
+/** The cgroup v1 controllers with which the runtime limits and controls containers. */
 const controllers = new Set(['cpu', 'cpuacct', 'memory', 'pids', 'devices', 'freezer'])
+/**
+ * The cgroup v1 controllers that limit nothing. blkio provides statistics, and Java ignores all
+ * limits unless it finds cpuset. Containers that older agents started may lack these cgroups.
+ */
+const passiveControllers = ['blkio', 'cpuset']
+/** Matches the mount options that name a cgroup v1 controller (see cgroups(7)). */
+const controllerPattern =
+  /^(cpu|cpuacct|cpuset|memory|pids|devices|freezer|blkio|net_cls|net_prio|perf_event|hugetlb|rdma|misc)$/
+
+/**
+ * Reports whether containers can get a cgroup in the cpuset hierarchy. This is not the case if the
+ * hierarchy is read-only, or if another cgroup has reserved processors for its exclusive use.
+ */
+function canUseCpuset(tree: string): boolean {
+  try {
+    inheritCpuset(tree, parent)
+    return true
+  } catch {
+    return false
+  }
+}
+
+/**
+ * Creates a cpuset cgroup with all processors and memory nodes of its parent. With cgroup v1, a new
+ * cgroup has none, and no process can join it.
+ */
+function inheritCpuset(directory: string, name: string): void {
+  mkdirSync(join(directory, name), { recursive: true })
+  for (const file of ['cpuset.cpus', 'cpuset.mems']) {
+    writeFileSync(join(directory, name, file), readFileSync(join(directory, file)))
+  }
+}
 
 /**
  * A value to write to a cgroup file. An optional setting is skipped if the kernel lacks the file.
@@ -160,7 +207,10 @@ interface Setting {
   readonly isOptional?: boolean
 }
 
-function firstVersion(trees: ReadonlyMap<string, string>): Cgroups {
+function firstVersion(
+  trees: ReadonlyMap<string, string>,
+  hierarchies: readonly (readonly string[])[],
+): Cgroups {
   const directory = (controller: string, id: string): string =>
     join(trees.get(controller) ?? '', parent, id)
   const directories = (id: string): readonly string[] => [
@@ -173,19 +223,25 @@ function firstVersion(trees: ReadonlyMap<string, string>): Cgroups {
   }
   const offers = (controller: Controller): boolean => trees.has(controller)
   const denyAll = (path: string): void => writeFileSync(join(path, 'devices.deny'), 'a')
-  const devicesTree = trees.get('devices')
+  const [devicesTree, cpusetTree] = [trees.get('devices'), trees.get('cpuset')]
   const filter =
     devicesTree === undefined
       ? 'access to devices cannot be restricted: the devices cgroup controller is not mounted'
       : tryFilter(devicesTree, denyAll)
   return {
     version: 1,
+    view: { version: 1, hierarchies },
     lacks: filter === undefined ? lacksOf(offers) : [...lacksOf(offers), filter],
     offers,
     discarded: (limits) => discardedOf(firstSettings(limits), offers),
     canFilterDevices: filter === undefined,
     make: ({ id, limits, devices }) =>
       made(directories(id), () => {
+        if (cpusetTree !== undefined) {
+          // The parent is updated too, because processors may have come online in the meantime.
+          inheritCpuset(cpusetTree, parent)
+          inheritCpuset(join(cpusetTree, parent), id)
+        }
         limit(id, limits)
         if (devices === undefined || filter !== undefined) return
         denyAll(directory('devices', id))
@@ -193,10 +249,12 @@ function firstVersion(trees: ReadonlyMap<string, string>): Cgroups {
           writeFileSync(join(directory('devices', id), 'devices.allow'), deviceLine(rule))
         }
       }),
-    procsFiles: (id) =>
-      directories(id)
-        .filter((path) => path !== directory('blkio', id) || existsSync(path))
-        .map(procsFileOf),
+    procsFiles: (id) => {
+      const optional = passiveControllers.map((controller) => directory(controller, id))
+      return directories(id)
+        .filter((path) => !optional.includes(path) || existsSync(path))
+        .map(procsFileOf)
+    },
     processes: (id) => pidsIn(directories(id)[0] ?? ''),
     remove: (id) => removeAll(directories(id)),
     usage: (id) => {
@@ -276,6 +334,7 @@ function secondVersion(root: string): Cgroups {
   const filter = tryFilter(root, (path) => filterDevices(path, []))
   return {
     version: 2,
+    view: { version: 2 },
     lacks: filter === undefined ? lacks : [...lacks, filter],
     canFilterDevices: filter === undefined,
     offers,
@@ -327,7 +386,7 @@ function enableControllers(root: string): ReadonlySet<string> {
     const path = join(directory, 'cgroup.subtree_control')
     const enabled = wordsIn(path)
     const there = wordsIn(join(directory, 'cgroup.controllers'))
-    for (const controller of ['cpu', 'memory', 'pids', 'io']) {
+    for (const controller of ['cpu', 'cpuset', 'memory', 'pids', 'io']) {
       if (enabled.has(controller) || !there.has(controller)) continue
       try {
         writeFileSync(path, `+${controller}`)

@@ -14,7 +14,6 @@ import {
 import { join, posix } from 'node:path'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
-import type { Ulimit } from '../../../core/object/service.ts'
 import type { DeviceRule } from '../../../net/linux/device-filter.ts'
 import { isInUserNamespace } from '../../../net/linux/user-namespace.ts'
 import { readTextInImage, resolveInImage } from '../images/image-files.ts'
@@ -24,7 +23,7 @@ import { type ContainerMount, commandOf, type ResolvedConfig } from './container
 import type { LaunchPlan } from './launcher/launch.ts'
 import type { LogPlan } from './launcher/log-program.ts'
 import { type BindPlan, type MountPlan, mountFlags } from './launcher/mount-program.ts'
-import type { ProcessPlan, ResourceLimit } from './launcher/process-program.ts'
+import type { ProcessPlan } from './launcher/process-program.ts'
 import { ownProcessor } from './launcher/syscalls.ts'
 import type { AppArmor } from './security/apparmor.ts'
 import { type Capability, capabilitiesOf, isAll, ownCapabilities } from './security/capabilities.ts'
@@ -34,6 +33,7 @@ import {
   givenDevices,
   hostDevices,
 } from './security/devices.ts'
+import { resourceLimits } from './security/resource-limits.ts'
 import { defaultFilter, profileFilter } from './security/seccomp.ts'
 import type { Selinux } from './security/selinux.ts'
 import { findUser } from './security/users.ts'
@@ -230,7 +230,7 @@ export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan
         ),
       ]),
       devices: isMapped ? [] : devices,
-      cgroupVersion: cgroups.version,
+      cgroups: cgroups.view,
       workingDirectory: resolveInImage(layerPathsOf(context), process.directory),
       maskedPaths: [...maskedSys, ...throttlePaths()],
       shmBytes: config.shmBytes,
@@ -414,57 +414,6 @@ function tmpfsOf(target: string, options: readonly string[], isReadOnly: boolean
   }
   const kind = 'tmpfs'
   return { type: 'file-system', kind, source: kind, target, flags, options: data.join() }
-}
-
-/** The RLIMIT_* numbers, by ulimit name. */
-const resources: Readonly<Record<string, number>> = {
-  cpu: 0,
-  fsize: 1,
-  data: 2,
-  stack: 3,
-  core: 4,
-  rss: 5,
-  nproc: 6,
-  nofile: 7,
-  memlock: 8,
-  as: 9,
-  locks: 10,
-  sigpending: 11,
-  msgqueue: 12,
-  nice: 13,
-  rtprio: 14,
-  rttime: 15,
-}
-
-/**
- * Returns the requested limits. Adds a default for nofile, so that the container does not inherit
- * the agent's limit.
- */
-function resourceLimits(asked: readonly Ulimit[]): readonly ResourceLimit[] {
-  const limits = asked.map(rlimitOf)
-  if (limits.some(({ resource }) => resource === resources['nofile'])) return limits
-  return [rlimitOf(openFiles()), ...limits]
-}
-
-/**
- * Returns the default limit on open files (nofile), which is the same as in Docker and systemd. The
- * soft limit is low, because old programs close every possible descriptor in a loop, which is slow
- * with a high limit. The hard limit is capped at the agent's own hard limit, because the agent
- * might lack the privilege to raise it.
- */
-function openFiles(): Ulimit {
-  const [, own = ''] =
-    /^Max open files +\d+ +(\d+)/m.exec(readFileSync('/proc/self/limits', 'utf8')) ?? []
-  const hard = Math.min(524_288, Number(own) || 524_288)
-  return { name: 'nofile', soft: Math.min(1_024, hard), hard }
-}
-
-function rlimitOf({ name, soft, hard }: Ulimit): ResourceLimit {
-  const resource = resources[name]
-  if (resource === undefined) {
-    throw new CodedError('invalid-argument', `invalid ulimit type: ${name}`)
-  }
-  return { resource, soft, hard }
 }
 
 /** Matches the sysctls that are namespaced. All others would affect the whole host. */

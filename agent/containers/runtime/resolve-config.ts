@@ -1,6 +1,7 @@
 // Merges a container config with the defaults of its image, according to Docker's rules. A feature
 // that the embedded runtime does not support causes an error that names the feature.
 
+import { hostname } from 'node:os'
 import { derivedMac } from '../../../core/base/address.ts'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -86,7 +87,7 @@ export function resolveConfig(config: ContainerConfig, context: ResolveContext):
     env: [...fromImage.env, ...(config.env ?? [])],
     folder: dir ?? fromImage.workingDir,
     user: config.user ?? fromImage.user,
-    hostname: config.hostname || id.slice(0, 12),
+    hostname: config.hostname || (config.network === 'host' ? hostname() : id.slice(0, 12)),
     isTty: tty === true,
     hasInput: openStdin === true,
     hasInit: init === true,

@@ -184,6 +184,20 @@ export function makeDirectory(program: ProgramBuilder, path: string): void {
   program.place(end)
 }
 
+/**
+ * Creates the files that Docker adds to every container, unless the image has them. Programs detect
+ * a container by /.dockerenv, and read the mount table from /etc/mtab. Failures are ignored, because
+ * a container can run without these files.
+ */
+export function makeMarkerFiles(program: ProgramBuilder): void {
+  const [end, ignore] = [program.label(), { onError: 'ignore' } as const]
+  program.callPath('mknodat', [root, program.text('.dockerenv'), S_IFREG | 0o755, 0], ignore)
+  reach(program, '/etc', { what: 'directory /etc', onError: end })
+  const link = [program.text('/proc/mounts'), target, program.text('mtab')]
+  program.callPath('symlinkat', link, ignore)
+  program.place(end)
+}
+
 /** Mounts /proc, /dev or /sys. The mount point must not be a link. */
 export function mountTop(
   program: ProgramBuilder,

@@ -85,6 +85,7 @@ const SOCK_SEQPACKET = 5
 const TIOCSPTLCK = 0x4004_5431
 const TIOCGPTPEER = 0x5441
 const TIOCSCTTY = 0x540e
+const TIOCSPGRP = 0x5410
 const MSG_CMSG_CLOEXEC = 0x4000_0000
 /**
  * The size of a failure report, which contains the address and the result of the failed
@@ -250,7 +251,7 @@ function becomeContainer(program: ProgramBuilder, plan: LaunchPlan, ends: ChildE
   takeContext(program, process, writeOwn)
   // Standard input keeps its owner, because it may be the host's /dev/null.
   becomeUser(program, process, { streams: isTty ? [0, 1, 2] : [1, 2] })
-  if (plan.hasInit) becomeInit(program, ends.sync)
+  if (plan.hasInit) becomeInit(program, ends.sync, { isTty })
   runProgram(program, process, { diesWithParent: true })
 }
 
@@ -405,7 +406,11 @@ function descriptorMessage(
 
 // The init process reaps orphaned processes and forwards signals.
 
-function becomeInit(program: ProgramBuilder, sync: ProgramValue): void {
+function becomeInit(
+  program: ProgramBuilder,
+  sync: ProgramValue,
+  { isTty }: Pick<LaunchPlan, 'isTty'>,
+): void {
   const [child, again, bury, end, killed]: Label[] = Array.from({ length: 5 }, () =>
     program.label(),
   )
@@ -443,5 +448,10 @@ function becomeInit(program: ProgramBuilder, sync: ProgramValue): void {
   program.place(killed)
   program.call('exit_group', [status], { onError: 'ignore' })
   program.place(child)
-  program.call('setsid', [])
+  // As under Docker's init, the program stays in the session and gets its own process group. That
+  // group becomes the terminal's foreground group, so that Ctrl-C and job control work.
+  program.call('setpgid', [0, 0])
+  if (!isTty) return
+  program.call('getpid', [], { to: pid })
+  program.call('ioctl', [0, TIOCSPGRP, pid.address])
 }

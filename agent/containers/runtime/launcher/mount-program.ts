@@ -9,6 +9,7 @@
 // host's file system has been detached.
 
 import { posix } from 'node:path'
+import type { CgroupView } from '../cgroup.ts'
 import type { DeviceNode } from '../security/devices.ts'
 import {
   detachHost,
@@ -26,6 +27,7 @@ import {
   holdRoot,
   makeDeviceInside,
   makeDirectory,
+  makeMarkerFiles,
   makeRootReadOnly,
   maskInside,
   mountInside,
@@ -63,8 +65,8 @@ export type MountPlan = BindPlan | FileSystemPlan
 export interface RootPlan extends ImageMountPlan {
   readonly mounts: readonly MountPlan[]
   readonly devices: readonly DeviceNode[]
-  /** The cgroup version to mount. The container sees its own cgroup as the root. */
-  readonly cgroupVersion: 1 | 2
+  /** The cgroups to mount. The container sees its own cgroup as the root. */
+  readonly cgroups: CgroupView
   /** The working directory, which is created if it is missing. */
   readonly workingDirectory: string
   readonly shmBytes: number
@@ -85,9 +87,10 @@ export const mountFlags = {
   private: 1 << 18,
   slave: 1 << 19,
   relativeTimes: 1 << 21,
+  strictTimes: 1 << 24,
 } as const
 
-const { readOnly, noSuid, noDev, noExec } = mountFlags
+const { readOnly, noSuid, noDev, noExec, strictTimes } = mountFlags
 const unsafe = noSuid | noDev | noExec
 
 /**
@@ -122,7 +125,11 @@ export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: ()
   // and /sys are still visible.
   mountTop(program, 'proc', { kind: 'proc', flags: unsafe })
   mountTop(program, 'sys', { kind: 'sysfs', flags: unsafe | (isPrivileged ? 0 : readOnly) })
-  mountTop(program, 'dev', { kind: 'tmpfs', flags: noSuid, options: 'mode=755,size=65536k' })
+  mountTop(program, 'dev', {
+    kind: 'tmpfs',
+    flags: noSuid | strictTimes,
+    options: 'mode=755,size=65536k',
+  })
   const sources = mounts.filter((mount) => mount.type === 'bind')
   gatherSources(program, sources)
   detachHost(program)
@@ -140,6 +147,7 @@ export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: ()
   }
 
   // The paths in the following steps are untrusted, because other containers may have changed them.
+  makeMarkerFiles(program)
   for (const device of devicesOf(plan, { isInDev: false })) makeDeviceInside(program, device)
   for (const mount of mounts) {
     if (mount.type === 'bind') {
@@ -177,16 +185,23 @@ function fillDev(program: ProgramBuilder, plan: RootPlan): void {
 }
 
 /** Mounts the cgroup trees. The cgroup namespace shows the container only its own limits. */
-function mountCgroups(program: ProgramBuilder, { cgroupVersion, isPrivileged }: RootPlan): void {
+function mountCgroups(program: ProgramBuilder, { cgroups, isPrivileged }: RootPlan): void {
   const directory = '/sys/fs/cgroup'
   const flags = unsafe | (isPrivileged ? 0 : readOnly)
-  if (cgroupVersion === 2) return mountOwn(program, directory, { kind: 'cgroup2', flags })
+  if (cgroups.version === 2) return mountOwn(program, directory, { kind: 'cgroup2', flags })
   mountOwn(program, directory, { kind: 'tmpfs', flags: unsafe, options: 'mode=755' })
-  for (const options of ['memory', 'cpu', 'cpuacct', 'pids']) {
-    // A failure of this mount is ignored, because some machines combine two cgroup controllers in
-    // one hierarchy that has a different name.
-    const plan = { kind: 'cgroup', flags, options, isOptional: true }
-    mountOwn(program, `${directory}/${options}`, plan)
+  for (const controllers of cgroups.hierarchies) {
+    // As on the host, controllers that share a hierarchy are mounted together, as in "cpu,cpuacct",
+    // and each has a link to that mount.
+    const name = controllers.join()
+    mountOwn(program, `${directory}/${name}`, {
+      kind: 'cgroup',
+      flags,
+      options: name,
+      isOptional: true,
+    })
+    if (controllers.length === 1) continue
+    for (const controller of controllers) linkOwn(program, `${directory}/${controller}`, name)
   }
   if (!isPrivileged) makeReadOnly(program, directory)
 }

@@ -6,7 +6,9 @@
 // dropped before the user changes. The parent-death signal is set last, because the kernel clears
 // that setting when the user changes.
 
+import type { Ulimit } from '../../../../core/object/service.ts'
 import { ENOSYS, O_CLOEXEC, SIGKILL } from '../../../../net/linux/constants.ts'
+import { formatUlimit, ulimitNames } from '../../ulimits.ts'
 import {
   allCapabilities,
   type Capability,
@@ -27,7 +29,8 @@ export interface ProcessPlan {
   readonly uid: number
   readonly gid: number
   readonly groups: readonly number[]
-  readonly limits: readonly ResourceLimit[]
+  /** The resource limits, in the unit of each resource. -1 means unlimited. */
+  readonly limits: readonly Ulimit[]
   readonly capabilities: ReadonlySet<Capability>
   /** The compiled seccomp filter (see seccomp.ts). Without it, all system calls are allowed. */
   readonly filter?: Buffer
@@ -42,13 +45,6 @@ export interface ProcessPlan {
 export interface ProcessProfile {
   readonly name: string
   readonly directory: string
-}
-
-/** An RLIMIT_* value in the unit of its resource. -1 means unlimited. */
-export interface ResourceLimit {
-  readonly resource: number
-  readonly soft: number
-  readonly hard: number
 }
 
 /**
@@ -133,10 +129,10 @@ export function becomeUser(
   program.place(refused)
   leaveKeyring(program)
   program.call('umask', [0o022])
-  for (const { resource, soft, hard } of limits) {
-    const what = `limit of resource ${resource} to ${soft}:${hard}`
-    const values = program.words([limitWord(soft), limitWord(hard)])
-    program.call('prlimit64', [0, resource, values, 0], { what })
+  for (const limit of limits) {
+    const values = program.words([limitWord(limit.soft), limitWord(limit.hard)])
+    const what = `ulimit ${formatUlimit(limit)}`
+    program.call('prlimit64', [0, ulimitNames.indexOf(limit.name), values, 0], { what })
   }
   if (uid !== 0) {
     // fchown changes only the owner and not the group, so that a terminal stays in the tty group.

@@ -94,6 +94,7 @@ export type PlainCall =
   | 'setgroups'
   | 'sethostname'
   | 'setns'
+  | 'setpgid'
   | 'setresgid'
   | 'setresuid'
   | 'setsid'

@@ -1,7 +1,6 @@
 // Manages this node's networks. It configures them in the kernel, stores them on disk, and tracks
 // the running containers on each.
 
-import { existsSync, readFileSync } from 'node:fs'
 import { CodedError } from '../../../../core/base/error.ts'
 import type { NetworkId } from '../../../../core/base/id.ts'
 import type { PortConfig } from '../../../../core/object/service.ts'
@@ -11,9 +10,11 @@ import {
   type ResolvConf,
 } from '../../../../net/dns/resolv-conf.ts'
 import { linuxFeatures } from '../../../../net/linux/features.ts'
+import { readTextIfAny } from '../../../../net/linux/text-file.ts'
 import { closeFd } from '../../../../net/native/ffi.ts'
 import type { Forwarding } from '../../../firewall/forwarding.ts'
 import type { ContainerEndpoint } from '../../container-config.ts'
+import { resolverOptions } from '../../resolver-options.ts'
 import type { ResolvedConfig } from '../container.ts'
 import { type ForwardedPort, holdPorts } from './host-ports.ts'
 import type { NetworkUser } from './lost-networks.ts'
@@ -372,13 +373,16 @@ export class Networks {
       const found = networkId === undefined ? undefined : this.find(networkId)
       return found?.local === undefined ? (found?.subnets.map(({ gateway }) => gateway) ?? []) : []
     })
-    const host = hostResolvConf(this.#options.resolvConf ?? '/etc/resolv.conf')
+    const hostText = readTextIfAny(this.#options.resolvConf ?? '/etc/resolv.conf')
+    const host = parseResolvConf(hostText)
     const search = dns.search.length > 0 ? dns.search : host.search
     const given = dns.nameservers.length > 0 ? dns.nameservers : undefined
     const ofHost = network === 'host' ? host.resolvers : reachable(host)
     const [gateway] = gateways
     const resolvers = gateway === undefined ? (given ?? ofHost) : [gateway]
-    const options = gateway === undefined ? dns.options : ['ndots:0', ...dns.options]
+    const isOfHost = network === 'host' && given === undefined
+    const servers = gateway !== undefined ? 'agent' : isOfHost ? 'host' : 'other'
+    const options = resolverOptions({ given: dns.options, hostText, servers })
     return formatResolvConf({ resolvers, search, options })
   }
 }
@@ -413,10 +417,6 @@ function noRules(): CodedError {
   )
 }
 
-function hostResolvConf(path: string): ResolvConf {
-  return parseResolvConf(existsSync(path) ? readFileSync(path, 'utf8') : '')
-}
-
 /**
  * Returns DNS servers that a container can reach. Loopback addresses are excluded, because the
  * container has its own loopback interface.
@@ -425,6 +425,6 @@ function reachable(host: ResolvConf): readonly string[] {
   const isOutside = (address: string): boolean => !/^127\.|^::1$/.test(address)
   const own = host.resolvers.filter(isOutside)
   if (own.length > 0) return own
-  const others = hostResolvConf(systemdResolvConf).resolvers.filter(isOutside)
+  const others = parseResolvConf(readTextIfAny(systemdResolvConf)).resolvers.filter(isOutside)
   return others.length > 0 ? others : publicResolvers
 }

@@ -33,13 +33,15 @@ function node(path: string, major: number, minor: number): DeviceNode {
 
 /**
  * As in Docker, a container is allowed to create any device node, but can open only harmless
- * devices and terminals.
+ * devices, terminals and /dev/net/tun. VPN images create that node themselves, and still need the
+ * NET_ADMIN capability to add an interface.
  */
 export const defaultDeviceRules: readonly DeviceRule[] = [
   { kind: 'char', canMake: true, canUse: false },
   { kind: 'block', canMake: true, canUse: false },
   ...Object.values(ownNumbers).map((minor) => usable(1, minor)),
   ...[0, 1, 2].map((minor) => usable(5, minor)),
+  usable(10, 200),
   { kind: 'char', major: 136, canMake: true, canUse: true },
 ]
 

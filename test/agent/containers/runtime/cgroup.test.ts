@@ -1,4 +1,4 @@
-// Tests the files written for cgroup v2 (see cgroup-v2.rst in the kernel) on a tree of ordinary
+// Tests the files written for cgroups (see cgroup-v2.rst in the kernel) on a tree of ordinary
 // directories. test/e2e covers real cgroups, as far as a cgroup v1 machine allows.
 
 import { mkdirSync, mkdtempSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
@@ -82,3 +82,36 @@ t.test(
     t.same(cgroups.procsFiles('c4', process.pid), [join(root, ownCgroup, 'cgroup.procs')])
   },
 )
+
+/** Creates fake cgroup v1 hierarchies. The cpuset hierarchy has the files in `cpuset`. */
+function openHierarchies(cpuset: Readonly<Record<string, string>>): {
+  readonly root: string
+  readonly cgroups: Cgroups
+} {
+  const root = mkdtempSync(join(tmpdir(), 'skep-cgroup1-'))
+  t.teardown(() => rmSync(root, { recursive: true, force: true }))
+  const names = ['cpuset', 'name=systemd', 'cpu,cpuacct', 'net_cls,net_prio', 'memory']
+  for (const name of names) mkdirSync(join(root, name))
+  for (const [name, text] of Object.entries(cpuset)) writeFileSync(join(root, 'cpuset', name), text)
+  const mounts = names.map((name) => `cgroup ${root}/${name} cgroup rw,nosuid,${name} 0 0\n`)
+  return { root, cgroups: present(cgroupsIn(mounts.join('')), 'cgroups') }
+}
+
+t.test('with cgroup v1, a container sees cpuset and the combined hierarchies', async (t) => {
+  const { root, cgroups } = openHierarchies({ 'cpuset.cpus': '0-1', 'cpuset.mems': '0' })
+  t.same(cgroups.view, { version: 1, hierarchies: [['cpu', 'cpuacct'], ['memory'], ['cpuset']] })
+  writeFileSync(join(root, 'cpuset/cpuset.cpus'), '0-3')
+  const files = cgroups.make({ id: 'c4', limits: {} })
+  t.ok(files.includes(join(root, 'cpuset/skep/c4/cgroup.procs')))
+  const cpus = readFileSync(join(root, 'cpuset/skep/c4/cpuset.cpus'), 'utf8')
+  t.equal(cpus, '0-3', 'the container gets the processors that came online later')
+  t.same(cgroups.procsFiles('c4', 1), files)
+  rmSync(join(root, 'cpuset/skep/c4'), { recursive: true })
+  t.same(cgroups.procsFiles('c4', 1), files.slice(0, 2), 'an older container has no cpuset')
+})
+
+t.test('containers run without a cpuset hierarchy that the agent cannot use', async (t) => {
+  const { cgroups } = openHierarchies({})
+  t.same(cgroups.view, { version: 1, hierarchies: [['cpu', 'cpuacct'], ['memory']] })
+  t.equal(cgroups.make({ id: 'c5', limits: {} }).length, 2)
+})
