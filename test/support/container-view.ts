@@ -130,6 +130,27 @@ const accepted: readonly Difference[] = [
     embedded: /^\w+ rw,\S+$/,
     reason: 'A volume does not receive file systems that the host mounts below it later.',
   },
+  {
+    key: /: proc attr\/current$/,
+    docker: /^docker-default \(enforce\)$/,
+    embedded: /^skep-default \(enforce\)$/,
+    reason: 'Each runtime has its own AppArmor profile.',
+  },
+  {
+    key: /: entry \/dev\/core$/,
+    embedded: /^absent$/,
+    reason: 'The link would lead to /proc/kcore, which both runtimes hide.',
+  },
+  {
+    key: /: cgroup cgroup.controllers$/,
+    embedded: /^cpuset cpu io memory pids$/,
+    reason: 'The runtime has no limits for hugetlb, rdma or misc, and does not enable them.',
+  },
+  {
+    key: /^(?!limits:|exec:).*: cgroup pids.max$/,
+    embedded: /^max$/,
+    reason: "Docker's containers get the DefaultTasksMax of systemd, because they are its units.",
+  },
 ]
 
 /** Facts that must be present, so that the comparison cannot succeed on two empty reports. */
@@ -160,14 +181,14 @@ export async function collectViews(node: ProbedNode, timeoutMs: number): Promise
   const mount = `--mount type=bind,src=${directory},dst=/out`
   await shell(`mkdir -m 777 ${directory}`)
   await docker(`import ${archive} probe:1`)
+  for (const [name, flags] of Object.entries(containers)) {
+    await docker(`run --rm ${mount} ${flags} probe:1 container-view ${name}`)
+  }
   await docker('network create --driver overlay probed')
   for (const kind of ['secret', 'config']) await docker(`${kind} create probed /etc/hostname`)
   for (const [name, flags] of Object.entries(services)) {
     await docker(`service create --detach --no-resolve-image --name ${name} ${mount} ${flags}
       probe:1 container-view ${name} stay`)
-  }
-  for (const [name, flags] of Object.entries(containers)) {
-    await docker(`run --rm ${mount} ${flags} probe:1 container-view ${name}`)
   }
   const all = Object.keys(services).join(' ')
   const describe = (): Promise<string> => docker(`service ps --no-trunc ${all}`)
@@ -175,11 +196,13 @@ export async function collectViews(node: ProbedNode, timeoutMs: number): Promise
     const present = (await shell(`ls ${directory}`)).split('\n')
     return names.every((name) => name in execs || present.includes(name))
   })
+  // The frequent health checks would occupy the whole processor of a virtual machine.
+  await docker('service rm checked')
   for (const [name, [service, flags]] of Object.entries(execs)) {
     const id = `$(docker ps --quiet --filter label=com.docker.swarm.service.name=${service})`
     await docker(`exec ${flags} ${id} container-view ${name} </dev/null`)
   }
-  await docker(`service rm ${all}`)
+  await docker('service rm $(docker service ls --quiet)')
   const hostname = (await shell('hostname')).trim()
   const lines = (await shell(`cd ${directory} && grep '' *`)).trim().split('\n')
   return new Map(lines.map((line) => parseFact(line, hostname)))
