@@ -151,6 +151,12 @@ const accepted: readonly Difference[] = [
     embedded: /^max$/,
     reason: "Docker's containers get the DefaultTasksMax of systemd, because they are its units.",
   },
+  {
+    key: /: status SigIgn$/,
+    // The probe's shell ignores SIGQUIT itself.
+    embedded: /^0{15}4$/,
+    reason: 'Docker passes on signals that were ignored when it started, for example under make.',
+  },
 ]
 
 /** Facts that must be present, so that the comparison cannot succeed on two empty reports. */
