@@ -102,6 +102,17 @@ export const errorEvents = {
   },
   'http.failed': bug('an API request failed unexpectedly'),
   'ingress.failed': { coveredBy: 'port' },
+  'log-driver.failed': {
+    text: 'container logs cannot be sent to their log server',
+    remedy:
+      'start the log server, or correct the log driver and its options; the node keeps the lines and sends them later, unless they are rotated away first',
+    endsWith: ['log-driver.failure-ended'],
+  },
+  'log-driver.lines-lost': {
+    text: 'log lines may have been rotated away before they were sent to their log server',
+    remedy: `raise the log option cache-max-size or cache-max-file; ${incidentEnd}`,
+    quietMs: incidentMs,
+  },
   'logs.failed': bug('the logs of a task could not be sent'),
   'manager.keys-not-sealed': retried(
     "the autolock setting cannot be applied to the manager's files",

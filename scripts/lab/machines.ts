@@ -80,6 +80,16 @@ export const machineKinds = {
       ...['iproute2', 'nftables', 'openssh-server', 'procps'],
     ],
   },
+  servers: {
+    about: 'Debian 13 with NFS, SMB and syslog servers',
+    release: 'trixie',
+    // The cloud kernel has no CIFS client.
+    base: [
+      ...['linux-image-amd64', 'systemd-sysv', 'libpam-systemd', 'dbus', 'udev', 'kmod'],
+      ...['iproute2', 'nftables', 'openssh-server', 'procps'],
+      ...['nfs-kernel-server', 'samba', 'rsyslog'],
+    ],
+  },
   selinux: {
     about: 'Debian 13 with SELinux enforced',
     release: 'trixie',
@@ -96,10 +106,11 @@ export type MachineName = keyof typeof machineKinds
 
 /** These kinds are tested separately, in test/machines/other-inits.test.ts. */
 export const otherInits = ['sysvinit', 'selinux', 'arm64'] as const satisfies readonly MachineName[]
-export type UsualMachine = Exclude<MachineName, (typeof otherInits)[number]>
+/** The kind `servers` is used only by test/machines/drivers.test.ts. */
+export type UsualMachine = Exclude<MachineName, (typeof otherInits)[number] | 'servers'>
 
 export function isUsualMachine(name: MachineName): name is UsualMachine {
-  return !otherInits.some((other) => other === name)
+  return name !== 'servers' && !otherInits.some((other) => other === name)
 }
 
 /** The files and options from which qemu starts a machine. */

@@ -148,6 +148,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'core/base',
     'core/object',
     'core/spec',
+    'core/template',
     'core/dispatch',
     'net/base',
     'net/native',
@@ -358,7 +359,7 @@ const nameRestrictions: readonly NameRestriction[] = [
     what: 'path resolution in a launcher',
     doors: [
       ...['inside-program', 'own-program', 'host-program', 'launch', 'log-program'],
-      'remount-program',
+      ...['volume-program', 'remount-program'],
     ].map((name) => `agent/containers/runtime/launcher/${name}.ts`),
   },
 ]

@@ -17,6 +17,7 @@ import {
 } from '../../containers/images/platform.ts'
 import type { Container, ContainerEvent } from '../../containers/runtime/containers.ts'
 import { loadCreateRequest } from '../../containers/runtime/create-request.ts'
+import { checkLogDriver } from '../../containers/runtime/drivers/log-formats.ts'
 import { resolveConfig } from '../../containers/runtime/resolve-config.ts'
 import { parseSignal } from '../../containers/runtime/signals.ts'
 import { discardedSettings } from '../../containers/standalone-endpoint.ts'
@@ -60,12 +61,14 @@ export async function createContainer(call: EngineRequestContext): Promise<void>
       return network === undefined ? undefined : allocateEndpoint(runtime, network, settings)
     },
   })
+  await runtime.checkVolumes(asked.mounts ?? [], call.signal)
   const config = resolveConfig(asked, {
     id,
     image,
     nowMs: clock.nowMs(),
     ownAddress: () => runtime.networks.claim(others()),
   })
+  checkLogDriver(config)
   await runtime.makeVolumes(config, asked.mounts ?? [])
   await runtime.containers.create(config, body)
   const foreign = platform === undefined ? foreignWarning(built) : []

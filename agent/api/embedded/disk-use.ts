@@ -1,6 +1,7 @@
 // Computes the disk usage of images, containers and volumes for `system df` and `ps --size`.
 
 import { join } from 'node:path'
+import { hasOptions } from '../../containers/runtime/drivers/volume-options.ts'
 import { sendJson } from '../http/request-context.ts'
 import { formatContainerRow } from './container-json.ts'
 import { bytesUnder } from './file-sizes.ts'
@@ -33,13 +34,17 @@ export async function diskUse(call: EngineRequestContext): Promise<void> {
       })),
     ),
     Volumes: await Promise.all(
-      runtime.volumes.list().map(async (volume) => ({
-        ...formatVolume(call, volume),
-        UsageData: {
-          Size: await bytesUnder(runtime.volumes.directoryOf(volume.name)),
-          RefCount: usersOf(call, volume.name).length,
-        },
-      })),
+      // As in Docker, volumes with driver options are omitted. Their files are stored elsewhere.
+      runtime.volumes
+        .list()
+        .filter(({ options }) => !hasOptions(options))
+        .map(async (volume) => ({
+          ...formatVolume(call, volume),
+          UsageData: {
+            Size: await bytesUnder(runtime.volumes.directoryOf(volume.name)),
+            RefCount: usersOf(call, volume.name).length,
+          },
+        })),
     ),
     BuildCache: [],
   })

@@ -7,6 +7,7 @@ import { apiVersionMin, ownEngineVersion } from '../../base/api-version.ts'
 import { withoutCredentials } from '../../base/registry-settings.ts'
 import { version as agentVersion } from '../../base/version.ts'
 import type { Container, ContainerEvent } from '../../containers/runtime/containers.ts'
+import { logDrivers, volumeDrivers } from '../../containers/runtime/drivers/supported.ts'
 import type { RegistryHttpOptions } from '../../outbound/docker-settings.ts'
 import { sendJson } from '../http/request-context.ts'
 import type { EngineRequestContext } from './request-context.ts'
@@ -55,9 +56,9 @@ export async function info(call: EngineRequestContext): Promise<void> {
     CgroupDriver: 'cgroupfs',
     CgroupVersion: String(runtime.cgroups.version),
     Plugins: {
-      Volume: ['local'],
+      Volume: volumeDrivers,
       Network: ['bridge', 'host', 'null', 'overlay'],
-      Log: ['json-file'],
+      Log: logDrivers,
     },
     MemoryLimit: offers('memory'),
     SwapLimit: offers('memory'),

@@ -11,6 +11,8 @@ import {
   parseFilters,
   readSwitch,
 } from '../../../core/store/query.ts'
+import { checkVolumeDriver } from '../../containers/runtime/drivers/container-volumes.ts'
+import { hasOptions } from '../../containers/runtime/drivers/volume-options.ts'
 import type { Volume } from '../../containers/runtime/volumes.ts'
 import { isOn, param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { readVolumePrune } from '../proxy/volumes.ts'
@@ -42,12 +44,7 @@ export async function createVolume(call: EngineRequestContext): Promise<void> {
   const body = record(await readJson(call))
   const driver = text(body['Driver'])
   const options = texts(body['DriverOpts'])
-  if (!['', 'local'].includes(driver) || Object.keys(options).length > 0) {
-    throw new CodedError(
-      'not-supported',
-      'volume drivers and driver options are not supported by the built-in runtime: mount the device on the host and use a bind mount',
-    )
-  }
+  checkVolumeDriver(driver, options)
   const { clock, runtime } = call.parts
   const given = text(body['Name'])
   const name = given || Buffer.from(clock.randomBytes(32)).toString('hex')
@@ -81,7 +78,8 @@ export async function removeVolume(call: EngineRequestContext): Promise<void> {
 
 /**
  * POST /volumes/prune removes unused anonymous volumes. It also removes unused named volumes if
- * all=true is set, or if the API version is 1.41 or older.
+ * all=true is set, or if the API version is 1.41 or older. As in Docker, volumes with driver
+ * options are kept, because removing them would free no space.
  */
 export async function pruneVolumes(call: EngineRequestContext): Promise<void> {
   const filters = parseFilters(call.query.get('filters') ?? undefined)
@@ -92,7 +90,7 @@ export async function pruneVolumes(call: EngineRequestContext): Promise<void> {
   for (const volume of volumes.list()) {
     const { name, isAnonymous } = volume
     if (!(isAll || isAnonymous) || !isMeant(labelsOf(volume)) || isUsed(call, name)) continue
-    if (containers.mayBelongToDamaged(volume)) continue
+    if (containers.mayBelongToDamaged(volume) || hasOptions(volume.options)) continue
     const bytes = await bytesUnder(volumes.directoryOf(name))
     // A container may have started to use the volume while its size was being computed.
     if (isUsed(call, name)) continue
@@ -130,7 +128,7 @@ export function formatVolume({ parts }: EngineRequestContext, volume: Volume): o
     Labels: labelsOf(volume),
     Mountpoint: parts.runtime.volumes.directoryOf(volume.name),
     Name: volume.name,
-    Options: null,
+    Options: hasOptions(volume.options) ? volume.options : null,
     Scope: 'local',
   }
 }

@@ -24,6 +24,7 @@ import { isDiskFull, nodeDiskFull } from '../disk-reclaimer.ts'
 import type { Cgroups } from './cgroup.ts'
 import type { ContainerState, ResolvedConfig } from './container.ts'
 import type { ContainerFiles, StoredContainer } from './container-files.ts'
+import type { SubpathFiles, VolumeMounts } from './drivers/volume-mounts.ts'
 import { describeFailure } from './exec.ts'
 import {
   checkRunning,
@@ -58,6 +59,7 @@ import { deviceRulesOf, type PlanSources, planOf } from './plan.ts'
 export interface SupervisorOptions {
   readonly files: ContainerFiles
   readonly hidden: HiddenParts
+  readonly mounts: VolumeMounts
   readonly networks: Networks
   readonly cgroups: Cgroups
   readonly clock: Clock
@@ -139,8 +141,9 @@ export class ContainerSupervisor {
     let program: Program
     try {
       writeVolatile(join(directory, 'boot'), this.#bootId)
+      const subpathFiles = await this.mountVolumes(held, new AbortController().signal)
       if (isAtMostOnce === true) await files.setWanted(id, true)
-      program = this.#launch(held, { input, onNotified: isStarted.resolve })
+      program = this.#launch(held, { input, subpathFiles, onNotified: isStarted.resolve })
     } catch (error) {
       const end = { status: 'ended' as const, exitCode: 128, ...explain(error) }
       await this.#ended(held, { ...createdState, ...end, endedAtMs: clock.nowMs() })
@@ -156,10 +159,22 @@ export class ContainerSupervisor {
     throw error
   }
 
+  /** Mounts the container's volumes that have driver options, until the container exits. */
+  async mountVolumes({ config }: HeldContainer, signal: AbortSignal): Promise<SubpathFiles> {
+    const { mounts, sourcesOf } = this.#options
+    const { layersDirectory, layers } = sourcesOf(config)
+    const paths = layers.map((layer) => join(layersDirectory, layer))
+    return await mounts.attach(config, paths, signal)
+  }
+
   /** Creates the container's cgroups and network namespace, and starts its launcher. */
   #launch(
     held: HeldContainer,
-    on: { readonly input: number | undefined; readonly onNotified: () => void },
+    on: {
+      readonly input: number | undefined
+      readonly subpathFiles: SubpathFiles
+      readonly onNotified: () => void
+    },
   ): Program {
     const { config } = held
     const { id, limits } = config
@@ -184,7 +199,7 @@ export class ContainerSupervisor {
       descriptors.push(...portFds)
       writeVolatile(join(directory, 'ports.json'), JSON.stringify(ports))
       const neighbors = hostsEntries(config, running(), networks)
-      const host = { procsFiles, resolvConf, addresses, neighbors }
+      const host = { procsFiles, resolvConf, addresses, neighbors, subpathFiles: on.subpathFiles }
       const own = [networkFd ?? nothing, on.input ?? nothing, notify, ...portFds]
       const given = [nothing, nothing, nothing, ...own]
       const hosts = networks.hostLines(config.hosts)
@@ -290,7 +305,7 @@ export class ContainerSupervisor {
 
   /** Releases the resources that only a running container needs. */
   #cleanUp(held: HeldContainer): void {
-    const { files, networks, log } = this.#options
+    const { files, mounts, networks, log } = this.#options
     held.notifyFifo?.close()
     held.notifyFifo = undefined
     const { id } = held.config
@@ -300,6 +315,7 @@ export class ContainerSupervisor {
       log('warn', 'container.network-kept', { container: id, error: reasonOf(error) })
     }
     held.cleared = this.removeCgroups(id)
+    void mounts.release(id)
     try {
       rmSync(join(files.at(id), launchFiles.program), { force: true })
     } catch (error) {

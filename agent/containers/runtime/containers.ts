@@ -6,6 +6,7 @@
 //     status, bell         the launcher's status file, and the FIFO that notifies the agent (launch.ts)
 //     boot                 the ID of the boot to which the status belongs
 //     log, log.1, ...      the container's output
+//     log-sent             how much of the output was sent to a log server (drivers/log-forwarder.ts)
 //     upper, work, root    the container's writable layer and its mount point
 //
 // Containers keep running without the agent. At startup, the agent reads these directories and
@@ -36,8 +37,16 @@ import {
   type StopOptions,
   waitForExit,
 } from './container-supervisor.ts'
+import { LogForwarding } from './drivers/log-forwarding.ts'
+import type { VolumeMounts } from './drivers/volume-mounts.ts'
 import type { ExecRequest, Execution } from './exec.ts'
-import { checkIdle, createdState, type HeldContainer, holdContainer } from './held-container.ts'
+import {
+  checkIdle,
+  createdState,
+  type HeldContainer,
+  holdContainer,
+  isRunning,
+} from './held-container.ts'
 import { HiddenParts } from './hidden-parts.ts'
 import { launchFiles } from './launcher/launch-status.ts'
 import { killLauncher } from './launcher/launcher.ts'
@@ -83,6 +92,7 @@ export interface ContainersOptions {
   readonly memoryDirectory: string
   readonly images: ImageSource
   readonly volumes: VolumeStore
+  readonly mounts: VolumeMounts
   readonly networks: Networks
   readonly cgroups: Cgroups
   readonly appArmor: AppArmor
@@ -129,6 +139,7 @@ export class Containers {
   readonly #hidden: HiddenParts
   readonly #supervisor: ContainerSupervisor
   readonly #access: ContainerAccess
+  readonly #forwarding: LogForwarding
   #following: Promise<void> = Promise.resolve()
   #cancelHiding: (() => void) | undefined
   #isGoingDown = false
@@ -143,13 +154,18 @@ export class Containers {
     const sourcesOf = (config: ResolvedConfig): PlanSources => this.#sourcesOf(config)
     const directoryOf = (id: string): string => this.directoryOf(id)
     this.#access = new ContainerAccess({ ...options, directoryOf, sourcesOf })
+    this.#forwarding = new LogForwarding({ ...options, directoryOf })
     this.#supervisor = new ContainerSupervisor({
       ...options,
       files: this.#files,
       hidden: this.#hidden,
       sourcesOf,
       running: () => this.#configs('running'),
-      onChange: (type, held) => this.#emit(type, held),
+      onChange: (type, held) => {
+        if (type === 'started') this.#forwarding.start(held.config, { isRunning: true })
+        else this.#forwarding.noteExit(held.config.id)
+        this.#emit(type, held)
+      },
     })
     const { containers, gone, damaged, isWhole } = this.#files.open()
     this.#damaged = isWhole ? damaged : [...damaged, '']
@@ -162,7 +178,15 @@ export class Containers {
       const held = holdContainer(stored)
       this.#hold(held)
       this.#supervisor.adopt(held, stored)
+      // If the log options were kept only in memory and are lost, the log server is unknown.
+      if (held.state.startedAtMs !== undefined && !stored.missing.includes('log options')) {
+        this.#forwarding.start(held.config, { isRunning: isRunning(held) })
+      }
     }
+    const active = [...this.#held.values()].filter(
+      (held) => isRunning(held) || held.begun !== undefined,
+    )
+    options.mounts.adopt(active.map(({ config }) => config))
     const holders = new Map([
       ...containers.map(({ config }) => [config.id, config.image.id] as const),
       ...damaged.map((id) => [id, undefined] as const),
@@ -188,6 +212,7 @@ export class Containers {
   /** Stops watching the containers and leaves them running. */
   close(): void {
     this.#cancelHiding?.()
+    this.#forwarding.close()
     for (const held of this.#held.values()) held.notifyFifo?.close()
     this.#listeners.clear()
   }
@@ -342,6 +367,14 @@ export class Containers {
   }
 
   /**
+   * Mounts the container's volumes in advance, which `start` would otherwise do. This can take long
+   * if a server does not respond. Throws `failed-precondition`.
+   */
+  async mountVolumes(id: string, signal: AbortSignal): Promise<void> {
+    await this.#supervisor.mountVolumes(this.#require(id), signal)
+  }
+
+  /**
    * Starts the container unless it is already running, and resolves when its program runs. On
    * failure, throws an error with the code `engine`. The message uses Docker's wording if possible.
    * If the program cannot be executed, the exit code is 126 or 127.
@@ -430,6 +463,8 @@ export class Containers {
   async #remove(held: HeldContainer, hasVolumes: boolean): Promise<void> {
     const { images, volumes, log } = this.#options
     const { id, image, mounts } = held.config
+    await this.#forwarding.finish(held.config)
+    await this.#options.mounts.release(id)
     await this.#files.remove(id)
     this.#held.delete(id)
     this.#ofTasks.set(held.config.labels[taskLabel], id, undefined)

@@ -35,6 +35,8 @@ import { configOfTask, type TaskFiles } from '../task-container.ts'
 import { VolumeKeeper, type VolumeMemory } from '../volume-keeper.ts'
 import type { ContainerState } from './container.ts'
 import type { Container } from './containers.ts'
+import { checkLogDriver } from './drivers/log-formats.ts'
+import { logDrivers, volumeDrivers } from './drivers/supported.ts'
 import { namedVolumesOf } from './named-volumes.ts'
 import { resolveConfig } from './resolve-config.ts'
 import type { Runtime } from './runtime.ts'
@@ -134,6 +136,7 @@ class EmbeddedExecutor {
     if (known !== undefined) return { containerId: known.config.id }
     const { runtime, reclaimer } = this.#options
     const image = await runtime.images.ensure(task, signal)
+    await runtime.checkVolumes(task.spec.container.mounts ?? [], signal)
     const create = (): Promise<{ readonly containerId: string }> =>
       this.#creations.run(() => this.#create(task, image, signal), signal)
     return await (reclaimer?.withRoom(0, create) ?? create())
@@ -154,6 +157,7 @@ class EmbeddedExecutor {
       id: Buffer.from(clock.randomBytes(32)).toString('hex'),
       ownAddress: () => networks.claim(containers.list().map((each) => each.config)),
     })
+    checkLogDriver(config)
     const volumes = await this.#volumes.place(task, signal)
     await runtime.makeVolumes(config, asked.mounts ?? [])
     const request = formatCreateRequest(asked)
@@ -191,6 +195,8 @@ class EmbeddedExecutor {
     await this.#volumes.place(task, signal)
     const options = { isAtMostOnce: task.spec.restart?.condition === 'none' }
     try {
+      // A server that does not respond must not delay the starts of other containers.
+      await containers.mountVolumes(id, signal)
       return this.#startedOf(await this.#starts.run(() => containers.start(id, options), signal))
     } catch (error) {
       if (!(error instanceof CodedError) || signal.aborted) throw error
@@ -287,9 +293,9 @@ function describeNode(
   { labels, generic }: NodeTraits = { labels: {}, generic: [] },
 ): Omit<NodeDescription, 'runtime' | 'agentVersion'> {
   const plugins = [
-    ...['json-file', 'local', 'none'].map((name) => ({ type: 'Log', name })),
+    ...logDrivers.map((name) => ({ type: 'Log', name })),
     ...['bridge', 'host', 'null', 'overlay'].map((name) => ({ type: 'Network', name })),
-    { type: 'Volume', name: 'local' },
+    ...volumeDrivers.map((name) => ({ type: 'Volume', name })),
   ]
   return {
     hostname: hostname(),

@@ -1,16 +1,17 @@
 // Cleans up after an agent that is being removed permanently. This file kills the runtime's
-// containers and removes their cgroups, bridges and firewall rules. The caller deletes the files.
-// `namedVolumes` lists the data that the user may still need.
+// containers and removes their cgroups, mounts, bridges and firewall rules. The caller deletes the
+// files. `namedVolumes` lists the data that the user may still need.
 
 import { join } from 'node:path'
 import type { Clock } from '../../base/clock.ts'
 import type { DurableFiles } from '../../storage/durable-files.ts'
 import { openCgroups } from './cgroup.ts'
+import { VolumeMounts } from './drivers/volume-mounts.ts'
 import { killLauncher } from './launcher/launcher.ts'
 import { defaultNetworkOn, type RuntimeNetwork, removeLink } from './network/network.ts'
 import { removeRules } from './network/network-rules.ts'
 import { parseNetworks } from './stored-shape.ts'
-import { openVolumes } from './volumes.ts'
+import { mountsDirectoryOf, openVolumes } from './volumes.ts'
 
 const triesMax = 100
 const waitMs = 50
@@ -27,6 +28,12 @@ export async function eraseRuntime({ directory, files, clock }: EraseOptions): P
   const containers = join(directory, 'containers')
   const ids = files.list(containers) ?? []
   const ended = ids.filter((id) => killLauncher(join(containers, id))).length
+  await new VolumeMounts({
+    directory: mountsDirectoryOf(join(directory, 'volumes')),
+    volumes: { find: () => undefined },
+    clock,
+    log: () => undefined,
+  }).releaseAll()
   const networks = files.look(join(directory, 'networks.json'), parseNetworks)
   if (ids.length === 0 && networks.type === 'absent') return 0
   const cgroups = openCgroups()

@@ -35,6 +35,8 @@ const chunkBytes = 256 * 1024
 const pieceBytes = 16 * 1024
 /** The polling interval. Polling detects changes that the file watcher missed. */
 const lookMs = 1_000
+/** The size of the timestamp at the start of a record. */
+const timeBytes = 16
 
 export interface ReadOptions extends LogOptions {
   /**
@@ -131,13 +133,13 @@ async function* entries(
       // Check whether the container is running before reading the log. In the opposite order,
       // output that is written just before the container exits could be missed.
       const isRunning = source.isRunning()
-      for await (const record of file.records()) yield* lines.take(record)
+      for await (const { record } of file.records()) yield* lines.take(record)
       next = await following(source.directory, file)
       if (next !== undefined) {
         if (heldUntil !== undefined) next.hold()
         // Read the old file once more, because records may have been appended between the last read
         // and the log rotation.
-        for await (const record of file.records()) yield* lines.take(record)
+        for await (const { record } of file.records()) yield* lines.take(record)
         await file.close()
         file = next
         next = undefined
@@ -179,6 +181,97 @@ async function skipOlder(directory: string, first: LogFile, options: LogOptions)
   }
 }
 
+/** A position in a log. It stays valid when the log is rotated. */
+export interface RecordPosition {
+  readonly file: string
+  readonly offset: number
+}
+
+export interface FollowOptions {
+  readonly directory: string
+  /** The position at which to continue. By default, the log is read from its beginning. */
+  readonly from: RecordPosition | undefined
+  /** Aborts when the container has exited and its log is complete. */
+  readonly exited: AbortSignal
+  /** Reports that the reader's file was rotated away, so that records may have been missed. */
+  readonly onGap: () => void
+}
+
+interface PlacedRecord {
+  readonly record: LogRecord
+  readonly at: RecordPosition
+  readonly next: RecordPosition
+}
+
+/** Yields a log's records with their positions, until the log is complete or the signal aborts. */
+export async function* followRecords(
+  options: FollowOptions,
+  signal: AbortSignal,
+): AsyncIterable<PlacedRecord> {
+  const { directory, exited, onGap } = options
+  const changes = new Changes(directory)
+  const wakeUp = AbortSignal.any([exited, signal])
+  let file: LogFile | undefined
+  let next: LogFile | undefined
+  try {
+    file = await resume(options)
+    while (!signal.aborted) {
+      const isComplete = exited.aborted
+      file ??= await oldest(directory)
+      if (file !== undefined) {
+        // The next file is opened first, so that the current file is complete when it is read.
+        next = await following(directory, file)
+        const { inode } = file
+        const isGone =
+          next !== undefined && !ages(directory).some((age) => inodeOf(directory, age) === inode)
+        if (isGone) onGap()
+        yield* placedRecords(file)
+      }
+      if (next !== undefined) {
+        await file?.close()
+        file = next
+        next = undefined
+      } else if (isComplete) break
+      else await changes.next(wakeUp)
+    }
+  } finally {
+    changes.close()
+    await Promise.all([file?.close(), next?.close()])
+  }
+}
+
+async function* placedRecords(source: LogFile): AsyncIterable<PlacedRecord> {
+  let file: string | undefined
+  for await (const { record, offset } of source.records()) {
+    file ??= await source.identity()
+    const next = { file, offset: offset + headerBytes + record.data.length }
+    yield { record, at: { file, offset }, next }
+  }
+}
+
+/** Opens the log at the saved position. Returns undefined if the log does not contain it. */
+async function resume({ directory, from, onGap }: FollowOptions): Promise<LogFile | undefined> {
+  let file = from === undefined ? undefined : await oldest(directory)
+  if (from === undefined || file === undefined) return undefined
+  while (file !== undefined) {
+    const current: LogFile = file
+    let isFound = false
+    try {
+      isFound = (await current.identity()) === from.file
+      if (isFound) {
+        // A power failure can cut off records that had already been read.
+        current.seek(Math.min(from.offset, await current.size()))
+        return current
+      }
+      file = await following(directory, current)
+    } finally {
+      if (!isFound) await current.close()
+    }
+  }
+  onGap()
+  return undefined
+}
+
 /** A file that is read as it grows. */
 class LogFile {
   readonly inode: number
@@ -211,8 +304,16 @@ class LogFile {
     this.#position = position
   }
 
-  /** Yields the complete records that were added since the last call. */
-  async *records(): AsyncIterable<LogRecord> {
+  /**
+   * Returns a name that identifies the file after it has been renamed. The name includes the time
+   * of the first record, because the file system reuses the inodes of deleted files.
+   */
+  async identity(): Promise<string> {
+    return `${this.inode}-${(await this.bytes({ from: 0, to: timeBytes })).toString('hex')}`
+  }
+
+  /** Yields the complete records that were added since the last call, with their offsets. */
+  async *records(): AsyncIterable<{ readonly record: LogRecord; readonly offset: number }> {
     let rest: Buffer = Buffer.alloc(0)
     for (;;) {
       const chunk = await this.bytes({ from: this.#position, to: this.#position + chunkBytes })
@@ -221,7 +322,7 @@ class LogFile {
       rest = Buffer.concat([rest, chunk])
       let at = nextHeader(rest, 0)
       for (let length = lengthAt(rest, at); length !== undefined; length = lengthAt(rest, at)) {
-        yield recordAt(rest, at)
+        yield { record: recordAt(rest, at), offset: this.#position - rest.length + at }
         at = nextHeader(rest, at + headerBytes + length)
       }
       rest = rest.subarray(at)
@@ -364,8 +465,23 @@ const pieces: Pick<Lines, 'take' | 'rest'> = {
 }
 
 /** Assembles lines from records, separately for each stream. */
-class Lines {
-  readonly #begun = new Map<LogEntry['stream'], Begun>();
+export class Lines {
+  readonly #begun = new Map<LogEntry['stream'], Begun>()
+
+  /** Continues the incomplete lines that `begun` returned earlier. */
+  constructor(begun: readonly LogRecord[] = []) {
+    for (const record of begun) {
+      this.#begun.set(record.stream, { record, parts: [record.data], length: record.data.length })
+    }
+  }
+
+  /** Returns the incomplete lines. */
+  begun(): readonly LogRecord[] {
+    return [...this.#begun.values()].map(({ record, parts }) => ({
+      ...record,
+      data: Buffer.concat(parts),
+    }))
+  }
 
   *take(record: LogRecord): Iterable<TimedEntry> {
     const { stream, data } = record

@@ -1,10 +1,11 @@
 // Gives agent/containers/volume-keeper.ts access to the named volumes of the embedded runtime.
 
-import { dirname } from 'node:path'
 import { CodedError } from '../../../core/base/error.ts'
+import { isRemoteVolume } from '../../../core/object/volume.ts'
 import { createAsyncQueue } from '../../../net/base/async-queue.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { FoundVolume, VolumeSource } from '../volume-keeper.ts'
+import { hasOptions } from './drivers/volume-options.ts'
 import type { Runtime } from './runtime.ts'
 
 export function namedVolumesOf(
@@ -12,8 +13,12 @@ export function namedVolumesOf(
   clock: Pick<Clock, 'nowMs'>,
 ): VolumeSource {
   const found = (name: string): FoundVolume => {
-    const directory = volumes.directoryOf(name)
-    return { name, home: dirname(directory), directory }
+    const options = volumes.find(name)?.options ?? {}
+    if (isRemoteVolume({ driver: 'local', options })) return { name, isRemote: true }
+    const home = volumes.homeOf(name)
+    return hasOptions(options)
+      ? { name, home }
+      : { name, home, directory: volumes.directoryOf(name) }
   }
   return {
     list: async () =>
@@ -27,9 +32,10 @@ export function namedVolumesOf(
         stop()
       }
     },
-    make: async ({ name, volume: { labels = {} } = {} }) => {
+    make: async ({ name, volume: { labels = {}, driver } = {} }) => {
       const createdAtMs = clock.nowMs()
-      await volumes.ensure({ name, createdAtMs, labels, options: {}, isAnonymous: false })
+      const options = driver?.options ?? {}
+      await volumes.ensure({ name, createdAtMs, labels, options, isAnonymous: false })
       return found(name)
     },
     remove: async (name) => {

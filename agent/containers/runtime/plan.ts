@@ -21,6 +21,7 @@ import { readTextInImage, resolveInImage } from '../images/image-files.ts'
 import { statBelow } from '../images/layer-directory.ts'
 import type { Cgroups } from './cgroup.ts'
 import { type ContainerMount, commandOf, type ResolvedConfig } from './container.ts'
+import { fileOptionsOf } from './drivers/log-options.ts'
 import type { LaunchPlan } from './launcher/launch.ts'
 import type { LogPlan } from './launcher/log-program.ts'
 import { type BindPlan, type MountPlan, mountFlags } from './launcher/mount-program.ts'
@@ -60,6 +61,11 @@ export interface PlanContext extends PlanSources {
   readonly addresses: readonly string[]
   /** The /etc/hosts lines for other containers, or the empty string. */
   readonly neighbors: string
+  /**
+   * Whether a volume subpath is a file, by mount target. It lists the subpaths of volumes with
+   * driver options, which are examined in advance because their server may not respond.
+   */
+  readonly subpathFiles?: ReadonlyMap<string, boolean>
 }
 
 const defaultEnvPath = 'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
@@ -339,8 +345,10 @@ function mountOf(mount: ContainerMount, context: PlanContext): MountPlan {
     case 'volume': {
       const source = volumes.directoryOf(mount.name)
       const { subpath } = mount
-      if (subpath === undefined) return bindOf(source, target, { isFile: false, isReadOnly })
-      const isFile = isFileInside(source, subpath)
+      if (subpath === undefined) {
+        return { ...bindOf(source, target, { isFile: false, isReadOnly }), isRecursive: true }
+      }
+      const isFile = context.subpathFiles?.get(mount.target) ?? isFileInside(source, subpath)
       return { ...bindOf(source, target, { isFile, isReadOnly }), beneath: subpath }
     }
     case 'tmpfs':
@@ -493,11 +501,7 @@ export function logOf({
   log: { driver, options },
 }: Pick<ResolvedConfig, 'log'>): LogPlan | undefined {
   if (driver === 'none') return undefined
-  if (!['', 'json-file', 'local'].includes(driver)) {
-    const text = `logger: no log driver named '${driver}' is registered: the embedded runtime supports json-file, local and none`
-    throw new CodedError('invalid-argument', text)
-  }
-  const { 'max-size': size, 'max-file': files } = options
+  const { 'max-size': size, 'max-file': files } = fileOptionsOf(driver, options)
   const filesMax = files === undefined ? defaultLog.filesMax : Number(files)
   if (!Number.isInteger(filesMax) || filesMax < 1 || filesMax > logFilesMax) {
     throw new CodedError(

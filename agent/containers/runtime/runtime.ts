@@ -1,11 +1,10 @@
 // Opens the embedded runtime from its state directory. The parts are opened in this order: images,
 // volumes, networks, containers and health checks.
 //
-//   DIRECTORY/containers   DIRECTORY/volumes   DIRECTORY/networks.json
+//   DIRECTORY/containers   DIRECTORY/volumes   DIRECTORY/mounts   DIRECTORY/networks.json
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
-import { CodedError } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import type { Mount } from '../../../core/object/service.ts'
 import type { Task } from '../../../core/object/task.ts'
@@ -18,13 +17,15 @@ import type { ContainerHealth } from '../executor.ts'
 import { type Cgroups, openCgroups } from './cgroup.ts'
 import type { ResolvedConfig } from './container.ts'
 import { type Container, Containers, type ImageSource } from './containers.ts'
+import { checkVolumes, makeVolumes } from './drivers/container-volumes.ts'
+import { VolumeMounts } from './drivers/volume-mounts.ts'
 import { HealthChecks } from './health.ts'
 import { updateHostsEntries } from './network/hosts-entries.ts'
 import { Networks } from './network/networks.ts'
 import type { ImageDefaults } from './resolve-config.ts'
 import { openAppArmor } from './security/apparmor.ts'
 import { openSelinux } from './security/selinux.ts'
-import { openVolumes, type VolumeStore } from './volumes.ts'
+import { mountsDirectoryOf, openVolumes, type VolumeStore } from './volumes.ts'
 
 /** The runtime's interface to the image store. */
 export interface RuntimeImages extends ImageSource {
@@ -48,8 +49,11 @@ export interface Runtime {
   readonly lacks: () => readonly string[]
   readonly health: HealthChecks
   /**
-   * Creates the volumes that a container mounts. Throws `not-supported` for drivers other than local.
+   * Throws if a volume's driver or options are invalid, or if a new volume cannot be mounted. Call
+   * this before any of the container's volumes is created.
    */
+  readonly checkVolumes: (mounts: readonly Mount[], signal: AbortSignal) => Promise<void>
+  /** Creates the volumes that a container mounts. */
   readonly makeVolumes: (config: ResolvedConfig, mounts: readonly Mount[]) => Promise<void>
   readonly onHealth: (listener: HealthListener) => () => void
   readonly close: () => void
@@ -82,7 +86,14 @@ export function openRuntime(options: RuntimeOptions): Runtime {
   const files = new DurableFiles({ disk, damages, log })
   const appArmor = openAppArmor({ clock, log })
   const selinux = openSelinux({ directory, clock, log })
-  const volumes = openVolumes({ directory: join(directory, 'volumes'), files, clock })
+  const volumesDirectory = join(directory, 'volumes')
+  const volumes = openVolumes({ directory: volumesDirectory, files, clock })
+  const mounts = new VolumeMounts({
+    directory: mountsDirectoryOf(volumesDirectory),
+    volumes,
+    clock,
+    log,
+  })
   const networks = new Networks({
     path: join(directory, 'networks.json'),
     files,
@@ -94,6 +105,7 @@ export function openRuntime(options: RuntimeOptions): Runtime {
     files,
     images,
     volumes,
+    mounts,
     networks,
     cgroups,
     appArmor,
@@ -117,6 +129,7 @@ export function openRuntime(options: RuntimeOptions): Runtime {
     if (type === 'ended' || type === 'removed') health.forget(container.config.id)
   })
   updateHostsEntries(containers, networks)
+  const volumeParts = { volumes, mounts, containers, clock, log }
   return {
     images,
     volumes,
@@ -128,7 +141,8 @@ export function openRuntime(options: RuntimeOptions): Runtime {
       [...cgroups.lacks, appArmor.lack(), selinux.lack(containers.list())].filter(
         (text) => text !== undefined,
       ),
-    makeVolumes: (config, mounts) => makeVolumes(volumes, { config, mounts, nowMs: clock.nowMs() }),
+    checkVolumes: (asked, signal) => checkVolumes(volumeParts, asked, signal),
+    makeVolumes: (config, asked) => makeVolumes(volumeParts, config, asked),
     onHealth: (listener) => {
       listeners.add(listener)
       return () => listeners.delete(listener)
@@ -137,34 +151,5 @@ export function openRuntime(options: RuntimeOptions): Runtime {
       health.close()
       containers.close()
     },
-  }
-}
-
-async function makeVolumes(
-  volumes: VolumeStore,
-  {
-    config,
-    mounts,
-    nowMs,
-  }: {
-    readonly config: ResolvedConfig
-    readonly mounts: readonly Mount[]
-    readonly nowMs: number
-  },
-): Promise<void> {
-  for (const mount of config.mounts) {
-    if (mount.type !== 'volume') continue
-    const asked = mounts.find(({ type, target }) => type === 'volume' && target === mount.target)
-    const { driver, labels = {} } = asked?.volume ?? {}
-    if (driver !== undefined && driver.name !== '' && driver.name !== 'local') {
-      const text = `volume driver ${driver.name} is not supported: the embedded runtime has only the local driver`
-      throw new CodedError('not-supported', text)
-    }
-    if (Object.keys(driver?.options ?? {}).length > 0) {
-      const text = `volume ${mount.name} has driver options, which the embedded runtime does not support; mount the device on the host and use a bind mount`
-      throw new CodedError('not-supported', text)
-    }
-    const isAnonymous = (asked?.source ?? '') === ''
-    await volumes.ensure({ name: mount.name, createdAtMs: nowMs, labels, options: {}, isAnonymous })
   }
 }

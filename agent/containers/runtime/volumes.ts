@@ -3,13 +3,15 @@
 //   volumes/NAME/volume.json     the volume's labels, options and anonymous flag
 //   volumes/NAME/_data           the files that containers see
 //
-// On first use, an empty volume is filled with the image's files at its mount point.
+// On first use, an empty volume is filled with the image's files at its mount point. A volume with
+// options keeps its files on another file system, which drivers/volume-mounts.ts mounts.
 
 import { dirname, join } from 'node:path'
 import { CodedError } from '../../../core/base/error.ts'
 import type { Labels } from '../../../core/object/meta.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { DurableFiles } from '../../storage/durable-files.ts'
+import { hasOptions } from './drivers/volume-options.ts'
 import { checkShape, type Shape } from './stored-shape.ts'
 import { fillVolume, type PlaceInImage } from './volume-fill.ts'
 
@@ -31,11 +33,18 @@ export interface VolumeStore {
   readonly ensure: (volume: Volume) => Promise<Volume>
   readonly find: (name: string) => Volume | undefined
   readonly list: () => readonly Volume[]
-  /** Returns the directory that contains the volume's files. */
+  /** Replaces the options of an existing volume. */
+  readonly setOptions: (name: string, options: Volume['options']) => Promise<void>
+  /**
+   * Returns the directory that contains the volume's files. For a volume with options, this is a
+   * mount point, and any access to it blocks if the volume's server does not respond.
+   */
   readonly directoryOf: (name: string) => string
-  /** Copies the image's files into the volume if the volume is empty. */
+  /** Returns the volume's own directory, which exists as long as the volume does. */
+  readonly homeOf: (name: string) => string
+  /** Copies the image's files into the volume if the volume is empty and has no options. */
   readonly fill: (name: string, image: PlaceInImage) => Promise<void>
-  /** Removes the volume and all its files, if it exists. */
+  /** Removes the volume and its files, if it exists. A mounted file system keeps its files. */
   readonly remove: (name: string) => Promise<void>
   /**
    * Registers a listener that is called when a volume is created or removed. Returns a function
@@ -48,6 +57,11 @@ export interface VolumesOptions {
   readonly directory: string
   readonly files: DurableFiles
   readonly clock: Pick<Clock, 'nowMs'>
+}
+
+/** Returns the directory for the mount points of the volumes that are stored in `directory`. */
+export function mountsDirectoryOf(directory: string): string {
+  return join(dirname(directory), 'mounts')
 }
 
 /** Volume names follow the same rule as in Docker. */
@@ -64,6 +78,7 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
   const gonePathOf = (name: string): string =>
     join(directory, `${goneMark}${name}`.slice(0, nameLengthMax))
   const known = new Map<string, Volume>()
+  const isMountable = (name: string): boolean => hasOptions(known.get(name)?.options ?? {})
   /** Serializes the creation and removal of each volume. */
   const queue = createKeyedQueue()
   const listeners = new Set<() => void>()
@@ -121,8 +136,21 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
     },
     find: (name) => known.get(name),
     list: () => [...known.values()],
-    directoryOf: (name) => join(pathOf(name), '_data'),
-    fill: (name, place) => fillVolume(pathOf(name), place),
+    setOptions: (name, options) =>
+      queue.run(name, async () => {
+        const found = known.get(name)
+        if (found === undefined) return
+        const volume = { ...found, options }
+        await files.write(join(pathOf(name), 'volume.json'), JSON.stringify(volume))
+        known.set(name, volume)
+        tell()
+      }),
+    directoryOf: (name) =>
+      isMountable(name) ? join(mountsDirectoryOf(directory), name) : join(pathOf(name), '_data'),
+    homeOf: pathOf,
+    fill: async (name, place) => {
+      if (!isMountable(name)) await fillVolume(pathOf(name), place)
+    },
     remove: (name) =>
       queue.run(name, async () => {
         if (!known.has(name)) return
@@ -154,13 +182,13 @@ function parseVolume(text: string): Volume {
   return checkShape(shape, JSON.parse(text))
 }
 
-interface KeyedQueue {
+export interface KeyedQueue {
   /** Runs a task after all earlier tasks with the same key have finished. */
   readonly run: <T>(key: string, task: () => Promise<T>) => Promise<T>
   readonly isBusy: (key: string) => boolean
 }
 
-function createKeyedQueue(): KeyedQueue {
+export function createKeyedQueue(): KeyedQueue {
   const last = new Map<string, Promise<unknown>>()
   return {
     run: async (key, task) => {

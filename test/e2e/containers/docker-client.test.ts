@@ -322,8 +322,8 @@ await t.test(
 )
 
 await t.test('a container that cannot start reports the reason, and --rm removes it', async (t) => {
-  const ended = await ask('run', '--rm', '--log-driver', 'syslog', 'shell:1', 'true')
-  t.match(ended, { code: 125, stderr: /no log driver named 'syslog'/ })
+  const ended = await ask('run', '--rm', '--log-driver', 'fluentd', 'shell:1', 'true')
+  t.match(ended, { code: 125, stderr: /no log driver named 'fluentd'/ })
   t.match(
     (await ask('run', '--rm', '--ip', '172.17.0.9', 'shell:1')).stderr,
     /user defined networks/,

@@ -1,0 +1,144 @@
+// Converts the options of Docker's `local` volume driver to the arguments of mount(2).
+//
+//   type     the file system, such as nfs, cifs or tmpfs; a bind mount ignores it
+//   device   the source, such as :/export, //server/share or /srv/data
+//   o        the options of mount(8), separated by commas
+//
+// The value of `o` may contain a password, so no message includes it.
+
+import { CodedError } from '../../../../core/base/error.ts'
+import { MS_BIND, MS_REC } from '../../../../net/linux/constants.ts'
+
+export type VolumeOptions = Readonly<Record<string, string>>
+
+export interface MountRequest {
+  readonly type: string
+  readonly device: string
+  readonly flags: number
+  /** The options that the file system interprets itself. */
+  readonly data: readonly string[]
+}
+
+export const MS_RDONLY = 1
+
+/** Each row has a mount(2) flag, the option that sets it, and the option that clears it. */
+const flagOptions: readonly (readonly [number, string, string?])[] = [
+  [MS_RDONLY, 'ro', 'rw'],
+  [2, 'nosuid', 'suid'],
+  [4, 'nodev', 'dev'],
+  [8, 'noexec', 'exec'],
+  [16, 'sync', 'async'],
+  [64, 'mand', 'nomand'],
+  [128, 'dirsync'],
+  [1 << 10, 'noatime', 'atime'],
+  [1 << 11, 'nodiratime', 'diratime'],
+  [MS_BIND, 'bind'],
+  [MS_BIND | MS_REC, 'rbind'],
+  [1 << 21, 'relatime', 'norelatime'],
+  [1 << 24, 'strictatime', 'nostrictatime'],
+]
+/** Propagation options have no effect, because a container's mount of a volume is always private. */
+const ignoredOptions = /^(defaults|r?(private|slave|shared)|)$/
+/** The kernel reads at most one page of options. */
+const dataBytesMax = 4_095
+
+/** Reports whether a volume with these options mounts a file system. */
+export function hasOptions(options: VolumeOptions): boolean {
+  return Object.keys(options).length > 0
+}
+
+/** Parses the options of a volume. Throws `invalid-argument` or `not-supported`. */
+export function parseVolumeOptions(options: VolumeOptions): MountRequest {
+  const { type, device = '', o = '', size, ...others } = options
+  const [unknown] = Object.keys(others)
+  if (unknown !== undefined) {
+    throw invalid(`invalid option: ${JSON.stringify(unknown)}; use type, device and o`)
+  }
+  if (size !== undefined) {
+    const text = `the volume option "size" is not supported, because the built-in runtime has no disk quotas; for a tmpfs, use o=size=${size}`
+    throw new CodedError('not-supported', text)
+  }
+  if (device === '') throw invalid('missing required option: "device"')
+  if (type === undefined) throw invalid('missing required option: "type"')
+  if (`${type}${device}${o}`.includes('\0')) throw invalid('a volume option contains a zero byte')
+  if (Buffer.byteLength(o) > dataBytesMax) {
+    throw invalid(`the volume option "o" is longer than ${dataBytesMax} bytes; shorten it`)
+  }
+  const request = { type, device, ...splitOptions(o) }
+  checkDevice(request)
+  return request
+}
+
+function splitOptions(text: string): Pick<MountRequest, 'flags' | 'data'> {
+  let flags = 0
+  const data: string[] = []
+  // In a CIFS password, two commas stand for one literal comma.
+  for (const [option] of text.matchAll(/pass(?:word2?)?=(?:[^,]|,,)*|[^,]+/g)) {
+    const [flag, setter] = flagOptions.find((row) => row.includes(option)) ?? []
+    if (flag !== undefined) flags = option === setter ? flags | flag : flags & ~flag
+    else if (!ignoredOptions.test(option)) data.push(option)
+  }
+  return { flags, data }
+}
+
+function checkDevice(request: MountRequest): void {
+  const { type, device } = request
+  if (isBind(request)) {
+    if (device.startsWith('/')) return
+    throw invalid(`the device of a bind volume must be an absolute path, but it is ${device}`)
+  }
+  if (type === '' || type === 'none') {
+    throw invalid(`a volume of type "${type}" needs the option o=bind`)
+  }
+  if (!isCifs(request)) return
+  const host = cifsHostOf(device)
+  if (host.includes('@')) {
+    throw invalid(
+      "credentials not allowed in CIFS device URL, include 'username' and 'password' in 'o='",
+    )
+  }
+  if (/^([^:]*|\[.*\]):\d+$/.test(host)) {
+    throw invalid("port not allowed in CIFS device URL, include 'port' in 'o='")
+  }
+}
+
+export function isBind({ flags }: MountRequest): boolean {
+  return (flags & MS_BIND) !== 0
+}
+
+export function isNfs({ type }: MountRequest): boolean {
+  return type === 'nfs' || type === 'nfs4'
+}
+
+function isCifs({ type }: MountRequest): boolean {
+  return type === 'cifs' || type === 'smb3'
+}
+
+function cifsHostOf(device: string): string {
+  return /^\/\/([^/]*)/.exec(device)?.[1] ?? ''
+}
+
+/** Returns the name or address of the NFS or CIFS server, or '' if the request names no server. */
+export function serverOf(request: MountRequest): string {
+  if (isBind(request) || !(isNfs(request) || isCifs(request))) return ''
+  const given = request.data.find((option) => option.startsWith('addr='))?.slice('addr='.length)
+  return given ?? (isCifs(request) ? cifsHostOf(request.device) : '')
+}
+
+/** Sets the server's IP address, because the kernel does not resolve host names. */
+export function withAddress(request: MountRequest, address: string): MountRequest {
+  const others = request.data.filter((option) => !option.startsWith('addr='))
+  return { ...request, data: [`addr=${address}`, ...others] }
+}
+
+/** Describes the source of a mount for messages. */
+export function describeSource(request: MountRequest): string {
+  if (isBind(request)) return `the directory ${request.device}`
+  const server = serverOf(request)
+  const device = request.device.replace(/\/\/[^/]*@/, '//')
+  return `${request.type} ${device}${server === '' ? '' : ` on ${server}`}`
+}
+
+function invalid(text: string): CodedError {
+  return new CodedError('invalid-argument', text)
+}
