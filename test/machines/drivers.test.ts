@@ -129,11 +129,13 @@ await t.test(machineKinds.servers.about, { skip }, async (t) => {
     runWith(`src=silent,${nfs('/srv/nfs', 'addr=nas,nfsvers=4')}`, 'true'),
     runWith('src=app_nfs', 'true'),
   ]
+  const copied = machine.run('agent container cp $(agent container ls -q -f name=app_nfs):/data .')
   t.equal(await machine.must('agent container run --rm shell:1 echo served'), 'served')
   await machine.must('agent system df && agent volume inspect app_nfs')
   for (const { stderr } of await Promise.all(waiting)) {
     t.match(stderr, /cannot mount nfs :\/srv\/nfs on nas as volume \w+: .*check that the server is/)
   }
+  t.match((await copied).stderr, 'its volume app_nfs does not respond')
   t.equal(await machine.must('agent volume ls -q | sort | xargs'), 'app_nfs app_smb')
   await machine.must('nft delete table ip nas')
   note('a silent server blocks nothing')

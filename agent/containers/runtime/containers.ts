@@ -619,6 +619,7 @@ export class Containers {
     id: string,
     { hasMounts }: { readonly hasMounts: boolean },
   ): Promise<ContainerFileView> {
+    if (hasMounts) await this.#options.mounts.probe(id)
     return await this.#access.files(this.#require(id), hasMounts)
   }
 

@@ -118,6 +118,23 @@ export class VolumeMounts {
     }
   }
 
+  /**
+   * Throws `failed-precondition` unless all mounted volumes of the container respond. Call this
+   * before accessing the container's files, because such access blocks the event loop.
+   */
+  async probe(id: string): Promise<void> {
+    for (const name of this.#used.get(id) ?? []) {
+      if (!this.#isMounted(name)) continue
+      const { signal } = new AbortController()
+      try {
+        await this.#within(responseMsMax, signal, (limit) => probeVolume(this.#pathOf(name), limit))
+      } catch (error) {
+        const text = `cannot access the container's files, because its volume ${name} does not respond; check the volume's server`
+        throw new CodedError('failed-precondition', text, { cause: error })
+      }
+    }
+  }
+
   /** Unmounts the container's volumes, unless other containers use them. It never rejects. */
   async release(id: string): Promise<void> {
     const names = this.#used.get(id) ?? []

@@ -70,7 +70,7 @@ export function openContainers(
       release: none,
       find: () => ({ id: '', layers: [] }),
     },
-    mounts: { adopt: none, release: none },
+    mounts: { adopt: none, probe: none, release: none },
     networks: { rebuildLost: none, settle: none, adopt: none, close: none },
     cgroups: { list: () => [], remove: () => true, limit: none, oomKills: () => 0 },
     clock: { nowMs: () => 5, after },
