@@ -42,9 +42,12 @@ const ignoredOptions = /^(defaults|r?(private|slave|shared)|)$/
 /** The kernel reads at most one page of options. */
 const dataBytesMax = 4_095
 
-/** Reports whether a volume with these options mounts a file system. */
+/**
+ * Reports whether a volume with these options mounts a file system. As in Docker, a volume whose
+ * options are all empty is a plain volume.
+ */
 export function hasOptions(options: VolumeOptions): boolean {
-  return Object.keys(options).length > 0
+  return Object.values(options).some((value) => value !== '')
 }
 
 /** Parses the options of a volume. Throws `invalid-argument` or `not-supported`. */

@@ -3,6 +3,7 @@
 import t from 'tap'
 import {
   describeSource,
+  hasOptions,
   parseVolumeOptions,
   serverOf,
   withAddress,
@@ -20,6 +21,11 @@ t.test('generic options become flags, and the other options are kept in order', 
     const request = parseVolumeOptions({ type: 'tmpfs', device: '/d', o })
     t.strictSame([request.flags, request.data], [flags, data], o)
   }
+})
+
+t.test('a volume whose options are all empty mounts nothing', async (t) => {
+  t.notOk(hasOptions({ type: '', device: '', o: '' }))
+  t.ok(hasOptions({ type: '', device: '/data', o: 'bind' }))
 })
 
 t.test('invalid options are refused by name, and no error contains a password', async (t) => {
