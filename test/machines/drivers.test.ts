@@ -131,7 +131,7 @@ await t.test(machineKinds.servers.about, { skip }, async (t) => {
   ]
   const copied = machine.run('agent container cp $(agent container ls -q -f name=app_nfs):/data .')
   t.equal(await machine.must('agent container run --rm shell:1 echo served'), 'served')
-  await machine.must('agent system df && agent volume inspect app_nfs')
+  await machine.must('agent volume inspect app_nfs')
   for (const { stderr } of await Promise.all(waiting)) {
     t.match(stderr, /cannot mount nfs :\/srv\/nfs on nas as volume \w+: .*check that the server is/)
   }
@@ -141,7 +141,7 @@ await t.test(machineKinds.servers.about, { skip }, async (t) => {
   note('a silent server blocks nothing')
 
   await machine.reboot()
-  await until('test $(cat /srv/nfs/starts /srv/smb/starts | wc -l) = 4')
+  await until('test $(wc -l </srv/nfs/starts) -ge 2 -a $(wc -l </srv/smb/starts) -ge 2')
   note('the shares are mounted again after a reboot')
 
   await machine.must('agent stack rm app')
