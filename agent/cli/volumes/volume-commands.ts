@@ -55,7 +55,7 @@ export const volumeCommands: readonly CliCommand[] = [
     name: 'ls',
     aliases: ['list'],
     usage: '[OPTIONS]',
-    short: 'List volumes',
+    short: 'List volumes and pinned directories',
     arguments: none,
     flags: [
       { name: 'quiet', short: 'q', kind: 'bool', help: 'Only display volume names' },
@@ -95,7 +95,7 @@ export const volumeCommands: readonly CliCommand[] = [
     name: 'rm',
     aliases: ['remove'],
     usage: '[OPTIONS] VOLUME [VOLUME...]',
-    short: 'Remove one or more volumes',
+    short: 'Remove one or more volumes, or release pinned directories',
     arguments: atLeast(1),
     flags: [
       {
