@@ -100,7 +100,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'volume prune':
     'DELETES THE DATA in unused anonymous volumes on all nodes. With --all, it also deletes unused named volumes, such as those of a removed stack.',
   'volume rm':
-    'DELETES THE DATA in the volumes, on all nodes unless you pass --node. With --force, the cluster also gives up a volume on an unreachable node, and a task that was waiting for that volume starts with a new, empty one.',
+    'DELETES THE DATA in the volumes, on all nodes unless you pass --node. With --force, the cluster also gives up a volume on an unreachable node, and a task that was waiting for that volume starts with a new, empty one. The path of a pinned directory only releases its tasks, and deletes no files.',
 }
 
 /** Returns the paragraph for a command such as "agent service rm", or '' if it has none. */

@@ -105,12 +105,15 @@ const answerMsMax = 3_000
 /**
  * Returns the time until which the task waits for path reports. Without the wait, the first node to
  * answer would get all replicas. If a node is known to be suitable, the wait is counted from the
- * last change of the service, so that a node that never answers cannot delay every restart.
+ * oldest task with this spec, so that a node that never answers cannot delay every restart.
  */
 function answersDueMs(draft: Draft, { unanswered, candidates }: Ranking, task: Task): number {
   if (unanswered.length === 0) return -Infinity
-  const service = candidates.length === 0 ? undefined : draft.get('service', task.serviceId)
-  return Math.min(task.createdAtMs, service?.updatedAtMs ?? Infinity) + answerMsMax
+  const others = candidates.length === 0 ? [] : draft.tasksOfService(task.serviceId)
+  const sinceMs = others
+    .filter(({ specVersion }) => specVersion === task.specVersion)
+    .reduce((first, { createdAtMs }) => Math.min(first, createdAtMs), task.createdAtMs)
+  return sinceMs + answerMsMax
 }
 
 function explainUnanswered({ unanswered, task }: Ranking): string | undefined {

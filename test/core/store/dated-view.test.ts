@@ -13,7 +13,7 @@ const core = join(import.meta.dirname, '../../../core')
 const otherFiles = ['certificate.ts', 'node-clock.ts', 'schedule.ts', 'timeline.ts']
 const otherFields = [
   ...['turnMs', 'startsMs', 'goneAtMs', 'againAtMs'],
-  ...['connectTimeoutMs', 'idleTimeoutMs', 'tickMs', 'fromMs', 'toMs'],
+  ...['connectTimeoutMs', 'idleTimeoutMs', 'drainTimeoutMs', 'tickMs', 'fromMs', 'toMs'],
 ]
 
 t.test('the dated view converts every time field of the stored objects', async (t) => {
