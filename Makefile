@@ -74,6 +74,6 @@ demo: setup ## demonstrate Skep on this machine, from a new cluster to a rolling
 node: setup ## pin another Node version, which includes OpenSSL and nghttp2 (VERSION=26.11.0); run `make test-full` afterwards
 	@$(NODE) scripts/build/pin-node.ts $(VERSION)
 
-clean: ## remove the build output, and the cached virtual machines and Debian root directories (needs root)
+clean: ## remove the build output, and the cached virtual machines, images and Debian root directories (needs root)
 	rm -rf dist .tap node_modules/.cache/skep
-	rm -rf --one-file-system $(addprefix $(or $(SKEP_CACHE),/var/cache/skep)/,root-folders programs machines released)
+	rm -rf --one-file-system $(addprefix $(or $(SKEP_CACHE),/var/cache/skep)/,root-folders programs machines released applications)

@@ -1,11 +1,6 @@
 // Runs the tutorial and the README's quick start on lab machines, as a reader would type them.
 //
-// The pages are the test's input, and every code block must be one of these kinds:
-//
-//   sh        Each line is a command for the first machine.
-//   console   "n2$ COMMAND" runs on that machine. The lines below it must appear in its output, in
-//             that order. "..." matches anything, and IDs, ages and column widths may differ.
-//   yaml      The first line is a comment with a file name. The file is written on the first machine.
+// The pages are the test's input, in the format that support/manual-page.ts describes.
 //
 // The lab has no registry, so the nginx images are stand-ins. `sudo` and `make` are stand-ins too,
 // because the test already runs as root and the executable is already built.
@@ -18,16 +13,7 @@ import { openStage, type Stage } from '../../scripts/demo/stage.ts'
 import { savedImage } from '../support/images/image-store.ts'
 import { imageArchive } from '../support/images/images.ts'
 import type { Host } from '../support/lab.ts'
-import { waitFor } from '../support/wait.ts'
-
-interface Command {
-  readonly type: 'command'
-  readonly machine: number
-  readonly text: string
-  readonly shown: readonly string[]
-}
-
-type Step = Command | { readonly type: 'file'; readonly name: string; readonly content: string }
+import { parseSteps, runCommand } from './support/manual-page.ts'
 
 const root = join(import.meta.dirname, '../..')
 /** Commands that change nothing. They are repeated until the cluster has reached the shown state. */
@@ -67,73 +53,12 @@ async function followPage(t: Test, page: string): Promise<void> {
       writeFileSync(join(stage.host().directory, 'home', step.name), step.content)
       continue
     }
-    const output = await runCommand(stage, { ...step, text: step.text.replace('TOKEN', token) })
+    const command = { ...step, text: step.text.replace('TOKEN', token) }
+    const output = await runCommand(stage, command, readOnly)
     t.pass(`n${step.machine}$ ${step.text}`)
     token = /SWMTKN-\S+/.exec(output)?.[0] ?? token
     if (/\bagent init\b/.test(step.text)) await loadImages(stage, page)
   }
-}
-
-function parseSteps(page: string): readonly Step[] {
-  return [...page.matchAll(/^ *```(\w*)\n(.*?)^ *```$/gms)].flatMap(
-    ([block, kind, content = '']): readonly Step[] => {
-      const name = /^# ([\w.-]+)\n/.exec(content)?.[1]
-      if (kind === 'yaml' && name !== undefined) return [{ type: 'file', name, content }]
-      if (kind === 'console') return content.split(/^(?=n\d\$ )/m).map(parseCommand)
-      if (kind !== 'sh') throw new Error(`the test cannot run this block:\n${block}`)
-      return linesOf(content).map((line) => parseCommand(`n1$ ${line}`))
-    },
-  )
-}
-
-function parseCommand(transcript: string): Command {
-  const [first = '', ...shown] = linesOf(transcript)
-  const [, machine, text] = /^n(\d)\$ (.+)$/.exec(first) ?? []
-  if (text === undefined) throw new Error(`this line has no prompt such as "n1$ ": ${first}`)
-  return { type: 'command', machine: Number(machine), text, shown }
-}
-
-/** Returns the command's output. Throws if the command fails or does not print the shown lines. */
-async function runCommand(stage: Stage, { machine, text, shown }: Command): Promise<string> {
-  let problem = ''
-  const wait = { what: `shown output of ${text}`, timeoutMs: 60_000, everyMs: 200 }
-  const result = await waitFor({ ...wait, describe: () => problem }, async () => {
-    const { code, stdout } = await stage.shell(`set -eo pipefail; cd; ${text}`, machine)
-    const missing = findMissingLine(shown, stdout)
-    const reason = code === 0 ? `did not print "${missing}"` : `exited with ${code}`
-    problem = code === 0 && missing === undefined ? '' : `${text} ${reason}:\n${stdout}`
-    return (problem === '' || !readOnly.test(text)) && { stdout }
-  })
-  if (problem !== '') throw new Error(problem)
-  return result.stdout
-}
-
-function findMissingLine(shown: readonly string[], output: string): string | undefined {
-  let rest = linesOf(output).map(normalize)
-  for (const line of shown.filter((each) => each !== '...')) {
-    const parts = normalize(line).split('...')
-    const escaped = parts.map((part) => part.replace(/[\\^$.*+?()[\]{}|]/g, '\\$&'))
-    const pattern = new RegExp(`^${escaped.join('.*')}$`)
-    const index = rest.findIndex((each) => pattern.test(each))
-    if (index < 0) return line
-    rest = rest.slice(index + 1)
-  }
-  return undefined
-}
-
-/** Replaces the parts of a line that differ from run to run. */
-function normalize(line: string): string {
-  return line
-    .replace(/\b([a-z0-9]{25}|[a-z0-9]{12})\b(?=\s\s| \*|\))/g, 'ID')
-    .replace(/(\d+|less than a|about a) (second|minute)s? ago/gi, 'AGE')
-    .replace(/\s+/g, ' ')
-}
-
-function linesOf(text: string): readonly string[] {
-  return text
-    .split('\n')
-    .map((line) => line.trim())
-    .filter((line) => line !== '')
 }
 
 /** Gives the machine an empty /usr/local/bin, so that the page has to install `agent` there. */
@@ -163,6 +88,6 @@ async function loadImages(stage: Stage, page: string): Promise<void> {
     const config = { Cmd: ['/nginx'], Labels: { name } }
     writeFileSync(archive, savedImage({ layers, names: [name], config }))
     const text = `agent image load --input ${archive}`
-    await runCommand(stage, { type: 'command', machine: 1, text, shown: [] })
+    await runCommand(stage, { type: 'command', machine: 1, text, shown: [] }, readOnly)
   }
 }
