@@ -23,6 +23,7 @@ import { Memory } from '../../../net/native/memory.ts'
 import { InPlaceSealer, inPlaceHeaderBytes } from '../../../net/secure/in-place-records.ts'
 import { openTunnels, socketPair } from '../../support/tunnel-pair.ts'
 import { waitFor } from '../../support/wait.ts'
+import { freePorts } from '../../support/web/web.ts'
 
 t.setTimeout(120_000)
 
@@ -46,15 +47,6 @@ async function listenOn(t: Test, handle: (socket: Socket) => void): Promise<numb
   return (server.address() as AddressInfo).port
 }
 
-async function freePort(): Promise<number> {
-  const server = createServer().listen(0, '::')
-  await once(server, 'listening')
-  const { port } = server.address() as AddressInfo
-  server.close()
-  await once(server, 'close')
-  return port
-}
-
 interface Pair {
   readonly port: number
   readonly near: Ingress
@@ -70,7 +62,7 @@ interface Pair {
 
 /** Opens a node for the clients, a node for the tasks, and a tunnel between them. */
 async function openPair(t: Test, limits: Partial<IngressLimits> = {}): Promise<Pair> {
-  const [port, farPort] = [await freePort(), await freePort()]
+  const [port = 0, farPort = 0] = await freePorts(2)
   const viaStreams: TaskId[] = []
   const ends: (CodedError | undefined)[] = []
   const mesh: MeshDialer = {
@@ -248,7 +240,8 @@ t.test('a reset from either side is forwarded as a reset', async (t) => {
 
 t.test('a client is retried on another task if a task refuses the connection', async (t) => {
   const { port, publish, near, rowOf, viaStreams } = await openPair(t)
-  await publish({ dead: await freePort(), a: await listenOn(t, echo) })
+  const [dead = 0] = await freePorts(1)
+  await publish({ dead, a: await listenOn(t, echo) })
   for (let at = 0; at < 6; at++) t.equal(await exchange(port, `r${at}`), `r${at}`)
   const refused = rowOf(near)?.backends.find((one) => one.taskId === 'dead')
   t.equal(refused?.failures, 1, 'the task is avoided after its first failure')
@@ -275,7 +268,8 @@ t.test('a client uses the multiplexer if the tunnel does not respond in time', a
 
 t.test('a drain closes idle clients, but not a client that has just sent data', async (t) => {
   const { port, publish, far } = await openPair(t, { drainIdleMs: 200 })
-  await publish({ a: await listenOn(t, echo) })
+  const a = await listenOn(t, echo)
+  await publish({ a })
   const [silent, late] = [
     connect({ port, host: '127.0.0.1' }),
     connect({ port, host: '127.0.0.1' }),
@@ -285,6 +279,7 @@ t.test('a drain closes idle clients, but not a client that has just sent data', 
     await once(socket, 'data')
   }
   const ended = Promise.all([once(silent, 'end'), once(late, 'end')])
+  await publish({ a, b: a })
   const drained = far.drain(asId<TaskId>('a'), Date.now() + farMs)
   late.write('late')
   const untilMs = Date.now() + 400
