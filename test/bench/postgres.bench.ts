@@ -22,7 +22,7 @@ import { type Host, openLab } from '../support/lab.ts'
 import { requestJson } from '../support/unix-http.ts'
 import { waitFor } from '../support/wait.ts'
 import { builtAgent } from './support/contenders.ts'
-import { type Measurement, median, printMeasurements } from './support/measurements.ts'
+import { median, printMeasurements } from './support/measurements.ts'
 
 interface Side {
   readonly name: string
@@ -32,6 +32,7 @@ interface Side {
 
 /** A cluster of one node that runs the stack. */
 interface Site {
+  readonly side: Side
   readonly host: Host
   readonly socket: string
   readonly cli: (...args: readonly string[]) => Promise<string>
@@ -53,7 +54,6 @@ const meshStack = file?.type === 'file' ? file.content : ''
 const hostStack = meshStack.replace('"5432:5432"', '{published: 5432, target: 5432, mode: host}')
 if (hostStack === meshStack) throw new Error('docs/examples.md does not publish port 5432')
 const applications = await applicationsOf(meshStack)
-const root = await engineRoot('forky')
 
 async function must(host: Host, command: readonly string[]): Promise<string> {
   const { code, stdout, stderr } = await host.run(command, timeoutMs)
@@ -61,7 +61,8 @@ async function must(host: Host, command: readonly string[]): Promise<string> {
   return stdout.trim()
 }
 
-async function deploy(host: Host, { system, stack }: Side): Promise<Site> {
+async function deploy(host: Host, side: Side): Promise<Site> {
+  const { system, stack } = side
   const engine = system === 'Skep without Docker' ? undefined : await startEngine(host)
   const server =
     system === 'Swarm' && engine !== undefined
@@ -76,7 +77,10 @@ async function deploy(host: Host, { system, stack }: Side): Promise<Site> {
   writeFileSync(join(host.directory, 'postgres-password.txt'), password)
   await cli('stack', 'deploy', '-c', path, '--detach=false', 'postgres')
   if (system === 'Swarm') console.log(`Swarm ${await cli('version', '-f', '{{.Server.Version}}')}`)
-  return { host, socket: server.socket, cli }
+  const site = { side, host, socket: server.socket, cli }
+  const create = 'CREATE TABLE commits (client text, at float8 DEFAULT extract(epoch FROM now()))'
+  await waitFor({ what: 'table', timeoutMs }, () => query(site, create))
+  return site
 }
 
 function psql({ host }: Site): readonly string[] {
@@ -90,32 +94,37 @@ async function query(site: Site, sql: string): Promise<string> {
   return stdout.trim()
 }
 
-/** Starts both clients. Each client reconnects until the lab is closed. */
-async function startClients(site: Site): Promise<void> {
-  const create = 'CREATE TABLE commits (client text, at float8 DEFAULT extract(epoch FROM now()))'
-  await waitFor({ what: 'table', timeoutMs }, () => query(site, create))
-  const loop = 'while :; do printf "%s\\n" "$0" | "$@"; sleep 0.02; done'
-  for (const [client, end] of [
-    ['busy', '\\watch 0.02'],
-    ['new', ';'],
-  ] as const) {
-    const sql = `INSERT INTO commits VALUES ('${client}') ${end}`
-    site.host.lab.startOnSwitch(client, ['sh', '-c', loop, sql, ...psql(site)])
-  }
+function insert(client: 'busy' | 'new'): string {
+  return `INSERT INTO commits VALUES ('${client}')`
 }
 
-/** Waits until both clients have committed again, and returns the time at which the wait began. */
-async function awaitCommits(site: Site): Promise<number> {
+/** Waits for the client's next commit, and returns the time at which the wait began. */
+async function awaitCommit(site: Site, client: 'busy' | 'new'): Promise<number> {
   const nowSeconds = Date.now() / 1000
-  const sql = `SELECT count(DISTINCT client) FROM commits WHERE at > ${nowSeconds}`
-  await waitFor({ what: 'commits', timeoutMs }, async () => (await query(site, sql)) === '2')
+  const sql = `SELECT count(*) > 0 FROM commits WHERE client = '${client}' AND at > ${nowSeconds}`
+  await waitFor({ what: 'commit', timeoutMs }, async () => (await query(site, sql)) === 't')
   return nowSeconds
 }
 
-async function update(site: Site): Promise<Outage> {
-  const sinceSeconds = await awaitCommits(site)
+/** Updates the service while both clients are running. Returns the time at which they started. */
+async function updateUnderLoad(site: Site): Promise<number> {
+  const { lab, directory } = site.host
+  const script = join(directory, 'busy.sql')
+  writeFileSync(script, `${insert('busy')} \\watch 0.02\n`)
+  // This client exits when the old task closes its connection.
+  lab.startOnSwitch('busy', ['sh', '-c', 'exec "$@" <"$0"', script, ...psql(site)])
+  const loop = ['sh', '-c', 'while :; do "$@"; sleep 0.02; done', 'sh']
+  const connecting = lab.startOnSwitch('new', [...loop, ...psql(site), '-c', insert('new')])
+  await awaitCommit(site, 'busy')
+  const sinceSeconds = await awaitCommit(site, 'new')
   await site.cli('service', 'update', '--quiet', '--force', 'postgres_db')
-  await awaitCommits(site)
+  await awaitCommit(site, 'new')
+  await connecting.stop()
+  return sinceSeconds
+}
+
+async function measureOutage(site: Site): Promise<Outage> {
+  const sinceSeconds = await updateUnderLoad(site)
   const gap = await query(
     site,
     `SELECT at, lead(at) OVER (ORDER BY at) - at AS gap FROM commits
@@ -130,44 +139,44 @@ async function update(site: Site): Promise<Outage> {
   return { seconds, untilHealthySeconds: healthySeconds - startSeconds }
 }
 
-/** Returns the medians of all rounds. */
-async function measure(side: Side): Promise<Outage> {
-  const lab = await openLab({ hosts: 1, root })
-  try {
-    const site = await deploy(lab.host(0), side)
-    await startClients(site)
-    const outages: Outage[] = []
-    for (let round = 0; round < rounds; round++) outages.push(await update(site))
-    const listed = outages.map(
-      (o) => `${o.seconds.toFixed(2)} (${o.untilHealthySeconds.toFixed(2)})`,
-    )
-    console.log(`${side.name}, outage (until healthy) in seconds: ${listed.join(', ')}`)
-    return {
-      seconds: median(outages.map(({ seconds }) => seconds)),
-      untilHealthySeconds: median(outages.map(({ untilHealthySeconds }) => untilHealthySeconds)),
-    }
-  } finally {
-    lab.close()
-  }
-}
-
-const sides: readonly Side[] = [
+const swarm: Side = { name: 'Swarm, host mode', system: 'Swarm', stack: hostStack }
+const ours: readonly Side[] = [
   { name: 'host mode', system: 'Skep', stack: hostStack },
   { name: 'routing mesh', system: 'Skep', stack: meshStack },
   { name: 'routing mesh, built-in runtime', system: 'Skep without Docker', stack: meshStack },
 ]
-const swarm = await measure({ name: 'Swarm, host mode', system: 'Swarm', stack: hostStack })
-const measurements: Measurement[] = []
-for (const side of sides) {
-  measurements.push({
+const sides = [swarm, ...ours]
+const results: (Outage & { readonly side: Side })[] = []
+const lab = await openLab({ hosts: sides.length, root: await engineRoot('forky') })
+try {
+  const sites = await Promise.all(sides.map((side, place) => deploy(lab.host(place), side)))
+  // The sides take turns, so that other load on the machine affects all of them alike.
+  for (let round = 0; round < rounds; round++) {
+    for (const site of sites) {
+      const { seconds, untilHealthySeconds } = await measureOutage(site)
+      const healthy = `healthy after ${untilHealthySeconds.toFixed(2)} s`
+      console.log(`${site.side.name}: outage of ${seconds.toFixed(2)} s, ${healthy}`)
+      results.push({ side: site.side, seconds, untilHealthySeconds })
+    }
+  }
+} finally {
+  lab.close()
+}
+
+function medianOf(side: Side, field: keyof Outage): number {
+  return median(results.filter((result) => result.side === side).map((result) => result[field]))
+}
+
+printMeasurements(
+  `Outage of PostgreSQL during an update, median of ${rounds}`,
+  ours.map((side) => ({
     what: side.name,
-    value: (await measure(side)).seconds,
+    value: medianOf(side, 'seconds'),
     unit: 's',
     beside:
       side.stack === hostStack
-        ? { name: 'Swarm', value: swarm.seconds }
-        : { name: 'Swarm, until healthy', value: swarm.untilHealthySeconds },
+        ? { name: 'Swarm', value: medianOf(swarm, 'seconds') }
+        : { name: 'Swarm, until healthy', value: medianOf(swarm, 'untilHealthySeconds') },
     budget: { of: 'ratio', max: 1 },
-  })
-}
-printMeasurements(`Outage of PostgreSQL during an update, median of ${rounds}`, measurements)
+  })),
+)

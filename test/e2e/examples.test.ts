@@ -63,6 +63,7 @@ for (const runtime of ['the built-in runtime', 'Docker'] as const) {
       })
       values.push(`after-${event}`)
       await Promise.all(clients.map((client) => checkData(cluster, client, values)))
+      await runningTasks(cluster)
       t.pass(`all applications accept data and have all earlier data after the ${event}`)
     }
   })
@@ -142,16 +143,15 @@ async function updateServices(t: Test, site: ExampleSite): Promise<void> {
 
 /** Restarts one agent after the other, as an upgrade does. */
 async function restartAgents(t: Test, { cluster }: ExampleSite): Promise<void> {
-  const before = await runningTasks(cluster)
+  const before = await runningContainers(cluster)
   for (const agent of cluster.agents) {
     await agent.restart()
     await awaitReady(cluster)
   }
-  t.same(await runningTasks(cluster), before, 'a restart of the agents replaces no task')
+  t.same(await runningContainers(cluster), before, 'a restart of the agents restarts no container')
 }
 
 async function cutPower(t: Test, { cluster }: ExampleSite): Promise<void> {
-  const before = await runningTasks(cluster)
   const { hosts } = cluster.lab
   for (const host of hosts) host.cut()
   await Promise.all(hosts.map((host) => host.powerOff()))
@@ -164,9 +164,10 @@ async function cutPower(t: Test, { cluster }: ExampleSite): Promise<void> {
     }),
   )
   // The managers report the old tasks as running until the nodes have reported on them.
-  await runningTasks(cluster, before)
-  const log = await postgresLog(cluster)
-  t.match(log, /automatic recovery in progress/, 'PostgreSQL recovers from the power failure')
+  await waitFor({ what: 'crash recovery of PostgreSQL', timeoutMs, everyMs: 500 }, async () =>
+    (await postgresLog(cluster)).includes('automatic recovery in progress'),
+  )
+  t.pass('PostgreSQL recovers from the power failure')
 }
 
 /**
@@ -190,20 +191,24 @@ async function checkData(
   }
 }
 
-/** Waits until all replicas are running and none is in `replaced`. Returns the IDs of the tasks. */
-async function runningTasks(
-  cluster: Cluster,
-  replaced: readonly string[] = [],
-): Promise<readonly string[]> {
+/** Waits until all replicas are running, and returns the IDs of their tasks. */
+async function runningTasks(cluster: Cluster): Promise<readonly string[]> {
   const ids: string[] = []
   for (const [name, count] of Object.entries(replicas)) {
-    const tasks = await cluster.awaitRunning(name, count, {
-      timeoutMs,
-      isSo: (all) => all.every(({ ID }) => !replaced.includes(ID)),
-    })
+    const tasks = await cluster.awaitRunning(name, count, { timeoutMs })
     ids.push(...tasks.map(({ ID }) => ID))
   }
   return ids.sort()
+}
+
+/** Returns the name and the start time of each running container. */
+async function runningContainers(cluster: Cluster): Promise<readonly string[]> {
+  const format = '{{.Name}} {{.State.StartedAt}}'
+  const lists = cluster.agents.map(async (agent) => {
+    const ids = (await agent.mustCli('container', 'ls', '--quiet')).split('\n')
+    return (await agent.mustCli('container', 'inspect', '--format', format, ...ids)).split('\n')
+  })
+  return (await Promise.all(lists)).flat().sort()
 }
 
 async function awaitReady(cluster: Cluster): Promise<void> {
