@@ -230,7 +230,7 @@ async function postgresLog(cluster: Cluster): Promise<string> {
 async function describe(cluster: Cluster): Promise<string> {
   const commands = Object.keys(replicas).flatMap((name) => [
     ['service', 'ps', '--no-trunc', name],
-    ['service', 'logs', '--tail', '8', name],
+    ['service', 'logs', '--tail', '20', name],
   ])
   const results = await Promise.all(commands.map((command) => cluster.cli(0, ...command)))
   return results.map(({ stdout, stderr }) => stdout + stderr).join('')
