@@ -69,6 +69,8 @@ const statusRules: Rules<TaskStatus, TaskContext> = {
       ),
     ),
   addresses: own,
+  // This field causes only warnings about the task's own service.
+  storage: own,
   // Other nodes send this port number to the worker when they forward client connections to the
   // worker. An incorrect port number is harmless, because the worker itself chooses the destination
   // address.
@@ -87,6 +89,8 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   runtime: own,
   agentVersion: own,
   agentCommit: own,
+  // A false path can only attract or repel tasks whose constraints already allow this node.
+  paths: own,
   // The supported state level (data format version) matters only if the node is a manager
   // (core/store/level.ts).
   stateLevel: own,

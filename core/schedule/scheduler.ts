@@ -7,14 +7,15 @@
 // not checked again.
 
 import { createAddressBook } from '../allocate/addresses.ts'
-import { defined } from '../base/defined.ts'
 import type { NodeId, ServiceId } from '../base/id.ts'
 import type { Node } from '../object/node.ts'
 import { isWanted, slotKey, type Task } from '../object/task.ts'
-import { hasVolumes, type Volume } from '../object/volume.ts'
+import { staysWithData, type Volume } from '../object/volume.ts'
 import type { Draft } from '../store/draft.ts'
 import { claim } from './generic-resources.ts'
+import { hasPathTemplates, usesHostPaths } from './host-paths.ts'
 import { forTask, type NodeUsage, tasksOf, usageOf, without, withTask } from './node-usage.ts'
+import { explainObstacles } from './obstacle.ts'
 import {
   explainUnschedulable,
   isAlike,
@@ -25,13 +26,17 @@ import {
   rankNodes,
   takeBest,
 } from './ranking.ts'
+import { obstaclesOn } from './requirements.ts'
 import { claimVolumes } from './volumes.ts'
 
 /**
  * Schedules the pending tasks of the draft, oldest first. A task that is bound to a node is
- * considered only for that node.
+ * considered only for that node. `wake` requests another call at a later time.
  */
-export function scheduleTasks(draft: Draft): void {
+export function scheduleTasks(
+  draft: Draft,
+  wake: (service: ServiceId, atMs: number) => void = () => {},
+): void {
   const waiting = draft.pendingTasks().filter((task) => isWanted(task) && task.isHeldBack !== true)
   if (waiting.length === 0) return
   const book = createAddressBook(draft)
@@ -42,19 +47,24 @@ export function scheduleTasks(draft: Draft): void {
   // A scheduling decision must be repeated when its inputs change. If any pending task uses
   // volumes, the volume locations are added to the inputs, because the nodes' resource usage does
   // not include them.
-  const withVolumes = waiting.some(({ spec }) => hasVolumes(spec))
+  const withVolumes = waiting.some(staysWithData)
     ? internInputs([...draft.all('volume'), ...nodes])
     : nodes
-  const worldFor = ({ spec }: Task): SchedulingInputs => (hasVolumes(spec) ? withVolumes : nodes)
+  const worldFor = (task: Task): SchedulingInputs => (staysWithData(task) ? withVolumes : nodes)
   const isOpen = (task: Task): boolean => unschedulable.get(task) !== worldFor(task)
   let isAsBefore = true
   let ranking: Ranking | undefined
   for (const task of waiting.filter(isOpen).sort(byAge)) {
     if (ranking === undefined || !isAlike(ranking.task, task))
       ranking = rankNodes(draft, usages, { task, before: ranking })
+    const untilMs = answersDueMs(draft, ranking, task)
+    if (untilMs > draft.nowMs) {
+      wake(task.serviceId, untilMs)
+      continue
+    }
     const chosen = takeBest(ranking)
     if (chosen === undefined) {
-      ranking.why ??= explainUnschedulable(draft, usages, task)
+      ranking.why ??= explainUnanswered(ranking) ?? explainUnschedulable(draft, usages, task)
       const explained = explain(draft, task, ranking.why)
       if (isAsBefore) unschedulable.set(explained, worldFor(task))
       continue
@@ -73,7 +83,7 @@ export function scheduleTasks(draft: Draft): void {
       ...task,
       nodeId: chosen.node.id,
       networks,
-      ...defined({ volumes }),
+      ...volumes,
       ...(claimed.length === 0 ? {} : { genericResources: claimed }),
       status: {
         ...task.status,
@@ -87,6 +97,29 @@ export function scheduleTasks(draft: Draft): void {
     ranking.spread?.add(chosen.node)
     putBack(ranking, usage)
   }
+}
+
+/** How long a task waits for the nodes that have not reported on its paths. */
+const answerMsMax = 3_000
+
+/**
+ * Returns the time until which the task waits for path reports. Without the wait, the first node to
+ * answer would get all replicas. If a node is known to be suitable, the wait is counted from the
+ * last change of the service, so that a node that never answers cannot delay every restart.
+ */
+function answersDueMs(draft: Draft, { unanswered, candidates }: Ranking, task: Task): number {
+  if (unanswered.length === 0) return -Infinity
+  const service = candidates.length === 0 ? undefined : draft.get('service', task.serviceId)
+  return Math.min(task.createdAtMs, service?.updatedAtMs ?? Infinity) + answerMsMax
+}
+
+function explainUnanswered({ unanswered, task }: Ranking): string | undefined {
+  if (unanswered.length === 0) return undefined
+  const nodes = unanswered.map(({ node }) => ({
+    node,
+    obstacles: obstaclesOn(node, task).filter(({ type }) => type === 'unanswered'),
+  }))
+  return `no suitable node (paths not checked yet): ${explainObstacles(nodes)}`
 }
 
 /**
@@ -128,11 +161,13 @@ export function findMisplaced(
 ): Task | undefined {
   const [first] = tasks
   // Tasks with volumes are never moved.
-  if (first === undefined || hasVolumes(first.spec)) return undefined
+  if (first === undefined || staysWithData(first)) return undefined
   const usages = new Map<NodeId, NodeUsage>(
     draft.all('node').map((node) => [node.id, usageOf(draft, node)]),
   )
-  const { nodeId: _here, ...anywhere } = first
+  // One ranking cannot stand for tasks whose paths may differ.
+  if (hasPathTemplates(first)) return undefined
+  const { nodeId: _here, restarts: _own, ...anywhere } = first
   const ranking = rankNodes(draft, usages, { task: anywhere })
   const best = takeBest({
     ...ranking,
@@ -152,14 +187,16 @@ export function findMisplaced(
 }
 
 /**
- * Reports whether the node would accept the task after the task's predecessors in its slot have
+ * Reports whether the node would accept the task only after the task's predecessors in its slot have
  * exited.
  */
 export function fitsAfterPredecessor(draft: Draft, nodeId: NodeId, task: Task): boolean {
   const node = draft.get('node', nodeId)
   if (node === undefined) return false
-  const usage = forTask(usageOf(draft, node), { ...task, desiredState: 'ready' })
-  return isEligible(draft, usage, task)
+  const usage = usageOf(draft, node)
+  // Such a task has only been waiting for a path report, so its predecessor is not in its way.
+  if (usesHostPaths(task) && isEligible(draft, forTask(usage, task), task)) return false
+  return isEligible(draft, forTask(usage, { ...task, desiredState: 'ready' }), task)
 }
 
 /**

@@ -29,13 +29,17 @@ import type { FailedCheck } from '../../core/object/failed-check.ts'
 import {
   type EnginePlugin,
   type Finding,
+  type FoundPath,
   type FullDisk,
   type GenericResource,
   type NetworkDescription,
   type NodeDescription,
   type NodeResources,
   type NodeRoute,
+  type PathReport,
   type Platform,
+  pathKinds,
+  reportedPaths,
   type UnavailablePort,
   unavailablePortsMax,
 } from '../../core/object/node.ts'
@@ -50,6 +54,12 @@ import {
   type TaskStatus,
   taskStates,
 } from '../../core/object/task.ts'
+import {
+  type AnonymousVolume,
+  storagePathCharactersMax,
+  storagePathsMax,
+  type TaskStorage,
+} from '../../core/object/task-storage.ts'
 import type { NodeVolumes, PresentVolume } from '../../core/object/volume.ts'
 import type { Epoch } from '../../core/raft/types.ts'
 import {
@@ -295,6 +305,17 @@ const nodeNetwork = struct<NetworkDescription>('network', {
   missing: list(shown(sentenceMax), 64, 'item'),
 })
 
+const foundPath = struct<FoundPath>('path', {
+  path: refine(text(reportedPaths.pathCharactersMax), (path) => path.toWellFormed()),
+  // A kind that only a newer worker knows does not exclude the worker.
+  kind: refine(text(nameMax), (word) => pathKinds.find((kind) => kind === word) ?? 'unchecked'),
+})
+
+const pathReport = struct<PathReport>('paths', {
+  found: list(foundPath, reportedPaths.countMax),
+  isPartial: optional(flag),
+})
+
 const nodeDescription = struct<NodeDescription>('description', {
   hostname: shown(textMax),
   platform: struct<Platform>('platform', { architecture: shown(nameMax), os: shown(nameMax) }),
@@ -318,6 +339,7 @@ const nodeDescription = struct<NodeDescription>('description', {
   fullDisk: optional(struct<FullDisk>('fullDisk', { percent: count(0, 100), freeBytes: count() })),
   findings: optional(list(finding, limits.findingsMax)),
   network: optional(nodeNetwork),
+  paths: optional(pathReport),
 })
 
 /**
@@ -374,6 +396,15 @@ const endpoint = refine(
 
 const listeningPorts = list(portNumber, limits.listeningPortsMax, 'port')
 
+const storagePath = shown(storagePathCharactersMax)
+const taskStorage = struct<TaskStorage>('storage', {
+  localBinds: list(storagePath, storagePathsMax),
+  anonymous: list(
+    struct<AnonymousVolume>('anonymous', { name: shown(nameMax), target: storagePath }),
+    storagePathsMax,
+  ),
+})
+
 const taskStatus = struct<TaskStatus>('status', {
   state: oneOf(...taskStates),
   atMs: timeMs,
@@ -395,6 +426,7 @@ const taskStatus = struct<TaskStatus>('status', {
   listening: optional(
     struct<Listening>('listening', { ports: listeningPorts, loopbackPorts: listeningPorts }),
   ),
+  storage: optional(taskStorage),
 })
 
 const taskReports = list(struct<TaskReport>('report', { id, status: taskStatus }), reportsMax)
@@ -505,6 +537,7 @@ const assignments = trusted<Omit<Assignments, 'overlay' | 'mesh'> & Partial<Assi
     ),
     mesh: optional(struct('mesh', { services: items, removedServices: items, nodes: items })),
     sites: optional(struct('sites', { sites: items, removedSites: items, blocks: items })),
+    paths: optional(struct('paths', { paths: items, isAwaited: flag })),
   }),
 )
 
