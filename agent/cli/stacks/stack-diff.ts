@@ -58,6 +58,8 @@ export async function diffStack(context: CommandContext): Promise<number> {
   const contents = await readContents(io, loaded)
   checkStack(loaded, contents)
   const existing = await stackObjects(api, stack)
+  // Services also refer to external networks, which do not carry the stack's label.
+  const networks: readonly NetworkJson[] = await api.get('/networks')
   let changes: readonly Change[]
   try {
     const secrets = await diffFiles(context, { stack, file, contents, kind: 'secret' })
@@ -74,7 +76,7 @@ export async function diffStack(context: CommandContext): Promise<number> {
       ...diffNetworks(plan, existing.networks),
       ...secrets.changes,
       ...configs.changes,
-      ...diffServices(plan, existing),
+      ...diffServices(plan, { services: existing.services, networks }),
     ]
   } catch (error) {
     throw explain(error)
@@ -219,6 +221,9 @@ const defaults: Readonly<Record<string, unknown>> = {
   'RollbackConfig.Order': 'stop-first',
 }
 
+/** The lists whose order has no meaning. They are sorted before they are compared. */
+const unorderedLists = /\.(Mounts|Groups|Networks|Aliases|Constraints)$/
+
 /**
  * Flattens a service spec to a map from field path to value, so that two specs can be compared.
  * Values that come from a manager or a registry, and not from the Compose file, are omitted.
@@ -228,13 +233,22 @@ function comparable(
   networks: ReadonlyMap<string, string>,
 ): ReadonlyMap<string, unknown> {
   const values = new Map<string, unknown>()
+  const sortKey = (item: unknown): string => {
+    const isTargeted = typeof item === 'object' && item !== null && 'Target' in item
+    const key = String(isTargeted ? item.Target : item)
+    return networks.get(key) ?? key
+  }
   const visit = (value: unknown, path: string): void => {
     if (isZero(value) || defaults[path.replace(/\[\d+\]/g, '[]')] === value) return
     if (/(SecretID|ConfigID|ForceUpdate|Placement\.Platforms)$/.test(path)) return
     if (path.startsWith(`Labels.${imageLabel}`)) return
     if (typeof value === 'object' && value !== null) {
       const isList = Array.isArray(value)
-      for (const [key, item] of Object.entries(value)) {
+      const items =
+        isList && unorderedLists.test(path)
+          ? value.toSorted((a, b) => sortKey(a).localeCompare(sortKey(b)))
+          : value
+      for (const [key, item] of Object.entries(items)) {
         visit(item, isList ? `${path}[${key}]` : path === '' ? key : `${path}.${key}`)
       }
     } else if (/Networks\[\d+\]\.Target$/.test(path))

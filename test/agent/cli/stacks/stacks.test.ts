@@ -251,6 +251,41 @@ secrets: {key: {file: ./key}}
   )
 })
 
+t.test('stack diff ignores the order of mounts, groups, networks and constraints', async (t) => {
+  const server = await startApiServer(stackRoutes())
+  t.teardown(server.close)
+  const text = (a: string, b: string) => `services:
+  web:
+    image: a
+    volumes: ["/srv/${a}:/${a}", "/srv/${b}:/${b}"]
+    group_add: [${a}, ${b}]
+    networks: {default: {aliases: [${a}, ${b}]}, ${a}: {}, ${b}: {}}
+    deploy: {placement: {constraints: [node.labels.${a}==1, node.labels.${b}==1]}}
+networks: {${a}: {}, ${b}: {}}
+`
+  const diff = ['-H', server.host, 'stack', 'diff', '-c', 'a.yml', 'shop']
+  await run(['-H', server.host, ...deploy], file(text('one', 'two')))
+  t.equal((await run(diff, file(text('two', 'one')))).out, 'Nothing would change in stack shop\n')
+  t.match((await run(diff, file(text('one', 'six')))).out, 'Mounts[1].Target: "/two" -> "/six"')
+})
+
+t.test('stack diff recognizes an external network by its ID', async (t) => {
+  const server = await startApiServer({
+    ...stackRoutes(),
+    'GET /networks': ({ query }) => ({
+      body: query.has('filters') ? [] : [{ Id: 'proxy-id', Name: 'proxy' }],
+    }),
+  })
+  t.teardown(server.close)
+  const text = (name: string) => `services: {web: {image: a, networks: [outer]}}
+networks: {outer: {external: true, name: ${name}}}
+`
+  // A manager stores the network's ID, but this server stores the spec as it was sent.
+  await run(['-H', server.host, ...deploy], file(text('proxy-id')))
+  const diff = ['-H', server.host, 'stack', 'diff', '-c', 'a.yml', 'shop']
+  t.equal((await run(diff, file(text('proxy')))).out, 'Nothing would change in stack shop\n')
+})
+
 t.test('a job has one replica by default', async (t) => {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
