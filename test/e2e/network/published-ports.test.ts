@@ -139,7 +139,7 @@ t.test('a port that another program uses is reported, and is bound once it is fr
   await node.remove('late')
 })
 
-t.test('a slow request finishes when its task is replaced', async (t) => {
+t.test('a slow request finishes when its task is replaced in a rolling update', async (t) => {
   const script =
     'mkdir -p /www/cgi-bin; printf \'#!/bin/sh\\nsleep 3\\nprintf "Content-Type: text/plain\\\\r\\\\n\\\\r\\\\n$A done"\\n\' > /www/cgi-bin/slow; chmod +x /www/cgi-bin/slow; ' +
     "httpd -f -p 8080 -h /www & trap 'exit 0' TERM; wait"
@@ -163,10 +163,7 @@ t.test('a slow request finishes when its task is replaced', async (t) => {
     )
     return text.join('\n').split('sleep 3').length > 4
   })
-  await node.must(
-    ...['service', 'update', '--detach', '--env-add', 'A=new', '--update-parallelism', '0'],
-    'slow',
-  )
+  await node.must('service', 'update', '--detach', '--env-add', 'A=new', 'slow')
   t.same(await asked, Array(4).fill('old done'), 'all four requests got their responses')
   await node.awaitRunning('slow', { count: 2 })
   await waitFor({ what: 'response from a new task', timeoutMs: 20_000 }, async () => {
