@@ -2,6 +2,8 @@
 // interpolated. The fields have the names and order of the file format, so that the result can be
 // printed as a Compose file again.
 
+import type { StackRules } from './rules.ts'
+
 type Texts = Readonly<Record<string, string>>
 
 export interface ServicePort {
@@ -252,6 +254,8 @@ export interface ComposeObject {
 
 export interface ComposeFile {
   readonly version: string
+  /** Set after the files were merged. It is not a key of the format, and the default is `swarm`. */
+  readonly rules?: StackRules
   /** The project name. It is used as the stack name if the command line gives none. */
   readonly name?: string
   readonly include?: readonly Include[]

@@ -9,6 +9,7 @@ import type { Finding } from '../../../core/compose/place.ts'
 import { applyProfiles } from '../../../core/compose/profiles.ts'
 import { mergeResolved } from '../../../core/compose/read.ts'
 import { absolutePath, resolveFile } from '../../../core/compose/resolve.ts'
+import { stackRules } from '../../../core/compose/rules.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { parseCsv } from '../flags/csv.ts'
@@ -55,7 +56,8 @@ export interface LoadedFiles {
 /** Runs `stack config`. */
 export async function showConfig(context: CommandContext): Promise<undefined> {
   const isPlain = context.flags.isOn('skip-interpolation')
-  const { file } = await loadFiles(context, { isInterpolating: !isPlain })
+  const loaded = await loadFiles(context, { isInterpolating: !isPlain })
+  const { rules: _rules, ...file } = loaded.file
   // `$` is escaped only with --escape-dollars, because scripts written for Docker expect unescaped
   // output. Such scripts either read values from the output or replace each `$` with `$$`
   // themselves.
@@ -77,6 +79,7 @@ export async function loadFiles(
   if (first === undefined) throw exitError('Specify a Compose file (with --compose-file)', 1)
   const isStdin = first === '-' && paths.length === 1
   const directory = isStdin ? io.directory : absolutePath(io.directory, `${first}/..`)
+  const rules = stackRules.find((name) => name === flags.text('rules')) ?? 'swarm'
   const project = new ProjectFiles(io, options)
   const stackName = (): string | undefined => args[0] ?? project.name
   const named = withFallbacks(io.env, { COMPOSE_PROJECT_NAME: stackName })
@@ -85,7 +88,7 @@ export async function loadFiles(
     isNamed: false,
     found: project.found,
   })
-  for (const path of paths) await project.add(path, { directory, env })
+  for (const path of paths) await project.add(path, { directory, env, rules })
   const explain = (error: unknown): unknown => withSourceLine(error, project.sources)
   try {
     const resolved: ComposeFile[] = []
@@ -107,7 +110,14 @@ export async function loadFiles(
     const refuse = (problems: readonly Finding[]): CodedError =>
       combineProblems(problems.map((problem) => locate(problem, project.sources)))
     const stack = stackName() ?? ''
-    return { stack, file, leftOut: Object.keys(leftOut), values, explain, refuse }
+    return {
+      stack,
+      file: { ...file, rules },
+      leftOut: Object.keys(leftOut),
+      values,
+      explain,
+      refuse,
+    }
   } catch (error) {
     throw explain(error)
   }

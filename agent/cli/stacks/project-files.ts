@@ -17,6 +17,7 @@ import { type ReadFile, readComposeFile } from '../../../core/compose/read.ts'
 import { isMapping } from '../../../core/compose/reader.ts'
 import { applyResets, emptiedPlaces } from '../../../core/compose/reset.ts'
 import { absolutePath } from '../../../core/compose/resolve.ts'
+import type { StackRules } from '../../../core/compose/rules.ts'
 import type { CliIo } from '../cli-io.ts'
 import { exitError } from '../command.ts'
 import { writeWarning } from '../messages.ts'
@@ -36,6 +37,7 @@ export interface ProjectPart {
   /** The directory against which relative paths in the files are resolved. */
   readonly directory: string
   readonly env: Environment
+  readonly rules: StackRules
 }
 
 /** One file of the stack, with `extends` already resolved. */
@@ -117,7 +119,7 @@ export class ProjectFiles {
       }
       const inclusion = { chain: next, firstIndex: this.files.length }
       for (const one of included.paths) {
-        await this.add(one, { directory: included.directory, env }, inclusion).catch(
+        await this.add(one, { ...part, directory: included.directory, env }, inclusion).catch(
           (error: unknown) => {
             throw isMissing(error) ? fail(error.message) : error
           },

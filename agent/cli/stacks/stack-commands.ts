@@ -17,6 +17,12 @@ const profileFlag: Flag = {
   help: 'Enable the services of a profile, or "*" for all profiles (default: COMPOSE_PROFILES)',
 }
 
+const rulesFlag: Flag = {
+  name: 'rules',
+  kind: 'string',
+  help: 'Interpret the files as "compose" or "swarm" would',
+}
+
 export const stackCommands: readonly CliCommand[] = [
   {
     type: 'command',
@@ -27,6 +33,7 @@ export const stackCommands: readonly CliCommand[] = [
     flags: [
       composeFileFlag,
       profileFlag,
+      rulesFlag,
       {
         name: 'escape-dollars',
         kind: 'bool',
@@ -50,6 +57,7 @@ export const stackCommands: readonly CliCommand[] = [
     flags: [
       composeFileFlag,
       profileFlag,
+      rulesFlag,
       {
         name: 'detach',
         short: 'd',
@@ -82,6 +90,7 @@ export const stackCommands: readonly CliCommand[] = [
     flags: [
       composeFileFlag,
       profileFlag,
+      rulesFlag,
       {
         name: 'exit-code',
         kind: 'bool',
