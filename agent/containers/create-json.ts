@@ -79,7 +79,8 @@ export function formatCreateRequest(config: ContainerConfig): JsonRecord {
     Labels: config.labels,
     // A command replaces the image's entrypoint. Arguments without a command are passed to that
     // entrypoint.
-    Entrypoint: filled(config.command),
+    // Docker runs the image's command with the entrypoint [], but not with the entrypoint [""].
+    Entrypoint: isEntrypointCleared(config) ? [] : filled(config.command),
     Cmd: filled(config.args),
     Env: filled(config.env),
     WorkingDir: config.dir,
@@ -95,6 +96,10 @@ export function formatCreateRequest(config: ContainerConfig): JsonRecord {
       ports.length === 0 ? undefined : Object.fromEntries(ports.map((port) => [portKey(port), {}])),
     HostConfig: hostConfigOf(config),
   })
+}
+
+function isEntrypointCleared({ command = [], args = [] }: ContainerConfig): boolean {
+  return command.length === 1 && command[0] === '' && args.length === 0
 }
 
 function hostConfigOf(config: ContainerConfig): JsonRecord {

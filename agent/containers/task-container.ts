@@ -6,6 +6,7 @@ import { defined } from '../../core/base/defined.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import { hostAccessOf } from '../../core/object/host-access.ts'
 import type { Labels } from '../../core/object/meta.ts'
+import { domainNameLabel } from '../../core/object/name-scope.ts'
 import { nodeNetworkOf } from '../../core/object/network.ts'
 import type { ContainerSpec, Mount, TaskSpec } from '../../core/object/service.ts'
 import { type Task, taskName } from '../../core/object/task.ts'
@@ -66,6 +67,7 @@ export function configOfTask(
     ...spec,
     ...defined({ mounts: spec.mounts?.map((mount) => withoutRecreation(task, mount)) }),
     name: taskName(task),
+    ...defined({ domainname: task.serviceLabels[domainNameLabel] || undefined }),
     image: imageOf(container),
     labels: labelsOf(task, nodeId),
     files,

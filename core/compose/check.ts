@@ -15,6 +15,7 @@ import { validateConfig, validateNetwork, validateSecret } from '../spec/validat
 import { findProblems } from '../spec/validate-service.ts'
 import { checkTemplating } from '../template/expand.ts'
 import type { ComposeFile } from './compose-file.ts'
+import { findUnsupportedOptions } from './ignored.ts'
 import { type DocumentPath, type Finding, formatPlace, placeOf } from './place.ts'
 import { stackFiles, stackNetworks, stackService } from './stack.ts'
 import type { Json } from './stack-json.ts'
@@ -34,6 +35,7 @@ type Findings = Generator<Finding, void, undefined>
 /** Yields every problem of the stack, with its path in the Compose file. */
 export function* findStackProblems(stack: Stack): Findings {
   const { file, data } = stack
+  yield* findUnsupportedOptions(file)
   for (const key of Object.keys(file.services)) yield* checkService(key, stack)
   for (const { key, body } of stackNetworks(stack.stack, file).own) {
     yield* checkObject(['networks', key], () => checkNetwork(body))

@@ -150,6 +150,7 @@ export interface ComposeService {
   readonly cap_drop?: readonly string[]
   readonly command?: readonly string[]
   readonly configs?: readonly ComposeFileReference[]
+  readonly container_name?: string
   readonly cpu_period?: number
   readonly cpu_quota?: number
   readonly cpus?: string
@@ -164,11 +165,13 @@ export interface ComposeService {
   readonly dns?: readonly string[]
   readonly dns_opt?: readonly string[]
   readonly dns_search?: readonly string[]
+  readonly domainname?: string
   readonly entrypoint?: readonly string[]
   readonly environment?: Readonly<Record<string, string | null>>
   /** An entry that is a plain path is parsed with the rules of `docker stack`. */
   readonly env_file?: readonly (string | ComposeEnvFile)[]
   readonly extends?: Extends
+  readonly external_links?: readonly string[]
   readonly extra_hosts?: readonly string[]
   readonly group_add?: readonly string[]
   readonly hostname?: string
@@ -178,6 +181,7 @@ export interface ComposeService {
   readonly isolation?: string
   readonly label_file?: readonly string[]
   readonly labels?: Texts
+  readonly links?: readonly string[]
   readonly logging?: { readonly driver?: string; readonly options?: Texts }
   readonly mem_limit?: string
   readonly mem_reservation?: string
@@ -206,6 +210,7 @@ export interface ComposeService {
   readonly user?: string
   readonly oom_score_adj?: number
   readonly volumes?: readonly ServiceVolume[]
+  readonly volumes_from?: readonly string[]
   readonly working_dir?: string
 }
 

@@ -9,8 +9,10 @@
 // only a warning. They cause an error if a service would have to wait forever for a required
 // dependency to become healthy or to complete. Compose reports an error in that situation too.
 
+import { CodedError } from '../base/error.ts'
+import { memoized } from '../base/maps.ts'
 import type { Dependency, DependencyCondition } from '../object/dependency.ts'
-import type { ComposeDependency, ComposeFile } from './compose-file.ts'
+import type { ComposeDependency, ComposeFile, ComposeService } from './compose-file.ts'
 import { errorAt } from './place.ts'
 import {
   choice,
@@ -23,6 +25,8 @@ import {
   table,
   text,
 } from './reader.ts'
+import { linkedServices } from './service/names.ts'
+import { volumeSources } from './service/volumes-from.ts'
 
 const conditions: Readonly<Record<string, DependencyCondition>> = {
   service_started: 'started',
@@ -79,10 +83,41 @@ export interface StartOrder {
  * Computes the start order of the services. Throws `invalid-argument` if a `depends_on` condition
  * can never be met.
  */
-export function startOrder({ services }: Pick<ComposeFile, 'services'>): StartOrder {
+export function startOrder(file: OrderedFile): StartOrder {
+  const order = orderOrError(file)
+  if (order instanceof CodedError) throw order
+  return order
+}
+
+type OrderedFile = Pick<ComposeFile, 'services' | 'rules'>
+
+/** The conversion of each service asks for the order, so the result is kept even if it is an error. */
+const orderOrError = memoized((file: OrderedFile): StartOrder | CodedError => {
+  try {
+    return computeOrder(file)
+  } catch (error) {
+    if (error instanceof CodedError) return error
+    throw error
+  }
+})
+
+/** Returns `depends_on` together with the dependencies that other keys imply. */
+function dependenciesIn(
+  service: ComposeService,
+  { rules }: OrderedFile,
+): Readonly<Record<string, ComposeDependency>> {
+  const implied = [
+    ...(rules === 'compose' ? linkedServices(service) : []),
+    ...volumeSources(service),
+  ]
+  return { ...entriesOf(implied), ...entriesOf(service.depends_on) }
+}
+
+function computeOrder(file: OrderedFile): StartOrder {
+  const { services } = file
   const notes: string[] = []
-  let edges = Object.entries(services).flatMap(([from, { depends_on: dependencies }]) =>
-    Object.entries(entriesOf(dependencies)).flatMap(([service, said]): readonly Edge[] => {
+  const edges = Object.entries(services).flatMap(([from, dependent]) =>
+    Object.entries(dependenciesIn(dependent, file)).flatMap(([service, said]): readonly Edge[] => {
       const { condition: word = 'service_started', required: isRequired = true } = said
       const condition = conditions[word] ?? 'started'
       const isOptional = condition === 'started' || !isRequired
@@ -98,57 +133,58 @@ export function startOrder({ services }: Pick<ComposeFile, 'services'>): StartOr
       return []
     }),
   )
-  for (;;) {
-    const dependencies = Map.groupBy(edges, ({ from }) => from)
-    const { keys, circle } = inOrder(Object.keys(services), dependencies)
-    if (circle === undefined) {
-      const warning = notes.length === 0 ? '' : `depends_on is ignored for ${notes.join('; ')}`
-      return { keys, dependencies, warning }
-    }
+  const dropped = new Set<Edge>()
+  const keys = inOrder(Object.keys(services), edges, (circle) => {
     const names = [...circle.map(({ from }) => from), circle[0]?.from].join(' -> ')
-    if (!circle.some(({ isOptional }) => isOptional)) {
+    const optional = circle.filter(({ isOptional }) => isOptional)
+    if (optional.length === 0) {
       const place = ['services', circle[0]?.from ?? '', 'depends_on']
       throw errorAt(place, `circular dependency, so none of these services could start: ${names}`)
     }
     notes.push(`${names} (circular dependency)`)
-    edges = edges.filter((edge) => !(edge.isOptional && circle.includes(edge)))
-  }
+    for (const edge of optional) dropped.add(edge)
+    return optional
+  })
+  const kept = edges.filter((edge) => !dropped.has(edge))
+  const warning = notes.length === 0 ? '' : `depends_on is ignored for ${notes.join('; ')}`
+  return { keys, dependencies: Map.groupBy(kept, ({ from }) => from), warning }
 }
 
 /**
  * Sorts the services so that each service comes after its dependencies. Apart from that, the given
- * order is kept. If there is a cycle, its edges are returned as `circle`.
+ * order is kept. `breakCircle` receives the edges of each cycle, and returns those to disregard. The
+ * search is iterative, because a chain of dependencies may have thousands of services.
  */
 function inOrder(
   names: readonly string[],
-  edgesOf: ReadonlyMap<string, readonly Edge[]>,
-): { readonly keys: readonly string[]; readonly circle?: readonly Edge[] } {
+  edges: readonly Edge[],
+  breakCircle: (circle: readonly Edge[]) => readonly Edge[],
+): readonly string[] {
   const keys = new Set<string>()
-  /**
-   * The edges of the current search path. `places` maps each service on the path to its position in
-   * `trail`.
-   */
-  const trail: Edge[] = []
-  const places = new Map<string, number>()
-  const visit = (name: string): readonly Edge[] | undefined => {
-    if (keys.has(name)) return undefined
-    const at = places.get(name)
-    if (at !== undefined) return trail.slice(at)
-    places.set(name, trail.length)
-    for (const edge of edgesOf.get(name) ?? []) {
-      trail.push(edge)
-      const circle = visit(edge.service)
-      if (circle !== undefined) return circle
-      trail.pop()
+  /** The edges that each service still has to follow. The last one is followed first. */
+  const open = Map.groupBy(edges.toReversed(), ({ from }) => from)
+  for (const first of names) {
+    /** The current search path. `places` maps each service on the path to its position. */
+    const trail = [first]
+    const places = new Map([[first, 0]])
+    for (let name = trail.at(-1); name !== undefined; name = trail.at(-1)) {
+      const next = open.get(name)?.at(-1)?.service
+      if (next === undefined) {
+        keys.add(name)
+        trail.pop()
+      } else if (keys.has(next)) open.get(name)?.pop()
+      else if (!places.has(next)) places.set(next, trail.push(next) - 1)
+      else {
+        const circle = trail.slice(places.get(next)).flatMap((each) => open.get(each)?.at(-1) ?? [])
+        const broken = breakCircle(circle)
+        for (const { from } of broken) open.get(from)?.pop()
+        // The search continues from the first service that has lost its edge.
+        const end = (places.get(broken[0]?.from ?? name) ?? 0) + 1
+        for (const left of trail.splice(end)) places.delete(left)
+      }
     }
-    keys.add(name)
-    return undefined
   }
-  for (const name of names) {
-    const circle = visit(name)
-    if (circle !== undefined) return { keys: [...keys], circle }
-  }
-  return { keys: [...keys] }
+  return [...keys]
 }
 
 /**
@@ -159,8 +195,11 @@ export function isAwaitedToComplete(
   { services }: Pick<ComposeFile, 'services'>,
   key: string,
 ): boolean {
-  return Object.values(services).some(({ depends_on: dependencies }) => {
-    const { condition = '' } = entriesOf(dependencies)[key] ?? {}
-    return conditions[condition] === 'completed'
-  })
+  return awaitedToComplete(services).has(key)
 }
+
+const awaitedToComplete = memoized((services: ComposeFile['services']): ReadonlySet<string> => {
+  const all = Object.values(services).flatMap((each) => Object.entries(entriesOf(each.depends_on)))
+  const awaited = all.filter(([, { condition = '' }]) => conditions[condition] === 'completed')
+  return new Set(awaited.map(([key]) => key))
+})

@@ -44,6 +44,8 @@ const networkFields = {
   enable_ipv6: flag,
   labels,
 }
+export type NetworkKey = keyof typeof networkFields
+
 const network = external(table(networkFields, { kept: ['enable_ipv4'] }))
 
 const volumeFields = {

@@ -1,28 +1,13 @@
-// Lists the Compose options that have no meaning in a cluster. They are accepted but ignored. A
-// deployment names these options in a warning that uses Docker's wording.
+// Finds the options of a file that Skep does not apply. A deployment names the ignored options in a
+// warning that uses Docker's wording. Under Compose's rules, an option is rejected instead if the
+// application might not work without it. service/key-handling.ts says which keys these are.
 
 import type { ComposeFile, ComposeService } from './compose-file.ts'
 import { isAwaitedToComplete } from './depends-on.ts'
-import { isMapping } from './reader.ts'
+import { type DocumentPath, type Finding, formatPlace } from './place.ts'
 import { parseSecurityOption } from './security-opt.ts'
+import { keyHandling } from './service/key-handling.ts'
 import { coveredTmpfs } from './service-mounts.ts'
-
-/** The paths of the ignored options. A * matches any name or list item. */
-const ignoredPlaces = [
-  ...service('annotations', 'attach', 'blkio_config', 'build', 'cgroup', 'cgroupns_mode'),
-  ...service('cgroup_parent', 'cpu_count', 'cpu_percent', 'cpu_rt_period', 'cpu_rt_runtime'),
-  ...service('cpu_shares', 'cpuset', 'develop', 'domainname', 'external_links', 'ipc', 'links'),
-  ...service('mac_address', 'network_mode', 'oom_kill_disable', 'pid', 'pull_refresh_after'),
-  ...service('storage_opt', 'userns_mode', 'uts', 'ports.*.app_protocol', 'volumes.*.bind.selinux'),
-  ...service('networks.*.gw_priority', 'networks.*.interface_name', 'networks.*.ipv4_address'),
-  ...service('networks.*.ipv6_address', 'networks.*.link_local_ips', 'networks.*.mac_address'),
-  ...service('networks.*.priority'),
-  ...['networks.*.enable_ipv4', 'networks.*.ipam.options'],
-]
-
-function service(...places: readonly string[]): readonly string[] {
-  return places.map((place) => `services.*.${place}`)
-}
 
 const deprecated: Readonly<Record<string, string>> = {
   container_name: 'Setting the container name is not supported.',
@@ -35,17 +20,23 @@ const deprecated: Readonly<Record<string, string>> = {
  * an empty string if no option is ignored.
  */
 export function ignoredOptions(file: ComposeFile, stack = ''): string {
-  const services = Object.values(file.services)
+  const isCompose = file.rules === 'compose'
+  const keys = keyHandling
+    .filter(([, handling]) => handling === 'ignored' || (handling !== 'applied' && !isCompose))
+    .filter(([path]) => placesOf(file, path.split('.')).length > 0)
+    .map(([path]) => shownPlace(path))
+  const bridges = Object.entries(file.networks ?? {}).filter(
+    ([, { driver, external }]) => driver === 'bridge' && external !== true,
+  )
+  const hasBridgeOptions = bridges.some(([, network]) => network.driver_opts !== undefined)
   const names = [
-    ...ignoredPlaces.filter((place) => isThere(file, place.split('.'))).map(shownPlace),
+    ...(isCompose && hasBridgeOptions ? ['networks.driver_opts'] : []),
+    ...keys.filter((key) => !Object.hasOwn(deprecated, key)),
     ...Object.keys(file.services).flatMap((key) => ignoredValues(file, key)),
     ...(file.name === undefined || file.name === stack ? [] : ['name']),
   ]
   const shown = [...new Set(names)].sort()
-  const old = Object.keys(deprecated).filter((name) => services.some((each) => name in each))
-  const bridges = Object.entries(file.networks ?? {}).filter(
-    ([, { driver, external }]) => driver === 'bridge' && external !== true,
-  )
+  const old = Object.keys(deprecated).filter((name) => keys.includes(name))
   return [
     shown.length === 0 ? '' : `Ignoring unsupported options: ${shown.join(', ')}\n\n`,
     old.length === 0
@@ -62,11 +53,62 @@ function shownPlace(place: string): string {
   return place.replace(/^services\.\*\./, '').replaceAll('.*', '')
 }
 
-function isThere(value: unknown, [key, ...rest]: readonly string[]): boolean {
-  if (key === undefined) return value !== undefined
-  if (typeof value !== 'object' || value === null) return false
-  if (key === '*') return Object.values(value).some((item) => isThere(item, rest))
-  return isMapping(value) && Object.hasOwn(value, key) && isThere(value[key], rest)
+/** Returns the paths in `value` that match a pattern, in which a * matches any name or list item. */
+function placesOf(value: unknown, [key, ...rest]: readonly string[]): readonly DocumentPath[] {
+  if (key === undefined) return value === undefined ? [] : [[]]
+  if (typeof value !== 'object' || value === null) return []
+  return Object.entries(value)
+    .filter(([name]) => key === '*' || key === name)
+    .flatMap(([name, item]) => placesOf(item, rest).map((place) => [name, ...place]))
+}
+
+/** Returns the options that Compose's rules reject. */
+export function findUnsupportedOptions(file: ComposeFile): readonly Finding[] {
+  if (file.rules !== 'compose') return []
+  const keys = keyHandling.flatMap(([path, handling]) =>
+    typeof handling === 'string'
+      ? []
+      : placesOf(file, path.split('.')).map((place) => unsupported(place, handling.remedy)),
+  )
+  const security = Object.entries(file.services).flatMap(([key, { security_opt: options = [] }]) =>
+    options.flatMap((option, index) =>
+      parseSecurityOption(option).type === 'unknown'
+        ? unsupported(['services', key, 'security_opt', index], securityRemedy(option))
+        : [],
+    ),
+  )
+  return [...keys, ...security, ...findBridgeOptions(file)]
+}
+
+function unsupported(place: DocumentPath, remedy: string): Finding {
+  return { place, message: `${formatPlace(place)} is not supported: ${remedy}` }
+}
+
+function securityRemedy(option: string): string {
+  return `remove ${JSON.stringify(option)}, or use no-new-privileges, seccomp, label, apparmor:unconfined or "privileged: true"`
+}
+
+/**
+ * The options of a bridge network that decide who can connect to whom, each with the value that an
+ * overlay network matches. The other options, such as the name of the bridge, are ignored.
+ */
+const bridgeOptions: Readonly<Record<string, readonly [usual: RegExp, remedy: string]>> = {
+  enable_icc: [/^(1|t|true)$/i, 'put services that must not reach each other on separate networks'],
+  enable_ip_masquerade: [/^(1|t|true)$/i, 'use "internal: true" to block outgoing connections'],
+  host_binding_ipv4: [/^0\.0\.0\.0$/, 'write the address in each port, as in "127.0.0.1:80:80"'],
+  gateway_mode_ipv4: [/^nat$/, 'remove it, and publish the ports that other machines need'],
+  gateway_mode_ipv6: [/^nat$/, 'remove it, and publish the ports that other machines need'],
+}
+
+function findBridgeOptions({ networks = {} }: ComposeFile): readonly Finding[] {
+  return Object.entries(networks).flatMap(([key, { driver_opts: options = {} }]) =>
+    Object.entries(bridgeOptions).flatMap(([short, [usual, remedy]]) => {
+      const name = `com.docker.network.bridge.${short}`
+      const value = options[name]
+      if (value === undefined || usual.test(value)) return []
+      return unsupported(['networks', key, 'driver_opts', name], remedy)
+    }),
+  )
 }
 
 /**
@@ -78,19 +120,19 @@ function ignoredValues(file: ComposeFile, key: string): readonly string[] {
   const { cpu_period: period, cpu_quota: quota, deploy, pull_policy: pull = '', restart } = service
   const memory = service.mem_limit ?? deploy?.resources?.limits?.memory
   const isOtherPull = !/^(?:|always|missing|if_not_present|never)$/.test(pull)
+  const isSwarm = file.rules !== 'compose'
+  const isNo = restart === 'no' && deploy?.restart_policy === undefined
   return [
     ...(restart !== undefined && deploy?.restart_policy !== undefined ? ['restart'] : []),
-    // Skep ignores `restart: no` here, because `docker stack` ignores it too. Existing stack files
+    // Swarm's rules ignore `restart: no`, because `docker stack` ignores it too. Existing stack files
     // may contain this setting for services that are expected to restart.
-    ...(restart === 'no' && deploy?.restart_policy === undefined && !isAwaitedToComplete(file, key)
-      ? ['restart no']
-      : []),
+    ...(isSwarm && isNo && !isAwaitedToComplete(file, key) ? ['restart no'] : []),
     ...coveredTmpfs(service).map((text) => `tmpfs ${text}`),
     ...(period !== undefined && quota === undefined ? ['cpu_period'] : []),
     ...(service.memswap_limit !== undefined && memory === undefined ? ['memswap_limit'] : []),
     ...(isOtherPull ? [`pull_policy ${pull}`] : []),
     ...(service.security_opt ?? [])
-      .filter((option) => parseSecurityOption(option).type === 'unknown')
+      .filter((option) => isSwarm && parseSecurityOption(option).type === 'unknown')
       .map((option) => `security_opt ${option}`),
   ]
 }

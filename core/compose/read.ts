@@ -9,6 +9,7 @@ import { type Environment, interpolate } from './interpolate.ts'
 import { mergeFiles } from './merge.ts'
 import { type Finding, noFindings } from './place.ts'
 import { Cursor } from './reader.ts'
+import { withInheritedVolumes } from './service/volumes-from.ts'
 
 /**
  * A parsed file, with the problems and warnings that were found in it. The file must not be used if
@@ -43,6 +44,6 @@ export function readComposeFile(document: unknown, env: Environment | undefined)
 export function mergeResolved(files: readonly [ComposeFile, ...ComposeFile[]]): ComposeFile {
   const { file, problems } = readComposeFile(mergeFiles(files), undefined)
   const [problem] = problems
-  if (problem === undefined) return file
+  if (problem === undefined) return withInheritedVolumes(file)
   throw new CodedError('invalid-argument', problem.message, { detail: { place: problem.place } })
 }

@@ -1,6 +1,6 @@
 // Describes the services of a Compose file as tables, which list the fields, the reader for each
-// field, the order in which fields are printed, and alternatives for unsupported fields. The fields
-// that are accepted but ignored are listed in ignored.ts.
+// field, the order in which fields are printed, and alternatives for unsupported fields. What Skep
+// does with each accepted field is listed in service/key-handling.ts.
 
 import { dependsOn } from './depends-on.ts'
 import { device, envFiles, extension, platform, pullPolicyReader, runtime } from './options.ts'
@@ -115,7 +115,6 @@ const useAddress = 'run it as a service, or pass its address in "environment"'
 /** Maps each field that a cluster cannot support to the suggested alternative. */
 const refused = {
   volume_driver: useVolumes,
-  volumes_from: useVolumes,
   device_cgroup_rules: 'list the device files in "devices"',
   gpus: useGenericResources,
   models: useAddress,
@@ -211,11 +210,23 @@ const fields = {
   userns_mode: text,
   uts: anything,
   volumes: list(volume),
+  volumes_from: list(text),
   working_dir: text,
 } as const
 
+export type ServiceKey = keyof typeof fields
+
 export const service = table(fields, {
-  kept: ['attach', 'healthcheck', 'init', 'logging', 'mem_swappiness', 'scale'],
+  kept: [
+    'attach',
+    'command',
+    'entrypoint',
+    'healthcheck',
+    'init',
+    'logging',
+    'mem_swappiness',
+    'scale',
+  ],
   refused,
 })
 

@@ -4,7 +4,7 @@ import { defined } from '../base/defined.ts'
 import { parseMemoryBytes } from '../base/quantity.ts'
 import type { ComposeFile, ComposeService, ServiceVolume } from './compose-file.ts'
 import { type DocumentPath, errorAt } from './place.ts'
-import { type Json, prune, scopedName, stackLabels } from './stack-json.ts'
+import { type Json, prune, stackLabels, volumeName } from './stack-json.ts'
 
 interface MountContext {
   readonly stack: string
@@ -163,7 +163,7 @@ function mountOptions(
     DriverConfig: prune({ Name: named.driver, Options: named.driver_opts }),
   })
   return {
-    Source: scopedName(stack, source, named),
+    Source: volumeName(stack, source, named),
     VolumeOptions: {
       ...prune({ NoCopy: nocopy, Subpath: subpath }),
       ...(named.external === true ? {} : own),

@@ -1,7 +1,9 @@
 // Contains the helpers that all objects of a stack share, for names, labels and the omission of
 // empty fields.
 
+import { limits } from '../base/limits.ts'
 import { parseDuration } from '../base/time.ts'
+import { isDnsName } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { errorAt } from './place.ts'
 import { isZero } from './reader.ts'
@@ -24,16 +26,43 @@ export function stackLabels(stack: string, labels: Texts = {}): Texts {
   return { ...labels, [namespaceLabel]: stack }
 }
 
+type Named = { readonly name?: string } | undefined
+
 /**
- * Returns an object's name in the cluster. This is the object's explicit `name` if it has one.
- * Otherwise it is the stack name and the key, joined by an underscore.
+ * Returns a volume's name, which is its explicit `name` if it has one. Otherwise it is the stack name
+ * and the key, joined by an underscore.
  */
-export function scopedName(
-  stack: string,
-  key: string,
-  object?: { readonly name?: string } | undefined,
-): string {
+export function volumeName(stack: string, key: string, object?: Named): string {
   return object?.name ?? `${stack}_${key}`
+}
+
+/** Returns the name of a service or network in the cluster. See `volumeName` and `validName`. */
+export function scopedName(stack: string, key: string, object?: Named): string {
+  const name = volumeName(stack, key, object)
+  return isDnsName(name) && name.length <= limits.nameCharactersMax ? name : validName(name)
+}
+
+/** Returns the name of a secret or config in the cluster, which may contain dots. */
+export function secretName(stack: string, key: string, object?: Named): string {
+  const name = volumeName(stack, key, object)
+  const isValid =
+    isDnsName(name.replaceAll('.', '-')) && name.length <= limits.secretNameCharactersMax
+  return isValid ? name : validName(name)
+}
+
+/**
+ * Replaces a name that Compose allows and the cluster does not. A hash of the original name keeps
+ * "a.b" apart from "a-b", and does not depend on the other objects in the file.
+ *
+ *   shop_search.main  -->  shop_search-main-cf9a92f9
+ */
+function validName(name: string): string {
+  // FNV-1a. The function must never change, because deployed objects have these names.
+  let hash = 0x811c9dc5
+  for (let at = 0; at < name.length; at++) hash = Math.imul(hash ^ name.charCodeAt(at), 0x01000193)
+  const suffix = (hash >>> 0).toString(16).padStart(8, '0')
+  const start = name.replace(/\W/g, '-').slice(0, limits.nameCharactersMax - suffix.length - 1)
+  return `${start}-${suffix}`.replace(/^[-_]+/, '')
 }
 
 /** Creates the error for a service that refers to an object which the file does not define. */

@@ -26,6 +26,8 @@ import type {
 import { isAwaitedToComplete, startOrder } from './depends-on.ts'
 import { type DocumentPath, errorAt } from './place.ts'
 import { securityPrivileges } from './security-opt.ts'
+import { entrypointOf, isRunOnce, lifecycleLabels } from './service/lifecycle.ts'
+import { nameLabels, serviceAliases } from './service/names.ts'
 import { mounts } from './service-mounts.ts'
 import { resources } from './service-resources.ts'
 import {
@@ -34,6 +36,7 @@ import {
   nanoseconds,
   prune,
   scopedName,
+  secretName,
   stackLabels,
   undefinedName,
 } from './stack-json.ts'
@@ -65,7 +68,7 @@ export function stackNetworks(
   return {
     external: all
       .filter(({ network }) => network.external === true)
-      .map(({ key, network }) => network.name ?? key),
+      .map(({ key, network }) => scopedName(stack, key, { name: network.name ?? key })),
     own: own.map(({ key, network }) => {
       const name = scopedName(stack, key, network)
       const { driver: ipam = '', config: pools = [] } = network.ipam ?? {}
@@ -114,7 +117,7 @@ export function stackFiles(
   return Object.entries(objects)
     .filter(([, object]) => object.external !== true)
     .map(([key, object]) => {
-      const name = scopedName(stack, key, object)
+      const name = secretName(stack, key, object)
       const body = {
         Name: name,
         Labels: stackLabels(stack, object.labels),
@@ -179,6 +182,8 @@ export function stackService(key: string, around: ServiceContext): Json {
     Labels: {
       ...stackLabels(stack, deploy.labels),
       [imageLabel]: service.image ?? '',
+      ...nameLabels(key, around),
+      ...lifecycleLabels(file, service, isJob),
       ...prune({
         [devicesLabel]: service.devices?.join(','),
         [privilegedLabel]: service.privileged === true ? 'true' : '',
@@ -193,7 +198,7 @@ export function stackService(key: string, around: ServiceContext): Json {
     TaskTemplate: {
       ContainerSpec: container(key, service, around),
       Resources: resources(service, place),
-      ...defined({ RestartPolicy: restartPolicy(service, place, isJob) }),
+      ...defined({ RestartPolicy: restartPolicy(service, place, { file, isJob }) }),
       Placement: prune({
         Constraints: deploy.placement?.constraints,
         Preferences: (deploy.placement?.preferences ?? []).map(({ spread }) => ({
@@ -256,7 +261,7 @@ function hostSecret({ deploy }: ComposeService, { stack, file }: ServiceContext)
   if (https?.type !== 'secret' || !Object.hasOwn(secrets, https.name)) return ''
   const secret = secrets[https.name]
   const isOthers = secret?.external === true
-  return `secret:${isOthers ? (secret.name ?? https.name) : scopedName(stack, https.name, secret)}`
+  return `secret:${isOthers ? (secret.name ?? https.name) : secretName(stack, https.name, secret)}`
 }
 
 function container(key: string, service: ComposeService, around: ServiceContext): Json {
@@ -275,7 +280,7 @@ function container(key: string, service: ComposeService, around: ServiceContext)
     ...prune({
       Image: around.image,
       Labels: stackLabels(around.stack, service.labels),
-      Command: service.entrypoint,
+      Command: entrypointOf(service),
       Args: service.command,
       Hostname: service.hostname,
       Env: Object.entries(service.environment ?? {})
@@ -305,7 +310,8 @@ function container(key: string, service: ComposeService, around: ServiceContext)
     ...defined({
       StopGracePeriod: nanoseconds(service.stop_grace_period),
       Healthcheck:
-        service.healthcheck && healthCheck(service.healthcheck, ['services', key, 'healthcheck']),
+        service.healthcheck &&
+        healthCheck(service.healthcheck, ['services', key, 'healthcheck'], around.file),
     }),
     ...prune({
       Hosts: (service.extra_hosts ?? []).map(swarmHost),
@@ -385,9 +391,12 @@ function credentialSpec(
   return { Config: config?.id ?? '', File: spec.file ?? '', Registry: spec.registry ?? '' }
 }
 
-function healthCheck(check: HealthCheck, place: DocumentPath): Json {
+function healthCheck(check: HealthCheck, place: DocumentPath, { rules }: ComposeFile): Json {
   if (check.disable === true) {
-    if (check.test !== undefined) throw errorAt(place, 'cannot have both test and disable')
+    // Compose allows both, so that a later file can disable the check of an earlier file.
+    if (check.test !== undefined && rules !== 'compose') {
+      throw errorAt(place, 'cannot have both test and disable')
+    }
     return { Test: ['NONE'] }
   }
   return prune({
@@ -406,10 +415,13 @@ function healthCheck(check: HealthCheck, place: DocumentPath): Json {
  * indefinitely, its failure would never be reported.
  */
 function restartPolicy(
-  { restart = '', deploy = {} }: ComposeService,
+  service: ComposeService,
   place: DocumentPath,
-  isJob: boolean,
+  { file, isJob }: { readonly file: ComposeFile; readonly isJob: boolean },
 ) {
+  // The restart label prevents the one attempt. The limit matters to agents that do not know it.
+  if (isRunOnce(file, service) && !isJob) return { Condition: 'on-failure', MaxAttempts: 1 }
+  const { restart = '', deploy = {} } = service
   const policy = deploy.restart_policy
   if (policy !== undefined) {
     const { condition = 'any' } = policy
@@ -513,7 +525,7 @@ function attachments(
     const target = scopedName(stack, name, network)
     const aliases = [
       ...(options?.aliases ?? []),
-      ...(predefinedNetworks.includes(target) ? [] : [key]),
+      ...(predefinedNetworks.includes(target) ? [] : serviceAliases(key, file)),
     ]
     return prune({ Target: target, Aliases: aliases, DriverOpts: options?.driver_opts })
   })

@@ -18,6 +18,7 @@ import {
 import { nextRunDateMs } from '../object/schedule.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isWanted, type RestartHistory, slotKey, type Task } from '../object/task.ts'
+import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import { isSameTask } from '../spec/same-task.ts'
 import type { View } from '../store/view.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
@@ -180,6 +181,7 @@ function hasReached(service: Service, task: Task, condition: DependencyCondition
   if (condition === 'completed') return isDone
   // A completed job also satisfies the conditions `started` and `healthy`.
   if (service.job !== undefined && isDone) return true
+  if (condition === 'healthy' && isAwaitingHealth(task.status.message)) return false
   return (
     isWanted(task) && (state === 'running' || (condition === 'started' && state === 'starting'))
   )
@@ -233,6 +235,9 @@ function progressOf(pass: ControlPass, service: Service, tasks: readonly Task[])
   // task follows it.
   if (tasks.some(isUndecided) || isBetweenTasks(service, tasks)) return until(nowMs + lookMs)
   const active = tasks.filter((task) => isWanted(task) && !isEnded(task.status.state))
+  if (active.length > 0 && active.every(isUnhealthy)) {
+    return { isComing: false, isFailing: true, reason: 'which is unhealthy' }
+  }
   const untilMs = Math.max(0, ...active.map(activeUntilMs))
   if (untilMs === 0) {
     const [last] = tasks

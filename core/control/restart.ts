@@ -14,6 +14,7 @@ import {
   type Task,
 } from '../object/task.ts'
 import { withFailedNode } from '../schedule/failed-nodes.ts'
+import { isFailureRetried } from '../spec/lifecycle-labels.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { hasCompleted, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
@@ -168,6 +169,7 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const windowMs = policy.windowNs / nsPerMs
   const timesMs = (before.timesMs ?? []).filter((atMs) => atMs > nowMs - windowMs)
   const used = windowMs > 0 ? timesMs.length : before.count
+  const isOnce = policy.condition === 'on-failure' && !isFailureRetried(task.serviceLabels)
   const isWantedByCondition =
     policy.condition !== 'none' &&
     // A completed job task is never restarted, regardless of the restart condition.
@@ -176,7 +178,8 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const delayMs = delayOf(policy.delayNs, failures)
   const isWithinAttempts = policy.maxAttempts === 0 || used < policy.maxAttempts
   return {
-    isAllowed: isWantedByCondition && isWithinAttempts,
+    // The program of a rejected task has not had its one run, for example because a pull failed.
+    isAllowed: isOnce ? task.status.state === 'rejected' : isWantedByCondition && isWithinAttempts,
     delayMs,
     restarts: {
       count: before.count + 1,

@@ -7,7 +7,7 @@ import { defined } from '../base/defined.ts'
 import type { NetworkId, ServiceId } from '../base/id.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import type { Attachment } from '../object/attachment.ts'
-import { namespaceLabel, resolvesToAllTasks } from '../object/name-scope.ts'
+import { linksOf, namespaceLabel, resolvesToAllTasks } from '../object/name-scope.ts'
 import { mtuOption, type Network } from '../object/network.ts'
 import type { NetworkDescription, Node } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
@@ -146,6 +146,7 @@ export function serviceOn(
     .map(({ address }) => plainAddress(address))
   if (place === undefined && vips.length === 0) return undefined
   const { name, labels } = service.spec
+  const links = linksOf(labels)
   return {
     id,
     name,
@@ -153,5 +154,6 @@ export function serviceOn(
     ...defined({ stack: labels[namespaceLabel] }),
     vips,
     ...(resolvesToAllTasks(labels) ? { isNamingAll: true } : {}),
+    ...(links.length === 0 ? {} : { links }),
   }
 }

@@ -10,6 +10,7 @@
 
 import { endpointMac } from '../allocate/mac.ts'
 import type { NetworkId, NodeId, ServiceId } from '../base/id.ts'
+import type { Link } from '../object/name-scope.ts'
 
 /** The configuration of a network. */
 export interface OverlayNetwork {
@@ -77,6 +78,8 @@ export interface OverlayService {
    * starting. The names never resolve to the virtual IP.
    */
   readonly isNamingAll?: true
+  /** The additional names that this service's tasks use for other services and containers. */
+  readonly links?: readonly Link[]
 }
 
 /** A node that sends or receives overlay traffic. */

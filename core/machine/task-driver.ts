@@ -33,7 +33,9 @@ import {
   type TaskStatus,
 } from '../object/task.ts'
 import type { TaskStorage } from '../object/task-storage.ts'
+import { isHealthEnforced } from '../spec/lifecycle-labels.ts'
 import { taskWithTimes } from '../store/dated-view.ts'
+import { withReportedHealth } from './reported-health.ts'
 
 /** The executor's description of a container that has started. */
 export interface StartedFacts {
@@ -292,6 +294,9 @@ export function healthChanged(
   if (health !== 'unhealthy') return settle({ ...driver, health }, nowMs)
   const isNews = failedCheck !== undefined && !isEnded(driver.status.state)
   const status = isNews ? { ...driver.status, failedCheck } : driver.status
+  if (!isHealthEnforced(driver.task.serviceLabels)) {
+    return settle({ ...driver, status, health }, nowMs)
+  }
   return settle({ ...driver, status, health, fault: 'dockerexec: unhealthy container' }, nowMs)
 }
 
@@ -402,6 +407,9 @@ function settle(driver: TaskDriver, nowMs: number): TaskDriver {
   // reported even if an earlier run of the agent created the container.
   if (driver.started === undefined) {
     return driver.isPrepared ? move(driver, 'ready', 'prepared', nowMs) : driver
+  }
+  if (!isHealthEnforced(driver.task.serviceLabels)) {
+    return withReportedHealth(move(driver, 'running', 'started', nowMs))
   }
   if (driver.started.hasHealthCheck && driver.health !== 'healthy') {
     return withContainer(move(driver, 'starting', 'starting', nowMs), driver.started.container)

@@ -22,3 +22,40 @@ export const nameScopes = ['healthy', 'all'] as const
 export function resolvesToAllTasks(labels: Labels): boolean {
   return labels[nameScopeLabel] === 'all'
 }
+
+/** The service label that sets the domain name of the containers, like `docker run --domainname`. */
+export const domainNameLabel = 'skep.domainname'
+
+/** Returns the reason why a value of the domain name label is invalid, or undefined if it is valid. */
+export function domainNameFault(value: string): string | undefined {
+  return /^[\w.-]{1,64}$/.test(value)
+    ? undefined
+    : `"${value}" is not a domain name: use at most 64 letters, digits, ".", "_" and "-"`
+}
+
+/**
+ * The service label that gives other services or containers additional names, which only the tasks
+ * of this service can resolve. Its value is `NAME:ALIAS, ...`, as in `docker run --link`.
+ */
+export const linksLabel = 'skep.links'
+
+export interface Link {
+  readonly name: string
+  readonly alias: string
+}
+
+/** Returns the links of a service. Invalid items are skipped. */
+export function linksOf(labels: Labels): readonly Link[] {
+  return (labels[linksLabel] ?? '').split(',').flatMap((item) => readLink(item) ?? [])
+}
+
+/** Returns the reason why a value of the links label is invalid, or undefined if it is valid. */
+export function linksFault(value: string): string | undefined {
+  const wrong = value.split(',').find((item) => readLink(item) === undefined)
+  return wrong === undefined ? undefined : `"${wrong}" is not a valid link: write NAME:ALIAS`
+}
+
+function readLink(text: string): Link | undefined {
+  const [, name, alias] = /^([\w.-]+):([\w.-]+)$/.exec(text.trim()) ?? []
+  return name === undefined || alias === undefined ? undefined : { name, alias }
+}

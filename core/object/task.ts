@@ -99,8 +99,8 @@ export interface TaskStatus {
    */
   readonly cause?: FailureCause
   /**
-   * The latest failed health check of a task that is starting or was stopped as unhealthy. Older
-   * workers never report it, and older managers ignore it.
+   * The latest failed health check of a task that is starting, unhealthy or was stopped as unhealthy.
+   * Older workers never report it, and older managers ignore it.
    */
   readonly failedCheck?: FailedCheck
   readonly container?: ContainerStatus

@@ -5,9 +5,11 @@
 // An agent reports the features that released agents lack among its engine's plugins. A released
 // manager relays and stores the plugins, whereas it would drop a new field of the description.
 
+import { domainNameLabel, linksLabel } from '../object/name-scope.ts'
 import { type EnginePlugin, featurePluginType, type NodeDescription } from '../object/node.ts'
 import type { Mount } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
+import { isHealthEnforced } from '../spec/lifecycle-labels.ts'
 import type { Obstacle } from './obstacle.ts'
 
 type Runtime = NodeDescription['runtime']
@@ -87,6 +89,33 @@ const features: readonly Feature[] = [
     isUsed: ({ spec }) => spec.container.init !== undefined,
     runtimes: both,
     dockerMin: '1.13',
+  },
+  {
+    name: 'links',
+    label: 'link aliases',
+    key: 'links',
+    isUsed: ({ serviceLabels }) => (serviceLabels[linksLabel] ?? '') !== '',
+    runtimes: both,
+    released: [],
+  },
+  {
+    name: 'domain-name',
+    label: 'a domain name',
+    key: 'domainname',
+    isUsed: ({ serviceLabels }) => (serviceLabels[domainNameLabel] ?? '') !== '',
+    runtimes: both,
+    released: [],
+  },
+  {
+    name: 'reported-health',
+    label: "Compose's rules for health checks",
+    key: 'healthcheck',
+    isUsed: ({ spec: { container }, serviceLabels }) =>
+      container.health !== undefined &&
+      container.health.test?.[0] !== 'NONE' &&
+      !isHealthEnforced(serviceLabels),
+    runtimes: both,
+    released: [],
   },
   {
     name: 'health-start-period',

@@ -14,7 +14,14 @@ import { devicesLabel, hostAccessOf, privilegedLabel } from '../object/host-acce
 import { ingressLabelFaults, ingressLabels, ingressPrefix } from '../object/ingress-labels.ts'
 import { onDisconnectLabel } from '../object/lease.ts'
 import type { Labels } from '../object/meta.ts'
-import { nameScopeLabel, nameScopes } from '../object/name-scope.ts'
+import {
+  domainNameFault,
+  domainNameLabel,
+  linksFault,
+  linksLabel,
+  nameScopeLabel,
+  nameScopes,
+} from '../object/name-scope.ts'
 import { pullPolicies, pullPolicyLabel } from '../object/pull-policy.ts'
 import { rebalanceLabel } from '../object/rebalance.ts'
 import { scheduleLabel } from '../object/schedule.ts'
@@ -25,6 +32,7 @@ import { trafficProfileLabel, trafficProfiles } from '../object/traffic-profile.
 import { pinLabel, pinnedTargets, sharedVolumesLabel } from '../object/volume.ts'
 import { alertLabelFault } from './alert-target.ts'
 import { hostRules } from './host-rules.ts'
+import { healthLabel, healthModes, restartLabel, restartModes } from './lifecycle-labels.ts'
 import { invalid, type Problem } from './problem.ts'
 
 /**
@@ -79,6 +87,10 @@ function serviceRules({ mode, name, task }: ServiceSpec): Readonly<Record<string
       (mode.type === 'replicated' ? undefined : 'only replicated services can be rebalanced'),
     [onDisconnectLabel]: oneOf('keep', 'stop'),
     [nameScopeLabel]: oneOf(...nameScopes),
+    [linksLabel]: linksFault,
+    [domainNameLabel]: domainNameFault,
+    [healthLabel]: oneOf(...healthModes),
+    [restartLabel]: oneOf(...restartModes),
     [pullPolicyLabel]: oneOf(...pullPolicies),
     [sharedVolumesLabel]: isEither,
     [pinLabel]: (value) => pinFault(value, task),

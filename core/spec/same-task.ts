@@ -7,8 +7,10 @@ import { memoized } from '../base/maps.ts'
 import { defaultStopGraceNs, fullRestart } from '../object/defaults.ts'
 import { hostAccessOf, hostLabels } from '../object/host-access.ts'
 import type { Labels } from '../object/meta.ts'
+import { domainNameLabel, linksLabel } from '../object/name-scope.ts'
 import type { ContainerSpec, Mount, Placement, PortConfig, TaskSpec } from '../object/service.ts'
 import { effectiveCapabilities } from './capabilities.ts'
+import { isFailureRetried, isHealthEnforced } from './lifecycle-labels.ts'
 
 /** Reports whether tasks with these two specs would behave in the same way. */
 export function isSameTask(a: TaskSpec, b: TaskSpec): boolean {
@@ -22,8 +24,17 @@ export function isSamePorts(a: readonly PortConfig[], b: readonly PortConfig[]):
 
 /** Reports whether two sets of service labels give a container the same access to its node. */
 export function isSameHostAccess(a: Labels, b: Labels): boolean {
+  if (!equal(taskSettings(a), taskSettings(b))) return false
   return equal(hostLabels(a), hostLabels(b)) || equal(canonicalAccess(a), canonicalAccess(b))
 }
+
+/** The other settings that a task takes from its service's labels when it is created. */
+const taskSettings = memoized((labels: Labels) => [
+  isHealthEnforced(labels),
+  isFailureRetried(labels),
+  labels[domainNameLabel] ?? '',
+  labels[linksLabel] ?? '',
+])
 
 /** Every field must be listed, so that the author of a new list decides whether its order matters. */
 type Canonical<T> = Readonly<Record<keyof T, unknown>>

@@ -16,6 +16,7 @@ import { usageOf } from '../schedule/node-usage.ts'
 import { isEligible } from '../schedule/ranking.ts'
 import { explainVolumes } from '../schedule/volume-waits.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { isFailureRetried, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import type { View } from '../store/view.ts'
 import type { Consequence, FoundCondition, StatusContext } from './condition.ts'
 import { downSinceMs, isUnexpectedlyDown } from './node-conditions.ts'
@@ -61,7 +62,9 @@ export function findServiceConditions(
     )
     const found = [
       ...updatePaused(service, slots),
-      ...tasksFail(view, service, failures),
+      ...(failures.length > 0
+        ? tasksFail(view, service, failures)
+        : tasksUnhealthy(view, service, slots)),
       ...findPreventedTasks(view, service, slots),
       ...tasksWait(view, service, { waiting, missed }),
     ]
@@ -218,8 +221,45 @@ function tasksFail(
       sinceMs: failures.reduce((oldest, { sinceMs }) => Math.min(oldest, sinceMs), Infinity),
       isUrgent: failures.some(({ isCovered }) => !isCovered),
       follows: others(head, { service, count: failures.length - 1, state: 'failing' }),
+      ...(count === undefined && !isFailureRetried(task.serviceLabels)
+        ? { help: restartHelp(service) }
+        : {}),
       command: remedyOf(service, ended),
       causeIds: isDirty(service, task) ? [] : [`update:${service.id}`],
+    },
+  ]
+}
+
+function restartHelp({ spec: { name } }: Service): string {
+  return `To start the task again, run "agent service update --force ${name}". To restart it after every failure, add "restart: unless-stopped" to its Compose file.`
+}
+
+/** Reports the tasks that keep running although they fail their health checks. */
+function tasksUnhealthy(
+  view: View,
+  service: Service,
+  slots: readonly TaskSlot[],
+): readonly FoundCondition[] {
+  const tasks = slots.flatMap(({ active }) => active.slice(-1)).filter(isUnhealthy)
+  const [task] = tasks
+  if (task === undefined) return []
+  const subject = shortName(task)
+  const name = `${subject}${placeOf(view, task)}`
+  const head = {
+    id: `task-fails:${service.id}`,
+    kind: 'task-fails',
+    serviceId: service.id,
+  } as const
+  return [
+    {
+      ...head,
+      subject,
+      title: `${name} is unhealthy`,
+      message: `${name} is unhealthy. It keeps running and still receives connections.`,
+      sinceMs: task.updatedAtMs,
+      isUrgent: tasks.length === slots.length,
+      follows: others(head, { service, count: tasks.length - 1, state: 'failing' }),
+      command: `agent service logs --tail 20 ${service.spec.name}`,
     },
   ]
 }

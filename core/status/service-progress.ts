@@ -13,6 +13,7 @@ import { scheduleLabel } from '../object/schedule.ts'
 import type { Service } from '../object/service.ts'
 import { isUp, isWanted, type Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { isAwaitingHealth } from '../spec/lifecycle-labels.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 import { placeOf, shortName } from './task-messages.ts'
@@ -118,6 +119,9 @@ function deviationOf(subject: Subject, { tasks, active }: TaskSlot): Deviation |
     return { text, lostNodeId: task.nodeId }
   }
   if (node === undefined || !isUp(task)) return { text: `${name} ${startingWords(task)}` }
+  if (isAwaitingHealth(task.status.message)) {
+    return { text: `${name} has not passed its health check yet` }
+  }
   if (active.length > 1) return { text: `${name} is waiting for its previous task to stop` }
   if (service.job !== undefined) return undefined
   if (isOutdated) return { text: `${name} still runs an old version` }

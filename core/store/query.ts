@@ -9,7 +9,7 @@ import type { Labels } from '../object/meta.ts'
 import { hasLeft, type Node } from '../object/node.ts'
 import type { Config, Secret } from '../object/secret.ts'
 import type { Service } from '../object/service.ts'
-import { type Task, taskName, taskStates } from '../object/task.ts'
+import { slotKey, type Task, taskName, taskStates } from '../object/task.ts'
 import type { View } from './view.ts'
 
 /** Maps each filter name to its requested values. */
@@ -327,6 +327,15 @@ export interface ServiceCounts {
   readonly completed: number
 }
 
+/** Counts the slots whose latest task has exited with code 0 and, by its policy, stays stopped. */
+function countFinishedSlots(view: View, { id, spec }: Service): number {
+  if ((spec.task.restart?.condition ?? 'any') === 'any') return 0
+  const tasks = view.tasksOfService(id).filter(({ desiredState }) => desiredState !== 'remove')
+  const byAge = tasks.toSorted((a, b) => a.createdAtMs - b.createdAtMs)
+  const latest = new Map(byAge.map((task) => [slotKey(task), task]))
+  return [...latest.values()].filter(({ status }) => status.state === 'complete').length
+}
+
 /** Counts a service's tasks for the REPLICAS column of `service ls`. */
 export function countTasks(view: View, service: Service): ServiceCounts {
   const { mode } = service.spec
@@ -344,6 +353,7 @@ export function countTasks(view: View, service: Service): ServiceCounts {
     const isAwaited = task.desiredState === 'complete' && state !== 'complete'
     if (task.desiredState === 'running' || isAwaited) desiredGlobal++
   }
+  if (service.job === undefined) completed = countFinishedSlots(view, service)
   if (isGlobal) return { running, desired: desiredGlobal, completed }
   const desired = mode.type === 'replicated' ? mode.replicas : mode.maxConcurrent
   return { running, desired, completed }

@@ -7,6 +7,8 @@
 //   web.1.<id>     one task, even if it is not serving; container names work in the same way
 //   web.1          the task of a slot, even if it is not serving; aliases work too
 //   member1        the tasks with this hostname, even if they are not serving
+//   shop-web-1     the task of a slot in the stack "shop", named like a container of Docker Compose
+//   database       the target of a link in the label skep.links of the querying task's service
 //   web.uber-net   any of these names followed by a network name, for containers on several networks
 //   5.1.0.10.in-addr.arpa    web.1.<id>.uber-net
 //
@@ -158,13 +160,15 @@ interface Search {
  */
 const lookups: readonly ((search: Search) => readonly Target[])[] = [
   (search) => [...serviceTargets(search), ...containerTargets(search, { isTask: true })],
-  slotTargets,
+  (search) => slotTargets(search, '.', servicesByName),
   (search) => hostnameTargets(search, { isNamedByNode: false }),
+  (search) => slotTargets(search, '-', servicesByComposeName),
   (search) => containerTargets(search, { isTask: false }),
   (search) => hostnameTargets(search, { isNamedByNode: true }),
 ]
 
-function findTargets(view: ZoneView, name: string, type: number): readonly Target[] {
+function findTargets(view: ZoneView, asked: string, type: number): readonly Target[] {
+  const name = linkedName(view, asked) ?? asked
   const plain = view.networks.map((network) => ({ view, network, name, type }))
   const suffixed = view.networks.flatMap((network) => {
     const suffix = `.${foldName(network.network.name)}`
@@ -177,6 +181,17 @@ function findTargets(view: ZoneView, name: string, type: number): readonly Targe
     }
   }
   return []
+}
+
+/** Returns the name that an alias stands for in the links of the querying task's service. */
+function linkedName({ networks, askerId }: ZoneView, name: string): string | undefined {
+  for (const { endpoints, services } of networks) {
+    const serviceId = endpoints.get(askerId)?.serviceId
+    const links = serviceId === undefined ? undefined : services.get(serviceId)?.links
+    const link = links?.find(({ alias }) => foldName(alias) === name)
+    if (link !== undefined) return foldName(link.name)
+  }
+  return undefined
 }
 
 function preferOwnStack(view: ZoneView, targets: readonly Target[]): readonly Target[] {
@@ -251,16 +266,21 @@ function containerTargets(
     .map(({ addresses }) => ({ ips: parseIps(addresses), isVip: false }))
 }
 
-function slotTargets(search: Search): readonly Target[] {
+/** Finds a task by a name of its service in `index`, followed by the separator and its slot. */
+function slotTargets(
+  search: Search,
+  separator: string,
+  index: typeof servicesByName,
+): readonly Target[] {
   const { network, name } = search
-  const dot = name.lastIndexOf('.')
-  const services = dot < 0 ? [] : (servicesByName(network.services).get(name.slice(0, dot)) ?? [])
+  const at = name.lastIndexOf(separator)
+  const services = at < 0 ? [] : (index(network.services).get(name.slice(0, at)) ?? [])
   return services.flatMap(({ id }) =>
     taskTargets(
       search,
       slotsByService(network.endpoints)
         .get(id)
-        ?.get(name.slice(dot + 1)) ?? [],
+        ?.get(name.slice(at + 1)) ?? [],
     ),
   )
 }
@@ -325,6 +345,13 @@ const servicesByName = memoized((services: NetworkState['services']) =>
 )
 const namesOfService = memoized(({ name, aliases }: OverlayService) =>
   foldedNames([name, ...aliases]),
+)
+
+/** Maps STACK-ALIAS to its services. A service's key in its Compose file is one of its aliases. */
+const servicesByComposeName = memoized((services: NetworkState['services']) =>
+  byNames(services.values(), ({ stack, aliases }) =>
+    stack === undefined ? [] : foldedNames(aliases.map((alias) => `${stack}-${alias}`)),
+  ),
 )
 
 /** Maps each endpoint name to its endpoints. */

@@ -3,6 +3,7 @@
 // names the service, describes its state and suggests the next command.
 
 import type { CodedError } from '../../../core/base/error.ts'
+import { healthMessages, isFailureRetried } from '../../../core/spec/lifecycle-labels.ts'
 import { isFailedStart } from '../../../core/status/task-messages.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
@@ -86,4 +87,34 @@ function newestFailure(tasks: readonly TaskJson[]): TaskJson | undefined {
     .filter(({ Status: status }) => (status?.Err ?? '') !== '')
     .toSorted((one, other) => createdAtMs(one) - createdAtMs(other))
     .at(-1)
+}
+
+/**
+ * Throws if the latest task of a replica is unhealthy or has failed, and the service's labels say
+ * that no task will replace it. Waiting for such a service would never end.
+ */
+export function checkStuck(service: ServiceJson, tasks: readonly TaskJson[]): void {
+  const name = nameOf(service)
+  const isOnce =
+    service.Spec?.TaskTemplate?.RestartPolicy?.Condition === 'on-failure' &&
+    !isFailureRetried(service.Spec.Labels ?? {})
+  const advice = `Run "agent service logs ${name}" to see its output`
+  for (const slot of Map.groupBy(tasks, (task) => task.Slot ?? task.NodeID).values()) {
+    const wanted = slot.filter(({ DesiredState: desired }) => desired !== 'shutdown')
+    const sick = wanted.find(
+      ({ Status }) => Status?.State === 'running' && Status.Message === healthMessages.unhealthy,
+    )
+    if (sick !== undefined) {
+      throw exitError(
+        `${checkLine(sick)}Service ${name} is unhealthy and keeps running. ${advice}.`,
+        1,
+      )
+    }
+    const hasEndedWell = slot.some(({ Status }) => Status?.State === 'complete')
+    if (!isOnce || wanted.length > 0 || hasEndedWell) continue
+    const failed = slot.findLast(({ Status }) => Status?.State === 'failed')
+    if (failed === undefined) continue
+    const text = `Service ${name} failed and will not be restarted (${failed.Status?.Err}). ${advice}, and "agent service update --force ${name}" to start it again.`
+    throw exitError(text, 1)
+  }
 }

@@ -2,6 +2,7 @@
 // replica or node. Each service mode, such as replicated or global, has its own drawing function,
 // called a view. A view remembers what it has drawn, and reports when the service has converged.
 
+import { isAwaitingHealth } from '../../../core/spec/lifecycle-labels.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
 import { exitError } from '../command.ts'
 import { invalid } from '../flags/invalid.ts'
@@ -65,8 +66,10 @@ function isKnown(task: TaskJson): boolean {
   return numberOf(task.DesiredState) > 0 && numberOf(task.Status?.State) > 0
 }
 
-function isRunning(task: TaskJson): boolean {
-  return !isEnded(task.DesiredState) && task.Status?.State === 'running'
+/** Reports whether the task is running and healthy, or has finished and is meant to stay stopped. */
+function isSettled({ DesiredState: desired, Spec: spec, Status: status }: TaskJson): boolean {
+  if (status?.State === 'complete') return (spec?.RestartPolicy?.Condition ?? 'any') !== 'any'
+  return !isEnded(desired) && status?.State === 'running' && !isAwaitingHealth(status.Message)
 }
 
 function replicatedView(write: ProgressWriter): ProgressView {
@@ -87,14 +90,14 @@ function replicatedView(write: ProgressWriter): ProgressView {
       keyOf: (task) => task.Slot ?? 0,
       isSeen: (task) => (task.NodeID ?? '') === '' || nodes.has(task.NodeID ?? ''),
     })
-    if (isDone) isDone = bySlot.every((task) => task.Status?.State === 'running')
+    if (isDone) isDone = bySlot.every(isSettled)
     for (const task of bySlot) {
       const line = lines.get(task.Slot ?? 0) ?? lines.size + 1
       lines.set(task.Slot ?? 0, line)
       if (isDone || replicas > linesMax || line > replicas) continue
       writeTask(write, { id: `${line}/${replicas}`, task, total: serviceTotal })
     }
-    const running = bySlot.filter(isRunning).length
+    const running = bySlot.filter(isSettled).length
     if (!isDone) writeOverall(write, { running, total: replicas, isRollback })
     isDone ||= running === replicas
     return running === replicas
@@ -118,12 +121,12 @@ function globalView(write: ProgressWriter): ProgressView {
       writeOverall(write, { running: 0, total, isRollback })
       isDrawn = true
     }
-    if (isDone) isDone = byNode.every((task) => task.Status?.State === 'running')
+    if (isDone) isDone = byNode.every(isSettled)
     const seen = byNode.filter((task) => nodes.has(task.NodeID ?? ''))
     for (const task of isDone || total > linesMax ? [] : seen) {
       writeTask(write, { id: truncateId(task.NodeID ?? ''), task, total: serviceTotal })
     }
-    const running = seen.filter(isRunning).length
+    const running = seen.filter(isSettled).length
     if (!isDone) writeOverall(write, { running, total, isRollback })
     isDone ||= running === total
     return running === total

@@ -19,7 +19,7 @@ import {
   progressWriter,
   writeContinuing,
 } from '../output/progress-lines.ts'
-import { jobError, pauseError, retryError, rollbackError } from './deployment-errors.ts'
+import { checkStuck, jobError, pauseError, retryError, rollbackError } from './deployment-errors.ts'
 import { type ProgressView, progressView, type ServiceProgress } from './progress-views.ts'
 
 const monitorMsDefault = 5000
@@ -160,6 +160,7 @@ async function poll(service: ServiceJson, state: WatchState, watched: Watch): Pr
   }
   const tasks = await currentTasks(api, service)
   checkRetry(service, tasks, { change, state })
+  if (service.JobStatus === undefined) checkStuck(service, tasks)
   const nodes = await activeNodes(api)
   state.isConverged = draw(state.view, { service, tasks, nodes, isRollback: state.isRollback })
   if (state.isConverged && service.JobStatus !== undefined) {

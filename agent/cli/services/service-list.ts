@@ -93,7 +93,7 @@ function replicas(service: ServiceJson): string {
   }
   const perNode = service.Spec?.TaskTemplate?.Placement?.MaxReplicas ?? 0
   const limit = perNode > 0 && mode.Replicated !== undefined ? ` (max ${perNode} per node)` : ''
-  return `${running}/${desired}${limit}`
+  return `${running}/${desired}${completed > 0 ? ` (${completed} completed)` : ''}${limit}`
 }
 
 /**

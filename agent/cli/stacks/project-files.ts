@@ -18,6 +18,7 @@ import { isMapping } from '../../../core/compose/reader.ts'
 import { applyResets, emptiedPlaces } from '../../../core/compose/reset.ts'
 import { absolutePath } from '../../../core/compose/resolve.ts'
 import type { StackRules } from '../../../core/compose/rules.ts'
+import { withoutEmptyCommands } from '../../../core/compose/service/lifecycle.ts'
 import type { CliIo } from '../cli-io.ts'
 import { exitError } from '../command.ts'
 import { writeWarning } from '../messages.ts'
@@ -177,8 +178,9 @@ export class ProjectFiles {
     return await readSource(this.#io, path)
   }
 
-  #interpret(source: Source, data: unknown, { env }: ProjectPart): ReadFile {
-    const read = readComposeFile(data, this.#isInterpolating ? env : undefined)
+  #interpret(source: Source, data: unknown, { env, rules }: ProjectPart): ReadFile {
+    const whole = readComposeFile(data, this.#isInterpolating ? env : undefined)
+    const read = rules === 'compose' ? whole : withoutEmptyCommands(whole)
     for (const warning of uniqueFindings(read.warnings)) {
       writeWarning(this.#io, formatFinding(source, warning))
     }

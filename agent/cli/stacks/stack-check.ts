@@ -63,13 +63,13 @@ async function checkExternal({ api }: CommandContext, name: string): Promise<voi
   } catch (error) {
     if (!hasCode(error, 'not-found')) throw error
     throw exitError(
-      `network "${name}" is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed`,
+      `network "${name}" is declared as external, but could not be found. You need to create a swarm-scoped network before the stack is deployed: run "agent network create --driver overlay --attachable ${name}"`,
       1,
     )
   }
   if (scope === 'swarm') return
   throw exitError(
-    `network "${name}" is declared as external, but it is not in the right scope: "${scope}" instead of "swarm"`,
+    `network "${name}" is declared as external, but it is not in the right scope: "${scope}" instead of "swarm". Replace it with an overlay network ("agent network create --driver overlay --attachable ${name}"), which containers outside the cluster can join too`,
     1,
   )
 }

@@ -9,6 +9,7 @@ import { type NamedId, stackNetworks, stackService } from '../../../core/compose
 import { imageLabel, type Json, scopedName } from '../../../core/compose/stack-json.ts'
 import { dependsOnLabel } from '../../../core/object/dependency.ts'
 import { pullPolicyLabel } from '../../../core/object/pull-policy.ts'
+import { healthLabel, restartLabel } from '../../../core/spec/lifecycle-labels.ts'
 import { formatFilters } from '../api.ts'
 import type { InfoJson, NetworkJson, ServiceJson } from '../api-json.ts'
 import type { CliIo } from '../cli-io.ts'
@@ -267,19 +268,19 @@ async function deployService(
         },
       })
     })
-  await options.release()
-  const answer = await attempt(`failed to ${action} service ${name}`, () =>
-    send(body).catch((error: unknown) => {
-      const older = withoutNewLabels(body, error)
+  const sendKnown = (spec: Json): ReturnType<typeof send> =>
+    send(spec).catch((error: unknown) => {
+      const older = withoutNewLabels(spec, error)
       if (older === undefined) throw error
       const help = 'Deploy again after all managers have been upgraded.'
       writeWarning(
         io,
         `${name} ${older.loss} because the leader runs an older version of Skep. ${help}`,
       )
-      return send(older.body)
-    }),
-  )
+      return sendKnown(older.body)
+    })
+  await options.release()
+  const answer = await attempt(`failed to ${action} service ${name}`, () => sendKnown(body))
   const warnings = [...(old === undefined ? [] : pinned.warnings), ...(answer?.Warnings ?? [])]
   for (const warning of warnings) writeLine(io.stderr, warning)
   return { id: old?.ID ?? answer?.ID ?? '', name, before }
@@ -297,14 +298,20 @@ async function latestVersion({ api }: CommandContext, old: ServiceJson): Promise
 }
 
 /**
- * The service labels that Skep's first release does not know. A leader that runs that release
- * rejects them. Each label maps to a text that describes the consequence of deploying without the
- * label.
+ * The service labels that a deployment can do without, grouped by the release that added them. An
+ * older leader rejects them. Each label maps to a text that describes the consequence of deploying
+ * without the label.
  */
-const newLabels: Readonly<Record<string, string>> = {
-  [dependsOnLabel]: 'starts without waiting for its dependencies',
-  [pullPolicyLabel]: 'ignores its pull policy',
-}
+const labelsByRelease: readonly Readonly<Record<string, string>>[] = [
+  {
+    [dependsOnLabel]: 'starts without waiting for its dependencies',
+    [pullPolicyLabel]: 'ignores its pull policy',
+  },
+  {
+    [healthLabel]: "follows Swarm's rules for health checks",
+    [restartLabel]: 'is restarted once after a failure',
+  },
+]
 
 /**
  * Handles the error that an older leader returns for labels that it does not know. Returns the spec
@@ -315,11 +322,11 @@ function withoutNewLabels(
   error: unknown,
 ): { readonly body: Json; readonly loss: string } | undefined {
   const labels = Object.entries(body['Labels'] as Readonly<Record<string, string>>)
+  const isUnknown = (label: string): boolean =>
+    new RegExp(`label ${label}: .* does not know this one`).test(messageOf(error))
+  const newLabels = labelsByRelease.find((group) => Object.keys(group).some(isUnknown)) ?? {}
   const lost = labels.flatMap(([label]) => newLabels[label] ?? [])
-  const isUnknown = Object.keys(newLabels).some((label) =>
-    new RegExp(`label ${label}: .* does not know this one`).test(messageOf(error)),
-  )
-  if (lost.length === 0 || !isUnknown) return undefined
+  if (lost.length === 0) return undefined
   const Labels = Object.fromEntries(labels.filter(([label]) => !Object.hasOwn(newLabels, label)))
   return { body: { ...body, Labels }, loss: lost.join(' and ') }
 }

@@ -5,7 +5,7 @@
 
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import type { Finding } from '../../../core/compose/place.ts'
-import { namespaceLabel, scopedName } from '../../../core/compose/stack-json.ts'
+import { namespaceLabel, scopedName, secretName } from '../../../core/compose/stack-json.ts'
 import {
   formatRoute,
   hostLabel,
@@ -76,7 +76,7 @@ async function findMissingSecret(
   if (https?.type !== 'secret') return undefined
   const { name } = https
   const own = Object.entries(file.secrets ?? {})
-  if (own.some(([each, secret]) => [each, scopedName(stack, each, secret)].includes(name)))
+  if (own.some(([each, secret]) => [each, secretName(stack, each, secret)].includes(name)))
     return undefined
   const found = await findObjects(context, 'secret', [name])
   const isThere = found.some(({ Spec: spec }) =>

@@ -120,7 +120,9 @@ function invocation(
   { command, args }: Required<Pick<ContainerConfig, 'command' | 'args'>>,
   { entrypoint, cmd }: ImageDefaults,
 ): Pick<ResolvedConfig, 'entrypoint' | 'command'> {
-  if (command.length === 1 && command[0] === '') return { entrypoint: [], command: args }
+  if (command.length === 1 && command[0] === '') {
+    return { entrypoint: [], command: args.length > 0 ? args : cmd }
+  }
   if (command.length > 0) return { entrypoint: command, command: args }
   return { entrypoint, command: args.length > 0 ? args : cmd }
 }

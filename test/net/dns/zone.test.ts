@@ -298,3 +298,22 @@ t.test('slots, hostnames and stacks give tasks their names', async (t) => {
     )
   }
 })
+
+t.test("Compose's container names resolve, and a link resolves only for its service", async (t) => {
+  const shop = network('shop', 3, {
+    services: [
+      service('db', { aliases: ['db'], stack: 'shop' }),
+      service('app', { links: [{ name: 'db', alias: 'Store' }] }),
+    ],
+    endpoints: [
+      endpoint('db.1.a', ['10.0.3.11'], { slot: '1' }),
+      endpoint('db.2.b', ['10.0.3.12'], { slot: '2' }),
+      endpoint('app.1.c', ['10.0.3.21']),
+    ],
+  })
+  const view: ZoneView = { askerId: 'id-app.1.c', networks: [shop], hasVips: true }
+  t.equal(ask(view, 'shop-db-2'), '10.0.3.12')
+  t.equal(ask(view, 'store'), '10.0.3.11 10.0.3.12')
+  t.notMatch(ask(view, 'shop-db-3'), '10.0')
+  t.notMatch(ask({ ...view, askerId: 'id-db.1.a' }, 'store'), '10.0')
+})

@@ -1,0 +1,58 @@
+// Converts the keys that decide which program a container runs, and what happens when the program
+// exits or fails its health check.
+
+import { healthLabel, restartLabel } from '../../spec/lifecycle-labels.ts'
+import type { ComposeFile, ComposeService } from '../compose-file.ts'
+import type { ReadFile } from '../read.ts'
+import { type Json, prune } from '../stack-json.ts'
+
+/**
+ * Reports whether Compose would not restart the service's program. Such a task is still replaced
+ * after a reboot or the loss of its node, because many servers have no `restart` key either.
+ */
+export function isRunOnce({ rules }: ComposeFile, service: ComposeService): boolean {
+  const { restart = 'no', deploy } = service
+  return rules === 'compose' && restart === 'no' && deploy?.restart_policy === undefined
+}
+
+/**
+ * Returns the labels for Compose's rules, unless the file sets them. Every service gets the health
+ * label, because its image may define a health check.
+ */
+export function lifecycleLabels(file: ComposeFile, service: ComposeService, isJob: boolean): Json {
+  if (file.rules !== 'compose') return {}
+  const { labels = {}, update_config: update } = service.deploy ?? {}
+  const isOnce = isRunOnce(file, service) && !isJob
+  return prune({
+    // A rolling update relies on health checks to notice a broken version.
+    [healthLabel]: labels[healthLabel] ?? (update === undefined ? 'report' : ''),
+    [restartLabel]: labels[restartLabel] ?? (isOnce ? 'interrupted' : ''),
+  })
+}
+
+/** Returns the API's Command, in which a single empty string clears the image's entrypoint. */
+export function entrypointOf({ entrypoint }: ComposeService): readonly string[] | undefined {
+  return entrypoint?.length === 0 ? [''] : entrypoint
+}
+
+/** Drops each empty `entrypoint` and `command`, as `docker stack` does. */
+export function withoutEmptyCommands(read: ReadFile): ReadFile {
+  const services = Object.entries(read.file.services)
+  const warnings = services
+    .filter(([, { entrypoint }]) => entrypoint?.length === 0)
+    .map(([key]) => ({
+      place: ['services', key, 'entrypoint'],
+      message: `services.${key}.entrypoint is empty, which has no effect under Swarm's rules. Write [""] to clear the image's entrypoint.`,
+    }))
+  const isKept = ([key, value]: readonly [string, unknown]): boolean =>
+    !/^(command|entrypoint)$/.test(key) || !Array.isArray(value) || value.length > 0
+  const kept = services.map(([key, service]) => [
+    key,
+    Object.fromEntries(Object.entries(service).filter(isKept)),
+  ])
+  return {
+    ...read,
+    file: { ...read.file, services: Object.fromEntries(kept) },
+    warnings: [...read.warnings, ...warnings],
+  }
+}

@@ -1,0 +1,47 @@
+// Converts the keys that give a service additional DNS names under Compose's rules. The names from
+// `hostname` and the default container names (PROJECT-SERVICE-1) need no conversion, because
+// net/dns/zone.ts derives them from the tasks.
+
+import { domainNameLabel, linksLabel } from '../../object/name-scope.ts'
+import type { ComposeFile, ComposeService } from '../compose-file.ts'
+import { errorAt } from '../place.ts'
+import { type Json, prune, scopedName } from '../stack-json.ts'
+
+/** Returns the names by which other containers reach the service on each of its networks. */
+export function serviceAliases(key: string, file: ComposeFile): readonly string[] {
+  const name = file.rules === 'compose' ? file.services[key]?.container_name : undefined
+  // Docker accepts a container name with a leading slash.
+  return name === undefined || name === key ? [key] : [name.replace(/^\//, ''), key]
+}
+
+/** Returns the labels for `links`, `external_links` and `domainname`. */
+export function nameLabels(
+  key: string,
+  { stack, file }: { readonly stack: string; readonly file: ComposeFile },
+): Json {
+  if (file.rules !== 'compose') return {}
+  const service = file.services[key] ?? {}
+  const own = (service.links ?? []).map(splitLink).map(([name, alias], index) => {
+    if (Object.hasOwn(file.services, name)) return [scopedName(stack, name), alias] as const
+    const message = `there is no service ${JSON.stringify(name)} in the file; use external_links for a service of another stack`
+    throw errorAt(['services', key, 'links', index], message)
+  })
+  // A link without an alias adds no name, because containers on a network already reach each other.
+  const links = [...own, ...(service.external_links ?? []).map(splitLink)].flatMap(
+    ([name, alias]) => (alias === undefined ? [] : `${name}:${alias}`),
+  )
+  return prune({
+    [linksLabel]: [...new Set(links)].sort().join(','),
+    [domainNameLabel]: service.domainname,
+  })
+}
+
+/** Returns the keys of the services that a service links to. */
+export function linkedServices({ links = [] }: ComposeService): readonly string[] {
+  return links.map((link) => splitLink(link)[0])
+}
+
+function splitLink(link: string): readonly [name: string, alias: string | undefined] {
+  const at = link.indexOf(':')
+  return at < 0 ? [link, undefined] : [link.slice(0, at), link.slice(at + 1)]
+}

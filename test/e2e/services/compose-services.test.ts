@@ -1,0 +1,113 @@
+// Tests what the containers of a stack observe under Compose's rules: names, one-shot services,
+// entrypoints and health checks.
+
+import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { startAgent } from '../../support/agent.ts'
+import { savedImage } from '../../support/images/image-store.ts'
+import { imageArchive, shellImage } from '../../support/images/images.ts'
+import { openLab } from '../../support/lab.ts'
+import { waitFor } from '../../support/wait.ts'
+
+t.setTimeout(200_000)
+
+const lab = await openLab({ hosts: 1 })
+t.teardown(() => lab.close())
+const host = lab.host(0)
+const agent = await startAgent(host)
+await agent.mustCli('swarm', 'init')
+const image = 'localhost/app:1'
+const archive = join(host.directory, 'image.tar')
+const config = { Entrypoint: ['false'], Cmd: ['sh', '-c', 'echo image >>/out/seed'] }
+writeFileSync(archive, savedImage({ layers: [imageArchive(shellImage())], names: [image], config }))
+await agent.mustCli('image', 'load', '--input', archive)
+const out = join(host.directory, 'out')
+mkdirSync(out)
+
+function read(name: string): string {
+  return existsSync(join(out, name)) ? readFileSync(join(out, name), 'utf8') : ''
+}
+
+function shell(program: string, rest = {}): object {
+  return { entrypoint: ['sh', '-c', program], ...rest }
+}
+
+function deploy(stack: string, services: Readonly<Record<string, object>>, ...flags: string[]) {
+  const common = { image, pull_policy: 'never', stop_signal: 'SIGKILL', volumes: [`${out}:/out`] }
+  const entries = Object.entries(services).map(([key, each]) => [key, { ...common, ...each }])
+  const path = join(host.directory, `${stack}.yaml`)
+  writeFileSync(path, JSON.stringify({ services: Object.fromEntries(entries) }))
+  return agent.cli('stack', 'deploy', '--rules', 'compose', '-c', path, ...flags, stack)
+}
+
+async function status(): Promise<string> {
+  return (await agent.cli('status')).stdout
+}
+
+const names = ['db.main', 'shop-postgres', 'dbhost', 'database', 'shop-db.main-1']
+const services = {
+  'db.main': shell('echo run >>/out/db; exec nc -ll -p 80 -e echo hello', {
+    container_name: 'shop-postgres',
+    hostname: 'dbhost',
+    ports: ['8080:80'],
+    healthcheck: { test: 'test -e /out/well', interval: '200ms', retries: 1 },
+  }),
+  client: shell(
+    `for name in ${names.join(' ')}; do until nc $$name 80 </dev/null | grep -q hello; do sleep 0.1; done; done
+     cat /proc/sys/kernel/domainname >>/out/client`,
+    { links: ['db.main:database'], domainname: 'example.com' },
+  ),
+  seed: { entrypoint: [] },
+  waiter: shell('echo run >>/out/waiter', {
+    depends_on: { 'db.main': { condition: 'service_healthy' } },
+  }),
+}
+
+t.test('an unhealthy container serves under all its names, and status reports it', async (t) => {
+  t.match(await deploy('shop', services), { code: 0 })
+  await waitFor({ what: 'the client', describe: status }, async () => read('client') !== '')
+  t.equal(read('client'), 'example.com\n')
+  await waitFor({ what: 'the report', describe: status }, async () =>
+    /is unhealthy\. It keeps running/.test(await status()),
+  )
+  const answer = await host.run(['curl', '--silent', '--http0.9', 'http://127.0.0.1:8080'])
+  t.equal(answer.stdout, 'hello\n')
+  t.equal(read('waiter'), '')
+})
+
+t.test('services that end well run once, and are no problem', async (t) => {
+  writeFileSync(join(out, 'well'), '')
+  await waitFor({ what: 'the waiter', describe: status }, async () => read('waiter') !== '')
+  t.match(await deploy('shop', services, '--detach=false'), { code: 0 })
+  t.match(await agent.mustCli('service', 'ls'), /shop_seed .* 0\/1 \(1 completed\)/)
+  t.notMatch(await status(), 'shop_')
+  t.strictSame(['seed', 'waiter', 'db'].map(read), ['image\n', 'run\n', 'run\n'])
+})
+
+t.test('a program that fails is not run again, and the deployment fails', async (t) => {
+  const result = await deploy(
+    'bad',
+    { job: shell('echo run >>/out/bad; exit 3') },
+    '--detach=false',
+  )
+  t.match(result, { code: 1, stderr: /bad_job failed and will not be restarted/ })
+  t.equal(read('bad'), 'run\n')
+})
+
+t.test('a power failure restarts the server, but no service that has ended', async (t) => {
+  rmSync(join(out, 'db'))
+  await host.powerOff()
+  await host.powerOn()
+  await agent.start()
+  await waitFor({ what: 'the server' }, async () => read('db') !== '')
+  const tasks = await agent.mustCli(
+    'service',
+    'ps',
+    '--quiet',
+    'shop_seed',
+    'shop_waiter',
+    'bad_job',
+  )
+  t.equal(tasks.trim().split('\n').length, 3)
+})
