@@ -134,7 +134,7 @@ function computeOrder(file: OrderedFile): StartOrder {
     }),
   )
   const dropped = new Set<Edge>()
-  const keys = inOrder(Object.keys(services), edges, (circle) => {
+  const breakCircle = (circle: readonly Edge[]): readonly Edge[] => {
     const names = [...circle.map(({ from }) => from), circle[0]?.from].join(' -> ')
     const optional = circle.filter(({ isOptional }) => isOptional)
     if (optional.length === 0) {
@@ -144,8 +144,11 @@ function computeOrder(file: OrderedFile): StartOrder {
     notes.push(`${names} (circular dependency)`)
     for (const edge of optional) dropped.add(edge)
     return optional
-  })
+  }
+  inOrder(Object.keys(services), edges, breakCircle)
   const kept = edges.filter((edge) => !dropped.has(edge))
+  // The second search keeps the dropped edges from affecting the order.
+  const keys = inOrder(Object.keys(services), kept, breakCircle)
   const warning = notes.length === 0 ? '' : `depends_on is ignored for ${notes.join('; ')}`
   return { keys, dependencies: Map.groupBy(kept, ({ from }) => from), warning }
 }

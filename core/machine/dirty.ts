@@ -89,7 +89,9 @@ function changedService(view: View, change: Change): string | undefined {
   const object = change.type === 'put' ? change.object : before
   if (object?.kind === 'service') return object.spec.name
   if (object?.kind !== 'task' || change.type !== 'put') return undefined
-  const isNews = view.get('task', object.id)?.status.state !== object.status.state
+  const had = view.get('task', object.id)?.status
+  // The message says whether a running task is healthy (core/spec/lifecycle-labels.ts).
+  const isNews = had?.state !== object.status.state || had.message !== object.status.message
   return isNews ? object.serviceName : undefined
 }
 

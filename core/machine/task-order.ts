@@ -5,6 +5,7 @@
 import { expectedUntilMs, waitText } from '../control/dependencies.ts'
 import { knownDependencies } from '../object/dependency.ts'
 import { isWanted } from '../object/task.ts'
+import { healthMessages, isAwaitingHealth } from '../spec/lifecycle-labels.ts'
 import type { TaskDriver } from './task-driver.ts'
 
 /** The dependency that a task is waiting for, and the deadline of the wait. */
@@ -29,15 +30,17 @@ export function findLocalWait(
   for (const dependency of dependencies) {
     const { service, condition } = dependency
     const others = wanted.filter((driver) => driver.task.serviceName === service)
-    const isThere = ({ status: { state } }: TaskDriver): boolean =>
-      state === 'running' || (condition === 'started' && state === 'starting')
+    const isThere = ({ status: { state, message } }: TaskDriver): boolean =>
+      condition === 'started'
+        ? state === 'running' || state === 'starting'
+        : state === 'running' && !isAwaitingHealth(message)
     if (condition === 'completed' || others.some(isThere)) continue
     const untilMs = Math.max(
       0,
       ...others.map(({ status, ...other }) =>
         expectedUntilMs({
           sinceMs: status.atMs,
-          isUnderWay: status.state === 'starting',
+          isUnderWay: status.state === 'starting' || status.message === healthMessages.starting,
           restarts: other.restarts,
         }),
       ),

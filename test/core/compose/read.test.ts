@@ -86,7 +86,7 @@ const wrong = [
   [{ ports: ['x'] }, 'services.web.ports[0] is invalid: invalid containerPort: x'],
   [{ ports: [{ target: 1, publish: 2 }] }, /ports\[0\]\.publish is not allowed here/],
   [{ hostname: true }, 'services.web.hostname must be a string: put true in quotes'],
-  [{ volumes_from: ['a'] }, /volumes_from is not supported: define a volume in the top-level/],
+  [{ volume_driver: 'a' }, /volume_driver is not supported: define a volume in the top-level/],
   [{ deploy: { replicas: -1 } }, 'services.web.deploy.replicas must not be negative: -1'],
   [{ deploy: { replicas: 'two' } }, 'services.web.deploy.replicas must be an integer'],
   [

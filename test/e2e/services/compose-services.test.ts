@@ -45,6 +45,10 @@ async function status(): Promise<string> {
   return (await agent.cli('status')).stdout
 }
 
+function until(what: string, isMet: () => Promise<boolean>) {
+  return waitFor({ what, timeoutMs: 60_000, describe: status }, isMet)
+}
+
 const names = ['db.main', 'shop-postgres', 'dbhost', 'database', 'shop-db.main-1']
 const services = {
   'db.main': shell('echo run >>/out/db; exec nc -ll -p 80 -e echo hello', {
@@ -66,11 +70,9 @@ const services = {
 
 t.test('an unhealthy container serves under all its names, and status reports it', async (t) => {
   t.match(await deploy('shop', services), { code: 0 })
-  await waitFor({ what: 'the client', describe: status }, async () => read('client') !== '')
+  await until('the client', async () => read('client') !== '')
   t.equal(read('client'), 'example.com\n')
-  await waitFor({ what: 'the report', describe: status }, async () =>
-    /is unhealthy\. It keeps running/.test(await status()),
-  )
+  await until('the report', async () => /is unhealthy\. It keeps running/.test(await status()))
   const answer = await host.run(['curl', '--silent', '--http0.9', 'http://127.0.0.1:8080'])
   t.equal(answer.stdout, 'hello\n')
   t.equal(read('waiter'), '')
@@ -78,10 +80,12 @@ t.test('an unhealthy container serves under all its names, and status reports it
 
 t.test('services that end well run once, and are no problem', async (t) => {
   writeFileSync(join(out, 'well'), '')
-  await waitFor({ what: 'the waiter', describe: status }, async () => read('waiter') !== '')
-  t.match(await deploy('shop', services, '--detach=false'), { code: 0 })
+  await until('the waiter', async () => read('waiter') !== '')
+  t.match(await deploy('shop', services), { code: 0 })
+  const brief = shell('true', { deploy: { update_config: { monitor: '1ms' } } })
+  t.match(await deploy('once', { brief }, '--detach=false'), { code: 0 })
   t.match(await agent.mustCli('service', 'ls'), /shop_seed .* 0\/1 \(1 completed\)/)
-  t.notMatch(await status(), 'shop_')
+  await until('a clean status', async () => !/shop_|once_/.test(await status()))
   t.strictSame(['seed', 'waiter', 'db'].map(read), ['image\n', 'run\n', 'run\n'])
 })
 
@@ -100,7 +104,7 @@ t.test('a power failure restarts the server, but no service that has ended', asy
   await host.powerOff()
   await host.powerOn()
   await agent.start()
-  await waitFor({ what: 'the server' }, async () => read('db') !== '')
+  await until('the server', async () => read('db') !== '')
   const tasks = await agent.mustCli(
     'service',
     'ps',
