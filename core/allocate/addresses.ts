@@ -24,6 +24,7 @@ import {
 } from '../base/address.ts'
 import { defined } from '../base/defined.ts'
 import type { NetworkId, ServiceId } from '../base/id.ts'
+import { fixedAddressesOf, reservedForLabel } from '../object/labels/fixed-address.ts'
 import {
   type IpamConfig,
   isNodeNetwork,
@@ -90,6 +91,8 @@ export interface AddressBook {
 export interface TakeOptions {
   /** The specific addresses that the user requested, without prefix lengths. */
   readonly wanted?: readonly string[]
+  /** True if the requested addresses are reserved for the caller, and therefore count as free. */
+  readonly isOwner?: boolean
 }
 
 export function createAddressBook(draft: Draft): AddressBook {
@@ -103,7 +106,7 @@ export function createAddressBook(draft: Draft): AddressBook {
     return found
   }
 
-  const take: AddressBook['take'] = (networkId, { wanted = [] } = {}) => {
+  const take: AddressBook['take'] = (networkId, { wanted = [], isOwner = false } = {}) => {
     const network = draft.get('network', networkId)
     if (network === undefined) return `network ${networkId} no longer exists`
     const known = exhausted.get(networkId)
@@ -120,7 +123,7 @@ export function createAddressBook(draft: Draft): AddressBook {
       const result =
         asked === undefined
           ? next({ subnet, config, users, last: network.lastGiven?.[at] })
-          : takeRequested({ subnet, asked, users })
+          : takeRequested({ subnet, asked, users: isOwner ? new Map() : users })
       if (result === undefined) {
         const why = exhaustedText(network, { config, subnet, users })
         exhausted.set(networkId, why)
@@ -161,11 +164,40 @@ export function createAddressBook(draft: Draft): AddressBook {
     return addresses
   }
 
+  /** Returns the task's addresses on one network, or an error message. */
+  const addressesFor = (task: Task, networkId: NetworkId): readonly string[] | string => {
+    const network = draft.get('network', networkId)
+    const fixedOf = (of: Task | undefined): readonly string[] =>
+      fixedAddressesOf(of?.serviceLabels ?? {}).filter(
+        (text) => network && isOnNetwork(network, text),
+      )
+    const wanted = fixedOf(task)
+    if (network === undefined || wanted.length === 0) {
+      // A fixed address is not passed on after the label was removed, so that it becomes free.
+      const wasFixed = fixedOf(lastAddressed(othersInSlot(task))).length > 0
+      return (wasFixed ? undefined : inherit(task, networkId)) ?? take(networkId)
+    }
+    const inherited = inherit(task, networkId) ?? []
+    if (wanted.every((address) => hasAddress(inherited, address))) return inherited
+    // The owner of shared addresses is decided by the first address (slot-addresses.ts).
+    const isPredecessor = (other: Task): boolean =>
+      othersInSlot(task).some(({ id }) => id === other.id) &&
+      wanted.some((address) => hasAddress(addressesOn(other, networkId).slice(0, 1), address)) &&
+      mayShareAddress(draft, task, other)
+    for (const address of wanted) {
+      const user = findAddressUser(draft, network, { address, except: task.serviceId })
+      const isHeld = !findHolders(draft, networkId, address).every(isPredecessor)
+      if (user === undefined && !isHeld) continue
+      return `the fixed address ${address} is still in use by ${user ?? 'an earlier task'}`
+    }
+    return take(networkId, { wanted, isOwner: true })
+  }
+
   const attach: AddressBook['attach'] = (task) => {
     const attachments: NetworkAttachment[] = []
     for (const { target, aliases = [] } of task.spec.networks) {
       if (isNodeNetwork(target)) continue
-      const addresses = inherit(task, target) ?? take(target)
+      const addresses = addressesFor(task, target)
       if (typeof addresses === 'string') return addresses
       const vni = draft.get('network', target)?.vni
       attachments.push({
@@ -237,12 +269,13 @@ function boundsOf(subnet: Cidr, { range }: IpamConfig): { first: bigint; final: 
   return { first: from > lowest ? from : lowest, final: to < highest ? to : highest }
 }
 
-function isHost(subnet: Cidr, ip: Ip): boolean {
+/** Reports whether the address is neither the network address nor the broadcast address. */
+export function isHost(subnet: Cidr, ip: Ip): boolean {
   const { first, final } = boundsOf(subnet, {})
   return ip.value >= first && ip.value <= final
 }
 
-function contains(subnet: Cidr, text: string): boolean {
+export function contains(subnet: Cidr, text: string): boolean {
   const ip = parseIp(text)
   return ip !== undefined && containsIp(subnet, ip)
 }
@@ -252,6 +285,51 @@ function isOnNetwork({ ipam }: Network, text: string): boolean {
     const cidr = parseCidr(subnet)
     return cidr !== undefined && contains(cidr, text)
   })
+}
+
+/** Reports whether a list of addresses in CIDR notation has the address. */
+function hasAddress(list: readonly string[], address: string): boolean {
+  return list.some((each) => each.startsWith(`${address}/`))
+}
+
+function findHolders(view: View, id: NetworkId, address: string): readonly Task[] {
+  return view
+    .tasksOfNetwork(id)
+    .filter((task) => hasAddress(addressesOn(task, id), address) && holdsAddresses(view, task))
+}
+
+/**
+ * Describes what keeps a service from having `address` as its fixed address, or returns undefined if
+ * nothing does. The service's own addresses and those of removed services are about to become free.
+ */
+export function findAddressUser(
+  view: View,
+  { id, ipam }: Network,
+  { address, except }: { readonly address: string; readonly except: ServiceId | undefined },
+): string | undefined {
+  const isSame = (text = ''): boolean => {
+    const ip = parseIp(text)
+    return ip !== undefined && formatIp(ip) === address
+  }
+  for (const { gateway, reserved = {} } of ipam) {
+    if (isSame(gateway)) return 'the gateway'
+    for (const [name, text] of Object.entries(reserved))
+      if (isSame(text) && !name.startsWith(reservedForLabel)) return `the auxiliary address ${name}`
+  }
+  const holders = new Set(findHolders(view, id, address).map(({ serviceId }) => serviceId))
+  for (const service of view.all('service')) {
+    if (service.id === except) continue
+    const vips = service.endpoint.virtualIps.filter(({ networkId }) => networkId === id)
+    const isUser =
+      holders.has(service.id) ||
+      fixedAddressesOf(service.spec.labels).includes(address) ||
+      vips.some((vip) => hasAddress([vip.address], address))
+    if (isUser) return `service ${service.spec.name}`
+  }
+  const isAttached = view
+    .all('attachment')
+    .some(({ networkId, addresses }) => networkId === id && hasAddress(addresses, address))
+  return isAttached ? 'a standalone container' : undefined
 }
 
 /** Returns every address of the network that is in use, may be in use, or is reserved for a slot. */
@@ -268,12 +346,14 @@ function readTaken(view: View, id: NetworkId): AddressUsers {
       if (other === undefined || compareUse(task, other) > 0) users.set(address, task)
     }
   }
-  for (const { subnet = '', gateway, reserved } of view.get('network', id)?.ipam ?? []) {
-    const prefix = parseCidr(subnet)?.prefix ?? 0
-    const kept = [...(gateway === undefined ? [] : [gateway]), ...Object.values(reserved ?? {})]
-    for (const address of kept) {
-      const ip = parseIp(address)
-      if (ip !== undefined) users.set(`${formatIp(ip)}/${prefix}`, undefined)
+  const fixed = view.all('service').flatMap(({ spec }) => fixedAddressesOf(spec.labels))
+  for (const { subnet: text = '', gateway = '', reserved } of view.get('network', id)?.ipam ?? []) {
+    const subnet = parseCidr(text)
+    if (subnet === undefined) continue
+    const kept = [gateway, ...Object.values(reserved ?? {}), ...fixed]
+    for (const ip of kept.flatMap((each) => parseIp(each) ?? [])) {
+      const address = `${formatIp(ip)}/${subnet.prefix}`
+      if (containsIp(subnet, ip) && !users.has(address)) users.set(address, undefined)
     }
   }
   for (const { endpoint } of view.all('service')) {
@@ -311,6 +391,8 @@ export function allocateVips(
 ): Service['endpoint']['virtualIps'] {
   const { id, spec, had } = service
   if ((spec.endpoint?.mode ?? 'vip') !== 'vip') return []
+  // The name of a service with a fixed address resolves to that address.
+  if (fixedAddressesOf(spec.labels).length > 0) return []
   const own = spec.task.networks
     .map(({ target }) => target)
     .filter((target) => !isNodeNetwork(target))

@@ -2,6 +2,7 @@
 // the service object, and the controllers create and stop its tasks in the same step.
 
 import { allocateVips } from '../allocate/addresses.ts'
+import { checkFixedAddresses } from '../allocate/fixed-addresses.ts'
 import { allocatePorts } from '../allocate/ports.ts'
 import { zoneExamples } from '../base/cron.ts'
 import { defined } from '../base/defined.ts'
@@ -12,6 +13,7 @@ import { findCycle } from '../control/dependencies.ts'
 import { newJob } from '../control/jobs.ts'
 import { isHealthy, putSpec } from '../control/spec-change.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
+import { addressLabel } from '../object/labels/fixed-address.ts'
 import { nextRunDateMs, scheduleLabel, scheduleOf } from '../object/schedule.ts'
 import type { JobStatus, Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
@@ -39,7 +41,10 @@ const timeZonesLevel = 2
  * The state levels that introduced service labels. An older leader would ignore such a label when it
  * places tasks, and would reject every update of the service.
  */
-const levelOfLabel: Readonly<Record<string, number>> = { [pinLabel]: 4 }
+const levelOfLabel: Readonly<Record<string, number>> = {
+  [addressLabel]: 4,
+  [pinLabel]: 4,
+}
 
 export function createService(
   draft: Draft,
@@ -52,6 +57,7 @@ export function createService(
   checkReferences(draft, spec)
   checkName(draft, spec.name)
   checkHosts(draft, spec, undefined)
+  checkFixedAddresses(draft, spec, undefined)
   const id = makeId<ServiceId>(context.random)
   const job = newJob(spec, draft)
   draft.put<Service>({
@@ -108,6 +114,7 @@ export function updateService(
   checkReferences(draft, spec)
   if (spec.name !== service.spec.name) checkName(draft, spec.name)
   checkHosts(draft, spec, service.id)
+  checkFixedAddresses(draft, spec, service.id)
   const { registryAuth: auth, previousRegistryAuth: before = auth } = service
   const kept = command.registryAuthFrom === 'previous-spec' ? before : auth
   const registryAuth = command.registryAuth ?? kept
@@ -165,6 +172,7 @@ function rollBack(draft: Draft, service: Service): CommandAnswer {
   }
   checkReferences(draft, service.previousSpec)
   checkHosts(draft, service.previousSpec, service.id)
+  checkFixedAddresses(draft, service.previousSpec, service.id)
   const { registryAuth: auth, previousRegistryAuth: registryAuth = auth, previousSpec } = service
   const rolled = putSpec(draft, {
     service: {

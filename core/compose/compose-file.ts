@@ -82,6 +82,8 @@ export interface ComposeFileReference {
 export type ComposeUlimit = number | { readonly soft?: number; readonly hard?: number }
 
 export interface ServiceNetwork {
+  readonly ipv4_address?: string
+  readonly ipv6_address?: string
   readonly aliases?: readonly string[]
   readonly driver_opts?: Texts
 }

@@ -14,8 +14,8 @@ const ignoredPlaces = [
   ...service('cpu_shares', 'cpuset', 'develop', 'domainname', 'external_links', 'ipc', 'links'),
   ...service('mac_address', 'network_mode', 'oom_kill_disable', 'pid', 'pull_refresh_after'),
   ...service('storage_opt', 'userns_mode', 'uts', 'ports.*.app_protocol', 'volumes.*.bind.selinux'),
-  ...service('networks.*.gw_priority', 'networks.*.interface_name', 'networks.*.ipv4_address'),
-  ...service('networks.*.ipv6_address', 'networks.*.link_local_ips', 'networks.*.mac_address'),
+  ...service('networks.*.gw_priority', 'networks.*.interface_name'),
+  ...service('networks.*.link_local_ips', 'networks.*.mac_address'),
   ...service('networks.*.priority'),
   ...['networks.*.enable_ipv4', 'networks.*.ipam.options'],
 ]
@@ -85,6 +85,9 @@ function ignoredValues(file: ComposeFile, key: string): readonly string[] {
     ...(restart === 'no' && deploy?.restart_policy === undefined && !isAwaitedToComplete(file, key)
       ? ['restart no']
       : []),
+    ...['ipv4_address', 'ipv6_address']
+      .filter((field) => file.rules !== 'compose' && isThere(service.networks, ['*', field]))
+      .map((field) => `networks.${field}`),
     ...coveredTmpfs(service).map((text) => `tmpfs ${text}`),
     ...(period !== undefined && quota === undefined ? ['cpu_period'] : []),
     ...(service.memswap_limit !== undefined && memory === undefined ? ['memswap_limit'] : []),

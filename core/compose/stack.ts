@@ -11,6 +11,7 @@ import { parseMemoryBytes } from '../base/quantity.ts'
 import { dependsOnLabel, formatDependencies } from '../object/dependency.ts'
 import { devicesLabel, privilegedLabel } from '../object/host-access.ts'
 import { hostHttpsLabel, hostRoutesOf } from '../object/host-labels.ts'
+import { addressLabel } from '../object/labels/fixed-address.ts'
 import { pullPolicyLabel } from '../object/pull-policy.ts'
 import { effectiveCapabilities } from '../spec/capabilities.ts'
 import type {
@@ -26,6 +27,7 @@ import type {
 import { isAwaitedToComplete, startOrder } from './depends-on.ts'
 import { type DocumentPath, errorAt } from './place.ts'
 import { securityPrivileges } from './security-opt.ts'
+import { addressLabelOf, reservedAddresses } from './service/fixed-addresses.ts'
 import { mounts } from './service-mounts.ts'
 import { resources } from './service-resources.ts'
 import {
@@ -81,7 +83,12 @@ export function stackNetworks(
           Attachable: network.attachable,
           EnableIPv6: network.enable_ipv6,
           Options: isBridge ? undefined : network.driver_opts,
-          IPAM: prune({ Driver: ipam, Config: pools.map(addressPool) }),
+          IPAM: prune({
+            Driver: ipam,
+            Config: pools.map((pool) =>
+              addressPool(pool, reservedAddresses(file, key, pool.subnet)),
+            ),
+          }),
         }),
       }
       return { key, name, body }
@@ -91,13 +98,13 @@ export function stackNetworks(
 
 type AddressPool = NonNullable<NonNullable<ComposeNetwork['ipam']>['config']>[number]
 
-function addressPool(pool: AddressPool): Json {
+function addressPool(pool: AddressPool, reserved: Readonly<Record<string, string>>): Json {
   return {
     Subnet: pool.subnet,
     ...prune({
       IPRange: pool.ip_range,
       Gateway: pool.gateway,
-      AuxiliaryAddresses: pool.aux_addresses,
+      AuxiliaryAddresses: { ...pool.aux_addresses, ...reserved },
     }),
   }
 }
@@ -188,6 +195,7 @@ export function stackService(key: string, around: ServiceContext): Json {
         // stack` accepts.
         [dependsOnLabel]: deploy.labels?.[dependsOnLabel] ?? dependencies(key, around),
         [hostHttpsLabel]: hostSecret(service, around),
+        [addressLabel]: addressLabelOf(file, key),
       }),
     },
     TaskTemplate: {

@@ -3,7 +3,10 @@
 // task and a few finished tasks. During a restart or an update, it has two active tasks.
 
 import { defined } from '../base/defined.ts'
+import { equal } from '../base/equal.ts'
 import { makeId, type TaskId } from '../base/id.ts'
+import { fixedAddressesOf } from '../object/labels/fixed-address.ts'
+import type { Labels } from '../object/meta.ts'
 import type { PortConfig, Service, ServiceSpec, TaskSpec } from '../object/service.ts'
 import {
   compareInSlot,
@@ -85,7 +88,7 @@ export function hasCompleted(task: Task): boolean {
 export function isDirty(service: Service, task: Task): boolean {
   if (task.specVersion === service.specVersion) return false
   return (
-    !isSameHostAccess(task.serviceLabels, service.spec.labels) ||
+    !isSameLabels(task.serviceLabels, service.spec.labels) ||
     !isSameTask(task.spec, service.spec.task) ||
     !isSamePorts(hostPorts(task.ports), hostPorts(service.endpoint.ports))
   )
@@ -94,10 +97,15 @@ export function isDirty(service: Service, task: Task): boolean {
 /** Reports whether changing from one spec to the other requires new tasks. */
 export function isTaskChange(from: ServiceSpec, to: ServiceSpec): boolean {
   return (
-    !isSameHostAccess(from.labels, to.labels) ||
+    !isSameLabels(from.labels, to.labels) ||
     !isSameTask(from.task, to.task) ||
     !isSamePorts(hostPorts(from.endpoint?.ports ?? []), hostPorts(to.endpoint?.ports ?? []))
   )
+}
+
+/** Compares the service labels that cannot change while a task runs. */
+function isSameLabels(a: Labels, b: Labels): boolean {
+  return isSameHostAccess(a, b) && equal(fixedAddressesOf(a), fixedAddressesOf(b))
 }
 
 /**

@@ -2,6 +2,7 @@
 
 import { nsPerMs } from '../base/time.ts'
 import { fullUpdate } from '../object/defaults.ts'
+import { fixedAddressesOf } from '../object/labels/fixed-address.ts'
 import { isLeased } from '../object/lease.ts'
 import type { Service, UpdateConfig } from '../object/service.ts'
 import { isEnded, isExcused, type Task } from '../object/task.ts'
@@ -46,11 +47,12 @@ export function servingOf(
 /**
  * Returns the desired state for a replacement task. With `running`, the task starts alongside its
  * predecessor. With `ready`, the task waits for its predecessor to stop. The result is always
- * `ready` if the task needs its node's lease or needs exclusive write access to its volumes.
+ * `ready` if the task needs its node's lease, a fixed address or exclusive access to its volumes.
  */
 export function nextStateOf(service: Service): 'running' | 'ready' {
   const { labels: serviceLabels, task: spec } = service.spec
   if (isLeased({ serviceLabels }) || isSoleWriter({ serviceLabels, spec })) return 'ready'
+  if (fixedAddressesOf(serviceLabels).length > 0) return 'ready'
   return updateConfigOf(service).order === 'start-first' ? 'running' : 'ready'
 }
 

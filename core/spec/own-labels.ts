@@ -12,6 +12,7 @@ import { nameLabel } from '../object/cluster.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
 import { devicesLabel, hostAccessOf, privilegedLabel } from '../object/host-access.ts'
 import { ingressLabelFaults, ingressLabels, ingressPrefix } from '../object/ingress-labels.ts'
+import { addressLabel, addressLabelFault } from '../object/labels/fixed-address.ts'
 import { onDisconnectLabel } from '../object/lease.ts'
 import type { Labels } from '../object/meta.ts'
 import { nameScopeLabel, nameScopes } from '../object/name-scope.ts'
@@ -77,6 +78,7 @@ function serviceRules({ mode, name, task }: ServiceSpec): Readonly<Record<string
     [rebalanceLabel]: (value) =>
       isEither(value) ??
       (mode.type === 'replicated' ? undefined : 'only replicated services can be rebalanced'),
+    [addressLabel]: (value) => addressLabelFault(value, mode),
     [onDisconnectLabel]: oneOf('keep', 'stop'),
     [nameScopeLabel]: oneOf(...nameScopes),
     [pullPolicyLabel]: oneOf(...pullPolicies),

@@ -16,7 +16,8 @@ class Site {
   readonly network: NetworkId
 
   constructor(subnet = '10.9.0.0/24') {
-    for (const name of nodes.slice(1)) this.cluster.startWorker(name)
+    this.cluster.stateLevel = 4
+    for (const name of nodes) this.cluster.startWorker(name)
     const { id } = this.cluster.submit({
       type: 'network.create',
       spec: {
@@ -294,4 +295,77 @@ t.test('a node cannot give its task a name on the internet', async (t) => {
   site.create('monitor', { mode: { type: 'global' } }, '{{.Node.Hostname}}')
   const names = site.endpoints('n1').map((each) => `${each.hostname} ${each.isNamedByNode}`)
   t.same(names.sort(), ['n1 true', 'n2 true', 'n3 true', 'undefined undefined'])
+})
+
+function fixed(address: string, more: Partial<ServiceSpec> = {}): Partial<ServiceSpec> {
+  return { labels: { 'skep.address': address }, mode: { type: 'replicated', replicas: 1 }, ...more }
+}
+
+function relabel({ cluster }: Site, id: ServiceId, labels: ServiceSpec['labels']): void {
+  const service = cluster.view.get('service', id)
+  if (service === undefined) throw new Error('no service')
+  const { version, spec } = service
+  cluster.submit({
+    type: 'service.update',
+    id,
+    version,
+    spec: { ...spec, labels },
+    rollback: false,
+  })
+}
+
+const firstAddresses = (site: Site, id: ServiceId) =>
+  site.up(id).map(({ networks }) => networks[0]?.addresses[0])
+
+for (const [cause, replace] of Object.entries(replacements)) {
+  t.test(`a task keeps its fixed address after ${cause}, even with start-first`, async (t) => {
+    const site = new Site()
+    const update = { parallelism: 1, order: 'start-first' } as const
+    const id = site.create('dns', fixed('10.9.0.254', { update }))
+    const [before] = site.up(id)
+    replace(site, id)
+    site.pass(30_000)
+    t.same(firstAddresses(site, id), ['10.9.0.254/24'])
+    t.not(site.up(id)[0]?.id, before?.id)
+    t.same(site.cluster.view.get('service', id)?.endpoint.virtualIps, [])
+  })
+}
+
+t.test('a fixed address is kept free while its service has no task', async (t) => {
+  const site = new Site()
+  site.create('dns', fixed('10.9.0.3', { mode: { type: 'replicated', replicas: 0 } }))
+  const addresses = firstAddresses(site, site.create('web'))
+  t.equal(addresses.length, 3)
+  t.notOk(addresses.includes('10.9.0.3/24'))
+})
+
+t.test('a fixed address can be changed, and then given to another service', async (t) => {
+  const site = new Site()
+  const id = site.create('old', fixed('10.9.0.50'))
+  relabel(site, id, { 'skep.address': '10.9.0.51' })
+  site.pass(20_000)
+  t.same(firstAddresses(site, id), ['10.9.0.51/24'])
+  relabel(site, id, {})
+  site.pass(20_000)
+  t.same(firstAddresses(site, site.create('new', fixed('10.9.0.51'))), ['10.9.0.51/24'])
+  t.equal(site.up(id).length, 1)
+})
+
+t.test('a fixed address that cannot be used is rejected with the reason', async (t) => {
+  const site = new Site()
+  site.create('web')
+  site.create('dns', fixed('10.9.0.254'))
+  for (const [spec, reason] of [
+    [fixed('10.9.0.254'), /in use by service dns/],
+    [fixed('10.9.0.2'), /in use by service web/],
+    [fixed('10.9.0.3'), /in use by service web/],
+    [fixed('10.9.0.1'), /in use by the gateway/],
+    [fixed('10.9.0.255'), /not a host address/],
+    [fixed('10.8.0.5'), /use an address in 10\.9\.0\.0\/24 of net/],
+    [fixed('10.9.0.60,10.9.0.61'), /only one address in/],
+    [fixed('10.9.0.60/24'), /is not an IP address/],
+    [fixed('10.9.0.60', { mode: { type: 'replicated', replicas: 2 } }), /run one replica/],
+    [fixed('10.9.0.60', { mode: { type: 'global' } }), /run one replica/],
+  ] as const)
+    t.throws(() => site.create('other', spec), reason)
 })
