@@ -169,16 +169,19 @@ const controllers = new Set(['cpu', 'cpuacct', 'memory', 'pids', 'devices', 'fre
  * limits unless it finds cpuset. Containers that older agents started may lack these cgroups.
  */
 const passiveControllers = ['blkio', 'cpuset']
+const cpusetFiles = ['cpuset.cpus', 'cpuset.mems']
 /** Matches the mount options that name a cgroup v1 controller (see cgroups(7)). */
 const controllerPattern =
   /^(cpu|cpuacct|cpuset|memory|pids|devices|freezer|blkio|net_cls|net_prio|perf_event|hugetlb|rdma|misc)$/
 
 /**
  * Reports whether containers can get a cgroup in the cpuset hierarchy. This is not the case if the
- * hierarchy is read-only, or if another cgroup has reserved processors for its exclusive use.
+ * hierarchy is read-only, if another cgroup has reserved processors for its exclusive use, or if the
+ * agent runs in a container whose own cpuset is empty.
  */
 function canUseCpuset(tree: string): boolean {
   try {
+    if (cpusetFiles.some((file) => textIn(join(tree, file)).trim() === '')) return false
     inheritCpuset(tree, parent)
     return true
   } catch {
@@ -192,7 +195,7 @@ function canUseCpuset(tree: string): boolean {
  */
 function inheritCpuset(directory: string, name: string): void {
   mkdirSync(join(directory, name), { recursive: true })
-  for (const file of ['cpuset.cpus', 'cpuset.mems']) {
+  for (const file of cpusetFiles) {
     writeFileSync(join(directory, name, file), readFileSync(join(directory, file)))
   }
 }

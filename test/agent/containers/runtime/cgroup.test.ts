@@ -111,7 +111,9 @@ t.test('with cgroup v1, a container sees cpuset and the combined hierarchies', a
 })
 
 t.test('containers run without a cpuset hierarchy that the agent cannot use', async (t) => {
-  const { cgroups } = openHierarchies({})
-  t.same(cgroups.view, { version: 1, hierarchies: [['cpu', 'cpuacct'], ['memory']] })
-  t.equal(cgroups.make({ id: 'c5', limits: {} }).length, 2)
+  for (const files of [{}, { 'cpuset.cpus': '\n', 'cpuset.mems': '\n' }]) {
+    const { cgroups } = openHierarchies(files)
+    t.same(cgroups.view, { version: 1, hierarchies: [['cpu', 'cpuacct'], ['memory']] })
+    t.equal(cgroups.make({ id: 'c5', limits: {} }).length, 2)
+  }
 })
