@@ -84,7 +84,7 @@ export function findPlacementProblem(
     const problem =
       findUnsupported(task, allowed, before) ??
       findUnmet(view, task, { allowed, isUpdate: before !== undefined }) ??
-      findUnlisted(task, allowed)
+      findUnlisted(task, allowed, before)
     if (problem !== undefined) return problem
   }
   return undefined
@@ -140,9 +140,19 @@ function findUnmet(
   return { isUnsupported: false, key: keyOf(lacking), message: sentences.join(' ') }
 }
 
-/** Finds a driver that no node lists, but that a Docker plugin might provide. */
-function findUnlisted(task: Task, allowed: readonly Node[]): PlacementProblem | undefined {
-  const lacking = withObstacles(allowed, (node) => obstaclesOn(node, task).filter(isFeature))
+/** Finds a newly used driver that no node lists, but that a Docker plugin might provide. */
+function findUnlisted(
+  task: Task,
+  allowed: readonly Node[],
+  before: Service | undefined,
+): PlacementProblem | undefined {
+  const [earlier] = before === undefined ? [] : trialTasks(before.spec, before.id)
+  const lacking = withObstacles(allowed, (node) => {
+    const old = earlier === undefined ? [] : obstaclesOn(node, earlier)
+    return obstaclesOn(node, task).filter(
+      (each) => isFeature(each) && !old.some(({ requirement }) => requirement === each.requirement),
+    )
+  })
   if (allowed.length === 0 || lacking.length < allowed.length) return undefined
   const message = `It is possible that no node can run ${subjectOf(task)}: ${explainObstacles(lacking)}.`
   return { isUnsupported: false, key: keyOf(lacking), message }
