@@ -23,7 +23,7 @@ import type { Flag } from './flags/flags.ts'
 import type { HostListJson } from './hosts/host-api.ts'
 import { writeLine } from './messages.ts'
 import { compareNatural } from './output/natural-order.ts'
-import { stackSizes } from './stacks/stack-list.ts'
+import { servicesByStack } from './stacks/stack-list.ts'
 
 const scripts: Readonly<Record<string, string>> = {
   bash: `# Add to ~/.bashrc:  source <(agent completion bash)
@@ -314,5 +314,5 @@ const lists: Readonly<Record<string, (api: ApiClient) => Promise<readonly string
     const { Hosts } = await api.get<HostListJson>('/skep/hosts', { signal })
     return Hosts.map(({ DisplayName }) => DisplayName)
   },
-  STACK: async (api) => [...(await stackSizes(api)).keys()],
+  STACK: async (api) => [...(await servicesByStack(api)).keys()],
 }

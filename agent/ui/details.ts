@@ -33,6 +33,8 @@ export interface Schedule {
 
 export interface Stack {
   readonly name: string
+  /** The tool whose rules the stack's files follow. */
+  readonly rules: 'compose' | 'swarm'
   /** The names of the stack's services. */
   readonly services: readonly string[]
 }

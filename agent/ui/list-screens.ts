@@ -36,6 +36,7 @@ export function stackList(view: View): Content {
         )
       : list(stacks, [
           { title: 'Stack', cell: ({ name }) => h('b', {}, name) },
+          { title: 'Rules', cell: ({ rules }) => (rules === 'compose' ? 'Compose' : 'Swarm') },
           { title: 'Services', cell: (stack) => h('ul', {}, membersOf(stack).map(member)) },
           { title: 'Running', class: 'num', cell: running },
         ]),

@@ -1,36 +1,32 @@
-// Loads the Compose files of a command and implements `stack config`. Line numbers are kept so that
-// errors can point to them. The code in core/compose interprets the contents of the files.
+// Loads the Compose files of a command. Line numbers are kept so that errors can point to them.
+// The code in core/compose interprets the contents of the files.
 
 import type { CodedError } from '../../../core/base/error.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { ignoredOptions } from '../../../core/compose/ignored.ts'
-import { type Environment, escapeVariables } from '../../../core/compose/interpolate.ts'
+import type { Environment } from '../../../core/compose/interpolate.ts'
 import type { Finding } from '../../../core/compose/place.ts'
 import { applyProfiles } from '../../../core/compose/profiles.ts'
 import { mergeResolved } from '../../../core/compose/read.ts'
-import { absolutePath, resolveFile } from '../../../core/compose/resolve.ts'
-import { stackRules } from '../../../core/compose/rules.ts'
+import { resolveFile } from '../../../core/compose/resolve.ts'
 import type { CliIo } from '../cli-io.ts'
-import { type CommandContext, exitError } from '../command.ts'
-import { parseCsv } from '../flags/csv.ts'
+import type { CommandContext } from '../command.ts'
 import { writeWarning } from '../messages.ts'
+import { findProject } from './find-project.ts'
 import { ProjectFiles } from './project-files.ts'
-import {
-  readServiceVariables,
-  warnOfFileVariables,
-  withFallbacks,
-  withVariables,
-} from './project-variables.ts'
+import { readServiceVariables, warnOfFileVariables } from './project-variables.ts'
 import { combineProblems, locate, withSourceLine } from './source-file.ts'
-import { formatYaml } from './yaml.ts'
+import { askedRules, type DeployedRules, decideRules, readDeployed } from './stack-rules.ts'
 
 /** The merged result of all Compose files of a command. */
 export interface LoadedFiles {
-  /**
-   * The stack name from the command line, or else from the file. It is an empty string if neither
-   * gives a name.
-   */
+  /** The name of the stack. It is an empty string if the project has no name. */
   readonly stack: string
+  /** The project directory, against which relative paths are resolved. */
+  readonly directory: string
+  /** Whether the files were found without --compose-file. */
+  readonly isDiscovered: boolean
+  readonly deployed: DeployedRules
   readonly file: ComposeFile
   /**
    * The services that were skipped because their profiles are not enabled. If they are already
@@ -53,41 +49,21 @@ export interface LoadedFiles {
   readonly refuse: (problems: readonly Finding[]) => CodedError
 }
 
-/** Runs `stack config`. */
-export async function showConfig(context: CommandContext): Promise<undefined> {
-  const isPlain = context.flags.isOn('skip-interpolation')
-  const loaded = await loadFiles(context, { isInterpolating: !isPlain })
-  const { rules: _rules, ...file } = loaded.file
-  // `$` is escaped only with --escape-dollars, because scripts written for Docker expect unescaped
-  // output. Such scripts either read values from the output or replace each `$` with `$$`
-  // themselves.
-  const isEscaped = context.flags.isOn('escape-dollars') && !isPlain
-  context.io.stdout.write(formatYaml(isEscaped ? escapeVariables(file) : file))
-  return undefined
-}
-
 /**
- * Loads the files named by --compose-file. Throws a single error that lists all problems in the
- * files.
+ * Loads the files of a command, and prints which rules they follow. Throws a single error that lists
+ * all problems in the files. With `isForCluster`, a stack that is already deployed keeps its rules.
  */
 export async function loadFiles(
-  { args, flags, io }: CommandContext,
-  options: { readonly isInterpolating: boolean },
+  context: CommandContext,
+  options: { readonly isInterpolating: boolean; readonly isForCluster: boolean },
 ): Promise<LoadedFiles> {
-  const paths = flags.all('compose-file').flatMap(parseCsv)
-  const [first] = paths
-  if (first === undefined) throw exitError('Specify a Compose file (with --compose-file)', 1)
-  const isStdin = first === '-' && paths.length === 1
-  const directory = isStdin ? io.directory : absolutePath(io.directory, `${first}/..`)
-  const rules = stackRules.find((name) => name === flags.text('rules')) ?? 'swarm'
-  const project = new ProjectFiles(io, options)
-  const stackName = (): string | undefined => args[0] ?? project.name
-  const named = withFallbacks(io.env, { COMPOSE_PROJECT_NAME: stackName })
-  const env = await withVariables(io, named, {
-    path: `${directory}/.env`,
-    isNamed: false,
-    found: project.found,
-  })
+  const { flags, io } = context
+  const asked = askedRules(flags)
+  const { paths, sources, directory, env, found, stack, isDiscovered } = await findProject(context)
+  const deployed = options.isForCluster ? await readDeployed(context, stack) : {}
+  const subject = options.isForCluster && stack !== '' ? `Stack ${stack}` : 'The stack'
+  const rules = decideRules(io, subject, { sources, isDiscovered, asked, stored: deployed.stored })
+  const project = new ProjectFiles(io, { ...options, sources })
   for (const path of paths) await project.add(path, { directory, env, rules })
   const explain = (error: unknown): unknown => withSourceLine(error, project.sources)
   try {
@@ -103,15 +79,17 @@ export async function loadFiles(
     const merged = mergeResolved([base, ...others])
     const listed = (): readonly string[] =>
       (env['COMPOSE_PROFILES'] ?? '').split(',').map((name) => name.trim())
-    const asked = flags.isSet('profile') ? flags.all('profile') : listed()
-    const { file, leftOut } = applyProfiles(merged, asked)
-    warnOfFileVariables(io, project.found)
+    const profiles = flags.isSet('profile') ? flags.all('profile') : listed()
+    const { file, leftOut } = applyProfiles(merged, profiles)
+    if (rules === 'swarm') warnOfFileVariables(io, new Map([...found, ...project.found]))
     warnOfSkippedServices(io, leftOut)
     const refuse = (problems: readonly Finding[]): CodedError =>
       combineProblems(problems.map((problem) => locate(problem, project.sources)))
-    const stack = stackName() ?? ''
     return {
       stack,
+      directory,
+      isDiscovered,
+      deployed,
       file: { ...file, rules },
       leftOut: Object.keys(leftOut),
       values,

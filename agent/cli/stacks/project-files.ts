@@ -11,7 +11,7 @@ import {
   type WantedService,
 } from '../../../core/compose/extend.ts'
 import { includedFiles } from '../../../core/compose/include.ts'
-import { type Environment, substitute } from '../../../core/compose/interpolate.ts'
+import type { Environment } from '../../../core/compose/interpolate.ts'
 import { type DocumentPath, formatPlace, placeOf } from '../../../core/compose/place.ts'
 import { type ReadFile, readComposeFile } from '../../../core/compose/read.ts'
 import { isMapping } from '../../../core/compose/reader.ts'
@@ -61,11 +61,7 @@ export class ProjectFiles {
   readonly files: ProjectFile[] = []
   /** Every Compose file that was read. A file comes after the files that it depends on. */
   readonly sources: ReadSource[] = []
-  /**
-   * The stack name from the Compose files on the command line. If several of these files have a
-   * `name`, the last one is used.
-   */
-  name: string | undefined
+
   /** The variables that were taken from env files because the environment did not set them. */
   readonly found: FoundVariables = new Map()
   readonly #io: CliIo
@@ -76,9 +72,16 @@ export class ProjectFiles {
   /** The files that `extends` refers to, cached by path. */
   readonly #extended = new Map<string, Source>()
 
-  constructor(io: CliIo, { isInterpolating }: { readonly isInterpolating: boolean }) {
+  /** The files that the caller has already parsed, by path. */
+  readonly #parsed: ReadonlyMap<string, Source>
+
+  constructor(
+    io: CliIo,
+    options: { readonly isInterpolating: boolean; readonly sources: ReadonlyMap<string, Source> },
+  ) {
     this.#io = io
-    this.#isInterpolating = isInterpolating
+    this.#isInterpolating = options.isInterpolating
+    this.#parsed = options.sources
   }
 
   /**
@@ -93,7 +96,7 @@ export class ProjectFiles {
     const { directory } = part
     const source = await this.#read(path)
     const isOwn = chain.length === 0
-    if (isOwn) this.name = nameOf(source, part) ?? this.name
+
     const { file: all, variables } = this.#interpret(source, source.data, part)
     const { include: _, name, ...rest } = all
     const file: ComposeFile = isOwn && name !== undefined ? { ...rest, name } : rest
@@ -174,7 +177,7 @@ export class ProjectFiles {
         1,
       )
     }
-    return await readSource(this.#io, path)
+    return this.#parsed.get(path) ?? (await readSource(this.#io, path))
   }
 
   #interpret(source: Source, data: unknown, { env }: ProjectPart): ReadFile {
@@ -231,18 +234,4 @@ export class ProjectFiles {
 
 function isMissing(error: unknown): error is CodedError {
   return error instanceof CodedError && error.detail['isMissing'] === true
-}
-
-/**
- * Returns the top-level `name` of a Compose file. The name is resolved before the other values,
- * because they can refer to it as COMPOSE_PROJECT_NAME. An invalid name is reported later, with the
- * file's other problems.
- */
-function nameOf({ data }: Source, { env }: ProjectPart): string | undefined {
-  const name = isMapping(data) ? data['name'] : undefined
-  try {
-    return typeof name === 'string' && name !== '' ? substitute(name, env) : undefined
-  } catch {
-    return undefined
-  }
 }

@@ -7,21 +7,46 @@
 import { hasCode } from '../../../core/base/error.ts'
 import { findStackProblems } from '../../../core/compose/check.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
+import { startOrder } from '../../../core/compose/depends-on.ts'
 import type { Finding } from '../../../core/compose/place.ts'
 import { modeName, type NamedId, stackNetworks } from '../../../core/compose/stack.ts'
 import { namespaceLabel, scopedName } from '../../../core/compose/stack-json.ts'
 import type { NetworkJson, ServiceJson } from '../api-json.ts'
+import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
-import type { LoadedFiles } from './compose-files.ts'
-import { type Contents, findExternalObjects } from './secret-versions.ts'
+import { writeWarning } from '../messages.ts'
+import { type LoadedFiles, writeIgnored } from './compose-files.ts'
+import { type Contents, findExternalObjects, readContents } from './secret-versions.ts'
 import { findHostProblems } from './stack-hosts.ts'
 import { stackServices } from './stack-list.ts'
 
-/** Validates the stack without contacting a manager, and throws all problems as one error. */
-export function checkStack({ file, refuse, stack }: LoadedFiles, contents: Contents): void {
+/**
+ * Validates the stack without contacting a manager, and throws all problems as one error. Returns the
+ * contents of the stack's files. `stack config`, `stack diff` and `stack deploy` all call this
+ * function, so that they reject the same files.
+ */
+export async function checkStack(io: CliIo, loaded: LoadedFiles): Promise<Contents> {
+  const { file, refuse, stack } = loaded
+  writeIgnored(io, loaded)
+  writeOrder(io, loaded)
+  const contents = await readContents(io, loaded)
   const data = (key: string): string => contents.get(key) ?? ''
   const problems = [...findStackProblems({ stack, file, data })]
   if (problems.length > 0) throw refuse(problems)
+  return contents
+}
+
+/**
+ * Warns about `depends_on` entries that are ignored. Throws if a dependency could never be
+ * satisfied.
+ */
+function writeOrder(io: CliIo, { file, explain }: LoadedFiles): void {
+  try {
+    const { warning } = startOrder(file)
+    if (warning !== '') writeWarning(io, warning)
+  } catch (error) {
+    throw explain(error)
+  }
 }
 
 /** The external secrets and configs, by their keys in the Compose file. */

@@ -8,7 +8,13 @@ const composeFileFlag: Flag = {
   name: 'compose-file',
   short: 'c',
   kind: 'strings',
-  help: 'Path to a Compose file, or "-" to read from stdin',
+  help: 'Path to a Compose file, or "-" to read from stdin (default: COMPOSE_FILE, or compose.yaml and its override file)',
+}
+
+const envFileFlag: Flag = {
+  name: 'env-file',
+  kind: 'list',
+  help: 'Read the variables for the Compose files from this file instead of .env',
 }
 
 const profileFlag: Flag = {
@@ -20,7 +26,7 @@ const profileFlag: Flag = {
 const rulesFlag: Flag = {
   name: 'rules',
   kind: 'string',
-  help: 'Interpret the files as "compose" or "swarm" would',
+  help: 'Follow the rules of "compose" or "swarm" (default: those of the deployed stack, or chosen from the files)',
 }
 
 export const stackCommands: readonly CliCommand[] = [
@@ -32,12 +38,13 @@ export const stackCommands: readonly CliCommand[] = [
     arguments: none,
     flags: [
       composeFileFlag,
+      envFileFlag,
       profileFlag,
       rulesFlag,
       {
         name: 'escape-dollars',
         kind: 'bool',
-        help: 'Print $ as $$, so that the output can be deployed',
+        help: 'Print $ as $$, so that the output can be deployed (default without --compose-file)',
       },
       {
         name: 'skip-interpolation',
@@ -45,7 +52,7 @@ export const stackCommands: readonly CliCommand[] = [
         help: 'Skip interpolation and output only merged config',
       },
     ],
-    run: async (context) => (await import('./compose-files.ts')).showConfig(context),
+    run: async (context) => (await import('./stack-config.ts')).showConfig(context),
   },
   {
     type: 'command',
@@ -56,6 +63,7 @@ export const stackCommands: readonly CliCommand[] = [
     arguments: between(0, 1),
     flags: [
       composeFileFlag,
+      envFileFlag,
       profileFlag,
       rulesFlag,
       {
@@ -89,6 +97,7 @@ export const stackCommands: readonly CliCommand[] = [
     arguments: between(0, 1),
     flags: [
       composeFileFlag,
+      envFileFlag,
       profileFlag,
       rulesFlag,
       {

@@ -11,7 +11,6 @@ import { dependsOnLabel } from '../../../core/object/dependency.ts'
 import { pullPolicyLabel } from '../../../core/object/pull-policy.ts'
 import { formatFilters } from '../api.ts'
 import type { InfoJson, NetworkJson, ServiceJson } from '../api-json.ts'
-import type { CliIo } from '../cli-io.ts'
 import { attempt, type CommandContext, exitError, messageOf, throwAll } from '../command.ts'
 import { parseBool } from '../flags/number.ts'
 import { showHosts, warnOfHosts } from '../hosts/service-hosts.ts'
@@ -21,12 +20,14 @@ import { writeLine, writeWarning } from '../messages.ts'
 import { retryOnConflict } from '../retry-on-conflict.ts'
 import { resolveImage } from '../services/image-digest.ts'
 import { type ServiceChange, waitOnServices } from '../services/progress.ts'
-import { type LoadedFiles, loadFiles, writeIgnored } from './compose-files.ts'
-import { type Contents, deployFiles, readContents, removeVersions } from './secret-versions.ts'
+import { type LoadedFiles, loadFiles } from './compose-files.ts'
+import { type Contents, deployFiles, removeVersions } from './secret-versions.ts'
 import { checkCluster, checkStack } from './stack-check.ts'
+import { warnOfSwitch } from './stack-diff.ts'
 import { releaseRoutes } from './stack-hosts.ts'
 import { checkStackName, removeAll, stackFilter, stackServices } from './stack-list.ts'
 import { checkPlacement } from './stack-placement.ts'
+import { labelsOfRules, withLabels } from './stack-rules.ts'
 
 /**
  * The values of --resolve-image, which controls when a registry is queried for an image's digest.
@@ -41,13 +42,10 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
   if (!resolveModes.includes(resolveMode)) {
     throw exitError(`Invalid option ${resolveMode} for flag --resolve-image`, 1)
   }
-  const loaded = await loadFiles(context, { isInterpolating: true })
+  const loaded = await loadFiles(context, { isInterpolating: true, isForCluster: true })
   const { file, explain, stack } = loaded
   checkStackName(stack)
-  writeIgnored(io, loaded)
-  writeOrder(io, loaded)
-  const contents = await readContents(io, loaded)
-  checkStack(loaded, contents)
+  const contents = await checkStack(io, loaded)
   const info = await api.get<InfoJson>('/info')
   if (info.Swarm?.ControlAvailable !== true) {
     throw exitError(
@@ -55,9 +53,11 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
       1,
     )
   }
+  const labels = labelsOfRules(loaded)
   const outside = await checkCluster(context, loaded)
   await checkPlacement(context, loaded, contents)
   const logins = await readCredentials(context, file)
+  await warnOfSwitch(context, loaded, contents)
   try {
     if (flags.isOn('prune')) await pruneServices(context, loaded)
     await createNetworks(context, { stack, file })
@@ -76,6 +76,7 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
       stack,
       file,
       resolveMode,
+      labels,
       contents,
       logins,
       secrets: secrets.current,
@@ -140,19 +141,6 @@ async function readCredentials(
   return logins
 }
 
-/**
- * Warns about `depends_on` entries that are ignored. Throws if a dependency could never be
- * satisfied.
- */
-function writeOrder(io: CliIo, { file, explain }: LoadedFiles): void {
-  try {
-    const { warning } = startOrder(file)
-    if (warning !== '') writeWarning(io, warning)
-  } catch (error) {
-    throw explain(error)
-  }
-}
-
 interface StackFile {
   readonly stack: string
   readonly file: ComposeFile
@@ -187,6 +175,8 @@ async function createNetworks(context: CommandContext, { stack, file }: StackFil
 
 interface ServicesOptions extends StackFile {
   readonly contents: Contents
+  /** The labels that record the rules of the stack. */
+  readonly labels: Readonly<Record<string, string>>
   readonly logins: ReadonlyMap<string, string>
   readonly resolveMode: string
   readonly secrets: ReadonlyMap<string, NamedId>
@@ -244,7 +234,7 @@ async function deployService(
   )
   const resolveMode = isLocal ? 'never' : options.resolveMode
   const pinned = await pinImage(context, { image, old, resolveMode, auth })
-  const body = stackService(key, {
+  const service = stackService(key, {
     ...options,
     ...pinned,
     seccompProfile: (path) => options.contents.get(path) ?? '',
@@ -252,6 +242,7 @@ async function deployService(
     hasShmSize: old?.Spec?.TaskTemplate?.ContainerSpec?.ShmSize !== undefined,
     hasReplicas: old?.Spec?.Mode?.Replicated !== undefined,
   })
+  const body = withLabels(service, options.labels)
   let before: ServiceJson | undefined
   const send = (spec: Json) =>
     retryOnConflict(async () => {

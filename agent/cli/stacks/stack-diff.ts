@@ -8,6 +8,7 @@
 import { hasCode } from '../../../core/base/error.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { isZero } from '../../../core/compose/reader.ts'
+import { rulesTitles } from '../../../core/compose/rules.ts'
 import {
   type NamedId,
   type StackObject,
@@ -17,22 +18,24 @@ import {
 } from '../../../core/compose/stack.ts'
 import { imageLabel, scopedName } from '../../../core/compose/stack-json.ts'
 import type { NetworkJson, ObjectJson, ServiceJson } from '../api-json.ts'
+import type { CliIo, CliOutput } from '../cli-io.ts'
 import { type CommandContext, messageOf } from '../command.ts'
 import { withDefaultTag } from '../images/image-names.ts'
-import { writeLine } from '../messages.ts'
+import { writeLine, writeWarning } from '../messages.ts'
 import { type Colour, paint } from '../output/colour.ts'
 import type { DataObjectKind } from '../secrets/secrets-and-configs.ts'
-import { loadFiles, writeIgnored } from './compose-files.ts'
+import { type LoadedFiles, loadFiles } from './compose-files.ts'
 import {
+  type Contents,
   contentChangeMessage,
   findObjects,
   isVersion,
-  readContents,
   versionOf,
   type WantedFiles,
 } from './secret-versions.ts'
 import { checkStack } from './stack-check.ts'
 import { checkStackName, stackObjects } from './stack-list.ts'
+import { labelsOfRules, withLabels } from './stack-rules.ts'
 
 /** One object that would be added, changed or removed. `details` lists the changed fields. */
 interface Change {
@@ -49,18 +52,53 @@ const colours: Readonly<Record<Change['sign'], Colour>> = {
 
 /** Runs `stack diff`. */
 export async function diffStack(context: CommandContext): Promise<number> {
-  const { api, flags, io } = context
+  const { flags, io } = context
   for (const name of context.args) checkStackName(name)
-  const loaded = await loadFiles(context, { isInterpolating: true })
+  const loaded = await loadFiles(context, { isInterpolating: true, isForCluster: true })
+  checkStackName(loaded.stack)
+  const changes = await findChanges(context, loaded, await checkStack(io, loaded))
+  writeChanges(io, io.stdout, changes)
+  if (changes.length === 0) writeLine(io.stdout, `Nothing would change in stack ${loaded.stack}`)
+  return flags.isOn('exit-code') && changes.length > 0 ? 1 : 0
+}
+
+/** Lists the changes of a deployment that switches a deployed stack to the other rules. */
+export async function warnOfSwitch(
+  context: CommandContext,
+  loaded: LoadedFiles,
+  contents: Contents,
+): Promise<void> {
+  const { stack, deployed, file } = loaded
+  const { rules = 'swarm' } = file
+  if (deployed.stored === undefined || deployed.stored.rules === rules) return
+  const { io } = context
+  const changes = await findChanges(context, loaded, contents)
+  const from = rulesTitles[deployed.stored.rules]
+  writeWarning(
+    io,
+    `Stack ${stack} switches from ${from} to ${rulesTitles[rules]}, with the following changes. The tasks of a service are replaced if its TaskTemplate changes.`,
+  )
+  writeChanges(io, io.stderr, changes)
+}
+
+function writeChanges(io: CliIo, output: CliOutput, changes: readonly Change[]): void {
+  for (const { sign, what, details = [] } of changes) {
+    const line = paint(io, output, { text: `${sign} ${what}`, colour: colours[sign] })
+    writeLine(output, [line, ...details.map((detail) => `    ${detail}`)].join('\n'))
+  }
+}
+
+async function findChanges(
+  context: CommandContext,
+  loaded: LoadedFiles,
+  contents: Contents,
+): Promise<readonly Change[]> {
+  const { api } = context
   const { file, explain, leftOut, stack } = loaded
-  checkStackName(stack)
-  writeIgnored(io, loaded)
-  const contents = await readContents(io, loaded)
-  checkStack(loaded, contents)
+  const labels = labelsOfRules(loaded)
   const existing = await stackObjects(api, stack)
   // Services also refer to external networks, which do not carry the stack's label.
   const networks: readonly NetworkJson[] = await api.get('/networks')
-  let changes: readonly Change[]
   try {
     const secrets = await diffFiles(context, { stack, file, contents, kind: 'secret' })
     const configs = await diffFiles(context, { stack, file, contents, kind: 'config' })
@@ -68,11 +106,12 @@ export async function diffStack(context: CommandContext): Promise<number> {
       stack,
       file,
       leftOut,
+      labels,
       secrets: secrets.current,
       configs: configs.current,
       seccompProfile: (path: string) => contents.get(path) ?? '',
     }
-    changes = [
+    return [
       ...diffNetworks(plan, existing.networks),
       ...secrets.changes,
       ...configs.changes,
@@ -81,18 +120,14 @@ export async function diffStack(context: CommandContext): Promise<number> {
   } catch (error) {
     throw explain(error)
   }
-  for (const { sign, what, details = [] } of changes) {
-    const line = paint(io, io.stdout, { text: `${sign} ${what}`, colour: colours[sign] })
-    writeLine(io.stdout, [line, ...details.map((detail) => `    ${detail}`)].join('\n'))
-  }
-  if (changes.length === 0) writeLine(io.stdout, `Nothing would change in stack ${stack}`)
-  return flags.isOn('exit-code') && changes.length > 0 ? 1 : 0
 }
 
 interface Plan {
   readonly stack: string
   readonly file: ComposeFile
   readonly leftOut: readonly string[]
+  /** The labels that record the rules of the stack. */
+  readonly labels: Readonly<Record<string, string>>
   readonly seccompProfile: (path: string) => string
   readonly secrets: ReadonlyMap<string, NamedId>
   readonly configs: ReadonlyMap<string, NamedId>
@@ -192,7 +227,7 @@ function diffServices(
     const before = old.get(name)?.Spec
     const image = withDefaultTag(plan.file.services[key]?.image ?? '')
     const hasReplicas = before?.Mode?.Replicated !== undefined
-    const after = stackService(key, { ...plan, image, hasReplicas })
+    const after = withLabels(stackService(key, { ...plan, image, hasReplicas }), plan.labels)
     if (before === undefined) return [{ sign: '+', what: `service ${name}` }]
     const details = differences(comparable(before, networks), comparable(after, networks))
     return details.length === 0 ? [] : [{ sign: '~', what: `service ${name}`, details }]

@@ -1,6 +1,7 @@
 // Implements the stack commands that need no Compose file: ls, ps, services and rm. A stack is not
 // stored as an object. It consists of all objects whose namespace label has the stack's name.
 
+import { storedRules } from '../../../core/compose/rules.ts'
 import { namespaceLabel } from '../../../core/compose/stack-json.ts'
 import { type ApiClient, type FilterValues, formatFilters } from '../api.ts'
 import type { NetworkJson, ObjectJson, ServiceJson, TaskJson } from '../api-json.ts'
@@ -18,7 +19,7 @@ import { printTasks } from '../tasks/task-list.ts'
 
 const stackForm: ListForm = {
   typeName: '*formatter.stackContext',
-  headings: { Name: 'NAME', Services: 'SERVICES' },
+  headings: { Name: 'NAME', Services: 'SERVICES', Rules: 'RULES' },
   table: 'table {{.Name}}\t{{.Services}}',
 }
 
@@ -38,17 +39,14 @@ export function stackFilter(stack: string, filters: FilterValues = {}): FilterVa
   return { ...filters, label: [...(filters['label'] ?? []), `${namespaceLabel}=${stack}`] }
 }
 
-/** Returns the number of services in each stack, by stack name. */
-export async function stackSizes(api: ApiClient): Promise<ReadonlyMap<string, number>> {
+/** Returns the services of each stack, by stack name. */
+export async function servicesByStack(
+  api: ApiClient,
+): Promise<ReadonlyMap<string, readonly ServiceJson[]>> {
   const services = await api.get<readonly ServiceJson[]>('/services', {
     query: { filters: formatFilters({ label: [namespaceLabel] }) },
   })
-  const sizes = new Map<string, number>()
-  for (const service of services) {
-    const stack = service.Spec?.Labels?.[namespaceLabel] ?? ''
-    sizes.set(stack, (sizes.get(stack) ?? 0) + 1)
-  }
-  return sizes
+  return Map.groupBy(services, ({ Spec: spec }) => spec?.Labels?.[namespaceLabel] ?? '')
 }
 
 /** Returns the deployed services of the stack. */
@@ -58,14 +56,18 @@ export function stackServices(api: ApiClient, stack: string): Promise<readonly S
 
 /** Runs `stack ls`. */
 export async function listStacks({ api, flags, io }: CommandContext): Promise<undefined> {
-  const stacks = [...(await stackSizes(api))]
-  writeList(io.stdout, {
-    form: stackForm,
-    format: listFormat(stackForm, { format: flags.text('format'), isQuiet: false }),
-    rows: stacks
-      .toSorted(([one], [other]) => compareNatural(one, other))
-      .map(([name, size]) => ({ fields: { Name: name, Services: String(size) } })),
-  })
+  const rows = [...(await servicesByStack(api))]
+    .toSorted(([one], [other]) => compareNatural(one, other))
+    .map(([name, services]) => {
+      const { rules } = storedRules(services.map(({ Spec: spec }) => spec?.Labels))
+      return { fields: { Name: name, Services: String(services.length), Rules: rules } }
+    })
+  // The table is the same as Docker's while all stacks follow Swarm's rules.
+  const form = rows.some(({ fields }) => fields.Rules !== 'swarm')
+    ? { ...stackForm, table: `${stackForm.table}\t{{.Rules}}` }
+    : stackForm
+  const format = listFormat(form, { format: flags.text('format'), isQuiet: false })
+  writeList(io.stdout, { form, format, rows })
   return undefined
 }
 

@@ -3,6 +3,7 @@
 // keep credentials from reaching the browser, only explicitly named fields are copied.
 
 import { defined } from '../../../core/base/defined.ts'
+import { storedRules } from '../../../core/compose/rules.ts'
 import { namespaceLabel } from '../../../core/compose/stack-json.ts'
 import { scheduleLabel } from '../../../core/object/schedule.ts'
 import type { DomainList, Schedule, Stack, VolumeList } from '../../ui/details.ts'
@@ -22,7 +23,11 @@ export async function readSchedules(get: Get): Promise<readonly Schedule[]> {
 export async function readStacks(get: Get): Promise<readonly Stack[]> {
   const stacks = Map.groupBy(await servicesWithLabel(get, namespaceLabel), ({ value }) => value)
   return [...stacks]
-    .map(([name, members]) => ({ name, services: members.map((each) => each.name).sort() }))
+    .map(([name, members]) => ({
+      name,
+      rules: storedRules(members.map(({ service }) => service.Spec?.Labels)).rules,
+      services: members.map((each) => each.name).sort(),
+    }))
     .sort(byName)
 }
 

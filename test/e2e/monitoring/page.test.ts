@@ -225,7 +225,7 @@ scene('stacks, volumes, domains, schedules and the configuration are shown', asy
     /blog_backup \S+ 0 3 1 1 \*, next run [\d :-]+ idle .*Domain Service blog\.example\.com blog_web/,
   )
   t.same(await checkLegibility(tab, 'cluster-domains'), [])
-  await tab.go('#/stacks', /blog blog_backup blog_web 1\/1/)
+  await tab.go('#/stacks', /blog Swarm blog_backup blog_web 1\/1/)
   t.same(await checkLegibility(tab, 'stacks'), [])
   await tab.go('#/volumes', /data in use edge-3 shop_db\.1/)
   t.same(await checkLegibility(tab, 'volumes'), [])

@@ -64,7 +64,7 @@ t.test(
       each.replace(/"BindOptions":\{"CreateMountpoint":true\},/g, ''),
     )
     t.strictSame(ours.changes, alike)
-    t.match(ours.err, /Using TAG from .*\.env\. "docker stack" does not read this file/)
+    t.notMatch(ours.err, '"docker stack" does not read this file')
     t.match(ours.err, /Skipping services whose profiles are not enabled: shell \(tools\)/)
     t.match(ours.err, 'Ignoring unsupported options: attach, develop, networks.priority\n')
   },

@@ -14,10 +14,11 @@ interface Case {
 }
 
 const web = 'services:\n  web:\n    image: nginx\n'
+const config = ['stack', 'config', '--rules=swarm', '-c', 'a.yml']
 
 function check({ name, text, env = {}, has = [], err = '' }: Case): void {
   t.test(name, async (t) => {
-    const ended = await run(['stack', 'config', '-c', 'a.yml'], { files: { 'a.yml': text }, env })
+    const ended = await run(config, { files: { 'a.yml': text }, env })
     t.equal(ended.err, err === '' ? '' : `${err}\n`)
     for (const part of has) t.ok(`\n${ended.out}`.includes(`\n${part}\n`), part)
     t.equal(ended.exitCode, has.length > 0 ? 0 : 1)
@@ -71,8 +72,8 @@ const read: readonly Case[] = [
   },
   {
     name: 'explicit keys override merged keys, and the first merged mapping wins',
-    text: `x-a: &a {hostname: a, user: a}\nx-b: &b {hostname: b, user: b, domainname: b}\nservices:\n  web: {user: own, <<: [*a, *b], image: nginx}\n`,
-    has: ['    domainname: b\n    hostname: a\n    image: nginx\n    user: own'],
+    text: `x-a: &a {hostname: a, user: a}\nx-b: &b {hostname: b, user: b, working_dir: /b}\nservices:\n  web: {user: own, <<: [*a, *b], image: nginx}\n`,
+    has: ['    hostname: a\n    image: nginx\n    user: own\n    working_dir: /b'],
   },
   {
     name: 'keys may have an anchor, or be an alias',
@@ -118,7 +119,7 @@ const warned: readonly Case[] = [
   },
   {
     name: 'an unknown option from another tool is reported only once',
-    text: `${web}    volumes:\n${'      - {type: bind, source: /a, target: /a, bind: {relabel: true}}\n'.repeat(3)}`,
+    text: `${web}    volumes:\n${['a', 'b', 'c'].map((name) => `      - {type: bind, source: /a, target: /${name}, bind: {relabel: true}}\n`).join('')}`,
     has: ['        target: /a\n        bind: {}'],
     err: 'WARNING: a.yml:5: ignoring bind.relabel',
   },
@@ -268,6 +269,8 @@ t.test('a second file preserves the settings that it does not mention', async (t
 t.test('the output of `docker compose config` is accepted', async (t) => {
   const printed = `name: shop
 services:
+  db:
+    image: postgres
   web:
     command: null
     depends_on:

@@ -11,7 +11,7 @@ type Files = Readonly<Record<string, string>>
 /** Runs `stack config` on /app/a.yml, with the given files in /app. */
 function config(files: Files, env: Files = {}, ...words: readonly string[]) {
   const inside = Object.entries(files).map(([name, text]) => [`/app/${name}`, text])
-  return run(['stack', 'config', '-c', '/app/a.yml', ...words], {
+  return run(['stack', 'config', '--rules=swarm', '-c', '/app/a.yml', ...words], {
     files: Object.fromEntries(inside),
     env,
   })
@@ -51,7 +51,7 @@ t.test(
 )
 
 t.test('an empty service variable is not filled from .env', async (t) => {
-  const files = { 'a.yml': 'services: {web: {environment: ["A="]}}\n', '.env': 'A=1\n' }
+  const files = { 'a.yml': 'services: {web: {image: a, environment: ["A="]}}\n', '.env': 'A=1\n' }
   t.match((await config(files)).out, 'A: ""')
   t.match(
     (await config(files, { A: '2' })).out,
@@ -63,7 +63,7 @@ t.test('an empty service variable is not filled from .env', async (t) => {
 t.test('the syntax of an env_file entry selects the rules for parsing the file', async (t) => {
   const text = 'A="x"\nB=$TAG\n'
   const service = (entry: string) => ({
-    'a.yml': `services: {web: {env_file: ${entry}}}\n`,
+    'a.yml': `services: {web: {image: a, env_file: ${entry}}}\n`,
     'b.env': text,
   })
   const env = { TAG: '1' }
@@ -81,9 +81,12 @@ t.test('the syntax of an env_file entry selects the rules for parsing the file',
   const missing = await config(service('[{path: no.env, required: false}, b.env]'), env)
   t.equal(missing.exitCode, 0)
   t.match((await config(service('[{path: no.env}]'), env)).err, 'no.env: no such file or directory')
-  const bad = { 'a.yml': 'services: {web: {env_file: [{path: b.env}]}}\n', 'b.env': '\nA="x\n' }
+  const bad = {
+    'a.yml': 'services: {web: {image: a, env_file: [{path: b.env}]}}\n',
+    'b.env': '\nA="x\n',
+  }
   t.equal((await config(bad)).err, '/app/b.env: line 2: the value of A has no closing quote\n')
-  const labels = { 'a.yml': 'services: {web: {label_file: b.env, labels: {B: own}}}\n' }
+  const labels = { 'a.yml': 'services: {web: {image: a, label_file: b.env, labels: {B: own}}}\n' }
   t.match((await config({ ...labels, 'b.env': 'A="x"\nB=y\n' })).out, 'A: x\n      B: own')
 })
 
@@ -203,7 +206,7 @@ t.test('a service with profiles is deployed only if one of its profiles is enabl
   })
 })
 
-t.test('the stack name comes from the command line, or else from the file', async (t) => {
+t.test('the stack name comes from the command line, the file or the directory', async (t) => {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
   const deployed = async (text: string, ...words: readonly string[]) => {
@@ -219,10 +222,7 @@ t.test('the stack name comes from the command line, or else from the file', asyn
   const [other, ignored] = await deployed(text, 'test')
   t.match(other, /"Name":"test_web".*"Image":"a:test"/)
   t.equal(ignored, 'Ignoring unsupported options: name\n\n')
-  t.equal(
-    (await deployed('services: {web: {image: a}}\n'))[1],
-    'no stack name given: pass the name as an argument, or set "name" in the Compose file\n',
-  )
+  t.match((await deployed('services: {web: {image: a}}\n'))[0], '"Name":"me_web"')
 })
 
 t.test('secrets and configs can come from variables or inline content', async (t) => {
@@ -247,7 +247,7 @@ configs: {motd: {content: "hi \${TOKEN}"}}
 
 t.test('a host with several addresses has an entry for each', async (t) => {
   const { out } = await config({
-    'a.yml': 'services: {web: {extra_hosts: {h: [10.0.0.1, "::1"]}}}',
+    'a.yml': 'services: {web: {image: a, extra_hosts: {h: [10.0.0.1, "::1"]}}}',
   })
   t.match(out, /- h:10\.0\.0\.1\n +- h:::1\n/)
 })
@@ -268,7 +268,9 @@ t.test(
 t.test(
   'each --profile flag names one profile, and the flags override COMPOSE_PROFILES',
   async (t) => {
-    const files = { 'a.yml': 'services: {one: {profiles: [a]}, two: {profiles: [b]}}' }
+    const files = {
+      'a.yml': 'services: {one: {image: a, profiles: [a]}, two: {image: a, profiles: [b]}}',
+    }
     t.equal((await config(files, {}, '--profile', 'a', '--profile', 'b')).err, '')
     for (const name of ['a,b', '']) {
       const { err } = await config(files, { COMPOSE_PROFILES: 'b' }, '--profile', name)
@@ -284,7 +286,7 @@ t.test(
 
 t.test('a variable inside a default is not replaced and causes a warning', async (t) => {
   const { out, err } = await config(
-    { 'a.yml': `services: {web: {user: "\${A:-\${B}}"}}` },
+    { 'a.yml': `services: {web: {image: a, user: "\${A:-\${B}}"}}` },
     { A: 'a' },
   )
   t.match(out, 'user: a}')
@@ -292,7 +294,10 @@ t.test('a variable inside a default is not replaced and causes a warning', async
 })
 
 t.test('a decimal mode from a variable stays decimal', async (t) => {
-  const files = { 'a.yml': 'services: {web: {secrets: [{source: k, mode: $MODE}]}}' }
+  const files = {
+    'a.yml':
+      'services: {web: {image: a, secrets: [{source: k, mode: $MODE}]}}\nsecrets: {k: {external: true}}',
+  }
   const modes = { 256: 0o400, 288: 0o440, 420: 0o644 }
   const octal = { 400: 0o400, 440: 0o440, '0440': 0o440, '0256': 0o256, 711: 0o711 }
   for (const [MODE, want] of Object.entries({ ...modes, ...octal })) {

@@ -92,11 +92,14 @@ const cases = [
   },
 ]
 
+/** The files are fragments without images, so the checks of complete stacks must be skipped. */
+const words = ['stack', 'config', '--rules=swarm', '--skip-interpolation']
+
 for (const { name, a, b, paths = 'a.yml,b.yml', want, ignoredKey } of cases) {
   t.test(name, async (t) => {
     const files = { '/app/a.yml': a, '/app/b.yml': b, '/app/want.yml': want }
     const config = (names: string) =>
-      run(['stack', 'config', '-c', names.replaceAll(/[^,]+/g, '/app/$&')], { files })
+      run([...words, '-c', names.replaceAll(/[^,]+/g, '/app/$&')], { files })
     const { out, err } = await config(paths)
     const warning = `WARNING: /app/b.yml:1: services.web.${ignoredKey} keeps its earlier value because false, 0 and empty values do not override, as in "docker stack". Write !override before the value.\n`
     t.equal(err, ignoredKey === undefined ? '' : warning)

@@ -31,10 +31,7 @@ t.test('errors name the file, the line and what to do', async (t) => {
       'services:\n  web: {}\n',
       'a.yml:2: invalid image reference for service web: no image specified',
     ],
-    [
-      'services:\n  web: {build: .}\n',
-      'Ignoring unsupported options: build\n\na.yml:2: invalid image reference for service web: no image specified; Skep does not build images, so build the image, push or load it, and set "image"',
-    ],
+
     [
       'services:\n  web:\n    image: a\n    volumes:\n      - v:/v\n',
       'a.yml:5: services.web.volumes[0]: undefined volume "v": define it in the top-level volumes section',
@@ -54,7 +51,7 @@ t.test('errors name the file, the line and what to do', async (t) => {
     t.equal(exitCode, 1)
   }
   t.match(await run(['stack', 'deploy', 'x']), {
-    err: 'Specify a Compose file (with --compose-file)\n',
+    err: 'no Compose file found: neither /home/me nor a parent directory',
   })
   t.match(await run(['stack', 'deploy', '-c', 'no.yml', 'x']), {
     err: 'open no.yml: no such file or directory\n',
@@ -174,6 +171,7 @@ services:
         target: 80
         published: 80
         protocol: tcp
+x-skep-rules: compose
 `,
   )
   const plain = await run(['stack', 'config', '--skip-interpolation', '-c', 'a.yml'], { files })
@@ -339,7 +337,10 @@ t.test('stack commands act on the objects that carry the stack label', async (t)
     exitCode: 0,
   })
   await run(['-H', server.host, ...deploy], file('services: {b: {image: a}, a: {image: a}}\n'))
-  t.equal((await on('stack', 'ls')).out, 'NAME      SERVICES\nshop      2\n')
+  t.equal(
+    (await on('stack', 'ls')).out,
+    'NAME      SERVICES   RULES\nshop      2          compose\n',
+  )
   t.equal((await on('stack', 'ls', '--format', '{{.Name}}')).out, 'shop\n')
   t.match((await on('stack', 'services', 'shop')).out, /shop_a .*\n.*shop_b /)
   t.match(await on('stack', 'rm', 'shop'), {

@@ -29,6 +29,8 @@ export interface RunResult {
   readonly exitCode: number
   readonly out: string
   readonly err: string
+  /** The line in which a stack command names its rules. It is removed from `err`. */
+  readonly rules?: string
 }
 
 /** Runs a command line in memory. */
@@ -39,7 +41,9 @@ export async function run(
 ): Promise<RunResult> {
   const written = { out: '', err: '' }
   const exitCode = await runCli(argv, memoryIo(written, options), async () => local)
-  return { exitCode, ...written }
+  const [rules] = /^(?:The stack|Stack .+) follows \w+'s rules .*\n/m.exec(written.err) ?? []
+  if (rules === undefined) return { exitCode, ...written }
+  return { exitCode, out: written.out, err: written.err.replace(rules, ''), rules }
 }
 
 function bytesOf(content: string | Uint8Array): Uint8Array {

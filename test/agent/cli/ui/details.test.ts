@@ -77,7 +77,9 @@ t.test('the configuration and the lists contain the settings but no credentials'
       'On failure: rollback',
     ],
   })
-  t.same(await read('/stacks'), [{ name: 'shop', services: ['shop_backup', 'shop_db'] }])
+  t.same(await read('/stacks'), [
+    { name: 'shop', rules: 'swarm', services: ['shop_backup', 'shop_db'] },
+  ])
   t.match(await read('/schedules'), [
     { service: 'shop_backup', cron: '0 3 * * *', nextRunMs: Number },
   ])

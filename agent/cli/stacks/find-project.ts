@@ -1,0 +1,164 @@
+// Finds the Compose files, the variables and the name of a project, in the same order as Compose:
+//
+//   files       --compose-file, COMPOSE_FILE, or compose.yaml and its override file in the current
+//               directory or the nearest parent directory that has one
+//   variables   the environment, then --env-file, COMPOSE_ENV_FILES or .env
+//   name        the argument, COMPOSE_PROJECT_NAME, the key `name`, or the project directory's name
+
+import { CodedError } from '../../../core/base/error.ts'
+import { type Environment, substitute } from '../../../core/compose/interpolate.ts'
+import { isMapping } from '../../../core/compose/reader.ts'
+import { absolutePath } from '../../../core/compose/resolve.ts'
+import type { CliIo } from '../cli-io.ts'
+import { type CommandContext, exitError } from '../command.ts'
+import { parseCsv } from '../flags/csv.ts'
+import { writeWarning } from '../messages.ts'
+import { type FoundVariables, withFallbacks, withVariables } from './project-variables.ts'
+import { readSource, type Source } from './source-file.ts'
+
+export interface Project {
+  /** The files to merge, in order. */
+  readonly paths: readonly string[]
+  /** The parsed files, by path. */
+  readonly sources: ReadonlyMap<string, Source>
+  /** Whether the files were found without --compose-file. */
+  readonly isDiscovered: boolean
+  readonly directory: string
+  readonly env: Environment
+  /** The variables that were taken from a `.env` file which the user did not name. */
+  readonly found: FoundVariables
+  /** The name of the stack. It is an empty string if no source gives a name. */
+  readonly stack: string
+}
+
+/** Compose's file names, in its order of preference. */
+const baseNames = ['compose.yaml', 'compose.yml', 'docker-compose.yml', 'docker-compose.yaml']
+const overrideNames = [
+  ...['compose.override.yml', 'compose.override.yaml'],
+  ...['docker-compose.override.yml', 'docker-compose.override.yaml'],
+]
+
+export async function findProject({ args, flags, io }: CommandContext): Promise<Project> {
+  const named = flags.all('compose-file').flatMap(parseCsv)
+  const isDiscovered = !flags.isSet('compose-file')
+  const envFiles = flags.isSet('env-file')
+    ? flags.all('env-file')
+    : (io.env['COMPOSE_ENV_FILES'] ?? '').split(',').filter((path) => path !== '')
+  const found: FoundVariables = new Map()
+  const withDotenv = async (env: Environment, directory: string): Promise<Environment> => {
+    if (envFiles.length > 0) return env
+    return await withVariables(io, env, {
+      path: absolutePath(directory, '.env'),
+      isNamed: false,
+      found,
+    })
+  }
+  const [given] = args
+  const outside = withFallbacks(io.env, given === undefined ? {} : { [nameVariable]: () => given })
+  let env = outside
+  for (const path of envFiles) {
+    env = await withVariables(io, outside, { path, isNamed: true, found: new Map(), earlier: env })
+  }
+  // The .env file of the current directory can set COMPOSE_FILE, and thereby the project directory.
+  if (isDiscovered) env = await withDotenv(env, io.directory)
+  const paths = isDiscovered ? (listedFiles(env) ?? (await searchFiles(io))) : named
+  const [first] = paths
+  if (first === undefined) throw exitError('Specify a Compose file (with --compose-file)', 1)
+  const directory = first === '-' ? io.directory : absolutePath(io.directory, `${first}/..`)
+  if (!isDiscovered || directory !== io.directory) env = await withDotenv(env, directory)
+  const sources = new Map<string, Source>()
+  for (const path of new Set(paths)) sources.set(path, await readSource(io, path))
+  const stack = given ?? projectName(io, { sources, env, directory, isDiscovered })
+  // For compatibility with `docker stack`, the environment takes precedence if a file is named.
+  const own =
+    stack === '' ? {} : { [nameVariable]: (!isDiscovered && io.env[nameVariable]) || stack }
+  const all = withFallbacks(
+    own,
+    Object.fromEntries(Object.keys(env).map((name) => [name, () => env[name]])),
+  )
+  return { paths, sources, isDiscovered, directory, env: all, found, stack }
+}
+
+function listedFiles(env: Environment): readonly string[] | undefined {
+  const list = env['COMPOSE_FILE'] ?? ''
+  const paths = list.split(env['COMPOSE_PATH_SEPARATOR'] || ':').filter((path) => path !== '')
+  return paths.length === 0 ? undefined : paths
+}
+
+async function searchFiles(io: CliIo): Promise<readonly string[]> {
+  for (let directory = io.directory; ; directory = absolutePath(directory, '..')) {
+    const base = await firstFile(io, directory, baseNames)
+    if (base.length > 0) return [...base, ...(await firstFile(io, directory, overrideNames))]
+    if (directory === '/') break
+  }
+  throw exitError(
+    `no Compose file found: neither ${io.directory} nor a parent directory contains one of ${baseNames.join(', ')}; specify a file with --compose-file`,
+    1,
+  )
+}
+
+/** Returns the path of the first of these files that exists, or an empty list. */
+async function firstFile(
+  io: CliIo,
+  directory: string,
+  names: readonly string[],
+): Promise<readonly string[]> {
+  const paths: string[] = []
+  for (const name of names) {
+    const path = directory === io.directory ? name : absolutePath(directory, name)
+    try {
+      await io.readFile(path, 1)
+      paths.push(path)
+    } catch (error) {
+      if (!(error instanceof CodedError) || error.detail['isMissing'] !== true) throw error
+    }
+  }
+  if (paths.length > 1)
+    writeWarning(io, `Using ${paths[0]} and ignoring ${paths.slice(1).join(', ')}.`)
+  return paths.slice(0, 1)
+}
+
+const nameVariable = 'COMPOSE_PROJECT_NAME'
+
+function projectName(
+  io: CliIo,
+  project: Pick<Project, 'sources' | 'env' | 'directory' | 'isDiscovered'>,
+): string {
+  const { sources, env, directory, isDiscovered } = project
+  const names = [...sources.values()].map((source) => writtenName(source, env))
+  const written = names.findLast((name) => name !== '') ?? ''
+  const variable = env[nameVariable] ?? ''
+  // Earlier versions deployed such a file under its `name`. Another name would start a second stack.
+  if (!isDiscovered && written !== '') {
+    if (variable !== '' && variable !== written) {
+      const remedy = `Pass ${variable} as the stack name to use that name.`
+      writeWarning(io, `The name ${written} in the file overrides ${nameVariable}. ${remedy}`)
+    }
+    return written
+  }
+  if (variable !== normalized(variable)) {
+    throw exitError(
+      `invalid ${nameVariable} ${JSON.stringify(variable)}: use only lower-case letters, digits, "-" and "_", and start with a letter or digit`,
+      1,
+    )
+  }
+  return variable || normalized(written) || normalized(directory.slice(directory.lastIndexOf('/')))
+}
+
+/** Returns the `name` of a file. An invalid name is reported later, with the file's other problems. */
+function writtenName({ data }: Source, env: Environment): string {
+  const name = isMapping(data) ? data['name'] : undefined
+  try {
+    return typeof name === 'string' ? substitute(name, env) : ''
+  } catch {
+    return ''
+  }
+}
+
+/** Normalizes a project name as Compose does, for example "My App.v2" to "myappv2". */
+function normalized(name: string): string {
+  return name
+    .toLowerCase()
+    .replace(/[^a-z0-9_-]/g, '')
+    .replace(/^[_-]+/, '')
+}

@@ -1,0 +1,102 @@
+// Decides which rules a command applies to a stack. The first of these sources decides: the flag
+// --rules, the deployed stack, the key x-skep-rules, and the signs in core/compose/rules-choice.ts.
+
+import { CodedError } from '../../../core/base/error.ts'
+import { isMapping } from '../../../core/compose/reader.ts'
+import {
+  rulesKey,
+  rulesLabel,
+  rulesLabels,
+  rulesTitles,
+  type StackRules,
+  type StoredRules,
+  stackRules,
+  storedRules,
+} from '../../../core/compose/rules.ts'
+import { chooseRules, type RulesChoice } from '../../../core/compose/rules-choice.ts'
+import type { Json } from '../../../core/compose/stack-json.ts'
+import type { CliIo } from '../cli-io.ts'
+import { type CommandContext, exitError } from '../command.ts'
+import type { FlagValues } from '../flags/flags.ts'
+import { writeLine } from '../messages.ts'
+import type { LoadedFiles } from './compose-files.ts'
+import { formatFinding, type Source } from './source-file.ts'
+import { stackServices } from './stack-list.ts'
+
+/** The cluster's answer about the rules of a stack. Both fields are absent for a new stack. */
+export interface DeployedRules {
+  readonly stored?: StoredRules
+  /**
+   * The reason why the cluster did not answer. `labelsOfRules` throws it later, so that problems in
+   * the files are reported even without a cluster.
+   */
+  readonly failure?: CodedError
+}
+
+/** Returns the value of --rules. */
+export function askedRules(flags: FlagValues): StackRules | undefined {
+  if (!flags.isSet('rules')) return undefined
+  const text = flags.text('rules')
+  const rules = stackRules.find((name) => name === text)
+  if (rules !== undefined) return rules
+  throw exitError(`invalid value ${JSON.stringify(text)} for --rules: use compose or swarm`, 1)
+}
+
+export async function readDeployed({ api }: CommandContext, stack: string): Promise<DeployedRules> {
+  if (stack === '') return {}
+  try {
+    const services = await stackServices(api, stack)
+    if (services.length === 0) return {}
+    return { stored: storedRules(services.map(({ Spec: spec }) => spec?.Labels)) }
+  } catch (error) {
+    if (error instanceof CodedError) return { failure: error }
+    throw error
+  }
+}
+
+interface RulesSources {
+  readonly sources: ReadonlyMap<string, Source>
+  readonly isDiscovered: boolean
+  readonly asked: StackRules | undefined
+  readonly stored: StoredRules | undefined
+}
+
+/** Decides on the rules, and prints them with the reason. `subject` starts the printed sentence. */
+export function decideRules(io: CliIo, subject: string, from: RulesSources): StackRules {
+  const sources = [...from.sources.values()]
+  const stated = sources.map(statedRules).findLast((each) => each !== undefined)
+  const { rules, reason }: RulesChoice =
+    from.asked !== undefined
+      ? { rules: from.asked, reason: `--rules ${from.asked} was given` }
+      : from.stored !== undefined
+        ? { rules: from.stored.rules, reason: 'it was deployed with them' }
+        : (stated ?? chooseRules(sources, from))
+  const other = rules === 'swarm' ? 'compose' : 'swarm'
+  const hint = from.asked === undefined ? ` Use --rules ${other} to change this.` : ''
+  writeLine(io.stderr, `${subject} follows ${rulesTitles[rules]} because ${reason}.${hint}`)
+  return rules
+}
+
+function statedRules(source: Source): RulesChoice | undefined {
+  const value = isMapping(source.data) ? source.data[rulesKey] : undefined
+  if (value === undefined) return undefined
+  const rules = stackRules.find((name) => name === value)
+  if (rules !== undefined) return { rules, reason: `${source.path} sets ${rulesKey}` }
+  const message = `${rulesKey} must be compose or swarm, not ${JSON.stringify(value)}`
+  throw exitError(formatFinding(source, { place: [rulesKey], message }), 1)
+}
+
+/**
+ * Returns the service labels that record the rules of the stack. Throws if the rules of a deployed
+ * stack could not be read, because the files may then have been read with the wrong rules.
+ */
+export function labelsOfRules({ deployed, file }: LoadedFiles): Readonly<Record<string, string>> {
+  if (deployed.failure !== undefined) throw deployed.failure
+  return rulesLabels(file.rules ?? 'swarm', deployed.stored)
+}
+
+/** Returns a service spec whose rules label is replaced with the result of `labelsOfRules`. */
+export function withLabels(spec: Json, labels: Readonly<Record<string, string>>): Json {
+  const { [rulesLabel]: _, ...others } = isMapping(spec['Labels']) ? spec['Labels'] : {}
+  return { ...spec, Labels: { ...others, ...labels } }
+}
