@@ -27,6 +27,8 @@ export interface ContainerConfig extends Omit<ContainerSpec, 'secrets' | 'config
   readonly isDisposable?: boolean
 
   readonly devices: readonly ContainerDevice[]
+  /** Additional rules of the devices cgroup, such as "c 189:* rwm". */
+  readonly deviceRules?: readonly string[]
   readonly isPrivileged: boolean
   /**
    * The name of an AppArmor profile on the host, or 'unconfined'. The default is the runtime's

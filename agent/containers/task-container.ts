@@ -10,6 +10,7 @@ import { nodeNetworkOf } from '../../core/object/network.ts'
 import type { ContainerSpec, Mount, TaskSpec } from '../../core/object/service.ts'
 import { type Task, taskName } from '../../core/object/task.ts'
 import { cleanPath } from '../../core/object/task-storage.ts'
+import { deviceRulesLabel, labelItems } from '../../core/spec/hardware.ts'
 import { parseImage } from '../../core/spec/image.ts'
 import type { ContainerConfig, ContainerLimits, PlacedFile } from './container-config.ts'
 import { nodeLabel, serviceLabel, taskLabel } from './labels.ts'
@@ -61,6 +62,7 @@ export function configOfTask(
   const { container, resources, logDriver, networks } = task.spec
   const { secrets: _secrets, configs: _configs, ...spec } = container
   const { devices, isPrivileged } = hostAccessOf(task.serviceLabels)
+  const deviceRules = labelItems(task.serviceLabels, deviceRulesLabel)
   const network = nodeNetworkOf(networks)
   return {
     ...spec,
@@ -72,6 +74,7 @@ export function configOfTask(
     isDisposable: true,
     isPrivileged,
     devices: devices.map(({ path, ...device }) => ({ source: path, ...device })),
+    ...(deviceRules.length === 0 ? {} : { deviceRules }),
     limits: limitsOf(resources),
     network: network === 'bridge' ? 'own' : network,
     endpoints: task.networks.map(({ networkId, addresses: cidrs }) => {

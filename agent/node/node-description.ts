@@ -1,7 +1,7 @@
 // Maintains the description that a node sends when it opens a session. The description covers the
 // node's engine, the node's networks, the published ports that the node cannot listen on, whether
-// the node's disk is full, the findings of `agent doctor`, and the paths that services use. Any
-// change reopens the session, so the managers always have a consistent description.
+// the node's disk is full, the findings of `agent doctor`, the CDI devices, and the paths that
+// services use. Any change reopens the session, so the managers always have a consistent description.
 
 import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
@@ -20,7 +20,10 @@ import { reportedFeatures } from '../../core/schedule/features.ts'
 import type { TemplateHost } from '../../core/template/expand.ts'
 import type { Clock } from '../base/clock.ts'
 import { commit, stateLevel, version } from '../base/version.ts'
+import { cdiSupportOf } from '../containers/cdi/edits.ts'
+import { describedCdiDirectories } from '../containers/docker/docker-describe.ts'
 import type { Executor } from '../containers/executor.ts'
+import { HardwareWatch } from './hardware-watch.ts'
 
 export interface DescriptionKeeperOptions {
   readonly executor: Pick<Executor, 'describe' | 'kind'>
@@ -64,6 +67,7 @@ export interface Described {
 }
 
 export class DescriptionKeeper {
+  readonly hardware: HardwareWatch
   readonly #options: DescriptionKeeperOptions
   readonly #closing = new AbortController()
   #engine: NodeDescription | undefined
@@ -82,6 +86,11 @@ export class DescriptionKeeper {
 
   constructor(options: DescriptionKeeperOptions) {
     this.#options = options
+    this.hardware = new HardwareWatch({
+      support: () =>
+        this.#engine && cdiSupportOf(this.#engine.runtime, describedCdiDirectories(this.#engine)),
+      onChange: options.onChange,
+    })
     this.#unwatchMachine = options.watchMachine(() => this.#checkMachineSoon())
   }
 
@@ -97,9 +106,11 @@ export class DescriptionKeeper {
     this.#unavailablePorts = ports
     this.#machine = this.#options.machine()
     if (hasProblem(this.#machine)) this.#checkMachineSoon()
+    const { engine } = this.#engine
     const description = {
       ...this.#engine,
-      ...this.#machine,
+      engine: { ...engine, plugins: [...engine.plugins, ...this.hardware.plugins] },
+      ...this.hardware.withFindings(this.#machine),
       network: this.#network,
       ...defined({ paths: this.#options.paths?.() }),
       ...(ports.length === 0 ? {} : { deafPorts: ports }),
@@ -134,6 +145,7 @@ export class DescriptionKeeper {
     this.#cancelNetworkCheck = clock.after(networkCheckMs, () => {
       if (this.#network !== undefined && !equal(this.#network, this.#readNetwork())) onChange()
       else if (this.#machine !== undefined && this.#machine !== machine()) onChange()
+      void this.hardware.refresh()
       this.start()
     })
   }
@@ -181,6 +193,7 @@ export class DescriptionKeeper {
     this.#cancelPortCheck?.()
     this.#cancelMachineCheck?.()
     this.#unwatchMachine()
+    this.hardware.close()
     await this.#lastQuestion
   }
 
@@ -236,6 +249,7 @@ export class DescriptionKeeper {
         this.#fault = undefined
         this.#engine = next
         if (isChanged) onChange()
+        void this.hardware.refresh()
         return
       } catch (error) {
         if (signal.aborted) return

@@ -255,7 +255,7 @@ export class NodeWorker {
     return async (paths) =>
       this.executor.kind === 'docker' && this.description.templateNode().hostname !== hostname()
         ? paths.map((path) => ({ path, kind: 'unchecked' }))
-        : await probe(paths)
+        : await this.description.hardware.around(probe)(paths)
   }
 
   #createHost(machine: WorkerMachine): WorkerHost {

@@ -171,7 +171,8 @@ export class ClusterNode {
       ingress: () => this.ingress,
     })
     this.usage = this.#createUsage()
-    const workerOptions = { ...options, machine: () => this.withFindings(options.machine()) }
+    const machine = (): MachineState => this.#ownAddresses.withFindings(options.machine())
+    const workerOptions = { ...options, machine }
     this.#worker = new NodeWorker(workerOptions, {
       usage: this.usage,
       nodeKeys,
@@ -391,9 +392,9 @@ export class ClusterNode {
     this.#lostNodes.callEveryone()
   }
 
-  /** Adds the problems with this node's addresses to the findings about its machine. */
+  /** Adds the problems with this node's addresses and CDI devices to its machine's findings. */
   withFindings(state: MachineState): MachineState {
-    return this.#ownAddresses.withFindings(state)
+    return this.#worker.description.hardware.withFindings(this.#ownAddresses.withFindings(state))
   }
 
   /** Throws `conflict` with the remedy if this machine is a copy, which no manager would accept. */

@@ -17,6 +17,7 @@ import type { JobStatus, Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { pinLabel, staysWithData } from '../object/volume.ts'
 import { isNodeKey } from '../spec/constraint.ts'
+import { cdiDevicesLabel, deviceRulesLabel } from '../spec/hardware.ts'
 import { validateReferences } from '../spec/references.ts'
 import { makeServiceName } from '../spec/service-name.ts'
 import { checkSupported } from '../spec/supported.ts'
@@ -39,7 +40,11 @@ const timeZonesLevel = 2
  * The state levels that introduced service labels. An older leader would ignore such a label when it
  * places tasks, and would reject every update of the service.
  */
-const levelOfLabel: Readonly<Record<string, number>> = { [pinLabel]: 4 }
+const levelOfLabel: Readonly<Record<string, number>> = {
+  [pinLabel]: 4,
+  [cdiDevicesLabel]: 4,
+  [deviceRulesLabel]: 4,
+}
 
 export function createService(
   draft: Draft,

@@ -105,11 +105,22 @@ export interface ComposeUpdateConfig {
   readonly order?: string
 }
 
+/** An item of `gpus` or of `deploy.resources.reservations.devices`. */
+export interface DeviceRequest {
+  readonly capabilities?: readonly string[]
+  readonly driver?: string
+  /** The number of devices, or -1 for all devices. */
+  readonly count?: number
+  readonly device_ids?: readonly string[]
+  readonly options?: unknown
+}
+
 export interface ComposeResources {
   readonly limits?: { readonly cpus?: string; readonly memory?: string; readonly pids?: number }
   readonly reservations?: {
     readonly cpus?: string
     readonly memory?: string
+    readonly devices?: readonly DeviceRequest[]
     readonly generic_resources?: readonly {
       readonly discrete_resource_spec?: { readonly kind?: string; readonly value?: number }
     }[]
@@ -160,7 +171,10 @@ export interface ComposeService {
   }
   readonly depends_on?: readonly string[] | Readonly<Record<string, ComposeDependency>>
   readonly deploy?: Deploy
+  readonly device_cgroup_rules?: readonly string[]
   readonly devices?: readonly string[]
+  readonly gpus?: readonly DeviceRequest[]
+  readonly runtime?: string
   readonly dns?: readonly string[]
   readonly dns_opt?: readonly string[]
   readonly dns_search?: readonly string[]

@@ -2,6 +2,7 @@
 // stack` supports are in syntax.ts.
 
 import { devicesLabel, hostAccessOf } from '../object/host-access.ts'
+import { isCdiName } from '../spec/hardware.ts'
 import type { ComposeEnvFile, Extends, Include } from './compose-file.ts'
 import { isRemote } from './include.ts'
 import { flag, isMapping, list, parsed, type Reader, table, text } from './reader.ts'
@@ -64,16 +65,18 @@ const longDevice = table(
 
 /**
  * Reads a device, which is a mapping or a string in `docker run` syntax, such as
- * `/dev/a:/dev/b:rw`.
+ * `/dev/a:/dev/b:rw`, or the name of a CDI device, such as `nvidia.com/gpu=all`.
  */
 export const device: Reader<string> = (value, spot) => {
   const { source, target, permissions } = isMapping(value) ? (longDevice(value, spot) ?? {}) : {}
+  const name = isMapping(value) && (target ?? source) === source ? source : value
+  if (typeof name === 'string' && isCdiName(name)) return name
   const short = isMapping(value)
     ? [source, target ?? source, permissions].filter((part) => part !== undefined).join(':')
     : value
   if (typeof short === 'string' && /^[^/]+\/[^/=]+=/.test(short)) {
     return spot.reject(
-      `${short} is a CDI device, which services do not support: list its device files in /dev instead`,
+      `${short} is not a valid CDI device: write VENDOR/CLASS=NAME, without a target or permissions`,
     )
   }
   return parsed((string) => {
@@ -101,12 +104,13 @@ export const platform: Reader<string> = (value, spot) => {
 }
 
 /**
- * Reads `runtime`, and accepts only runc. Any other runtime must be configured as the default of a
- * node's engine.
+ * Reads `runtime`. The runtime nvidia is a request for GPUs (service/hardware.ts). Any other runtime
+ * than runc must be configured as the default of a node's engine.
  */
 export const runtime: Reader<string> = (value, spot) => {
   const name = text(value, spot)
   if (name === undefined || name === '' || name === 'runc') return undefined
+  if (name === 'nvidia') return name
   return spot.reject(
     `${name} is not supported: make it the default runtime of the engine on some nodes, and place the service there`,
   )

@@ -18,6 +18,7 @@ import {
   table,
   text,
 } from './reader.ts'
+import { deviceCgroupRules, gpus, reservedDevices } from './service/hardware.ts'
 import {
   command,
   cpus,
@@ -57,16 +58,15 @@ const genericResource = table({
   discrete_resource_spec: table({ kind: text, value: integer }),
 })
 
-const useGenericResources =
-  'reserve "generic_resources", which nodes advertise with --node-generic-resource, and list the device files in "devices"'
-
 const resources = table(
   {
     limits: table({ cpus, memory: size, pids: integer }),
-    reservations: table(
-      { cpus, memory: size, generic_resources: list(genericResource) },
-      { refused: { devices: useGenericResources } },
-    ),
+    reservations: table({
+      cpus,
+      memory: size,
+      devices: reservedDevices,
+      generic_resources: list(genericResource),
+    }),
   },
   { kept: ['limits', 'reservations'] },
 )
@@ -116,8 +116,7 @@ const useAddress = 'run it as a service, or pass its address in "environment"'
 const refused = {
   volume_driver: useVolumes,
   volumes_from: useVolumes,
-  device_cgroup_rules: 'list the device files in "devices"',
-  gpus: useGenericResources,
+
   models: useAddress,
   provider: useAddress,
   pre_start: useCommand,
@@ -152,6 +151,7 @@ const fields = {
   depends_on: dependsOn,
   deploy,
   develop: anything,
+  device_cgroup_rules: deviceCgroupRules,
   devices: list(device),
   dns: textOrList,
   dns_opt: list(text),
@@ -164,6 +164,7 @@ const fields = {
   extends: extension,
   external_links: list(text),
   extra_hosts: hosts,
+  gpus,
   group_add: list(scalar),
   hostname: text,
   healthcheck: healthCheck,

@@ -9,7 +9,7 @@
 import { defined } from '../base/defined.ts'
 import { parseMemoryBytes } from '../base/quantity.ts'
 import { dependsOnLabel, formatDependencies } from '../object/dependency.ts'
-import { devicesLabel, privilegedLabel } from '../object/host-access.ts'
+import { privilegedLabel } from '../object/host-access.ts'
 import { hostHttpsLabel, hostRoutesOf } from '../object/host-labels.ts'
 import { pullPolicyLabel } from '../object/pull-policy.ts'
 import { effectiveCapabilities } from '../spec/capabilities.ts'
@@ -26,6 +26,7 @@ import type {
 import { isAwaitedToComplete, startOrder } from './depends-on.ts'
 import { type DocumentPath, errorAt } from './place.ts'
 import { securityPrivileges } from './security-opt.ts'
+import { hardwareLabels } from './service/hardware.ts'
 import { mounts } from './service-mounts.ts'
 import { resources } from './service-resources.ts'
 import {
@@ -180,7 +181,7 @@ export function stackService(key: string, around: ServiceContext): Json {
       ...stackLabels(stack, deploy.labels),
       [imageLabel]: service.image ?? '',
       ...prune({
-        [devicesLabel]: service.devices?.join(','),
+        ...hardwareLabels(service, place),
         [privilegedLabel]: service.privileged === true ? 'true' : '',
         [pullPolicyLabel]: pullPolicy(service),
         // If the user wrote the dependency label explicitly, the label takes precedence over

@@ -9,8 +9,9 @@ import { noOverlayChange } from '../dispatch/overlay.ts'
 import type { Assignments, PathQuestion } from '../dispatch/protocol.ts'
 import type { Node } from '../object/node.ts'
 import { isWanted, type Task } from '../object/task.ts'
-import { hasPathTemplates, hostPathsOf, usesHostPaths } from '../schedule/host-paths.ts'
+import { hasPathTemplates } from '../schedule/host-paths.ts'
 import { isAllowedOn } from '../schedule/placement-check.ts'
+import { askedPathsOf, hasAskedPaths } from '../schedule/requirements.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 
@@ -54,7 +55,7 @@ export class PathFeed {
     const nodes = new Set<NodeId>()
     for (const { before, after } of applied) {
       const object = after ?? before
-      if (object?.kind === 'task' && usesHostPaths(object)) services.add(object.serviceId)
+      if (object?.kind === 'task' && hasAskedPaths(object)) services.add(object.serviceId)
       if (object?.kind === 'service' && this.#samples.has(object.id)) services.add(object.id)
       if (object?.kind !== 'node') continue
       if (after === undefined) this.#sent.delete(object.id)
@@ -76,7 +77,7 @@ export class PathFeed {
     for (const task of service === undefined ? [] : this.#view().tasksOfService(id)) {
       // The finished tasks of a job count too, so that its next run does not wait for answers.
       const isCurrent = isWanted(task) || task.specVersion === service?.specVersion
-      if (!isCurrent || !usesHostPaths(task)) continue
+      if (!isCurrent || !hasAskedPaths(task)) continue
       const slot = hasPathTemplates(task) ? task.slot : 0
       const waiting = isWaiting(task) ? (task.nodeId ?? 'any') : ''
       samples.set(JSON.stringify([task.specVersion, task.serviceLabels, slot, waiting]), task)
@@ -101,7 +102,7 @@ export class PathFeed {
     const tasks = [...this.#samples.values()]
       .flatMap((samples) => [...samples.values()])
       .filter((task) => isAllowedOn(node, task))
-    const paths = new Set(tasks.flatMap((task) => hostPathsOf(task, node).map(({ path }) => path)))
+    const paths = new Set(tasks.flatMap((task) => askedPathsOf(task, node)))
     if (paths.size === 0) return noQuestion
     const isAwaited = tasks.some((task) => isWaiting(task) && (task.nodeId ?? node.id) === node.id)
     return { paths: [...paths].sort(), isAwaited }

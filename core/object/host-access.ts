@@ -45,6 +45,10 @@ function parseDevice(text: string): Device {
   const permissions = (isShort ? second : third) ?? 'rwm'
   const isRight = path.startsWith('/') && target.startsWith('/') && /^[rwm]{1,3}$/.test(permissions)
   if (isRight && rest.length === 0) return { path, target, permissions }
+  if (/^[^/]+\/[^/=]+=/.test(text)) {
+    const remedy = 'give it to a service with the label skep.cdi-devices'
+    throw new CodedError('invalid-argument', `"${text}" is a CDI device, not a path: ${remedy}`)
+  }
   throw new CodedError(
     'invalid-argument',
     `"${text}" is not a valid device: write /dev/PATH or /dev/PATH:/PATH/IN/CONTAINER, optionally followed by :rwm`,

@@ -8,6 +8,7 @@
 import { type EnginePlugin, featurePluginType, type NodeDescription } from '../object/node.ts'
 import type { Mount } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
+import { cdiDevicesLabel, deviceRulesLabel } from '../spec/hardware.ts'
 import type { Obstacle } from './obstacle.ts'
 
 type Runtime = NodeDescription['runtime']
@@ -70,6 +71,23 @@ const features: readonly Feature[] = [
       return seLinux.disable !== true && Object.keys(seLinux).length > 0
     },
     runtimes: ['docker'],
+  },
+  {
+    name: 'device-cgroup-rules',
+    label: 'device cgroup rules',
+    key: 'device_cgroup_rules',
+    isUsed: ({ serviceLabels }) => (serviceLabels[deviceRulesLabel] ?? '') !== '',
+    runtimes: both,
+    released: [],
+    dockerMin: '17.04',
+  },
+  {
+    name: 'cdi-devices',
+    label: 'CDI devices',
+    key: 'devices',
+    isUsed: ({ serviceLabels }) => (serviceLabels[cdiDevicesLabel] ?? '') !== '',
+    runtimes: both,
+    released: [],
   },
   {
     name: 'sctp-ports',

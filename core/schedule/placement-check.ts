@@ -8,9 +8,9 @@ import type { Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { View } from '../store/view.ts'
 import { hasPlatform, isAvailable, unavailableState } from './filters.ts'
-import { hasPathTemplates, hostPathsOf } from './host-paths.ts'
+import { hasPathTemplates } from './host-paths.ts'
 import { explainObstacles, listNodes, type NodeObstacles, type Obstacle } from './obstacle.ts'
-import { certainObstaclesOn, hasRequirements, obstaclesOn } from './requirements.ts'
+import { askedPathsOf, certainObstaclesOn, hasRequirements, obstaclesOn } from './requirements.ts'
 import { mayHaveVolumes } from './volumes.ts'
 
 export interface PlacementProblem {
@@ -60,7 +60,7 @@ export function trialTasks(spec: ServiceSpec, serviceId = unknownId): readonly T
 export function pathsToCheck(tasks: readonly Task[], node: Node): readonly string[] {
   const paths = tasks
     .filter((task) => isAllowedOn(node, task))
-    .flatMap((task) => hostPathsOf(task, node).map(({ path }) => path))
+    .flatMap((task) => askedPathsOf(task, node))
   return [...new Set(paths)].filter((path) => !path.includes(unknownId))
 }
 
@@ -140,7 +140,7 @@ function findUnmet(
   return { isUnsupported: false, key: keyOf(lacking), message: sentences.join(' ') }
 }
 
-/** Finds a driver that no node lists, but that a Docker plugin might provide. */
+/** Finds a driver or file system that no node lists, but that a plugin or module might provide. */
 function findUnlisted(task: Task, allowed: readonly Node[]): PlacementProblem | undefined {
   const lacking = withObstacles(allowed, (node) => obstaclesOn(node, task).filter(isFeature))
   if (allowed.length === 0 || lacking.length < allowed.length) return undefined

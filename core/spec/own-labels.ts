@@ -24,6 +24,7 @@ import { cleanPath } from '../object/task-storage.ts'
 import { trafficProfileLabel, trafficProfiles } from '../object/traffic-profile.ts'
 import { pinLabel, pinnedTargets, sharedVolumesLabel } from '../object/volume.ts'
 import { alertLabelFault } from './alert-target.ts'
+import { hardwareRules } from './hardware.ts'
 import { hostRules } from './host-rules.ts'
 import { invalid, type Problem } from './problem.ts'
 
@@ -112,6 +113,7 @@ export function* checkServiceLabels(spec: ServiceSpec): Problems {
   yield* check(Object.fromEntries(others), {
     ...serviceRules(spec),
     ...hostRules(spec),
+    ...hardwareRules,
     ...Object.fromEntries(ingress),
   })
 }

@@ -9,6 +9,7 @@ import { hostAccessOf, hostLabels } from '../object/host-access.ts'
 import type { Labels } from '../object/meta.ts'
 import type { ContainerSpec, Mount, Placement, PortConfig, TaskSpec } from '../object/service.ts'
 import { effectiveCapabilities } from './capabilities.ts'
+import { isSameHardware } from './hardware.ts'
 
 /** Reports whether tasks with these two specs would behave in the same way. */
 export function isSameTask(a: TaskSpec, b: TaskSpec): boolean {
@@ -22,6 +23,7 @@ export function isSamePorts(a: readonly PortConfig[], b: readonly PortConfig[]):
 
 /** Reports whether two sets of service labels give a container the same access to its node. */
 export function isSameHostAccess(a: Labels, b: Labels): boolean {
+  if (!isSameHardware(a, b)) return false
   return equal(hostLabels(a), hostLabels(b)) || equal(canonicalAccess(a), canonicalAccess(b))
 }
 

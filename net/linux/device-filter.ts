@@ -14,14 +14,13 @@ export interface DeviceRule {
   /** If a device number is absent, the rule matches any number. */
   readonly major?: number
   readonly minor?: number
-  readonly canMake: boolean
-  readonly canUse: boolean
+  /** Any combination of r (read), w (write) and m (mknod). */
+  readonly access: string
 }
 
 const kinds = { block: 1, char: 2 } as const
 /** BPF_DEVCG_ACC_*. */
-const make = 1
-const readAndWrite = 2 | 4
+const accessBits = { m: 1, r: 2, w: 4 } as const
 
 const BPF_PROG_LOAD = 5
 const BPF_PROG_ATTACH = 8
@@ -92,14 +91,30 @@ export function encodeRules(rules: readonly DeviceRule[]): Buffer {
   return Buffer.concat([
     ...[loadWord(r2, r1, 0), copy(r3, r2), constant(and, r2, 0xffff), constant(shiftRight, r3, 16)],
     ...[loadWord(r4, r1, 4), loadWord(r5, r1, 8)],
-    ...rules.map(ruleInstructions),
+    ...merged(rules).map(ruleInstructions),
     ...[constant(move, r0, 0), end],
   ])
 }
 
+/**
+ * Joins the rules for the same devices, as cgroup v1 does. One rule for reading and another for
+ * writing then allow a device to be opened for both.
+ */
+function merged(rules: readonly DeviceRule[]): readonly DeviceRule[] {
+  const byDevices = new Map<string, DeviceRule>()
+  for (const rule of rules) {
+    const key = `${rule.kind} ${rule.major}:${rule.minor}`
+    byDevices.set(key, { ...rule, access: `${byDevices.get(key)?.access ?? ''}${rule.access}` })
+  }
+  return [...byDevices.values()]
+}
+
 function ruleInstructions(rule: DeviceRule): Buffer {
-  const { kind, major, minor, canMake, canUse } = rule
-  const refused = ~((canMake ? make : 0) | (canUse ? readAndWrite : 0)) & 7
+  const { kind, major, minor, access } = rule
+  const refused = Object.entries(accessBits).reduce(
+    (bits, [letter, bit]) => (access.includes(letter) ? bits : bits | bit),
+    0,
+  )
   const checks: readonly ((skip: number) => Buffer)[] = [
     (skip) => unlessEqual(2, kinds[kind], skip),
     ...(refused === 0 ? [] : [(skip: number) => ifAnyBit(3, refused, skip)]),

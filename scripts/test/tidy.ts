@@ -233,7 +233,7 @@ const moduleRestrictions: Readonly<Record<string, readonly string[]>> = {
   msgpackr: ['net/wire/codec.ts'],
   tweetnacl: ['net/secure/crypto.ts'],
   undici: ['agent/containers/docker/docker-client.ts'],
-  yaml: ['agent/cli/stacks/yaml.ts'],
+  yaml: ['agent/cli/stacks/yaml.ts', 'agent/containers/cdi/yaml.worker.ts'],
   'node:ffi': ['net/native/ffi.ts'],
   'node:dgram': ['net/linux/sockets/datagram-socket.ts'],
   // An unhandled 'error' event crashes the process, and these files make sure that a listener is
@@ -362,7 +362,7 @@ const nameRestrictions: readonly NameRestriction[] = [
     what: 'path resolution in a launcher',
     doors: [
       ...['inside-program', 'own-program', 'host-program', 'launch', 'log-program'],
-      ...['volume-program', 'remount-program'],
+      ...['volume-program', 'remount-program', 'hook-program'],
     ].map((name) => `agent/containers/runtime/launcher/${name}.ts`),
   },
 ]

@@ -22,6 +22,7 @@ import { array, parseAs } from '../../../core/base/schema.ts'
 import { nsPerSecond } from '../../../core/base/time.ts'
 import type { Mount, Privileges, TaskSpec } from '../../../core/object/service.ts'
 import { healthJson, mountJson, ulimitJson } from '../../../core/spec/container-json.ts'
+import { parseCgroupRule } from '../../../core/spec/hardware.ts'
 import type {
   ContainerConfig,
   ContainerDevice,
@@ -117,6 +118,7 @@ function accessOf(
 ): Part<
   | 'isPrivileged'
   | 'devices'
+  | 'deviceRules'
   | 'readOnly'
   | 'sysctls'
   | 'privileges'
@@ -126,7 +128,10 @@ function accessOf(
   | 'appArmorProfile'
   | 'oomScoreAdj'
 > {
+  const deviceRules = words(host['DeviceCgroupRules'])
+  for (const rule of deviceRules) parseCgroupRule(rule)
   return {
+    ...(deviceRules.length === 0 ? {} : { deviceRules }),
     isPrivileged: host['Privileged'] === true,
     devices: list(host['Devices']).map((device) => deviceOf(record(device))),
     readOnly: host['ReadonlyRootfs'] === true,
@@ -383,7 +388,7 @@ function networkOf(
  */
 const known = new Set([
   ...['AutoRemove', 'Binds', 'CapAdd', 'CapDrop', 'ConsoleSize', 'ContainerIDFile', 'CpuPeriod'],
-  'CpuShares',
+  ...['CpuShares', 'DeviceCgroupRules'],
   ...['CpuQuota', 'Devices', 'Dns', 'DnsOptions', 'DnsSearch', 'ExtraHosts', 'GroupAdd', 'Init'],
   ...['LogConfig', 'MaskedPaths', 'Memory', 'MemoryReservation', 'MemorySwap', 'MemorySwappiness'],
   ...[

@@ -12,7 +12,6 @@ const equivalents: readonly (readonly [runFlags: string, flag: string, value: st
   ['--memory-reservation', 'reserve-memory', '256M'],
   ['--cpus', 'limit-cpu', '0.5'],
   ['--pids-limit', 'limit-pids', '100'],
-  ['--gpus', 'generic-resource', 'gpu=1'],
   ['--restart', 'restart-condition', 'on-failure'],
   ['--stop-timeout', 'stop-grace-period', '30s'],
   ['--add-host', 'host', 'db:10.0.0.5'],
@@ -25,6 +24,8 @@ const equivalents: readonly (readonly [runFlags: string, flag: string, value: st
   ['-l', 'label', 'name=value'],
   ['--platform', 'constraint', 'node.platform.arch==aarch64'],
   ['--device', 'label', 'skep.devices=/dev/ttyUSB0'],
+  ['--device-cgroup-rule', 'label', `'skep.device-cgroup-rules=c 189:* rwm'`],
+  ['--gpus', 'label', 'skep.cdi-devices=gpu=all'],
   ['--privileged', 'label', 'skep.privileged=true'],
   ['--pull', 'label', 'skep.pull=missing'],
 ]

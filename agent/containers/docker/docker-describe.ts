@@ -1,7 +1,12 @@
 // Converts the response of Docker's GET /info to a node description. This file does no I/O.
 
 import { list, number, record, text } from '../../../core/base/loose-json.ts'
-import type { EnginePlugin, GenericResource, NodeDescription } from '../../../core/object/node.ts'
+import {
+  type EnginePlugin,
+  featurePluginType,
+  type GenericResource,
+  type NodeDescription,
+} from '../../../core/object/node.ts'
 import type { ContainerRoot } from '../task-container.ts'
 
 const nanoPerCpu = 1_000_000_000
@@ -22,9 +27,30 @@ export function parseDescription(
     engine: {
       version: text(info['ServerVersion']),
       labels: parseLabels(info['Labels']),
-      plugins: parsePlugins(info['Plugins']),
+      plugins: [
+        ...parsePlugins(info['Plugins']),
+        ...cdiDirectoriesOf(info).map((path) => ({
+          type: featurePluginType,
+          name: `${cdiFeature}${path}`,
+        })),
+      ],
     },
   }
+}
+
+/** The prefix of the features that name the directories in which Docker finds CDI specifications. */
+const cdiFeature = 'cdi-directory:'
+
+/** Returns the directories in the response of GET /info, which has none unless CDI is enabled. */
+export function cdiDirectoriesOf(info: unknown): readonly string[] {
+  return list(record(info)['CDISpecDirs']).map(text)
+}
+
+/** Returns the same directories from a description that `parseDescription` has made. */
+export function describedCdiDirectories({ engine }: NodeDescription): readonly string[] {
+  return engine.plugins
+    .filter(({ type, name }) => type === featurePluginType && name.startsWith(cdiFeature))
+    .map(({ name }) => name.slice(cdiFeature.length))
 }
 
 function parseLabels(labels: unknown): Readonly<Record<string, string>> {

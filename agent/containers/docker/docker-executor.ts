@@ -28,8 +28,9 @@ import { explainUlimitError } from '../ulimits.ts'
 import { VolumeKeeper, type VolumeMemory } from '../volume-keeper.ts'
 import { ContainerRecord, identifyEngineRun } from './container-record.ts'
 import { defaultGatewaysOf } from './default-gateway.ts'
+import { requestBuilderFor } from './docker-cdi.ts'
 import { DockerClient } from './docker-client.ts'
-import { type ContainerRequest, createRequestOf } from './docker-container.ts'
+import type { ContainerRequest } from './docker-container.ts'
 import { containerRootOf, parseDescription } from './docker-describe.ts'
 import { EngineEvents } from './docker-events.ts'
 import { dockerImages } from './docker-images.ts'
@@ -209,7 +210,8 @@ class DockerExecutor {
     const config = configOfTask(task, { nodeId: this.#options.nodeId, files })
     const engineVersion = await this.#client.engineVersion(signal)
     const endpoints = await this.#endpointsOf(config, signal)
-    const request = createRequestOf(config, { engineVersion, endpoints })
+    const requestOf = await requestBuilderFor(task.serviceLabels, () => this.#client.setup(signal))
+    const request = requestOf(config, { engineVersion, endpoints })
     const pulled = await this.#images.ensure(task, signal)
     // Volumes are created only after the image has been pulled. A volume that was created earlier
     // would be unused during a long pull, and might be removed.
@@ -223,7 +225,7 @@ class DockerExecutor {
     )
     const extended = { ...config, mounts: [...mounts, ...nested.map(subpathMount)] }
     const complete =
-      nested.length === 0 ? request : createRequestOf(extended, { engineVersion, endpoints })
+      nested.length === 0 ? request : requestOf(extended, { engineVersion, endpoints })
     const named = pulled.name === undefined ? complete : withImage(complete, pulled.name)
     const containerId = await this.#starts.run(() => this.#create(task, named, pulled), signal)
     this.#containerIds.set(task.id, containerId)

@@ -19,6 +19,11 @@ const fieldVersions: readonly FieldVersion[] = [
   { field: 'Init', version: '1.25', isUsed: (request) => isSet(host(request)['Init']) },
   { field: 'Mounts', version: '1.25', isUsed: hasMount(() => true) },
   {
+    field: 'DeviceCgroupRules',
+    version: '1.28',
+    isUsed: (request) => list(host(request)['DeviceCgroupRules']).length > 0,
+  },
+  {
     field: 'Healthcheck.StartPeriod',
     version: '1.29',
     isUsed: (request) => number(record(request['Healthcheck'])['StartPeriod']) > 0,

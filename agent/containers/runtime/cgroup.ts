@@ -517,8 +517,8 @@ function removeAll(directories: readonly string[]): boolean {
   return areGone
 }
 
-function deviceLine({ kind, major, minor, canMake, canUse }: DeviceRule): string {
-  const letters = `${canUse ? 'rw' : ''}${canMake ? 'm' : ''}`
+function deviceLine({ kind, major, minor, access }: DeviceRule): string {
+  const letters = [...new Set(access)].join('')
   return `${kind === 'char' ? 'c' : 'b'} ${major ?? '*'}:${minor ?? '*'} ${letters}`
 }
 

@@ -4,6 +4,7 @@
 // change later.
 
 import type { FailureCause } from '../../../core/object/task.ts'
+import type { CdiEdits } from '../cdi/specification.ts'
 import type { ContainerConfig } from '../container-config.ts'
 
 /** The fields of a container config that have a different name or format on disk. */
@@ -37,6 +38,8 @@ export interface ResolvedConfig
   readonly stopSignal: number
   readonly stopGraceMs: number
   readonly mounts: readonly ContainerMount[]
+  /** The edits of CDI devices that the other fields cannot express. */
+  readonly cdi?: Pick<CdiEdits, 'nodes' | 'hooks'>
   readonly isReadOnly: boolean
   readonly hasNoNewPrivileges: boolean
   /** 'default', 'unconfined', or a profile in Docker's JSON. */

@@ -17,6 +17,7 @@ import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { NodeTraits } from '../../base/node-traits.ts'
 import { version } from '../../base/version.ts'
+import { cdiSupportOf, selectDevices, withEdits } from '../cdi/edits.ts'
 import type { PlacedFile } from '../container-config.ts'
 import { formatCreateRequest } from '../create-json.ts'
 import type { DiskReclaimer } from '../disk-reclaimer.ts'
@@ -152,15 +153,18 @@ class EmbeddedExecutor {
   ): Promise<{ readonly containerId: string }> {
     const { runtime, nodeId, clock } = this.#options
     const { containers, networks } = runtime
+    const edits = (await selectDevices(task.serviceLabels, cdiSupportOf('embedded')))?.edits
     const asked = configOfTask(task, { nodeId, files: await this.#placeFiles(task) })
     signal.throwIfAborted()
     const nested = findNestedVolumes(asked.mounts ?? [], image.config.volumes)
-    const config = resolveConfig(asked, {
+    const resolved = resolveConfig(edits === undefined ? asked : withEdits(asked, edits), {
       image: withoutNested(image, nested),
       nowMs: clock.nowMs(),
       id: Buffer.from(clock.randomBytes(32)).toString('hex'),
       ownAddress: () => networks.claim(containers.list().map((each) => each.config)),
     })
+    const cdi = edits && { nodes: edits.nodes, hooks: edits.hooks }
+    const config = { ...resolved, ...defined({ cdi }) }
     checkLogDriver(config)
     const volumes = await this.#volumes.place(task, signal)
     await runtime.makeVolumes(config, asked.mounts ?? [])

@@ -290,6 +290,8 @@ const words: Readonly<Record<string, string>> = {
   EACCES: 'permission denied',
   ENOEXEC: 'exec format error',
   ENOTDIR: 'not a directory',
+  ECANCELED: 'the program has failed',
+  ETIMEDOUT: 'timed out',
   ELOOP: 'the path contains a symbolic link that is not allowed',
 }
 

@@ -51,6 +51,8 @@ const rules: Rules<ResolvedConfig> = {
   isDisposable: clear,
   shmBytes: clear,
   devices: clear,
+  deviceRules: clear,
+  cdi: clear,
   network: clear,
   endpoints: clear,
   ports: clear,

@@ -21,6 +21,7 @@ import { statBelow } from '../images/layer-directory.ts'
 import type { Cgroups } from './cgroup.ts'
 import { type ContainerMount, commandOf, type ResolvedConfig } from './container.ts'
 import { fileOptionsOf } from './drivers/log-options.ts'
+import type { HookPlan } from './launcher/hook-program.ts'
 import type { LaunchPlan } from './launcher/launch.ts'
 import type { LogPlan } from './launcher/log-program.ts'
 import { type BindPlan, type MountPlan, mountFlags } from './launcher/mount-program.ts'
@@ -29,10 +30,14 @@ import { ownProcessor } from './launcher/syscalls.ts'
 import type { AppArmor } from './security/apparmor.ts'
 import { type Capability, capabilitiesOf, isAll, ownCapabilities } from './security/capabilities.ts'
 import {
+  cdiNodeOf,
+  cdiRules,
+  type DeviceNode,
   defaultDeviceRules,
   defaultDevices,
   givenDevices,
   hostDevices,
+  writtenRules,
 } from './security/devices.ts'
 import { resourceLimits } from './security/resource-limits.ts'
 import { defaultFilter, profileFilter } from './security/seccomp.ts'
@@ -185,7 +190,38 @@ export function joinEnv(all: readonly string[]): readonly string[] {
 /** Returns the device rules of a container, or undefined if all devices are allowed. */
 export function deviceRulesOf(config: ResolvedConfig): readonly DeviceRule[] | undefined {
   if (config.isPrivileged) return undefined
-  return [...defaultDeviceRules, ...givenDevices(config.devices).rules]
+  return [
+    ...defaultDeviceRules,
+    ...givenDevices(config.devices).rules,
+    ...(config.deviceRules ?? []).flatMap(writtenRules),
+    ...(config.cdi?.nodes ?? []).flatMap(cdiRules),
+  ]
+}
+
+/** Returns the container's device nodes. A CDI device replaces any other node at its path. */
+function deviceNodesOf(config: ResolvedConfig, user: ProcessPlan): readonly DeviceNode[] {
+  const all = [
+    ...(config.isPrivileged
+      ? hostDevices()
+      : [...defaultDevices, ...givenDevices(config.devices).nodes]),
+    ...(config.cdi?.nodes ?? []).map((node) => cdiNodeOf(node, user)),
+  ]
+  return [...new Map(all.map((node) => [posix.normalize(node.path), node])).values()]
+}
+
+/** Writes the OCI bundle in which hooks look up the container's root, and returns their plan. */
+function hooksOf(
+  { id, cdi }: ResolvedConfig,
+  directory: string,
+  { profile }: ProcessPlan,
+): HookPlan | undefined {
+  if (cdi === undefined || cdi.hooks.length === 0) return undefined
+  const bundle = join(directory, 'bundle')
+  mkdirSync(bundle, { recursive: true })
+  const root = { path: join(directory, 'root') }
+  writeFileSync(join(bundle, 'config.json'), JSON.stringify({ ociVersion: '1.0.2', root }))
+  const profileDirectory = profile?.directory
+  return { hooks: cdi.hooks, containerId: id, bundle, ...defined({ profileDirectory }) }
 }
 
 /** The paths in /sys that are hidden from containers. The list is the same as Docker's. */
@@ -214,9 +250,7 @@ export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan
     throw new CodedError('invalid-argument', 'No command specified')
   }
   const log = logOf(config)
-  const devices = config.isPrivileged
-    ? hostDevices()
-    : [...defaultDevices, ...givenDevices(config.devices).nodes]
+  const devices = deviceNodesOf(config, process)
   const isMapped = isInUserNamespace()
   return {
     process,
@@ -244,6 +278,7 @@ export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan
       isReadOnly: config.isReadOnly,
       isPrivileged: config.isPrivileged,
       hasMqueue: true,
+      ...defined({ hooks: hooksOf(config, directory, process) }),
     },
     hostname: config.hostname,
     ...defined({ domainname: config.domainname }),

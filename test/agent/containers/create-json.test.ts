@@ -40,6 +40,7 @@ const config: Omit<ContainerConfig, 'files'> = {
   privileges: { noNewPrivileges: true, seccomp: { mode: 'unconfined' } },
   appArmorProfile: 'mine',
   devices: [{ source: '/dev/null', target: '/dev/nothing', permissions: 'r' }],
+  deviceRules: ['c 189:* rwm'],
   ulimits: [{ name: 'nofile', soft: 10, hard: 20 }],
   limits: {
     nanoCpus: 5e8,

@@ -1,7 +1,7 @@
 // Emits the launcher instructions that build a container's file system from its image and mounts.
 //
 //   image at DIRECTORY/root --> /proc, /sys and /dev --> mount sources collected (host-program.ts)
-//     --> host detached --> cgroups --> the user's mounts --> masks
+//     --> host detached --> cgroups --> the user's mounts --> masks --> hooks (hook-program.ts)
 //
 // Paths in an image or volume are untrusted. A path component may be a link that points outside the
 // container, and another container that shares the volume can create such a link at any time. These
@@ -11,6 +11,7 @@
 import { posix } from 'node:path'
 import type { CgroupView } from '../cgroup.ts'
 import type { DeviceNode } from '../security/devices.ts'
+import { type HookPlan, keepHost, runHooks } from './hook-program.ts'
 import {
   detachHost,
   emptyFile,
@@ -76,6 +77,7 @@ export interface RootPlan extends ImageMountPlan {
   /** The paths in /sys to hide, unless the container is privileged. */
   readonly maskedPaths: readonly string[]
   readonly hasMqueue: boolean
+  readonly hooks?: HookPlan
 }
 
 export const mountFlags = {
@@ -119,6 +121,7 @@ export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: ()
   const { directory, mounts, isPrivileged } = plan
   program.call('umask', [0])
   isolateMounts(program)
+  if (plan.hooks !== undefined) keepHost(program)
   mountImage(program, plan)
   holdRoot(program, `${directory}/root`)
   // In a user namespace, the kernel allows /proc and /sys to be mounted only while the host's /proc
@@ -160,6 +163,7 @@ export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: ()
   // hidden even if the user mounts the host's /sys.
   if (!isPrivileged) for (const path of plan.maskedPaths) maskInside(program, path, emptyFile)
   removeStaging(program)
+  if (plan.hooks !== undefined) runHooks(program, plan.hooks, `${directory}/root`)
   makeDirectory(program, plan.workingDirectory)
   if (plan.isReadOnly) makeRootReadOnly(program)
 }

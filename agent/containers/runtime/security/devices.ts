@@ -1,9 +1,11 @@
 // Determines the devices of a container: the standard devices, and any host devices that it was
 // given.
 
-import { readdirSync, statSync } from 'node:fs'
+import { existsSync, readdirSync, statSync } from 'node:fs'
 import { CodedError, reasonOf } from '../../../../core/base/error.ts'
+import { parseCgroupRule } from '../../../../core/spec/hardware.ts'
 import type { DeviceRule } from '../../../../net/linux/device-filter.ts'
+import type { CdiNode } from '../../cdi/specification.ts'
 import type { ContainerDevice } from '../../container-config.ts'
 
 /** A device node in the container's /dev. */
@@ -37,16 +39,16 @@ function node(path: string, major: number, minor: number): DeviceNode {
  * NET_ADMIN capability to add an interface.
  */
 export const defaultDeviceRules: readonly DeviceRule[] = [
-  { kind: 'char', canMake: true, canUse: false },
-  { kind: 'block', canMake: true, canUse: false },
+  { kind: 'char', access: 'm' },
+  { kind: 'block', access: 'm' },
   ...Object.values(ownNumbers).map((minor) => usable(1, minor)),
   ...[0, 1, 2].map((minor) => usable(5, minor)),
   usable(10, 200),
-  { kind: 'char', major: 136, canMake: true, canUse: true },
+  { kind: 'char', major: 136, access: 'rwm' },
 ]
 
 function usable(major: number, minor: number): DeviceRule {
-  return { kind: 'char', major, minor, canMake: true, canUse: true }
+  return { kind: 'char', major, minor, access: 'rwm' }
 }
 
 /**
@@ -60,12 +62,47 @@ export function givenDevices(given: readonly ContainerDevice[]): {
   const all = given.flatMap(({ source, target, permissions }) =>
     nodesAt(source, target).map((node) => ({ node, permissions })),
   )
-  const rules = all.map(({ node: { isBlock, major, minor }, permissions }): DeviceRule => {
-    const canUse = /[rw]/.test(permissions)
-    const kind = isBlock ? 'block' : 'char'
-    return { kind, major, minor, canUse, canMake: permissions.includes('m') }
-  })
+  const rules = all.map(({ node, permissions }) => ruleOf(node, permissions))
   return { nodes: all.map(({ node }) => node), rules }
+}
+
+function ruleOf({ isBlock, major, minor }: DeviceNode, access: string): DeviceRule {
+  return { kind: isBlock ? 'block' : 'char', major, minor, access }
+}
+
+/** Converts a rule such as "c 189:* rwm". Throws `invalid-argument`. */
+export function writtenRules(text: string): readonly DeviceRule[] {
+  const { kind, ...rest } = parseCgroupRule(text)
+  const kinds = { a: ['char', 'block'], b: ['block'], c: ['char'] } as const
+  return kinds[kind].map((each) => ({ ...rest, kind: each }))
+}
+
+/**
+ * Returns the node for a device node of a CDI specification. As in the reference implementation, it
+ * belongs to the container's user unless the specification names an owner.
+ */
+export function cdiNodeOf(
+  given: CdiNode,
+  user: { readonly uid: number; readonly gid: number },
+): DeviceNode {
+  const { path, hostPath: source, numbers, uid = user.uid, gid = user.gid } = given
+  const found = numbers === undefined ? nodeOf(source, path) : { ...numbers, mode: 0o666 }
+  return { ...found, path, source, mode: (given.mode ?? found.mode) & 0o777, uid, gid }
+}
+
+/** Returns the cgroup rule for a device node of a CDI specification, if it permits any access. */
+export function cdiRules(given: CdiNode): readonly DeviceRule[] {
+  const { permissions } = given
+  return permissions === '' ? [] : [ruleOf(cdiNodeOf(given, { uid: 0, gid: 0 }), permissions)]
+}
+
+/** Returns the host's file for a device node of a CDI specification, which may give only numbers. */
+export function hostPathOf({ hostPath, numbers }: CdiNode): string | undefined {
+  if (numbers === undefined || existsSync(hostPath)) return hostPath
+  return hostDevices().find(
+    ({ isBlock, major, minor }) =>
+      isBlock === numbers.isBlock && major === numbers.major && minor === numbers.minor,
+  )?.source
 }
 
 /**
