@@ -169,7 +169,7 @@ const planted = [
       'agent/containers/runtime/x-rows.ts:2: .callPath: path resolution in a launcher is allowed only in ' +
       'agent/containers/runtime/launcher/inside-program.ts, agent/containers/runtime/launcher/own-program.ts, agent/containers/runtime/launcher/host-program.ts, ' +
       'agent/containers/runtime/launcher/launch.ts, agent/containers/runtime/launcher/log-program.ts, ' +
-      'agent/containers/runtime/launcher/volume-program.ts, agent/containers/runtime/launcher/remount-program.ts',
+      'agent/containers/runtime/launcher/volume-program.ts, agent/containers/runtime/launcher/remount-program.ts, agent/containers/runtime/launcher/hook-program.ts',
   },
   {
     name: 'a path below the root of a container',

@@ -104,31 +104,17 @@ function kindOfRequest(request: string, { devices }: CdiCatalog, support: CdiSup
 }
 
 function reportOf({ devices, problems }: CdiCatalog, support: CdiSupport): HardwareReport {
-  const plugins: EnginePlugin[] = []
-  const unusable = new Map<string, string>()
-  for (const [name, device] of devices) {
-    const reason = whyUnusable(device, support)
-    if (reason === undefined) plugins.push({ type: 'CDI', name })
-    else unusable.set(device.file, reason)
-  }
-  const findings: readonly Finding[] = [
-    ...problems.map(({ file, reason }) => ({
-      level: 'fault' as const,
-      text: `The CDI specification ${file} is invalid, so containers cannot use its devices: ${reason}.`,
+  const usable = [...devices].filter(([, device]) => whyUnusable(device, support) === undefined)
+  return {
+    plugins: usable.slice(0, devicesMax).map(([name]) => ({ type: 'CDI', name })),
+    findings: problems.slice(0, findingsMax).map(({ file, reason }) => ({
+      level: 'fault',
+      text: sanitizeText(
+        `The CDI specification ${file} is invalid, so containers cannot use its devices: ${reason}.`,
+        findingCharactersMax,
+      ),
       remedy: 'Correct the file, generate it again, or remove it.',
     })),
-    ...[...unusable].map(([file, reason]) => ({
-      level: 'limit' as const,
-      text: `Services cannot use a device of the CDI specification ${file}: ${reason}.`,
-      remedy:
-        'Run this node on Docker 25 or newer, and set "features": {"cdi": true} in /etc/docker/daemon.json.',
-    })),
-  ]
-  return {
-    plugins: plugins.slice(0, devicesMax),
-    findings: findings
-      .slice(0, findingsMax)
-      .map((each) => ({ ...each, text: sanitizeText(each.text, findingCharactersMax) })),
   }
 }
 

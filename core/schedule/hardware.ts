@@ -32,7 +32,10 @@ export function hardwarePathsOf({ spec, serviceLabels }: Task): readonly string[
 }
 
 /** Returns the task's CDI devices and file systems that the node lacks, or is not known to have. */
-export function hardwareObstacles(task: Task, { paths }: NodeDescription): readonly Obstacle[] {
+export function hardwareObstacles(
+  task: Task,
+  { paths, runtime }: NodeDescription,
+): readonly Obstacle[] {
   return hardwarePathsOf(task).flatMap((path): readonly Obstacle[] => {
     const kind = kindAt(paths, path)
     const isDevice = path.startsWith(cdiPrefix)
@@ -45,7 +48,7 @@ export function hardwareObstacles(task: Task, { paths }: NodeDescription): reado
     }
     if (isDevice) {
       if (kind === 'device') return []
-      const why = kind === 'missing' ? undeclared : kind === 'file' ? unusable : unchecked
+      const why = kind === 'missing' ? undeclared : kind === 'file' ? unusable[runtime] : unchecked
       return [{ ...need, ...why, type: 'path', isCertain: kind !== 'unchecked' }]
     }
     // The node is not excluded, because its modules may be in a place that the agent does not see.
@@ -59,8 +62,15 @@ const undeclared = {
     'add a specification on a node that has the device (for NVIDIA GPUs, run "nvidia-ctk cdi generate --output=/etc/cdi/nvidia.yaml")',
 }
 const unusable = {
-  reason: 'the runtime cannot apply its CDI specification',
-  remedy: 'see the warning about that node in "agent status"',
+  docker: {
+    reason: "its specification needs Docker's CDI support, which is not enabled",
+    remedy: 'use Docker 25 or newer with "features": {"cdi": true} in /etc/docker/daemon.json',
+  },
+  embedded: {
+    reason:
+      'its specification has an edit that the built-in runtime lacks, such as a startContainer, poststart or poststop hook',
+    remedy: 'use a node with Docker 25 or newer',
+  },
 }
 const unchecked = { reason: 'cannot be checked', remedy: 'check the agent on that node' }
 const noModule = {

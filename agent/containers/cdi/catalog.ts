@@ -82,7 +82,7 @@ function readSpecification(file: string): Promise<CdiSpecification> {
   const read = parseDocument(file, readFileSync(file, 'utf8')).then(parseSpecification)
   parsed.set(file, { stamp, read })
   // If the parser's thread has failed, for example for lack of memory, the file may well be valid.
-  read.catch((error: unknown) => codeOf(error)?.startsWith('ERR_WORKER') && parsed.delete(file))
+  read.catch((error: unknown) => codeOf(error).startsWith('ERR_WORKER') && parsed.delete(file))
   return read
 }
 

@@ -92,7 +92,7 @@ t.test('Docker with CDI support gets only the names of the devices', async (t) =
   t.notMatch(JSON.stringify(body), /void|libcuda/)
 })
 
-t.test('a node reports the devices that its runtime cannot apply', async (t) => {
+t.test('a node tells unusable devices from missing ones, and lists only usable ones', async (t) => {
   const directories = [directoryWith(t, { 'n.yaml': nvidia, 'a.json': json({ env: ['A=1'] }) })]
   const support: CdiSupport = { type: 'translated', directories }
   const watch = new HardwareWatch({ support: () => support, onChange: () => {} })
@@ -109,9 +109,6 @@ t.test('a node reports the devices that its runtime cannot apply', async (t) => 
     ['device', 'file', 'missing', 'file', 'missing'],
   )
   t.strictSame(watch.plugins, [{ type: 'CDI', name: 'a.org/b=c' }])
-  t.match(watch.withFindings({}).findings, [
-    { level: 'limit', text: /n\.yaml: it uses hooks, and Docker's/ },
-  ])
   await t.rejects(selectDevices({ 'skep.cdi-devices': 'gpu=0' }, support), /it uses hooks/)
 })
 
