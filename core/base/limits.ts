@@ -224,6 +224,13 @@ export const limits = {
   composeDepthMax: 20,
   composeFilesMax: 200,
   /**
+   * The maximum number of values and characters to which aliases, variables, env files or `extends`
+   * may expand a Compose file. A few lines could otherwise use all memory. A stack of 5,000 services
+   * with 100 variables each stays below both limits.
+   */
+  composeValuesMax: 2_000_000,
+  composeCharactersMax: 32_000_000,
+  /**
    * The maximum number of browsers that are logged in to one `agent ui`. The same limit applies to
    * unused login links.
    */

@@ -1,5 +1,4 @@
-// Parses env files with Compose's dotenv rules. These rules apply to `.env` and to env files that
-// use the long `env_file` syntax.
+// Parses env files. Docker Compose uses the dotenv syntax:
 //
 //   A=b c # comment     the value is "b c"
 //   export A=b          the value is "b"
@@ -7,91 +6,152 @@
 //   A='b $D'            the value is literal, and may span lines
 //   A                   the value comes from the environment, if it is set there
 //
-// Docker's `--env-file` and `docker stack` use different rules, in which quotes are part of the
-// value. See "env_file format" in 05-services.md of the Compose Specification.
+// In the raw syntax, which `docker stack` and `format: raw` use, everything after the first "=" of
+// a line is the value. See "env_file format" in 05-services.md of the Compose Specification.
+//
+// Parsing and expanding are separate steps, because each service that uses a file expands it with
+// its own variables. Errors never quote a value, because env files often contain passwords.
 
 import { CodedError } from '../base/error.ts'
-import { limits } from '../base/limits.ts'
-import { type Environment, substitute } from './interpolate.ts'
+import type { StackRules } from './rules.ts'
+import {
+  checkExpandedLength,
+  type Environment,
+  type Scope,
+  substitute,
+  valueIn,
+} from './substitute.ts'
+
+/** One variable of an env file. */
+export interface EnvEntry {
+  readonly name: string
+  readonly line: number
+  /** The value before expansion. It is undefined if the value comes from the environment. */
+  readonly text: string | undefined
+  readonly isLiteral: boolean
+}
+
+/** Is called for each entry whose value refers to a variable that is not set. */
+export type UnsetHandler = (entry: EnvEntry) => void
 
 /**
- * Returns the variables of an env file. A value can refer to other variables. Such a reference is
- * looked up first in `env`, then in the earlier lines of `text`, and then in the preceding env
- * files. `earlier` holds the variables of `env` and of the preceding env files. Throws
- * `invalid-argument` with the line number.
+ * Returns the variables of a file such as `.env`. A reference to a variable is looked up first in
+ * `env`, then in the earlier lines of `text`, and then in `earlier`, which holds the variables of
+ * the preceding env files. Throws `invalid-argument` with the line number.
  */
 export function parseDotenv(
   text: string,
   env: Environment,
-  { earlier = env }: { readonly earlier?: Environment } = {},
+  options: {
+    readonly earlier?: Environment
+    readonly rules?: StackRules
+    readonly onUnset?: UnsetHandler
+  } = {},
 ): Readonly<Record<string, string>> {
+  const { earlier = env, rules = 'compose', onUnset } = options
   const found = new Map<string, string>()
-  // The properties of `earlier` may be getters that record which variables are used. Copying the
-  // values would call every getter, so copy the property descriptors instead.
-  const known: Record<string, string | undefined> = Object.defineProperties(
-    Object.create(null),
-    Object.getOwnPropertyDescriptors(earlier),
-  )
-  const set = (name: string, value: string): void => {
-    found.set(name, value)
-    if (Object.hasOwn(env, name)) return
-    Object.defineProperty(known, name, { value, enumerable: true, configurable: true })
-  }
-  let rest = text.replace(/^\ufeff/, '')
-  const fail = (what: string): CodedError => {
-    const line = text.slice(0, text.length - rest.length).split('\n').length
-    return new CodedError('invalid-argument', `line ${line}: ${what}`, { detail: { line } })
-  }
-  // Error messages never quote a value, because env files often contain passwords.
-  const expand = (name: string, value: string): string => {
-    try {
-      return expandValue(value, { name, env: known })
-    } catch (error) {
-      throw error instanceof CodedError ? fail(error.message) : error
-    }
-  }
-  for (;;) {
-    rest = rest.replace(/^(?:\s|#.*)+/, '')
-    if (rest === '') return Object.fromEntries(found)
-    const [start, written = '', sign] = /^(?:export[^\S\n]+)?([^=:\n]*)([=:]?)/.exec(rest) ?? ['']
-    const name = written.trim()
-    if (!/^[\p{L}\p{N}_.[\]-]+$/u.test(name)) {
-      throw fail('expected NAME=value; a value that spans several lines must be quoted')
-    }
-    if (sign === '') {
-      const outside = Object.hasOwn(known, name) ? known[name] : undefined
-      if (outside !== undefined) set(name, outside)
-      rest = rest.slice(start.length)
-      continue
-    }
-    const [all, quoted] = readValue(rest.slice(start.length)) ?? []
-    if (all === undefined) throw fail(`the value of ${name} has no closing quote`)
-    if (quoted === undefined) set(name, expand(name, all.replace(/ #.*/, '').trim()))
-    else set(name, quoted.quote === '"' ? expand(name, unescaped(quoted.text)) : quoted.text)
-    rest = rest.slice(start.length + all.length)
-  }
-}
-
-interface Quoted {
-  readonly quote: string
-  readonly text: string
+  const lookup = (name: string): string | undefined =>
+    valueIn(env, name) ?? found.get(name) ?? valueIn(earlier, name)
+  expandEntries(dotenvEntries(text, rules), { into: found, lookup, rules, onUnset })
+  return Object.fromEntries(found)
 }
 
 /**
- * Returns the source text of a value and, if the value is quoted, the text inside the quotes.
- * Returns undefined if the closing quote is missing.
+ * Expands the entries in order, and stores each value in `into`. Returns the total length of the
+ * values. Throws `invalid-argument` with the line number.
  */
-function readValue(text: string): readonly [string, Quoted?] | undefined {
-  const [before = '', quote = ''] = /^[^\S\n]*(["']?)/.exec(text) ?? []
-  if (quote === '') return [/^.*/.exec(text)?.[0] ?? '']
-  const pattern = quote === '"' ? /(?:\\[\s\S]|[^"\\])*"/y : /(?:\\[\s\S]|[^'\\])*'/y
-  pattern.lastIndex = before.length
-  const inside = pattern.exec(text)?.[0]
-  if (inside === undefined) return undefined
-  const plain = inside
-    .slice(0, -1)
-    .replace(/\\([\s\S])/g, (both, letter: string) => (letter === quote ? quote : both))
-  return [before + inside, { quote, text: plain }]
+export function expandEntries(
+  entries: readonly EnvEntry[],
+  how: {
+    readonly into: Map<string, string>
+    readonly lookup: Scope['lookup']
+    readonly rules: StackRules
+    readonly onUnset?: UnsetHandler | undefined
+  },
+): number {
+  const { into, lookup, rules, onUnset } = how
+  let characters = 0
+  for (const entry of entries) {
+    const { name, line, text, isLiteral } = entry
+    try {
+      let value = text ?? lookup(name)
+      if (value === undefined) continue
+      if (!isLiteral && value.includes('$')) {
+        const scope = { lookup, onUnset: () => onUnset?.(entry), isBalanced: rules === 'swarm' }
+        value = substitute(value, scope)
+      }
+      characters += value.length
+      checkExpandedLength(characters)
+      into.set(name, value)
+    } catch (error) {
+      if (!(error instanceof CodedError)) throw error
+      const subject = error.detail['isSyntax'] === true ? `the value of ${name} ` : ''
+      throw invalidAt(line, `${subject}${error.message}`)
+    }
+  }
+  return characters
+}
+
+/** Parses the raw syntax. Throws `invalid-argument` with the line number. */
+export function rawEntries(text: string): readonly EnvEntry[] {
+  return text.split(/\r?\n/).flatMap((written, index) => {
+    const [name = '', value] = written.trimStart().split(/=(.*)/s)
+    if (name.startsWith('#') || (name === '' && value === undefined)) return []
+    if (!/^[^ \t]+$/.test(name)) {
+      throw invalidAt(index + 1, 'expected NAME=value, with no spaces in or after the name')
+    }
+    return [{ name, line: index + 1, text: value, isLiteral: true }]
+  })
+}
+
+/** Parses the dotenv syntax. Throws `invalid-argument` with the line number. */
+export function dotenvEntries(text: string, rules: StackRules): readonly EnvEntry[] {
+  const entries: EnvEntry[] = []
+  let [at, line] = [0, 1]
+  const advance = (end: number): void => {
+    for (; at < end; at++) if (text[at] === '\n') line += 1
+  }
+  const take = (pattern: RegExp): readonly string[] => {
+    pattern.lastIndex = at
+    const found = pattern.exec(text) ?? ['']
+    advance(at + found[0].length)
+    return found
+  }
+  for (take(/\s*/y); at < text.length; take(/\s*/y)) {
+    if (take(/#[^\n]*/y)[0] !== '') continue
+    const first = line
+    const [, written = '', sign, space = ''] = take(keyPattern)
+    const name = written.trim()
+    if (!/^[\p{L}\p{N}_.[\]-]+$/u.test(name)) {
+      throw invalidAt(first, 'expected NAME=value; a value that spans several lines must be quoted')
+    }
+    const quote = text[at]
+    if (sign === '') entries.push({ name, line, text: undefined, isLiteral: true })
+    else if (quote === '"' || quote === "'") {
+      const end = closingQuote(text, at)
+      if (end < 0) throw invalidAt(line, `the value of ${name} has no closing quote`)
+      const value = quotedValue(text.slice(at + 1, end), quote, rules)
+      entries.push({ name, line, text: value, isLiteral: quote === "'" })
+      advance(end + 1)
+    } else {
+      // In Compose, a comment cannot directly follow the "=", so the value of "A= # b" is "# b".
+      const rest = `${rules === 'swarm' ? space : ''}${take(/[^\n]*/y)[0]}`
+      const [value = ''] = rest.split(' #', 1)
+      entries.push({ name, line, text: value.trim(), isLiteral: false })
+    }
+  }
+  return entries
+}
+
+const keyPattern = /(?:export[^\S\n]+)?([^=:\n]*)([=:]?)([^\S\n]*)/y
+
+/** Returns the index of the quote that closes the quote at `start`, or -1. */
+function closingQuote(text: string, start: number): number {
+  for (let at = start + 1; at < text.length; at++) {
+    if (text[at] === text[start]) return at
+    if (text[at] === '\\') at += 1
+  }
+  return -1
 }
 
 const escapes: Readonly<Record<string, string>> = {
@@ -107,59 +167,18 @@ const escapes: Readonly<Record<string, string>> = {
   '\\': '\\',
 }
 
-function unescaped(text: string): string {
-  return text.replace(/\\(?:0([0-7]{3})|([abfnrtv$"\\]))/g, (_, octal?: string, letter = '') =>
-    octal === undefined ? (escapes[letter] ?? '') : String.fromCharCode(Number.parseInt(octal, 8)),
-  )
+function quotedValue(inside: string, quote: string, rules: StackRules): string {
+  const plain = inside.replace(/\\(.)/gs, (both, letter) => (letter === quote ? quote : both))
+  if (quote === "'") return plain
+  return plain.replace(/\\(?:0(\d{0,3})|([abfnrtv$"\\]))/g, (all, digits?: string, letter = '') => {
+    if (digits === undefined) return escapes[letter] ?? ''
+    const octal = rules === 'swarm' ? /^[0-7]{3}$/ : /^[0-3][0-7]{2}$/
+    if (octal.test(digits)) return String.fromCharCode(Number.parseInt(digits, 8))
+    // Compose drops the zero of an invalid octal escape.
+    return rules === 'swarm' ? all : `\\${digits}`
+  })
 }
 
-/**
- * Expands the variables in a value. Unlike `docker stack`, this function allows variables inside
- * default values, supports `${A:+text}`, and treats a lone $ as text.
- */
-function expandValue(
-  text: string,
-  of: { readonly name: string; readonly env: Environment },
-): string {
-  const start = /\$(?:\$|([_a-z]\w*)|\{)/gi
-  let [done, from] = ['', 0]
-  for (let found = start.exec(text); found !== null; found = start.exec(text)) {
-    done += text.slice(from, found.index)
-    if (found[0] === '${') {
-      const inside = insideBraces(text.slice(start.lastIndex))
-      done += expandBraces(inside, of)
-      start.lastIndex += inside.length + 1
-    } else done += substitute(found[0], of.env)
-    from = start.lastIndex
-  }
-  return done + text.slice(from)
-}
-
-/**
- * Returns the text up to the brace that closes a `${`, counting nested braces. Unbalanced text is
- * cut at its last closing brace. Returns '' if there is no closing brace or the nesting is too
- * deep.
- */
-function insideBraces(text: string): string {
-  let depth = 1
-  for (const { 0: sign, index } of text.matchAll(/[{}]/g)) {
-    depth += sign === '}' ? -1 : 1
-    if (depth === 0) return text.slice(0, index)
-    if (depth > limits.composeDepthMax) return ''
-  }
-  return text.slice(0, Math.max(0, text.lastIndexOf('}')))
-}
-
-function expandBraces(inside: string, of: Parameters<typeof expandValue>[1]): string {
-  const [, variable, colon, how, rest = ''] =
-    /^([_a-z]\w*)(?:(:?)([-?+])(.*))?$/is.exec(inside) ?? []
-  if (variable === undefined) {
-    const text = `the value of ${of.name} contains "\${" without a variable name: write $$ for a literal $`
-    throw new CodedError('invalid-argument', text)
-  }
-  const value = of.env[variable]
-  const isMissing = value === undefined || (value === '' && colon === ':')
-  if (how === '+') return isMissing ? '' : expandValue(rest, of)
-  if (!isMissing) return value
-  return how === '-' ? expandValue(rest, of) : substitute(`\${${inside}}`, of.env)
+function invalidAt(line: number, what: string): CodedError {
+  return new CodedError('invalid-argument', `line ${line}: ${what}`, { detail: { line } })
 }

@@ -15,6 +15,7 @@ import { mergeService } from './merge.ts'
 import { type DocumentPath, errorAt } from './place.ts'
 import { placesBelow, withoutPlaces } from './reset.ts'
 import { absolutePath, withAbsolutePaths } from './resolve.ts'
+import type { StackRules } from './rules.ts'
 
 /** A request for a service from another file. */
 export interface WantedService {
@@ -52,16 +53,35 @@ interface Place {
 export function* extendServices(
   own: ExtendingFile,
   at: Place,
+  rules: StackRules,
 ): Generator<WantedService, ComposeFile, ExtendingFile | undefined> {
   const { file } = own
   const services: Record<string, ComposeService> = {}
+  const resets = Map.groupBy(own.resets, (place) => place[1])
+  const chains = new Map<string, readonly Link[]>()
+  const sizes = new Map<object, number>()
+  let inherited = 0
   for (const name of Object.keys(file.services)) {
-    const chain = yield* followExtends(name, { own, at })
+    const chain = yield* followExtends(name, { file, resets, at })
+    chains.set(name, chain)
+    for (const { said } of chain.slice(1)) inherited += sizeOf(said, sizes)
+    if (inherited > limits.composeCharactersMax) {
+      const why = `the services inherit more than ${limits.composeCharactersMax} characters in total: move the settings that not every service needs out of the extended services`
+      throw errorAt(['services', name, 'extends'], why)
+    }
+  }
+  for (const [name, chain] of chains) {
     services[name] = chain.reduceRight<ComposeService>(
       (base, { path, directory, service, said, resets }) => {
         const { extends: _, ...rest } = said
         const kept = withoutPlaces(base, placesBelow(resets, ['services', service]))
-        return mergeService(kept, path === at.path ? rest : withAbsolutePaths(rest, directory))
+        const merged = mergeService(
+          kept,
+          path === at.path ? rest : withAbsolutePaths(rest, directory),
+        )
+        if (rules === 'swarm' || rest.environment === undefined) return merged
+        // In Compose, a variable without a value also overrides the inherited value.
+        return { ...merged, environment: { ...kept.environment, ...rest.environment } }
       },
       {},
     )
@@ -69,14 +89,33 @@ export function* extendServices(
   return { ...file, services }
 }
 
+/** A value counts as this many characters in addition to its text. */
+const valueCharacters = limits.composeCharactersMax / limits.composeValuesMax
+
+/** Returns the approximate size of a value in characters. `sizes` caches the results. */
+function sizeOf(value: unknown, sizes: Map<object, number>): number {
+  if (typeof value !== 'object' || value === null) return valueCharacters + String(value).length
+  const size =
+    sizes.get(value) ??
+    Object.entries(value).reduce((sum, [key, item]) => sum + key.length + sizeOf(item, sizes), 0)
+  sizes.set(value, size)
+  return size
+}
+
 /** Returns the `extends` chain, from the named service to its base service. */
 function* followExtends(
   name: string,
-  { own, at }: { readonly own: ExtendingFile; readonly at: Place },
+  own: {
+    readonly file: ComposeFile
+    /** The resets of the file, by service. */
+    readonly resets: ReadonlyMap<unknown, readonly DocumentPath[]>
+    readonly at: Place
+  },
 ): Generator<WantedService, readonly Link[], ExtendingFile | undefined> {
-  const { file, resets } = own
+  const { file, at } = own
+  const resetsOf = (service: string): readonly DocumentPath[] => own.resets.get(service) ?? []
   const wrong = (why: string): Error => errorAt(['services', name, 'extends'], why)
-  let last: Link = { ...at, service: name, said: file.services[name] ?? {}, resets }
+  let last: Link = { ...at, service: name, said: file.services[name] ?? {}, resets: resetsOf(name) }
   const chain = [last]
   while (last.said.extends !== undefined) {
     const { file: other, service } = last.said.extends
@@ -89,7 +128,8 @@ function* followExtends(
     if (chain.length > limits.composeDepthMax) {
       throw wrong(`the chain of extended services is longer than ${limits.composeDepthMax}`)
     }
-    const found: ExtendingFile | undefined = path === at.path ? own : yield { path, service }
+    const found: ExtendingFile | undefined =
+      path === at.path ? { file, resets: resetsOf(service) } : yield { path, service }
     const said: ComposeService | undefined = found?.file.services[service]
     if (found === undefined || said === undefined) throw wrong(`there is no ${shown}`)
     const directory = other === undefined ? last.directory : absolutePath(path, '..')

@@ -1,44 +1,49 @@
 // Replaces variables in the values of a Compose file, using the environment of the user who deploys
-// it.
+// it. Keys are not interpolated. substitute.ts describes the syntax.
 //
-//   $NAME  ${NAME}      the value, or an empty string if NAME is not set
-//   ${NAME:-text}       the text if NAME is unset or empty;  ${NAME-text}: only if it is unset
-//   ${NAME:?message}    an error if NAME is unset or empty;  ${NAME?message}: only if it is unset
-//   $$                  a literal $
-//
-// Docker also accepts the default and error forms without braces, so in "app:$TAG-slim" the word
-// "slim" is the default for TAG. Skep keeps this behaviour for compatibility, but warns because it
-// is rarely intended.
+// Under Swarm's rules, a value keeps the meaning that it has in `docker stack`, with a warning if
+// Docker Compose reads it differently. A value that `docker stack` rejects has Compose's meaning.
 
 import { CodedError } from '../base/error.ts'
 import { type DocumentPath, type Findings, formatPlace } from './place.ts'
 import { isMapping } from './reader.ts'
+import type { StackRules } from './rules.ts'
+import {
+  checkExpandedLength,
+  type Environment,
+  type Scope,
+  substitute,
+  substituteAsSwarm,
+  valueIn,
+} from './substitute.ts'
 
-/** Variables by name. */
-export type Environment = Readonly<Record<string, string | undefined>>
+export type { Environment }
+
+/** The variables of a document, and the rules that apply to each of its values. */
+export interface Interpolation {
+  readonly env: Environment
+  readonly rulesAt: (place: DocumentPath) => StackRules
+}
 
 /**
  * Returns the document with all variables replaced. A value that cannot be interpolated is left
  * unchanged and reported in `findings`.
  */
-export function interpolate(document: unknown, env: Environment, findings: Findings): unknown {
+export function interpolate(
+  document: unknown,
+  { env, rulesAt }: Interpolation,
+  findings: Findings,
+): unknown {
   const unset = new Map<string, DocumentPath>()
+  let characters = 0
+  let isTooLarge = false
   const visitText = (text: string, place: DocumentPath): string => {
     const name = formatPlace(place)
     try {
-      const swallowed = /(?<!\$)(?:\$\$)*\$([_a-z][_a-z0-9]*)(:?[-?][^}]*)/i.exec(text)
-      if (swallowed !== null) {
-        const [, variable, rest] = swallowed
-        const message = `${name}: $${variable}${rest} is interpreted as \${${variable}${rest}}; write \${${variable}} if the variable name ends there`
-        findings.warnings.push({ place, message })
-      }
-      const [, outer] = /(?<!\$)(?:\$\$)*\$\{(\w+):?-[^}$]*\$[{_a-z]/i.exec(text) ?? []
-      if (outer !== undefined) {
-        const message = `${name}: the default of ${outer} contains a variable, but is treated as literal text up to the first "}", as in "docker stack"; set the default of ${outer} in .env instead`
-        findings.warnings.push({ place, message })
-      }
-      const missing = new Set<string>()
-      const value = substitute(text, env, (variable) => missing.add(variable))
+      const { value, missing, warning } = interpolateText(text, env, rulesAt(place))
+      characters += value.length
+      checkExpandedLength(characters)
+      if (warning !== undefined) findings.warnings.push({ place, message: `${name}: ${warning}` })
       for (const variable of missing) if (!unset.has(variable)) unset.set(variable, place)
       // The note omits the interpolated value, because it may be a password and errors are often
       // logged.
@@ -47,11 +52,17 @@ export function interpolate(document: unknown, env: Environment, findings: Findi
       return value
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
-      findings.problems.push({ place, message: `${name}: ${error.message}` })
+      isTooLarge = error.detail['isTooLarge'] === true
+      const why =
+        error.detail['isSyntax'] === true
+          ? `invalid interpolation format ${shortText(text)}; you may need to escape any $ with another $`
+          : error.message
+      findings.problems.push({ place, message: `${name}: ${why}` })
       return text
     }
   }
   const visit = (value: unknown, place: DocumentPath): unknown => {
+    if (isTooLarge) return value
     if (typeof value === 'string') return value.includes('$') ? visitText(value, place) : value
     if (Array.isArray(value)) return value.map((item, index) => visit(item, [...place, index]))
     if (!isMapping(value)) return value
@@ -66,6 +77,48 @@ export function interpolate(document: unknown, env: Environment, findings: Findi
     findings.warnings.push({ place: first, message })
   }
   return replaced
+}
+
+interface InterpolatedText {
+  readonly value: string
+  /** The variables that are not set and have no default. */
+  readonly missing: ReadonlySet<string>
+  readonly warning: string | undefined
+}
+
+/** Replaces the variables in one value of a Compose file. Throws `invalid-argument`. */
+export function interpolateText(
+  text: string,
+  env: Environment,
+  rules: StackRules,
+): InterpolatedText {
+  const missing = new Set<string>()
+  const lookup = (name: string): string | undefined => valueIn(env, name)
+  const scope = { lookup, onUnset: (name: string) => missing.add(name) }
+  const value = rules === 'swarm' ? substituteAsSwarm(text, scope) : undefined
+  if (value !== undefined) return { value, missing, warning: difference(text, value, { lookup }) }
+  missing.clear()
+  return { value: substitute(text, scope), missing, warning: undefined }
+}
+
+/** Returns a warning if Docker Compose would not interpolate `text` to `value`. */
+function difference(text: string, value: string, scope: Scope): string | undefined {
+  const unescaped = text.replaceAll('$$', ' ')
+  const [, variable, rest = ''] = /\$([_a-z]\w*)(:?[-?][^}]{0,80})/i.exec(unescaped) ?? []
+  if (variable !== undefined) {
+    return `$${variable}${rest} is interpreted as \${${variable}${rest}}; write \${${variable}} if the variable name ends there`
+  }
+  const [, outer] = /\$\{(\w+):?-[^}$]*\$[{_a-z]/i.exec(unescaped) ?? []
+  if (outer !== undefined) {
+    return `the default of ${outer} contains a variable, but is treated as literal text up to the first "}", as in "docker stack"; set the default of ${outer} in .env instead, or use --rules compose`
+  }
+  try {
+    if (substitute(text, scope) === value) return undefined
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    return undefined
+  }
+  return 'a default is treated as literal text up to the first "}", as in "docker stack", so Docker Compose gives a different value; use --rules compose to get that value'
 }
 
 /**
@@ -89,39 +142,4 @@ const textMax = 80
 
 function notSet(names: readonly string[]): string {
   return `${names.join(', ')} ${names.length === 1 ? 'is' : 'are'} not set`
-}
-
-const name = '([_a-z][_a-z0-9]*)(?:(:?[-?])([^}]*))?'
-const reference = new RegExp(`\\$(?:(\\$)|${name}|\\{${name}\\}|)`, 'gi')
-
-/**
- * Replaces the variables in one string, and calls `onUnset` for each unset variable that has no
- * default. Throws `invalid-argument`.
- */
-export function substitute(
-  text: string,
-  env: Environment,
-  onUnset: (variable: string) => void = () => undefined,
-): string {
-  return text.replace(reference, (_, dollar?: string, ...parts: (string | undefined)[]) => {
-    if (dollar !== undefined) return dollar
-    const [variable, how, rest = ''] = parts[0] === undefined ? parts.slice(3) : parts
-    if (variable === undefined) {
-      throw invalid(
-        `invalid interpolation format ${JSON.stringify(text)}; you may need to escape any $ with another $`,
-      )
-    }
-    const value = Object.hasOwn(env, variable) ? env[variable] : undefined
-    const isMissing = value === undefined || (value === '' && how?.startsWith(':') === true)
-    if (value === undefined && how === undefined) onUnset(variable)
-    if (!isMissing || how === undefined) return value ?? ''
-    if (how.endsWith('-')) return rest
-    throw invalid(
-      `required variable ${variable} is missing a value${rest === '' ? '' : `: ${rest}`}`,
-    )
-  })
-}
-
-function invalid(message: string): CodedError {
-  return new CodedError('invalid-argument', message)
 }

@@ -1,74 +1,16 @@
-// Resolves the parts of a Compose file that depend on the local machine: relative paths, and
-// variables from env files and the environment. The caller reads the files.
+// Makes the relative paths in a Compose file absolute.
 
 import { defined } from '../base/defined.ts'
-import type {
-  ComposeEnvFile,
-  ComposeFile,
-  ComposeObject,
-  ComposeService,
-  ServiceVolume,
-} from './compose-file.ts'
+import type { ComposeFile, ComposeObject, ComposeService, ServiceVolume } from './compose-file.ts'
 import type { Environment } from './interpolate.ts'
 import { errorAt } from './place.ts'
 import { profilePath } from './security-opt.ts'
-import { sorted } from './syntax.ts'
 
 /** The directory and variables with which a Compose file is resolved. */
 export interface ResolveContext {
   /** The directory against which relative paths are resolved. */
   readonly directory: string
   readonly env: Environment
-  /**
-   * The process environment, without the variables from any env file. Defaults to `env`. If a
-   * service sets a variable to an empty string, that variable is looked up only in this
-   * environment. The result is then the same as with `docker stack`, even if a `.env` file exists.
-   */
-  readonly outside?: Environment
-  /** The `NAME=value` lines of each env file and label file, by the file's `key`. */
-  readonly envFiles: ReadonlyMap<string, readonly string[]>
-}
-
-/** An env file or label file that a service refers to. */
-export interface EnvFile {
-  readonly key: string
-  /** The absolute path of the file. */
-  readonly path: string
-  /**
-   * With `lines` and `raw`, each line is taken literally, as in `docker stack`. With `dotenv`, the
-   * file is parsed with Compose's rules.
-   */
-  readonly syntax: 'lines' | 'raw' | 'dotenv'
-  readonly isRequired: boolean
-}
-
-/** Returns all env files and label files that the services refer to. */
-export function envFilesOf(file: ComposeFile, directory: string): readonly EnvFile[] {
-  const files = Object.values(file.services).flatMap(({ env_file = [], label_file = [] }) =>
-    [...env_file, ...label_file.map(labelFile)].map((each) => envFileOf(each, directory)),
-  )
-  // Required entries are moved to the end, so that they override optional entries for the same
-  // file. A file is therefore required if any service requires it.
-  const sorted = files.toSorted((one, other) => Number(one.isRequired) - Number(other.isRequired))
-  return [...new Map(sorted.map((each) => [each.key, each])).values()]
-}
-
-/**
- * Describes a label file. Label files always use Compose's rules, because `docker stack` does not
- * support them.
- */
-function labelFile(path: string): ComposeEnvFile {
-  return { path }
-}
-
-function envFileOf(named: string | ComposeEnvFile, directory: string): EnvFile {
-  if (typeof named === 'string') {
-    const path = absolutePath(directory, named)
-    return { key: path, path, syntax: 'lines', isRequired: true }
-  }
-  const path = absolutePath(directory, named.path)
-  const syntax = named.format === 'raw' ? 'raw' : 'dotenv'
-  return { key: `${path} (${syntax})`, path, syntax, isRequired: named.required !== false }
 }
 
 /**
@@ -95,7 +37,7 @@ export function withAbsolutePaths(service: ComposeService, directory: string): C
   }
 }
 
-/** Returns the file with absolute paths, and with the complete environment of each service. */
+/** Returns the file with absolute paths. */
 export function resolveFile(file: ComposeFile, around: ResolveContext): ComposeFile {
   const services = Object.entries(file.services).map(([name, service]) => [
     name,
@@ -114,24 +56,11 @@ function resolveService(
   name: string,
   around: ResolveContext,
 ): ComposeService {
-  const environment = environmentOf(service, around)
-  const fromFiles = pairsOf((service.label_file ?? []).map(labelFile), around)
-  const labels = {
-    ...Object.fromEntries(fromFiles.map(([label, value]) => [label, value ?? ''])),
-    ...service.labels,
-  }
   const volumes = (service.volumes ?? []).map((volume, index) =>
     resolveVolume(volume, ['services', name, 'volumes', index], around),
   )
-  // Remove the Compose-only keys, which have now been applied, so that the file is printed as
-  // Docker prints it.
-  const { env_file: envFiles = [], label_file: _, ...rest } = service
-  const files = envFiles.filter((each) => typeof each === 'string')
   return {
-    ...rest,
-    ...(files.length === 0 ? {} : { env_file: files }),
-    ...(Object.keys(environment).length === 0 ? {} : { environment }),
-    ...(service.label_file === undefined ? {} : { labels: sorted(labels) }),
+    ...service,
     ...(volumes.length === 0 ? {} : { volumes }),
     ...defined({
       security_opt: service.security_opt?.map((option) =>
@@ -145,36 +74,6 @@ function resolveService(
 function withAbsoluteProfile(option: string, directory: string): string {
   const path = profilePath(option)
   return path === undefined ? option : `seccomp:${absolutePath(directory, path)}`
-}
-
-/** Returns the name-value pairs of the given env files or label files, in order. */
-function pairsOf(
-  files: readonly (string | ComposeEnvFile)[],
-  { envFiles, directory }: ResolveContext,
-): readonly (readonly [string, string | null])[] {
-  const lines = files.flatMap((each) => envFiles.get(envFileOf(each, directory).key) ?? [])
-  return lines.map((line) => {
-    const at = line.indexOf('=')
-    return at < 0 ? [line, null] : [line.slice(0, at), line.slice(at + 1)]
-  })
-}
-
-/**
- * Returns a service's environment variables. A variable with an empty or missing value gets its
- * value from the user's environment, if the variable is set there.
- */
-function environmentOf(
-  service: ComposeService,
-  around: ResolveContext,
-): Readonly<Record<string, string | null>> {
-  const fromFiles = pairsOf(service.env_file ?? [], around)
-  const all = { ...Object.fromEntries(fromFiles), ...service.environment }
-  const resolved = Object.entries(all).map(([name, value]) => {
-    const env = value === null ? around.env : (around.outside ?? around.env)
-    const found = Object.hasOwn(env, name) ? env[name] : undefined
-    return [name, value === null || value === '' ? (found ?? value) : value]
-  })
-  return sorted(Object.fromEntries(resolved))
 }
 
 function resolveVolume(

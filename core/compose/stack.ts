@@ -26,6 +26,7 @@ import type {
 import { isAwaitedToComplete, startOrder } from './depends-on.ts'
 import { type DocumentPath, errorAt } from './place.ts'
 import { securityPrivileges } from './security-opt.ts'
+import { withLiteralBraces } from './service/literal-braces.ts'
 import { mounts } from './service-mounts.ts'
 import { resources } from './service-resources.ts'
 import {
@@ -191,7 +192,7 @@ export function stackService(key: string, around: ServiceContext): Json {
       }),
     },
     TaskTemplate: {
-      ContainerSpec: container(key, service, around),
+      ContainerSpec: withLiteralBraces(container(key, service, around), file),
       Resources: resources(service, place),
       ...defined({ RestartPolicy: restartPolicy(service, place, isJob) }),
       Placement: prune({

@@ -10,6 +10,7 @@
 // task, so that an invalid template is reported to the user who submits it.
 
 import { CodedError } from '../base/error.ts'
+import { asId, type ServiceId, type TaskId } from '../base/id.ts'
 import { quote } from '../base/schema.ts'
 import type { GenericResource, Platform } from '../object/node.ts'
 import type { ContainerSpec, Mount } from '../object/service.ts'
@@ -32,6 +33,8 @@ export type TemplateTask = Pick<
 > &
   Partial<Pick<Task, 'genericResources' | 'jobIteration'>>
 
+type NamedTask = Omit<TemplateTask, 'spec'>
+
 /** The name of the template driver that enables templates in a secret or config. */
 export const templateDriver = 'golang'
 
@@ -40,7 +43,7 @@ const functions: Readonly<Record<string, TemplateFunction>> = {
 }
 
 /** Builds the data that a template sees, with its Service, Node and Task fields. */
-function contextOf(task: TemplateTask, node: TemplateHost, typeName: string): Struct {
+function contextOf(task: NamedTask, node: TemplateHost, typeName: string): Struct {
   const { architecture, os } = node.platform
   return makeStruct(typeName, {
     Service: makeStruct('struct { ID string; Name string; Labels map[string]string }', {
@@ -102,7 +105,25 @@ export function expandMounts(task: TemplateTask, node: TemplateHost): readonly M
   )
 }
 
-function expander(task: TemplateTask, node: TemplateHost): Expand {
+/** Reports whether a text is a template that can be expanded for a task. */
+export function isExpandable(text: string): boolean {
+  const task = {
+    id: asId<TaskId>('task'),
+    serviceId: asId<ServiceId>('service'),
+    serviceName: '',
+    serviceLabels: {},
+    slot: 1,
+  }
+  try {
+    expander(task, { hostname: '', platform: { architecture: '', os: '' } })(text)
+    return true
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    return false
+  }
+}
+
+function expander(task: NamedTask, node: TemplateHost): Expand {
   let context: Struct | undefined
   return (text) => {
     if (!text.includes('{{')) return text

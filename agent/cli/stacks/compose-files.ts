@@ -16,9 +16,9 @@ import { parseCsv } from '../flags/csv.ts'
 import { writeWarning } from '../messages.ts'
 import { ProjectFiles } from './project-files.ts'
 import {
-  readServiceVariables,
   warnOfFileVariables,
   withFallbacks,
+  withServiceVariables,
   withVariables,
 } from './project-variables.ts'
 import { combineProblems, locate, withSourceLine } from './source-file.ts'
@@ -87,15 +87,15 @@ export async function loadFiles(
     path: `${directory}/.env`,
     isNamed: false,
     found: project.found,
+    rules,
   })
   for (const path of paths) await project.add(path, { directory, env, rules })
   const explain = (error: unknown): unknown => withSourceLine(error, project.sources)
   try {
     const resolved: ComposeFile[] = []
     const values = new Map<string, string>()
-    for (const { file, ...part } of project.files) {
-      const envFiles = await readServiceVariables(io, file, part)
-      resolved.push(resolveFile(file, { ...part, outside: io.env, envFiles }))
+    for (const { file, ...part } of await withServiceVariables(io, project.files, { env, rules })) {
+      resolved.push(resolveFile(file, part))
       takeValues(values, file, part.env)
     }
     const [base, ...others] = resolved

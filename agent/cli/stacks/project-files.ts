@@ -11,7 +11,7 @@ import {
   type WantedService,
 } from '../../../core/compose/extend.ts'
 import { includedFiles } from '../../../core/compose/include.ts'
-import { type Environment, substitute } from '../../../core/compose/interpolate.ts'
+import { type Environment, interpolateText } from '../../../core/compose/interpolate.ts'
 import { type DocumentPath, formatPlace, placeOf } from '../../../core/compose/place.ts'
 import { type ReadFile, readComposeFile } from '../../../core/compose/read.ts'
 import { isMapping } from '../../../core/compose/reader.ts'
@@ -114,7 +114,7 @@ export class ProjectFiles {
       let { env } = part
       for (const file of included.envFiles) {
         const isNamed = included.hasOwnEnvFiles
-        const read = { path: file, isNamed, found: this.found, earlier: env }
+        const read = { path: file, isNamed, found: this.found, rules: part.rules, earlier: env }
         env = await withVariables(this.#io, part.env, read)
       }
       const inclusion = { chain: next, firstIndex: this.files.length }
@@ -177,8 +177,12 @@ export class ProjectFiles {
     return await readSource(this.#io, path)
   }
 
-  #interpret(source: Source, data: unknown, { env }: ProjectPart): ReadFile {
-    const read = readComposeFile(data, this.#isInterpolating ? env : undefined)
+  #interpret(source: Source, data: unknown, { env, rules }: ProjectPart): ReadFile {
+    const { isUnquoted } = source
+    const read = readComposeFile(data, this.#isInterpolating ? env : undefined, {
+      rules,
+      isUnquoted,
+    })
     for (const warning of uniqueFindings(read.warnings)) {
       writeWarning(this.#io, formatFinding(source, warning))
     }
@@ -191,10 +195,19 @@ export class ProjectFiles {
     at: { readonly source: Source; readonly path: string; readonly part: ProjectPart },
   ): Promise<ComposeFile> {
     const resets = [...at.source.resets, ...emptiedPlaces(at.source.data, file)]
-    const steps = extendServices({ file, resets }, { path: at.path, directory: at.part.directory })
+    const steps = extendServices(
+      { file, resets },
+      { path: at.path, directory: at.part.directory },
+      at.part.rules,
+    )
     try {
       let step = steps.next()
-      while (step.done !== true) step = steps.next(await this.#serviceOf(step.value, at.part))
+      const known = new Map<string, ExtendingFile | undefined>()
+      while (step.done !== true) {
+        const key = JSON.stringify(step.value)
+        if (!known.has(key)) known.set(key, await this.#serviceOf(step.value, at.part))
+        step = steps.next(known.get(key))
+      }
       return step.value
     } catch (error) {
       const place = error instanceof CodedError ? placeOf(error) : undefined
@@ -225,7 +238,8 @@ export class ProjectFiles {
     const data = { services: { [service]: services[service] } }
     const { file, variables } = this.#interpret(source, data, part)
     this.sources.push({ source, variables })
-    return { file, resets: [...source.resets, ...emptiedPlaces(data, file)] }
+    const resets = source.resetsBelow(['services', service])
+    return { file, resets: [...resets, ...emptiedPlaces(data, file)] }
   }
 }
 
@@ -238,10 +252,12 @@ function isMissing(error: unknown): error is CodedError {
  * because they can refer to it as COMPOSE_PROJECT_NAME. An invalid name is reported later, with the
  * file's other problems.
  */
-function nameOf({ data }: Source, { env }: ProjectPart): string | undefined {
+function nameOf({ data }: Source, { env, rules }: ProjectPart): string | undefined {
   const name = isMapping(data) ? data['name'] : undefined
   try {
-    return typeof name === 'string' && name !== '' ? substitute(name, env) : undefined
+    return typeof name === 'string' && name !== ''
+      ? interpolateText(name, env, rules).value
+      : undefined
   } catch {
     return undefined
   }

@@ -1,16 +1,21 @@
 // Provides the variables for Compose files. The environment takes precedence over env files. Skep
 // reads `.env` but `docker stack` does not, so a variable that was empty with Docker may have a
-// value with Skep. To make that visible, a warning lists the variables that came from each env
-// file.
+// value with Skep. To make that visible, a warning under Swarm's rules lists the variables that
+// came from each env file.
 
 import { CodedError } from '../../../core/base/error.ts'
-import type { ComposeFile } from '../../../core/compose/compose-file.ts'
-import { parseDotenv } from '../../../core/compose/dotenv.ts'
+import { type EnvEntry, parseDotenv } from '../../../core/compose/dotenv.ts'
 import type { Environment } from '../../../core/compose/interpolate.ts'
-import { envFilesOf } from '../../../core/compose/resolve.ts'
+import type { StackRules } from '../../../core/compose/rules.ts'
+import {
+  envFilePaths,
+  type LocatedFile,
+  resolveEnvironments,
+  unsetWarning,
+} from '../../../core/compose/service/environment.ts'
 import type { CliIo } from '../cli-io.ts'
 import { exitError } from '../command.ts'
-import { readEnvFiles, readTextIfAny } from '../flags/env-file.ts'
+import { readTextIfAny } from '../flags/env-file.ts'
 import { writeWarning } from '../messages.ts'
 
 /**
@@ -25,8 +30,8 @@ export type FoundVariables = Map<string, Set<string>>
 /**
  * Returns `env` extended with the variables of an env file. A variable from the file is used only
  * if `env` lacks it, and each such use is recorded in `found`. If the user specified the file
- * (`isNamed`), a missing or invalid file is an error. If the default `.env` file is invalid, only a
- * warning is printed.
+ * (`isNamed`), a missing or invalid file is an error. Under Swarm's rules, an invalid default
+ * `.env` file causes only a warning.
  */
 export async function withVariables(
   io: CliIo,
@@ -35,6 +40,7 @@ export async function withVariables(
     readonly path: string
     readonly isNamed: boolean
     readonly found: FoundVariables
+    readonly rules: StackRules
     /**
      * The variables of `env` and of the env files that were read earlier. The current env file can
      * refer to these variables and can override them.
@@ -42,22 +48,25 @@ export async function withVariables(
     readonly earlier?: Environment
   },
 ): Promise<Environment> {
-  const { path, isNamed, found, earlier = env } = file
+  const { path, isNamed, found, rules, earlier = env } = file
   if (!isNamed && /^(1|true)$/i.test(env[disablingVariable] ?? '')) return env
   let variables: Readonly<Record<string, string>>
+  const incomplete = new Set<string>()
+  const onUnset = ({ name }: EnvEntry): unknown => incomplete.add(name)
   try {
     const text = await readTextIfAny(io, path)
     if (text === undefined && isNamed) throw exitError('no such file', 1)
-    variables = text === undefined ? {} : parseDotenv(text, env, { earlier })
+    variables = text === undefined ? {} : parseDotenv(text, env, { earlier, rules, onUnset })
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
-    if (isNamed) throw exitError(`${path}: ${error.message}`, 1)
+    if (isNamed || rules === 'compose') throw exitError(`${path}: ${error.message}`, 1)
     writeWarning(io, `Ignoring ${path}: ${error.message}`)
     return env
   }
+  if (rules === 'compose' && incomplete.size > 0) writeWarning(io, unsetWarning(path, incomplete))
   const told = Object.entries(variables).map(([name, value]) => {
     const get = (): string => {
-      found.set(path, (found.get(path) ?? new Set()).add(name))
+      if (rules === 'swarm') found.set(path, (found.get(path) ?? new Set()).add(name))
       return value
     }
     return [name, get] as const
@@ -95,54 +104,20 @@ export function warnOfFileVariables(io: CliIo, found: FoundVariables): void {
 }
 
 /**
- * Reads the `env_file` and `label_file` files of all services. Returns the `NAME=value` lines of
- * each file, under the key that `envFilesOf` assigns to the file.
+ * Reads the `env_file` and `label_file` files of all services, and returns the Compose files with
+ * the variables and labels applied. `env` holds the variables of the project.
  */
-export async function readServiceVariables(
+export async function withServiceVariables<T extends LocatedFile>(
   io: CliIo,
-  file: ComposeFile,
-  { env, directory }: { readonly env: Environment; readonly directory: string },
-): Promise<ReadonlyMap<string, readonly string[]>> {
-  const all = new Map<string, readonly string[]>()
-  for (const { key, path, syntax, isRequired } of envFilesOf(file, directory)) {
-    if (syntax === 'dotenv' || !isRequired) {
-      const text = await readTextIfAny(io, path)
-      if (text === undefined && !isRequired) continue
-      if (text !== undefined && syntax === 'dotenv') {
-        all.set(key, variablesOf(text, { path, env }))
-        continue
-      }
-    }
-    const lines = await readEnvFiles(io, [path])
-    all.set(key, lines)
-    if (syntax === 'lines') warnOfQuotes(io, path, lines)
+  files: readonly T[],
+  { env, rules }: { readonly env: Environment; readonly rules: StackRules },
+): Promise<readonly T[]> {
+  const texts = new Map<string, string>()
+  for (const path of envFilePaths(files)) {
+    const text = await readTextIfAny(io, path)
+    if (text !== undefined) texts.set(path, text)
   }
-  return all
-}
-
-/**
- * Warns about quoted values in an env file. Compose strips the quotes, but `docker stack` keeps
- * them as part of the value. A quoted password, for example, would differ between the two.
- */
-function warnOfQuotes(io: CliIo, path: string, lines: readonly string[]): void {
-  const quoted = lines.filter((line) => /^[^=]+=(["']).*\1$/.test(line))
-  if (quoted.length === 0) return
-  const names = quoted.slice(0, 5).map((line) => line.slice(0, line.indexOf('=')))
-  if (quoted.length > names.length) names.push('...')
-  writeWarning(
-    io,
-    `${path}: The quotes are kept as part of the value of ${names.join(', ')}, as in "docker stack". Use "env_file: [{path: ...}]" to read the file as Compose does.`,
-  )
-}
-
-function variablesOf(
-  text: string,
-  { path, env }: { readonly path: string; readonly env: Environment },
-): readonly string[] {
-  try {
-    return Object.entries(parseDotenv(text, env)).map(([name, value]) => `${name}=${value}`)
-  } catch (error) {
-    if (!(error instanceof CodedError)) throw error
-    throw exitError(`${path}: ${error.message}`, 1)
-  }
+  const resolved = resolveEnvironments(files, { rules, env, outside: io.env, texts })
+  for (const warning of resolved.warnings) writeWarning(io, warning)
+  return resolved.files
 }

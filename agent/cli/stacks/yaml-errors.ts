@@ -39,7 +39,17 @@ export function explainSyntax({ code, message }: SyntaxError, { text, line }: Wh
   }
   const odd = [here, lines[line - 2] ?? ''].find((each) => oddSpace.test(each))
   if (odd !== undefined) return oddSpaceIn(odd)
-  return words[code]?.(here.trim(), message) ?? `invalid YAML: ${message}`
+  return (
+    words[code]?.(shortened(here.trim()), shortened(message)) ??
+    `invalid YAML: ${shortened(message)}`
+  )
+}
+
+/** A message quotes at most this many characters, because a generated file may be a single line. */
+const quotedCharactersMax = 200
+
+function shortened(text: string): string {
+  return text.length > quotedCharactersMax ? `${text.slice(0, quotedCharactersMax)}...` : text
 }
 
 function oddSpaceIn(text: string): string {

@@ -7,19 +7,23 @@
 // are recorded for core/compose/reset.ts.
 
 import {
+  Composer,
+  type CST,
   type Document,
   isAlias,
   isMap,
   isScalar,
   isSeq,
+  Lexer,
   LineCounter,
   type Node,
-  parseAllDocuments,
+  Parser,
   type Scalar,
   stringify,
   type YAMLMap,
 } from 'yaml'
 import { CodedError } from '../../../core/base/error.ts'
+import { limits } from '../../../core/base/limits.ts'
 import { Numeral, readPlain } from '../../../core/compose/numeral.ts'
 import type { DocumentPath } from '../../../core/compose/place.ts'
 import { isMapping } from '../../../core/compose/reader.ts'
@@ -37,14 +41,24 @@ export interface YamlText {
    * The paths tagged with !reset or !override. Values tagged with !reset are omitted from `data`.
    */
   readonly resets: readonly DocumentPath[]
+  /** Returns the paths in `resets` that are nested under a path. */
+  readonly resetsBelow: (place: DocumentPath) => readonly DocumentPath[]
+  /** Reports whether the value of a mapping at a path has neither quotes nor a tag. */
+  readonly isUnquoted: (place: DocumentPath) => boolean
   readonly warnings: readonly { readonly line: number; readonly message: string }[]
 }
 
 /**
- * The maximum number of values after aliases are expanded. A 4 MB file without aliases stays below
- * this limit.
+ * The maximum number of list items and keys in the text of a file. The parser needs about a
+ * kilobyte for each of them. A 4 MB file of services stays below this limit.
  */
-const valuesMax = 2_000_000
+const itemsMax = 400_000
+
+/**
+ * Aliases may multiply the number of values by at most `factor`, unless the result has at most
+ * `smallValues` values. Docker and Compose have the same factor.
+ */
+const aliasLimit = { factor: 100, smallValues: 10_000 }
 
 /**
  * Parses a text that contains a single YAML document. Throws `invalid-argument` with `detail.line`.
@@ -52,9 +66,8 @@ const valuesMax = 2_000_000
 export function parseYaml(text: string): YamlText {
   const lines = new LineCounter()
   const lineAt = (offset: number): number => lines.linePos(offset).line
-  const documents = parseAllDocuments(text, {
-    lineCounter: lines,
-    prettyErrors: false,
+  checkShape(text)
+  const composer = new Composer({
     logLevel: 'silent',
     // Parse every scalar as a string, even in a %YAML 1.1 file, where "n" would otherwise be a
     // boolean.
@@ -62,7 +75,7 @@ export function parseYaml(text: string): YamlText {
     resolveKnownTags: false,
     uniqueKeys: false,
   })
-  const all = 'empty' in documents ? [] : documents
+  const all = [...composer.compose(tokensOf(text, lines))]
   const [first] = all.flatMap(({ errors }) => errors)
   if (first !== undefined) {
     const [offset] = first.pos
@@ -77,7 +90,60 @@ export function parseYaml(text: string): YamlText {
   const reader = new NodeReader(lineAt)
   const data = document === undefined ? null : reader.read(document.contents, 0)
   const resets = reader.resetsIn(data)
-  return { data, resets, lineOf: (place) => reader.lineOf(data, place), warnings: reader.warnings }
+  return {
+    data,
+    resets,
+    resetsBelow: (top) => reader.resetsIn(valueAt(data, top)).map((place) => [...top, ...place]),
+    isUnquoted: (place) => reader.isUnquoted(valueAt(data, place.slice(0, -1)), `${place.at(-1)}`),
+    lineOf: (place) => reader.lineOf(data, place),
+    warnings: reader.warnings,
+  }
+}
+
+function valueAt(data: unknown, place: DocumentPath): unknown {
+  return place.reduce((value, key) => (isMapping(value) ? value[key] : undefined), data)
+}
+
+/**
+ * Rejects a large text that has too many items or too deeply nested brackets. The lexer keeps
+ * nothing in memory, so this check is much cheaper than parsing the text.
+ */
+function checkShape(text: string): void {
+  if (text.length <= itemsMax) return
+  let [items, depth, line] = [0, 0, 1]
+  for (const lexeme of new Lexer().lex(text)) {
+    if (lexeme.length > 1 || lexeme === '\n') {
+      for (let at = lexeme.indexOf('\n'); at >= 0; at = lexeme.indexOf('\n', at + 1)) line += 1
+    } else if (lexeme === ']' || lexeme === '}') depth -= 1
+    else if (lexeme !== '' && '[{,-?:'.includes(lexeme)) {
+      if ('[{'.includes(lexeme) && ++depth > depthMax + 1) throw invalidAt(line, tooDeep)
+      if (++items <= itemsMax) continue
+      throw invalidAt(
+        line,
+        `the file has more than ${itemsMax} items: split it into several stacks`,
+      )
+    }
+  }
+}
+
+/**
+ * Yields the parser's tokens, and stops at the first error. Throws as soon as the nesting is too
+ * deep, before the parser has built the rest of the tree.
+ */
+function* tokensOf(text: string, lines: LineCounter): Generator<CST.Token> {
+  const parser = new Parser(lines.addNewLine)
+  lines.addNewLine(0)
+  for (const lexeme of new Lexer().lex(text)) {
+    for (const token of parser.next(lexeme)) {
+      yield token
+      if (token.type === 'error') return yield* parser.end()
+    }
+    // The parser's stack also holds the document, the top-level value and the current scalar.
+    if (parser.stack.length > depthMax + 3) {
+      throw invalidAt(lines.linePos(parser.offset - lexeme.length).line, tooDeep)
+    }
+  }
+  yield* parser.end()
 }
 
 function isFull({ contents }: Document): boolean {
@@ -90,11 +156,15 @@ function invalidAt(line: number, message: string): CodedError {
 
 type Key = string | number
 
-/** The parsed value of an anchor. `size` is the number of values that it contains. */
+/** The parsed value of an anchor. */
 interface Anchored {
   readonly value: unknown
+  /** The number of values and characters that the value contains. */
   readonly size: number
-  readonly tag: string | undefined
+  readonly characters: number
+  /** The number of levels below the value. */
+  readonly height: number
+  readonly node: Node
 }
 
 const resetTags: ReadonlySet<string | undefined> = new Set(['!reset', '!override'])
@@ -109,7 +179,14 @@ class NodeReader {
   readonly #offsets = new WeakMap<object, ReadonlyMap<Key, number>>()
   /** For each mapping, the keys that are tagged with !reset or !override. */
   readonly #resets = new WeakMap<object, ReadonlySet<string>>()
+  /** For each mapping, the keys whose values have neither quotes nor a tag. */
+  readonly #unquoted = new WeakMap<object, ReadonlySet<string>>()
+  /** The number of values that were read, without and with the contents of aliases. */
+  #written = 0
   #size = 0
+  #characters = 0
+  /** The greatest depth that was reached within the current node. */
+  #deepest = 0
 
   constructor(lineAt: (offset: number) => number) {
     this.#lineAt = lineAt
@@ -119,15 +196,30 @@ class NodeReader {
     if (node === null || node === undefined) return null
     const here = node as Node
     if (depth > depthMax) throw this.#error(here, tooDeep)
-    if (isAlias(here)) return this.#resolve(here, here.source)
+    this.#written += 1
+    if (isAlias(here)) return this.#resolve(here, here.source, depth)
     const anchor = 'anchor' in here && typeof here.anchor === 'string' ? here.anchor : undefined
     if (anchor !== undefined) this.#anchors.set(anchor, undefined)
-    const before = this.#size
-    this.#count(here, 1)
+    const [sizeBefore, charactersBefore, deepestBefore] = [
+      this.#size,
+      this.#characters,
+      this.#deepest,
+    ]
+    this.#deepest = depth
+    this.#count(here, 1, isScalar(here) ? String(here.value).length : 0)
     const value = this.#value(here, depth)
-    const size = this.#size - before
-    if (anchor !== undefined) this.#anchors.set(anchor, { value, size, tag: here.tag })
+    if (anchor !== undefined) {
+      const size = this.#size - sizeBefore
+      const characters = this.#characters - charactersBefore
+      const height = this.#deepest - depth
+      this.#anchors.set(anchor, { value, size, characters, height, node: here })
+    }
+    this.#deepest = Math.max(this.#deepest, deepestBefore)
     return value
+  }
+
+  isUnquoted(mapping: unknown, key: string): boolean {
+    return isMapping(mapping) && this.#unquoted.get(mapping)?.has(key) === true
   }
 
   lineOf(data: unknown, place: DocumentPath): number | undefined {
@@ -157,7 +249,12 @@ class NodeReader {
 
   /** Returns the tag of a node. An alias has the tag of its anchor. */
   #tagOf(node: unknown): string | undefined {
-    return isAlias(node) ? this.#anchors.get(node.source)?.tag : (node as Node | null)?.tag
+    return this.#target(node)?.tag
+  }
+
+  /** Returns the node that an alias refers to, or else the node itself. */
+  #target(node: unknown): Node | null | undefined {
+    return isAlias(node) ? this.#anchors.get(node.source)?.node : (node as Node | null)
   }
 
   #value(node: Node, depth: number): unknown {
@@ -207,6 +304,7 @@ class NodeReader {
     const offsets = new Map<Key, number>()
     const merged = new Set<string>()
     const resets = new Set<string>()
+    const unquoted = new Set<string>()
     for (const { key, value } of node.items) {
       const name = this.#key(key ?? node, depth)
       const offset = offsetOf(key) ?? 0
@@ -217,6 +315,7 @@ class NodeReader {
             if (values.has(each)) continue
             values.set(each, item)
             merged.add(each)
+            if (this.isUnquoted(source, each)) unquoted.add(each)
             offsets.set(each, this.#offsets.get(source)?.get(each) ?? offset)
           }
         }
@@ -229,11 +328,16 @@ class NodeReader {
       const read = this.read(value, depth + 1)
       const tag = this.#tagOf(value)
       if (resetTags.has(tag)) resets.add(name)
+      const target = this.#target(value)
+      if (isScalar(target) && target.type === 'PLAIN' && tag === undefined) unquoted.add(name)
+      else unquoted.delete(name)
+      this.#characters += name.length
       values.set(name, tag === '!reset' ? undefined : read)
       offsets.set(name, offset)
     }
     const result = Object.fromEntries([...values].filter(([, item]) => item !== undefined))
     this.#resets.set(result, resets)
+    this.#unquoted.set(result, unquoted)
     this.#offsets.set(result, offsets)
     return result
   }
@@ -258,7 +362,7 @@ class NodeReader {
     })
   }
 
-  #resolve(node: Node, name: string): unknown {
+  #resolve(node: Node, name: string, depth: number): unknown {
     const anchored = this.#anchors.get(name)
     if (anchored === undefined) {
       const why = this.#anchors.has(name)
@@ -267,17 +371,21 @@ class NodeReader {
       const remedy = `put the value in quotes if it is text, or define &${name} earlier in the file`
       throw this.#error(node, `*${name} ${why}: ${remedy}`)
     }
-    this.#count(node, anchored.size)
+    this.#deepest = Math.max(this.#deepest, depth + anchored.height)
+    if (this.#deepest > depthMax) throw this.#error(node, tooDeep)
+    this.#count(node, anchored.size, anchored.characters)
     return anchored.value
   }
 
-  #count(node: Node, size: number): void {
+  #count(node: Node, size: number, characters: number): void {
     this.#size += size
-    if (this.#size <= valuesMax) return
-    throw this.#error(
-      node,
-      `the file has more than ${valuesMax} values after its aliases are expanded`,
-    )
+    this.#characters += characters
+    const proportionate = Math.max(aliasLimit.smallValues, aliasLimit.factor * this.#written)
+    const valuesMax = Math.min(limits.composeValuesMax, proportionate)
+    const isLong = this.#characters > limits.composeCharactersMax
+    if (this.#size <= valuesMax && !isLong) return
+    const limit = isLong ? `${limits.composeCharactersMax} characters` : `${valuesMax} values`
+    throw this.#error(node, `the file has more than ${limit} after its aliases are expanded`)
   }
 
   #error(node: unknown, message: string): CodedError {

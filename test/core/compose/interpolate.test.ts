@@ -1,10 +1,13 @@
-// Tests variable interpolation in Compose files.
+// Tests variable interpolation in Compose files under Swarm's rules.
 
 import t from 'tap'
-import { interpolate, substitute } from '../../../core/compose/interpolate.ts'
+import { interpolate, interpolateText } from '../../../core/compose/interpolate.ts'
 import { noFindings } from '../../../core/compose/place.ts'
 
 const env = { SET: 'one', EMPTY: '', HOME: '/home/me' }
+
+const substitute = (text: string, variables: typeof env): string =>
+  interpolateText(text, variables, 'swarm').value
 
 const replaced = [
   ['plain', 'plain'],
@@ -17,6 +20,12 @@ const replaced = [
   ['${MISSING:-a:-b?c}', 'a:-b?c'],
   ['app:$SET-slim', 'app:one'],
   ['${toString}${__proto__}', ''],
+  ['${MISSING:-${SET}} ${SET:-${MISSING}}', '${SET} one}'],
+  // `docker stack` rejects the remaining values, so they have Compose's meaning.
+  ['100 $', '100 $'],
+  ['${SET:+${MISSING:-$SET}} $SET-db', 'one one-db'],
+  ['$(date) $2b$12 $? ^/api$', '$(date) $2b$12 $? ^/api$'],
+  ['/$MISSING?page=1', '/?page=1'],
 ] as const
 for (const [given, want] of replaced) {
   t.test(`${given} becomes ${want}`, async (t) => t.equal(substitute(given, env), want))
@@ -26,8 +35,7 @@ const refused = [
   ['${MISSING:?say which}', 'required variable MISSING is missing a value: say which'],
   ['${EMPTY:?}', 'required variable EMPTY is missing a value'],
   ['${MISSING?}', 'required variable MISSING is missing a value'],
-  ['100 $', 'invalid interpolation format "100 $"; you may need to escape any $ with another $'],
-  ['${1X}', 'invalid interpolation format "${1X}"; you may need to escape any $ with another $'],
+  ['${1X}', 'contains "${" without a variable name: write $$ for a literal $'],
 ] as const
 for (const [given, message] of refused) {
   t.test(`${given} is rejected`, async (t) => {
@@ -40,7 +48,7 @@ t.test(
   async (t) => {
     const findings = noFindings()
     const document = { $SET: ['$SET', { a: '${MISSING:?x}', b: 5 }], c: '${', d: 'app:$SET-slim' }
-    t.strictSame(interpolate(document, env, findings), {
+    t.strictSame(interpolate(document, { env, rulesAt: () => 'swarm' }, findings), {
       $SET: ['one', { a: '${MISSING:?x}', b: 5 }],
       c: '${',
       d: 'app:one',

@@ -6,6 +6,7 @@ import t from 'tap'
 import { ignoredOptions } from '../../../core/compose/ignored.ts'
 import { mergeResolved, readComposeFile } from '../../../core/compose/read.ts'
 import { resolveFile } from '../../../core/compose/resolve.ts'
+import { resolveEnvironments } from '../../../core/compose/service/environment.ts'
 
 /** Reads a single service, and returns it with the messages of its problems. */
 function readService(service: unknown) {
@@ -130,13 +131,12 @@ t.test('all problems of a file are reported at once, each with its path', async 
 const around = {
   directory: '/srv/shop',
   env: { HOME: '/home/me', B: 'outside' },
-  envFiles: new Map(),
 }
 
 t.test(
   "paths are resolved against the file's directory, and empty variables come from the environment",
   async (t) => {
-    const envFiles = new Map([['/srv/shop/a.env', ['A=file', 'B=', 'C=file']]])
+    const texts = new Map([['/srv/shop/a.env', 'A=file\nB=\nC=file']])
     const document = {
       services: {
         web: {
@@ -149,7 +149,9 @@ t.test(
     }
     const { file, problems } = readComposeFile(document, {})
     t.strictSame(problems, [])
-    const { services, secrets } = mergeResolved([resolveFile(file, { ...around, envFiles })])
+    const context = { rules: 'swarm', env: around.env, outside: around.env, texts } as const
+    const [part] = resolveEnvironments([{ ...around, file }], context).files
+    const { services, secrets } = mergeResolved([resolveFile(part?.file ?? file, around)])
     t.strictSame(services['web']?.environment, { A: 'file', B: 'outside', C: 'own', D: null })
     t.strictSame(
       services['web']?.volumes?.map(({ source }) => source),

@@ -187,7 +187,7 @@ const refused: readonly (readonly [string, string | Uint8Array, string])[] = [
   [
     'exponential alias expansion',
     `x0: &x0 [a,a,a,a,a,a,a,a,a,a]\n${Array.from({ length: 9 }, (_, at) => `x${at + 1}: &x${at + 1} [${Array.from({ length: 10 }, () => `*x${at}`)}]\n`).join('')}`,
-    'a.yml:7: the file has more than 2000000 values after its aliases are expanded',
+    'a.yml:4: the file has more than 10000 values after its aliases are expanded',
   ],
   [
     'a number whose variable is not set',
@@ -230,9 +230,9 @@ const refused: readonly (readonly [string, string | Uint8Array, string])[] = [
     'a.yml:4: services.web.user: required variable ME is missing a value: must be set - please',
   ],
   [
-    'an unescaped $?',
-    `${web}    healthcheck: {test: 'check; [ $? -eq 2 ] && echo $HOME'}\n`,
-    'a.yml:4: services.web.healthcheck.test: invalid interpolation format "check; [ $? -eq 2 ] && echo $HOME"; you may need to escape any $ with another $',
+    'an unescaped ${?}',
+    `${web}    healthcheck: {test: 'check; [ \${?} -eq 2 ] && echo $HOME'}\n`,
+    'a.yml:4: services.web.healthcheck.test: invalid interpolation format "check; [ ${?} -eq 2 ] && echo $HOME"; you may need to escape any $ with another $',
   ],
   [
     'a secret without a source',

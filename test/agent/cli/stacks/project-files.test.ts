@@ -71,7 +71,7 @@ t.test('the syntax of an env_file entry selects the rules for parsing the file',
   t.match(own.out, `A: '"x"'\n      B: $TAG`, 'a plain path uses the rules of docker stack')
   t.match(
     own.err,
-    /^WARNING: \/app\/b.env: The quotes are kept as part of the value of A, as in "docker stack"/,
+    /^WARNING: \/app\/b.env: Docker Compose gives different values to A, B\. Under Swarm's rules, quotes/m,
   )
   const raw = await config(service('[{path: b.env, format: raw}]'), env)
   t.match(raw.out, `A: '"x"'\n      B: $TAG`)
