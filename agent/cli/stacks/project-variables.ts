@@ -41,6 +41,8 @@ export async function withVariables(
     readonly isNamed: boolean
     readonly found: FoundVariables
     readonly rules: StackRules
+    /** Suppresses the warning about an invalid file, because the file will be read again. */
+    readonly isQuiet?: boolean
     /**
      * The variables of `env` and of the env files that were read earlier. The current env file can
      * refer to these variables and can override them.
@@ -60,7 +62,7 @@ export async function withVariables(
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
     if (isNamed || rules === 'compose') throw exitError(`${path}: ${error.message}`, 1)
-    writeWarning(io, `Ignoring ${path}: ${error.message}`)
+    if (file.isQuiet !== true) writeWarning(io, `Ignoring ${path}: ${error.message}`)
     return env
   }
   if (rules === 'compose' && incomplete.size > 0) writeWarning(io, unsetWarning(path, incomplete))

@@ -113,7 +113,7 @@ for (const [given, message] of wrong) {
 t.test('all problems of a file are reported at once, each with its path', async (t) => {
   const document = {
     version: '1.0',
-    services: { 'a b': {}, web: { image: '$', ports: [true] } },
+    services: { 'a b': {}, web: { image: '${', ports: [true] } },
     volumes: { v: { external: true, driver: 'x' } },
     networks: { n: { external: { name: 'a' }, name: 'b' } },
     secret: {},

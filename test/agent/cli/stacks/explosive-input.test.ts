@@ -24,7 +24,7 @@ const cases: readonly (readonly [name: string, error: RegExp, file: string, envF
   ['a huge number of items', /more than 400000 items/, `a: [${'[],'.repeat(1_000_000)}]`],
   ['closing brackets', /a\.yml:1: /, `a: ${']'.repeat(390_000)}`],
   ['aliases of a long string', tooLong, `x-a: &a ${long}\nx-b: [${'*a,'.repeat(400)}]`],
-  ['nested variables', /nested more than 20 levels/, web(`user: "${'${A:-'.repeat(400_000)}"`)],
+  ['nested variables', /nested more than 20 levels/, web(`user: "${`\${A:-`.repeat(400_000)}"`)],
   ['a long variable in many values', tooLong, web(`command: [${'$A,'.repeat(400)}]`), `A=${long}`],
   [
     'variables that double',

@@ -22,7 +22,7 @@ const web = (settings: string): string => `services: {web: {image: a, ${settings
 const shop = {
   'a.yml': web('env_file: [a.env, b.env], environment: {OWN: own, EMPTY: "", NONE: }'),
   'a.env': '\ufeffPASSWORD=hunter2 # change this\r\nNAME="My Shop"\r\nSAME=1\r\nNONE=file\r\n',
-  'b.env': 'FILE=${BASE}/$OWN/$NAME\nP=a$$b  \nKEY="first\nc2VjcmV0=\nlast=="\n',
+  'b.env': `FILE=\${BASE}/$OWN/$NAME\nP=a$$b  \nKEY="first\nc2VjcmV0=\nlast=="\n`,
 }
 
 t.test("under Compose's rules, env files give Compose's values without a warning", async (t) => {
@@ -95,7 +95,7 @@ t.test("a label file cannot use the project's variables under Compose's rules", 
 })
 
 t.test('the rules decide how .env is read', async (t) => {
-  const files = { 'a.yml': web('user: "u${A}"'), '.env': 'A= # none\n' }
+  const files = { 'a.yml': web('user: "u$A"'), '.env': 'A= # none\n' }
   t.equal((await config('compose', files)).web['user'], 'u# none')
   t.equal((await config('swarm', files)).web['user'], 'u')
   const broken = { ...files, '.env': 'A="x\n' }
@@ -104,7 +104,7 @@ t.test('the rules decide how .env is read', async (t) => {
 })
 
 t.test("a nested default has Compose's meaning where Swarm's meaning is invalid", async (t) => {
-  const files = { 'a.yml': 'services: {web: {image: "a:${A:-${B}}", scale: "${A:-${B}}"}}' }
+  const files = { 'a.yml': `services: {web: {image: "a:\${A:-\${B}}", scale: "\${A:-\${B}}"}}` }
   const { web, warnings } = await config('swarm', files, { B: '2' })
   t.strictSame([web['image'], String(web['scale']), warnings], ['a:2', '2', ''])
 })
