@@ -4,6 +4,7 @@
 // referenced object is missing.
 
 import { CodedError } from '../base/error.ts'
+import { memoized } from '../base/maps.ts'
 import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
 import { imageFault, parseImage } from '../spec/image.ts'
 import { isClusterNetwork, parseNetworkSpec } from '../spec/network-json.ts'
@@ -78,15 +79,17 @@ function* checkObject(place: DocumentPath, check: () => void): Findings {
   }
 }
 
+const placeholders = memoized(
+  (objects: object) => new Map(Object.keys(objects).map((name) => [name, { name, id: name }])),
+)
+
 /** Returns a service's spec with placeholders for the IDs of objects that may not exist yet. */
 export function trialService(key: string, { stack, file, data }: Stack): Json {
-  const known = (objects = {}) =>
-    new Map(Object.keys(objects).map((name) => [name, { name, id: name }]))
   return stackService(key, {
     stack,
     file,
-    secrets: known(file.secrets),
-    configs: known(file.configs),
+    secrets: placeholders(file.secrets ?? {}),
+    configs: placeholders(file.configs ?? {}),
     image: file.services[key]?.image ?? '',
     seccompProfile: data,
   })

@@ -34,16 +34,19 @@ export function applyResets<T extends Located>(
   // it. If the later file resets just one field, the other fields would be lost too. To prevent
   // that, they are copied into the later file.
   for (const kind of ['networks', 'volumes', 'secrets', 'configs'] as const) {
+    const byKey = Map.groupBy(placesBelow(resets, [kind]), ([key]) => key)
+    const changed = new Map<string, unknown>()
     for (const [key, object] of Object.entries(file[kind] ?? {})) {
-      const inside = placesBelow(resets, [kind, key])
+      const inside = placesBelow(byKey.get(key) ?? [], [key])
       const last = earlier.findLast((each) => each.file[kind]?.[key] !== undefined)
       if (inside.length === 0 || last === undefined) continue
       const old: Record<string, unknown> = { ...last.file[kind]?.[key] }
       if (typeof old['file'] === 'string') old['file'] = absolutePath(last.directory, old['file'])
-      const merged = mergeMappings(withoutPlaces(old, inside), { ...object }, kind)
-      file = { ...file, [kind]: { ...file[kind], [key]: merged } }
+      changed.set(key, mergeMappings(withoutPlaces(old, inside), { ...object }, kind))
       removed.push([kind, key])
     }
+    if (changed.size > 0)
+      file = { ...file, [kind]: { ...file[kind], ...Object.fromEntries(changed) } }
   }
   const rest = earlier.map((each) => {
     const { services = {}, ...others } = withoutPlaces(each.file, removed)
@@ -78,8 +81,9 @@ function without(value: unknown, places: readonly DocumentPath[]): unknown {
   }
   if (!isMapping(value)) return value
   const kept = Object.entries(value).filter(([key]) => !keys.has(key))
+  const byKey = Map.groupBy(places, ([key]) => key)
   return Object.fromEntries(
-    kept.map(([key, item]) => [key, without(item, placesBelow(places, [key]))]),
+    kept.map(([key, item]) => [key, without(item, placesBelow(byKey.get(key) ?? [], [key]))]),
   )
 }
 

@@ -141,7 +141,7 @@ const nameVariable = 'COMPOSE_PROJECT_NAME'
 
 function projectName(
   io: CliIo,
-  project: Pick<Project, 'sources' | 'env' | 'directory' | 'isDiscovered'>,
+  project: Pick<Project, 'sources' | 'directory' | 'isDiscovered'> & { readonly env: Environment },
 ): string {
   const { sources, env, directory, isDiscovered } = project
   const names = [...sources.values()].map((source) => writtenName(source, env, isDiscovered))

@@ -33,14 +33,14 @@ export async function findHostProblems(
 ): Promise<readonly Finding[]> {
   const keys = Object.keys(file.services)
   if (keys.every((key) => routesIn(labelsOf(file, key)).length === 0)) return []
-  const namesOf = (all: readonly string[]): readonly string[] =>
-    all.map((key) => scopedName(stack, key))
+  const namesOf = (all: readonly string[]): ReadonlySet<string> =>
+    new Set(all.map((key) => scopedName(stack, key)))
   const [deployed, spared] = [namesOf(keys), namesOf(leftOut)]
   const owners = new Map<string, string>()
   for (const { Spec: spec } of await context.api.get<readonly ServiceJson[]>('/services')) {
     const [name, labels] = [spec?.Name ?? '', spec?.Labels ?? {}]
-    const isPruned = context.flags.isOn('prune') && !spared.includes(name)
-    if (labels[namespaceLabel] === stack && (deployed.includes(name) || isPruned)) continue
+    const isPruned = context.flags.isOn('prune') && !spared.has(name)
+    if (labels[namespaceLabel] === stack && (deployed.has(name) || isPruned)) continue
     for (const route of routesIn(labels)) owners.set(route, name)
   }
   const problems: Finding[] = []

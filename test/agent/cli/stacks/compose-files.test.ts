@@ -250,9 +250,9 @@ const refused: readonly (readonly [string, string | Uint8Array, string])[] = [
 for (const [name, text, err] of refused)
   check({ name: `a file is rejected because of ${name}`, text, err })
 
-t.test('a date stays as it is written', async (t) => {
+t.test("a date stays as it is written under Swarm's rules", async (t) => {
   const files = { 'a.yml': `${web}    labels: {day: 2024-01-02, at: 2024-01-02T10:11:12Z}\n` }
-  const { out } = await run(['stack', 'config', '-c', 'a.yml'], { files })
+  const { out } = await run(['stack', 'config', '--rules', 'swarm', '-c', 'a.yml'], { files })
   // Quotes are removed before the comparison, because the test runner changes how the YAML package
   // quotes dates.
   t.match(out.replaceAll('"', ''), 'at: 2024-01-02T10:11:12Z\n      day: 2024-01-02\n')
