@@ -29,6 +29,7 @@ import { type DocumentPath, errorAt } from './place.ts'
 import { securityPrivileges } from './security-opt.ts'
 import { addressLabelOf, reservedAddresses } from './service/fixed-addresses.ts'
 import { hardwareLabels } from './service/hardware.ts'
+import { withLiteralBraces } from './service/literal-braces.ts'
 import { mounts } from './service-mounts.ts'
 import { resources } from './service-resources.ts'
 import {
@@ -200,7 +201,7 @@ export function stackService(key: string, around: ServiceContext): Json {
       }),
     },
     TaskTemplate: {
-      ContainerSpec: container(key, service, around),
+      ContainerSpec: withLiteralBraces(container(key, service, around), file),
       Resources: resources(service, place),
       ...defined({ RestartPolicy: restartPolicy(service, place, isJob) }),
       Placement: prune({

@@ -6,9 +6,10 @@
 //   name        the argument, COMPOSE_PROJECT_NAME, the key `name`, or the project directory's name
 
 import { CodedError } from '../../../core/base/error.ts'
-import { type Environment, substitute } from '../../../core/compose/interpolate.ts'
+import { type Environment, interpolateText } from '../../../core/compose/interpolate.ts'
 import { isMapping } from '../../../core/compose/reader.ts'
 import { absolutePath } from '../../../core/compose/resolve.ts'
+import type { StackRules } from '../../../core/compose/rules.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { parseCsv } from '../flags/csv.ts'
@@ -24,7 +25,8 @@ export interface Project {
   /** Whether the files were found without --compose-file. */
   readonly isDiscovered: boolean
   readonly directory: string
-  readonly env: Environment
+  /** Returns the variables of the project. The rules decide how `.env` is read. */
+  readonly readVariables: (rules: StackRules) => Promise<Environment>
   /** The variables that were taken from a `.env` file which the user did not name. */
   readonly found: FoundVariables
   /** The name of the stack. It is an empty string if no source gives a name. */
@@ -45,20 +47,33 @@ export async function findProject({ args, flags, io }: CommandContext): Promise<
     ? flags.all('env-file')
     : (io.env['COMPOSE_ENV_FILES'] ?? '').split(',').filter((path) => path !== '')
   const found: FoundVariables = new Map()
+  const dotenvPaths: string[] = []
+  // The rules are not known yet, so this first reading only serves to find the files and the name.
   const withDotenv = async (env: Environment, directory: string): Promise<Environment> => {
     if (envFiles.length > 0) return env
+    const path = absolutePath(directory, '.env')
+    dotenvPaths.push(path)
     return await withVariables(io, env, {
-      path: absolutePath(directory, '.env'),
+      path,
       isNamed: false,
       found,
+      rules: 'swarm',
+      isQuiet: true,
     })
   }
   const [given] = args
   const outside = withFallbacks(io.env, given === undefined ? {} : { [nameVariable]: () => given })
   let env = outside
   for (const path of envFiles) {
-    env = await withVariables(io, outside, { path, isNamed: true, found: new Map(), earlier: env })
+    env = await withVariables(io, outside, {
+      path,
+      isNamed: true,
+      found,
+      rules: 'compose',
+      earlier: env,
+    })
   }
+  const withoutDotenv = env
   // The .env file of the current directory can set COMPOSE_FILE, and thereby the project directory.
   if (isDiscovered) env = await withDotenv(env, io.directory)
   const paths = isDiscovered ? (listedFiles(env) ?? (await searchFiles(io))) : named
@@ -72,11 +87,15 @@ export async function findProject({ args, flags, io }: CommandContext): Promise<
   // For compatibility with `docker stack`, the environment takes precedence if a file is named.
   const own =
     stack === '' ? {} : { [nameVariable]: (!isDiscovered && io.env[nameVariable]) || stack }
-  const all = withFallbacks(
-    own,
-    Object.fromEntries(Object.keys(env).map((name) => [name, () => env[name]])),
-  )
-  return { paths, sources, isDiscovered, directory, env: all, found, stack }
+  const readVariables = async (rules: StackRules): Promise<Environment> => {
+    let all = withoutDotenv
+    for (const path of dotenvPaths) {
+      all = await withVariables(io, all, { path, isNamed: false, found, rules })
+    }
+    const getters = Object.keys(all).map((name) => [name, () => all[name]])
+    return withFallbacks(own, Object.fromEntries(getters))
+  }
+  return { paths, sources, isDiscovered, directory, readVariables, found, stack }
 }
 
 function listedFiles(env: Environment): readonly string[] | undefined {
@@ -122,10 +141,10 @@ const nameVariable = 'COMPOSE_PROJECT_NAME'
 
 function projectName(
   io: CliIo,
-  project: Pick<Project, 'sources' | 'env' | 'directory' | 'isDiscovered'>,
+  project: Pick<Project, 'sources' | 'directory' | 'isDiscovered'> & { readonly env: Environment },
 ): string {
   const { sources, env, directory, isDiscovered } = project
-  const names = [...sources.values()].map((source) => writtenName(source, env))
+  const names = [...sources.values()].map((source) => writtenName(source, env, isDiscovered))
   const written = names.findLast((name) => name !== '') ?? ''
   const variable = env[nameVariable] ?? ''
   // Earlier versions deployed such a file under its `name`. Another name would start a second stack.
@@ -146,10 +165,13 @@ function projectName(
 }
 
 /** Returns the `name` of a file. An invalid name is reported later, with the file's other problems. */
-function writtenName({ data }: Source, env: Environment): string {
+function writtenName({ data }: Source, env: Environment, isDiscovered: boolean): string {
   const name = isMapping(data) ? data['name'] : undefined
   try {
-    return typeof name === 'string' ? substitute(name, env) : ''
+    if (typeof name !== 'string') return ''
+    // A named file keeps the name that earlier versions gave it, unless that name was invalid.
+    const { value } = interpolateText(name, env, isDiscovered ? 'compose' : 'swarm')
+    return /[${}]/.test(value) ? interpolateText(name, env, 'compose').value : value
   } catch {
     return ''
   }
