@@ -32,6 +32,7 @@ import { cleanPath } from '../object/task-storage.ts'
 import { trafficProfileLabel, trafficProfiles } from '../object/traffic-profile.ts'
 import { pinLabel, pinnedTargets, sharedVolumesLabel } from '../object/volume.ts'
 import { alertLabelFault } from './alert-target.ts'
+import { hardwareRules } from './hardware.ts'
 import { hostRules } from './host-rules.ts'
 import { healthLabel, healthModes, restartLabel, restartModes } from './lifecycle-labels.ts'
 import { invalid, type Problem } from './problem.ts'
@@ -126,6 +127,7 @@ export function* checkServiceLabels(spec: ServiceSpec): Problems {
   yield* check(Object.fromEntries(others), {
     ...serviceRules(spec),
     ...hostRules(spec),
+    ...hardwareRules,
     ...Object.fromEntries(ingress),
   })
 }

@@ -10,6 +10,7 @@ import type { Labels } from '../object/meta.ts'
 import { domainNameLabel, linksLabel } from '../object/name-scope.ts'
 import type { ContainerSpec, Mount, Placement, PortConfig, TaskSpec } from '../object/service.ts'
 import { effectiveCapabilities } from './capabilities.ts'
+import { isSameHardware } from './hardware.ts'
 import { isFailureRetried, isHealthEnforced } from './lifecycle-labels.ts'
 
 /** Reports whether tasks with these two specs would behave in the same way. */
@@ -25,6 +26,7 @@ export function isSamePorts(a: readonly PortConfig[], b: readonly PortConfig[]):
 /** Reports whether two sets of service labels give a container the same access to its node. */
 export function isSameHostAccess(a: Labels, b: Labels): boolean {
   if (!equal(taskSettings(a), taskSettings(b))) return false
+  if (!isSameHardware(a, b)) return false
   return equal(hostLabels(a), hostLabels(b)) || equal(canonicalAccess(a), canonicalAccess(b))
 }
 

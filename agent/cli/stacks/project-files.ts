@@ -118,7 +118,7 @@ export class ProjectFiles {
       let { env } = part
       for (const file of included.envFiles) {
         const isNamed = included.hasOwnEnvFiles
-        const read = { path: file, isNamed, found: this.found, earlier: env }
+        const read = { path: file, isNamed, found: this.found, rules: part.rules, earlier: env }
         env = await withVariables(this.#io, part.env, read)
       }
       const inclusion = { chain: next, firstIndex: this.files.length }
@@ -182,7 +182,11 @@ export class ProjectFiles {
   }
 
   #interpret(source: Source, data: unknown, { env, rules }: ProjectPart): ReadFile {
-    const whole = readComposeFile(data, this.#isInterpolating ? env : undefined)
+    const { isUnquoted } = source
+    const whole = readComposeFile(data, this.#isInterpolating ? env : undefined, {
+      rules,
+      isUnquoted,
+    })
     const read = rules === 'compose' ? whole : withoutEmptyCommands(whole)
     for (const warning of uniqueFindings(read.warnings)) {
       writeWarning(this.#io, formatFinding(source, warning))
@@ -196,10 +200,19 @@ export class ProjectFiles {
     at: { readonly source: Source; readonly path: string; readonly part: ProjectPart },
   ): Promise<ComposeFile> {
     const resets = [...at.source.resets, ...emptiedPlaces(at.source.data, file)]
-    const steps = extendServices({ file, resets }, { path: at.path, directory: at.part.directory })
+    const steps = extendServices(
+      { file, resets },
+      { path: at.path, directory: at.part.directory },
+      at.part.rules,
+    )
     try {
       let step = steps.next()
-      while (step.done !== true) step = steps.next(await this.#serviceOf(step.value, at.part))
+      const known = new Map<string, ExtendingFile | undefined>()
+      while (step.done !== true) {
+        const key = JSON.stringify(step.value)
+        if (!known.has(key)) known.set(key, await this.#serviceOf(step.value, at.part))
+        step = steps.next(known.get(key))
+      }
       return step.value
     } catch (error) {
       const place = error instanceof CodedError ? placeOf(error) : undefined
@@ -230,7 +243,8 @@ export class ProjectFiles {
     const data = { services: { [service]: services[service] } }
     const { file, variables } = this.#interpret(source, data, part)
     this.sources.push({ source, variables })
-    return { file, resets: [...source.resets, ...emptiedPlaces(data, file)] }
+    const resets = source.resetsBelow(['services', service])
+    return { file, resets: [...resets, ...emptiedPlaces(data, file)] }
   }
 }
 
