@@ -9,6 +9,7 @@
 // are not included, because each runtime merges them according to Docker's rules.
 
 import type { NetworkId } from '../../core/base/id.ts'
+import type { Namespaces } from '../../core/object/host-access.ts'
 import type { Labels } from '../../core/object/meta.ts'
 import type { SecretDriver } from '../../core/object/secret.ts'
 import type { ContainerSpec, PortConfig } from '../../core/object/service.ts'
@@ -40,6 +41,12 @@ export interface ContainerConfig extends Omit<ContainerSpec, 'secrets' | 'config
    * `endpoints`.
    */
   readonly network: 'own' | 'host' | 'none'
+  /**
+   * The ID of a running container whose network namespace, hostname and DNS files this container
+   * shares. `network` is then `none`.
+   */
+  readonly networkContainer?: string
+  readonly namespaces?: Namespaces
   /**
    * If the list is empty, the container joins the node's default network, which corresponds to
    * Docker's `bridge`.

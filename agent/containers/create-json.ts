@@ -60,6 +60,8 @@ export const requestFields: Readonly<
   dns: 'round-trip',
   logDriver: 'round-trip',
   files: 'one-way', // The files of secrets and configs become bind mounts in the request.
+  networkContainer: 'one-way', // Only tasks can share namespaces on the built-in runtime.
+  namespaces: 'one-way',
   isolation: 'one-way', // Only Docker's engine uses this field.
   name: 'omitted', // The name is a query parameter.
   // The caller adds the network endpoints to the request, because each container engine has its own
@@ -99,11 +101,18 @@ export function formatCreateRequest(config: ContainerConfig): JsonRecord {
 
 function hostConfigOf(config: ContainerConfig): JsonRecord {
   const { devices, dns, logDriver, mounts = [], network } = config
+  const { networkContainer, namespaces = {} } = config
+  const ownMode = network === 'own' ? 'bridge' : network
   return defined({
     // The container engine must not restart the container, because Skep's worker already restarts
     // tasks. If both did so, two copies of the task would run.
     RestartPolicy: { Name: 'no' },
-    NetworkMode: network === 'own' ? 'bridge' : network,
+    NetworkMode: networkContainer === undefined ? ownMode : `container:${networkContainer}`,
+    PidMode: namespaces.pid,
+    IpcMode: namespaces.ipc,
+    UTSMode: namespaces.uts,
+    CgroupnsMode: namespaces.cgroup,
+    UsernsMode: namespaces.user,
     PortBindings: portBindings(config.ports),
     ShmSize: config.shmBytes,
     Mounts: filled([...mounts.map(mountJson.format), ...config.files.map(fileMount)]),

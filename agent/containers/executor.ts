@@ -9,6 +9,7 @@
 import type { NetworkId, TaskId } from '../../core/base/id.ts'
 import type { OverlayNetwork } from '../../core/dispatch/overlay.ts'
 import type { FailedCheck } from '../../core/object/failed-check.ts'
+import type { LocalTask } from '../../core/object/host-access.ts'
 import type { NodeDescription } from '../../core/object/node.ts'
 import type { PortConfig } from '../../core/object/service.ts'
 import type { ContainerStatus, FailureCause, Task, TaskEndpoint } from '../../core/object/task.ts'
@@ -33,7 +34,10 @@ export interface Executor {
    * rejected. No container remains in that case. Throws `unavailable` if the engine is unreachable
    * or a volume is missing. Throws `disk-full` if freeing space has not helped.
    */
-  readonly prepare: (task: Task, signal: AbortSignal) => Promise<{ readonly containerId: string }>
+  readonly prepare: (
+    task: LocalTask,
+    signal: AbortSignal,
+  ) => Promise<{ readonly containerId: string }>
   /**
    * Starts the container and resolves when it is running, without waiting for a health check.
    * Calling it again returns the same result. On failure, throws an error that has the code
@@ -254,6 +258,8 @@ export interface ExistingContainer {
   readonly health: ContainerHealth
   /** The latest health check, if that check failed. */
   readonly failedCheck?: FailedCheck
+  /** The value of `joinedLabel`, if the container has joined another container's network. */
+  readonly joined?: string
   readonly exit?: Exit
   readonly started?: Started
 }

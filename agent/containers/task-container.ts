@@ -4,7 +4,7 @@
 import { derivedMac, plainAddress } from '../../core/base/address.ts'
 import { defined } from '../../core/base/defined.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
-import { hostAccessOf } from '../../core/object/host-access.ts'
+import { hostAccessOf, joinKeyOf, type LocalTask } from '../../core/object/host-access.ts'
 import type { Labels } from '../../core/object/meta.ts'
 import { nodeNetworkOf } from '../../core/object/network.ts'
 import type { ContainerSpec, Mount, TaskSpec } from '../../core/object/service.ts'
@@ -12,7 +12,7 @@ import { type Task, taskName } from '../../core/object/task.ts'
 import { cleanPath } from '../../core/object/task-storage.ts'
 import { parseImage } from '../../core/spec/image.ts'
 import type { ContainerConfig, ContainerLimits, PlacedFile } from './container-config.ts'
-import { nodeLabel, serviceLabel, taskLabel } from './labels.ts'
+import { joinedLabel, nodeLabel, serviceLabel, taskLabel } from './labels.ts'
 
 /**
  * The host's user ID and group ID that correspond to root in a container. The container's other IDs
@@ -55,12 +55,12 @@ export interface TaskFiles {
 
 /** Returns the container config of a task. `files` contains its secrets and configs. */
 export function configOfTask(
-  task: Task,
+  task: LocalTask,
   { nodeId, files }: { readonly nodeId: NodeId; readonly files: readonly PlacedFile[] },
 ): ContainerConfig {
   const { container, resources, logDriver, networks } = task.spec
   const { secrets: _secrets, configs: _configs, ...spec } = container
-  const { devices, isPrivileged } = hostAccessOf(task.serviceLabels)
+  const { devices, isPrivileged, namespaces } = hostAccessOf(task.serviceLabels)
   const network = nodeNetworkOf(networks)
   return {
     ...spec,
@@ -74,6 +74,7 @@ export function configOfTask(
     devices: devices.map(({ path, ...device }) => ({ source: path, ...device })),
     limits: limitsOf(resources),
     network: network === 'bridge' ? 'own' : network,
+    ...defined({ namespaces, networkContainer: task.owner?.id }),
     endpoints: task.networks.map(({ networkId, addresses: cidrs }) => {
       const addresses = cidrs.map(plainAddress)
       return { networkId, addresses, mac: derivedMac(addresses) ?? '' }
@@ -118,9 +119,10 @@ export function slotLabelsOf(task: Task, nodeId: NodeId): Labels {
  * Returns the container's labels. The labels that Swarm and Skep define override user labels with
  * the same key.
  */
-function labelsOf(task: Task, nodeId: NodeId): Labels {
+function labelsOf(task: LocalTask, nodeId: NodeId): Labels {
   return {
     ...task.spec.container.labels,
+    ...(task.owner === undefined ? {} : { [joinedLabel]: joinKeyOf(task.owner) }),
     'com.docker.swarm.node.id': nodeId,
     [serviceLabel]: task.serviceId,
     'com.docker.swarm.service.name': task.serviceName,

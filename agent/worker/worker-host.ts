@@ -18,6 +18,7 @@ import type {
   WorkerMachine,
   WorkerMemory,
 } from '../../core/machine/worker.ts'
+import type { LocalTask } from '../../core/object/host-access.ts'
 import { isLeased, stopGraceMsOf } from '../../core/object/lease.ts'
 import type { FailureCause, Task, TaskReport } from '../../core/object/task.ts'
 import type { NodeVolumes } from '../../core/object/volume.ts'
@@ -371,7 +372,7 @@ export class WorkerHost {
     return signal
   }
 
-  async #run(operation: OperationName, task: Task): Promise<void> {
+  async #run(operation: OperationName, task: LocalTask): Promise<void> {
     const controller = new AbortController()
     this.#running.set(task.id, controller)
     const signal = AbortSignal.any([controller.signal, this.#closing.signal])
@@ -389,7 +390,7 @@ export class WorkerHost {
 
   async #attempt(
     operation: OperationName,
-    task: Task,
+    task: LocalTask,
     signal: AbortSignal,
   ): Promise<OperationResult> {
     const { log } = this.#options
@@ -411,7 +412,7 @@ export class WorkerHost {
 
   async #perform(
     operation: OperationName,
-    task: Task,
+    task: LocalTask,
     signal: AbortSignal,
   ): Promise<OperationResult> {
     const { executor } = this.#options
@@ -444,7 +445,7 @@ export class WorkerHost {
   }
 
   /** Returns the task with the templates in its spec expanded. */
-  #expanded(task: Task): Task {
+  #expanded(task: LocalTask): LocalTask {
     const container = expandContainer(task, this.#options.node())
     return { ...task, spec: { ...task.spec, container } }
   }

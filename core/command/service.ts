@@ -12,6 +12,7 @@ import { findCycle } from '../control/dependencies.ts'
 import { newJob } from '../control/jobs.ts'
 import { isHealthy, putSpec } from '../control/spec-change.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
+import { namespacesLabel, networkOfLabel } from '../object/host-access.ts'
 import { nextRunDateMs, scheduleLabel, scheduleOf } from '../object/schedule.ts'
 import type { JobStatus, Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
@@ -39,7 +40,11 @@ const timeZonesLevel = 2
  * The state levels that introduced service labels. An older leader would ignore such a label when it
  * places tasks, and would reject every update of the service.
  */
-const levelOfLabel: Readonly<Record<string, number>> = { [pinLabel]: 4 }
+const levelOfLabel: Readonly<Record<string, number>> = {
+  [pinLabel]: 4,
+  [networkOfLabel]: 4,
+  [namespacesLabel]: 4,
+}
 
 export function createService(
   draft: Draft,

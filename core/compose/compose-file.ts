@@ -188,6 +188,14 @@ export interface ComposeService {
   readonly platform?: string
   readonly ports?: readonly ServicePort[]
   readonly privileged?: boolean
+  readonly network_mode?: string
+  readonly pid?: string
+  readonly ipc?: string
+  readonly uts?: unknown
+  readonly cgroup?: unknown
+  readonly userns_mode?: string
+  readonly container_name?: string
+  readonly links?: readonly string[]
   readonly profiles?: readonly string[]
   readonly pull_policy?: string
   readonly read_only?: boolean

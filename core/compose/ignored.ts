@@ -9,11 +9,11 @@ import { coveredTmpfs } from './service-mounts.ts'
 
 /** The paths of the ignored options. A * matches any name or list item. */
 const ignoredPlaces = [
-  ...service('annotations', 'attach', 'blkio_config', 'build', 'cgroup', 'cgroupns_mode'),
+  ...service('annotations', 'attach', 'blkio_config', 'build', 'cgroupns_mode'),
   ...service('cgroup_parent', 'cpu_count', 'cpu_percent', 'cpu_rt_period', 'cpu_rt_runtime'),
-  ...service('cpu_shares', 'cpuset', 'develop', 'domainname', 'external_links', 'ipc', 'links'),
-  ...service('mac_address', 'network_mode', 'oom_kill_disable', 'pid', 'pull_refresh_after'),
-  ...service('storage_opt', 'userns_mode', 'uts', 'ports.*.app_protocol', 'volumes.*.bind.selinux'),
+  ...service('cpu_shares', 'cpuset', 'develop', 'domainname', 'external_links', 'links'),
+  ...service('mac_address', 'oom_kill_disable', 'pull_refresh_after'),
+  ...service('storage_opt', 'ports.*.app_protocol', 'volumes.*.bind.selinux'),
   ...service('networks.*.gw_priority', 'networks.*.interface_name', 'networks.*.ipv4_address'),
   ...service('networks.*.ipv6_address', 'networks.*.link_local_ips', 'networks.*.mac_address'),
   ...service('networks.*.priority'),

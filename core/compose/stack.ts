@@ -26,6 +26,7 @@ import type {
 import { isAwaitedToComplete, startOrder } from './depends-on.ts'
 import { type DocumentPath, errorAt } from './place.ts'
 import { securityPrivileges } from './security-opt.ts'
+import { canPublishPorts, modeNetworkOf, namespaceLabels } from './service/namespaces.ts'
 import { mounts } from './service-mounts.ts'
 import { resources } from './service-resources.ts'
 import {
@@ -58,7 +59,9 @@ export function stackNetworks(
   file: ComposeFile,
 ): { readonly own: readonly StackObject[]; readonly external: readonly string[] } {
   const used = new Set(
-    Object.values(file.services).flatMap((service) => Object.keys(networksOf(service))),
+    Object.entries(file.services)
+      .filter(([key]) => modeNetworkOf(file, key) === undefined)
+      .flatMap(([, service]) => Object.keys(networksOf(service))),
   )
   const all = [...used].sort().map((key) => ({ key, network: file.networks?.[key] ?? {} }))
   const own = all.filter(({ network }) => network.external !== true)
@@ -178,6 +181,7 @@ export function stackService(key: string, around: ServiceContext): Json {
     Name: scopedName(stack, key),
     Labels: {
       ...stackLabels(stack, deploy.labels),
+      ...namespaceLabels(key, around),
       [imageLabel]: service.image ?? '',
       ...prune({
         [devicesLabel]: service.devices?.join(','),
@@ -221,7 +225,7 @@ export function stackService(key: string, around: ServiceContext): Json {
         })),
     EndpointSpec: prune({
       Mode: deploy.endpoint_mode?.toLowerCase(),
-      Ports: (service.ports ?? [])
+      Ports: (canPublishPorts(file, key) ? (service.ports ?? []) : [])
         .toSorted((one, other) => (one.published ?? 0) - (other.published ?? 0))
         .map((port) =>
           prune({
@@ -506,6 +510,8 @@ function attachments(
   service: ComposeService,
   { stack, file }: ServiceContext,
 ): readonly Json[] {
+  const modeNetwork = modeNetworkOf(file, key)
+  if (modeNetwork !== undefined) return [{ Target: modeNetwork }]
   const all = Object.entries(networksOf(service)).map(([name, options]) => {
     const network = file.networks?.[name]
     if (network === undefined && name !== 'default')

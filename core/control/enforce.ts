@@ -1,17 +1,21 @@
 // This controller evicts tasks from nodes that are drained or no longer satisfy the tasks'
-// constraints. It also marks a task as orphaned when its node is down.
+// constraints, and keeps tasks that share a network on one node. It also marks a task as orphaned
+// when its node is down.
 //
 // An orphaned task may still be running. A replacement is created, and the orphaned task is told to
 // stop only when the replacement runs. If the node returns before then, the orphaned task keeps
 // running, so a working task is not stopped needlessly.
 
 import { defined } from '../base/defined.ts'
+import { networkOwnerOf } from '../object/host-access.ts'
 import { isLeased, replaceableAtMs } from '../object/lease.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isHeldNewVersion, type Task } from '../object/task.ts'
+import { hasBetterNodeForGuests } from '../schedule/guests.ts'
 import { networkFault } from '../schedule/networks.ts'
+import { isStranded } from '../schedule/shared-network.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
-import type { ControlPass } from './controller.ts'
+import { type ControlPass, oncePerPass } from './controller.ts'
 import { isUnschedulable, putShutdown, putTask, slotsOf, type TaskSlot } from './slots.ts'
 import { nextStateOf, retryAtMs, servingOf } from './update-settings.ts'
 
@@ -106,6 +110,15 @@ function orphanLost(pass: ControlPass, service: Service): void {
   }
 }
 
+const hasPendingGuestOnce = oncePerPass<boolean>()
+
+/** Reports whether a task that would join the service's network has no node. */
+function hasPendingGuest(pass: ControlPass, { spec: { name } }: Service): boolean {
+  return hasPendingGuestOnce(pass, name, () =>
+    pass.draft.pendingTasks().some(({ serviceLabels }) => networkOwnerOf(serviceLabels) === name),
+  )
+}
+
 /** Reports whether the task may stay on its current node. */
 export function mayStayOnNode(pass: ControlPass, service: Service, task: Task): boolean {
   const node = task.nodeId === undefined ? undefined : pass.draft.get('node', task.nodeId)
@@ -115,6 +128,14 @@ export function mayStayOnNode(pass: ControlPass, service: Service, task: Task): 
   // reports why the task is waiting.
   const isPlaced = task.status.state !== 'pending'
   if (isPlaced && networkFault(pass.draft, node, task) !== undefined) return false
+  if (isPlaced && isStranded(pass.draft, task)) return false
+  if (
+    isPlaced &&
+    hasPendingGuest(pass, service) &&
+    hasBetterNodeForGuests(pass.draft, node, task)
+  ) {
+    return false
+  }
   // A global service follows the constraints of its newest spec, regardless of the spec from which
   // the task was created.
   const { placement } = task.slot === 0 ? service.spec.task : task.spec

@@ -2,9 +2,10 @@
 // cost of a controller pass depends on the changes and not on the size of the cluster.
 
 import { equal } from '../base/equal.ts'
-import type { ServiceId } from '../base/id.ts'
+import type { NodeId, ServiceId } from '../base/id.ts'
 import { isOnlyAlertChange } from '../object/cluster.ts'
 import { knownDependencies } from '../object/dependency.ts'
+import { networkOwnerOf } from '../object/host-access.ts'
 import type { Node } from '../object/node.ts'
 import { type ClusterObject, levelOfKind } from '../object/object.ts'
 import { isRebalanced } from '../object/rebalance.ts'
@@ -29,7 +30,32 @@ export function dirtyServices(view: View, changes: readonly Change[]): ReadonlyS
       else if (object !== undefined) mark(view, object, dirty)
     }
   }
+  markSharedNetworks(view, changes, dirty)
   return dirty
+}
+
+/**
+ * Marks the guests on a node where a task has ended, because they may have to follow that task. Also
+ * marks the owners of the affected guests, because an owner may have to move for its guest.
+ */
+function markSharedNetworks(view: View, changes: readonly Change[], dirty: Set<ServiceId>): void {
+  const nodes = new Set<NodeId>()
+  const owners = new Set<string | undefined>()
+  for (const change of changes) {
+    const object = change.type === 'put' ? change.object : view.get(change.kind, change.id)
+    if (object?.kind !== 'task') continue
+    owners.add(networkOwnerOf(object.serviceLabels))
+    const isGone = change.type !== 'put' || isEnded(object.status.state)
+    if (isGone && object.nodeId !== undefined) nodes.add(object.nodeId)
+  }
+  for (const { serviceId, serviceLabels } of [...nodes].flatMap((id) => view.tasksOfNode(id))) {
+    if (networkOwnerOf(serviceLabels) !== undefined) dirty.add(serviceId)
+  }
+  for (const id of dirty) owners.add(networkOwnerOf(view.get('service', id)?.spec.labels ?? {}))
+  for (const name of owners) {
+    const owner = name === undefined ? undefined : view.named('service', name)
+    if (owner !== undefined) dirty.add(owner.id)
+  }
 }
 
 function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {

@@ -109,7 +109,8 @@ export interface TaskDriver {
   readonly isUnassigned: boolean
   /**
    * True if the node is restarting the task itself because no manager is reachable. The exited
-   * container is removed before the restart.
+   * container is removed before the restart. Also true if a container that has not started must be
+   * created again (task-network.ts).
    */
   readonly isRenewed?: boolean
   /**
@@ -121,6 +122,10 @@ export interface TaskDriver {
    * expired.
    */
   readonly isFenced?: boolean
+  /** Identifies the container whose network this task's container was created to join. */
+  readonly joined?: string
+  /** True if the container that `joined` identifies has exited while this task was running. */
+  readonly isDetached?: boolean
 }
 
 /**
@@ -191,12 +196,14 @@ export function isServing(driver: TaskDriver): boolean {
   return driver.status.state === 'running' && isRunning(driver) && !mustEnd(driver)
 }
 
-function mustEnd(driver: TaskDriver): boolean {
+/** Reports whether the task's container must be stopped, or must not be started. */
+export function mustEnd(driver: TaskDriver): boolean {
   const { desiredState } = driver.task
   return (
     driver.isUnassigned ||
     driver.isFenced === true ||
     driver.fault !== undefined ||
+    (driver.isDetached === true && isRunning(driver)) ||
     desiredState === 'shutdown' ||
     desiredState === 'remove'
   )
@@ -236,6 +243,12 @@ export function waitFor(driver: TaskDriver, text: string): TaskDriver {
   return error !== undefined && waiting.test(error) ? { ...driver, status } : driver
 }
 
+/** A task that has lost its network is replaced like a task that its machine has interrupted. */
+const detached: Failure = {
+  error: 'the task whose network it had joined has stopped',
+  cause: 'machine',
+}
+
 /** Handles the result of an operation. */
 export function end(driver: TaskDriver, result: OperationResult, nowMs: number): TaskDriver {
   const { operation, ...idle } = driver
@@ -259,6 +272,7 @@ export function end(driver: TaskDriver, result: OperationResult, nowMs: number):
     case 'failed':
       if (result.isEngineLost) return idle
       if (operation === 'stop' || operation === 'remove') return idle
+      if (idle.isDetached === true) return settle(fail(idle, detached, nowMs), nowMs)
       return settle(
         fail(idle, { error: result.message, ...defined({ cause: result.cause }) }, nowMs),
         nowMs,
@@ -345,6 +359,7 @@ export interface ContainerFacts {
   readonly state: 'created' | 'running' | 'ended'
   readonly health: HealthFacts
   readonly failedCheck?: FailedCheck
+  readonly joined?: string
   readonly started?: StartedFacts
   readonly exit?: ExitFacts
 }
@@ -358,7 +373,7 @@ export function adopt(
   found: ContainerFacts | undefined,
   nowMs: number,
 ): TaskDriver {
-  const driver = { ...known, isSeen: true }
+  const driver = { ...known, isSeen: true, ...defined({ joined: found?.joined }) }
   if (isEnded(driver.status.state)) {
     // The task is recorded as finished, but its container might still be running. Track the
     // container so that it can be stopped.
@@ -427,6 +442,7 @@ function finish(driver: TaskDriver, exit: ExitFacts, nowMs: number): TaskDriver 
   ) {
     return move(driver, 'shutdown', 'shutdown', nowMs)
   }
+  if (driver.isDetached === true) return move(driver, 'failed', 'started', nowMs, detached)
   const cause = driver.fault === undefined ? exit.cause : undefined
   const error = driver.fault ?? exit.error ?? (cause && causeTexts[cause])
   if (exit.exitCode === 0 && error === undefined) return move(driver, 'complete', 'finished', nowMs)
@@ -502,15 +518,14 @@ function move(
  */
 export function renew(driver: TaskDriver, nowMs: number): TaskDriver {
   const fresh = newDriver(driver.task)
+  const message = 'restarted locally while no manager was reachable'
+  const restarted: TaskStatus = { state: 'assigned', atMs: nowMs, message }
   return {
     ...fresh,
     isPrepared: false,
     isSeen: true,
-    status: {
-      state: 'assigned',
-      atMs: nowMs,
-      message: 'restarted locally while no manager was reachable',
-    },
+    // A task that has not ended gets a new container only because its network has changed.
+    status: isEnded(driver.status.state) ? restarted : driver.status,
     ...defined({ restarts: driver.restarts }),
   }
 }

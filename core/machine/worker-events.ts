@@ -9,6 +9,7 @@ import type { OverlayState } from '../dispatch/overlay.ts'
 import type { Assignments, FileContent } from '../dispatch/protocol.ts'
 import type { SiteState } from '../dispatch/sites.ts'
 import type { FailedCheck } from '../object/failed-check.ts'
+import type { LocalTask } from '../object/host-access.ts'
 import type { IngressPolicy } from '../object/ingress-policy.ts'
 import type { PortProtocol } from '../object/service.ts'
 import type { Listening, Task, TaskReport } from '../object/task.ts'
@@ -105,7 +106,7 @@ export type WorkerEvent =
     } & WatchedContainer)
 
 export type WorkerEffect =
-  | { readonly type: 'run'; readonly operation: OperationName; readonly task: Task }
+  | { readonly type: 'run'; readonly operation: OperationName; readonly task: LocalTask }
   | { readonly type: 'removeStray'; readonly taskId: TaskId }
   | { readonly type: 'cancel'; readonly taskId: TaskId }
   /**

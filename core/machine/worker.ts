@@ -12,6 +12,7 @@ import { fileReferences } from '../dispatch/files.ts'
 import type { Assignments, FileContent, FileId } from '../dispatch/protocol.ts'
 import { withKnownParts } from '../dispatch/redact-task.ts'
 import { noSites } from '../dispatch/sites.ts'
+import { joinKeyOf, networkOwnerOf } from '../object/host-access.ts'
 import { isLeased } from '../object/lease.ts'
 import {
   type ContainerStatus,
@@ -46,6 +47,7 @@ import {
   type TaskDriver,
   waitFor,
 } from './task-driver.ts'
+import { findOwner, followOwner, ownerWait } from './task-network.ts'
 import { findLocalWait } from './task-order.ts'
 import { lastWriter, missingVolume, reportedVolumes, withVolumesOf } from './task-volumes.ts'
 import type { ListedVolumes, WorkerEffect, WorkerEvent, WorkerMemory } from './worker-events.ts'
@@ -81,6 +83,8 @@ export class WorkerMachine {
   readonly #due = new Set<TaskId>()
   /** The unfinished tasks that depend on the node's lease. */
   readonly #leased = new Set<TaskId>()
+  /** The unfinished tasks that join the network of another task. */
+  readonly #guests = new Set<TaskId>()
   /** All tasks in the form that is stored on disk. */
   readonly #storedTasks = new Map<TaskId, Task>()
   /** The secrets and configs that this node's tasks need. */
@@ -177,6 +181,7 @@ export class WorkerMachine {
     const effects: WorkerEffect[] = []
     this.#take(event, effects)
     if (this.#isLeaseOver) this.#fence()
+    if (this.#isConnected) this.#followOwners()
     if (this.#isDisconnected(event.nowMs)) this.#restartTasksLocally(event.nowMs, effects)
     this.#updateOverlay(effects)
     this.#orderUntilMs = undefined
@@ -387,6 +392,12 @@ export class WorkerMachine {
     }
   }
 
+  #followOwners(): void {
+    for (const driver of this.#driversOf(this.#guests)) {
+      this.#set(followOwner(driver, this.#drivers.values()))
+    }
+  }
+
   /** Restarts exited tasks locally, according to their restart policies. */
   #restartTasksLocally(nowMs: number, effects: WorkerEffect[]): void {
     this.#restartAtMs = undefined
@@ -457,6 +468,7 @@ export class WorkerMachine {
     const text =
       this.#missingFiles(task) ||
       (this.#volumes === undefined ? '' : missingVolume(task, this.#volumes)) ||
+      (operation === 'prepare' ? ownerWait(task, this.#drivers.values()) : '') ||
       (operation === 'start' ? lastWriter(driver, this.#drivers.values()) : '') ||
       (operation === 'start' ? addressWait(driver, this.#drivers.values()) : '') ||
       (order?.text ?? '')
@@ -496,13 +508,19 @@ export class WorkerMachine {
             if (this.#isLeaseOver && isLeased(driver.task)) break
             if (!this.#isReady(driver, { operation: step.operation, nowMs }, effects)) break
           }
-          this.#update(driver.task.id, (ready) => begin(ready, step.operation, nowMs))
-          effects.push({ type: 'run', operation: step.operation, task: driver.task })
+          effects.push(this.#begin(driver.task, step.operation, nowMs))
           break
         default:
           unreachable(step)
       }
     }
+  }
+
+  #begin(task: Task, operation: OperationName, nowMs: number): WorkerEffect {
+    const owner = operation === 'prepare' ? findOwner(task, this.#drivers.values()) : undefined
+    const joined = defined({ joined: owner && joinKeyOf(owner) })
+    this.#update(task.id, (ready) => begin({ ...ready, ...joined }, operation, nowMs))
+    return { type: 'run', operation, task: owner === undefined ? task : { ...task, owner } }
   }
 
   #report(effects: WorkerEffect[]): void {
@@ -563,6 +581,9 @@ export class WorkerMachine {
       if (isLeased(driver.task) && !isEnded(driver.status.state)) this.#leased.add(id)
       else this.#leased.delete(id)
     }
+    const isGuest = driver !== undefined && networkOwnerOf(driver.task.serviceLabels) !== undefined
+    if (isGuest && !isEnded(driver.status.state)) this.#guests.add(id)
+    else this.#guests.delete(id)
     for (const part of [this.#ports, this.#hosts, this.#overlay])
       part.follow({ id, was, is: driver })
   }

@@ -4,12 +4,32 @@
 //
 //   skep.devices     /dev/ttyUSB0,/dev/snd:/dev/snd:rw     PATH[:PATH IN CONTAINER[:rwm]], ...
 //   skep.privileged  true                                  all devices and capabilities
+//   skep.namespaces  pid:host,ipc:host                     NAMESPACE:MODE, ...
+//   skep.network-of  vpn                                   the service whose network the tasks join
 
+import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
-import type { Labels } from './meta.ts'
+import { isDnsName, type Labels } from './meta.ts'
+import type { ContainerStatus, Task } from './task.ts'
 
 export const devicesLabel = 'skep.devices'
 export const privilegedLabel = 'skep.privileged'
+export const namespacesLabel = 'skep.namespaces'
+export const networkOfLabel = 'skep.network-of'
+
+/** The modes of a container's namespaces. An absent mode is the runtime's default. */
+export type Namespaces = Readonly<
+  Partial<Record<'pid' | 'ipc' | 'uts' | 'cgroup' | 'user', 'host' | 'private'>>
+>
+
+const namespaceModes: ReadonlyMap<string, Namespaces> = new Map<string, Namespaces>([
+  ['pid:host', { pid: 'host' }],
+  ['ipc:host', { ipc: 'host' }],
+  ['uts:host', { uts: 'host' }],
+  ['user:host', { user: 'host' }],
+  ['cgroup:host', { cgroup: 'host' }],
+  ['cgroup:private', { cgroup: 'private' }],
+])
 
 /** A device on the node, or a directory of devices. */
 export interface Device {
@@ -22,6 +42,9 @@ export interface Device {
 export interface HostAccess {
   readonly devices: readonly Device[]
   readonly isPrivileged: boolean
+  readonly namespaces?: Namespaces
+  /** The name of the service whose network the tasks join. */
+  readonly networkOwner?: string
 }
 
 /** Parses the host access labels. Throws `invalid-argument` if a value is invalid. */
@@ -34,7 +57,44 @@ export function hostAccessOf(labels: Labels): HostAccess {
   return {
     devices: text === '' ? [] : text.split(',').map((item) => parseDevice(item.trim())),
     isPrivileged: privileged === 'true',
+    ...defined({ namespaces: parseNamespaces(labels), networkOwner: parseNetworkOwner(labels) }),
   }
+}
+
+/**
+ * Returns the name of the service whose network the tasks join, if any. That service is called the
+ * owner of the network, and the service with the label is called a guest.
+ */
+export function networkOwnerOf(labels: Labels): string | undefined {
+  return labels[networkOfLabel] || undefined
+}
+
+/** A task as the executor receives it. */
+export interface LocalTask extends Task {
+  /** The container whose network the task's container joins. */
+  readonly owner?: ContainerStatus
+}
+
+/** Identifies one run of a container. A restarted container has a new network namespace. */
+export function joinKeyOf({ id, pid }: ContainerStatus): string {
+  return `${id}:${pid}`
+}
+
+function parseNetworkOwner(labels: Labels): string | undefined {
+  const name = networkOwnerOf(labels)
+  if (name === undefined || isDnsName(name)) return name
+  throw new CodedError('invalid-argument', `"${name}" is not a valid service name`)
+}
+
+function parseNamespaces(labels: Labels): Namespaces | undefined {
+  const text = labels[namespacesLabel] ?? ''
+  if (text === '') return undefined
+  return text.split(',').reduce<Namespaces>((all, item) => {
+    const mode = namespaceModes.get(item.trim())
+    if (mode !== undefined) return Object.assign(all, mode)
+    const known = [...namespaceModes.keys()].join(', ')
+    throw new CodedError('invalid-argument', `"${item}" is not a namespace mode: use ${known}`)
+  }, {})
 }
 
 function parseDevice(text: string): Device {
@@ -56,5 +116,7 @@ function parseDevice(text: string): Device {
  * new tasks.
  */
 export function hostLabels(labels: Labels): readonly string[] {
-  return [labels[devicesLabel] ?? '', labels[privilegedLabel] ?? '']
+  return [devicesLabel, privilegedLabel, namespacesLabel, networkOfLabel].map(
+    (name) => labels[name] ?? '',
+  )
 }

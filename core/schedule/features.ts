@@ -5,6 +5,7 @@
 // An agent reports the features that released agents lack among its engine's plugins. A released
 // manager relays and stores the plugins, whereas it would drop a new field of the description.
 
+import { namespacesLabel, networkOwnerOf } from '../object/host-access.ts'
 import { type EnginePlugin, featurePluginType, type NodeDescription } from '../object/node.ts'
 import type { Mount } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
@@ -43,6 +44,22 @@ const features: readonly Feature[] = [
     ),
     runtimes: both,
     released: ['docker'],
+  },
+  {
+    name: 'shared-network',
+    label: 'the network of another service',
+    key: 'network_mode',
+    isUsed: ({ serviceLabels }) => networkOwnerOf(serviceLabels) !== undefined,
+    runtimes: both,
+    released: [],
+  },
+  {
+    name: 'namespace-modes',
+    label: 'the namespace settings pid, ipc, uts, cgroup and userns_mode',
+    key: 'pid',
+    isUsed: ({ serviceLabels }) => (serviceLabels[namespacesLabel] ?? '') !== '',
+    runtimes: both,
+    released: [],
   },
   {
     name: 'volume-quotas',

@@ -12,6 +12,7 @@ import { networkFault } from './networks.ts'
 import { type NodeUsage, tasksOf } from './node-usage.ts'
 import { explainObstacles } from './obstacle.ts'
 import { certainObstaclesOn } from './requirements.ts'
+import { explainOwnerPlace, isWithOwner } from './shared-network.ts'
 import { nameVolumePlaces } from './volume-waits.ts'
 import { mayHaveVolumes } from './volumes.ts'
 
@@ -29,6 +30,14 @@ export interface Filter {
 const nodes = (count: number): string => (count === 1 ? '1 node' : `${count} nodes`)
 
 const availabilityWords = { active: 'active', pause: 'paused', drain: 'drained' } as const
+
+/** Comes last, so that its advice concerns only nodes that would otherwise be suitable. */
+export const ownerFilter: Filter = {
+  name: 'shared-network',
+  passes: ({ node }, task, view) => isWithOwner(view, node, task),
+  explain: (count) => `shared network not available on ${nodes(count)}`,
+  advise: (_out, task, view) => explainOwnerPlace(view, task),
+}
 
 export const filters: readonly Filter[] = [
   {
@@ -137,6 +146,7 @@ export const filters: readonly Filter[] = [
     advise: (_out, task) =>
       `the service allows at most ${task.spec.placement?.maxReplicas} per node`,
   },
+  ownerFilter,
 ]
 
 /** Reports whether the node accepts new tasks. */

@@ -14,9 +14,11 @@ import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 import { roundsOn } from './failed-nodes.ts'
 import { filters } from './filters.ts'
+import { guestsOf, isUnansweredFor, suitedToGuests } from './guests.ts'
 import { hasPathTemplates } from './host-paths.ts'
 import { forTask, type NodeUsage, tasksOf } from './node-usage.ts'
 import { obstaclesOn } from './requirements.ts'
+import { explainMissingOwner } from './shared-network.ts'
 import { createSpread, type Spread } from './spread.ts'
 import { explainVolumes } from './volume-waits.ts'
 
@@ -33,6 +35,8 @@ export interface Ranking {
   readonly troubled: ReadonlySet<NodeId>
   /** The nodes that pass the filters, but have yet to report on the task's paths. */
   readonly unanswered: readonly NodeUsage[]
+  /** True if the nodes were chosen to suit the tasks that join the network of `task` (guests.ts). */
+  readonly hasGuests: boolean
   /** The cached explanation of why no node is eligible. */
   why: string | undefined
 }
@@ -67,11 +71,12 @@ export function rankNodes(
   const isSameVersion =
     before?.task.serviceId === task.serviceId && before.task.specVersion === task.specVersion
   const troubled = isSameVersion ? before.troubled : failingNodes(view, task)
-  const eligible = eligibleNodes(usages, task)
+  const guests = guestsOf(view, task)
+  const passing = eligibleNodes(usages, task)
     .map((usage) => forTask(usage, task))
     .filter((usage) => isEligible(view, usage, task))
-  const isUnanswered = ({ node }: NodeUsage): boolean =>
-    obstaclesOn(node, task).some(({ type }) => type === 'unanswered')
+  const eligible = suitedToGuests(view, passing, { owner: task, guests })
+  const isUnanswered = ({ node }: NodeUsage): boolean => isUnansweredFor(node, [task, ...guests])
   const unanswered = eligible.filter(isUnanswered)
   const candidates = eligible
     .filter((usage) => unanswered.length === 0 || !isUnanswered(usage))
@@ -82,7 +87,8 @@ export function rankNodes(
       (usage) => [usage.node, tasksOf(forTask(usage, task), task.serviceId)] as const,
     ),
   )
-  return { view, task, candidates, spread, troubled, unanswered, why: undefined }
+  const hasGuests = guests.length > 0
+  return { view, task, candidates, spread, troubled, unanswered, hasGuests, why: undefined }
 }
 
 /** Reports whether the scheduler can use the same ranking of nodes for both tasks. */
@@ -191,6 +197,8 @@ export function explainUnschedulable(
   const [first] = left
   const forVolumes = first === undefined ? undefined : explainVolumes(view, first.node, task)
   if (forVolumes !== undefined) return forVolumes
+  const forOwner = explainMissingOwner(view, task)
+  if (forOwner !== undefined) return forOwner
   const reasons: { readonly count: number; readonly text: string; readonly advice: string }[] = []
   for (const filter of filters) {
     const passing = left.filter((usage) => filter.passes(usage, task, view))

@@ -8,11 +8,13 @@
 
 import { createAddressBook } from '../allocate/addresses.ts'
 import type { NodeId, ServiceId } from '../base/id.ts'
+import { networkOwnerOf } from '../object/host-access.ts'
 import type { Node } from '../object/node.ts'
 import { isWanted, slotKey, type Task } from '../object/task.ts'
 import { staysWithData, type Volume } from '../object/volume.ts'
 import type { Draft } from '../store/draft.ts'
 import { claim } from './generic-resources.ts'
+import { guestsOf } from './guests.ts'
 import { hasPathTemplates, usesHostPaths } from './host-paths.ts'
 import { forTask, type NodeUsage, tasksOf, usageOf, without, withTask } from './node-usage.ts'
 import { explainObstacles } from './obstacle.ts'
@@ -51,11 +53,13 @@ export function scheduleTasks(
     ? internInputs([...draft.all('volume'), ...nodes])
     : nodes
   const worldFor = (task: Task): SchedulingInputs => (staysWithData(task) ? withVolumes : nodes)
-  const isOpen = (task: Task): boolean => unschedulable.get(task) !== worldFor(task)
+  // The reason why a guest waits also depends on its owner's service, which is not among the inputs.
+  const isOpen = (task: Task): boolean =>
+    unschedulable.get(task) !== worldFor(task) || isGuest(task)
   let isAsBefore = true
   let ranking: Ranking | undefined
   for (const task of waiting.filter(isOpen).sort(byAge)) {
-    if (ranking === undefined || !isAlike(ranking.task, task))
+    if (ranking === undefined || ranking.hasGuests || !isAlike(ranking.task, task))
       ranking = rankNodes(draft, usages, { task, before: ranking })
     const untilMs = answersDueMs(draft, ranking, task)
     if (untilMs > draft.nowMs) {
@@ -116,11 +120,14 @@ function answersDueMs(draft: Draft, { unanswered, candidates }: Ranking, task: T
   return sinceMs + answerMsMax
 }
 
-function explainUnanswered({ unanswered, task }: Ranking): string | undefined {
+function explainUnanswered({ view, unanswered, task }: Ranking): string | undefined {
   if (unanswered.length === 0) return undefined
+  const tasks = [task, ...guestsOf(view, task)]
   const nodes = unanswered.map(({ node }) => ({
     node,
-    obstacles: obstaclesOn(node, task).filter(({ type }) => type === 'unanswered'),
+    obstacles: tasks
+      .flatMap((each) => obstaclesOn(node, each))
+      .filter(({ type }) => type === 'unanswered'),
   }))
   return `no suitable node (paths not checked yet): ${explainObstacles(nodes)}`
 }
@@ -232,8 +239,16 @@ function runningVersions(draft: Draft, id: ServiceId): ReadonlyMap<string, numbe
   return versions
 }
 
-/** Orders tasks by age, oldest first, and groups tasks of equal age by service. */
+function isGuest({ serviceLabels }: Task): boolean {
+  return networkOwnerOf(serviceLabels) !== undefined
+}
+
+/**
+ * Orders tasks by age, oldest first, and groups tasks of equal age by service. Guests come last,
+ * because they follow the tasks whose networks they join.
+ */
 function byAge(a: Task, b: Task): number {
+  if (isGuest(a) !== isGuest(b)) return isGuest(a) ? 1 : -1
   if (a.createdAtMs !== b.createdAtMs) return a.createdAtMs - b.createdAtMs
   if (a.serviceId !== b.serviceId) return a.serviceId < b.serviceId ? -1 : 1
   return a.slot - b.slot || (a.id < b.id ? -1 : 1)

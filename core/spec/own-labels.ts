@@ -25,6 +25,7 @@ import { trafficProfileLabel, trafficProfiles } from '../object/traffic-profile.
 import { pinLabel, pinnedTargets, sharedVolumesLabel } from '../object/volume.ts'
 import { alertLabelFault } from './alert-target.ts'
 import { hostRules } from './host-rules.ts'
+import { namespaceRules } from './namespace-rules.ts'
 import { invalid, type Problem } from './problem.ts'
 
 /**
@@ -112,6 +113,7 @@ export function* checkServiceLabels(spec: ServiceSpec): Problems {
   yield* check(Object.fromEntries(others), {
     ...serviceRules(spec),
     ...hostRules(spec),
+    ...namespaceRules(spec),
     ...Object.fromEntries(ingress),
   })
 }

@@ -3,6 +3,7 @@
 import { nodeName } from '../object/node.ts'
 import type { TaskSpec } from '../object/service.ts'
 import { shownSlot, type Task } from '../object/task.ts'
+import { sharedNetworkReason } from '../schedule/shared-network.ts'
 import type { View } from '../store/view.ts'
 import { storageWarning } from './storage-conditions.ts'
 
@@ -84,13 +85,15 @@ export function failureReason(task: Task): string {
 
 /**
  * Returns the reason why a task is waiting, or undefined if the task is not waiting. The reason was
- * stored by the scheduler, by the dependency check, or by a node that lacks one of the volumes.
+ * stored by the scheduler, by the dependency check, or by a node that lacks one of the volumes or
+ * the task whose network is to be joined.
  */
 export function waitOf({ status, isHeldBack, hold, desiredState }: Task): string | undefined {
   if (desiredState === 'shutdown' || desiredState === 'remove' || isHeldBack === true)
     return undefined
   const isWaiting = status.state === 'pending' || (status.state === 'ready' && hold !== undefined)
-  return isWaiting || missingVolumeOf(status) !== undefined ? status.error : undefined
+  const isGuest = status.error?.endsWith(sharedNetworkReason) === true
+  return isWaiting || isGuest || missingVolumeOf(status) !== undefined ? status.error : undefined
 }
 
 /** Returns the name of the volume that the task's node lacks (core/machine/task-volumes.ts). */

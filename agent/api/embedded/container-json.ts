@@ -90,7 +90,8 @@ function exposedPorts(config: unknown): readonly string[] {
   return Array.isArray(ports) ? ports.filter((port) => typeof port === 'string') : []
 }
 
-function networkMode({ network, endpoints }: ResolvedConfig): string {
+function networkMode({ network, networkContainer, endpoints }: ResolvedConfig): string {
+  if (networkContainer !== undefined) return `container:${networkContainer}`
   if (network !== 'own') return network
   return endpoints[0]?.networkId ?? 'bridge'
 }

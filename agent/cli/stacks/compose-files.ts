@@ -10,6 +10,7 @@ import { applyProfiles } from '../../../core/compose/profiles.ts'
 import { mergeResolved } from '../../../core/compose/read.ts'
 import { absolutePath, resolveFile } from '../../../core/compose/resolve.ts'
 import { stackRules } from '../../../core/compose/rules.ts'
+import { namespaceWarnings } from '../../../core/compose/service/namespaces.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { parseCsv } from '../flags/csv.ts'
@@ -51,6 +52,8 @@ export interface LoadedFiles {
    * Combines problems into one error, which gives the file name and line number of each problem.
    */
   readonly refuse: (problems: readonly Finding[]) => CodedError
+  /** Formats a finding with its file name and line number. */
+  readonly locate: (finding: Finding) => string
 }
 
 /** Runs `stack config`. */
@@ -117,6 +120,7 @@ export async function loadFiles(
       values,
       explain,
       refuse,
+      locate: (finding) => locate(finding, project.sources),
     }
   } catch (error) {
     throw explain(error)
@@ -154,7 +158,9 @@ function warnOfSkippedServices(
 /**
  * Prints a warning about the options that are ignored because they have no meaning in a cluster.
  */
-export function writeIgnored(io: CliIo, { file, stack }: LoadedFiles): void {
+export function writeIgnored(io: CliIo, loaded: LoadedFiles): void {
+  const { file, stack } = loaded
+  for (const warning of namespaceWarnings(file)) writeWarning(io, loaded.locate(warning))
   const text = ignoredOptions(file, stack)
   if (text !== '') io.stderr.write(text)
 }

@@ -5,6 +5,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { equal } from '../../../core/base/equal.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { startOrder } from '../../../core/compose/depends-on.ts'
+import { withOwnersLast } from '../../../core/compose/service/namespaces.ts'
 import { type NamedId, stackNetworks, stackService } from '../../../core/compose/stack.ts'
 import { imageLabel, type Json, scopedName } from '../../../core/compose/stack-json.ts'
 import { dependsOnLabel } from '../../../core/object/dependency.ts'
@@ -203,7 +204,8 @@ async function deployServices(
     (await stackServices(context.api, stack)).map((service) => [service.Spec?.Name ?? '', service]),
   )
   const changes: DeployedService[] = []
-  for (const key of startOrder(file).keys) {
+  const isNew = (key: string): boolean => !existing.has(scopedName(stack, key))
+  for (const key of withOwnersLast(startOrder(file).keys, file, isNew)) {
     const old = existing.get(scopedName(stack, key))
     // Remove the service from `existing`, so that only the services that this deployment has not
     // updated yet remain.

@@ -9,6 +9,7 @@ import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { list as array, record, text } from '../../../core/base/loose-json.ts'
+import { hostAccessOf } from '../../../core/object/host-access.ts'
 import { type Task, taskName } from '../../../core/object/task.ts'
 import { createAsyncQueue } from '../../../net/base/async-queue.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
@@ -333,7 +334,8 @@ class DockerExecutor {
     const resolvConf = files && (await this.#resolvConfOf(task, signal))
     if (secrets.length === 0 && configs.length === 0 && resolvConf === undefined) return []
     if (files !== undefined) {
-      const root = containerRootOf(await this.#client.setup(signal))
+      const isRemapped = hostAccessOf(task.serviceLabels).namespaces?.user !== 'host'
+      const root = isRemapped ? containerRootOf(await this.#client.setup(signal)) : undefined
       return await files.place(task, { root, resolvConf })
     }
     const names = [...secrets.map((s) => s.secretName), ...configs.map((c) => c.configName)]

@@ -7,7 +7,7 @@ import { list, number, record, text, texts } from '../../../core/base/loose-json
 import { type FailedCheck, failedCheckOf } from '../../../core/object/failed-check.ts'
 import type { PortConfig, PortProtocol } from '../../../core/object/service.ts'
 import type { ContainerHealth, ExistingContainer, Exit, Started } from '../executor.ts'
-import { nodeLabel, taskLabel } from '../labels.ts'
+import { joinedLabel, nodeLabel, taskLabel } from '../labels.ts'
 
 /** A container as GET /containers/ID/json describes it. */
 export interface InspectedContainer {
@@ -18,6 +18,7 @@ export interface InspectedContainer {
   readonly state: ExistingContainer['state']
   readonly health: ContainerHealth
   readonly failedCheck?: FailedCheck
+  readonly joined?: string
   readonly exit: Exit
   readonly started: Omit<Started, 'endpoints'>
   /** The container's actual endpoints on Docker's networks. */
@@ -55,7 +56,7 @@ export function parseInspect(
     nodeId: labels[nodeLabel] ?? '',
     state: parseState(text(state['Status'])),
     health: parseHealth(text(record(state['Health'])['Status'])),
-    ...defined({ failedCheck: parseFailedCheck(state['Health']) }),
+    ...defined({ failedCheck: parseFailedCheck(state['Health']), joined: labels[joinedLabel] }),
     exit: {
       exitCode,
       isOomKilled: state['OOMKilled'] === true,
@@ -80,8 +81,8 @@ export function parseInspect(
  * the overlay that it represents.
  */
 export function existing(container: InspectedContainer, overlayOf: OverlayOf): ExistingContainer {
-  const { taskId, id: containerId, state, health, failedCheck, exit } = container
-  const common = { taskId, containerId, state, health, ...defined({ failedCheck }) }
+  const { taskId, id: containerId, state, health, failedCheck, joined, exit } = container
+  const common = { taskId, containerId, state, health, ...defined({ failedCheck, joined }) }
   if (state === 'created') return common
   if (state === 'ended') return { ...common, exit }
   return { ...common, started: startedOf(container, overlayOf) }

@@ -29,6 +29,12 @@ const fieldVersions: readonly FieldVersion[] = [
     isUsed: hasMount((mount) => record(mount['BindOptions'])['NonRecursive'] === true),
   },
   {
+    // An older engine always uses the host's cgroup namespace.
+    field: 'CgroupnsMode',
+    version: '1.41',
+    isUsed: (request) => host(request)['CgroupnsMode'] === 'private',
+  },
+  {
     field: 'BindOptions.CreateMountpoint',
     version: '1.42',
     isUsed: hasMount((mount) => record(mount['BindOptions'])['CreateMountpoint'] === true),

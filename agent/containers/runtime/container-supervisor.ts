@@ -55,8 +55,11 @@ import type { Program } from './launcher/syscall-program.ts'
 import { explainInStopped } from './missing-interpreter.ts'
 import type { ForwardedPort } from './network/host-ports.ts'
 import { hostsEntries } from './network/hosts-entries.ts'
+import { isolateGuests, openJoinedNetwork } from './network/joined-network.ts'
 import type { Networks } from './network/networks.ts'
 import { deviceRulesOf, layerPathsOf, type PlanSources, planOf } from './plan.ts'
+import { killProcess } from './process-family.ts'
+import { withSharedNamespaces } from './security/shared-namespaces.ts'
 
 export interface SupervisorOptions {
   readonly files: ContainerFiles
@@ -70,6 +73,8 @@ export interface SupervisorOptions {
   readonly sourcesOf: (config: ResolvedConfig) => PlanSources
   /** Returns the containers that are currently running. */
   readonly running: () => readonly ResolvedConfig[]
+  /** All containers, by ID. */
+  readonly held: ReadonlyMap<string, HeldContainer>
   readonly onChange: (type: 'started' | 'ended', held: HeldContainer) => void
 }
 
@@ -106,6 +111,8 @@ const rebooted = {
 const volatileMark = 'work/work/incompat'
 const ENOSPC = 28
 const cgroupTriesMax = 50
+/** An exec helper gets this many tries to report its program's exit before it is killed. */
+const cgroupTriesBeforeKill = 10
 const cgroupWaitMs = 20
 /**
  * The delay before the agent tries again to open a FIFO. The launcher of a running container uses
@@ -195,7 +202,8 @@ export class ContainerSupervisor {
         join(directory, launchFiles.notify),
         constants.O_RDWR | constants.O_NONBLOCK,
       )
-      const { networkFd, portFds, ports, addresses, resolvConf } = networks.open(config)
+      const joined = openJoinedNetwork(config, this.#options.held)
+      const { networkFd, portFds, ports, addresses, resolvConf } = joined ?? networks.open(config)
       if (networkFd !== undefined) descriptors.push(networkFd)
       descriptors.push(...portFds)
       writeVolatile(join(directory, 'ports.json'), JSON.stringify(ports))
@@ -204,7 +212,10 @@ export class ContainerSupervisor {
       const own = [networkFd ?? nothing, on.input ?? nothing, notify, ...portFds]
       const given = [nothing, nothing, nothing, ...own]
       const hosts = networks.hostLines(config.hosts)
-      const plan = planOf({ ...config, hosts }, { ...sourcesOf(config), ...host })
+      const plan = withSharedNamespaces(
+        planOf({ ...config, hosts }, { ...sourcesOf(config), ...host }),
+        { config, ownerDirectory: joined && files.at(joined.ownerId) },
+      )
       const isGiven = on.input !== undefined && config.hasInput
       const program = launchProgram(isGiven ? { ...plan, input: 'given' } : plan, given.length)
       held.notifyFifo = openNotifyFifo(directory, this.#onNotify(held, on.onNotified))
@@ -253,6 +264,9 @@ export class ContainerSupervisor {
     const hasRun = phase === phases.running || phase === phases.ended
     if (status !== undefined && hasRun && held.state.status === 'created') {
       held.state = runningState(status)
+      // The owner of the network may have exited while this container was starting.
+      if (held.config.networkContainer !== undefined)
+        isolateGuests(this.#options.held, this.#options)
       this.#options.onChange('started', held)
     }
     if (held.state.status !== 'running') return undefined
@@ -282,6 +296,7 @@ export class ContainerSupervisor {
    */
   async #ended(held: HeldContainer, state: ContainerState): Promise<void> {
     held.isEnding = true
+    isolateGuests(this.#options.held, this.#options)
     await this.#storeEnd(held, state)
     held.isEnding = false
     held.state = state
@@ -315,6 +330,7 @@ export class ContainerSupervisor {
     } catch (error) {
       log('warn', 'container.network-kept', { container: id, error: reasonOf(error) })
     }
+    if (held.config.namespaces?.pid === 'host') this.#killRemaining(id)
     held.cleared = this.removeCgroups(id)
     void mounts.release(id)
     try {
@@ -334,9 +350,24 @@ export class ContainerSupervisor {
     const { cgroups, clock, log } = this.#options
     for (let attempt = 0; attempt < cgroupTriesMax; attempt++) {
       if (cgroups.remove(id)) return
+      if (attempt >= cgroupTriesBeforeKill) this.#killRemaining(id)
       await clock.sleep(cgroupWaitMs)
     }
     log('warn', 'container.cgroup-kept', { container: id })
+  }
+
+  /**
+   * Kills the processes that have outlived a container's main process. The kernel does so only if the
+   * container has its own PID namespace.
+   */
+  #killRemaining(id: string): void {
+    const { cgroups, log } = this.#options
+    try {
+      for (const pid of cgroups.processes(id)) killProcess(pid, SIGKILL)
+      if (cgroups.isFrozen(id)) cgroups.freeze(id, false)
+    } catch (error) {
+      log('warn', 'container.processes-kept', { container: id, error: reasonOf(error) })
+    }
   }
 
   /**

@@ -51,6 +51,7 @@ import { HiddenParts } from './hidden-parts.ts'
 import { launchFiles } from './launcher/launch-status.ts'
 import { killLauncher } from './launcher/launcher.ts'
 import type { ReadOptions } from './log-reader.ts'
+import { isolateGuests } from './network/joined-network.ts'
 import type { NetworkUser } from './network/lost-networks.ts'
 import type { Networks } from './network/networks.ts'
 import { type PlanSources, prepareDefaultFilter } from './plan.ts'
@@ -161,6 +162,7 @@ export class Containers {
       hidden: this.#hidden,
       sourcesOf,
       running: () => this.#configs('running'),
+      held: this.#held,
       onChange: (type, held) => {
         if (type === 'started') this.#forwarding.start(held.config, { isRunning: true })
         else this.#forwarding.noteExit(held.config.id)
@@ -183,6 +185,7 @@ export class Containers {
         this.#forwarding.start(held.config, { isRunning: isRunning(held) })
       }
     }
+    isolateGuests(this.#held, options)
     const active = [...this.#held.values()].filter(
       (held) => isRunning(held) || held.begun !== undefined,
     )

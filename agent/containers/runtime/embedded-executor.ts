@@ -30,7 +30,7 @@ import type {
   NetworkPlan,
   Started,
 } from '../executor.ts'
-import { nodeLabel, taskLabel } from '../labels.ts'
+import { joinedLabel, nodeLabel, taskLabel } from '../labels.ts'
 import { findNestedVolumes, makeNestedDirectories } from '../nested-volumes.ts'
 import { configOfTask, type TaskFiles } from '../task-container.ts'
 import { VolumeKeeper, type VolumeMemory } from '../volume-keeper.ts'
@@ -159,6 +159,7 @@ class EmbeddedExecutor {
       image: withoutNested(image, nested),
       nowMs: clock.nowMs(),
       id: Buffer.from(clock.randomBytes(32)).toString('hex'),
+      hostnameOf: (id) => containers.find(id)?.config.hostname,
       ownAddress: () => networks.claim(containers.list().map((each) => each.config)),
     })
     checkLogDriver(config)
@@ -272,6 +273,7 @@ class EmbeddedExecutor {
       taskId: taskOf(container),
       containerId: config.id,
       state: state.status,
+      ...defined({ joined: config.labels[joinedLabel] }),
       health: this.#options.runtime.health.statusOf(config.id),
       ...defined({ failedCheck: this.#options.runtime.health.failedCheckOf(config.id) }),
       ...(state.status === 'ended' ? { exit: exitOf(state) } : {}),

@@ -52,6 +52,8 @@ const rules: Rules<ResolvedConfig> = {
   shmBytes: clear,
   devices: clear,
   network: clear,
+  networkContainer: clear,
+  namespaces: clear,
   endpoints: clear,
   ports: clear,
   hosts: clear,

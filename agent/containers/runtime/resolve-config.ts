@@ -32,6 +32,8 @@ export interface ResolveContext {
   readonly image: { readonly id: string; readonly config: ImageDefaults }
   /** Allocates an address on the default network, for a container that specifies no network. */
   readonly ownAddress: () => string
+  /** Returns the hostname of another container, for a container that joins its network. */
+  readonly hostnameOf?: (id: string) => string | undefined
 }
 
 const SIGTERM = 15
@@ -87,7 +89,7 @@ export function resolveConfig(config: ContainerConfig, context: ResolveContext):
     env: [...fromImage.env, ...(config.env ?? [])],
     folder: dir ?? fromImage.workingDir,
     user: config.user ?? fromImage.user,
-    hostname: config.hostname || (config.network === 'host' ? hostname() : id.slice(0, 12)),
+    hostname: config.hostname || defaultHostname(config, context),
     isTty: tty === true,
     hasInput: openStdin === true,
     hasInit: init === true,
@@ -109,6 +111,14 @@ export function resolveConfig(config: ContainerConfig, context: ResolveContext):
     ...(privileges.seLinux?.disable === true ? { isLabelDisabled: true } : {}),
     log: { driver: logDriver?.name ?? '', options: logDriver?.options ?? {} },
   }
+}
+
+function defaultHostname(
+  { network, networkContainer, namespaces }: ContainerConfig,
+  { id, hostnameOf }: ResolveContext,
+): string {
+  if (network === 'host' || namespaces?.uts === 'host') return hostname()
+  return (networkContainer && hostnameOf?.(networkContainer)) ?? id.slice(0, 12)
 }
 
 /**

@@ -77,6 +77,8 @@ t.test('a container config survives formatting and parsing as a create request',
 t.test('the request carries each field as the table of fields states', async (t) => {
   const others = {
     files: [{ source: '/secret', target: '/run/secrets/a' }],
+    networkContainer: 'abc',
+    namespaces: { pid: 'host' },
     isolation: 'process',
     name: 'other',
     endpoints: [{ addresses: ['10.0.0.2'], mac: '' }],

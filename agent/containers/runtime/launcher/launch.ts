@@ -8,6 +8,7 @@
 //                                 +-- bell     a FIFO to the agent: one byte per change, EOF when the launcher exits
 //                                 +-- log      the container's output (log-program.ts)
 
+import type { Namespaces } from '../../../../core/object/host-access.ts'
 import {
   AF_UNIX,
   CLONE_NEWNET,
@@ -51,6 +52,8 @@ export interface LaunchPlan {
   readonly hostname?: string
   readonly domainname?: string
   readonly network: 'own' | 'host'
+  /** By default, the container has its own namespaces. */
+  readonly namespaces?: Namespaces
   readonly isTty: boolean
   /**
    * The source of the container's standard input. The value 'held' means that it stays open but
@@ -79,6 +82,7 @@ const CLONE_NEWPID = 0x2000_0000
 const O_CREAT = 0o100
 const O_NOCTTY = 0o400
 const O_TRUNC = 0o1000
+const SIG_BLOCK = 0
 const F_SETFD = 2
 const FD_CLOEXEC = 1
 const SOCK_SEQPACKET = 5
@@ -120,7 +124,12 @@ export function launchProgram(plan: LaunchPlan, given: number): Program {
   const streams = isTty ? [] : [pair(program, 'pipe2', []), pair(program, 'pipe2', [])]
   const held = !isTty && input === 'held' ? pair(program, 'pipe2', []) : undefined
   const child = program.label()
-  const flags = CLONE_NEWNS | CLONE_NEWUTS | CLONE_NEWIPC | CLONE_NEWPID | SIGCHLD
+  const { pid, ipc, uts } = plan.namespaces ?? {}
+  const own = (mode: string | undefined, flag: number): number => (mode === 'host' ? 0 : flag)
+  const flags =
+    CLONE_NEWNS | own(uts, CLONE_NEWUTS) | own(ipc, CLONE_NEWIPC) | own(pid, CLONE_NEWPID) | SIGCHLD
+  // Without a PID namespace, other processes can outlive the main process and keep its streams open.
+  const exits = pid === 'host' ? watchChild(program) : undefined
   program.call('clone', [flags, 0, 0, 0, 0], { to: status.pid, onZero: child })
 
   // The following instructions run in the launcher.
@@ -141,7 +150,7 @@ export function launchProgram(plan: LaunchPlan, given: number): Program {
   storeTime(program, status.startedSeconds.address)
   report('running')
   const sources = isTty ? [status.terminal] : streams.map(({ one }) => one)
-  writeLog(program, sources, { log, pid: status.pid })
+  writeLog(program, sources, { log, pid: status.pid, exits })
   program.call('wait4', [status.pid, status.wait.address, 0, 0], { onError: 'ignore' })
   storeTime(program, status.endedSeconds.address)
   report('ended')
@@ -169,6 +178,15 @@ export function launchProgram(plan: LaunchPlan, given: number): Program {
     input: held?.one ?? (input === 'given' && !isTty ? inputDescriptor : undefined),
   })
   return program.build()
+}
+
+/** Returns a descriptor that becomes readable when a child process has changed its state. */
+function watchChild(program: ProgramBuilder): ProgramValue {
+  const fd = program.variable()
+  const signals = program.words([1 << (SIGCHLD - 1)])
+  program.call('rt_sigprocmask', [SIG_BLOCK, signals, 0, 8])
+  program.call('signalfd4', [-1, signals, 8, O_CLOEXEC], { to: fd })
+  return fd
 }
 
 type Status = Readonly<Record<(typeof statusWords)[number], ProgramValue>>
@@ -234,7 +252,7 @@ function becomeContainer(program: ProgramBuilder, plan: LaunchPlan, ends: ChildE
   setOomScore(program, process)
   if (!plan.hasInit) setProfile(program, process)
   for (const path of procsFiles) joinCgroup(program, path)
-  program.call('unshare', [CLONE_NEWCGROUP])
+  if (plan.namespaces?.cgroup !== 'host') program.call('unshare', [CLONE_NEWCGROUP])
   if (network === 'own') {
     program.call('setns', [networkDescriptor, CLONE_NEWNET], {
       what: 'entering the network namespace',
@@ -245,8 +263,10 @@ function becomeContainer(program: ProgramBuilder, plan: LaunchPlan, ends: ChildE
   enterRoot(program, plan.root, () => {
     if (isTty) openTerminal(program, ends.sync)
   })
-  if (hostname !== undefined) setName(program, 'sethostname', hostname)
-  if (domainname !== undefined) setName(program, 'setdomainname', domainname)
+  if (plan.namespaces?.uts !== 'host') {
+    if (hostname !== undefined) setName(program, 'sethostname', hostname)
+    if (domainname !== undefined) setName(program, 'setdomainname', domainname)
+  }
   if (plan.hasInit) takeProfile(program, process)
   takeContext(program, process, writeOwn)
   // Standard input keeps its owner, because it may be the host's /dev/null.

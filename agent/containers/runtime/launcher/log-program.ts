@@ -52,16 +52,26 @@ interface LogRecord {
 
 /**
  * Copies the streams to the log until all of them are closed. Without a log, the data is discarded.
+ * If `exits` is given, a signalfd for SIGCHLD, copying also ends when the main process has exited and
+ * its output has been read.
  */
 export function writeLog(
   program: ProgramBuilder,
   sources: readonly ProgramValue[],
-  { log, pid }: { readonly log: LogPlan | undefined; readonly pid: ProgramValue },
+  {
+    log,
+    pid,
+    exits,
+  }: {
+    readonly log: LogPlan | undefined
+    readonly pid: ProgramValue
+    readonly exits?: ProgramValue | undefined
+  },
 ): void {
   const file = { file: program.variable(-1), size: program.variable() }
   if (log !== undefined) openLog(program, file)
   const [again, done, rotate] = [program.label(), program.label(), program.label()]
-  const waiting = program.space(sources.length * 8)
+  const waiting = program.space((sources.length + 1) * 8)
   const left = program.variable(sources.length)
   const buffer = program.space(readBytes)
   const header = program.space(headerBytes)
@@ -72,8 +82,10 @@ export function writeLog(
     // half.
     program.subtract(source, -(POLLIN * 2 ** 32), { to: waiting + index * 8 })
   })
-  program.place(again)
-  program.call('ppoll', [waiting, sources.length, 0, 0, 8], { onError: again })
+  if (exits === undefined) {
+    program.place(again)
+    program.call('ppoll', [waiting, sources.length, 0, 0, 8], { onError: again })
+  } else pollUntilExit(program, { waiting, count: sources.length, pid, exits }, { again, done })
   sources.forEach((source, index) => {
     const [next, end, cut, whole] = labels(program)
     const found = program.variable()
@@ -100,6 +112,52 @@ export function writeLog(
   if (log !== undefined) rotateLog(program, file, { filesMax: log.filesMax, pid })
   program.jump(again)
   program.place(done)
+}
+
+/**
+ * The number of reads after the main process has exited. It is enough to empty the largest pipe, and
+ * keeps a surviving process that writes continuously from delaying the exit.
+ */
+const lastReadsMax = Math.ceil((1024 * 1024) / readBytes) + 1
+const signalInfoBytes = 128
+
+/**
+ * Places `again` and waits for output. Once the main process has exited, the wait no longer blocks,
+ * and the program jumps to `done` if there is no output. `waiting` has room for one more pollfd.
+ */
+function pollUntilExit(
+  program: ProgramBuilder,
+  {
+    waiting,
+    count,
+    pid,
+    exits,
+  }: {
+    readonly waiting: number
+    readonly count: number
+    readonly pid: ProgramValue
+    readonly exits: ProgramValue
+  },
+  { again, done }: Readonly<Record<'again' | 'done', Label>>,
+): void {
+  const [running, ready] = [program.label(), program.label()]
+  const [found, readsLeft] = [program.variable(), program.variable(lastReadsMax)]
+  const end = program.space(siginfoBytes)
+  program.subtract(exits, -(POLLIN * 2 ** 32), { to: waiting + count * 8 })
+  program.place(again)
+  program.load4(end, { onZero: running })
+  program.subtract(readsLeft, 1, { to: readsLeft, onZero: done })
+  const noWait = program.words([0, 0])
+  program.call('ppoll', [waiting, count, noWait, 0, 8], { onError: again, onZero: done })
+  program.jump(ready)
+  program.place(running)
+  program.call('ppoll', [waiting, count + 1, 0, 0, 8], { onError: again })
+  program.load4(waiting + count * 8 + 4, { to: found })
+  program.subtract(found, POLLIN, { onZero: ready })
+  program.call('read', [exits, program.space(signalInfoBytes), signalInfoBytes], { onError: again })
+  // A stopped process causes SIGCHLD too. waitid then leaves the first field of `end` at 0.
+  program.call('waitid', [P_PID, pid, end, WEXITED | WNOHANG | WNOWAIT, 0], { onError: 'ignore' })
+  program.place(ready)
 }
 
 function labels(program: ProgramBuilder): readonly [Label, Label, Label, Label] {

@@ -98,6 +98,7 @@ export type PlainCall =
   | 'setresgid'
   | 'setresuid'
   | 'setsid'
+  | 'signalfd4'
   | 'socketpair'
   | 'syncfs'
   | 'umask'

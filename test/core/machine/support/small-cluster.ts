@@ -34,7 +34,8 @@ import {
 } from '../../../../core/machine/worker.ts'
 import type { WatchedContainer } from '../../../../core/machine/worker-events.ts'
 import { defaultClusterSpec, defaultStopGraceNs } from '../../../../core/object/defaults.ts'
-import type { NetworkDescription } from '../../../../core/object/node.ts'
+import { joinKeyOf, type LocalTask } from '../../../../core/object/host-access.ts'
+import type { EnginePlugin, NetworkDescription } from '../../../../core/object/node.ts'
 import { levelOfKind } from '../../../../core/object/object.ts'
 import type { PortConfig } from '../../../../core/object/service.ts'
 import type { Listening, Task } from '../../../../core/object/task.ts'
@@ -54,7 +55,7 @@ interface Due {
 }
 
 export interface Container {
-  readonly task: Task
+  readonly task: LocalTask
   /** The names of the container's volumes. */
   readonly volumes: readonly string[]
   state: 'created' | 'running' | 'ended'
@@ -146,6 +147,8 @@ export class SmallCluster {
   stateLevel: number = Math.max(...Object.values(levelOfKind))
   /** Whether agents report in new sessions that they keep the addresses of slots. */
   hasSlotAddresses = true
+  /** The plugins and features that agents report in new sessions. */
+  plugins: readonly EnginePlugin[] = []
 
   /** The contents of the manager's disk, together with `#log`. */
   #hardState: HardState
@@ -420,7 +423,7 @@ export class SmallCluster {
         hostname,
         platform: { architecture: 'x86_64', os: 'linux' },
         resources: { nanoCpus: 4e9, memoryBytes: 8 * 2 ** 30, generic: [] },
-        engine: { version: '1', labels: {}, plugins: [] },
+        engine: { version: '1', labels: {}, plugins: this.plugins },
         runtime: 'docker',
         agentVersion: '1',
         stateLevel: this.stateLevel,
@@ -464,6 +467,7 @@ export class SmallCluster {
         {
           state,
           health: 'none' as const,
+          ...(task.owner === undefined ? {} : { joined: joinKeyOf(task.owner) }),
           ...(state === 'created' ? {} : { started: startedFacts(task) }),
           ...(state === 'ended' ? { exit: { exitCode, isOomKilled: false } } : {}),
         },
