@@ -61,7 +61,9 @@ export function configOfTask(
   const { container, resources, logDriver, networks } = task.spec
   const { secrets: _secrets, configs: _configs, ...spec } = container
   const { devices, isPrivileged, namespaces } = hostAccessOf(task.serviceLabels)
-  const network = nodeNetworkOf(networks)
+  // During an update, a task with the old spec can already have the label skep.network-of.
+  const isGuest = task.owner !== undefined
+  const network = isGuest ? 'none' : nodeNetworkOf(networks)
   return {
     ...spec,
     ...defined({ mounts: spec.mounts?.map((mount) => withoutRecreation(task, mount)) }),
@@ -75,7 +77,7 @@ export function configOfTask(
     limits: limitsOf(resources),
     network: network === 'bridge' ? 'own' : network,
     ...defined({ namespaces, networkContainer: task.owner?.id }),
-    endpoints: task.networks.map(({ networkId, addresses: cidrs }) => {
+    endpoints: (isGuest ? [] : task.networks).map(({ networkId, addresses: cidrs }) => {
       const addresses = cidrs.map(plainAddress)
       return { networkId, addresses, mac: derivedMac(addresses) ?? '' }
     }),

@@ -14,6 +14,7 @@ import {
   type Task,
 } from '../object/task.ts'
 import { withFailedNode } from '../schedule/failed-nodes.ts'
+import { hasLostOwner } from '../schedule/shared-network.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { hasCompleted, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
@@ -149,7 +150,8 @@ export interface RestartDecision {
  *
  * A failure of the machine is treated like the loss of the node: it adds nothing to the history.
  * The restart condition `none` means that the program is started at most once, so it applies to
- * these failures too, unless it is certain that the program never started.
+ * these failures too, unless it is certain that the program never started. It does not apply to a
+ * task that was stopped only so that it can join the new network of another service.
  */
 export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const policy = fullRestart(task.spec.restart)
@@ -160,7 +162,7 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const isLost = task.status.state === 'orphaned' || task.status.state === 'shutdown'
   if (isLost || isExcused(task.status)) {
     return {
-      isAllowed: policy.condition !== 'none' || isPrevented(task.status),
+      isAllowed: policy.condition !== 'none' || isPrevented(task.status) || hasLostOwner(task),
       delayMs: isLost ? 0 : excusedDelayMs(task),
       restarts: { ...before, failures, failingSinceMs },
     }

@@ -40,19 +40,17 @@ export function dirtyServices(view: View, changes: readonly Change[]): ReadonlyS
  */
 function markSharedNetworks(view: View, changes: readonly Change[], dirty: Set<ServiceId>): void {
   const nodes = new Set<NodeId>()
-  const owners = new Set<string | undefined>()
   for (const change of changes) {
     const object = change.type === 'put' ? change.object : view.get(change.kind, change.id)
     if (object?.kind !== 'task') continue
-    owners.add(networkOwnerOf(object.serviceLabels))
     const isGone = change.type !== 'put' || isEnded(object.status.state)
     if (isGone && object.nodeId !== undefined) nodes.add(object.nodeId)
   }
   for (const { serviceId, serviceLabels } of [...nodes].flatMap((id) => view.tasksOfNode(id))) {
     if (networkOwnerOf(serviceLabels) !== undefined) dirty.add(serviceId)
   }
-  for (const id of dirty) owners.add(networkOwnerOf(view.get('service', id)?.spec.labels ?? {}))
-  for (const name of owners) {
+  for (const id of dirty) {
+    const name = networkOwnerOf(view.get('service', id)?.spec.labels ?? {})
     const owner = name === undefined ? undefined : view.named('service', name)
     if (owner !== undefined) dirty.add(owner.id)
   }

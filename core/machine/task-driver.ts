@@ -33,6 +33,7 @@ import {
   type TaskStatus,
 } from '../object/task.ts'
 import type { TaskStorage } from '../object/task-storage.ts'
+import { detachedError } from '../schedule/shared-network.ts'
 import { taskWithTimes } from '../store/dated-view.ts'
 
 /** The executor's description of a container that has started. */
@@ -244,10 +245,7 @@ export function waitFor(driver: TaskDriver, text: string): TaskDriver {
 }
 
 /** A task that has lost its network is replaced like a task that its machine has interrupted. */
-const detached: Failure = {
-  error: 'the task whose network it had joined has stopped',
-  cause: 'machine',
-}
+const detached: Failure = { error: detachedError, cause: 'machine' }
 
 /** Handles the result of an operation. */
 export function end(driver: TaskDriver, result: OperationResult, nowMs: number): TaskDriver {
@@ -520,7 +518,7 @@ export function renew(driver: TaskDriver, nowMs: number): TaskDriver {
   const fresh = newDriver(driver.task)
   const message = 'restarted locally while no manager was reachable'
   const restarted: TaskStatus = { state: 'assigned', atMs: nowMs, message }
-  return {
+  const renewed = {
     ...fresh,
     isPrepared: false,
     isSeen: true,
@@ -528,6 +526,8 @@ export function renew(driver: TaskDriver, nowMs: number): TaskDriver {
     status: isEnded(driver.status.state) ? restarted : driver.status,
     ...defined({ restarts: driver.restarts }),
   }
+  // The task may have been told to stop while its container was being removed.
+  return isEnded(driver.status.state) ? renewed : settle(renewed, nowMs)
 }
 
 /**

@@ -70,6 +70,7 @@ export function scheduleTasks(
     if (chosen === undefined) {
       ranking.why ??= explainUnanswered(ranking) ?? explainUnschedulable(draft, usages, task)
       const explained = explain(draft, task, ranking.why)
+      if (explained !== task) wakeOwner(draft, task, wake)
       if (isAsBefore) unschedulable.set(explained, worldFor(task))
       continue
     }
@@ -237,6 +238,13 @@ function runningVersions(draft: Draft, id: ServiceId): ReadonlyMap<string, numbe
     versions.set(key, Math.max(task.specVersion, versions.get(key) ?? 0))
   }
   return versions
+}
+
+/** Lets the owner of a guest's network move to a node that suits the guest (guests.ts). */
+function wakeOwner(draft: Draft, guest: Task, wake: (id: ServiceId, atMs: number) => void): void {
+  const name = networkOwnerOf(guest.serviceLabels)
+  const owner = name === undefined ? undefined : draft.named('service', name)
+  if (owner !== undefined) wake(owner.id, draft.nowMs)
 }
 
 function isGuest({ serviceLabels }: Task): boolean {

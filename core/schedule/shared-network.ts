@@ -9,6 +9,15 @@ import type { View } from '../store/view.ts'
 /** The end of the message of a guest that has a node and waits for its owner to start. */
 export const sharedNetworkReason = ', because it uses the network of that service'
 
+/** The error of a guest that its node has stopped because the owner's container exited. */
+export const detachedError = 'the task whose network it had joined has stopped'
+
+/** Reports whether a guest that is not part of a job has ended only because its owner did. */
+export function hasLostOwner({ status, jobIteration, serviceLabels }: Task): boolean {
+  const isGuest = networkOwnerOf(serviceLabels) !== undefined
+  return isGuest && jobIteration === undefined && status.error === detachedError
+}
+
 export function ownerWaitText(owner: string): string {
   return `waits for ${owner} to start${sharedNetworkReason}`
 }

@@ -110,6 +110,11 @@ function checkNetworkMode(file: ComposeFile, key: string): void {
   if (['host', 'none', 'bridge', 'default'].includes(mode)) return
   const owner = ownerOf(file, key)
   if (owner === undefined) throw errorAt(place, explainUnknown(mode))
+  const awaited = file.services[owner]?.depends_on ?? []
+  if (Array.isArray(awaited) ? awaited.includes(key) : Object.hasOwn(awaited, key)) {
+    const text = `circular dependency, because ${key} can start only after ${owner}; remove ${key} from the depends_on of ${owner}`
+    throw errorAt(place, text)
+  }
   const conflict = ownerKeys.find((name) => isSet(service[name]))
   if (conflict === undefined) return
   throw errorAt(

@@ -9,9 +9,9 @@ import { namespaceWarnings, withOwnersLast } from '../../../core/compose/service
 import { stackNetworks } from '../../../core/compose/stack.ts'
 import { parseServiceSpec } from '../../../core/spec/service-json.ts'
 
-function stackOf(app: object, rules: StackRules = 'compose') {
+function stackOf(app: object, rules: StackRules = 'compose', vpn = {}) {
   const services = {
-    vpn: { image: 'a', container_name: 'gluetun', network_mode: 'bridge' },
+    vpn: { image: 'a', container_name: 'gluetun', network_mode: 'bridge', ...vpn },
     middle: { image: 'a', network_mode: 'service:vpn' },
     app: { image: 'a', ...app },
   }

@@ -26,6 +26,8 @@ const workers = ['n2', 'n3', 'n4']
 /** The leader n1 does not report the feature, like a released agent. */
 function open(): SmallCluster {
   const cluster = new SmallCluster()
+  cluster.stateLevel = 4
+  cluster.restart('n1', { isReboot: false })
   cluster.plugins = reportedFeatures('docker')
   for (const name of workers) cluster.startWorker(name)
   cluster.advance(1_000)
@@ -111,7 +113,7 @@ t.test('a guest never goes to an agent that does not know the label', async (t) 
 
 t.test('a guest survives a restart of the agent, but not the end of its owner', async (t) => {
   const cluster = open()
-  const guest = create(cluster, app({ ...on('n2'), restart: { maxAttempts: 1 } }))
+  const guest = create(cluster, app({ ...on('n2'), restart: { condition: 'none' } }))
   create(cluster, vpn())
   cluster.advance(5_000)
   const before = running(cluster, guest).map(({ id }) => id)
@@ -124,7 +126,7 @@ t.test('a guest survives a restart of the agent, but not the end of its owner', 
   for (let round = 0; round < 3; round++) {
     cluster.kill('vpn.1', 1)
     cluster.advance(40_000)
-    t.same(guests(cluster), ['n2 true'], 'the replacement uses up no restart attempt')
+    t.same(guests(cluster), ['n2 true'], 'the restart policy does not apply')
   }
 })
 
@@ -175,7 +177,7 @@ t.test('a guest with a network or hostname of its own is rejected', async (t) =>
 t.test('after any sequence of events, one guest runs in the network of its owner', async (t) => {
   for (let seed = 1; seed <= 40; seed++) {
     const random = numberedRandom(seed)
-    const pick = (count: number): number => Math.floor(random() * count)
+    const pick = (count: number): number => random.uint32() % count
     const cluster = open()
     const ids = [create(cluster, app()), create(cluster, vpn())]
     for (let step = 1; step <= 12; step++) {
