@@ -99,3 +99,8 @@ t.test('a new service is created after the services that join its network', asyn
     keys,
   )
 })
+
+t.test('a service cannot depend on a service that joins its network', async (t) => {
+  const stack = stackOf({ network_mode: 'service:vpn' }, 'compose', { depends_on: ['app'] })
+  t.match([...findStackProblems(stack)], [{ message: /remove app from the depends_on of vpn/ }])
+})
