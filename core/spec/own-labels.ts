@@ -27,6 +27,7 @@ import { pinLabel, pinnedTargets, sharedVolumesLabel } from '../object/volume.ts
 import { alertLabelFault } from './alert-target.ts'
 import { hardwareRules } from './hardware.ts'
 import { hostRules } from './host-rules.ts'
+import { namespaceRules } from './namespace-rules.ts'
 import { invalid, type Problem } from './problem.ts'
 
 /**
@@ -116,6 +117,7 @@ export function* checkServiceLabels(spec: ServiceSpec): Problems {
     ...serviceRules(spec),
     ...hostRules(spec),
     ...hardwareRules,
+    ...namespaceRules(spec),
     ...Object.fromEntries(ingress),
   })
 }
