@@ -4,7 +4,7 @@
 import { derivedMac, plainAddress } from '../../core/base/address.ts'
 import { defined } from '../../core/base/defined.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
-import { hostAccessOf } from '../../core/object/host-access.ts'
+import { hostAccessOf, joinKeyOf, type LocalTask } from '../../core/object/host-access.ts'
 import type { Labels } from '../../core/object/meta.ts'
 import { domainNameLabel } from '../../core/object/name-scope.ts'
 import { nodeNetworkOf } from '../../core/object/network.ts'
@@ -14,7 +14,7 @@ import { cleanPath } from '../../core/object/task-storage.ts'
 import { deviceRulesLabel, labelItems } from '../../core/spec/hardware.ts'
 import { parseImage } from '../../core/spec/image.ts'
 import type { ContainerConfig, ContainerLimits, PlacedFile } from './container-config.ts'
-import { nodeLabel, serviceLabel, taskLabel } from './labels.ts'
+import { joinedLabel, nodeLabel, serviceLabel, taskLabel } from './labels.ts'
 
 /**
  * The host's user ID and group ID that correspond to root in a container. The container's other IDs
@@ -57,14 +57,16 @@ export interface TaskFiles {
 
 /** Returns the container config of a task. `files` contains its secrets and configs. */
 export function configOfTask(
-  task: Task,
+  task: LocalTask,
   { nodeId, files }: { readonly nodeId: NodeId; readonly files: readonly PlacedFile[] },
 ): ContainerConfig {
   const { container, resources, logDriver, networks } = task.spec
   const { secrets: _secrets, configs: _configs, ...spec } = container
-  const { devices, isPrivileged } = hostAccessOf(task.serviceLabels)
+  const { devices, isPrivileged, namespaces } = hostAccessOf(task.serviceLabels)
   const deviceRules = labelItems(task.serviceLabels, deviceRulesLabel)
-  const network = nodeNetworkOf(networks)
+  // During an update, a task with the old spec can already have the label skep.network-of.
+  const isGuest = task.owner !== undefined
+  const network = isGuest ? 'none' : nodeNetworkOf(networks)
   return {
     ...spec,
     ...defined({ mounts: spec.mounts?.map((mount) => withoutRecreation(task, mount)) }),
@@ -79,7 +81,8 @@ export function configOfTask(
     ...(deviceRules.length === 0 ? {} : { deviceRules }),
     limits: limitsOf(resources),
     network: network === 'bridge' ? 'own' : network,
-    endpoints: task.networks.map(({ networkId, addresses: cidrs }) => {
+    ...defined({ namespaces, networkContainer: task.owner?.id }),
+    endpoints: (isGuest ? [] : task.networks).map(({ networkId, addresses: cidrs }) => {
       const addresses = cidrs.map(plainAddress)
       return { networkId, addresses, mac: derivedMac(addresses) ?? '' }
     }),
@@ -123,9 +126,10 @@ export function slotLabelsOf(task: Task, nodeId: NodeId): Labels {
  * Returns the container's labels. The labels that Swarm and Skep define override user labels with
  * the same key.
  */
-function labelsOf(task: Task, nodeId: NodeId): Labels {
+function labelsOf(task: LocalTask, nodeId: NodeId): Labels {
   return {
     ...task.spec.container.labels,
+    ...(task.owner === undefined ? {} : { [joinedLabel]: joinKeyOf(task.owner) }),
     'com.docker.swarm.node.id': nodeId,
     [serviceLabel]: task.serviceId,
     'com.docker.swarm.service.name': task.serviceName,

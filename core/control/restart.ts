@@ -14,6 +14,7 @@ import {
   type Task,
 } from '../object/task.ts'
 import { withFailedNode } from '../schedule/failed-nodes.ts'
+import { hasLostOwner } from '../schedule/shared-network.ts'
 import { isFailureRetried } from '../spec/lifecycle-labels.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
@@ -150,7 +151,8 @@ export interface RestartDecision {
  *
  * A failure of the machine is treated like the loss of the node: it adds nothing to the history.
  * The restart condition `none` means that the program is started at most once, so it applies to
- * these failures too, unless it is certain that the program never started.
+ * these failures too, unless it is certain that the program never started. It does not apply to a
+ * task that was stopped only so that it can join the new network of another service.
  */
 export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const policy = fullRestart(task.spec.restart)
@@ -161,7 +163,7 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const isLost = task.status.state === 'orphaned' || task.status.state === 'shutdown'
   if (isLost || isExcused(task.status)) {
     return {
-      isAllowed: policy.condition !== 'none' || isPrevented(task.status),
+      isAllowed: policy.condition !== 'none' || isPrevented(task.status) || hasLostOwner(task),
       delayMs: isLost ? 0 : excusedDelayMs(task),
       restarts: { ...before, failures, failingSinceMs },
     }

@@ -35,6 +35,7 @@ import { alertLabelFault } from './alert-target.ts'
 import { hardwareRules } from './hardware.ts'
 import { hostRules } from './host-rules.ts'
 import { healthLabel, healthModes, restartLabel, restartModes } from './lifecycle-labels.ts'
+import { namespaceRules } from './namespace-rules.ts'
 import { invalid, type Problem } from './problem.ts'
 
 /**
@@ -128,6 +129,7 @@ export function* checkServiceLabels(spec: ServiceSpec): Problems {
     ...serviceRules(spec),
     ...hostRules(spec),
     ...hardwareRules,
+    ...namespaceRules(spec),
     ...Object.fromEntries(ingress),
   })
 }

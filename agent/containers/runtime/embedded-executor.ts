@@ -31,7 +31,7 @@ import type {
   NetworkPlan,
   Started,
 } from '../executor.ts'
-import { nodeLabel, taskLabel } from '../labels.ts'
+import { joinedLabel, nodeLabel, taskLabel } from '../labels.ts'
 import { findNestedVolumes, makeNestedDirectories } from '../nested-volumes.ts'
 import { configOfTask, type TaskFiles } from '../task-container.ts'
 import { VolumeKeeper, type VolumeMemory } from '../volume-keeper.ts'
@@ -161,6 +161,7 @@ class EmbeddedExecutor {
       image: withoutNested(image, nested),
       nowMs: clock.nowMs(),
       id: Buffer.from(clock.randomBytes(32)).toString('hex'),
+      hostnameOf: (id) => containers.find(id)?.config.hostname,
       ownAddress: () => networks.claim(containers.list().map((each) => each.config)),
     })
     const cdi = edits && { nodes: edits.nodes, hooks: edits.hooks }
@@ -276,6 +277,7 @@ class EmbeddedExecutor {
       taskId: taskOf(container),
       containerId: config.id,
       state: state.status,
+      ...defined({ joined: config.labels[joinedLabel] }),
       health: this.#options.runtime.health.statusOf(config.id),
       ...defined({ failedCheck: this.#options.runtime.health.failedCheckOf(config.id) }),
       ...(state.status === 'ended' ? { exit: exitOf(state) } : {}),

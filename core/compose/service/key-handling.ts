@@ -6,7 +6,7 @@ import type { NetworkKey } from '../format.ts'
 import type { ServiceKey } from '../service-format.ts'
 
 export type Handling =
-  /** The key takes effect. */
+  /** The key takes effect, unless the code that converts it warns about it or rejects it. */
   | 'applied'
   /** The key takes effect under Compose's rules, and is ignored with a warning under Swarm's. */
   | 'compose'
@@ -27,7 +27,7 @@ const serviceKeys: Readonly<Record<ServiceKey, Handling>> = {
   build: 'ignored',
   cap_add: 'applied',
   cap_drop: 'applied',
-  cgroup: 'compose',
+  cgroup: 'applied',
   cgroupns_mode: 'ignored',
   cgroup_parent: 'ignored',
   command: 'applied',
@@ -65,7 +65,7 @@ const serviceKeys: Readonly<Record<ServiceKey, Handling>> = {
   healthcheck: 'applied',
   image: 'applied',
   init: 'applied',
-  ipc: 'compose',
+  ipc: 'applied',
   isolation: 'applied',
   label_file: 'applied',
   labels: 'applied',
@@ -76,10 +76,10 @@ const serviceKeys: Readonly<Record<ServiceKey, Handling>> = {
   mem_reservation: 'applied',
   mem_swappiness: 'applied',
   memswap_limit: 'applied',
-  network_mode: 'compose',
+  network_mode: 'applied',
   networks: 'applied',
   oom_kill_disable: 'ignored',
-  pid: 'compose',
+  pid: 'applied',
   pids_limit: 'applied',
   platform: 'applied',
   ports: 'applied',
@@ -104,8 +104,8 @@ const serviceKeys: Readonly<Record<ServiceKey, Handling>> = {
   ulimits: 'applied',
   user: 'applied',
   oom_score_adj: 'applied',
-  userns_mode: 'compose',
-  uts: 'compose',
+  userns_mode: 'applied',
+  uts: 'applied',
   volumes: 'applied',
   volumes_from: 'applied',
   working_dir: 'applied',
