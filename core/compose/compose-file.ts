@@ -214,8 +214,6 @@ export interface ComposeService {
   readonly uts?: unknown
   readonly cgroup?: unknown
   readonly userns_mode?: string
-  readonly container_name?: string
-  readonly links?: readonly string[]
   readonly profiles?: readonly string[]
   readonly pull_policy?: string
   readonly read_only?: boolean
