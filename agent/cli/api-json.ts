@@ -14,6 +14,8 @@ export interface PortJson {
   readonly TargetPort?: number
   readonly PublishedPort?: number
   readonly PublishMode?: string
+  /** The address that the port is bound to. A spec lists such ports in a label instead. */
+  readonly HostIp?: string
 }
 
 export interface MountJson {
@@ -229,6 +231,7 @@ export interface PortStatsJson {
 
 export interface IngressJson {
   readonly Ports?: readonly (PortStatsJson & {
+    readonly HostIp?: string
     readonly PublishedPort?: number
     readonly Protocol?: string
     readonly Nodes?: readonly (PortStatsJson & {

@@ -332,7 +332,14 @@ export class LocalControlApi implements ControlApi {
     const { node } = this.#local
     if (node === undefined || !linuxFeatures().hasNftables) return []
     const own = node.isManager ? [parseHostPort(node.identity.listenAddress).port] : []
-    return closedPorts([...own, ...node.ingress.status().map(({ port }) => port)])
+    // A firewall rule is not needed for a port that other machines cannot reach on this node.
+    const reachable = node.ingress
+      .status()
+      .filter(
+        ({ hostAddress = '', isAddressMissing }) =>
+          !isAddressMissing && !/^(127\.|::1$)/.test(hostAddress),
+      )
+    return closedPorts([...own, ...reachable.map(({ port }) => port)])
   }
 
   damages(): readonly string[] {

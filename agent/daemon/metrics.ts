@@ -188,6 +188,16 @@ function hostMetrics(hosts: readonly HostStats[]): readonly Metric[] {
   )
 }
 
-function portLabels({ serviceName, port, protocol }: PortReport): Readonly<Record<string, string>> {
-  return { service: serviceName, port: String(port), protocol }
+function portLabels({
+  serviceName,
+  port,
+  protocol,
+  hostAddress,
+}: PortReport): Readonly<Record<string, string>> {
+  return {
+    service: serviceName,
+    port: String(port),
+    protocol,
+    ...(hostAddress === undefined ? {} : { address: hostAddress }),
+  }
 }

@@ -7,13 +7,11 @@ import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import {
-  type MachineState,
-  type NetworkDescription,
-  type NodeDescription,
-  type PathReport,
-  type UnavailablePort,
-  unavailablePortsMax,
+import type {
+  MachineState,
+  NetworkDescription,
+  NodeDescription,
+  PathReport,
 } from '../../core/object/node.ts'
 import type { PortReport } from '../../core/object/port-report.ts'
 import { reportedFeatures } from '../../core/schedule/features.ts'
@@ -21,6 +19,7 @@ import type { TemplateHost } from '../../core/template/expand.ts'
 import type { Clock } from '../base/clock.ts'
 import { commit, stateLevel, version } from '../base/version.ts'
 import type { Executor } from '../containers/executor.ts'
+import { describePorts, type PortDescription } from './port-description.ts'
 
 export interface DescriptionKeeperOptions {
   readonly executor: Pick<Executor, 'describe' | 'kind'>
@@ -73,7 +72,7 @@ export class DescriptionKeeper {
   #network: NetworkDescription | undefined
   #isNetworkUnread = false
   #machine: MachineState | undefined
-  #unavailablePorts: readonly UnavailablePort[] = []
+  #ports: PortDescription = {}
   #cancelFault: (() => void) | undefined
   #cancelNetworkCheck: (() => void) | undefined
   #cancelPortCheck: (() => void) | undefined
@@ -93,8 +92,7 @@ export class DescriptionKeeper {
     if (this.#engine === undefined) return undefined
     this.#network = this.#readNetwork()
     if (this.#network === undefined) return undefined
-    const ports = unavailablePorts(this.#options.ports())
-    this.#unavailablePorts = ports
+    this.#ports = describePorts(this.#options.ports())
     this.#machine = this.#options.machine()
     if (hasProblem(this.#machine)) this.#checkMachineSoon()
     const description = {
@@ -102,7 +100,7 @@ export class DescriptionKeeper {
       ...this.#machine,
       network: this.#network,
       ...defined({ paths: this.#options.paths?.() }),
-      ...(ports.length === 0 ? {} : { deafPorts: ports }),
+      ...this.#ports,
     }
     return { description, fault: this.#fault }
   }
@@ -113,11 +111,10 @@ export class DescriptionKeeper {
    */
   peek(): Described | undefined {
     if (this.#engine === undefined) return undefined
-    const ports = unavailablePorts(this.#options.ports())
     const description = {
       ...this.#engine,
       ...defined({ network: this.#network }),
-      ...(ports.length === 0 ? {} : { deafPorts: ports }),
+      ...describePorts(this.#options.ports()),
     }
     return { description, fault: this.#fault }
   }
@@ -169,7 +166,7 @@ export class DescriptionKeeper {
     this.#cancelPortCheck ??= clock.after(portCheckMs, () => {
       this.#cancelPortCheck = undefined
       const reports = ports()
-      if (!equal(unavailablePorts(reports), this.#unavailablePorts)) onChange()
+      if (!equal(describePorts(reports), this.#ports)) onChange()
       if (reports.length > 0) this.watchPorts()
     })
   }
@@ -248,12 +245,4 @@ export class DescriptionKeeper {
 
 function hasProblem({ fullDisk, findings = [] }: MachineState): boolean {
   return fullDisk !== undefined || findings.some(({ level }) => level === 'fault')
-}
-
-/** Returns the published ports that this node cannot listen on, with the reasons. */
-function unavailablePorts(reports: readonly PortReport[]): readonly UnavailablePort[] {
-  const all = reports.flatMap(({ port, protocol, serviceName: service, state, reason = '' }) =>
-    state === 'failed' ? [{ port, protocol, service, reason }] : [],
-  )
-  return all.slice(0, unavailablePortsMax)
 }

@@ -1,5 +1,6 @@
 // Computes the connection rates of published ports from two readings of their counters.
 
+import { withAddress } from '../../core/object/service.ts'
 import type { PortCounts, PortStats } from './protocol.ts'
 
 export interface PortRates {
@@ -41,7 +42,7 @@ export function portRatesOf(before: PortReading, after: PortReading): readonly P
     )
   }
   const nameOf = (port: PortStats['Ports'][number]): string =>
-    `${port.PublishedPort}/${port.Protocol}`
+    `${withAddress(port.HostIp, port.PublishedPort)}/${port.Protocol}`
   return after.usage.Ports.map((port) => {
     const old = before.usage.Ports.find((each) => nameOf(each) === nameOf(port))
     const nodes = ratesOf(old?.Nodes, port.Nodes, ({ NodeID }) => NodeID)

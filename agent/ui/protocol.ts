@@ -165,6 +165,7 @@ export const logLineCharactersMax = 4096
 export interface PortStats {
   /** Empty if the service has no port in the routing mesh. */
   readonly Ports: readonly (PortCounts & {
+    readonly HostIp?: string
     readonly PublishedPort: number
     readonly TargetPort: number
     readonly Protocol: string

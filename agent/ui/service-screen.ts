@@ -1,6 +1,7 @@
 // Renders the screen of one service: its update status, actions, problems, tasks, port traffic,
 // charts and configuration.
 
+import { withAddress } from '../../core/object/service.ts'
 import { type PortRow, shortId, type UpdateRow } from '../../core/status/overview.ts'
 import { formatAge, formatBytes } from '../../core/status/wording.ts'
 import { actionButton, actionPanel, scaleButtons } from './action-panel.ts'
@@ -73,13 +74,15 @@ export function serviceScreen(view: View, service: ServiceStatus): Content {
 function facts(view: View, { row, tone }: ServiceStatus): Tree {
   const schedule = scheduleOf(view, row.Name)
   const isIdle = schedule !== undefined && row.Running === 0
-  const port = ({ Published, Target, Protocol, IsHostMode }: PortRow): Tree =>
+  const port = ({ Address, Published, Target, Protocol, IsHostMode }: PortRow): Tree =>
     h(
       'span',
       {},
       'port ',
-      h('b', {}, `${Published || 'any'} to ${Target}/${Protocol}`),
-      IsHostMode ? ' on nodes that run a task' : ' on every node',
+      h('b', {}, `${withAddress(Address, Published || 'any')} to ${Target}/${Protocol}`),
+      IsHostMode
+        ? ' on nodes that run a task'
+        : ` on every node${Address === undefined ? '' : ' that has this address'}`,
     )
   return h(
     'p',

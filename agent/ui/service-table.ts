@@ -1,6 +1,7 @@
 // Renders the table of services, with the most severe status first, and the tables of published
 // ports and domains.
 
+import { withAddress } from '../../core/object/service.ts'
 import type { PortRow } from '../../core/status/overview.ts'
 import { formatBytes } from '../../core/status/wording.ts'
 import { spark } from './chart.ts'
@@ -86,8 +87,8 @@ function runningCell(view: View, { row, tone }: ServiceStatus): Content {
   ]
 }
 
-function shortPort({ Published, IsHostMode }: PortRow): string {
-  return `${IsHostMode ? 'host' : '*'}:${Published || 'any'}`
+function shortPort({ Address, Published, IsHostMode }: PortRow): string {
+  return withAddress(Address ?? (IsHostMode ? 'host' : '*'), Published || 'any')
 }
 
 /**
@@ -100,7 +101,7 @@ export function portTable(view: View): Content {
   const portsOf = ({ row }: ServiceStatus): readonly string[] =>
     (row.Ports ?? [])
       .filter(({ IsHostMode }) => !IsHostMode)
-      .map(({ Published, Protocol }) => `${Published}/${Protocol}`)
+      .map(({ Address, Published, Protocol }) => `${withAddress(Address, Published)}/${Protocol}`)
   // Rows are sorted by the order of magnitude of their rate, not by the exact rate. A row is
   // therefore unlikely to move just before the user clicks it.
   const classOf = (service: ServiceStatus): number =>

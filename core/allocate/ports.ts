@@ -2,10 +2,18 @@
 // services, and an unspecified port is chosen from the dynamic range. An ingress port is reserved
 // on the whole cluster. A host-mode port is reserved on only one node, so this file checks it only
 // against ingress ports. The scheduler handles conflicts between the host-mode ports of tasks.
+// Ports on different addresses do not conflict.
 
 import { CodedError } from '../base/error.ts'
 import type { ServiceId } from '../base/id.ts'
-import { type PortConfig, portKey, type Service } from '../object/service.ts'
+import {
+  isHostMode,
+  type PortConfig,
+  portKey,
+  portsConflict,
+  type Service,
+  withAddress,
+} from '../object/service.ts'
 import type { View } from '../store/view.ts'
 
 /** The dynamic range of published ports, which is the same as in swarmkit's allocator. */
@@ -38,7 +46,7 @@ export function allocatePorts(
       (each) =>
         each.targetPort === port.targetPort &&
         each.protocol === port.protocol &&
-        each.publishMode === port.publishMode &&
+        isHostMode(each) === isHostMode(port) &&
         isNumbered(each) &&
         !taken.has(portKey(each)),
     )?.publishedPort
@@ -57,12 +65,11 @@ function checkFree(port: PortConfig, others: readonly Service[]): void {
   if (!isNumbered(port)) return
   for (const service of others) {
     for (const used of service.endpoint.ports) {
-      if (portKey(used) !== portKey(port)) continue
-      if (used.publishMode === 'host' && port.publishMode === 'host') continue
-      const mode = used.publishMode === 'host' ? 'a host-published' : 'an ingress'
+      if (!portsConflict(used, port) || (isHostMode(used) && isHostMode(port))) continue
+      const mode = isHostMode(used) ? 'a host-published' : 'an ingress'
       throw new CodedError(
         'invalid-argument',
-        `port '${port.publishedPort}' is already in use by service '${service.spec.name}' (${service.id}) as ${mode} port`,
+        `port '${withAddress(used.hostAddress, used.publishedPort ?? 0)}' is already in use by service '${service.spec.name}' (${service.id}) as ${mode} port`,
       )
     }
   }

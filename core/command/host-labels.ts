@@ -7,6 +7,7 @@ import { CodedError } from '../base/error.ts'
 import type { Cluster, HostLabels } from '../object/cluster.ts'
 import { levelOfKind } from '../object/object.ts'
 import type { ServiceSpec } from '../object/service.ts'
+import { portsOf } from '../spec/bound-ports.ts'
 import type { Draft } from '../store/draft.ts'
 import { hostLabelsObstacle, webPortOf } from '../store/foreign-hosts.ts'
 import { requireLevel } from '../store/level.ts'
@@ -47,7 +48,7 @@ export function setHostLabels(
  * enabled.
  */
 export function checkWebPorts(view: View, spec: ServiceSpec): void {
-  const port = webPortOf(spec.endpoint?.ports ?? [])
+  const port = webPortOf(portsOf(spec))
   const proxy = port === undefined ? undefined : view.cluster()?.hostLabels
   if (proxy === undefined) return
   const text = `service ${spec.name} cannot publish port ${port} while the cluster itself serves ${proxy} labels on that port: remove the port, or first run "agent swarm update --host-labels none"`

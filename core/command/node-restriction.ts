@@ -104,6 +104,7 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   // These fields are only displayed, and are presented as the node's own report about itself.
   fullDisk: own,
   findings: own,
+  missingAddresses: own,
   deafPorts: (ports, draft) => {
     const published = ports.filter((port) => isPublished(draft, port))
     return published.length === 0 ? undefined : published

@@ -16,6 +16,7 @@ import { nextRunDateMs, scheduleLabel, scheduleOf } from '../object/schedule.ts'
 import type { JobStatus, Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { pinLabel, staysWithData } from '../object/volume.ts'
+import { openingWarnings, portsLabel, portsOf } from '../spec/bound-ports.ts'
 import { isNodeKey } from '../spec/constraint.ts'
 import { validateReferences } from '../spec/references.ts'
 import { makeServiceName } from '../spec/service-name.ts'
@@ -39,7 +40,7 @@ const timeZonesLevel = 2
  * The state levels that introduced service labels. An older leader would ignore such a label when it
  * places tasks, and would reject every update of the service.
  */
-const levelOfLabel: Readonly<Record<string, number>> = { [pinLabel]: 4 }
+const levelOfLabel: Readonly<Record<string, number>> = { [pinLabel]: 4, [portsLabel]: 4 }
 
 export function createService(
   draft: Draft,
@@ -60,7 +61,7 @@ export function createService(
     spec,
     specVersion: draft.index,
     endpoint: {
-      ports: allocatePorts(draft, { serviceId: id, wanted: spec.endpoint?.ports ?? [] }),
+      ports: allocatePorts(draft, { serviceId: id, wanted: portsOf(spec) }),
       virtualIps: allocateVips(draft, { id, spec, had: [] }),
     },
     ...defined({ job, registryAuth: command.registryAuth }),
@@ -126,7 +127,8 @@ export function updateService(
     spec,
     previousSpec: service.spec,
   })
-  return { id: service.id, warnings: warningsOf(draft, spec) }
+  const warnings = [...warningsOf(draft, spec), ...openingWarnings(service.spec, spec)]
+  return { id: service.id, warnings }
 }
 
 /**
@@ -174,8 +176,9 @@ function rollBack(draft: Draft, service: Service): CommandAnswer {
     spec: previousSpec,
     previousSpec: service.spec,
   })
+  const warnings = openingWarnings(service.spec, previousSpec)
   // A job has no rolling update. It simply runs again with the restored spec.
-  if (rolled.job !== undefined) return { id: service.id, warnings: [] }
+  if (rolled.job !== undefined) return { id: service.id, warnings }
   draft.put<Service>({
     ...rolled,
     updateStatus: {
@@ -184,7 +187,7 @@ function rollBack(draft: Draft, service: Service): CommandAnswer {
       message: 'manually requested rollback',
     },
   })
-  return { id: service.id, warnings: [] }
+  return { id: service.id, warnings }
 }
 
 /** Removes the service and marks its tasks to be stopped and deleted. */

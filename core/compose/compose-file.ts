@@ -9,8 +9,10 @@ type Texts = Readonly<Record<string, string>>
 export interface ServicePort {
   readonly name?: string
   readonly mode?: string
+  readonly host_ip?: string
   readonly target?: number
-  readonly published?: number
+  /** A string is a range such as "9000-9010", from which one port is chosen for each replica. */
+  readonly published?: number | string
   readonly protocol?: string
 }
 

@@ -18,6 +18,7 @@ import type {
 } from './compose-file.ts'
 import { mergeDependsOn } from './depends-on.ts'
 import { isMapping } from './reader.ts'
+import { mergePorts } from './service/ports.ts'
 
 /**
  * Merges files in command-line order. The fields of the result are not in canonical order.
@@ -64,11 +65,7 @@ const special: Readonly<Record<string, Merge>> = {
   'service.entrypoint': replace,
   'service.depends_on': mergeDependsOn,
   'service.healthcheck.test': replace,
-  'service.ports': keyed((port: ServicePort) =>
-    port.published === undefined
-      ? `:${port.target}/${port.protocol ?? 'tcp'}`
-      : `${port.published}/${port.protocol ?? 'tcp'}`,
-  ),
+  'service.ports': (old, later) => mergePorts(old as ServicePort[], later as ServicePort[]),
   'service.secrets': keyed((reference: ComposeFileReference) => reference.source),
   'service.configs': keyed((reference: ComposeFileReference) => reference.source),
   'service.volumes': keyed((volume: { readonly target?: string }) => volume.target ?? ''),

@@ -12,6 +12,7 @@ import { dependsOnLabel, formatDependencies } from '../object/dependency.ts'
 import { devicesLabel, privilegedLabel } from '../object/host-access.ts'
 import { hostHttpsLabel, hostRoutesOf } from '../object/host-labels.ts'
 import { pullPolicyLabel } from '../object/pull-policy.ts'
+import { splitPorts } from '../spec/bound-ports.ts'
 import { effectiveCapabilities } from '../spec/capabilities.ts'
 import type {
   ComposeFile,
@@ -26,6 +27,7 @@ import type {
 import { isAwaitedToComplete, startOrder } from './depends-on.ts'
 import { type DocumentPath, errorAt } from './place.ts'
 import { securityPrivileges } from './security-opt.ts'
+import { servicePorts } from './service/ports.ts'
 import { mounts } from './service-mounts.ts'
 import { resources } from './service-resources.ts'
 import {
@@ -174,10 +176,11 @@ export function stackService(key: string, around: ServiceContext): Json {
   const deploy = service.deploy ?? {}
   const place = ['services', key]
   const isJob = isImpliedJob(key, around)
+  const ports = splitPorts(servicePorts(service), deploy.labels ?? {})
   return {
     Name: scopedName(stack, key),
     Labels: {
-      ...stackLabels(stack, deploy.labels),
+      ...stackLabels(stack, ports.labels),
       [imageLabel]: service.image ?? '',
       ...prune({
         [devicesLabel]: service.devices?.join(','),
@@ -221,17 +224,7 @@ export function stackService(key: string, around: ServiceContext): Json {
         })),
     EndpointSpec: prune({
       Mode: deploy.endpoint_mode?.toLowerCase(),
-      Ports: (service.ports ?? [])
-        .toSorted((one, other) => (one.published ?? 0) - (other.published ?? 0))
-        .map((port) =>
-          prune({
-            Name: port.name,
-            Protocol: port.protocol,
-            TargetPort: port.target,
-            PublishedPort: port.published,
-            PublishMode: port.mode,
-          }),
-        ),
+      Ports: ports.open,
     }),
   }
 }

@@ -4,6 +4,8 @@
 import { parseMemoryBytes, parseNanoCpus } from '../base/quantity.ts'
 import { formatDuration, parseDuration } from '../base/time.ts'
 import { splitWords } from '../base/words.ts'
+import { parseHostAddress } from '../spec/bound-ports.ts'
+import { parseShortPorts } from '../spec/short-ports.ts'
 import type {
   ComposeFileReference,
   ComposeUlimit,
@@ -13,7 +15,6 @@ import type {
 } from './compose-file.ts'
 import { Numeral } from './numeral.ts'
 import { formatPlace } from './place.ts'
-import { parseShortPorts } from './port.ts'
 import {
   type Cursor,
   choice,
@@ -144,22 +145,22 @@ export const hosts: Reader<readonly string[]> = (value, spot) => {
 const longPort = table({
   name: text,
   mode: text,
-  host_ip: text,
+  host_ip: orEmptyText(parsed(parseHostAddress)),
   target: count,
-  published: publishedPort,
+  published: orEmptyText(publishedPort),
   protocol: text,
   app_protocol: text,
 })
 
-/**
- * Reads a published port. A range is rejected, because a cluster cannot choose one port from a
- * range.
- */
-function publishedPort(value: unknown, spot: Cursor): number | undefined {
+/** Treats an empty string as absent. It usually comes from an unset variable. */
+function orEmptyText<T>(read: Reader<T>): Reader<T> {
+  return (value, spot) => (value === '' ? undefined : read(value, spot))
+}
+
+/** Reads a published port, or a range such as "9000-9010" from which a port is chosen. */
+function publishedPort(value: unknown, spot: Cursor): number | string | undefined {
   if (typeof value !== 'string' || !/^\d+-\d+$/.test(value)) return count(value, spot)
-  return spot.reject(
-    `cannot be a range (${value}): give one port, or omit it to let the cluster choose`,
-  )
+  return parsed(parseShortPorts)(`${value}:1`, spot) && value
 }
 
 /**
@@ -170,39 +171,27 @@ export const ports: Reader<readonly ServicePort[]> = (value, spot) => {
   if (!Array.isArray(value)) return spot.expected('a list', value)
   return value.flatMap((item, index) => {
     const here = spot.at(index)
-    if (isMapping(item)) {
-      const { host_ip: ip, ...port } = longPort(item, here) ?? {}
-      if (ip !== undefined) warnOfAddress(String(ip), { port: String(port['target']), spot: here })
-      return [port as ServicePort]
-    }
+    if (isMapping(item)) return [(longPort(item, here) ?? {}) as ServicePort]
     if (!isNumber(item) && typeof item !== 'string') {
       here.expected('a port such as "8080:80", or a mapping', item)
       return []
     }
-    const read = parsed(parseShortPorts)(String(item), here)
-    if (read === undefined) return []
-    warnOfAddress(read.ip, { port: String(item), spot: here })
-    return read.ports
-      .toSorted((one, other) => (String(one.target) < String(other.target) ? -1 : 1))
-      .map(({ protocol, target, published = 0 }) => ({
-        mode: 'ingress',
-        target,
-        ...(published === 0 ? {} : { published }),
-        protocol,
-      }))
+    return parsed(shortPorts)(String(item), here) ?? []
   })
 }
 
-/**
- * Warns that a host address is ignored, because a service's ports are published on all addresses of
- * all nodes.
- */
-function warnOfAddress(
-  ip: string,
-  { port, spot }: { readonly port: string; readonly spot: Cursor },
-): void {
-  if (/^(|0\.0\.0\.0|::)$/.test(ip)) return
-  spot.warn(`ignoring IP-address (${port}) service will listen on '0.0.0.0'`)
+function shortPorts(written: string): readonly ServicePort[] {
+  const { ip, ports } = parseShortPorts(written)
+  const address = ip === '' ? {} : { host_ip: parseHostAddress(ip) }
+  return ports
+    .toSorted((one, other) => (String(one.target) < String(other.target) ? -1 : 1))
+    .map(({ protocol, target, published = 0 }) => ({
+      mode: 'ingress',
+      ...address,
+      target,
+      ...(published === 0 ? {} : { published }),
+      protocol,
+    }))
 }
 
 /**

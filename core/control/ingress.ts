@@ -2,14 +2,14 @@
 // rather than the container, so they can change without restarting the task.
 
 import { equal } from '../base/equal.ts'
-import type { Service } from '../object/service.ts'
+import { isHostMode, type Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import type { ControlPass } from './controller.ts'
 import { hostPorts, isActive } from './slots.ts'
 
 /** Copies the service's current ingress ports to its active tasks. */
 export function followIngress(pass: ControlPass, service: Service): void {
-  const ingress = service.endpoint.ports.filter((port) => port.publishMode === 'ingress')
+  const ingress = service.endpoint.ports.filter((port) => !isHostMode(port))
   for (const task of pass.draft.tasksOfService(service.id)) {
     if (!isActive(task)) continue
     const ports = [...hostPorts(task.ports), ...ingress]

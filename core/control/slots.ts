@@ -4,7 +4,13 @@
 
 import { defined } from '../base/defined.ts'
 import { makeId, type TaskId } from '../base/id.ts'
-import type { PortConfig, Service, ServiceSpec, TaskSpec } from '../object/service.ts'
+import {
+  isHostMode,
+  type PortConfig,
+  type Service,
+  type ServiceSpec,
+  type TaskSpec,
+} from '../object/service.ts'
 import {
   compareInSlot,
   type DesiredState,
@@ -16,6 +22,7 @@ import {
   type TaskHold,
 } from '../object/task.ts'
 import { fitsAfterPredecessor } from '../schedule/scheduler.ts'
+import { portsOf } from '../spec/bound-ports.ts'
 import { isSameHostAccess, isSamePorts, isSameTask } from '../spec/same-task.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
@@ -96,7 +103,7 @@ export function isTaskChange(from: ServiceSpec, to: ServiceSpec): boolean {
   return (
     !isSameHostAccess(from.labels, to.labels) ||
     !isSameTask(from.task, to.task) ||
-    !isSamePorts(hostPorts(from.endpoint?.ports ?? []), hostPorts(to.endpoint?.ports ?? []))
+    !isSamePorts(hostPorts(portsOf(from)), hostPorts(portsOf(to)))
   )
 }
 
@@ -105,7 +112,7 @@ export function isTaskChange(from: ServiceSpec, to: ServiceSpec): boolean {
  * out, because they can change without a restart.
  */
 export function hostPorts(ports: readonly PortConfig[]): readonly PortConfig[] {
-  return ports.filter((port) => port.publishMode === 'host')
+  return ports.filter(isHostMode)
 }
 
 /**

@@ -9,6 +9,7 @@ import { fullUpdate } from '../object/defaults.ts'
 import { isHostLabel } from '../object/host-labels.ts'
 import type { Service, ServiceSpec, UpdateStatus } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
+import { openedPorts, portsLabel, portsOf } from '../spec/bound-ports.ts'
 import type { Draft } from '../store/draft.ts'
 import { findTakenRoute } from '../store/hosts.ts'
 import { changedJob } from './jobs.ts'
@@ -38,7 +39,7 @@ export function putSpec(
       }),
       ports: allocatePorts(draft, {
         serviceId: service.id,
-        wanted: spec.endpoint?.ports ?? [],
+        wanted: portsOf(spec),
         had: service.endpoint.ports,
       }),
     },
@@ -72,6 +73,19 @@ export function withoutTakenHosts(
     ...Object.entries(service.spec.labels).filter(([label]) => isHostLabel(label)),
   ])
   return { ...target, labels }
+}
+
+/**
+ * Returns the spec for an automatic rollback. If the old spec would open a port that is now bound
+ * to an address, the returned spec keeps the current ports. Only a user may open such a port.
+ */
+export function withoutOpenedPorts({ spec }: Service, target: ServiceSpec): ServiceSpec {
+  if (openedPorts(spec, target).length === 0) return target
+  return {
+    ...target,
+    labels: { ...target.labels, [portsLabel]: spec.labels[portsLabel] ?? '' },
+    endpoint: spec.endpoint ?? { ports: [] },
+  }
 }
 
 /** Reports whether an update is running or paused. */

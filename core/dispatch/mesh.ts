@@ -15,7 +15,7 @@ import { ingressOverrides } from '../object/ingress-labels.ts'
 import { defaultIngressPolicy, type IngressPolicy } from '../object/ingress-policy.ts'
 import { nodeNetworkOf } from '../object/network.ts'
 import type { Node } from '../object/node.ts'
-import type { PortConfig, Service } from '../object/service.ts'
+import { isHostMode, type PortConfig, type Service } from '../object/service.ts'
 import { isUp, soleListeningPort, type Task } from '../object/task.ts'
 import { mayNameHosts } from '../proxy-labels/foreign-routes.ts'
 import type { Applied } from '../store/change.ts'
@@ -217,9 +217,7 @@ function completeService(view: View, facts: ServiceFacts): MeshServiceChange {
 }
 
 function ingressPorts({ endpoint }: Service): readonly PortConfig[] {
-  return endpoint.ports.filter(
-    (port) => port.publishMode === 'ingress' && (port.publishedPort ?? 0) > 0,
-  )
+  return endpoint.ports.filter((port) => !isHostMode(port) && (port.publishedPort ?? 0) > 0)
 }
 
 type AssignedTask = Task & { readonly nodeId: NodeId }

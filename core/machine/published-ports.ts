@@ -17,7 +17,7 @@ import {
   meshOf,
 } from '../dispatch/mesh.ts'
 import { ingressPolicyOf } from '../object/ingress-labels.ts'
-import { type PortConfig, portKey } from '../object/service.ts'
+import { listenerKey, type PortConfig } from '../object/service.ts'
 import { type DriverChange, isServing, type TaskDriver } from './task-driver.ts'
 import type { ClusterIngressRow } from './worker-events.ts'
 
@@ -35,18 +35,18 @@ export class PublishedPorts {
   #stored: MeshChange | undefined
   /**
    * These two maps hold the local tasks and the services that publish each port. They are keyed by
-   * `portKey`.
+   * `listenerKey`.
    */
-  readonly #tasks = new Groups<number, TaskId, Claim<TaskId>>()
-  readonly #services = new Groups<number, ServiceId, Claim<MeshService>>()
+  readonly #tasks = new Groups<string, TaskId, Claim<TaskId>>()
+  readonly #services = new Groups<string, ServiceId, Claim<MeshService>>()
   /**
    * The published ports that have had at least one backend task. The node keeps listening on these
    * ports until they are unpublished.
    */
-  readonly #openPorts = new Set<number>()
+  readonly #openPorts = new Set<string>()
   /** The published ports whose rows in the port table must be rebuilt. */
-  readonly #stale = new Set<number>()
-  readonly #rows = new SortedRows<number, ClusterIngressRow>()
+  readonly #stale = new Set<string>()
+  readonly #rows = new SortedRows<string, ClusterIngressRow>()
   /** The rows and nodes at the last call of `next`. */
   #last = { rows: this.#rows.list, nodes: emptyMesh.nodes }
 
@@ -110,27 +110,34 @@ export class PublishedPorts {
   }
 
   /**
-   * Marks these ingress ports so that their rows in the port table are rebuilt. Returns the ports
-   * grouped by `portKey`.
+   * Marks the ports that the agent serves, so that their rows in the port table are rebuilt. Returns
+   * those ports grouped by `listenerKey`.
    */
-  #touch(ports: readonly PortConfig[] = []): ReadonlyMap<number, readonly PortConfig[]> {
+  #touch(ports: readonly PortConfig[] = []): ReadonlyMap<string, readonly PortConfig[]> {
     const ingress = ports.filter(
-      ({ publishMode, publishedPort = 0 }) => publishMode === 'ingress' && publishedPort > 0,
+      ({ publishMode, publishedPort = 0 }) => publishMode !== 'host' && publishedPort > 0,
     )
-    const byKey = Map.groupBy(ingress, portKey)
+    const byKey = Map.groupBy(ingress, listenerKey)
     for (const key of byKey.keys()) this.#stale.add(key)
     return byKey
   }
 
-  #rowOf(key: number, drivers: Drivers): ClusterIngressRow | undefined {
+  #rowOf(key: string, drivers: Drivers): ClusterIngressRow | undefined {
     let row = ownRow(this.#tasks.get(key), drivers)
     for (const { owner, ports } of this.#services.get(key)) {
       const others = [...owner.tasks.values()].filter(({ id }) => !drivers.has(id))
-      for (const { protocol, publishedPort: port = 0, targetPort } of ports) {
+      for (const { protocol, publishedPort: port = 0, targetPort, hostAddress } of ports) {
         const there = others.map(({ id, nodeId }) => ({ taskId: id, nodeId, port: targetPort }))
         const backends = [...(row?.backends ?? []), ...there]
         if (backends.length === 0 && !this.#openPorts.has(key)) continue
-        row = { port, protocol, serviceName: owner.name, policy: owner.policy, backends }
+        row = {
+          port,
+          protocol,
+          ...defined({ hostAddress }),
+          serviceName: owner.name,
+          policy: owner.policy,
+          backends,
+        }
       }
     }
     return row
@@ -156,6 +163,8 @@ function ownRow(claims: readonly Claim<TaskId>[], drivers: Drivers): ClusterIngr
   return {
     port: port.publishedPort ?? 0,
     protocol: port.protocol,
+    ...defined({ hostAddress: port.hostAddress }),
+    ...(port.publishMode === 'bound-host' ? { isHostMode: true } : {}),
     serviceName: task.serviceName,
     policy: ingressPolicyOf(task.serviceLabels),
     backends: answering.map(({ backend }) => backend),

@@ -191,6 +191,10 @@ export interface WatchedContainer {
 /** A published port of the cluster and the tasks that serve it. */
 export interface ClusterIngressRow {
   readonly port: number
+  /** The address to listen on. By default, the port listens on all addresses. */
+  readonly hostAddress?: string
+  /** If true, other nodes cannot forward clients to this port's tasks. */
+  readonly isHostMode?: boolean
   readonly protocol: PortProtocol
   readonly serviceName: string
   readonly policy: IngressPolicy

@@ -108,6 +108,12 @@ export interface UnavailablePort {
 /** The maximum number of unavailable ports that a node reports. */
 export const unavailablePortsMax = 32
 
+/** The maximum number of missing addresses that a node reports. */
+export const missingAddressesMax = 256
+
+/** The feature of agents that can bind a published port to an address. */
+export const boundPortsFeature = 'port-addresses'
+
 /**
  * The last reported usage of the node's fullest disk. Only the disks that hold the node's state or
  * its images are considered.
@@ -184,6 +190,11 @@ export interface NodeDescription {
   readonly network?: NetworkDescription
   /** The published ports on which the node cannot listen. Absent if there are none. */
   readonly deafPorts?: readonly UnavailablePort[]
+  /**
+   * The addresses that published ports are bound to and that the node does not have. This is normal
+   * if another node has the address.
+   */
+  readonly missingAddresses?: readonly string[]
   /** Absent if the disks have enough space, or if the agent is too old to report a full disk. */
   readonly fullDisk?: FullDisk
   /**

@@ -11,6 +11,10 @@ import type { PortProtocol } from './service.ts'
 export interface PortReport {
   readonly port: number
   readonly protocol: PortProtocol
+  /** The address that the port is bound to. Absent if the port listens on all addresses. */
+  readonly hostAddress?: string
+  /** True if the port has failed because this node does not have `hostAddress`. */
+  readonly isAddressMissing?: boolean
   readonly serviceName: string
   readonly state: 'starting' | 'listening' | 'failed'
   /** The reason why listening failed, with a suggested fix. */

@@ -50,7 +50,8 @@ export interface UpdateConfig {
 
 export interface EndpointSpec {
   readonly mode?: 'vip' | 'dnsrr'
-  readonly ports: readonly PortConfig[]
+  /** Ports that are bound to an address are in a label instead (core/spec/bound-ports.ts). */
+  readonly ports: readonly OpenPort[]
 }
 
 export type PortProtocol = 'tcp' | 'udp' | 'sctp'
@@ -61,7 +62,28 @@ export interface PortConfig {
   readonly targetPort: number
   /** If this is 0 or absent, the cluster chooses a port from 30000 to 32767. */
   readonly publishedPort?: number
+  /**
+   * A port that is bound to an address has a mode of its own. Released agents publish only the
+   * first two modes, so they ignore such a port instead of opening it on all addresses.
+   */
+  readonly publishMode: 'ingress' | 'host' | 'bound-ingress' | 'bound-host'
+  /** The address to listen on, in canonical form. By default, the port listens on all addresses. */
+  readonly hostAddress?: string
+}
+
+/** A port that listens on all addresses, which is the only kind that Docker's API can describe. */
+export interface OpenPort extends Omit<PortConfig, 'hostAddress'> {
   readonly publishMode: 'ingress' | 'host'
+}
+
+/**
+ * A port that listens on one address. The agent serves the port in both modes. The container
+ * runtimes are not used for it, because their NAT rules also admit packets that a neighbor
+ * addresses to 127.0.0.1.
+ */
+export interface BoundPort extends PortConfig {
+  readonly publishMode: 'bound-ingress' | 'bound-host'
+  readonly hostAddress: string
 }
 
 export interface TaskSpec {
@@ -358,4 +380,42 @@ export function portKey({
   publishedPort = 0,
 }: Pick<PortConfig, 'protocol' | 'publishedPort'>): number {
   return publishedPort * portProtocols.length + portProtocols.indexOf(protocol)
+}
+
+/** Returns a unique key for a port's listening socket. The keys sort like `portKey`. */
+export function listenerKey(
+  port: Pick<PortConfig, 'protocol' | 'publishedPort' | 'hostAddress'>,
+): string {
+  return `${String(portKey(port)).padStart(6, '0')} ${port.hostAddress ?? ''}`
+}
+
+/** Reports whether the port is published only on the nodes that run the service's tasks. */
+export function isHostMode({ publishMode }: PortConfig): boolean {
+  return publishMode === 'host' || publishMode === 'bound-host'
+}
+
+/** Reports whether a port with this address listens on all addresses of at least one IP version. */
+export function isAnyAddress(address: string | undefined): boolean {
+  return address === undefined || address === '0.0.0.0' || address === '::'
+}
+
+/** Reports whether ports with these two canonical addresses could receive the same client. */
+export function addressesOverlap(a: string | undefined, b: string | undefined): boolean {
+  if (a === undefined || b === undefined || a === b) return true
+  return a.includes(':') === b.includes(':') && (isAnyAddress(a) || isAnyAddress(b))
+}
+
+/** Reports whether one node cannot listen on both ports. A port without a number never conflicts. */
+export function portsConflict(a: PortConfig, b: PortConfig): boolean {
+  return (
+    (a.publishedPort ?? 0) !== 0 &&
+    portKey(a) === portKey(b) &&
+    addressesOverlap(a.hostAddress, b.hostAddress)
+  )
+}
+
+/** Formats a port as "80", "127.0.0.1:80" or "[::1]:80". */
+export function withAddress(address: string | undefined, port: number | string): string {
+  if (address === undefined) return `${port}`
+  return address.includes(':') ? `[${address}]:${port}` : `${address}:${port}`
 }

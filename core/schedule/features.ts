@@ -5,7 +5,12 @@
 // An agent reports the features that released agents lack among its engine's plugins. A released
 // manager relays and stores the plugins, whereas it would drop a new field of the description.
 
-import { type EnginePlugin, featurePluginType, type NodeDescription } from '../object/node.ts'
+import {
+  boundPortsFeature,
+  type EnginePlugin,
+  featurePluginType,
+  type NodeDescription,
+} from '../object/node.ts'
 import type { Mount } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import type { Obstacle } from './obstacle.ts'
@@ -79,6 +84,14 @@ const features: readonly Feature[] = [
       ports.some(({ protocol, publishMode }) => protocol === 'sctp' && publishMode === 'host'),
     runtimes: ['docker'],
     dockerMin: '18.03',
+  },
+  {
+    name: boundPortsFeature,
+    label: 'ports that are bound to an address',
+    key: 'ports',
+    isUsed: ({ ports }) => ports.some(({ hostAddress }) => hostAddress !== undefined),
+    runtimes: both,
+    released: [],
   },
   {
     name: 'init',

@@ -3,6 +3,7 @@
 
 import { shownStateOf } from '../object/agent-restart.ts'
 import { type Node, nodeName, type Platform } from '../object/node.ts'
+import { isHostMode, portsConflict } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { routesOfService, supportsHosts } from '../store/hosts.ts'
@@ -116,13 +117,7 @@ export const filters: readonly Filter[] = [
     name: 'host-port',
     passes: ({ takenPorts }, task) =>
       task.ports.every(
-        (port) =>
-          port.publishMode !== 'host' ||
-          (port.publishedPort ?? 0) === 0 ||
-          !takenPorts.some(
-            (other) =>
-              other.publishedPort === port.publishedPort && other.protocol === port.protocol,
-          ),
+        (port) => !isHostMode(port) || !takenPorts.some((other) => portsConflict(port, other)),
       ),
     explain: (count) => `host-mode port already in use on ${nodes(count)}`,
     advise: () => 'only one task on each node can use a host-mode port',

@@ -2,7 +2,7 @@
 
 import type { ServiceId } from '../base/id.ts'
 import type { GenericResource, Node } from '../object/node.ts'
-import type { PortConfig } from '../object/service.ts'
+import { isHostMode, type PortConfig } from '../object/service.ts'
 import { isEnded, isWanted, slotKey, type Task } from '../object/task.ts'
 import type { View } from '../store/view.ts'
 import { subtractResources } from './generic-resources.ts'
@@ -87,7 +87,7 @@ export function tasksOf(usage: NodeUsage, service: ServiceId): number {
 }
 
 function hostPorts(task: Task): readonly PortConfig[] {
-  return task.ports.filter((port) => port.publishMode === 'host')
+  return task.ports.filter(isHostMode)
 }
 
 function isPresent(task: Task): boolean {

@@ -5,6 +5,7 @@ import { asId, type ServiceId, type TaskId } from '../base/id.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
+import { portsOf } from '../spec/bound-ports.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { View } from '../store/view.ts'
 import { hasPlatform, isAvailable, unavailableState } from './filters.ts'
@@ -44,7 +45,7 @@ export function trialTasks(spec: ServiceSpec, serviceId = unknownId): readonly T
     slot: mode.type === 'global' || mode.type === 'global-job' ? 0 : 1,
     spec: spec.task,
     specVersion: 0,
-    ports: spec.endpoint?.ports ?? [],
+    ports: portsOf(spec),
     networks: [],
     status: { state: 'pending', atMs: 0, message: '' },
     desiredState: 'running',

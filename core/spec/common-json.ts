@@ -19,7 +19,8 @@ import { formatTime } from '../base/time.ts'
 import type { Meta } from '../object/meta.ts'
 import type { GenericResource } from '../object/node.ts'
 import type { SecretDriver } from '../object/secret.ts'
-import type { PortConfig } from '../object/service.ts'
+import type { OpenPort, PortConfig } from '../object/service.ts'
+import { plainPort } from './bound-ports.ts'
 
 export const driverJson: Codec<SecretDriver> = object<SecretDriver>({
   name: omitZero('Name', string, ''),
@@ -53,7 +54,7 @@ export const genericResourceJson: Codec<GenericResource> = choice<GenericResourc
   },
 )
 
-export const portJson: Codec<PortConfig> = object<PortConfig>({
+export const portJson: Codec<OpenPort> = object<OpenPort>({
   name: unlessZero('Name', string),
   protocol: always(
     'Protocol',
@@ -76,6 +77,13 @@ export const portJson: Codec<PortConfig> = object<PortConfig>({
     'ingress',
   ),
 })
+
+/** Formats an allocated port. `HostIp` is an addition to Docker's fields. */
+export function formatPort(port: PortConfig): unknown {
+  const fields = portJson.format(plainPort(port))
+  const { hostAddress } = port
+  return hostAddress === undefined ? fields : Object.assign({}, fields, { HostIp: hostAddress })
+}
 
 /** Formats the keys with which every object's JSON starts: ID, Version, CreatedAt and UpdatedAt. */
 export function formatMeta(meta: Meta<string>): Readonly<Record<string, unknown>> {

@@ -24,6 +24,7 @@ import { cleanPath } from '../object/task-storage.ts'
 import { trafficProfileLabel, trafficProfiles } from '../object/traffic-profile.ts'
 import { pinLabel, pinnedTargets, sharedVolumesLabel } from '../object/volume.ts'
 import { alertLabelFault } from './alert-target.ts'
+import { parseBoundPorts, portsLabel } from './bound-ports.ts'
 import { hostRules } from './host-rules.ts'
 import { invalid, type Problem } from './problem.ts'
 
@@ -81,6 +82,7 @@ function serviceRules({ mode, name, task }: ServiceSpec): Readonly<Record<string
     [nameScopeLabel]: oneOf(...nameScopes),
     [pullPolicyLabel]: oneOf(...pullPolicies),
     [sharedVolumesLabel]: isEither,
+    [portsLabel]: (value) => void parseBoundPorts(value),
     [pinLabel]: (value) => pinFault(value, task),
     [dependsOnLabel]: (value) => {
       const isOwn = dependenciesOf({ [dependsOnLabel]: value }).some(

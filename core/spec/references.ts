@@ -6,6 +6,7 @@ import type { ConfigId, NetworkId, SecretId } from '../base/id.ts'
 import type { Annotations } from '../object/meta.ts'
 import { isNodeNetwork, type Network } from '../object/network.ts'
 import type { ServiceSpec } from '../object/service.ts'
+import { portsOf } from './bound-ports.ts'
 import { invalid, type Problem, throwFirst } from './problem.ts'
 
 type Problems = Generator<Problem, void, undefined>
@@ -45,7 +46,8 @@ function notFound(word: string, names: readonly string[]): string {
 }
 
 /** A container can use either a node-local network or cluster networks, but not both. */
-function* checkNodeNetwork({ task, endpoint }: ServiceSpec): Problems {
+function* checkNodeNetwork(spec: ServiceSpec): Problems {
+  const { task } = spec
   const own = task.networks.find(({ target }) => isNodeNetwork(target))
   if (own === undefined) return
   if (task.networks.length > 1) {
@@ -54,7 +56,7 @@ function* checkNodeNetwork({ task, endpoint }: ServiceSpec): Problems {
       `network ${own.target} cannot be combined with other networks, but ${task.networks.length} networks are listed`,
     )
   }
-  const port = own.target === 'bridge' ? undefined : endpoint?.ports?.[0]
+  const port = own.target === 'bridge' ? undefined : portsOf(spec)[0]
   if (port === undefined) return
   const remedy =
     own.target === 'host'

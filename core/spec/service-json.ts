@@ -35,7 +35,7 @@ import type {
   UpdateConfig,
   UpdateStatus,
 } from '../object/service.ts'
-import { compact, formatMeta, formatVersion, portJson } from './common-json.ts'
+import { compact, formatMeta, formatPort, formatVersion, portJson } from './common-json.ts'
 import { networkAttachmentsJson, taskTemplateJson } from './task-spec-json.ts'
 
 type ModeCase<Type extends ServiceMode['type']> = Omit<
@@ -196,7 +196,7 @@ function formatEndpoint({ spec, endpoint }: Service): unknown {
   const isAllocated = ports.length > 0 || (mode === 'vip' && spec.task.networks.length > 0)
   return compact({
     Spec: spec.endpoint !== undefined && isAllocated ? endpointSpecJson.format(spec.endpoint) : {},
-    Ports: endpoint.ports.length === 0 ? undefined : endpoint.ports.map(portJson.format),
+    Ports: endpoint.ports.length === 0 ? undefined : endpoint.ports.map(formatPort),
     VirtualIPs:
       endpoint.virtualIps.length === 0
         ? undefined

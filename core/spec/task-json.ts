@@ -5,7 +5,13 @@ import type { NetworkId } from '../base/id.ts'
 import { formatTime } from '../base/time.ts'
 import type { Network } from '../object/network.ts'
 import { shownSlot, type Task, type TaskStatus } from '../object/task.ts'
-import { compact, formatMeta, formatVersion, genericResourceJson, portJson } from './common-json.ts'
+import {
+  compact,
+  formatMeta,
+  formatPort,
+  formatVersion,
+  genericResourceJson,
+} from './common-json.ts'
 import { formatTaskNetwork } from './network-json.ts'
 import { taskSpecJson } from './task-spec-json.ts'
 
@@ -55,7 +61,6 @@ function formatStatus(status: TaskStatus): unknown {
       container === undefined
         ? undefined
         : { ContainerID: container.id, PID: container.pid, ExitCode: container.exitCode },
-    PortStatus:
-      ports === undefined || ports.length === 0 ? {} : { Ports: ports.map(portJson.format) },
+    PortStatus: ports === undefined || ports.length === 0 ? {} : { Ports: ports.map(formatPort) },
   })
 }

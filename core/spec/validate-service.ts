@@ -17,10 +17,13 @@ import { encodeText } from '../base/text.ts'
 import { formatDuration } from '../base/time.ts'
 import {
   type ContainerSpec,
-  type EndpointSpec,
   type FileTarget,
+  isHostMode,
   isJob,
   type Mount,
+  type PortConfig,
+  portKey,
+  portsConflict,
   type ResourceLimits,
   type ResourceReservations,
   type RestartPolicy,
@@ -28,8 +31,10 @@ import {
   type ServiceSpec,
   type TaskSpec,
   type UpdateConfig,
+  withAddress,
 } from '../object/service.ts'
 import { expandContainer } from '../template/expand.ts'
+import { portsOf } from './bound-ports.ts'
 import { parseConstraints, whyUnsatisfiable } from './constraint.ts'
 import { parseImage } from './image.ts'
 import { checkServiceLabels } from './own-labels.ts'
@@ -60,7 +65,7 @@ export function* findProblems(spec: ServiceSpec): Problems {
   } else {
     yield* checkUpdate(spec.update, { path: 'Spec.UpdateConfig', word: 'update' })
   }
-  yield* checkEndpoint(spec.endpoint)
+  yield* checkEndpoint(spec)
   yield* checkUpdate(spec.rollback, { path: 'Spec.RollbackConfig', word: 'rollback' })
   yield* checkServiceLabels(spec)
   yield* checkBounds(spec)
@@ -441,22 +446,42 @@ function* checkUpdate(
   }
 }
 
-function* checkEndpoint(endpoint: EndpointSpec | undefined): Problems {
-  const { mode = 'vip', ports = [] } = endpoint ?? {}
-  const taken = new Set<string>()
-  for (const [index, port] of ports.entries()) {
+function* checkEndpoint(spec: ServiceSpec): Problems {
+  const taken = new Map<number, readonly PortConfig[]>()
+  for (const [index, port] of validPortsOf(spec).entries()) {
     const path = `Spec.EndpointSpec.Ports[${index}]`
-    if (mode === 'dnsrr' && port.publishMode === 'ingress') {
+    if (spec.endpoint?.mode === 'dnsrr' && !isHostMode(port)) {
       yield invalid(
         path,
         "EndpointSpec: port published with ingress mode can't be used with dnsrr mode",
       )
     }
-    const { publishedPort = 0, protocol } = port
-    if (publishedPort === 0) continue
-    const key = `${publishedPort}/${protocol}`
-    if (taken.has(key)) yield invalid(path, 'EndpointSpec: duplicate published ports provided')
-    taken.add(key)
+    if ((port.publishedPort ?? 0) === 0) continue
+    const same = taken.get(portKey(port)) ?? []
+    const other = same.find((each) => portsConflict(each, port))
+    if (other === undefined) taken.set(portKey(port), [...same, port])
+    else
+      yield invalid(path, `EndpointSpec: duplicate published ports provided${overlap(other, port)}`)
+  }
+}
+
+/** Explains a conflict between two ports, if an address is involved. */
+function overlap(...ports: readonly PortConfig[]): string {
+  if (ports.every(({ hostAddress }) => hostAddress === undefined)) return ''
+  const names = ports.map(
+    ({ hostAddress = '*', publishedPort = 0, protocol }) =>
+      `${withAddress(hostAddress, publishedPort)}/${protocol}`,
+  )
+  return `: ${names.join(' and ')} overlap, so remove one of them`
+}
+
+/** Leaves out the ports of an invalid label, which `checkServiceLabels` reports. */
+function validPortsOf(spec: ServiceSpec): readonly PortConfig[] {
+  try {
+    return portsOf(spec)
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    return spec.endpoint?.ports ?? []
   }
 }
 
@@ -471,7 +496,7 @@ function* checkBounds(spec: ServiceSpec): Problems {
     yield* checkCount(mode.maxConcurrent, 'Spec.Mode.ReplicatedJob.MaxConcurrent')
     yield* checkCount(mode.totalCompletions, 'Spec.Mode.ReplicatedJob.TotalCompletions')
   }
-  const ports = spec.endpoint?.ports ?? []
+  const ports = validPortsOf(spec)
   yield* checkLength(ports, { path: 'Spec.EndpointSpec.Ports', most: limits.portsMax })
   for (const [index, { targetPort, publishedPort = 0 }] of ports.entries()) {
     const path = `Spec.EndpointSpec.Ports[${index}]`

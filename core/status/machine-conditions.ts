@@ -4,15 +4,17 @@
 
 import { type Node, nodeName, troubleKeyOf } from '../object/node.ts'
 import type { View } from '../store/view.ts'
+import { findAddressConditions } from './address-conditions.ts'
 import type { FoundCondition } from './condition.ts'
 import { commandOn } from './node-conditions.ts'
 import { formatBytes } from './wording.ts'
 
 export function findMachineConditions(view: View): readonly FoundCondition[] {
-  return view
+  const reported = view
     .all('node')
     .filter(({ status }) => status.state !== 'down')
     .flatMap((node) => [...diskFull(node), ...unavailablePorts(view, node), ...faults(node)])
+  return [...reported, ...findAddressConditions(view)]
 }
 
 /** Returns the fields that are common to all problems that a node reports about itself. */

@@ -10,7 +10,7 @@ import { updateConfigOf } from '../control/update-settings.ts'
 import { describeCheck } from '../object/failed-check.ts'
 import { formatRoute } from '../object/host-labels.ts'
 import { hasLeft, type Node } from '../object/node.ts'
-import type { PortConfig, Service } from '../object/service.ts'
+import { isHostMode, type PortConfig, type Service } from '../object/service.ts'
 import { shownSlot, stateRank, type Task } from '../object/task.ts'
 import { staysWithData } from '../object/volume.ts'
 import { routesOfService } from '../store/hosts.ts'
@@ -113,12 +113,14 @@ function serviceRow(view: View, service: Service, slots: readonly TaskSlot[]): S
   }
 }
 
-function portRow({ publishedPort = 0, targetPort, protocol, publishMode }: PortConfig): PortRow {
+function portRow(port: PortConfig): PortRow {
+  const { publishedPort = 0, targetPort, protocol } = port
   return {
     Published: publishedPort,
+    ...defined({ Address: port.hostAddress }),
     Target: targetPort,
     Protocol: protocol,
-    ...(publishMode === 'host' ? { IsHostMode: true } : {}),
+    ...(isHostMode(port) ? { IsHostMode: true } : {}),
   }
 }
 

@@ -141,6 +141,8 @@ export interface ServiceWithTasks extends ServiceRow {
 export interface PortRow {
   /** The published port, or 0 if each node chooses its own. */
   readonly Published: number
+  /** The address that the port is bound to. Absent if the port listens on all addresses. */
+  readonly Address?: string
   readonly Target: number
   readonly Protocol: PortProtocol
   /**

@@ -28,7 +28,7 @@ import {
   type RemoteBackend,
   type TaskBackend,
 } from './backend.ts'
-import { listenWithRetries, openDualStack } from './listen.ts'
+import { listenWithRetries, openPortSocket } from './listen.ts'
 import { noteHidden, openTaskDescriptor } from './local-delivery.ts'
 import type { DatagramEvents, DatagramPipe } from './mesh/mesh.ts'
 import type { ClientAddress } from './mesh/mesh-target.ts'
@@ -185,9 +185,14 @@ export class UdpPort implements ProtocolPort {
   #openListener(tools: RelayTools): PolledDatagrams {
     const socket = new PolledDatagrams({
       tools,
-      fd: openDualStack(this.#options.port, (address) =>
-        // Free binding permits a source address that is local only through a route.
-        openUdpSocket({ ...address, hasPacketInfo: true, isFreeBind: true }),
+      fd: openPortSocket(this.#options, (address) =>
+        // Free binding permits a source address that is local only through a route. It would
+        // also let a port bind to an address that this node does not have.
+        openUdpSocket({
+          ...address,
+          hasPacketInfo: true,
+          isFreeBind: this.#options.hostAddress === undefined,
+        }),
       ),
       onMessage: (data, index) => {
         const { datagrams, poller } = tools

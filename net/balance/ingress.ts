@@ -8,7 +8,8 @@
 // would only prolong the outage.
 //
 // Host names have their own table (web/hosts.ts). They need ports 80 and 443, even if no service
-// publishes those ports.
+// publishes those ports. If a service publishes one of them on a specific address, the service's port
+// is a guest of the port that serves the host names (proxy.ts).
 
 import type { Duplex } from 'node:stream'
 import { unreachable } from '../../core/base/assert.ts'
@@ -19,7 +20,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import type { HostTable } from '../../core/dispatch/host-table.ts'
 import { defaultIngressPolicy, type IngressPolicy } from '../../core/object/ingress-policy.ts'
 import type { PortReport, PortTotals } from '../../core/object/port-report.ts'
-import { type PortProtocol, portKey } from '../../core/object/service.ts'
+import { listenerKey, type PortProtocol } from '../../core/object/service.ts'
 import {
   type BackendAddress,
   BackendPool,
@@ -31,7 +32,7 @@ import {
 import { createClientAddresses, hiddenReasons } from './client-address.ts'
 import { UdpPort } from './datagrams.ts'
 import { Descriptors } from './descriptors.ts'
-import { otherPortAdvice } from './listen.ts'
+import { explainMissing, lacksAddress, otherPortAdvice } from './listen.ts'
 import type { DatagramEvents, DatagramPipe, MeshDialer } from './mesh/mesh.ts'
 import type { MeshTarget } from './mesh/mesh-target.ts'
 import type { IngressTunnel } from './mesh/tunnel.ts'
@@ -47,11 +48,15 @@ import {
 } from './published-port.ts'
 import type { TaskConnector } from './task-connector.ts'
 import { type HostPort, Hosts, type HostsOptions } from './web/hosts.ts'
-import type { Scheme } from './web/web-messages.ts'
+import type { Publisher, Scheme } from './web/web-messages.ts'
 
 export interface IngressRow {
   readonly port: number
   readonly protocol: PortProtocol
+  /** The address to listen on. By default, the port listens on all addresses. */
+  readonly hostAddress?: string
+  /** If true, other nodes cannot forward clients to this port's tasks. */
+  readonly isHostMode?: boolean
   readonly serviceName: string
   /** If the policy is absent, the defaults apply. */
   readonly policy?: IngressPolicy
@@ -129,6 +134,8 @@ interface Entry {
   readonly port: ProtocolPort
   /** False for a port that is open only to serve host names. */
   readonly isPublished: boolean
+  /** True if the port receives its clients from the port that serves host names. */
+  readonly isGuest: boolean
 }
 
 /**
@@ -164,8 +171,8 @@ class NodeIngress {
   readonly #limits: IngressLimits
   readonly #hosts: Hosts
   #rows: readonly IngressRow[] = []
-  /** The open ports, indexed by `portKey`. */
-  readonly #entries = new Map<number, Entry>()
+  /** The open ports, indexed by `listenerKey`. */
+  readonly #entries = new Map<string, Entry>()
   /** Ports that were removed from the table but still have open connections. */
   readonly #leaving = new Set<ProtocolPort>()
   /**
@@ -242,17 +249,20 @@ class NodeIngress {
       for (const place of backends) for (const one of addressesOf(place)) targets.add(one)
     this.#options.clients.setTargets([...targets])
     const forHosts = [...this.#hosts.wantedPorts().values()].map(unpublishedRow)
-    const wanted = new Map<number, IngressRow>()
+    const wanted = new Map<string, IngressRow>()
     for (const row of [...forHosts, ...this.#rows]) wanted.set(keyOf(row), row)
+    const isGuest = ({ port, protocol, hostAddress }: IngressRow): boolean =>
+      hostAddress !== undefined && protocol === 'tcp' && forHosts.some((row) => row.port === port)
     this.#entries.forEach((entry, key) => {
-      if (!wanted.has(key)) this.#removeEntry(key, entry)
+      if (!wanted.has(key) || entry.isGuest !== isGuest(entry.row)) this.#removeEntry(key, entry)
     })
     wanted.forEach((row, key) => {
       const before = this.#entries.get(key)
       if (before?.row === row) return
       const entry = {
         row,
-        port: before?.port ?? this.#openPort(row),
+        port: before?.port ?? this.#openPort(row, isGuest(row)),
+        isGuest: isGuest(row),
         isPublished: !forHosts.includes(row),
       }
       this.#entries.set(key, entry)
@@ -267,11 +277,11 @@ class NodeIngress {
     for (const [scheme, number] of this.#hosts.wantedPorts()) {
       const entry = this.#entries.get(keyOf(unpublishedRow(number)))
       if (!(entry?.port instanceof TcpPort)) continue
-      const trustedProxies = entry.row.policy?.trustedProxies ?? []
-      ports.set(scheme, {
-        port: entry.port,
-        publisher: entry.isPublished ? { trustedProxies } : undefined,
-      })
+      const guests = [...this.#entries.values()].filter(
+        ({ isGuest, row }) => isGuest && row.port === number,
+      )
+      entry.port.guests = guests.map(({ port }) => port).filter((port) => port instanceof TcpPort)
+      ports.set(scheme, { port: entry.port, publisher: publisherOf(entry, guests) })
     }
     return ports
   }
@@ -299,7 +309,26 @@ class NodeIngress {
         }),
       )
     })
-    return [...entries.filter(({ isPublished }) => isPublished).map(describe), ...ofHosts]
+    const addresses = new Set(entries.flatMap(({ row }) => row.hostAddress ?? []))
+    const missing = [...addresses].filter(lacksAddress)
+    const published = entries
+      .filter(({ isPublished }) => isPublished)
+      .map((entry) => ({ ...describe(entry), ...this.#socketState(entry, missing) }))
+    return [...published, ...ofHosts]
+  }
+
+  /**
+   * Returns the part of a port's state that the port cannot observe. A socket is not told when its
+   * address is removed, and a guest has no socket.
+   */
+  #socketState({ row, isGuest }: Entry, missing: readonly string[]): Partial<IngressStatus> {
+    const { hostAddress } = row
+    if (hostAddress !== undefined && missing.includes(hostAddress)) {
+      return { ...failedBy(explainMissing(hostAddress)), isAddressMissing: true }
+    }
+    const owner = isGuest ? this.#entries.get(keyOf(unpublishedRow(row.port))) : undefined
+    const { state, reason } = owner?.port.state() ?? {}
+    return defined({ state, reason })
   }
 
   #hostUsage(): readonly HostStats[] {
@@ -314,11 +343,12 @@ class NodeIngress {
     }))
   }
 
-  #openPort(row: IngressRow): ProtocolPort {
-    const options = { ...this.#options, port: row.port }
+  #openPort(row: IngressRow, isGuest: boolean): ProtocolPort {
+    const { port, hostAddress } = row
+    const options = { ...this.#options, port, ...defined({ hostAddress }) }
     switch (row.protocol) {
       case 'tcp':
-        return new TcpPort(options)
+        return new TcpPort(options, isGuest)
       case 'udp':
         return new UdpPort(options)
       case 'sctp':
@@ -328,7 +358,8 @@ class NodeIngress {
     }
   }
 
-  #removeEntry(key: number, { port }: Entry): void {
+  #removeEntry(key: string, { port }: Entry): void {
+    if (port instanceof TcpPort) port.guests = []
     this.#entries.delete(key)
     port.pool.set([])
     port.close()
@@ -351,7 +382,8 @@ class NodeIngress {
     readonly datagrams: readonly UdpPort[]
   } {
     if (this.#carriers === undefined) {
-      const ports = this.#ports()
+      const entries = [...this.#entries.values()].filter(({ row }) => row.isHostMode !== true)
+      const ports = [...entries.map(({ port }) => port), ...this.#leaving]
       const connectors = ports
         .filter((port) => port instanceof TcpPort)
         .map(({ connector }) => connector)
@@ -537,8 +569,17 @@ function backendsOf(taskId: TaskId, owners: readonly PoolOwner[]): readonly Task
   return owners.flatMap(({ pool }) => pool.all().filter(({ place }) => place.taskId === taskId))
 }
 
-function keyOf({ protocol, port }: IngressRow): number {
-  return portKey({ protocol, publishedPort: port })
+function keyOf({ protocol, port, hostAddress }: IngressRow): string {
+  return listenerKey({ protocol, publishedPort: port, ...defined({ hostAddress }) })
+}
+
+/** Describes the services that publish a port on which host names are served. */
+function publisherOf(entry: Entry, guests: readonly Entry[]): Publisher | undefined {
+  const proxiesOf = ({ row }: Entry): readonly string[] => row.policy?.trustedProxies ?? []
+  if (entry.isPublished) return { trustedProxies: proxiesOf(entry) }
+  if (guests.length === 0) return undefined
+  const hostAddresses = guests.flatMap(({ row }) => row.hostAddress ?? [])
+  return { trustedProxies: guests.flatMap(proxiesOf), hostAddresses }
 }
 
 function unpublishedRow(port: number): IngressRow {
@@ -574,6 +615,7 @@ function describe({ row, port }: Entry): IngressStatus {
   return {
     port: row.port,
     protocol: row.protocol,
+    ...defined({ hostAddress: row.hostAddress }),
     serviceName: row.serviceName,
     ...port.state(),
     totals: port.pool.totals(),

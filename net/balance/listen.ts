@@ -1,10 +1,13 @@
-// Opens the listening socket of a published TCP or UDP port. The socket serves both IPv4 and IPv6.
-// After a failure, this file retries and explains the failure to the user.
+// Opens the listening socket of a published TCP or UDP port. The socket serves either one address,
+// or all IPv4 and IPv6 addresses. After a failure, this file retries and explains the failure to the
+// user.
 
-import { formatIp, parseIp } from '../../core/base/address.ts'
+import { formatIp, isLoopback, parseIp } from '../../core/base/address.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
-import { localAddress, type openTcpListener } from '../linux/sockets/socket.ts'
+import { addressesOverlap, withAddress } from '../../core/object/service.ts'
+import { localAddress, type openTcpListener, openUdpSocket } from '../linux/sockets/socket.ts'
+import { closeFd } from '../native/ffi.ts'
 import type { ClientAddress } from './mesh/mesh-target.ts'
 import type { PortOptions, PortState } from './published-port.ts'
 
@@ -13,7 +16,7 @@ const listenRetryMs = 1_000
 
 /** Calls `listen` until it no longer throws or the signal is aborted. The first call is synchronous. */
 export function listenWithRetries(
-  { port, clock, log }: Pick<PortOptions, 'port' | 'clock' | 'log'>,
+  { port, hostAddress, clock, log }: Pick<PortOptions, 'port' | 'hostAddress' | 'clock' | 'log'>,
   plan: {
     readonly protocol: 'tcp' | 'udp'
     readonly signal: AbortSignal
@@ -22,6 +25,10 @@ export function listenWithRetries(
   },
 ): void {
   const { protocol, signal, listen, onState } = plan
+  const explain = (error: unknown): string =>
+    hostAddress !== undefined && isMissingAddress(error)
+      ? explainMissing(hostAddress)
+      : explainListen(withAddress(hostAddress, port), protocol, error)
   const retry = async (): Promise<void> => {
     let lastReason: string | undefined
     while (!signal.aborted) {
@@ -29,7 +36,7 @@ export function listenWithRetries(
         listen()
         return onState({ state: 'listening' })
       } catch (error) {
-        const reason = explainListen(port, protocol, error)
+        const reason = explain(error)
         if (reason !== lastReason) log('warn', 'ingress.listen-failed', { port, reason })
         lastReason = reason
         onState({ state: 'failed', reason })
@@ -38,23 +45,74 @@ export function listenWithRetries(
     }
   }
   retry().catch((error: unknown) => {
-    const reason = explainListen(port, protocol, error)
+    const reason = explain(error)
     onState({ state: 'failed', reason })
     log('error', 'ingress.failed', { port, reason })
   })
 }
 
+export type ListenAddress = Pick<PortOptions, 'port' | 'hostAddress'>
+
 /**
- * Opens a dual-stack socket, or an IPv4 socket on a host without IPv6. On failure, throws an error
- * that contains the errno.
+ * Opens a socket on the port's address. Without an address, opens a dual-stack socket, or an IPv4
+ * socket on a host without IPv6. On failure, throws an error that contains the errno.
  */
-export function openDualStack(port: number, open: typeof openTcpListener): number {
+export function openPortSocket(
+  { port, hostAddress }: ListenAddress,
+  open: typeof openTcpListener,
+): number {
+  if (hostAddress !== undefined) {
+    // If route_localnet is set on an interface, the kernel accepts packets for 127.0.0.1 from other
+    // machines. Binding to the loopback interface keeps those packets out.
+    return open({
+      host: hostAddress,
+      port,
+      ...(isLoopbackText(hostAddress) ? { device: 'lo' } : {}),
+    })
+  }
   try {
     return open({ host: '::', port, hasBothVersions: true })
   } catch (error) {
     if (!isWithoutIpv6(error)) throw error
     return open({ host: '0.0.0.0', port })
   }
+}
+
+/** Reports whether this node is known to lack the address. */
+export function lacksAddress(address: string): boolean {
+  try {
+    closeFd(openUdpSocket({ host: address, port: 0 }))
+    return false
+  } catch (error) {
+    return isMissingAddress(error)
+  }
+}
+
+/** Explains why a port that is bound to this address is closed on this node. */
+export function explainMissing(address: string): string {
+  return `this node does not have the address ${address}; the port opens when the address appears`
+}
+
+/**
+ * Reports whether a socket on `hostAddress` would have received a client that a dual-stack socket
+ * has accepted.
+ */
+export function isClientOf(
+  hostAddress: string,
+  { fd, peer }: { readonly fd: number; readonly peer: string },
+): boolean {
+  if (!addressesOverlap(hostAddress, destinationOf(fd).address)) return false
+  // Another machine cannot complete a handshake from a loopback address.
+  return !isLoopbackText(hostAddress) || isLoopbackText(peer)
+}
+
+function isLoopbackText(address: string): boolean {
+  const ip = parseIp(address)
+  return ip !== undefined && isLoopback(ip)
+}
+
+function isMissingAddress(error: unknown): boolean {
+  return ['EAFNOSUPPORT', 'EADDRNOTAVAIL'].includes(errnoNameOf(error))
 }
 
 /** Returns the local address to which an accepted client has connected. */
@@ -71,9 +129,14 @@ function isWithoutIpv6(error: unknown): boolean {
 /** This advice is removed from the message if the port is needed to serve host names. */
 export const otherPortAdvice = ', or publish another port'
 
-/** Explains why listening on a port has failed, and how to fix it. */
-export function explainListen(port: number, protocol: 'tcp' | 'udp', error: unknown): string {
-  const name = `port ${port}/${protocol}`
+/** Explains why listening on a port has failed, and how to fix it. `place` is PORT or ADDRESS:PORT. */
+export function explainListen(
+  place: number | string,
+  protocol: 'tcp' | 'udp',
+  error: unknown,
+): string {
+  const name = `port ${place}/${protocol}`
+  const port = String(place).split(':').at(-1)
   const code = errnoNameOf(error)
   if (code === 'EADDRINUSE') {
     const option = protocol === 'tcp' ? '-ltnp' : '-lunp'

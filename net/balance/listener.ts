@@ -9,7 +9,7 @@ import { copyDescriptor, listen, openTcpListener } from '../linux/sockets/socket
 import type { SocketAddress } from '../linux/sockets/socket-address.ts'
 import { exhaustedResults } from '../linux/sockets/socket-calls.ts'
 import { closeFd } from '../native/ffi.ts'
-import { openDualStack } from './listen.ts'
+import { type ListenAddress, openPortSocket } from './listen.ts'
 import type { RelayTools } from './relay-tools.ts'
 
 const backlog = 4_096
@@ -21,9 +21,8 @@ const acceptsPerTurn = 64
  */
 const pauseMs = 250
 
-export interface TcpListenerOptions {
+export interface TcpListenerOptions extends ListenAddress {
   readonly tools: RelayTools
-  readonly port: number
   /** Takes ownership of an accepted client's descriptor. */
   readonly onClient: (fd: number, peer: SocketAddress) => void
   /**
@@ -44,7 +43,7 @@ export class TcpListener {
   /** Starts listening. Throws with the errno (EADDRINUSE, EACCES), and leaves nothing open in that case. */
   constructor(options: TcpListenerOptions) {
     this.#options = options
-    const fd = openDualStack(options.port, openTcpListener)
+    const fd = openPortSocket(options, openTcpListener)
     try {
       options.tools.calls.tuneListener(fd)
       listen(fd, backlog)

@@ -9,13 +9,14 @@
 // The port owns the client's descriptor until it either starts a relay or resets the client.
 
 import { unreachable } from '../../core/base/assert.ts'
+import { defined } from '../../core/base/defined.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
 import { EPOLLET } from '../linux/sockets/epoll.ts'
 import type { SocketAddress } from '../linux/sockets/socket-address.ts'
 import type { BackendPool } from './backend.ts'
 import { ClientAdmission } from './client-admission.ts'
 import { FastRelay } from './fast-relay.ts'
-import { destinationOf, listenWithRetries } from './listen.ts'
+import { destinationOf, isClientOf, listenWithRetries } from './listen.ts'
 import { TcpListener } from './listener.ts'
 import type { ClientAddress } from './mesh/mesh-target.ts'
 import { TunnelRelay } from './mesh/tunnel-relay.ts'
@@ -55,6 +56,11 @@ interface Arrival extends ConnectRequest {
 export class TcpPort implements ProtocolPort {
   readonly connector: TaskConnector
   readonly pool: BackendPool
+  /**
+   * The ports with the same number that are bound to addresses. The kernel does not let them listen
+   * beside this port, so they receive their clients from this port's socket.
+   */
+  guests: readonly TcpPort[] = []
   readonly #options: PortOptions
   readonly #closing = new AbortController()
   readonly #admission: ClientAdmission
@@ -69,13 +75,15 @@ export class TcpPort implements ProtocolPort {
   #badHeaders = 0
   #isExhausted = false
 
-  constructor(options: PortOptions) {
+  /** A guest does not open a socket. Add it to the `guests` of another port. */
+  constructor(options: PortOptions, isGuest = false) {
     this.#options = options
     this.connector = new TaskConnector(options)
     this.pool = this.connector.pool
     this.#admission = new ClientAdmission(options, () =>
       [...this.#relays].filter(({ isSilent }) => isSilent),
     )
+    if (isGuest) return
     listenWithRetries(options, {
       protocol: 'tcp',
       signal: this.#closing.signal,
@@ -150,10 +158,11 @@ export class TcpPort implements ProtocolPort {
   }
 
   #listen(): void {
-    const { port, log } = this.#options
+    const { port, hostAddress, log } = this.#options
     this.#listener = new TcpListener({
       tools: relayTools(),
       port,
+      ...defined({ hostAddress }),
       onClient: (fd, peer) => this.#serve(fd, peer),
       onExhausted: (isExhausted) => {
         if (isExhausted && !this.#isExhausted) {
@@ -165,7 +174,13 @@ export class TcpPort implements ProtocolPort {
     if (this.#borrower !== undefined) this.lend(this.#borrower)
   }
 
-  #serve(fd: number, { host, port }: SocketAddress): void {
+  #serve(fd: number, peer: SocketAddress): void {
+    const { host, port } = peer
+    for (const guest of this.guests) {
+      const { hostAddress } = guest.#options
+      if (hostAddress !== undefined && isClientOf(hostAddress, { fd, peer: host }))
+        return guest.#serve(fd, peer)
+    }
     if (!this.#admission.admit(host)) return relayTools().calls.reset(fd)
     const arrival: Arrival = { fd, peerAddress: host, client: { address: host, port } }
     if (this.#admission.isProxy(host)) this.#serveProxied(arrival)

@@ -77,6 +77,8 @@ export interface ProtocolPort {
 
 export interface PortOptions {
   readonly port: number
+  /** The address to listen on. By default, the port listens on all IPv4 and IPv6 addresses. */
+  readonly hostAddress?: string
   readonly log: Log
   readonly clock: BalanceClock
   readonly limits: IngressLimits

@@ -6,7 +6,7 @@ import type { Cidr } from '../../core/base/address.ts'
 import { hasCode, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { ClientAdmission } from '../balance/client-admission.ts'
-import { destinationOf } from '../balance/listen.ts'
+import { destinationOf, isClientOf } from '../balance/listen.ts'
 import type { IngressLimits } from '../balance/published-port.ts'
 import type { Publisher, Scheme, WebReport } from '../balance/web/web-messages.ts'
 import { EAGAIN } from '../linux/constants.ts'
@@ -63,6 +63,7 @@ export class Listener {
    * undefined if no service publishes that port.
    */
   #publisher: readonly Cidr[] | undefined
+  #publishedOn: Publisher['hostAddresses']
 
   constructor(options: ListenerOptions) {
     const { limits, host } = options
@@ -93,6 +94,13 @@ export class Listener {
 
   setPublisher(publisher: Publisher | undefined): void {
     this.#publisher = publisher && parseProxies(publisher)
+    this.#publishedOn = publisher?.hostAddresses
+  }
+
+  /** Reports whether a service publishes this port on the address that the client has contacted. */
+  #isSharedFor({ fd, client }: PendingClient): boolean {
+    const isHere = (address: string): boolean => isClientOf(address, { fd, peer: client.host })
+    return this.#publishedOn?.some(isHere) ?? this.isShared
   }
 
   /** Starts accepting on the descriptor, and takes ownership of it. */
@@ -184,7 +192,7 @@ export class Listener {
     const address = newcomer.client.host
     const isProxy =
       isAmong(host.sites().proxies, address) || isAmong(this.#publisher ?? [], address)
-    const { isShared } = this
+    const isShared = this.#isSharedFor(newcomer)
     const first = readFirstBytes(Buffer.from(buffer, byteOffset, count), {
       scheme,
       isProxy,
@@ -204,7 +212,7 @@ export class Listener {
     const unnamed = protocol === 'tls' ? sites.findUnnamed(local) : undefined
     const site = name === undefined ? unnamed : sites.find(name)
     const isOurs = scheme === 'http' ? site !== undefined : site?.certificate !== undefined
-    if (this.isShared && !isOurs) return this.#handOffOrClose(newcomer)
+    if (!isOurs && this.#isSharedFor(newcomer)) return this.#handOffOrClose(newcomer)
     const pair = { source: { address: client.host, port: client.port }, destination }
     const onClosed = (): void => {
       this.#clients.delete(web)
@@ -244,7 +252,7 @@ export class Listener {
   #handOffOrClose(newcomer: PendingClient): void {
     const { scheme, host, report } = this.#options
     const { fd, client } = newcomer
-    if (!this.isShared) return this.#drop(newcomer)
+    if (!this.#isSharedFor(newcomer)) return this.#drop(newcomer)
     this.#newcomers.delete(newcomer)
     this.#admission.dismiss(client.host)
     host.tools.loop.remove(fd)

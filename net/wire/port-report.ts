@@ -56,6 +56,8 @@ const backend = struct<BackendReport>('backend', {
 const report = struct<PortReport>('report', {
   port: count(0, limits.portMax),
   protocol: oneOf('tcp', 'udp', 'sctp'),
+  hostAddress: optional(shown(textMax)),
+  isAddressMissing: optional(flag),
   serviceName: shown(textMax),
   state: oneOf('starting', 'listening', 'failed'),
   reason: optional(shown(sentenceMax)),

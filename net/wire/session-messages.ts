@@ -32,6 +32,7 @@ import {
   type FoundPath,
   type FullDisk,
   type GenericResource,
+  missingAddressesMax,
   type NetworkDescription,
   type NodeDescription,
   type NodeResources,
@@ -44,7 +45,7 @@ import {
   unavailablePortsMax,
 } from '../../core/object/node.ts'
 import type { ClockReading } from '../../core/object/node-clock.ts'
-import type { PortConfig } from '../../core/object/service.ts'
+import type { OpenPort } from '../../core/object/service.ts'
 import {
   type ContainerStatus,
   failureCauses,
@@ -336,6 +337,7 @@ const nodeDescription = struct<NodeDescription>('description', {
   hasSlotAddresses: optional(flag),
   listenPort: optional(portNumber),
   deafPorts: optional(list(unavailablePort, unavailablePortsMax)),
+  missingAddresses: optional(ipAddresses(missingAddressesMax)),
   fullDisk: optional(struct<FullDisk>('fullDisk', { percent: count(0, 100), freeBytes: count() })),
   findings: optional(list(finding, limits.findingsMax)),
   network: optional(nodeNetwork),
@@ -367,7 +369,7 @@ const container = refine(
   (status) => (/^[0-9a-f]{64}$/.test(status.id) ? status : undefined),
 )
 
-const portConfig = struct<PortConfig>('port', {
+const portConfig = struct<OpenPort>('port', {
   name: optional(shown(textMax)),
   protocol,
   targetPort: count(0, 65_535),

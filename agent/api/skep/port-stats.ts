@@ -12,13 +12,13 @@ import type { ControlApi } from '../backend.ts'
 
 type Document = Readonly<Record<string, unknown>>
 
-/** Returns the statistics, or undefined if the service has no port in the routing mesh. */
+/** Returns the statistics, or undefined if the service has no port that the agents serve. */
 export async function portStats(
   backend: Pick<ControlApi, 'portReports'>,
   view: View,
   service: Service,
 ): Promise<Document | undefined> {
-  const ports = service.endpoint.ports.filter(({ publishMode }) => publishMode === 'ingress')
+  const ports = service.endpoint.ports.filter(({ publishMode }) => publishMode !== 'host')
   if (ports.length === 0) return undefined
   const nodes = [...view.all('node')].map(({ id, status }) => ({
     id,
@@ -58,6 +58,7 @@ export function formatPortStats(
       return {
         PublishedPort: port.publishedPort,
         Protocol: port.protocol,
+        ...defined({ HostIp: port.hostAddress }),
         TargetPort: port.targetPort,
         ...sums(reports),
         Nodes: seen.map(({ nodeId, report }) => ({
@@ -86,7 +87,12 @@ function boundToOwnTasks(view: View, nodeId: NodeId, report: PortReport): PortRe
 }
 
 function reportOf(reports: readonly PortReport[], port: PortConfig): PortReport | undefined {
-  return reports.find((each) => each.port === port.publishedPort && each.protocol === port.protocol)
+  return reports.find(
+    (each) =>
+      each.port === port.publishedPort &&
+      each.protocol === port.protocol &&
+      each.hostAddress === port.hostAddress,
+  )
 }
 
 function sums(reports: readonly PortReport[]): Document {

@@ -3,8 +3,8 @@
 
 import { posix } from 'node:path'
 import { parseMemoryBytes, parseNanoCpus } from '../../../core/base/quantity.ts'
-import { parseShortPorts } from '../../../core/compose/port.ts'
 import { devicesLabel, hostAccessOf } from '../../../core/object/host-access.ts'
+import { parseShortPorts } from '../../../core/spec/short-ports.ts'
 import type { HealthJson, MountJson } from '../api-json.ts'
 import { type FlagValues, given } from '../flags/flags.ts'
 import { invalid } from '../flags/invalid.ts'

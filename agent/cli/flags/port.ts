@@ -1,8 +1,9 @@
-// Parses --publish values: `8080:80`, `8080-8082:80/udp`, or
-// `published=8080,target=80,protocol=tcp,mode=host`.
+// Parses --publish values: `8080:80`, `8080-8082:80/udp`, `127.0.0.1:8080:80`, or
+// `published=8080,target=80,protocol=tcp,mode=host,host_ip=127.0.0.1`.
 
 import { defined } from '../../../core/base/defined.ts'
-import { parseShortPorts } from '../../../core/compose/port.ts'
+import { parseHostAddress } from '../../../core/spec/bound-ports.ts'
+import { parseShortPorts } from '../../../core/spec/short-ports.ts'
 import type { PortJson } from '../api-json.ts'
 import { parseCsv } from './csv.ts'
 import { invalid } from './invalid.ts'
@@ -35,6 +36,8 @@ function longField(key: string, value: string): PortJson {
         throw invalid(`invalid publish mode value (${value}): must be either 'ingress' or 'host'`)
       }
       return { PublishMode: value }
+    case 'host_ip':
+      return { HostIp: parseHostAddress(value) }
     case 'target':
       return { TargetPort: portNumber(value, 'target') }
     case 'published':
@@ -57,16 +60,16 @@ function portNumber(text: string, what: string): number {
 
 function shortForm(text: string): readonly PortJson[] {
   const { ip, ports } = parseShortPorts(text)
-  if (ip !== '') throw invalid('hostip is not supported')
   return ports.map(({ protocol, target, published }) => ({
     Protocol: protocol,
     TargetPort: target,
     ...defined({ PublishedPort: published }),
     PublishMode: 'ingress',
+    ...(ip === '' ? {} : { HostIp: parseHostAddress(ip) }),
   }))
 }
 
 /** Formats a port as the key that Docker uses to compare ports, such as "8080:80/tcp/ingress". */
 export function formatPort(port: PortJson): string {
-  return `${port.PublishedPort ?? 0}:${port.TargetPort ?? 0}/${port.Protocol ?? ''}/${port.PublishMode ?? ''}`
+  return `${port.PublishedPort ?? 0}:${port.TargetPort ?? 0}/${port.Protocol ?? ''}/${port.PublishMode ?? ''}${port.HostIp === undefined ? '' : `/${port.HostIp}`}`
 }

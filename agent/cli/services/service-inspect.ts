@@ -3,6 +3,7 @@
 
 import { hasCode } from '../../../core/base/error.ts'
 import { formatDuration } from '../../../core/base/time.ts'
+import { withAddress } from '../../../core/object/service.ts'
 import { formatGo, formatNumber } from '../../../core/template/go-print.ts'
 import type { ApiClient } from '../api.ts'
 import type {
@@ -278,7 +279,8 @@ function formatPorts(service: ServiceJson): string {
   const rows = ports.map(
     (port) =>
       `\n PublishedPort = ${port.PublishedPort ?? 0}\n  Protocol = ${port.Protocol ?? ''}` +
-      `\n  TargetPort = ${port.TargetPort ?? 0}\n  PublishMode = ${port.PublishMode ?? ''}`,
+      `\n  TargetPort = ${port.TargetPort ?? 0}\n  PublishMode = ${port.PublishMode ?? ''}` +
+      (port.HostIp === undefined ? '' : `\n  HostIp = ${port.HostIp}`),
   )
   return `\nPorts:${rows.join('')} `
 }
@@ -291,7 +293,7 @@ function formatIngress(ingress: IngressJson | undefined): string {
   if (ingress === undefined) return ''
   const rows = (ingress.Ports ?? []).flatMap((port) => {
     const names = new Map((port.Nodes ?? []).map((node) => [node.NodeID, node.Hostname]))
-    const name = `${port.PublishedPort ?? 0}/${port.Protocol ?? ''}`
+    const name = `${withAddress(port.HostIp, port.PublishedPort ?? 0)}/${port.Protocol ?? ''}`
     return [
       ` ${name}: ${formatPortStats(port)}, ${port.Retries ?? 0} retried, ${port.Refused ?? 0} refused`,
       ...(port.Nodes ?? []).map((node) => {

@@ -1,5 +1,6 @@
 // Implements `service ls`, `service ps` and `ps`.
 
+import { withAddress } from '../../../core/object/service.ts'
 import { type ApiClient, type FilterValues, formatFilters } from '../api.ts'
 import type { ModeJson, PortJson, ServiceJson, TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
@@ -66,7 +67,7 @@ export function serviceFields(service: ServiceJson): Readonly<Record<string, unk
     Mode: modeName(service.Spec?.Mode ?? {}),
     Replicas: replicas(service),
     Image: displayImage(service.Spec?.TaskTemplate?.ContainerSpec?.Image ?? ''),
-    Ports: formatPorts(service.Endpoint?.Ports ?? []),
+    Ports: formatAllPorts(service.Endpoint?.Ports ?? []),
   }
 }
 
@@ -106,17 +107,21 @@ interface PortRun {
   readonly target: readonly [number, number]
 }
 
-/**
- * Formats the ingress ports, and combines consecutive ports into ranges: "*:80-82->8080-8082/tcp".
- */
-function formatPorts(ports: readonly PortJson[]): string {
-  const sorted = ports
-    .filter((port) => port.PublishMode === 'ingress')
-    .toSorted(
-      (one, other) =>
-        compareText(one.Protocol ?? '', other.Protocol ?? '') ||
-        (one.PublishedPort ?? 0) - (other.PublishedPort ?? 0),
-    )
+/** Formats the ingress ports, and the ports that are bound to an address. */
+function formatAllPorts(ports: readonly PortJson[]): string {
+  const shown = ports.filter((port) => port.PublishMode === 'ingress' || port.HostIp !== undefined)
+  return [...Map.groupBy(shown, (port) => port.HostIp ?? '*')]
+    .map(([address, same]) => formatPorts(address, same))
+    .join(', ')
+}
+
+/** Combines consecutive ports of one address into ranges: "*:80-82->8080-8082/tcp". */
+function formatPorts(address: string, ports: readonly PortJson[]): string {
+  const sorted = ports.toSorted(
+    (one, other) =>
+      compareText(one.Protocol ?? '', other.Protocol ?? '') ||
+      (one.PublishedPort ?? 0) - (other.PublishedPort ?? 0),
+  )
   const runs: PortRun[] = []
   for (const port of sorted) {
     const { Protocol: protocol = '', PublishedPort: published = 0, TargetPort: target = 0 } = port
@@ -129,7 +134,7 @@ function formatPorts(ports: readonly PortJson[]): string {
       }
     } else runs.push({ protocol, published: [published, published], target: [target, target] })
   }
-  return runs.map(formatRun).join(', ')
+  return runs.map((run) => formatRun(address, run)).join(', ')
 }
 
 function joins(
@@ -144,11 +149,11 @@ function joins(
   return first === last || port.target > last
 }
 
-function formatRun({ published, target, protocol }: PortRun): string {
+function formatRun(address: string, { published, target, protocol }: PortRun): string {
   const [from, to] = [published, target].map(([first, last]) =>
     last > first ? `${first}-${last}` : `${first}`,
   )
-  return `*:${from}->${to}/${protocol}`
+  return withAddress(address, `${from}->${to}/${protocol}`)
 }
 
 /**

@@ -5,6 +5,7 @@
 import { parseMemoryBytes, parseNanoCpus } from '../../../core/base/quantity.ts'
 import { parseDuration } from '../../../core/base/time.ts'
 import { splitWords } from '../../../core/base/words.ts'
+import { splitPorts } from '../../../core/spec/bound-ports.ts'
 import { effectiveCapabilities } from '../../../core/spec/capabilities.ts'
 import type {
   ContainerSpecJson,
@@ -57,9 +58,10 @@ export function buildServiceSpec(sources: SpecSources): ServiceSpecJson {
   if (isJob && (update ?? rollback) !== undefined) {
     throw invalid('update and rollback configuration is not supported for jobs')
   }
+  const ports = splitPorts(flags.all('publish').flatMap(parsePorts), recordOf(flags.all('label')))
   return prune({
     Name: flags.text('name'),
-    Labels: recordOf(flags.all('label')),
+    Labels: ports.labels,
     TaskTemplate: prune({
       ContainerSpec: containerOf(sources, { env, health }),
       Resources: resourcesOf(flags),
@@ -74,7 +76,7 @@ export function buildServiceSpec(sources: SpecSources): ServiceSpecJson {
     RollbackConfig: rollback,
     EndpointSpec: prune({
       Mode: (flags.text('endpoint-mode') || 'vip').toLowerCase(),
-      Ports: flags.all('publish').flatMap(parsePorts),
+      Ports: ports.open,
     }),
   })
 }

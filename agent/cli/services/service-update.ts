@@ -6,6 +6,13 @@ import { defined } from '../../../core/base/defined.ts'
 import { parseMemoryBytes, parseNanoCpus } from '../../../core/base/quantity.ts'
 import { parseDuration } from '../../../core/base/time.ts'
 import { splitWords } from '../../../core/base/words.ts'
+import type { BoundPort } from '../../../core/object/service.ts'
+import {
+  parseBoundPorts,
+  plainPort,
+  portsLabel,
+  splitPorts,
+} from '../../../core/spec/bound-ports.ts'
 import { normalCapability } from '../../../core/spec/capabilities.ts'
 import type {
   ContainerSpecJson,
@@ -54,13 +61,16 @@ export interface UpdateSources {
 export function updateServiceSpec(spec: ServiceSpecJson, sources: UpdateSources): ServiceSpecJson {
   const { flags } = sources
   const task = spec.TaskTemplate ?? {}
-  return {
+  const labelled = {
     ...spec,
     ...labelsChange(flags, { name: 'label', field: 'Labels', old: spec.Labels }),
+  }
+  return {
+    ...labelled,
     TaskTemplate: updateTask(task, sources),
     ...modeChange(spec, flags),
     ...updateConfigChange(spec, flags),
-    ...endpointChange(spec, flags),
+    ...endpointChange(labelled, flags),
   }
 }
 
@@ -403,22 +413,36 @@ function updateConfigChange(
 function endpointChange(
   spec: ServiceSpecJson,
   flags: FlagValues,
-): Pick<ServiceSpecJson, 'EndpointSpec'> {
+): Pick<ServiceSpecJson, 'EndpointSpec' | 'Labels'> {
   const hasPorts = flags.isSet('publish-add', 'publish-rm')
   if (!hasPorts && !flags.isSet('endpoint-mode')) return {}
   const old = spec.EndpointSpec ?? {}
+  const { [portsLabel]: label = '', ...others } = spec.Labels ?? {}
+  const before = [...(old.Ports ?? []), ...parseBoundPorts(label).map(boundPortJson)]
+  const { open, labels } = splitPorts(updatePorts(before, flags), others)
   return {
+    ...(hasPorts && (label !== '' || portsLabel in labels) ? { Labels: labels } : {}),
     EndpointSpec: prune({
       ...old,
       ...defined({ Mode: given(flags, 'endpoint-mode', String) }),
-      ...(hasPorts ? { Ports: updatePorts(old.Ports ?? [], flags) } : {}),
+      ...(hasPorts ? { Ports: open } : {}),
     }),
+  }
+}
+
+function boundPortJson(port: BoundPort): PortJson {
+  return {
+    Protocol: port.protocol,
+    TargetPort: port.targetPort,
+    ...defined({ PublishedPort: port.publishedPort }),
+    PublishMode: plainPort(port).publishMode,
+    HostIp: port.hostAddress,
   }
 }
 
 /**
  * Applies --publish-add and --publish-rm. A port to remove is matched by its target, protocol and
- * mode, regardless of its published port.
+ * mode, regardless of its published port. If the flag names an address, the address must match too.
  */
 function updatePorts(old: readonly PortJson[], flags: FlagValues): readonly PortJson[] {
   const removed = flags.all('publish-rm').flatMap(parsePorts)
@@ -426,6 +450,7 @@ function updatePorts(old: readonly PortJson[], flags: FlagValues): readonly Port
     removed.some(
       (one) =>
         one.TargetPort === port.TargetPort &&
+        (one.HostIp === undefined || one.HostIp === port.HostIp) &&
         one.Protocol === (port.Protocol || 'tcp') &&
         one.PublishMode === (port.PublishMode || 'ingress'),
     )

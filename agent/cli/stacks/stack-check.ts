@@ -8,8 +8,10 @@ import { hasCode } from '../../../core/base/error.ts'
 import { findStackProblems } from '../../../core/compose/check.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import type { Finding } from '../../../core/compose/place.ts'
+import { servicePorts } from '../../../core/compose/service/ports.ts'
 import { modeName, type NamedId, stackNetworks } from '../../../core/compose/stack.ts'
 import { namespaceLabel, scopedName } from '../../../core/compose/stack-json.ts'
+import { addressesOverlap } from '../../../core/object/service.ts'
 import type { NetworkJson, ServiceJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import type { LoadedFiles } from './compose-files.ts'
@@ -83,9 +85,12 @@ async function findTakenPorts(
   { api }: CommandContext,
   { stack, file }: { readonly stack: string; readonly file: ComposeFile },
 ): Promise<readonly Finding[]> {
-  const wanted = Object.entries(file.services).flatMap(([key, { ports = [] }]) =>
-    ports.flatMap(({ published, protocol = 'tcp', mode = 'ingress' }) =>
-      published === undefined ? [] : [{ key, port: `${published}/${protocol}`, mode }],
+  const wanted = Object.entries(file.services).flatMap(([key, service]) =>
+    servicePorts(service).flatMap(
+      ({ PublishedPort, Protocol = 'tcp', PublishMode: mode = 'ingress', HostIp: address }) =>
+        PublishedPort === undefined
+          ? []
+          : [{ key, port: `${PublishedPort}/${Protocol}`, mode, address }],
     ),
   )
   if (wanted.length === 0) return []
@@ -96,15 +101,20 @@ async function findTakenPorts(
       (endpoint?.Ports ?? []).map((port) => ({
         port: `${port.PublishedPort}/${port.Protocol ?? 'tcp'}`,
         mode: port.PublishMode ?? 'ingress',
+        address: port.HostIp,
         name: spec?.Name ?? '',
       })),
     )
-  return wanted.flatMap(({ key, port, mode }) => {
+  return wanted.flatMap(({ key, port, mode, address }) => {
     const name = scopedName(stack, key)
     const other = used.find(
-      (one) => one.port === port && one.name !== name && (one.mode !== 'host' || mode !== 'host'),
+      (one) =>
+        one.port === port &&
+        addressesOverlap(one.address, address) &&
+        one.name !== name &&
+        (one.mode !== 'host' || mode !== 'host'),
     )
-    used.push({ port, mode, name })
+    used.push({ port, mode, address, name })
     if (other === undefined) return []
     const message = `services.${key}.ports: port ${port} is already in use by service ${other.name}`
     return [{ place: ['services', key, 'ports'], message }]

@@ -9,6 +9,7 @@ import { hasCode } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import { formatDuration } from '../../../core/base/time.ts'
 import { fullRestart, fullUpdate } from '../../../core/object/defaults.ts'
+import { withAddress } from '../../../core/object/service.ts'
 import { formatCount } from '../../../core/status/wording.ts'
 import type { ServiceConfig, Setting } from '../../ui/details.ts'
 import { formatFilters, type Query } from '../api.ts'
@@ -112,9 +113,10 @@ function describeMode({ Replicated, Global, ReplicatedJob, GlobalJob }: ModeJson
   return `Replicated job, ${formatCount(TotalCompletions, 'task')}, ${MaxConcurrent} at a time`
 }
 
-function describePort({ PublishedPort, TargetPort, Protocol, PublishMode }: PortJson): string {
+function describePort(port: PortJson): string {
+  const { PublishedPort, TargetPort, Protocol, PublishMode, HostIp } = port
   const mode = PublishMode === 'host' ? 'host mode' : 'routing mesh'
-  return `${PublishedPort || 'Any port'} to ${TargetPort}/${Protocol ?? 'tcp'} (${mode})`
+  return `${withAddress(HostIp, PublishedPort || 'Any port')} to ${TargetPort}/${Protocol ?? 'tcp'} (${mode})`
 }
 
 function describeMount({ Type = 'bind', Source, Target, ReadOnly }: MountJson): string {

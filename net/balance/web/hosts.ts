@@ -21,7 +21,7 @@ import type { Publisher, Scheme } from './web-messages.ts'
 import { tableChange } from './web-table.ts'
 import { WebThread } from './web-thread.ts'
 
-export interface HostsOptions extends Omit<PortOptions, 'port'> {
+export interface HostsOptions extends Omit<PortOptions, 'port' | 'hostAddress'> {
   /** Called if the web thread exits unexpectedly. By default, the error is thrown. */
   readonly onFatal?: (error: unknown) => void
   /** The default ports are 80 and 443. */

@@ -51,6 +51,8 @@ export type Scheme = 'http' | 'https'
  * configured host names.
  */
 export interface Publisher {
+  /** If present, the port is published only on these addresses. */
+  readonly hostAddresses?: readonly string[]
   readonly trustedProxies: readonly string[]
 }
 

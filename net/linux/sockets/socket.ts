@@ -29,6 +29,8 @@ import {
 } from './socket-address.ts'
 
 const F_DUPFD_CLOEXEC = 1030
+const SOL_SOCKET = 1
+const SO_BINDTODEVICE = 25
 const SIOCOUTQ = 0x5411n
 const TCP_INFO = 11
 const TCP_THIN_LINEAR_TIMEOUTS = 16
@@ -69,6 +71,8 @@ export interface SocketOptions {
   readonly hasPacketInfo?: boolean
   /** Makes an IPv6 socket accept IPv4 as well. */
   readonly hasBothVersions?: boolean
+  /** Makes the socket receive only the packets that arrive on this interface. */
+  readonly device?: string
   /** The firewall mark (SO_MARK) for all packets that the socket sends. Requires CAP_NET_ADMIN. */
   readonly mark?: number
 }
@@ -209,6 +213,10 @@ function setOptions(fd: number, isIp6: boolean, wanted: SocketOptions): void {
   if (wanted.hasPacketInfo === true) set(options.packetInfo4, 1)
   if (wanted.hasPacketInfo === true && isIp6) set(options.packetInfo6, 1)
   if (mark !== undefined) set(options.mark, mark)
+  if (wanted.device === undefined) return
+  const name = Buffer.from(`${wanted.device}\0`)
+  const what = `bind to interface ${wanted.device}`
+  checked(what, libc().setsockopt(fd, SOL_SOCKET, SO_BINDTODEVICE, name, name.length))
 }
 
 function bind(fd: number, address: SocketAddress): void {
