@@ -4,6 +4,7 @@
 // against ingress ports. The scheduler handles conflicts between the host-mode ports of tasks.
 // Ports on different addresses do not conflict.
 
+import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import type { ServiceId } from '../base/id.ts'
 import {
@@ -40,21 +41,34 @@ export function allocatePorts(
   for (const { endpoint } of others) for (const port of endpoint.ports) taken.add(portKey(port))
   for (const port of wanted) if (taken.has(portKey(port))) checkFree(port, others)
   for (const port of wanted) taken.add(portKey(port))
-  return wanted.map((port) => {
+  // A port keeps its number when its address changes, but does not take the number of a sibling.
+  const isStillWanted = (old: PortConfig): boolean =>
+    wanted.some(
+      ({ targetPort, protocol, hostAddress }) =>
+        targetPort === old.targetPort &&
+        protocol === old.protocol &&
+        hostAddress === old.hostAddress,
+    )
+  const numbered = (port: PortConfig, choose: () => number | undefined): PortConfig => {
     if (isNumbered(port) || port.publishMode === 'host') return port
-    const kept = had.find(
+    const chosen = { ...port, ...defined({ publishedPort: choose() }) }
+    taken.add(portKey(chosen))
+    return chosen
+  }
+  const previousNumber = (port: PortConfig): number | undefined =>
+    had.find(
       (each) =>
         each.targetPort === port.targetPort &&
         each.protocol === port.protocol &&
         isHostMode(each) === isHostMode(port) &&
         isNumbered(each) &&
+        (each.hostAddress === port.hostAddress || !isStillWanted(each)) &&
         !taken.has(portKey(each)),
     )?.publishedPort
-    const publishedPort = kept ?? lowestFree(port, taken)
-    const chosen = { ...port, publishedPort }
-    taken.add(portKey(chosen))
-    return chosen
-  })
+  // The previous numbers are restored first, so that a new port cannot take one of them.
+  return wanted
+    .map((port) => numbered(port, () => previousNumber(port)))
+    .map((port) => numbered(port, () => lowestFree(port, taken)))
 }
 
 function isNumbered(port: PortConfig): boolean {

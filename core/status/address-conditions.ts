@@ -1,13 +1,22 @@
 // Finds the ports that are bound to an address and cannot be published, because no suitable node has
-// the address or because a task runs on an agent that is too old.
+// the address or because a task runs on an agent that is too old. Also finds the outdated tasks
+// that still publish such a port on all addresses.
 
 import { boundPortsFeature, featurePluginType, type Node, nodeName } from '../object/node.ts'
-import { isHostMode, type PortConfig, type Service, withAddress } from '../object/service.ts'
-import { isUp } from '../object/task.ts'
+import {
+  isHostMode,
+  type PortConfig,
+  portsConflict,
+  type Service,
+  withAddress,
+} from '../object/service.ts'
+import { isEnded, isUp } from '../object/task.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition } from './condition.ts'
 
 const portsShownMax = 3
+/** How long an update normally takes to replace the tasks of a service. */
+const replacementMs = 60_000
 
 export function findAddressConditions(view: View): readonly FoundCondition[] {
   // A node without the cluster state cannot tell whether another node has the address.
@@ -25,6 +34,7 @@ export function findAddressConditions(view: View): readonly FoundCondition[] {
     const running = nodes.filter(({ id }) => used.has(id))
     const groups = Map.groupBy(ports, (port) => `${port.hostAddress} ${port.publishMode}`)
     return [
+      ...stillOpen(view, service),
       ...running
         .filter((node) => !canBindPorts(node))
         .map((node) => oldAgent(service, ports, node)),
@@ -83,6 +93,29 @@ function missingAddress(
       isUrgent: true,
       message: `${fields.title}: ${which} has the address ${address}.`,
       help: `Correct the address in the ports of the service, or ${remedy}. The port stays closed until the address appears.`,
+    },
+  ]
+}
+
+/** Reports containers that were started with a host-mode port before the port got its address. */
+function stillOpen(view: View, service: Service): readonly FoundCondition[] {
+  const open = view
+    .tasksOfService(service.id)
+    .filter(({ status }) => !isEnded(status.state))
+    .flatMap(({ status }) => status.ports ?? [])
+  const ports = service.endpoint.ports.filter(
+    (port) => port.hostAddress !== undefined && open.some((old) => portsConflict(old, port)),
+  )
+  if (ports.length === 0) return []
+  const fields = common(service, ports)
+  return [
+    {
+      ...fields,
+      id: `port-open:${service.id}`,
+      isUrgent: false,
+      expectedUntilMs: service.updatedAtMs + replacementMs,
+      message: `${fields.title} yet: a task from before the update still has the port OPEN ON ALL ADDRESSES.`,
+      help: `The port closes when the update has replaced that task. Run "agent service ps ${service.spec.name}" to see why the update has not finished.`,
     },
   ]
 }

@@ -7,6 +7,7 @@ import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { addressesOverlap, withAddress } from '../../core/object/service.ts'
 import { localAddress, type openTcpListener, openUdpSocket } from '../linux/sockets/socket.ts'
+import type { SocketAddress } from '../linux/sockets/socket-address.ts'
 import { closeFd } from '../native/ffi.ts'
 import type { ClientAddress } from './mesh/mesh-target.ts'
 import type { PortOptions, PortState } from './published-port.ts'
@@ -97,13 +98,18 @@ export function explainMissing(address: string): string {
  * Reports whether a socket on `hostAddress` would have received a client that a dual-stack socket
  * has accepted.
  */
-export function isClientOf(
-  hostAddress: string,
-  { fd, peer }: { readonly fd: number; readonly peer: string },
-): boolean {
-  if (!addressesOverlap(hostAddress, destinationOf(fd).address)) return false
+export function isClientOf(hostAddress: string, { source, destination }: ClientPair): boolean {
+  if (!addressesOverlap(hostAddress, destination.address)) return false
   // Another machine cannot complete a handshake from a loopback address.
-  return !isLoopbackText(hostAddress) || isLoopbackText(peer)
+  return !isLoopbackText(hostAddress) || isLoopbackText(source.address)
+}
+
+/** The two ends of a client's connection, as the kernel reports them. */
+export type ClientPair = Readonly<Record<'source' | 'destination', ClientAddress>>
+
+/** Returns the two ends of an accepted connection. */
+export function pairOf(fd: number, { host, port }: SocketAddress): ClientPair {
+  return { source: { address: host, port }, destination: destinationOf(fd) }
 }
 
 function isLoopbackText(address: string): boolean {

@@ -16,7 +16,7 @@ import type { SocketAddress } from '../linux/sockets/socket-address.ts'
 import type { BackendPool } from './backend.ts'
 import { ClientAdmission } from './client-admission.ts'
 import { FastRelay } from './fast-relay.ts'
-import { destinationOf, isClientOf, listenWithRetries } from './listen.ts'
+import { destinationOf, isClientOf, listenWithRetries, pairOf } from './listen.ts'
 import { TcpListener } from './listener.ts'
 import type { ClientAddress } from './mesh/mesh-target.ts'
 import { TunnelRelay } from './mesh/tunnel-relay.ts'
@@ -178,7 +178,7 @@ export class TcpPort implements ProtocolPort {
     const { host, port } = peer
     for (const guest of this.guests) {
       const { hostAddress } = guest.#options
-      if (hostAddress !== undefined && isClientOf(hostAddress, { fd, peer: host }))
+      if (hostAddress !== undefined && isClientOf(hostAddress, pairOf(fd, peer)))
         return guest.#serve(fd, peer)
     }
     if (!this.#admission.admit(host)) return relayTools().calls.reset(fd)

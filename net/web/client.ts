@@ -5,6 +5,7 @@
 
 import { parseIp } from '../../core/base/address.ts'
 import type { Descriptors } from '../balance/descriptors.ts'
+import type { ClientPair } from '../balance/listen.ts'
 import type { ProxiedPair } from '../balance/proxy-protocol.ts'
 import type { Scheme } from '../balance/web/web-messages.ts'
 import type { PasswordChecker } from './basic-auth.ts'
@@ -41,7 +42,7 @@ export interface ClientHost extends ExchangeHost {
    * Reports whether a service also publishes the web proxy's port (80 or 443). If a client requests
    * a host name that the proxy does not know, the client is passed to that service.
    */
-  readonly isShared: (scheme: Scheme) => boolean
+  readonly isShared: (scheme: Scheme, pair: ClientPair) => boolean
   readonly budget: HeadBudget
   readonly checkPassword: PasswordChecker['check']
   /**
@@ -190,7 +191,7 @@ export class WebClient {
   #siteOf(sites: Sites, name: string): Site | LocalResponse {
     const { scheme } = this.#arrival
     const site = sites.find(name)
-    if (site === undefined && !this.#host.isShared(scheme)) {
+    if (site === undefined && !this.#host.isShared(scheme, this.#arrival.pair)) {
       return { status: 404, text: `no service in this cluster has the host name ${name}` }
     }
     if (site === undefined || scheme === 'http') return site ?? misdirected

@@ -6,7 +6,7 @@ import type { Cidr } from '../../core/base/address.ts'
 import { hasCode, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { ClientAdmission } from '../balance/client-admission.ts'
-import { destinationOf, isClientOf } from '../balance/listen.ts'
+import { type ClientPair, destinationOf, isClientOf, pairOf } from '../balance/listen.ts'
 import type { IngressLimits } from '../balance/published-port.ts'
 import type { Publisher, Scheme, WebReport } from '../balance/web/web-messages.ts'
 import { EAGAIN } from '../linux/constants.ts'
@@ -83,8 +83,10 @@ export class Listener {
     return this.#admission.count
   }
 
-  get isShared(): boolean {
-    return this.#publisher !== undefined
+  /** Reports whether a service publishes this port on the address that the client has contacted. */
+  isShared(pair: ClientPair): boolean {
+    const isHere = (address: string): boolean => isClientOf(address, pair)
+    return this.#publishedOn?.some(isHere) ?? this.#publisher !== undefined
   }
 
   /** True while accepting is paused for lack of descriptors. `expire` resumes it. */
@@ -97,10 +99,10 @@ export class Listener {
     this.#publishedOn = publisher?.hostAddresses
   }
 
-  /** Reports whether a service publishes this port on the address that the client has contacted. */
+  /** Works like `isShared`, but makes a system call only if the address matters. */
   #isSharedFor({ fd, client }: PendingClient): boolean {
-    const isHere = (address: string): boolean => isClientOf(address, { fd, peer: client.host })
-    return this.#publishedOn?.some(isHere) ?? this.isShared
+    if (this.#publishedOn === undefined) return this.#publisher !== undefined
+    return this.isShared(pairOf(fd, client))
   }
 
   /** Starts accepting on the descriptor, and takes ownership of it. */

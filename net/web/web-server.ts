@@ -81,7 +81,7 @@ export class WebServer {
       budget: new HeadBudget(),
       descriptors: new Descriptors(openFilesMax(), descriptors),
       sites: () => this.#sites,
-      isShared: (scheme) => this.#listeners[scheme].isShared,
+      isShared: (scheme, pair) => this.#listeners[scheme].isShared(pair),
       soon: (act) => this.#loop.soon(act),
       countAnswer: (serviceName, status) => this.#countAnswer(serviceName, status),
       checkPassword: this.#checkPassword,

@@ -1,9 +1,12 @@
 // Converts the `ports` of a service to the ports of its spec, and merges the `ports` of two files.
 
 import { defined } from '../../base/defined.ts'
+import { CodedError } from '../../base/error.ts'
 import { addressesOverlap } from '../../object/service.ts'
 import type { PortFields } from '../../spec/bound-ports.ts'
+import { parseShortPorts } from '../../spec/short-ports.ts'
 import type { ComposeService, ServicePort } from '../compose-file.ts'
+import { isMapping } from '../reader.ts'
 
 type NumberedPort = ServicePort & { readonly published?: number }
 
@@ -25,6 +28,37 @@ export function servicePorts(
         HostIp: port.host_ip,
       }),
     )
+}
+
+/**
+ * Rewrites short entries such as "9000-9010:80" in the long form, in which a range is a choice of
+ * ports. Call this on a document that follows Compose's rules. `docker stack` publishes every port
+ * of such a range.
+ */
+export function withPortChoices(document: unknown): unknown {
+  if (!isMapping(document) || !isMapping(document['services'])) return document
+  const services = Object.entries(document['services']).map(([name, service]) =>
+    isMapping(service) && Array.isArray(service['ports'])
+      ? [name, { ...service, ports: service['ports'].map(asChoice) }]
+      : [name, service],
+  )
+  return { ...document, services: Object.fromEntries(services) }
+}
+
+function asChoice(entry: unknown): unknown {
+  if (typeof entry !== 'string') return entry
+  try {
+    const { ip, ports } = parseShortPorts(entry)
+    const [first, last] = [ports[0], ports.at(-1)]
+    if (first === undefined || first === last || first.target !== last?.target) return entry
+    const { target, protocol } = first
+    const published = `${first.published}-${last.published}`
+    return { mode: 'ingress', host_ip: ip, target, published, protocol }
+  } catch (error) {
+    // The reader reports the invalid entry.
+    if (error instanceof CodedError) return entry
+    throw error
+  }
 }
 
 /** Compose gives each replica one port of a published range, starting with the lowest port. */

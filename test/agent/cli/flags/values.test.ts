@@ -63,7 +63,7 @@ t.test('flag values are parsed in the same way as in Docker', async (t) => {
 
 t.test("a malformed value is rejected with Docker's message", async (t) => {
   const cases: readonly (readonly [(text: string) => unknown, string, string])[] = [
-    [parsePorts, '1.2.3.4:80:80', 'hostip is not supported'],
+    [parsePorts, '1.2.3:80:80', 'invalid IP address: 1.2.3'],
     [parsePorts, '80/xyz', 'invalid proto: xyz'],
     [parsePorts, '', 'no port specified: <empty>'],
     [parsePorts, 'published=1', "missing mandatory field 'target'"],
