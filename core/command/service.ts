@@ -2,6 +2,7 @@
 // the service object, and the controllers create and stop its tasks in the same step.
 
 import { allocateVips } from '../allocate/addresses.ts'
+import { checkFixedAddresses } from '../allocate/fixed-addresses.ts'
 import { allocatePorts } from '../allocate/ports.ts'
 import { zoneExamples } from '../base/cron.ts'
 import { defined } from '../base/defined.ts'
@@ -12,12 +13,14 @@ import { findCycle } from '../control/dependencies.ts'
 import { newJob } from '../control/jobs.ts'
 import { isHealthy, putSpec } from '../control/spec-change.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
+import { addressLabel } from '../object/labels/fixed-address.ts'
 import { nextRunDateMs, scheduleLabel, scheduleOf } from '../object/schedule.ts'
 import type { JobStatus, Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { pinLabel, staysWithData } from '../object/volume.ts'
 import { openingWarnings, portsLabel, portsOf } from '../spec/bound-ports.ts'
 import { isNodeKey } from '../spec/constraint.ts'
+import { cdiDevicesLabel, deviceRulesLabel } from '../spec/hardware.ts'
 import { validateReferences } from '../spec/references.ts'
 import { makeServiceName } from '../spec/service-name.ts'
 import { checkSupported } from '../spec/supported.ts'
@@ -40,7 +43,13 @@ const timeZonesLevel = 2
  * The state levels that introduced service labels. An older leader would ignore such a label when it
  * places tasks, and would reject every update of the service.
  */
-const levelOfLabel: Readonly<Record<string, number>> = { [pinLabel]: 4, [portsLabel]: 4 }
+const levelOfLabel: Readonly<Record<string, number>> = {
+  [addressLabel]: 4,
+  [pinLabel]: 4,
+  [portsLabel]: 4,
+  [cdiDevicesLabel]: 4,
+  [deviceRulesLabel]: 4,
+}
 
 export function createService(
   draft: Draft,
@@ -53,6 +62,7 @@ export function createService(
   checkReferences(draft, spec)
   checkName(draft, spec.name)
   checkHosts(draft, spec, undefined)
+  checkFixedAddresses(draft, spec, undefined)
   const id = makeId<ServiceId>(context.random)
   const job = newJob(spec, draft)
   draft.put<Service>({
@@ -109,6 +119,7 @@ export function updateService(
   checkReferences(draft, spec)
   if (spec.name !== service.spec.name) checkName(draft, spec.name)
   checkHosts(draft, spec, service.id)
+  checkFixedAddresses(draft, spec, service.id)
   const { registryAuth: auth, previousRegistryAuth: before = auth } = service
   const kept = command.registryAuthFrom === 'previous-spec' ? before : auth
   const registryAuth = command.registryAuth ?? kept
@@ -167,6 +178,7 @@ function rollBack(draft: Draft, service: Service): CommandAnswer {
   }
   checkReferences(draft, service.previousSpec)
   checkHosts(draft, service.previousSpec, service.id)
+  checkFixedAddresses(draft, service.previousSpec, service.id)
   const { registryAuth: auth, previousRegistryAuth: registryAuth = auth, previousSpec } = service
   const rolled = putSpec(draft, {
     service: {

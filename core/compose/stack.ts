@@ -9,8 +9,9 @@
 import { defined } from '../base/defined.ts'
 import { parseMemoryBytes } from '../base/quantity.ts'
 import { dependsOnLabel, formatDependencies } from '../object/dependency.ts'
-import { devicesLabel, privilegedLabel } from '../object/host-access.ts'
+import { privilegedLabel } from '../object/host-access.ts'
 import { hostHttpsLabel, hostRoutesOf } from '../object/host-labels.ts'
+import { addressLabel } from '../object/labels/fixed-address.ts'
 import { pullPolicyLabel } from '../object/pull-policy.ts'
 import { splitPorts } from '../spec/bound-ports.ts'
 import { effectiveCapabilities } from '../spec/capabilities.ts'
@@ -27,6 +28,9 @@ import type {
 import { isAwaitedToComplete, startOrder } from './depends-on.ts'
 import { type DocumentPath, errorAt } from './place.ts'
 import { securityPrivileges } from './security-opt.ts'
+import { addressLabelOf, reservedAddresses } from './service/fixed-addresses.ts'
+import { hardwareLabels } from './service/hardware.ts'
+import { withLiteralBraces } from './service/literal-braces.ts'
 import { servicePorts } from './service/ports.ts'
 import { mounts } from './service-mounts.ts'
 import { resources } from './service-resources.ts'
@@ -83,7 +87,12 @@ export function stackNetworks(
           Attachable: network.attachable,
           EnableIPv6: network.enable_ipv6,
           Options: isBridge ? undefined : network.driver_opts,
-          IPAM: prune({ Driver: ipam, Config: pools.map(addressPool) }),
+          IPAM: prune({
+            Driver: ipam,
+            Config: pools.map((pool) =>
+              addressPool(pool, reservedAddresses(file, key, pool.subnet)),
+            ),
+          }),
         }),
       }
       return { key, name, body }
@@ -93,13 +102,13 @@ export function stackNetworks(
 
 type AddressPool = NonNullable<NonNullable<ComposeNetwork['ipam']>['config']>[number]
 
-function addressPool(pool: AddressPool): Json {
+function addressPool(pool: AddressPool, reserved: Readonly<Record<string, string>>): Json {
   return {
     Subnet: pool.subnet,
     ...prune({
       IPRange: pool.ip_range,
       Gateway: pool.gateway,
-      AuxiliaryAddresses: pool.aux_addresses,
+      AuxiliaryAddresses: { ...pool.aux_addresses, ...reserved },
     }),
   }
 }
@@ -183,7 +192,7 @@ export function stackService(key: string, around: ServiceContext): Json {
       ...stackLabels(stack, ports.labels),
       [imageLabel]: service.image ?? '',
       ...prune({
-        [devicesLabel]: service.devices?.join(','),
+        ...hardwareLabels(service, place),
         [privilegedLabel]: service.privileged === true ? 'true' : '',
         [pullPolicyLabel]: pullPolicy(service),
         // If the user wrote the dependency label explicitly, the label takes precedence over
@@ -191,10 +200,11 @@ export function stackService(key: string, around: ServiceContext): Json {
         // stack` accepts.
         [dependsOnLabel]: deploy.labels?.[dependsOnLabel] ?? dependencies(key, around),
         [hostHttpsLabel]: hostSecret(service, around),
+        [addressLabel]: addressLabelOf(file, key),
       }),
     },
     TaskTemplate: {
-      ContainerSpec: container(key, service, around),
+      ContainerSpec: withLiteralBraces(container(key, service, around), file),
       Resources: resources(service, place),
       ...defined({ RestartPolicy: restartPolicy(service, place, isJob) }),
       Placement: prune({

@@ -9,9 +9,9 @@ import { portsOf } from '../spec/bound-ports.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { View } from '../store/view.ts'
 import { hasPlatform, isAvailable, unavailableState } from './filters.ts'
-import { hasPathTemplates, hostPathsOf } from './host-paths.ts'
+import { hasPathTemplates } from './host-paths.ts'
 import { explainObstacles, listNodes, type NodeObstacles, type Obstacle } from './obstacle.ts'
-import { certainObstaclesOn, hasRequirements, obstaclesOn } from './requirements.ts'
+import { askedPathsOf, certainObstaclesOn, hasRequirements, obstaclesOn } from './requirements.ts'
 import { mayHaveVolumes } from './volumes.ts'
 
 export interface PlacementProblem {
@@ -61,7 +61,7 @@ export function trialTasks(spec: ServiceSpec, serviceId = unknownId): readonly T
 export function pathsToCheck(tasks: readonly Task[], node: Node): readonly string[] {
   const paths = tasks
     .filter((task) => isAllowedOn(node, task))
-    .flatMap((task) => hostPathsOf(task, node).map(({ path }) => path))
+    .flatMap((task) => askedPathsOf(task, node))
   return [...new Set(paths)].filter((path) => !path.includes(unknownId))
 }
 
@@ -85,7 +85,7 @@ export function findPlacementProblem(
     const problem =
       findUnsupported(task, allowed, before) ??
       findUnmet(view, task, { allowed, isUpdate: before !== undefined }) ??
-      findUnlisted(task, allowed)
+      findUnlisted(task, allowed, before)
     if (problem !== undefined) return problem
   }
   return undefined
@@ -141,9 +141,19 @@ function findUnmet(
   return { isUnsupported: false, key: keyOf(lacking), message: sentences.join(' ') }
 }
 
-/** Finds a driver that no node lists, but that a Docker plugin might provide. */
-function findUnlisted(task: Task, allowed: readonly Node[]): PlacementProblem | undefined {
-  const lacking = withObstacles(allowed, (node) => obstaclesOn(node, task).filter(isFeature))
+/** Finds a new driver or file system that no node lists, but that a plugin or module might provide. */
+function findUnlisted(
+  task: Task,
+  allowed: readonly Node[],
+  before: Service | undefined,
+): PlacementProblem | undefined {
+  const [earlier] = before === undefined ? [] : trialTasks(before.spec, before.id)
+  const lacking = withObstacles(allowed, (node) => {
+    const old = earlier === undefined ? [] : obstaclesOn(node, earlier)
+    return obstaclesOn(node, task).filter(
+      (each) => isFeature(each) && !old.some(({ requirement }) => requirement === each.requirement),
+    )
+  })
   if (allowed.length === 0 || lacking.length < allowed.length) return undefined
   const message = `It is possible that no node can run ${subjectOf(task)}: ${explainObstacles(lacking)}.`
   return { isUnsupported: false, key: keyOf(lacking), message }

@@ -12,6 +12,7 @@ import { nameLabel } from '../object/cluster.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
 import { devicesLabel, hostAccessOf, privilegedLabel } from '../object/host-access.ts'
 import { ingressLabelFaults, ingressLabels, ingressPrefix } from '../object/ingress-labels.ts'
+import { addressLabel, addressLabelFault } from '../object/labels/fixed-address.ts'
 import { onDisconnectLabel } from '../object/lease.ts'
 import type { Labels } from '../object/meta.ts'
 import { nameScopeLabel, nameScopes } from '../object/name-scope.ts'
@@ -25,6 +26,7 @@ import { trafficProfileLabel, trafficProfiles } from '../object/traffic-profile.
 import { pinLabel, pinnedTargets, sharedVolumesLabel } from '../object/volume.ts'
 import { alertLabelFault } from './alert-target.ts'
 import { parseBoundPorts, portsLabel } from './bound-ports.ts'
+import { hardwareRules } from './hardware.ts'
 import { hostRules } from './host-rules.ts'
 import { invalid, type Problem } from './problem.ts'
 
@@ -78,6 +80,7 @@ function serviceRules({ mode, name, task }: ServiceSpec): Readonly<Record<string
     [rebalanceLabel]: (value) =>
       isEither(value) ??
       (mode.type === 'replicated' ? undefined : 'only replicated services can be rebalanced'),
+    [addressLabel]: (value) => addressLabelFault(value, mode),
     [onDisconnectLabel]: oneOf('keep', 'stop'),
     [nameScopeLabel]: oneOf(...nameScopes),
     [pullPolicyLabel]: oneOf(...pullPolicies),
@@ -114,6 +117,7 @@ export function* checkServiceLabels(spec: ServiceSpec): Problems {
   yield* check(Object.fromEntries(others), {
     ...serviceRules(spec),
     ...hostRules(spec),
+    ...hardwareRules,
     ...Object.fromEntries(ingress),
   })
 }

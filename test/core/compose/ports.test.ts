@@ -3,12 +3,12 @@
 import t from 'tap'
 import { findStackProblems } from '../../../core/compose/check.ts'
 import { mergeResolved, readComposeFile } from '../../../core/compose/read.ts'
-import { servicePorts, withPortChoices } from '../../../core/compose/service/ports.ts'
+import { servicePorts } from '../../../core/compose/service/ports.ts'
 import { splitPorts } from '../../../core/spec/bound-ports.ts'
 
-function read(ports: readonly unknown[], more = {}) {
+function read(ports: readonly unknown[], more = {}, rules: 'compose' | 'swarm' = 'compose') {
   const document = { services: { web: { image: 'a', ports, ...more } } }
-  return readComposeFile(withPortChoices(document), {})
+  return readComposeFile(document, {}, { rules, isUnquoted: () => false })
 }
 
 /** Returns the open ports and the label that result from merging one list of ports for each file. */
@@ -49,6 +49,8 @@ t.test('duplicates are removed, and both wildcard addresses make an ordinary por
 
 t.test('a published range for one target gives each replica one port', async (t) => {
   t.same(published(['9000-9010:80']), ['9000:80', ''])
+  const stack = read(['9000-9010:80'], {}, 'swarm').file.services['web']
+  t.equal(stack?.ports?.length, 11, "Swarm's rules publish the whole range")
   const { file } = read([{ target: 80, published: '9000-9010' }], { deploy: { replicas: 2 } })
   t.same(
     servicePorts(file.services['web'] ?? {}).map(({ PublishedPort }) => PublishedPort),
