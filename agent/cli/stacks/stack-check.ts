@@ -9,8 +9,11 @@ import { findStackProblems } from '../../../core/compose/check.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { startOrder } from '../../../core/compose/depends-on.ts'
 import type { Finding } from '../../../core/compose/place.ts'
+import { canPublishPorts } from '../../../core/compose/service/namespaces.ts'
+import { servicePorts } from '../../../core/compose/service/ports.ts'
 import { modeName, type NamedId, stackNetworks } from '../../../core/compose/stack.ts'
 import { namespaceLabel, scopedName } from '../../../core/compose/stack-json.ts'
+import { addressesOverlap } from '../../../core/object/service.ts'
 import type { NetworkJson, ServiceJson } from '../api-json.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
@@ -108,9 +111,12 @@ async function findTakenPorts(
   { api }: CommandContext,
   { stack, file }: { readonly stack: string; readonly file: ComposeFile },
 ): Promise<readonly Finding[]> {
-  const wanted = Object.entries(file.services).flatMap(([key, { ports = [] }]) =>
-    ports.flatMap(({ published, protocol = 'tcp', mode = 'ingress' }) =>
-      published === undefined ? [] : [{ key, port: `${published}/${protocol}`, mode }],
+  const wanted = Object.entries(file.services).flatMap(([key, service]) =>
+    servicePorts(canPublishPorts(file, key) ? service : {}).flatMap(
+      ({ PublishedPort, Protocol = 'tcp', PublishMode: mode = 'ingress', HostIp: address }) =>
+        PublishedPort === undefined
+          ? []
+          : [{ key, port: `${PublishedPort}/${Protocol}`, mode, address }],
     ),
   )
   if (wanted.length === 0) return []
@@ -121,15 +127,20 @@ async function findTakenPorts(
       (endpoint?.Ports ?? []).map((port) => ({
         port: `${port.PublishedPort}/${port.Protocol ?? 'tcp'}`,
         mode: port.PublishMode ?? 'ingress',
+        address: port.HostIp,
         name: spec?.Name ?? '',
       })),
     )
-  return wanted.flatMap(({ key, port, mode }) => {
+  return wanted.flatMap(({ key, port, mode, address }) => {
     const name = scopedName(stack, key)
     const other = used.find(
-      (one) => one.port === port && one.name !== name && (one.mode !== 'host' || mode !== 'host'),
+      (one) =>
+        one.port === port &&
+        addressesOverlap(one.address, address) &&
+        one.name !== name &&
+        (one.mode !== 'host' || mode !== 'host'),
     )
-    used.push({ port, mode, name })
+    used.push({ port, mode, address, name })
     if (other === undefined) return []
     const message = `services.${key}.ports: port ${port} is already in use by service ${other.name}`
     return [{ place: ['services', key, 'ports'], message }]
