@@ -32,6 +32,7 @@ import { cleanPath } from '../object/task-storage.ts'
 import { trafficProfileLabel, trafficProfiles } from '../object/traffic-profile.ts'
 import { pinLabel, pinnedTargets, sharedVolumesLabel } from '../object/volume.ts'
 import { alertLabelFault } from './alert-target.ts'
+import { parseBoundPorts, portsLabel } from './bound-ports.ts'
 import { hardwareRules } from './hardware.ts'
 import { hostRules } from './host-rules.ts'
 import { healthLabel, healthModes, restartLabel, restartModes } from './lifecycle-labels.ts'
@@ -97,6 +98,7 @@ function serviceRules({ mode, name, task }: ServiceSpec): Readonly<Record<string
     [restartLabel]: oneOf(...restartModes),
     [pullPolicyLabel]: oneOf(...pullPolicies),
     [sharedVolumesLabel]: isEither,
+    [portsLabel]: (value) => void parseBoundPorts(value),
     [pinLabel]: (value) => pinFault(value, task),
     [dependsOnLabel]: (value) => {
       const isOwn = dependenciesOf({ [dependsOnLabel]: value }).some(
