@@ -96,11 +96,7 @@ function* checkService(key: string, { stack, file, data }: Stack): Findings {
   const place = ['services', key]
   const image = file.services[key]?.image ?? ''
   if (parseImage(image) === undefined) {
-    const isToBuild = file.services[key]?.build !== undefined
-    const remedy = isToBuild
-      ? '; Skep does not build images, so build the image, push or load it, and set "image"'
-      : ''
-    const why = image === '' ? `no image specified${remedy}` : imageFault(image)
+    const why = image === '' ? 'no image specified' : imageFault(image)
     const message = `invalid image reference for service ${key}: ${why}`
     yield { place: [...place, 'image'], message }
   }

@@ -15,6 +15,7 @@ import { mergeService } from './merge.ts'
 import { type DocumentPath, errorAt } from './place.ts'
 import { placesBelow, withoutPlaces } from './reset.ts'
 import { absolutePath, withAbsolutePaths } from './resolve.ts'
+import { withAbsoluteBuild, withLongBuild } from './service/build.ts'
 
 /** A request for a service from another file. */
 export interface WantedService {
@@ -61,7 +62,8 @@ export function* extendServices(
       (base, { path, directory, service, said, resets }) => {
         const { extends: _, ...rest } = said
         const kept = withoutPlaces(base, placesBelow(resets, ['services', service]))
-        return mergeService(kept, path === at.path ? rest : withAbsolutePaths(rest, directory))
+        if (path === at.path) return mergeService(kept, withLongBuild(rest, kept, directory))
+        return mergeService(kept, withAbsoluteBuild(withAbsolutePaths(rest, directory), directory))
       },
       {},
     )

@@ -9,6 +9,8 @@ import type { Finding } from '../../../core/compose/place.ts'
 import { applyProfiles } from '../../../core/compose/profiles.ts'
 import { mergeResolved } from '../../../core/compose/read.ts'
 import { resolveFile } from '../../../core/compose/resolve.ts'
+import { withBuiltImages, withResolvedBuilds } from '../../../core/compose/service/build.ts'
+import { mergeAsCompose } from '../../../core/compose/service/overrides.ts'
 import type { CliIo } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { writeWarning } from '../messages.ts'
@@ -17,6 +19,7 @@ import { ProjectFiles } from './project-files.ts'
 import { readServiceVariables, warnOfFileVariables } from './project-variables.ts'
 import { combineProblems, locate, withSourceLine } from './source-file.ts'
 import { askedRules, type DeployedRules, decideRules, readDeployed } from './stack-rules.ts'
+import { withoutNeedlessObjects } from './unused-objects.ts'
 
 /** The merged result of all Compose files of a command. */
 export interface LoadedFiles {
@@ -71,16 +74,22 @@ export async function loadFiles(
     const values = new Map<string, string>()
     for (const { file, ...part } of project.files) {
       const envFiles = await readServiceVariables(io, file, part)
-      resolved.push(resolveFile(file, { ...part, outside: io.env, envFiles }))
+      const whole = resolveFile(file, { ...part, outside: io.env, envFiles })
+      const isResolvingBuilds = rules === 'compose' && options.isInterpolating
+      resolved.push(isResolvingBuilds ? withResolvedBuilds(whole, part, resolved) : whole)
       takeValues(values, file, part.env)
     }
     const [base, ...others] = resolved
     if (base === undefined) throw new Error('no file was read')
-    const merged = mergeResolved([base, ...others])
+    const merged = mergeResolved(
+      rules === 'compose' ? [others.reduce(mergeAsCompose, base)] : [base, ...others],
+    )
     const listed = (): readonly string[] =>
       (env['COMPOSE_PROFILES'] ?? '').split(',').map((name) => name.trim())
     const profiles = flags.isSet('profile') ? flags.all('profile') : listed()
-    const { file, leftOut } = applyProfiles(merged, profiles)
+    const { file: enabled, leftOut } = applyProfiles(merged, profiles)
+    const isPruning = rules === 'compose' && options.isInterpolating
+    const file = isPruning ? await withoutNeedlessObjects(io, enabled, merged) : enabled
     if (rules === 'swarm') warnOfFileVariables(io, new Map([...found, ...project.found]))
     warnOfSkippedServices(io, leftOut)
     const refuse = (problems: readonly Finding[]): CodedError =>
@@ -90,7 +99,7 @@ export async function loadFiles(
       directory,
       isDiscovered,
       deployed,
-      file: { ...file, rules },
+      file: { ...(options.isInterpolating ? withBuiltImages(file, stack) : file), rules },
       leftOut: Object.keys(leftOut),
       values,
       explain,

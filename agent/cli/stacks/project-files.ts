@@ -130,9 +130,9 @@ export class ProjectFiles {
       }
     }
     const later = { ...part, file: await this.#extend(file, { source, path: whole, part }) }
-    const resets = this.#resetsOf(source, file)
+    const resets = this.#resetsOf(source, file, part.rules)
     this.files.push(...applyResets(this.files.splice(firstIndex), { later, resets }))
-    this.#warnOfIgnoredOverrides(source, file)
+    if (part.rules === 'swarm') this.#warnOfIgnoredOverrides(source, file)
     this.sources.push({ source, variables })
   }
 
@@ -154,7 +154,13 @@ export class ProjectFiles {
   }
 
   /** Returns the YAML paths of the settings that this Compose file removes from earlier files. */
-  #resetsOf({ data, resets }: Source, file: ComposeFile): readonly DocumentPath[] {
+  #resetsOf(
+    { data, resets: tagged }: Source,
+    file: ComposeFile,
+    rules: StackRules,
+  ): readonly DocumentPath[] {
+    // Under Compose's rules, false, 0 and empty values replace the earlier value.
+    const resets = rules === 'compose' ? [...tagged, ...emptiedPlaces(data, file)] : tagged
     // When Compose files are merged, `docker stack` normally ignores a `false` in a later file.
     // Skep makes an exception for `privileged: false`, which removes the earlier value. The reason
     // is that neither `docker stack` nor Compose would run this service as privileged.

@@ -1,6 +1,6 @@
 // Contains the checks that `stack deploy` runs before it changes anything:
 // - Every object must be valid for the managers.
-// - External objects must exist.
+// - The external objects that services use must exist.
 // - Ports and host names must be free.
 // - A deployed service must keep its mode, such as replicated or global.
 
@@ -17,8 +17,10 @@ import { type CommandContext, exitError } from '../command.ts'
 import { writeWarning } from '../messages.ts'
 import { type LoadedFiles, writeIgnored } from './compose-files.ts'
 import { type Contents, findExternalObjects, readContents } from './secret-versions.ts'
-import { findHostProblems } from './stack-hosts.ts'
+import { findHostProblems, findTakenRoutes } from './stack-hosts.ts'
 import { stackServices } from './stack-list.ts'
+import { findMissingVolumes } from './stack-volumes.ts'
+import { withUsedObjects } from './unused-objects.ts'
 
 /**
  * Validates the stack without contacting a manager, and throws all problems as one error. Returns the
@@ -33,6 +35,9 @@ export async function checkStack(io: CliIo, loaded: LoadedFiles): Promise<Conten
   const data = (key: string): string => contents.get(key) ?? ''
   const problems = [...findStackProblems({ stack, file, data })]
   if (problems.length > 0) throw refuse(problems)
+  const ports = await findTakenPorts(async () => [], { stack, file })
+  const conflicts = [...ports, ...findTakenRoutes(loaded)]
+  if (conflicts.length > 0) throw refuse(conflicts)
   return contents
 }
 
@@ -66,11 +71,13 @@ export async function checkCluster(
   for (const name of stackNetworks(stack, file).external) {
     if (!predefinedNetworks.includes(name)) await checkExternal(context, name)
   }
-  const secrets = await findExternalObjects(context, { file, kind: 'secret' })
-  const configs = await findExternalObjects(context, { file, kind: 'config' })
-  const taken = await findTakenPorts(context, { stack, file })
+  const used = withUsedObjects(file)
+  const secrets = await findExternalObjects(context, { file: used, kind: 'secret' })
+  const configs = await findExternalObjects(context, { file: used, kind: 'config' })
+  const taken = await findTakenPorts(() => context.api.get('/services'), { stack, file })
   const problems = [
     ...taken,
+    ...(await findMissingVolumes(context, file)),
     ...(await findHostProblems(context, { stack, file, leftOut })),
     ...(await findModeChanges(context, { stack, file })),
   ]
@@ -105,7 +112,7 @@ async function checkExternal({ api }: CommandContext, name: string): Promise<voi
  * the stack to another.
  */
 async function findTakenPorts(
-  { api }: CommandContext,
+  deployedServices: () => Promise<readonly ServiceJson[]>,
   { stack, file }: { readonly stack: string; readonly file: ComposeFile },
 ): Promise<readonly Finding[]> {
   const wanted = Object.entries(file.services).flatMap(([key, { ports = [] }]) =>
@@ -114,7 +121,7 @@ async function findTakenPorts(
     ),
   )
   if (wanted.length === 0) return []
-  const services = await api.get<readonly ServiceJson[]>('/services')
+  const services = await deployedServices()
   const used = services
     .filter(({ Spec: spec }) => spec?.Labels?.[namespaceLabel] !== stack)
     .flatMap(({ Spec: spec, Endpoint: endpoint }) =>

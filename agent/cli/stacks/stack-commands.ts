@@ -33,9 +33,9 @@ export const stackCommands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'config',
-    usage: '[OPTIONS]',
+    usage: '[OPTIONS] [STACK]',
     short: 'Outputs the final config file, after doing merges and interpolations',
-    arguments: none,
+    arguments: between(0, 1),
     flags: [
       composeFileFlag,
       envFileFlag,

@@ -6,19 +6,31 @@ import { escapeVariables } from '../../../core/compose/interpolate.ts'
 import { rulesKey } from '../../../core/compose/rules.ts'
 import { chooseRules } from '../../../core/compose/rules-choice.ts'
 import type { CommandContext } from '../command.ts'
+import { writeWarning } from '../messages.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
+import { withImageIds } from './stack-builds.ts'
 import { checkStack } from './stack-check.ts'
+import { checkStackName } from './stack-list.ts'
 import { formatYaml } from './yaml.ts'
 
 /** Runs `stack config`. */
 export async function showConfig(context: CommandContext): Promise<undefined> {
-  const { flags, io } = context
+  const { args, flags, io } = context
+  for (const name of args) checkStackName(name)
   const isInterpolating = !flags.isOn('skip-interpolation')
-  const loaded = await loadFiles(context, { isInterpolating, isForCluster: false })
-  // The command takes no stack name, and `stack deploy` may later be given any name. The shortest
-  // name therefore stands in for a name that only comes from the directory of a named file.
-  const stack = (loaded.isDiscovered ? loaded.stack : loaded.file.name) || 's'
-  if (isInterpolating) await checkStack(io, { ...loaded, stack })
+  const loaded = await loadFiles(context, { isInterpolating, isForCluster: args.length > 0 })
+  // A named file is usually deployed under a name that this command was not given. The shortest name
+  // stands in for that name, so that the length of the directory's name causes no errors.
+  const isNamed = args.length > 0 || loaded.isDiscovered
+  const stack = (isNamed ? loaded.stack : loaded.file.name) || 's'
+  if (isInterpolating) {
+    await checkStack(io, { ...loaded, stack })
+    await withImageIds(context, loaded)
+  }
+  if (loaded.deployed.failure !== undefined) {
+    const cause = loaded.deployed.failure.message
+    writeWarning(io, `Stack ${stack} may already be deployed with other rules: ${cause}`)
+  }
   // With --compose-file, `$` is escaped only on request, because scripts written for Docker expect
   // unescaped output. Such scripts either read values from the output or replace each `$` with `$$`
   // themselves.

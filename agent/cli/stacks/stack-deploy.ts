@@ -22,6 +22,7 @@ import { resolveImage } from '../services/image-digest.ts'
 import { type ServiceChange, waitOnServices } from '../services/progress.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
 import { type Contents, deployFiles, removeVersions } from './secret-versions.ts'
+import { checkNamedImages, withImageIds } from './stack-builds.ts'
 import { checkCluster, checkStack } from './stack-check.ts'
 import { warnOfSwitch } from './stack-diff.ts'
 import { releaseRoutes } from './stack-hosts.ts'
@@ -42,10 +43,9 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
   if (!resolveModes.includes(resolveMode)) {
     throw exitError(`Invalid option ${resolveMode} for flag --resolve-image`, 1)
   }
-  const loaded = await loadFiles(context, { isInterpolating: true, isForCluster: true })
-  const { file, explain, stack } = loaded
-  checkStackName(stack)
-  const contents = await checkStack(io, loaded)
+  const read = await loadFiles(context, { isInterpolating: true, isForCluster: true })
+  checkStackName(read.stack)
+  const contents = await checkStack(io, read)
   const info = await api.get<InfoJson>('/info')
   if (info.Swarm?.ControlAvailable !== true) {
     throw exitError(
@@ -53,10 +53,13 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
       1,
     )
   }
-  const labels = labelsOfRules(loaded)
+  const labels = labelsOfRules(read)
+  const loaded = await withImageIds(context, read)
+  const { file, explain, stack } = loaded
   const outside = await checkCluster(context, loaded)
   await checkPlacement(context, loaded, contents)
   const logins = await readCredentials(context, file)
+  await checkNamedImages(context, loaded, logins)
   await warnOfSwitch(context, loaded, contents)
   try {
     if (flags.isOn('prune')) await pruneServices(context, loaded)

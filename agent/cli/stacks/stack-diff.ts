@@ -33,6 +33,7 @@ import {
   versionOf,
   type WantedFiles,
 } from './secret-versions.ts'
+import { withImageIds } from './stack-builds.ts'
 import { checkStack } from './stack-check.ts'
 import { checkStackName, stackObjects } from './stack-list.ts'
 import { labelsOfRules, withLabels } from './stack-rules.ts'
@@ -56,7 +57,9 @@ export async function diffStack(context: CommandContext): Promise<number> {
   for (const name of context.args) checkStackName(name)
   const loaded = await loadFiles(context, { isInterpolating: true, isForCluster: true })
   checkStackName(loaded.stack)
-  const changes = await findChanges(context, loaded, await checkStack(io, loaded))
+  const contents = await checkStack(io, loaded)
+  if (loaded.deployed.failure !== undefined) throw loaded.deployed.failure
+  const changes = await findChanges(context, await withImageIds(context, loaded), contents)
   writeChanges(io, io.stdout, changes)
   if (changes.length === 0) writeLine(io.stdout, `Nothing would change in stack ${loaded.stack}`)
   return flags.isOn('exit-code') && changes.length > 0 ? 1 : 0

@@ -37,14 +37,14 @@ if (process.env['REWRITE'] === '1') {
 }
 
 const env = { TOKEN: 'a $b' }
+/** The jobs service inherits the ports of web, which a manager would reject as a conflict. */
+const ports = { 'ports.yaml': 'services: {jobs: {ports: !reset []}}' }
 
 /** Deploys a file and returns all requests that change the cluster. */
 async function deployed(t: Tap, path: string, files: Readonly<Record<string, string>> = {}) {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
   const words = ['-H', server.host, 'stack', 'deploy', '-c', path, '-c', 'ports.yaml']
-  // The jobs service inherits the ports of web, which a manager would reject as a conflict.
-  const ports = { 'ports.yaml': 'services: {jobs: {ports: !reset []}}' }
   const ended = await run(words, { env, files: { ...files, ...ports }, isReadingFiles: true })
   t.equal(ended.exitCode, 0, ended.err)
   return { changes: changesOf(server.requests), err: ended.err }
@@ -72,8 +72,8 @@ t.test(
 
 t.test('the output of stack config deploys identically to the original file', async (t) => {
   const path = join(directory, 'compose.yaml')
-  const words = ['stack', 'config', '--escape-dollars', '-c', path]
-  const { out } = await run(words, { env, isReadingFiles: true })
+  const words = ['stack', 'config', '--escape-dollars', '-c', path, '-c', 'ports.yaml']
+  const { out } = await run(words, { env, files: ports, isReadingFiles: true })
   t.match(out, 'a $$b')
   const again = await deployed(t, '/printed/compose.yaml', { '/printed/compose.yaml': out })
   t.strictSame(again.changes, (await deployed(t, path)).changes)

@@ -1,0 +1,280 @@
+// Tests the stack commands as Compose's users run them: the stored rules, the search for files and
+// names, --env-file, override files, `build` and external objects.
+
+import t, { type Test } from 'tap'
+import { runProgram } from '../../../../agent/base/child.ts'
+import { type Routes, startApiServer } from '../support/api-server.ts'
+import { run } from '../support/memory-io.ts'
+import { changesOf, stackRoutes } from '../support/stack-server.ts'
+
+type Texts = Readonly<Record<string, string>>
+
+/** Starts a manager. `stack` runs a command in /home/me, against which file names are resolved. */
+async function open(t: Test, routes: Routes = {}) {
+  const server = await startApiServer({ ...routes, ...stackRoutes() })
+  t.teardown(server.close)
+  const stack = (line: string, files: Texts, env: Texts = {}) => {
+    const absolute = Object.entries(files).map(([name, text]) => [`/home/me/${name}`, text])
+    const all = { ...files, ...Object.fromEntries(absolute) }
+    return run(['-H', server.host, 'stack', ...line.split(' ')], { files: all, env })
+  }
+  return { server, stack }
+}
+
+const plain = 'services: {web: {image: a}}\n'
+const global = 'services: {web: {image: a, deploy: {update_config: {delay: 1s}}}}\n'
+
+t.test('a deployed stack keeps its rules until --rules switches them', async (t) => {
+  const { stack } = await open(t)
+  const first = await stack('deploy -c a.yml shop', { 'a.yml': plain })
+  t.equal(
+    first.rules,
+    "Stack shop follows Compose's rules because a.yml does not declare version 3. Use --rules swarm to change this.\n",
+  )
+  const files = { 'a.yml': global }
+  for (const verb of ['diff', 'config', 'deploy']) {
+    const { rules, err } = await stack(`${verb} -c a.yml shop`, files)
+    t.match(rules, "Compose's rules because it was deployed with them")
+    t.notMatch(err, 'switches')
+  }
+  t.equal((await stack('diff --exit-code -c a.yml shop', files)).exitCode, 0)
+  const switched = await stack('deploy --rules swarm -c a.yml shop', files)
+  t.match(switched.err, /switches from Compose's rules to Swarm's rules.*\n~ service shop_web\n/)
+  t.match((await stack('deploy -c a.yml shop', { 'a.yml': plain })).rules, "Swarm's rules")
+  t.equal((await stack('ls', {})).out, 'NAME      SERVICES\nshop      1\n')
+  t.equal((await stack('ls --format {{.Rules}}', {})).out, 'swarm\n')
+})
+
+t.test('nothing is deployed if the rules of the stack could not be read', async (t) => {
+  const routes = stackRoutes()
+  const answers = [{ status: 500, body: { message: 'no leader' } }]
+  const server = await startApiServer({
+    ...routes,
+    'GET /services': () => answers.pop() ?? { body: [] },
+  })
+  t.teardown(server.close)
+  const words = ['-H', server.host, 'stack', 'deploy', '-c', 'a.yml', 'shop']
+  t.match(await run(words, { files: { 'a.yml': plain } }), { exitCode: 1, err: /no leader/ })
+  t.strictSame(changesOf(server.requests), [])
+})
+
+t.test('invalid rules are rejected', async (t) => {
+  const { stack } = await open(t)
+  t.match(await stack('config --rules docker -c a.yml', { 'a.yml': plain }), {
+    exitCode: 1,
+    err: 'invalid value "docker" for --rules: use compose or swarm\n',
+  })
+  t.match(await stack('config -c a.yml', { 'a.yml': `${plain}x-skep-rules: docker\n` }), {
+    exitCode: 1,
+    err: 'a.yml:2: x-skep-rules must be compose or swarm, not "docker"\n',
+  })
+})
+
+t.test('the output of stack config keeps its rules', async (t) => {
+  const { stack } = await open(t)
+  const restarted = 'version: "3"\nservices: {web: {image: a, restart: always}}\n'
+  for (const text of [plain, global, restarted, `${plain}x-skep-rules: swarm\n`]) {
+    for (const rules of ['compose', 'swarm']) {
+      const { out } = await stack(`config --rules ${rules} -c a.yml`, { 'a.yml': text })
+      const again = await stack('config -c b.yml', { 'b.yml': out })
+      t.match(again.rules, new RegExp(`follows ${rules}`, 'i'), out)
+    }
+  }
+  t.notMatch((await stack('config -c a.yml', { 'a.yml': global })).out, 'x-skep-rules')
+  const dollar = { 'compose.yaml': 'services: {web: {image: a, command: [a$$b]}}' }
+  t.match((await stack('config', dollar)).out, /^name: me\n[\s\S]*- a\$\$b\n/m)
+})
+
+const image = (name: string): string => `services: {web: {image: "${name}"}}\n`
+const projects: readonly (readonly [string, Texts, Texts, want: RegExp, flags?: string])[] = [
+  [
+    'compose.yaml is preferred to docker-compose.yml',
+    { 'docker-compose.yml': image('old'), 'compose.yaml': image('new') },
+    {},
+    /image: new/,
+  ],
+  [
+    'the override file is merged',
+    { 'docker-compose.yml': image('a'), 'compose.override.yaml': image('b') },
+    {},
+    /image: b/,
+  ],
+  [
+    'a parent directory supplies the file, the variables and the name',
+    { '/home/compose.yml': image('$A.$B'), '/home/.env': 'A=far\nB=far', '.env': 'B=near' },
+    {},
+    /name: home\n[\s\S]*image: far\.near/,
+  ],
+  [
+    'COMPOSE_FILE in .env replaces the search',
+    { '.env': 'COMPOSE_FILE=My App.2/a.yml:b.yml', 'My App.2/a.yml': plain, 'b.yml': image('b') },
+    {},
+    /name: myapp2\n[\s\S]*image: b/,
+  ],
+  [
+    'the name in the file is normalized',
+    { 'compose.yaml': `name: _My.Shop\n${image('$COMPOSE_PROJECT_NAME')}` },
+    {},
+    /name: myshop\n[\s\S]*image: myshop/,
+  ],
+  [
+    'COMPOSE_PROJECT_NAME overrides the name in the file',
+    { 'compose.yaml': `name: shop\n${plain}`, '.env': 'COMPOSE_PROJECT_NAME=live' },
+    {},
+    /name: live\n/,
+  ],
+  [
+    '--env-file replaces .env, a later file wins, and the environment wins over both',
+    { 'compose.yaml': image(`$A$B$C\${D:-x}`), '.env': 'D=d', a: 'A=a\nB=a', b: 'B=b\nC=b' },
+    { C: 'c' },
+    /image: abcx/,
+    ' --env-file a --env-file b',
+  ],
+  [
+    'COMPOSE_ENV_FILES is the default of --env-file',
+    { 'compose.yaml': image('$A$B'), a: 'A=a', b: 'B=b' },
+    { COMPOSE_ENV_FILES: 'a,b' },
+    /image: ab/,
+  ],
+]
+for (const [name, files, env, want, flags = ''] of projects) {
+  t.test(name, async (t) => {
+    const { out, err } = await (await open(t)).stack(`config${flags}`, files, env)
+    t.match(out, want, err)
+  })
+}
+
+t.test('a missing env file and an invalid project name are rejected', async (t) => {
+  const { stack } = await open(t)
+  const files = { 'compose.yaml': plain }
+  t.match(await stack('deploy --env-file no', files), { exitCode: 1, err: 'no: no such file' })
+  t.match(await stack('deploy', files, { COMPOSE_PROJECT_NAME: 'My Shop' }), {
+    exitCode: 1,
+    err: 'invalid COMPOSE_PROJECT_NAME "My Shop"',
+  })
+})
+
+t.test('a named file keeps its name if COMPOSE_PROJECT_NAME differs', async (t) => {
+  const { stack } = await open(t)
+  const files = { 'a.yml': `name: Shop\n${plain}` }
+  t.match(await stack('deploy -c a.yml', files, { COMPOSE_PROJECT_NAME: 'live' }), {
+    out: 'Creating service Shop_web',
+    err: 'The name Shop in the file overrides COMPOSE_PROJECT_NAME',
+  })
+})
+
+t.test('an override file is merged as Compose merges it', async (t) => {
+  const { stack } = await open(t)
+  const secrets = 'secrets: {s: {external: true}, t: {external: true}}'
+  const file = (service: string, rest: string): string =>
+    `services: {web: {image: a, ${service}}}\n${rest}\n${secrets}\n`
+  const merged = await stack('config --rules compose', {
+    'compose.yaml': file(
+      'read_only: true, dns: [10.0.0.1], networks: {k: {aliases: [x]}}, secrets: [s], devices: ["/dev/a:/dev/x"]',
+      'networks: {k: {internal: true}, l: {external: true}}\nvolumes: {v: {name: w, external: true}}',
+    ),
+    'compose.override.yaml': file(
+      'read_only: false, dns: [10.0.0.1], networks: {k: {aliases: [y]}}, secrets: [{source: t, target: s}], devices: ["/dev/b:/dev/x"]',
+      'networks: {k: {attachable: true}, l: {external: false}}\nvolumes: {v: {external: true}}',
+    ),
+  })
+  const single = await stack('config --rules compose', {
+    'compose.yaml': file(
+      'dns: [10.0.0.1], networks: {k: {aliases: [x, y]}}, secrets: [{source: t, target: s}], devices: ["/dev/b:/dev/x"]',
+      'networks: {k: {internal: true, attachable: true}, l: {}}\nvolumes: {v: {name: w, external: true}}',
+    ),
+  })
+  t.match(merged, { exitCode: 0, err: /^$/ })
+  t.equal(merged.out, single.out)
+})
+
+t.test('stack config rejects the files that stack deploy rejects', async (t) => {
+  const { stack } = await open(t)
+  for (const text of [
+    'services: {web: {}}',
+    'services: {web: {build: .}}',
+    'services: {web: {image: a, restart: sometimes}}',
+    'services: {web: {image: a, networks: [gone]}}',
+    'services: {web: {image: a, secrets: [k]}}\nsecrets: {k: {file: gone}}',
+    'services: {web: {image: a, depends_on: {gone: {condition: service_healthy}}}}',
+    'services: {a: &a {image: a, deploy: {labels: {skep.host: "a.example:80"}}}, b: *a}',
+    'services: {a: {image: a, ports: ["80:80"]}, b: {image: a, ports: ["80:81"]}}',
+  ]) {
+    const { err } = await stack('deploy', { 'compose.yaml': text })
+    const printed = await stack('config', { 'compose.yaml': text })
+    t.strictSame([printed.exitCode, printed.out, printed.err], [1, '', err], text)
+  }
+})
+
+/** Runs the printed `docker build` command in a shell, and returns the arguments that it passes. */
+async function buildArguments(err: string): Promise<readonly string[]> {
+  const [, command] = /^ {2}(.*docker build[\s\S]*?)\n {2}agent /m.exec(err) ?? []
+  const script = `docker() { printf '%s\\0' "$@"; }; ${command}`
+  const { output } = await runProgram(['sh', '-c', script], { input: '', timeoutMs: 30_000 })
+  return output.split('\0').slice(0, -1)
+}
+
+t.test('a service without an image deploys after the printed commands have run', async (t) => {
+  const image = { Id: '' }
+  const { server, stack } = await open(t, {
+    'GET /images/': () => (image.Id === '' ? { status: 404, body: {} } : { body: image }),
+  })
+  const files = {
+    'compose.yaml': 'services:\n  Web_1: {extends: {file: lib/a.yml, service: a}}\n',
+    'lib/a.yml': `services: {a: {build: {context: my app, args: ["A=it's $$1", B]}}}\n`,
+    'compose.override.yaml': 'services: {Web_1: {build: {dockerfile: ci/D, target: dev}}}\n',
+    '.env': 'B=b',
+  }
+  const { err, exitCode } = await stack('deploy', files)
+  t.equal(exitCode, 1)
+  t.strictSame(await buildArguments(err), [
+    ...['build', '-t', 'localhost/me-web-1', '-f', '/home/me/lib/my app/ci/D', '--target', 'dev'],
+    ...['--build-arg', "A=it's $1", '--build-arg', 'B=b', '/home/me/lib/my app'],
+  ])
+  t.match(err, `\n  agent --host ${server.host} image push localhost/me-web-1\n`)
+  t.strictSame(changesOf(server.requests), [])
+  image.Id = 'sha256:1'
+  t.equal((await stack('deploy', files)).exitCode, 0)
+  t.match(changesOf(server.requests).join(), '"Image":"localhost/me-web-1:latest"')
+  t.equal((await stack('diff --exit-code', files)).exitCode, 0)
+  image.Id = 'sha256:2'
+  t.match((await stack('diff', files)).out, /ContainerSpec.Labels.*"sha256:1" -> "sha256:2"/)
+})
+
+t.test('the commands are also printed for a named image that exists nowhere', async (t) => {
+  const { stack } = await open(t)
+  const files = { 'compose.yaml': 'services: {web: {image: shop/web, build: web}}' }
+  const err = 'docker build -t shop/web /home/me/web\n'
+  t.match(await stack('deploy one', files), { exitCode: 1, err })
+  t.match(await stack('deploy --rules swarm two', files), { exitCode: 0, err })
+})
+
+t.test('only the external objects that services use must exist', async (t) => {
+  const { stack } = await open(t, {
+    'GET /skep/volumes': () => ({ body: { Volumes: [{ Name: 'there' }] } }),
+  })
+  const files = (volume: string) => ({
+    'compose.yaml': `services: {web: {image: a, volumes: ["${volume}:/v"]}}
+volumes: {there: {external: true}, gone: {external: true}}
+secrets: {shop_key: {external: true}}
+configs: {shop_motd: {external: true}}
+`,
+  })
+  t.equal((await stack('deploy --rules compose one', files('there'))).exitCode, 0)
+  t.match(await stack('deploy --rules compose two', files('gone')), {
+    exitCode: 1,
+    err: 'compose.yaml:2: volumes.gone: the external volume gone was not found on any node; create it with "agent volume create gone"',
+  })
+  t.equal((await stack('deploy --rules swarm two', files('gone'))).exitCode, 0)
+})
+
+t.test('a secret that no deployed service uses needs no contents', async (t) => {
+  const { stack } = await open(t)
+  const files = {
+    'compose.yaml': `services: {web: {image: a}, shell: {image: a, profiles: [x], secrets: [token]}}
+secrets: {token: {environment: TOKEN}, key: {file: gone}}
+`,
+  }
+  t.match(await stack('deploy', files), { exitCode: 0 })
+  t.match(await stack('deploy --profile x', files), { exitCode: 1, err: 'TOKEN is not set' })
+})

@@ -1,0 +1,65 @@
+// Deploys a project from its own directory, without flags: the files and the name are found, a built
+// image is pushed as the error advises, and the stack keeps its rules.
+
+import { mkdirSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { importImage, shellImage } from '../../support/images/images.ts'
+import { openLab } from '../../support/lab.ts'
+import { waitFor } from '../../support/wait.ts'
+import { openBareNode } from '../support/one-node.ts'
+
+t.setTimeout(300_000)
+
+const lab = await openLab({ hosts: 1 })
+t.teardown(() => lab.close())
+const { agent, host } = await openBareNode(lab, lab.host(0))
+await agent.mustCli('swarm', 'init')
+
+const directory = join(host.directory, 'My Shop')
+mkdirSync(join(directory, 'src'), { recursive: true })
+writeFileSync(
+  join(directory, 'compose.yaml'),
+  'services:\n  web: {build: src, restart: always, volumes: ["data:/data"]}\nvolumes:\n  data: {external: true}\n',
+)
+writeFileSync(join(directory, 'compose.override.yaml'), 'services: {web: {environment: [WORD]}}\n')
+writeFileSync(join(directory, '.env'), 'WORD=default\n')
+writeFileSync(join(directory, 'live.env'), 'WORD=live\n')
+const before = process.cwd()
+process.chdir(join(directory, 'src'))
+t.teardown(() => process.chdir(before))
+
+const deploy = () => agent.cli('stack', 'deploy', '--env-file', '../live.env')
+
+function awaitOutput(want: string, ...command: readonly string[]): Promise<unknown> {
+  return waitFor({ what: want, timeoutMs: 60_000 }, async () => {
+    const { stdout } = await agent.cli('exec', 'myshop_web.1', ...command)
+    return stdout.trim() === want
+  })
+}
+
+/** Stands in for `docker build`, and `agent image push`. */
+async function push(version: string): Promise<void> {
+  const files = [{ path: 'version', mode: 0o644, content: version }]
+  await importImage(agent, { ...shellImage('localhost/myshop-web', 'latest'), files })
+}
+
+t.test('a project deploys once its image and its external volume exist', async (t) => {
+  const unbuilt = await deploy()
+  t.equal(unbuilt.code, 1)
+  t.match(unbuilt.stderr, "Stack myshop follows Compose's rules")
+  t.match(unbuilt.stderr, `docker build -t localhost/myshop-web '${directory}/src'\n`)
+  await push('1')
+  t.match(await deploy(), { code: 1, stderr: 'create it with "agent volume create data"' })
+  await agent.mustCli('volume', 'create', 'data')
+  t.match(await deploy(), { code: 0, stdout: 'Creating service myshop_web' })
+  await awaitOutput('live 1', 'sh', '-c', 'echo $WORD $(cat /version)')
+  t.match(await agent.mustCli('stack', 'ls'), /myshop +1 +compose/)
+  t.match(await deploy(), { stdout: 'Unchanged services', stderr: 'it was deployed with them' })
+})
+
+t.test('a new image under the same name replaces the task', async (t) => {
+  await push('2')
+  t.equal((await deploy()).code, 0)
+  await awaitOutput('2', 'cat', '/version')
+})
