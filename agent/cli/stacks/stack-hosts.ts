@@ -43,21 +43,37 @@ export async function findHostProblems(
     if (labels[namespaceLabel] === stack && (deployed.includes(name) || isPruned)) continue
     for (const route of routesIn(labels)) owners.set(route, name)
   }
-  const problems: Finding[] = []
+  const problems = [...findTakenRoutes({ stack, file }, owners)]
   for (const key of keys) {
-    const place = ['services', key, 'deploy', 'labels']
-    const refuse = (why: string): number =>
-      problems.push({ place, message: `${place.join('.')}: ${why}` })
+    const missing = await findMissingSecret(context, { stack, file, key })
+    if (missing === undefined) continue
+    const why = `secret not found: ${missing}; define it in the top-level secrets section`
+    problems.push(labelProblem(key, why))
+  }
+  return problems
+}
+
+/**
+ * Finds the routes that two services of the file request, or that another service owns. `others` maps
+ * the routes of other services to the names of those services.
+ */
+export function* findTakenRoutes(
+  { stack, file }: Pick<LoadedFiles, 'stack' | 'file'>,
+  others: ReadonlyMap<string, string> = new Map(),
+): Generator<Finding, void, undefined> {
+  const owners = new Map(others)
+  for (const key of Object.keys(file.services)) {
     for (const route of routesIn(labelsOf(file, key))) {
       const owner = owners.get(route)
       if (owner === undefined) owners.set(route, scopedName(stack, key))
-      else refuse(`host ${route} is already used by service ${owner}`)
+      else yield labelProblem(key, `host ${route} is already used by service ${owner}`)
     }
-    const missing = await findMissingSecret(context, { stack, file, key })
-    if (missing !== undefined)
-      refuse(`secret not found: ${missing}; define it in the top-level secrets section`)
   }
-  return problems
+}
+
+function labelProblem(key: string, why: string): Finding {
+  const place = ['services', key, 'deploy', 'labels']
+  return { place, message: `${place.join('.')}: ${why}` }
 }
 
 /**

@@ -2,6 +2,7 @@
 // --rules, the deployed stack, the key x-skep-rules, and the signs in core/compose/rules-choice.ts.
 
 import { CodedError } from '../../../core/base/error.ts'
+import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { isMapping } from '../../../core/compose/reader.ts'
 import {
   rulesKey,
@@ -19,7 +20,6 @@ import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import type { FlagValues } from '../flags/flags.ts'
 import { writeLine } from '../messages.ts'
-import type { LoadedFiles } from './compose-files.ts'
 import { formatFinding, type Source } from './source-file.ts'
 import { stackServices } from './stack-list.ts'
 
@@ -90,7 +90,13 @@ function statedRules(source: Source): RulesChoice | undefined {
  * Returns the service labels that record the rules of the stack. Throws if the rules of a deployed
  * stack could not be read, because the files may then have been read with the wrong rules.
  */
-export function labelsOfRules({ deployed, file }: LoadedFiles): Readonly<Record<string, string>> {
+export function labelsOfRules({
+  deployed,
+  file,
+}: {
+  readonly deployed: DeployedRules
+  readonly file: ComposeFile
+}): Readonly<Record<string, string>> {
   if (deployed.failure !== undefined) throw deployed.failure
   return rulesLabels(file.rules ?? 'swarm', deployed.stored)
 }
