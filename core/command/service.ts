@@ -19,6 +19,7 @@ import type { JobStatus, Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { pinLabel, staysWithData } from '../object/volume.ts'
 import { isNodeKey } from '../spec/constraint.ts'
+import { cdiDevicesLabel, deviceRulesLabel } from '../spec/hardware.ts'
 import { validateReferences } from '../spec/references.ts'
 import { makeServiceName } from '../spec/service-name.ts'
 import { checkSupported } from '../spec/supported.ts'
@@ -44,6 +45,8 @@ const timeZonesLevel = 2
 const levelOfLabel: Readonly<Record<string, number>> = {
   [addressLabel]: 4,
   [pinLabel]: 4,
+  [cdiDevicesLabel]: 4,
+  [deviceRulesLabel]: 4,
 }
 
 export function createService(

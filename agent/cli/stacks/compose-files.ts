@@ -16,7 +16,7 @@ import type { CommandContext } from '../command.ts'
 import { writeWarning } from '../messages.ts'
 import { findProject } from './find-project.ts'
 import { ProjectFiles } from './project-files.ts'
-import { readServiceVariables, warnOfFileVariables } from './project-variables.ts'
+import { warnOfFileVariables, withServiceVariables } from './project-variables.ts'
 import { combineProblems, locate, withSourceLine } from './source-file.ts'
 import { askedRules, type DeployedRules, decideRules, readDeployed } from './stack-rules.ts'
 import { withoutNeedlessObjects } from './unused-objects.ts'
@@ -62,19 +62,20 @@ export async function loadFiles(
 ): Promise<LoadedFiles> {
   const { flags, io } = context
   const asked = askedRules(flags)
-  const { paths, sources, directory, env, found, stack, isDiscovered } = await findProject(context)
+  const { paths, sources, directory, readVariables, found, stack, isDiscovered } =
+    await findProject(context)
   const deployed = options.isForCluster ? await readDeployed(context, stack) : {}
   const subject = options.isForCluster && stack !== '' ? `Stack ${stack}` : 'The stack'
   const rules = decideRules(io, subject, { sources, isDiscovered, asked, stored: deployed.stored })
+  const env = await readVariables(rules)
   const project = new ProjectFiles(io, { ...options, sources })
   for (const path of paths) await project.add(path, { directory, env, rules })
   const explain = (error: unknown): unknown => withSourceLine(error, project.sources)
   try {
     const resolved: ComposeFile[] = []
     const values = new Map<string, string>()
-    for (const { file, ...part } of project.files) {
-      const envFiles = await readServiceVariables(io, file, part)
-      const whole = resolveFile(file, { ...part, outside: io.env, envFiles })
+    for (const { file, ...part } of await withServiceVariables(io, project.files, { env, rules })) {
+      const whole = resolveFile(file, part)
       const isResolvingBuilds = rules === 'compose' && options.isInterpolating
       resolved.push(isResolvingBuilds ? withResolvedBuilds(whole, part, resolved) : whole)
       takeValues(values, file, part.env)

@@ -4,6 +4,7 @@
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
+import { agentCommand } from '../../support/agent.ts'
 import { importImage, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -25,11 +26,12 @@ writeFileSync(
 writeFileSync(join(directory, 'compose.override.yaml'), 'services: {web: {environment: [WORD]}}\n')
 writeFileSync(join(directory, '.env'), 'WORD=default\n')
 writeFileSync(join(directory, 'live.env'), 'WORD=live\n')
-const before = process.cwd()
-process.chdir(join(directory, 'src'))
-t.teardown(() => process.chdir(before))
 
-const deploy = () => agent.cli('stack', 'deploy', '--env-file', '../live.env')
+/** Deploys from a subdirectory of the project. */
+function deploy() {
+  const words = ['--host', agent.url, 'stack', 'deploy', '--env-file', '../live.env']
+  return host.run(['env', '-C', join(directory, 'src'), ...agentCommand(), ...words], 120_000)
+}
 
 function awaitOutput(want: string, ...command: readonly string[]): Promise<unknown> {
   return waitFor({ what: want, timeoutMs: 60_000 }, async () => {

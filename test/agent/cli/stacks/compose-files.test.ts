@@ -33,6 +33,12 @@ const read: readonly Case[] = [
       ...['      ID: "123456789012345678"', '      HASH: "7e89012"', '      VERSION: "1.10"'],
       ...['      SUM: "1000000.0"', '      TIME: "22:22"'],
     ],
+    err: ['7: services.web.environment.VERSION', '8: services.web.environment.SUM']
+      .map(
+        (place) =>
+          `WARNING: a.yml:${place}: Docker Compose would rewrite the unquoted number; put it in quotes to get the same value under both rules`,
+      )
+      .join('\n'),
   },
   {
     name: 'numbers keep their digits in options, sysctls and extension fields of a JSON file',
@@ -188,7 +194,7 @@ const refused: readonly (readonly [string, string | Uint8Array, string])[] = [
   [
     'exponential alias expansion',
     `x0: &x0 [a,a,a,a,a,a,a,a,a,a]\n${Array.from({ length: 9 }, (_, at) => `x${at + 1}: &x${at + 1} [${Array.from({ length: 10 }, () => `*x${at}`)}]\n`).join('')}`,
-    'a.yml:7: the file has more than 2000000 values after its aliases are expanded',
+    'a.yml:4: the file has more than 10000 values after its aliases are expanded',
   ],
   [
     'a number whose variable is not set',
@@ -231,9 +237,9 @@ const refused: readonly (readonly [string, string | Uint8Array, string])[] = [
     'a.yml:4: services.web.user: required variable ME is missing a value: must be set - please',
   ],
   [
-    'an unescaped $?',
-    `${web}    healthcheck: {test: 'check; [ $? -eq 2 ] && echo $HOME'}\n`,
-    'a.yml:4: services.web.healthcheck.test: invalid interpolation format "check; [ $? -eq 2 ] && echo $HOME"; you may need to escape any $ with another $',
+    'a malformed variable',
+    `${web}    healthcheck: {test: 'check; [ \${?} -eq 2 ] && echo $HOME'}\n`,
+    `a.yml:4: services.web.healthcheck.test: invalid interpolation format "check; [ \${?} -eq 2 ] && echo $HOME"; you may need to escape any $ with another $`,
   ],
   [
     'a secret without a source',
@@ -244,9 +250,9 @@ const refused: readonly (readonly [string, string | Uint8Array, string])[] = [
 for (const [name, text, err] of refused)
   check({ name: `a file is rejected because of ${name}`, text, err })
 
-t.test('a date stays as it is written', async (t) => {
+t.test("a date stays as it is written under Swarm's rules", async (t) => {
   const files = { 'a.yml': `${web}    labels: {day: 2024-01-02, at: 2024-01-02T10:11:12Z}\n` }
-  const { out } = await run(['stack', 'config', '-c', 'a.yml'], { files })
+  const { out } = await run(['stack', 'config', '--rules', 'swarm', '-c', 'a.yml'], { files })
   // Quotes are removed before the comparison, because the test runner changes how the YAML package
   // quotes dates.
   t.match(out.replaceAll('"', ''), 'at: 2024-01-02T10:11:12Z\n      day: 2024-01-02\n')
