@@ -18,6 +18,7 @@ import { isMapping } from '../../../core/compose/reader.ts'
 import { applyResets, emptiedPlaces } from '../../../core/compose/reset.ts'
 import { absolutePath } from '../../../core/compose/resolve.ts'
 import type { StackRules } from '../../../core/compose/rules.ts'
+import { clearedPlaces } from '../../../core/compose/service/overrides.ts'
 import type { CliIo } from '../cli-io.ts'
 import { exitError } from '../command.ts'
 import { writeWarning } from '../messages.ts'
@@ -159,8 +160,7 @@ export class ProjectFiles {
     file: ComposeFile,
     rules: StackRules,
   ): readonly DocumentPath[] {
-    // Under Compose's rules, false, 0 and empty values replace the earlier value.
-    const resets = rules === 'compose' ? [...tagged, ...emptiedPlaces(data, file)] : tagged
+    const resets = rules === 'compose' ? [...tagged, ...clearedPlaces(data, file)] : tagged
     // When Compose files are merged, `docker stack` normally ignores a `false` in a later file.
     // Skep makes an exception for `privileged: false`, which removes the earlier value. The reason
     // is that neither `docker stack` nor Compose would run this service as privileged.

@@ -47,6 +47,11 @@ export const stackCommands: readonly CliCommand[] = [
         help: 'Print $ as $$, so that the output can be deployed (default without --compose-file)',
       },
       {
+        name: 'no-consistency',
+        kind: 'bool',
+        help: 'Print the files even if they could not be deployed',
+      },
+      {
         name: 'skip-interpolation',
         kind: 'bool',
         help: 'Skip interpolation and output only merged config',

@@ -23,7 +23,7 @@ export async function showConfig(context: CommandContext): Promise<undefined> {
   // stands in for that name, so that the length of the directory's name causes no errors.
   const isNamed = args.length > 0 || loaded.isDiscovered
   const stack = (isNamed ? loaded.stack : loaded.file.name) || 's'
-  if (isInterpolating) {
+  if (isInterpolating && !flags.isOn('no-consistency')) {
     await checkStack(io, { ...loaded, stack })
     await withImageIds(context, loaded)
   }

@@ -9,6 +9,9 @@
 
 import type { ComposeFile, ComposeFileReference, ComposeService } from '../compose-file.ts'
 import { mergeFiles, mergeMappings } from '../merge.ts'
+import type { DocumentPath } from '../place.ts'
+import { isMapping } from '../reader.ts'
+import { emptiedPlaces } from '../reset.ts'
 
 type Objects<T> = Readonly<Record<string, T>> | undefined
 
@@ -30,6 +33,20 @@ export function mergeAsCompose(old: ComposeFile, later: ComposeFile): ComposeFil
     secrets: mergeObjects(old.secrets, later.secrets),
     configs: mergeObjects(old.configs, later.configs),
   }
+}
+
+/**
+ * Returns the paths at which a document replaces earlier values with nothing. These are the paths of
+ * false, 0 and empty values, and of a `command` or `entrypoint` that is null.
+ */
+export function clearedPlaces(data: unknown, file: ComposeFile): readonly DocumentPath[] {
+  const services = isMapping(data) && isMapping(data['services']) ? data['services'] : {}
+  const commands = Object.entries(services).flatMap(([name, service]) =>
+    ['command', 'entrypoint']
+      .filter((key) => isMapping(service) && service[key] === null)
+      .map((key) => ['services', name, key]),
+  )
+  return [...emptiedPlaces(data, file), ...commands]
 }
 
 /** The fields that give a secret or config its contents. An object can have only one of them. */

@@ -170,11 +170,11 @@ t.test('an override file is merged as Compose merges it', async (t) => {
     `services: {web: {image: a, ${service}}}\n${rest}\n${secrets}\n`
   const merged = await stack('config --rules compose', {
     'compose.yaml': file(
-      'read_only: true, dns: [10.0.0.1], networks: {k: {aliases: [x]}}, secrets: [s], devices: ["/dev/a:/dev/x"]',
+      'command: x, read_only: true, dns: [10.0.0.1], networks: {k: {aliases: [x]}}, secrets: [s], devices: ["/dev/a:/dev/x"]',
       'networks: {k: {internal: true}, l: {external: true}}\nvolumes: {v: {name: w, external: true}}',
     ),
     'compose.override.yaml': file(
-      'read_only: false, dns: [10.0.0.1], networks: {k: {aliases: [y]}}, secrets: [{source: t, target: s}], devices: ["/dev/b:/dev/x"]',
+      'command: null, read_only: false, dns: [10.0.0.1], networks: {k: {aliases: [y]}}, secrets: [{source: t, target: s}], devices: ["/dev/b:/dev/x"]',
       'networks: {k: {attachable: true}, l: {external: false}}\nvolumes: {v: {external: true}}',
     ),
   })

@@ -93,7 +93,7 @@ const cases = [
 ]
 
 /** The files are fragments without images, so the checks of complete stacks must be skipped. */
-const words = ['stack', 'config', '--rules=swarm', '--skip-interpolation']
+const words = ['stack', 'config', '--rules=swarm', '--no-consistency']
 
 for (const { name, a, b, paths = 'a.yml,b.yml', want, ignoredKey } of cases) {
   t.test(name, async (t) => {
