@@ -13,6 +13,7 @@ import { privilegedLabel } from '../object/host-access.ts'
 import { hostHttpsLabel, hostRoutesOf } from '../object/host-labels.ts'
 import { addressLabel } from '../object/labels/fixed-address.ts'
 import { pullPolicyLabel } from '../object/pull-policy.ts'
+import { splitPorts } from '../spec/bound-ports.ts'
 import { effectiveCapabilities } from '../spec/capabilities.ts'
 import type {
   ComposeFile,
@@ -31,6 +32,7 @@ import { addressLabelOf, reservedAddresses } from './service/fixed-addresses.ts'
 import { hardwareLabels } from './service/hardware.ts'
 import { withLiteralBraces } from './service/literal-braces.ts'
 import { canPublishPorts, modeNetworkOf, namespaceLabels } from './service/namespaces.ts'
+import { servicePorts } from './service/ports.ts'
 import { mounts } from './service-mounts.ts'
 import { resources } from './service-resources.ts'
 import {
@@ -186,10 +188,14 @@ export function stackService(key: string, around: ServiceContext): Json {
   const deploy = service.deploy ?? {}
   const place = ['services', key]
   const isJob = isImpliedJob(key, around)
+  const ports = splitPorts(
+    servicePorts(canPublishPorts(file, key) ? service : {}),
+    deploy.labels ?? {},
+  )
   return {
     Name: scopedName(stack, key),
     Labels: {
-      ...stackLabels(stack, deploy.labels),
+      ...stackLabels(stack, ports.labels),
       ...namespaceLabels(key, around),
       [imageLabel]: service.image ?? '',
       ...prune({
@@ -235,17 +241,7 @@ export function stackService(key: string, around: ServiceContext): Json {
         })),
     EndpointSpec: prune({
       Mode: deploy.endpoint_mode?.toLowerCase(),
-      Ports: (canPublishPorts(file, key) ? (service.ports ?? []) : [])
-        .toSorted((one, other) => (one.published ?? 0) - (other.published ?? 0))
-        .map((port) =>
-          prune({
-            Name: port.name,
-            Protocol: port.protocol,
-            TargetPort: port.target,
-            PublishedPort: port.published,
-            PublishMode: port.mode,
-          }),
-        ),
+      Ports: ports.open,
     }),
   }
 }
