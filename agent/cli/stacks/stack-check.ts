@@ -38,10 +38,16 @@ export async function checkStack(io: CliIo, loaded: LoadedFiles): Promise<Conten
   const data = (key: string): string => contents.get(key) ?? ''
   const problems = [...findStackProblems({ stack, file, data })]
   if (problems.length > 0) throw refuse(problems)
-  const ports = await findTakenPorts(async () => [], { stack, file })
-  const conflicts = [...ports, ...findTakenRoutes(loaded)]
-  if (conflicts.length > 0) throw refuse(conflicts)
   return contents
+}
+
+/**
+ * Throws if two services of the stack request the same port or host name. A deployment finds these
+ * conflicts in `checkCluster`, together with the conflicts with other stacks.
+ */
+export async function checkOwnConflicts(loaded: LoadedFiles): Promise<void> {
+  const conflicts = [...(await findTakenPorts(async () => [], loaded)), ...findTakenRoutes(loaded)]
+  if (conflicts.length > 0) throw loaded.refuse(conflicts)
 }
 
 /**

@@ -9,7 +9,7 @@ import type { CommandContext } from '../command.ts'
 import { writeWarning } from '../messages.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
 import { withImageIds } from './stack-builds.ts'
-import { checkStack } from './stack-check.ts'
+import { checkOwnConflicts, checkStack } from './stack-check.ts'
 import { checkStackName } from './stack-list.ts'
 import { formatYaml } from './yaml.ts'
 
@@ -26,6 +26,7 @@ export async function showConfig(context: CommandContext): Promise<undefined> {
   if (isInterpolating && !flags.isOn('no-consistency')) {
     await checkStack(io, { ...loaded, stack })
     await withImageIds(context, loaded)
+    await checkOwnConflicts({ ...loaded, stack })
   }
   if (loaded.deployed.failure !== undefined) {
     const cause = loaded.deployed.failure.message

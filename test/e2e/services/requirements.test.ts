@@ -37,7 +37,7 @@ function awaitOutput(line: string, pattern: RegExp): Promise<string> {
 
 function deploy(name: string, services: Record<string, unknown>) {
   const path = join(cluster.lab.host(0).directory, `${name}.yml`)
-  writeFileSync(path, JSON.stringify({ services }, null, 1))
+  writeFileSync(path, JSON.stringify({ version: '3.8', services }, null, 1))
   return cluster.cli(0, 'stack', 'deploy', '--resolve-image', 'never', '-c', path, name)
 }
 
