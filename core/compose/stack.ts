@@ -449,6 +449,9 @@ function restartPolicy(
     })
   }
   const [, name = '', attempts = '0'] = /^([^:]*)(?::(\d+))?$/.exec(restart) ?? []
+  // Compose restarts nothing by default. Many servers have no `restart` key, however, so only a
+  // program that succeeds stays stopped.
+  if (restart === '' && file.rules === 'compose' && !isJob) return { Condition: 'on-failure' }
   if (restart === '' || name === 'no') return isJob ? { Condition: 'none' } : undefined
   if (name === 'always' || name === 'unless-stopped') return { Condition: 'any' }
   if (name === 'on-failure') return { Condition: 'on-failure', MaxAttempts: Number(attempts) }

@@ -7,11 +7,11 @@ import type { ReadFile } from '../read.ts'
 import { type Json, prune } from '../stack-json.ts'
 
 /**
- * Reports whether Compose would not restart the service's program. Such a task is still replaced
- * after a reboot or the loss of its node, because many servers have no `restart` key either.
+ * Reports whether the file forbids restarting the service's program. Such a task is still replaced
+ * if a reboot or the loss of its node interrupts it.
  */
 export function isRunOnce({ rules }: ComposeFile, service: ComposeService): boolean {
-  const { restart = 'no', deploy } = service
+  const { restart, deploy } = service
   return rules === 'compose' && restart === 'no' && deploy?.restart_policy === undefined
 }
 

@@ -68,7 +68,7 @@ t.test("the same keys change nothing under Swarm's rules, and cause a warning", 
 
 t.test('only a service without a restart policy runs its program once', async (t) => {
   const cases = [
-    [{}, 'interrupted', 'on-failure'],
+    [{}, undefined, 'on-failure'],
     [{ restart: 'no' }, 'interrupted', 'on-failure'],
     [{ restart: 'on-failure:3' }, undefined, 'on-failure'],
     [{ restart: 'unless-stopped' }, undefined, 'any'],

@@ -89,15 +89,18 @@ t.test('services that end well run once, and are no problem', async (t) => {
   t.strictSame(['seed', 'waiter', 'db'].map(read), ['image\n', 'run\n', 'run\n'])
 })
 
-t.test('a program that fails is not run again, and the deployment fails', async (t) => {
-  const result = await deploy(
-    'bad',
-    { job: shell('echo run >>/out/bad; exit 3') },
-    '--detach=false',
-  )
-  t.match(result, { code: 1, stderr: /bad_job failed and will not be restarted/ })
-  t.equal(read('bad'), 'run\n')
-})
+t.test(
+  'a failed program with restart "no" is not run again, and the deployment fails',
+  async (t) => {
+    const result = await deploy(
+      'bad',
+      { job: shell('echo run >>/out/bad; exit 3', { restart: 'no' }) },
+      '--detach=false',
+    )
+    t.match(result, { code: 1, stderr: /bad_job failed and will not be restarted/ })
+    t.equal(read('bad'), 'run\n')
+  },
+)
 
 t.test('a power failure restarts the server, but no service that has ended', async (t) => {
   rmSync(join(out, 'db'))

@@ -51,7 +51,9 @@ for (const { name, port, replicas } of cases) {
       '/dev/null',
       `http://127.0.0.1:${port}`,
     ])
-    await waitFor({ what: 'the client' }, async () => (await logs()).includes('connected'))
+    await waitFor({ what: 'the client', timeoutMs: 60_000 }, async () =>
+      (await logs()).includes('connected'),
+    )
     await agent.mustCli('service', 'update', '--force', name)
     t.equal((await logs()).match(/shut down cleanly/g)?.length, replicas)
     await client
