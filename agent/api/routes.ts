@@ -37,7 +37,7 @@ import {
 import { createLogin, listLogins, removeLogin } from './skep/logins.ts'
 import { showMetrics } from './skep/metrics.ts'
 import { nodeLog } from './skep/node-log.ts'
-import { checkPaths, checkServices } from './skep/placement.ts'
+import { checkPaths, checkServices, findPaths } from './skep/placement.ts'
 import { profileAgent } from './skep/profile.ts'
 import { reconnectNode } from './skep/reconnect.ts'
 import {
@@ -91,6 +91,7 @@ export const routes: readonly Route<Shared>[] = [
   { method: 'POST', path: '/skep/services/{id}/rebalance', handle: rebalanceService },
   { method: 'POST', path: '/skep/services/check', handle: checkServices },
   { method: 'POST', path: '/skep/paths/check', handle: checkPaths },
+  { method: 'POST', path: '/skep/paths/find', handle: findPaths },
   { method: 'POST', path: '/skep/backup', handle: backupSwarm },
   { method: 'POST', path: '/skep/restore', handle: restoreSwarm },
   { method: 'GET', path: '/skep/metrics', handle: showMetrics },

@@ -3,6 +3,8 @@
 // No other file in this directory accesses these resources directly.
 
 import type { Writable } from 'node:stream'
+import type { LocalKind } from '../../core/compose/service/bind-uses.ts'
+import type { LocalTree } from '../../core/compose/service/sent-files.ts'
 
 /**
  * An output stream of a command. `columns` is the width of the terminal, and is absent if the
@@ -46,6 +48,10 @@ export interface LocalFile {
 
 /** Reads and writes local files as tar archives. All failures are reported as invalid-argument. */
 export interface LocalFiles {
+  /** Classifies the source of a bind mount. */
+  readonly kindAt: (path: string) => LocalKind
+  /** Lists the files at the source of a bind mount, or returns why they cannot be sent. */
+  readonly readTree: (path: string) => LocalTree | string
   /** Returns the type of the file at a path, or undefined if the path does not exist. */
   readonly find: (path: string, isFollowed: boolean) => LocalFile | undefined
   /**

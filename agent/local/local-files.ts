@@ -11,10 +11,14 @@ import { LayerWriter } from '../containers/images/layer-writer.ts'
 import { TarReader } from '../containers/images/tar/tar-reader.ts'
 import { packTree } from '../containers/images/tar/tar-tree.ts'
 import { tarEnd } from '../containers/images/tar/tar-writer.ts'
+import { kindAt, readTree } from './project-tree.ts'
 
 const bytesOf = (text: string): string => Buffer.from(text).toString('latin1')
 
 export const localFiles: LocalFiles = {
+  kindAt,
+  readTree,
+
   find: (path, isFollowed) => {
     const stat = (isFollowed ? statSync : lstatSync)(path, { throwIfNoEntry: false })
     return stat === undefined ? undefined : { isDirectory: stat.isDirectory() }

@@ -15,7 +15,7 @@ import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
 import { nextRunDateMs, scheduleLabel, scheduleOf } from '../object/schedule.ts'
 import type { JobStatus, Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
-import { pinLabel, staysWithData } from '../object/volume.ts'
+import { pinLabel, pinLevel, staysWithData } from '../object/volume.ts'
 import { isNodeKey } from '../spec/constraint.ts'
 import { validateReferences } from '../spec/references.ts'
 import { makeServiceName } from '../spec/service-name.ts'
@@ -39,7 +39,7 @@ const timeZonesLevel = 2
  * The state levels that introduced service labels. An older leader would ignore such a label when it
  * places tasks, and would reject every update of the service.
  */
-const levelOfLabel: Readonly<Record<string, number>> = { [pinLabel]: 4 }
+const levelOfLabel: Readonly<Record<string, number>> = { [pinLabel]: pinLevel }
 
 export function createService(
   draft: Draft,

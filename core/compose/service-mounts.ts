@@ -2,6 +2,7 @@
 
 import { defined } from '../base/defined.ts'
 import { parseMemoryBytes } from '../base/quantity.ts'
+import { cleanPath } from '../object/task-storage.ts'
 import type { ComposeFile, ComposeService, ServiceVolume } from './compose-file.ts'
 import { type DocumentPath, errorAt } from './place.ts'
 import { type Json, prune, scopedName, stackLabels } from './stack-json.ts'
@@ -28,7 +29,12 @@ export function mounts(
   // last entry for each directory wins.
   const last = new Map(tmpfs.map((text, index) => [directoryOf(text), index]))
   return [
-    ...volumes.map((volume, index) => mount(volume, [...place, 'volumes', index], around)),
+    ...volumes.map((volume, index) => {
+      const at = [...place, 'volumes', index]
+      return around.file.rules === 'compose'
+        ? composeMount(volume, at, around)
+        : mount(volume, at, around)
+    }),
     ...tmpfs.flatMap((text, index) =>
       covered.includes(text) || last.get(directoryOf(text)) !== index
         ? []
@@ -91,6 +97,26 @@ function sizeBytes(size: string, place: DocumentPath): number {
   } catch {
     throw errorAt(place, `size must be a value such as 64m or 50%, not ${JSON.stringify(size)}`)
   }
+}
+
+/**
+ * Converts a mount under Compose's rules, which ignore the options of other mount types. Compose
+ * also keeps an anonymous volume when it restarts or recreates a container, so such a volume gets a
+ * name that is derived from its service, target and replica.
+ */
+function composeMount(written: ServiceVolume, place: DocumentPath, around: MountContext): Json {
+  const { bind, volume: options, ...common } = written
+  const { type = 'volume', source = '', target = '' } = common
+  if (type === 'bind') return mount({ ...common, ...defined({ bind }) }, place, around)
+  const volume = { ...common, ...defined({ volume: options }) }
+  if (type !== 'volume' || source !== '') return mount(volume, place, around)
+  // A dot separates the parts of the target, and other characters are written as their codes.
+  const word = (text: string): string =>
+    text.replace(/[^a-z0-9_/]/gi, (each) => `-${each.charCodeAt(0).toString(16)}`)
+  const path = word(cleanPath(target)).replaceAll('/', '.')
+  const name = `${scopedName(around.stack, String(place[1]))}${path}.{{.Task.Slot}}`
+  const file = { ...around.file, volumes: { [name]: { name } } }
+  return mount({ ...volume, type, source: name }, place, { ...around, file })
 }
 
 function mount(volume: ServiceVolume, place: DocumentPath, around: MountContext): Json {

@@ -250,7 +250,7 @@ const longVolume = table(
         selinux: text,
         recursive: choice('enabled', 'disabled', 'writable', 'readonly'),
       },
-      { isOpen: true },
+      { isOpen: true, kept: ['create_host_path'] },
     ),
     volume: table({ labels, nocopy: flag, subpath: text }, { isOpen: true }),
     image: table({ subpath: text }),

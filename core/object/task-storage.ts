@@ -53,6 +53,22 @@ export function isSystemPath(path: string): boolean {
   return systemPaths.some((pattern) => pattern.test(path))
 }
 
+/** Matches the host paths at which programs expect a socket, a device or a file of the system. */
+const reservedPaths = [
+  /^\/(dev(?!\/shm\/)|proc|sys|(var\/)?run\/(user|systemd)|(usr\/(local\/)?)?s?bin)(\/|$)/,
+  /^\/etc\/(localtime|timezone|hosts|hostname|resolv\.conf|machine-id|os-release|passwd|group)$/,
+  /(\.|_)sock(et)?$|\/socket$|\/xtables\.lock$|^\/tmp\/\.X11-unix\/|\.so[.\d]*$/,
+]
+
+/** Reports whether a directory may be created at a clean host path that does not exist. */
+export function isCreatablePath(path: string): boolean {
+  return !reservedPaths.some((pattern) => pattern.test(path))
+}
+
+export function isDockerSocket(path: string): boolean {
+  return path === '/var/run/docker.sock' || path === '/run/docker.sock'
+}
+
 /** Reports whether the mount is a writable named volume or a writable bind mount of data. */
 export function isDataMount({ type, source = '', readOnly }: Mount): boolean {
   if (readOnly === true || source === '') return false

@@ -19,6 +19,8 @@ export const sharedVolumesLabel = 'skep.volume.shared'
  * mounts. The value `false` states that the tasks may move without their directories.
  */
 export const pinLabel = 'skep.volume.pin'
+/** The state level that all managers must support before a service can have `pinLabel`. */
+export const pinLevel = 4
 
 /** Matches the names that engines generate for anonymous volumes. */
 export const unnamedPattern = /^[0-9a-f]{64}$/

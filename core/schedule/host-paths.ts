@@ -10,6 +10,7 @@ import { devicesLabel, hostAccessOf } from '../object/host-access.ts'
 import type { Node, PathKind, PathReport } from '../object/node.ts'
 import type { Mount } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
+import { isDockerSocket } from '../object/task-storage.ts'
 import { expandMounts } from '../template/expand.ts'
 import { isLocalDriver } from './features.ts'
 import type { Obstacle } from './obstacle.ts'
@@ -83,7 +84,7 @@ export function pathObstacles(task: Task, node: Node): readonly Obstacle[] {
       requirement: `${use} ${path}`,
       key: isDevice ? 'devices' : 'volumes',
       reason,
-      remedy: isDevice ? 'connect the device or correct its path' : 'create or correct the path',
+      remedy: isDevice ? 'connect the device or correct its path' : remedyFor(path),
     })
     if (kind === undefined) {
       const remedy = 'check the agent on that node'
@@ -93,6 +94,12 @@ export function pathObstacles(task: Task, node: Node): readonly Obstacle[] {
     if (kind === 'missing') return [lacking(true, 'does not exist')]
     return isDevice && kind === 'file' ? [lacking(true, 'not a device')] : []
   })
+}
+
+function remedyFor(path: string): string {
+  return isDockerSocket(path)
+    ? `install Docker, or mount the agent's socket instead with /run/skep/agent.sock:${path}`
+    : 'create or correct the path'
 }
 
 const indexes = new WeakMap<PathReport, ReadonlyMap<string, PathKind>>()

@@ -29,10 +29,10 @@ const slotsMax = 32
 /** The service's ID in templates, until the service has an ID. */
 const unknownId = asId<ServiceId>('unknown-service-id')
 
-/** Returns tasks like those that the spec would create, or none if they can run on every node. */
-export function trialTasks(spec: ServiceSpec, serviceId = unknownId): readonly Task[] {
+/** Returns a task like the first one that the spec would create. */
+export function trialTask(spec: ServiceSpec, serviceId = unknownId): Task {
   const { mode } = spec
-  const first: Task = {
+  return {
     kind: 'task',
     id: asId<TaskId>('trial'),
     version: 0,
@@ -50,6 +50,12 @@ export function trialTasks(spec: ServiceSpec, serviceId = unknownId): readonly T
     desiredState: 'running',
     ...(mode.type === 'replicated-job' ? { jobIteration: 0 } : {}),
   }
+}
+
+/** Returns tasks like those that the spec would create, or none if they can run on every node. */
+export function trialTasks(spec: ServiceSpec, serviceId = unknownId): readonly Task[] {
+  const { mode } = spec
+  const first = trialTask(spec, serviceId)
   if (!hasRequirements(first)) return []
   if (mode.type !== 'replicated') return [first]
   const length = Math.min(mode.replicas, hasPathTemplates(first) ? slotsMax : 1)

@@ -5,18 +5,25 @@ import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { list, record, text } from '../../../core/base/loose-json.ts'
 import type { Command } from '../../../core/command/command.ts'
-import { type FoundPath, type Node, pathKinds } from '../../../core/object/node.ts'
+import { type FoundPath, type Node, nodeName, pathKinds } from '../../../core/object/node.ts'
 import type { Service, ServiceSpec } from '../../../core/object/service.ts'
-import { isAvailable } from '../../../core/schedule/filters.ts'
+import type { Task } from '../../../core/object/task.ts'
+import { pinLevel } from '../../../core/object/volume.ts'
+import { isAvailable, unavailableState } from '../../../core/schedule/filters.ts'
 import { kindAt } from '../../../core/schedule/host-paths.ts'
 import {
   findPlacementProblem,
+  isAllowedOn,
   type PlacementProblem,
   pathsToCheck,
+  trialTask,
   trialTasks,
 } from '../../../core/schedule/placement-check.ts'
+import { certainObstaclesOn } from '../../../core/schedule/requirements.ts'
+import { mayHaveVolumes } from '../../../core/schedule/volumes.ts'
 import { parseServiceSpec } from '../../../core/spec/service-json.ts'
 import { validateService } from '../../../core/spec/validate-service.ts'
+import { allManagersSupport } from '../../../core/store/level.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readJson, sendJson } from '../http/request-context.ts'
@@ -27,6 +34,8 @@ import { readJson, sendJson } from '../http/request-context.ts'
  */
 const nodesMax = 64
 const answerMsMax = 2_000
+/** The number of paths in one question, which keeps it within the limits of a node's report. */
+const questionPathsMax = 32
 const agreementMsMax = 1_000
 
 interface Deployment {
@@ -77,13 +86,68 @@ export async function checkServices(call: ClusterRequestContext): Promise<void> 
 
 /** POST /skep/paths/check takes `Paths`, and responds with what this node finds at each path. */
 export async function checkPaths(call: ClusterRequestContext): Promise<void> {
-  const paths = list(record(await readJson(call))['Paths']).map(text)
+  const found = await call.api.backend.checkPaths(pathsOf(await readJson(call)))
+  sendJson(call, 200, { Paths: found.map(pathJson) })
+}
+
+function pathsOf(body: unknown): readonly string[] {
+  const paths = list(record(body)['Paths']).map(text)
   const relative = paths.find((path) => !path.startsWith('/'))
-  if (relative !== undefined) {
-    throw new CodedError('bad-request', `path ${JSON.stringify(relative)} must be absolute`)
+  if (relative === undefined) return paths
+  throw new CodedError('bad-request', `path ${JSON.stringify(relative)} must be absolute`)
+}
+
+function pathJson({ path, kind }: FoundPath): unknown {
+  return { Path: path, Kind: kind }
+}
+
+/**
+ * POST /skep/paths/find takes `Services`, a list of service specs, and `Paths`. For each node, it
+ * responds with what the node has at the paths, which of them tasks have used there, and the indexes
+ * of the services that the node may run and can run. Nothing is changed.
+ */
+export async function findPaths(call: ClusterRequestContext): Promise<void> {
+  const body = await readJson(call)
+  const paths = pathsOf(body)
+  const specs = list(record(body)['Services']).map((each) => parseServiceSpec(each))
+  const view = await call.api.backend.read()
+  for (const spec of specs) validateService(spec)
+  const tasks = specs.map((spec) => trialTask(spec))
+  const isSelf = ({ id }: Node): boolean => id === call.api.backend.state().nodeId
+  const nodes = view
+    .all('node')
+    .filter((node) => isSelf(node) || tasks.some((task) => isAllowedOn(node, task)))
+    .sort((a, b) => Number(isSelf(b)) - Number(isSelf(a)))
+  const describe = async (node: Node, at: number): Promise<unknown> => {
+    const { id, description, status } = node
+    const isAsked = at < nodesMax && status.state === 'ready' && description?.paths !== undefined
+    const questions = isAsked ? [...new Set([...paths, ...pathsToCheck(tasks, node)])] : []
+    const found: FoundPath[] = []
+    for (let from = 0; from === found.length && from < questions.length; from += questionPathsMax) {
+      found.push(...(await askNode(call, id, questions.slice(from, from + questionPathsMax))))
+    }
+    const report = { found, isPartial: true }
+    const fresh = description ? { ...node, description: { ...description, paths: report } } : node
+    const indexes = (test: (task: Task) => boolean): readonly number[] =>
+      tasks.flatMap((task, index) => (test(task) ? [index] : []))
+    return {
+      ID: id,
+      Name: nodeName(node),
+      Self: isSelf(node),
+      Docker: description?.runtime === 'docker',
+      State: isAvailable(node) ? '' : unavailableState(node),
+      Paths: found.map(pathJson),
+      Pinned: paths.filter((path) =>
+        view.get('volume', path)?.places.some(({ nodeId, isMade }) => nodeId === id && isMade),
+      ),
+      Allowed: indexes((task) => isAllowedOn(node, task)),
+      Suitable: indexes(
+        (task) => certainObstaclesOn(fresh, task).length === 0 && mayHaveVolumes(view, node, task),
+      ),
+    }
   }
-  const found = await call.api.backend.checkPaths(paths)
-  sendJson(call, 200, { Paths: found.map(({ path, kind }) => ({ Path: path, Kind: kind })) })
+  const Nodes = await Promise.all(nodes.map(describe))
+  sendJson(call, 200, { CanPin: allManagersSupport(view, pinLevel), Nodes })
 }
 
 /** The leader reports the error of an invalid spec, which matters more than its placement. */

@@ -10,6 +10,11 @@ import { applyProfiles } from '../../../core/compose/profiles.ts'
 import { mergeResolved } from '../../../core/compose/read.ts'
 import { absolutePath, resolveFile } from '../../../core/compose/resolve.ts'
 import { stackRules } from '../../../core/compose/rules.ts'
+import {
+  hasRelabelling,
+  type ProjectPaths,
+  projectPathsOf,
+} from '../../../core/compose/service/bind-uses.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { parseCsv } from '../flags/csv.ts'
@@ -42,6 +47,9 @@ export interface LoadedFiles {
    * "secrets.key". The contents are kept out of `file` so that they are never printed.
    */
   readonly values: ReadonlyMap<string, string>
+  readonly projectPaths: ProjectPaths
+  /** True if a bind mount has the short option z or Z. */
+  readonly hasRelabelling: boolean
   /**
    * Adds the file name and line number to an error that refers to a value in the YAML document,
    * such as `services.web.image`.
@@ -115,6 +123,14 @@ export async function loadFiles(
       file: { ...file, rules },
       leftOut: Object.keys(leftOut),
       values,
+      projectPaths: projectPathsOf(project.files, {
+        directory,
+        home: env['HOME'],
+        others: project.sources.map(({ source }) =>
+          absolutePath(io.directory, `${source.path}/..`),
+        ),
+      }),
+      hasRelabelling: project.sources.some(({ source }) => hasRelabelling(source.data)),
       explain,
       refuse,
     }

@@ -156,13 +156,23 @@ export async function deployFiles(
  * Returns the secrets or configs with these names. The API matches names by prefix, so the result
  * also includes other versions of these objects, such as "shop_motd.3f2a9c1b07" for "shop_motd".
  */
-export function findObjects(
+export async function findObjects(
   { api }: CommandContext,
   kind: DataObjectKind,
   names: readonly string[],
 ): Promise<readonly ObjectJson[]> {
-  return api.get(`/${kind}s`, { query: { filters: formatFilters({ name: names }) } })
+  const found = new Map<string, ObjectJson>()
+  for (let from = 0; from < names.length; from += queryNamesMax) {
+    const query = { filters: formatFilters({ name: names.slice(from, from + queryNamesMax) }) }
+    for (const each of await api.get<readonly ObjectJson[]>(`/${kind}s`, { query })) {
+      found.set(each.ID, each)
+    }
+  }
+  return [...found.values()]
 }
+
+/** The number of names in one query, which keeps the request within the limit on its header. */
+const queryNamesMax = 50
 
 function namedId({ ID: id, Spec: spec }: ObjectJson): NamedId {
   return { id, name: spec?.Name ?? '' }

@@ -23,6 +23,7 @@ import { resolveImage } from '../services/image-digest.ts'
 import { type ServiceChange, waitOnServices } from '../services/progress.ts'
 import { type LoadedFiles, loadFiles, writeIgnored } from './compose-files.ts'
 import { type Contents, deployFiles, readContents, removeVersions } from './secret-versions.ts'
+import { withPlannedBinds } from './stack-binds.ts'
 import { checkCluster, checkStack } from './stack-check.ts'
 import { releaseRoutes } from './stack-hosts.ts'
 import { checkStackName, removeAll, stackFilter, stackServices } from './stack-list.ts'
@@ -41,10 +42,11 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
   if (!resolveModes.includes(resolveMode)) {
     throw exitError(`Invalid option ${resolveMode} for flag --resolve-image`, 1)
   }
-  const loaded = await loadFiles(context, { isInterpolating: true })
+  const written = await loadFiles(context, { isInterpolating: true })
+  checkStackName(written.stack)
+  writeIgnored(io, written)
+  const loaded = await withPlannedBinds(context, written)
   const { file, explain, stack } = loaded
-  checkStackName(stack)
-  writeIgnored(io, loaded)
   writeOrder(io, loaded)
   const contents = await readContents(io, loaded)
   checkStack(loaded, contents)

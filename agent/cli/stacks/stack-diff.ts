@@ -31,6 +31,7 @@ import {
   versionOf,
   type WantedFiles,
 } from './secret-versions.ts'
+import { withPlannedBinds } from './stack-binds.ts'
 import { checkStack } from './stack-check.ts'
 import { checkStackName, stackObjects } from './stack-list.ts'
 
@@ -51,10 +52,11 @@ const colours: Readonly<Record<Change['sign'], Colour>> = {
 export async function diffStack(context: CommandContext): Promise<number> {
   const { api, flags, io } = context
   for (const name of context.args) checkStackName(name)
-  const loaded = await loadFiles(context, { isInterpolating: true })
+  const written = await loadFiles(context, { isInterpolating: true })
+  checkStackName(written.stack)
+  writeIgnored(io, written)
+  const loaded = await withPlannedBinds(context, written)
   const { file, explain, leftOut, stack } = loaded
-  checkStackName(stack)
-  writeIgnored(io, loaded)
   const contents = await readContents(io, loaded)
   checkStack(loaded, contents)
   const existing = await stackObjects(api, stack)

@@ -83,6 +83,7 @@ export const mountFlags = {
   noSuid: 2,
   noDev: 4,
   noExec: 8,
+  remount: 32,
   noAccessTimes: 1024,
   private: 1 << 18,
   slave: 1 << 19,
@@ -154,7 +155,12 @@ export function enterRoot(program: ProgramBuilder, plan: RootPlan, insideDev: ()
       const what = `mount of ${mount.source} on ${mount.target}`
       const source = sourcePath(sources.indexOf(mount))
       bindInside(program, mount.target, { ...mount, source, what })
-    } else mountInside(program, mount.target, mount)
+    } else mountInside(program, mount.target, { ...mount, flags: mount.flags & ~readOnly })
+  }
+  // A file system becomes read-only last, so that mount points can be created in it, as with runc.
+  for (const mount of mounts) {
+    if (mount.type === 'bind' || (mount.flags & readOnly) === 0) continue
+    mountInside(program, mount.target, { ...mount, flags: mount.flags | mountFlags.remount })
   }
   // Sensitive paths in /sys are hidden after the user's mounts are in place, so that they are
   // hidden even if the user mounts the host's /sys.

@@ -1,0 +1,177 @@
+// Gathers what core/compose/service/bind-plan.ts needs to know about the project's files, the nodes
+// and the deployed services, and applies the plan to a stack that follows Compose's rules.
+
+import { hasCode } from '../../../core/base/error.ts'
+import { trialService } from '../../../core/compose/check.ts'
+import type { ComposeFile } from '../../../core/compose/compose-file.ts'
+import { absolutePath } from '../../../core/compose/resolve.ts'
+import {
+  type HostNode,
+  hostPathsLabel,
+  parseHostPaths,
+  possibleSources,
+} from '../../../core/compose/service/bind-home.ts'
+import { type DeployedBinds, planBinds } from '../../../core/compose/service/bind-plan.ts'
+import {
+  type BindUse,
+  bindUses,
+  bridgingServices,
+} from '../../../core/compose/service/bind-uses.ts'
+import { scopedName } from '../../../core/compose/stack-json.ts'
+import type { PathKind } from '../../../core/object/node.ts'
+import { isCreatablePath, isDockerSocket } from '../../../core/object/task-storage.ts'
+import { pinLabel } from '../../../core/object/volume.ts'
+import { defaultSocket } from '../../base/daemon-flags.ts'
+import type { InfoJson, ServiceJson } from '../api-json.ts'
+import type { CommandContext } from '../command.ts'
+import { writeLine, writeWarning } from '../messages.ts'
+import type { LoadedFiles } from './compose-files.ts'
+import { readContents } from './secret-versions.ts'
+import { checkStack } from './stack-check.ts'
+import { stackServices } from './stack-list.ts'
+import { versionDigest } from './version-digest.ts'
+
+/**
+ * Returns the stack with bind mounts that work on the cluster's nodes, and prints what is kept where.
+ * Throws if a path of the project can be neither reached nor sent. Nothing is changed.
+ */
+export async function withPlannedBinds(
+  context: CommandContext,
+  loaded: LoadedFiles,
+): Promise<LoadedFiles> {
+  const { api, io } = context
+  const { stack, file, refuse, projectPaths } = loaded
+  const volumes = Object.values(file.services).flatMap((service) => service.volumes ?? [])
+  const hasPaths = projectPaths.devices.size > 0 || volumes.some(({ type }) => type === 'bind')
+  if (file.rules !== 'compose' || (!hasPaths && bridgingServices(file).length === 0)) return loaded
+  const contents = await readContents(io, loaded)
+  checkStack(loaded, contents)
+  const { kindAt, readTree } = await io.localFiles()
+  const uses = bindUses(file, projectPaths, kindAt)
+  const deployed = deployedBinds(loaded, await stackServices(api, stack))
+  const records = [...deployed.values()].flatMap(({ record }) => Object.entries(record.paths))
+  const known = { stack, remembered: new Map(records) }
+  const sockets = volumes.map(({ source = '' }) => source).filter(isDockerSocket)
+  const ownSocket = /^(?:unix:\/\/|ssh:\/\/[^/]*)(\/.*)$/.exec(api.host)?.[1]
+  const agentSockets = [ownSocket ?? defaultSocket, defaultSocket]
+  const paths = [
+    projectPaths.directory,
+    ...uses.flatMap((use) => possibleSources(use, known)),
+    ...(sockets.length === 0 ? [] : [...sockets, ...agentSockets]),
+  ]
+  const data = (key: string): string => contents.get(key) ?? ''
+  const { nodes, canPin } = await findNodes(context, { stack, file: trialFile(file), data, paths })
+  const plan = planBinds(file, {
+    ...known,
+    uses,
+    nodes,
+    deployed,
+    canPin,
+    agentSockets,
+    readTree,
+    isLocal: api.host.startsWith('unix://') && seesProject(nodes, uses, projectPaths.directory),
+    digest: (name) => versionDigest('config', { name, data: Buffer.from(name) }),
+  })
+  if (plan.problems.length > 0) throw refuse(plan.problems)
+  if (plan.summary !== '') writeLine(io.stderr, plan.summary)
+  for (const warning of plan.warnings) writeWarning(io, refuse([warning]).message)
+  if (loaded.hasRelabelling) writeWarning(io, relabelWarning)
+  return { ...loaded, file: plan.file }
+}
+
+const relabelWarning =
+  'The mount options z and Z are ignored. On a node that enforces SELinux, label each source with "chcon -R -t container_file_t PATH".'
+
+/** A forwarded socket, or a command in a container, reaches a manager that has other files. */
+function seesProject(
+  nodes: readonly HostNode[],
+  uses: readonly BindUse[],
+  directory: string,
+): boolean {
+  const kinds = nodes.find(({ isSelf }) => isSelf)?.kinds
+  const own = uses.filter(({ name, local }) => name !== undefined && local !== 'missing')
+  return [directory, ...own.map(({ path }) => path)].every((path) => kinds?.get(path) !== 'missing')
+}
+
+function deployedBinds(
+  { stack, file, leftOut }: LoadedFiles,
+  services: readonly ServiceJson[],
+): ReadonlyMap<string, DeployedBinds> {
+  const all = [...Object.keys(file.services), ...leftOut]
+  const keys = new Map(all.map((key) => [scopedName(stack, key), key]))
+  const entries = services.map(({ Spec: spec }): [string, DeployedBinds] => {
+    const { Mounts, Configs, Secrets } = spec?.TaskTemplate?.ContainerSpec ?? {}
+    const sources = (Mounts ?? []).map(
+      ({ Source = '', BindOptions }) => [Source, BindOptions?.CreateMountpoint === true] as const,
+    )
+    const fileTargets = [...(Configs ?? []), ...(Secrets ?? [])].flatMap(
+      ({ File }) => File?.Name ?? [],
+    )
+    const record = parseHostPaths(spec?.Labels?.[hostPathsLabel])
+    // A service that was renamed in the file still knows where the project's data is.
+    const key = keys.get(spec?.Name ?? '') ?? `/${spec?.Name}`
+    return [key, { record, sources: new Map(sources), fileTargets }]
+  })
+  return new Map(entries)
+}
+
+/** Removes the bind mounts that the plan can provide on any node, and the label that names them. */
+function trialFile(file: ComposeFile): ComposeFile {
+  const services = Object.entries(file.services).map(([key, service]) => {
+    const volumes = (service.volumes ?? []).filter(
+      ({ type, source = '' }) =>
+        type !== 'bind' || !(isCreatablePath(absolutePath('/', source)) || isDockerSocket(source)),
+    )
+    const labels = { ...service.deploy?.labels, [pinLabel]: '' }
+    return [key, { ...service, volumes, deploy: { ...service.deploy, labels } }] as const
+  })
+  return { ...file, services: Object.fromEntries(services) }
+}
+
+interface FoundJson {
+  readonly CanPin: boolean
+  readonly Nodes: readonly {
+    readonly ID: string
+    readonly Name: string
+    readonly Self: boolean
+    readonly Docker: boolean
+    readonly State: string
+    readonly Paths: readonly { readonly Path: string; readonly Kind: PathKind }[]
+    readonly Pinned: readonly string[]
+    readonly Allowed: readonly number[]
+    readonly Suitable: readonly number[]
+  }[]
+}
+
+async function findNodes(
+  { api }: CommandContext,
+  question: Parameters<typeof trialService>[1] & { readonly paths: readonly string[] },
+): Promise<{ readonly nodes: readonly HostNode[]; readonly canPin: boolean }> {
+  const keys = Object.keys(question.file.services)
+  const Services = keys.map((key) => trialService(key, question))
+  const body = { Services, Paths: [...new Set(question.paths)] }
+  const { CanPin, Nodes } = await api
+    .post<FoundJson>('/skep/paths/find', { body })
+    .catch(async (error: unknown): Promise<FoundJson> => {
+      if (!hasCode(error, 'not-found') && !hasCode(error, 'not-supported')) throw error
+      // A released agent does not have this route, so its own node keeps all paths.
+      const { Name = '', Swarm } = await api.get<InfoJson>('/info')
+      const all = [...keys.keys()]
+      const own = { ID: Swarm?.NodeID ?? '', Name, Self: true, Docker: true, State: '' }
+      const Nodes = [{ ...own, Paths: [], Pinned: [], Allowed: all, Suitable: all }]
+      return { CanPin: false, Nodes }
+    })
+  const keysAt = (indexes: readonly number[]) => new Set(indexes.map((at) => keys[at] ?? ''))
+  const nodes = Nodes.map((node) => ({
+    id: node.ID,
+    name: node.Name,
+    isSelf: node.Self,
+    hasDocker: node.Docker,
+    state: node.State,
+    kinds: new Map(node.Paths.map(({ Path, Kind }) => [Path, Kind])),
+    recorded: new Set(node.Pinned),
+    allowed: keysAt(node.Allowed),
+    suitable: keysAt(node.Suitable),
+  }))
+  return { nodes, canPin: CanPin }
+}

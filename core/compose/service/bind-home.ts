@@ -1,0 +1,244 @@
+// Chooses the node that keeps the host paths of a group of services, and decides for each path of the
+// project whether it is mounted from that node or sent. bind-plan.ts describes the whole design.
+
+import type { PathKind } from '../../object/node.ts'
+import { isWithin } from '../../object/task-storage.ts'
+import { isMapping } from '../reader.ts'
+import { type BindUse, hasContent, isLocalFile, parentsOf } from './bind-uses.ts'
+import { isDatabaseFile, type LocalTree } from './sent-files.ts'
+
+/** What a manager has found out about a node for one deployment. */
+export interface HostNode {
+  readonly id: string
+  readonly name: string
+  /** True for the manager that receives the deployment. */
+  readonly isSelf: boolean
+  readonly hasDocker: boolean
+  /** A word such as "drained" if the node accepts no new tasks, and otherwise empty. */
+  readonly state: string
+  /** A path is absent if the node has not answered. */
+  readonly kinds: ReadonlyMap<string, PathKind>
+  /** The pinned directories that tasks have used on the node. */
+  readonly recorded: ReadonlySet<string>
+  /** The keys of the services whose constraints allow the node. */
+  readonly allowed: ReadonlySet<string>
+  /** The keys of the services whose devices, features and named volumes the node has. */
+  readonly suitable: ReadonlySet<string>
+}
+
+/**
+ * The service label in which a deployment records its decisions for the next deployment, which may
+ * come from another machine. The label does not begin with "skep.", because only the command line
+ * reads it and because released managers reject such labels.
+ */
+export const hostPathsLabel = 'io.skep.host-paths'
+
+export interface HostPathsRecord {
+  readonly node?: string
+  /** The source on the node for each name of a project's path, or `sent`. */
+  readonly paths: Readonly<Record<string, string>>
+}
+
+export const sent = 'sent'
+
+/** Parses a value of `hostPathsLabel`, and leaves out whatever is invalid. */
+export function parseHostPaths(text = ''): HostPathsRecord {
+  try {
+    const value: unknown = JSON.parse(text)
+    const { node, paths } = isMapping(value) ? value : {}
+    const valid = Object.entries(isMapping(paths) ? paths : {}).flatMap(([name, source]) =>
+      typeof source === 'string' && (source === sent || source.startsWith('/'))
+        ? [[name, source] as const]
+        : [],
+    )
+    return { ...(typeof node === 'string' ? { node } : {}), paths: Object.fromEntries(valid) }
+  } catch {
+    return { paths: {} }
+  }
+}
+
+/** This directory is outside the agent's state directory, so that it outlives an installation. */
+const projectsDirectory = '/var/lib/skep-projects'
+
+/**
+ * Returns the directory that stands for a project's path on a node without the project. The area
+ * `data` has the directories that began empty. The area `written` has what containers write beside
+ * sent files, and empty files as mount points, so it is never mounted without the sent files.
+ */
+export function nodePath(stack: string, area: 'data' | 'written', name: string): string {
+  const special: Readonly<Record<string, string>> = { '..': '_parent', '~': '_home' }
+  const names = name.split('/').filter((each) => each !== '.')
+  const safe = names.map((each) => (Object.hasOwn(special, each) ? special[each] : each))
+  return [projectsDirectory, stack, area, ...safe].join('/')
+}
+
+export interface HomeContext {
+  readonly stack: string
+  /** True if the receiving manager is the deploying machine. */
+  readonly isLocal: boolean
+  /** The merged `paths` of the records of the stack's deployed services. */
+  readonly remembered: ReadonlyMap<string, string>
+}
+
+/** Returns the paths at which a node may have the files of a use. */
+export function possibleSources(
+  { path, name }: BindUse,
+  { stack, remembered }: Omit<HomeContext, 'isLocal'>,
+): readonly string[] {
+  if (name === undefined) return [path]
+  const old = remembered.get(name) ?? sent
+  const own = [nodePath(stack, 'data', name), nodePath(stack, 'written', name)]
+  return [...(old === sent ? [] : [old]), path, ...own]
+}
+
+/** Reports whether the container keeps state at the path, which a read-only copy cannot replace. */
+function isState(use: BindUse): boolean {
+  return use.isWritable && (use.local !== 'file' || isDatabaseFile(use.path))
+}
+
+export function hasPath(node: HostNode | undefined, path: string): boolean {
+  const kind = node?.kinds.get(path)
+  return kind === 'directory' || kind === 'file' || kind === 'device'
+}
+
+export interface Group {
+  readonly keys: readonly string[]
+  readonly uses: readonly BindUse[]
+  /** The IDs of the nodes that earlier deployments chose for these services. */
+  readonly previous: ReadonlySet<string>
+  readonly needsDocker: boolean
+}
+
+/** Returns the best of the nodes for a group. An earlier criterion outweighs all later ones. */
+export function chooseHome(
+  nodes: readonly HostNode[],
+  { keys, uses, previous, needsDocker }: Group,
+  around: HomeContext,
+): HostNode | undefined {
+  const unsent = uses.filter((use) => use.name === undefined || isState(use) || !hasContent(use))
+  const sources = unsent.flatMap((use) => possibleSources(use, around))
+  const hasLocalState = uses.some((use) => isState(use) && hasContent(use))
+  const hasLocalFiles = uses.some((use) => use.name !== undefined && hasContent(use))
+  const scoreOf = (node: HostNode): readonly (boolean | number)[] => {
+    const isPrevious = previous.has(node.id)
+    const isSuitable = keys.every((key) => node.suitable.has(key))
+    const isUsable = isSuitable && node.state === ''
+    return [
+      isPrevious && sources.some((path) => node.kinds.get(path) !== 'missing'),
+      sources.filter((path) => node.recorded.has(path)).length,
+      around.isLocal && node.isSelf && (hasLocalState || (hasLocalFiles && isUsable)),
+      sources.filter((path) => hasPath(node, path)).length,
+      isSuitable,
+      node.state === '',
+      needsDocker && node.hasDocker,
+      isPrevious,
+      node.isSelf,
+    ]
+  }
+  const scored = nodes.map((node) => ({ node, score: scoreOf(node).map(Number) }))
+  const [best] = scored.sort(
+    (a, b) =>
+      b.score.map((value, at) => value - (a.score[at] ?? 0)).find(Boolean) ??
+      (a.node.name < b.node.name ? -1 : 1),
+  )
+  return best?.node
+}
+
+/** How a path reaches the container. */
+export type Delivery =
+  /** The node's own path is mounted. `isCopyIgnored` means that the project's copy is not used. */
+  | { readonly type: 'kept'; readonly source: string; readonly isCopyIgnored?: boolean }
+  /** The files are sent. The container's new files go to `source`, if the mount is writable. */
+  | { readonly type: 'sent'; readonly tree: LocalTree; readonly source?: string }
+  | { readonly type: 'unsendable'; readonly reason: string }
+  /** An earlier deployment sent the path, but the deploying machine does not have it. */
+  | { readonly type: 'absent' }
+
+export interface DeliveryContext extends HomeContext {
+  readonly home: HostNode | undefined
+  /** Returns the files at a path of the deploying machine, or why they cannot be sent. */
+  readonly readTree: (path: string) => LocalTree | string
+}
+
+/** Decides how each use of a group reaches its container. Uses of one directory get one source. */
+export function deliveriesOf(
+  uses: readonly BindUse[],
+  around: DeliveryContext,
+): ReadonlyMap<BindUse, Delivery> {
+  const states = new Set(uses.filter(isState).map(({ path }) => path))
+  const aboveStates = new Set([...states].flatMap(parentsOf))
+  const byPath = new Map<string, Delivery>()
+  const deliveries = new Map<BindUse, Delivery>()
+  for (const use of uses.toSorted((a, b) => a.path.length - b.path.length)) {
+    const parents = parentsOf(use.path)
+    const [outer] = parents.flatMap((parent) => {
+      const each = byPath.get(parent)
+      if ((each?.type !== 'kept' && each?.type !== 'sent') || each.source === undefined) return []
+      const source = `${each.source}${use.path.slice(parent.length)}`
+      return [each.type === 'sent' && hasContent(use) ? sent : source]
+    })
+    const isChanged =
+      aboveStates.has(use.path) ||
+      states.has(use.path) ||
+      (!isLocalFile(use) && parents.some((each) => states.has(each)))
+    const delivery = deliveryOf(use, { outer, isChanged }, around)
+    if (use.name !== undefined) byPath.set(use.path, delivery)
+    deliveries.set(use, delivery)
+  }
+  return deliveries
+}
+
+interface Sharing {
+  /** The source that follows from a mount of an enclosing directory, or `sent`. */
+  readonly outer: string | undefined
+  /** True if a container of the group keeps state in the path. */
+  readonly isChanged: boolean
+}
+
+function deliveryOf(use: BindUse, sharing: Sharing, around: DeliveryContext): Delivery {
+  const { path, name, volume } = use
+  const { stack, home, isLocal, remembered } = around
+  const { outer, isChanged } = sharing
+  const asWritten: Delivery = { type: 'kept', source: path }
+  if (name === undefined || use.local === 'special') return asWritten
+  const isHere = isLocal && home?.isSelf === true
+  const isOwnCopy = isHere && hasContent(use)
+  const [data, written] = [nodePath(stack, 'data', name), nodePath(stack, 'written', name)]
+  // After `stack rm`, the directories on the node are the only record of an earlier deployment.
+  const exists = (each: string): boolean => hasPath(home, each) || home?.recorded.has(each) === true
+  const found = exists(data) ? data : exists(written) ? sent : undefined
+  const old = remembered.get(name) ?? outer ?? (isOwnCopy ? undefined : found)
+  if (old === sent && !hasContent(use)) return { type: 'absent' }
+  if (old === sent) return isHere && !isChanged ? asWritten : sendable(use, name, sharing, around)
+  if (isHere && (old === undefined || old === path)) return asWritten
+  if (isOwnCopy && !(isChanged && isWithin(old ?? '', projectsDirectory))) return asWritten
+  const source = old ?? (exists(path) ? path : undefined)
+  if (!hasContent(use)) {
+    const isCreatable = volume.type === 'bind' && volume.bind?.create_host_path !== false
+    return { type: 'kept', source: source ?? (isCreatable ? data : path) }
+  }
+  if (source !== undefined && isChanged) return { type: 'kept', source, isCopyIgnored: true }
+  const delivery = sendable(use, name, sharing, around)
+  const isReached = source !== undefined && (home?.kinds.has(source) === false || exists(source))
+  return delivery.type === 'unsendable' && isReached
+    ? { type: 'kept', source, isCopyIgnored: true }
+    : delivery
+}
+
+function sendable(
+  use: BindUse,
+  name: string,
+  { isChanged }: Sharing,
+  { stack, readTree }: DeliveryContext,
+): Delivery {
+  const unsendable = (reason: string): Delivery => ({ type: 'unsendable', reason })
+  if (use.volume.type !== 'bind') return unsendable('it is the device of a volume')
+  if (isChanged && isLocalFile(use)) return unsendable('the container is meant to write to it')
+  if (isChanged && !use.isWritable) return unsendable('another mount writes to it')
+  const tree = readTree(use.path)
+  if (typeof tree === 'string') return unsendable(tree)
+  if (isLocalFile(use) || !use.isWritable) return { type: 'sent', tree }
+  const database = tree.files.find((each) => isDatabaseFile(each.path))
+  if (database !== undefined) return unsendable(`it holds a database (${database.path.slice(1)})`)
+  return { type: 'sent', tree, source: nodePath(stack, 'written', name) }
+}

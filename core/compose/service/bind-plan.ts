@@ -1,0 +1,313 @@
+// Rewrites the bind mounts of a file that follows Compose's rules, so that they work in a cluster.
+//
+// Under Compose, all paths are on one machine. Here, each group of services that share paths
+// (bind-uses.ts) gets one node, its home (bind-home.ts), by a placement constraint. The home is the
+// node that has the data, or else the manager that receives the deployment.
+//
+//   path of the node, such as /srv/data     mounted as written, and created if it is missing
+//   path of the project, home has it        mounted in place
+//   path of the project, missing or empty   created in the project, or below /var/lib/skep-projects
+//   path of the project, home lacks it      sent as configs (sent-files.ts), or else rejected
+//
+// Only a path that is missing at the time of the deployment may be created, and `skep.volume.pin`
+// lets only the first task create it. An empty directory therefore never replaces files.
+
+import { defined } from '../../base/defined.ts'
+import { shellWord } from '../../base/shell-word.ts'
+import { cleanPath, isCreatablePath, isDockerSocket, isWithin } from '../../object/task-storage.ts'
+import { pinLabel } from '../../object/volume.ts'
+import type { ComposeFile, ComposeObject, ComposeService, ServiceVolume } from '../compose-file.ts'
+import { type Finding, formatPlace } from '../place.ts'
+import {
+  chooseHome,
+  type Delivery,
+  type DeliveryContext,
+  deliveriesOf,
+  type HostNode,
+  type HostPathsRecord,
+  hasPath,
+  hostPathsLabel,
+  sent,
+} from './bind-home.ts'
+import { deliveryFindings, summaryOf } from './bind-texts.ts'
+import {
+  type BindUse,
+  bridgingServices,
+  isGlobal,
+  isLocalFile,
+  sharingGroups,
+} from './bind-uses.ts'
+import { type SentFile, type SentMount, sentDirectories, sentFiles } from './sent-files.ts'
+
+/** What an earlier deployment of a service has left in its spec. */
+export interface DeployedBinds {
+  readonly record: HostPathsRecord
+  /** Whether each bind source may be created. */
+  readonly sources: ReadonlyMap<string, boolean>
+  /** The paths of the container's configs and secrets. */
+  readonly fileTargets: readonly string[]
+}
+
+export interface BindContext extends Omit<DeliveryContext, 'home'>, Pick<SentMount, 'digest'> {
+  readonly uses: readonly BindUse[]
+  readonly nodes: readonly HostNode[]
+  readonly deployed: ReadonlyMap<string, DeployedBinds>
+  /** False while a manager runs a release without `skep.volume.pin`. */
+  readonly canPin: boolean
+  /** The paths at which a node may have the agent's socket. The last path is the default. */
+  readonly agentSockets: readonly string[]
+}
+
+export interface BindPlan {
+  readonly file: ComposeFile
+  /** One line that says what is kept where, or an empty string. */
+  readonly summary: string
+  readonly warnings: readonly Finding[]
+  readonly problems: readonly Finding[]
+}
+
+export interface Placed {
+  readonly use: BindUse
+  readonly delivery: Delivery
+  readonly home: HostNode | undefined
+}
+
+interface Notes {
+  readonly warnings: Finding[]
+  readonly problems: Finding[]
+}
+
+export function planBinds(file: ComposeFile, around: BindContext): BindPlan {
+  const notes: Notes = { warnings: [], problems: [] }
+  const { placed, homes, summary } = placeGroups(file, around, notes)
+  for (const each of placed) {
+    const { warnings, problems } = deliveryFindings(each, around)
+    notes.warnings.push(...warnings)
+    notes.problems.push(...problems)
+  }
+  const byKey = Map.groupBy(placed, ({ use }) => use.key)
+  const rewritten = Object.entries(file.services).map(([key, service]) => ({
+    key,
+    ...rewrite(service, { key, placed: byKey.get(key) ?? [], home: homes.get(key), notes }, around),
+  }))
+  const files = rewritten.flatMap((each) => each.files)
+  const objects = (kind: SentFile['kind']): Record<string, ComposeObject> | undefined => {
+    const own = files.filter((each) => each.kind === kind)
+    const added = Object.fromEntries(own.map(({ reference, object }) => [reference.source, object]))
+    return own.length === 0 ? file[kind] : { ...file[kind], ...added }
+  }
+  const planned: ComposeFile = {
+    ...file,
+    services: Object.fromEntries(rewritten.map(({ key, service }) => [key, service])),
+    ...defined({
+      configs: objects('configs'),
+      secrets: objects('secrets'),
+      volumes: withDevices(file, placed),
+    }),
+  }
+  return { file: planned, summary, ...notes }
+}
+
+function placeGroups(
+  file: ComposeFile,
+  around: BindContext,
+  { warnings }: Notes,
+): {
+  readonly placed: readonly Placed[]
+  readonly homes: ReadonlyMap<string, HostNode>
+  readonly summary: string
+} {
+  const usesOf = Map.groupBy(around.uses, ({ key }) => key)
+  const allowedFor = (keys: readonly string[]): readonly HostNode[] =>
+    keys.some((key) => isGlobal(file.services[key] ?? {}))
+      ? []
+      : around.nodes.filter(({ allowed }) => keys.every((key) => allowed.has(key)))
+  const groups = sharingGroups(file, around.uses).flatMap((keys) => {
+    if (keys.length === 1 || allowedFor(keys).length > 0) return [keys]
+    const text = `No node meets the constraints of all of ${keys.join(', ')}, so these services do not see each other's files in the paths that they share, unless the paths are on a network file system.`
+    warnings.push(finding(keys[0] ?? '', undefined, text))
+    return keys.map((key) => [key])
+  })
+  const homes = new Map<string, HostNode>()
+  const bridging = new Set(bridgingServices(file))
+  const together: string[] = []
+  const placed = groups.flatMap((keys) => {
+    const uses = keys.flatMap((key) => usesOf.get(key) ?? [])
+    const previous = new Set(keys.flatMap((key) => around.deployed.get(key)?.record.node ?? []))
+    const volumes = keys.flatMap((key) => file.services[key]?.volumes ?? [])
+    const needsDocker = volumes.some(({ source = '' }) => isDockerSocket(source))
+    const home = chooseHome(allowedFor(keys), { keys, uses, previous, needsDocker }, around)
+    const all = [...deliveriesOf(uses, { ...around, home })]
+    const [held] = all.find(([, each]) => 'source' in each) ?? []
+    const isBridged =
+      keys.some((key) => bridging.has(key)) && keys.every((key) => home?.suitable.has(key))
+    if (home !== undefined && (held !== undefined || isBridged)) {
+      for (const key of keys) homes.set(key, home)
+      if (held === undefined)
+        together.push(`The volumes of ${keys.join(', ')} are kept on ${home.name}.`)
+      else if (home.state !== '')
+        warnings.push(finding(held.key, held.index, waitText(keys, held, home)))
+    }
+    return all.map(([use, delivery]) => ({ use, delivery, home }))
+  })
+  return { placed, homes, summary: [summaryOf(placed), ...together].join(' ').trim() }
+}
+
+function waitText(keys: readonly string[], use: BindUse, { name, state }: HostNode): string {
+  const remedy = ['drained', 'paused'].includes(state)
+    ? `Run "agent node update --availability active ${shellWord(name)}"`
+    : `Bring ${name} back`
+  return `New tasks of ${keys.join(', ')} stay pending, because ${name} keeps ${use.name ?? use.path} and is ${state}. ${remedy}, or copy the data to another node, write its absolute path as the source, and add a placement constraint for that node.`
+}
+
+function finding(key: string, index: number | undefined, text: string): Finding {
+  const place = ['services', key, 'volumes', ...(index === undefined ? [] : [index])]
+  return { place, message: `${formatPlace(place)}: ${text}` }
+}
+
+interface ServicePlan {
+  readonly key: string
+  readonly placed: readonly Placed[]
+  readonly home: HostNode | undefined
+  readonly notes: Notes
+}
+
+function rewrite(
+  service: ComposeService,
+  plan: ServicePlan,
+  around: BindContext,
+): { readonly service: ComposeService; readonly files: readonly SentFile[] } {
+  const { volumes: written = [] } = service
+  const byIndex = new Map(plan.placed.map((each) => [each.use.index, each]))
+  const targets = written.map(({ target = '' }) => cleanPath(target))
+  const own = [...(service.configs ?? []), ...(service.secrets ?? [])].map(({ target }) => target)
+  const files: SentFile[] = []
+  const pins: string[] = []
+  const volumes = written.flatMap((volume, index): readonly ServiceVolume[] => {
+    const { use, delivery } = byIndex.get(index) ?? {}
+    if (volume.type !== 'bind') return [volume]
+    if (use === undefined) return [withoutHome(volume, index, plan, around)]
+    const target = targets[index] ?? ''
+    const held = (each: ServiceVolume): ServiceVolume => {
+      const mount = withCreation(each, { use, plan }, around)
+      const isData = use.isWritable && !isLocalFile(use) && use.local !== 'special'
+      const isFile = plan.home?.kinds.get(each.source ?? '') === 'file'
+      if (mount.bind?.create_host_path === true || (isData && !isFile)) pins.push(each.target ?? '')
+      return mount
+    }
+    if (delivery?.type === 'kept') return [held({ ...volume, source: delivery.source })]
+    if (delivery?.type !== 'sent') return [volume]
+    // As under Compose, an inner mount hides the files of the directory around it.
+    const inner = targets.filter((each) => each !== target && isWithin(each, target))
+    const isVisible = (path = ''): boolean =>
+      !own.includes(path) && !inner.some((each) => isWithin(path, each))
+    const mount = { ...around, name: use.name ?? '', path: use.path, target }
+    files.push(
+      ...sentFiles(delivery.tree, mount).filter((each) => isVisible(each.reference.target)),
+    )
+    return sentDirectories(delivery.tree, { target, source: delivery.source })
+      .filter((each) => isVisible(each.target))
+      .map((each) => (each.type === 'bind' ? held(each) : each))
+  })
+  const references = (kind: SentFile['kind']) => [
+    ...(service[kind] ?? []),
+    ...files.filter((each) => each.kind === kind).map(({ reference }) => reference),
+  ]
+  const isPlaced = plan.placed.length > 0 || plan.home !== undefined
+  const deploy = isPlaced ? { deploy: deployOf(service, { plan, pins }, around) } : {}
+  const objects = { configs: references('configs'), secrets: references('secrets') }
+  return { service: { ...service, volumes, ...deploy, ...objects }, files }
+}
+
+/** Allows the node to create a source that is missing now and that no task has used there. */
+function withCreation(
+  volume: ServiceVolume,
+  { use, plan }: { readonly use: BindUse; readonly plan: ServicePlan },
+  { deployed, nodes, isLocal }: BindContext,
+): ServiceVolume {
+  const { source = '', bind } = volume
+  const { key, home, notes } = plan
+  const before = deployed.get(key)?.sources.get(source)
+  const isLost = home?.recorded.has(source) === true && home.kinds.get(source) === 'missing'
+  if (isLost) {
+    const text = `Tasks have used ${source} on ${home.name}, but it is gone, so new tasks stay pending. Restore it or mount its disk. To start WITHOUT THE EXISTING DATA, run "mkdir -p ${shellWord(source)}" on ${home.name}.`
+    notes.warnings.push(finding(key, use.index, text))
+  }
+  const isKnownFile =
+    nodes.some(({ kinds }) => kinds.get(source) === 'file') ||
+    ((isLocal || use.name !== undefined) && (isLocalFile(use) || use.local === 'special'))
+  // A source that the service already mounts keeps its setting, because a change replaces the tasks.
+  const isCreated =
+    bind?.create_host_path !== false &&
+    !isLost &&
+    !isKnownFile &&
+    (use.name === undefined ? isCreatablePath(source) : !/\.sock(et)?$/.test(source)) &&
+    (before ?? !hasPath(home, source))
+  return { ...volume, bind: { ...bind, create_host_path: isCreated } }
+}
+
+/** Returns a mount that holds the task on no node, such as a system path. */
+function withoutHome(
+  volume: ServiceVolume,
+  index: number,
+  { key, home, notes }: ServicePlan,
+  { nodes, agentSockets }: BindContext,
+): ServiceVolume {
+  const { source = '', bind } = volume
+  if (!isDockerSocket(source)) {
+    const isCreated = bind?.create_host_path !== false && isCreatablePath(source)
+    return { ...volume, bind: { ...bind, create_host_path: isCreated } }
+  }
+  const plain = { ...volume, bind: { ...bind, create_host_path: false } }
+  const hosts = home === undefined ? nodes.filter(({ allowed }) => allowed.has(key)) : [home]
+  if (hosts.length === 0 || hosts.some((node) => node.hasDocker || hasPath(node, source))) {
+    return plain
+  }
+  const socket =
+    agentSockets.find((path) => hosts.some((node) => hasPath(node, path))) ??
+    agentSockets.findLast((path) => hosts.some(({ kinds }) => kinds.get(path) !== 'missing'))
+  if (socket === undefined) {
+    const text = `no node that can run ${key} has Docker: write the path of the agent's socket (the agent's --socket option) instead of ${source}, or add a node with Docker`
+    notes.problems.push(finding(key, index, text))
+    return plain
+  }
+  // Either socket gives root access to the node, so the container gains no privilege.
+  const text = `No node that can run ${key} has Docker, so the agent's socket ${socket} is mounted instead of ${source}. It serves Docker's API, and on a manager it gives control of the cluster.`
+  notes.warnings.push(finding(key, index, text))
+  return { ...plain, source: socket }
+}
+
+function deployOf(
+  { deploy = {} }: ComposeService,
+  { plan, pins }: { readonly plan: ServicePlan; readonly pins: readonly string[] },
+  { canPin }: BindContext,
+): NonNullable<ComposeService['deploy']> {
+  const { home, placed } = plan
+  const paths = placed.flatMap(({ use: { name }, delivery }) =>
+    name === undefined ? [] : [[name, delivery.type === 'kept' ? delivery.source : sent] as const],
+  )
+  const record: HostPathsRecord = {
+    ...defined({ node: home?.id }),
+    paths: Object.fromEntries(paths),
+  }
+  const pin = pins.some((each) => each.includes(',')) ? 'true' : pins.map(cleanPath).join(',')
+  const labels = {
+    ...(canPin && pin !== '' ? { [pinLabel]: pin } : {}),
+    ...deploy.labels,
+    [hostPathsLabel]: JSON.stringify(record),
+  }
+  if (home === undefined) return { ...deploy, labels }
+  const constraints = [...(deploy.placement?.constraints ?? []), `node.id==${home.id}`]
+  return { ...deploy, labels, placement: { ...deploy.placement, constraints } }
+}
+
+/** Returns the file's volumes, with an absolute path for each relative `device`. */
+function withDevices({ volumes }: ComposeFile, placed: readonly Placed[]): ComposeFile['volumes'] {
+  const changed = placed.flatMap(({ use: { volume: mount }, delivery }) => {
+    const volume = mount.type === 'volume' ? volumes?.[mount.source ?? ''] : undefined
+    if (volume === undefined || delivery.type !== 'kept') return []
+    const options = { ...volume.driver_opts, device: delivery.source }
+    return [[mount.source, { ...volume, driver_opts: options }] as const]
+  })
+  return volumes && { ...volumes, ...Object.fromEntries(changed) }
+}

@@ -1,0 +1,205 @@
+// Lists the host paths that the services of a Compose file mount, and groups the services that must
+// therefore share a node. bind-plan.ts describes how the paths are deployed.
+
+import { cleanPath, isSystemPath, isWithin } from '../../object/task-storage.ts'
+import { isPinned, isRemoteVolume, pinLabel } from '../../object/volume.ts'
+import type { ComposeFile, ComposeService, ComposeVolume, ServiceVolume } from '../compose-file.ts'
+import { isMapping } from '../reader.ts'
+import { absolutePath } from '../resolve.ts'
+
+/** Tells the paths of the project from the paths of a node, after all of them were made absolute. */
+export interface ProjectPaths {
+  readonly directory: string
+  readonly home: string | undefined
+  /** The directories of the project's other Compose files. */
+  readonly others: readonly string[]
+  /** The sources that the files write as relative paths or with `~`, by their absolute paths. */
+  readonly sources: ReadonlyMap<string, 'relative' | 'home'>
+  /** The absolute path of each volume whose `device` is a relative path, by the volume's key. */
+  readonly devices: ReadonlyMap<string, string>
+}
+
+/** What the deploying machine has at a path. `empty` is a directory without files of any value. */
+export type LocalKind = 'missing' | 'empty' | 'directory' | 'file' | 'empty file' | 'special'
+
+/** One mount of a path that holds an application's files or data. */
+export interface BindUse {
+  readonly key: string
+  /** The position in the service's `volumes`. */
+  readonly index: number
+  readonly volume: ServiceVolume
+  /** The absolute path that Compose would mount. */
+  readonly path: string
+  /**
+   * The name of a project's path, such as "./data", "../shared" or "~/music". The name is the same
+   * in every checkout of the project. It is undefined for a path of the node.
+   */
+  readonly name: string | undefined
+  readonly local: LocalKind
+  readonly isWritable: boolean
+}
+
+export function bindUses(
+  file: ComposeFile,
+  project: ProjectPaths,
+  kindAt: (path: string) => LocalKind,
+): readonly BindUse[] {
+  return Object.entries(file.services).flatMap(([key, { volumes = [], deploy }]) =>
+    volumes.flatMap((volume, index) => {
+      const { type, source = '', target = '' } = volume
+      const device = type === 'volume' ? project.devices.get(source) : undefined
+      const path = type === 'bind' ? source : device
+      if (path === undefined || path.includes('{{')) return []
+      const name = device === undefined ? projectName(path, project) : relativeName(path, project)
+      // The user's own label decides which paths of the node hold a task there.
+      const labels = { [pinLabel]: deploy?.labels?.[pinLabel] || 'true' }
+      if (name === undefined && !isPinned({ type: 'bind', source, target }, labels)) return []
+      const isWritable = volume.read_only !== true
+      return [{ key, index, volume, path, name, local: kindAt(path), isWritable }]
+    }),
+  )
+}
+
+function projectName(path: string, project: ProjectPaths): string | undefined {
+  const { directory, home, others, sources } = project
+  // A variable such as ${PWD} gives an absolute path that belongs to the project nevertheless.
+  const isInside = (each: string): boolean =>
+    isWithin(path, each) && (!isSystemPath(path) || (each !== '/' && path !== each))
+  if (!sources.has(path) && ![directory, ...others].some(isInside)) return undefined
+  const name = relativeName(path, project)
+  const isInHome = home !== undefined && sources.get(path) === 'home' && isWithin(path, home)
+  return isInHome ? `~${path.slice(home.length)}` : name
+}
+
+function relativeName(path: string, { directory }: ProjectPaths): string {
+  const base = [directory, ...parentsOf(directory)].findIndex((each) => isWithin(path, each))
+  const from = cleanPath(`${directory}${'/..'.repeat(base)}`)
+  const start = base === 0 ? '.' : Array.from({ length: base }, () => '..').join('/')
+  return path === from ? start : `${start}${path.slice(from === '/' ? 0 : from.length)}`
+}
+
+/** Returns the directories that contain an absolute path, starting with the innermost. */
+export function parentsOf(path: string): readonly string[] {
+  const names = path.split('/')
+  return names.slice(1).map((_, at) => names.slice(0, -at - 1).join('/') || '/')
+}
+
+/** Collects the relative paths of the files of a project, before the files are resolved. */
+export function projectPathsOf(
+  parts: readonly { readonly file: ComposeFile; readonly directory: string }[],
+  around: Pick<ProjectPaths, 'directory' | 'home' | 'others'>,
+): ProjectPaths {
+  const sources = new Map<string, 'relative' | 'home'>()
+  const devices = new Map<string, string>()
+  for (const { file, directory } of parts) {
+    const whole = (path: string): string =>
+      absolutePath(directory, path.startsWith('~') ? `${around.home ?? ''}${path.slice(1)}` : path)
+    const volumes = Object.values(file.services).flatMap((service) => service.volumes ?? [])
+    for (const { type, source = '' } of volumes) {
+      if (type !== 'bind' || source.startsWith('/')) continue
+      sources.set(whole(source), source.startsWith('~') ? 'home' : 'relative')
+    }
+    for (const [key, volume] of Object.entries(file.volumes ?? {})) {
+      const device = relativeDevice(volume)
+      if (device !== undefined) devices.set(key, whole(device))
+      else if (volume.driver_opts !== undefined) devices.delete(key)
+    }
+  }
+  return { ...around, sources, devices }
+}
+
+function relativeDevice({ driver = 'local', driver_opts = {} }: ComposeVolume): string | undefined {
+  const { o: options = '', device = '/' } = driver_opts
+  const isBind = driver === 'local' && /(^|,)r?bind(,|$)/.test(options)
+  return isBind && !device.startsWith('/') ? device : undefined
+}
+
+/** Reports whether a Compose document has a short volume entry with the option z or Z. */
+export function hasRelabelling(document: unknown): boolean {
+  const services = isMapping(document) ? document['services'] : undefined
+  return Object.values(isMapping(services) ? services : {})
+    .flatMap((service) => (isMapping(service) ? service['volumes'] : []))
+    .some((entry) => typeof entry === 'string' && /^[./~$].*:(\w+,)*z(,\w+)*$/i.test(entry))
+}
+
+export function isLocalFile({ local }: BindUse): boolean {
+  return local === 'file' || local === 'empty file'
+}
+
+/** Reports whether the deploying machine has something at the path that the task needs. */
+export function hasContent(use: BindUse): boolean {
+  return use.local === 'directory' || isLocalFile(use)
+}
+
+export function isGlobal({ deploy }: ComposeService): boolean {
+  return deploy?.mode?.startsWith('global') === true
+}
+
+function nodeVolumes({ volumes = {} }: ComposeFile, service: ComposeService): readonly string[] {
+  const names = (service.volumes ?? []).flatMap(({ type, source = '' }) => {
+    const { driver = 'local', driver_opts: options = {} } = volumes[source] ?? {}
+    return type !== 'volume' || source === '' || isRemoteVolume({ driver, options }) ? [] : [source]
+  })
+  return [...new Set(names)]
+}
+
+/**
+ * Returns the services that share two or more named volumes with other services. The scheduler could
+ * create these volumes on different nodes, and such a service could then never start.
+ */
+export function bridgingServices(file: ComposeFile): readonly string[] {
+  const services = Object.entries(file.services)
+    .filter(([, service]) => !isGlobal(service))
+    .map(([key, service]) => ({ key, names: nodeVolumes(file, service) }))
+  const users = Map.groupBy(
+    services.flatMap(({ names }) => names),
+    (name) => name,
+  )
+  return services
+    .filter(({ names }) => names.filter((name) => users.get(name)?.length !== 1).length > 1)
+    .map(({ key }) => key)
+}
+
+/**
+ * Groups the services that share a directory, nested directories, a writable file, a named volume or
+ * a namespace. Returns only the groups that have a use or a member of `bridgingServices`. A global
+ * service is a group of its own.
+ */
+export function sharingGroups(
+  file: ComposeFile,
+  uses: readonly BindUse[],
+): readonly (readonly string[])[] {
+  const links = new Map<string, Set<string>>()
+  const link = (one: string, other: string): void => {
+    links.set(one, (links.get(one) ?? new Set<string>()).add(other))
+    links.set(other, (links.get(other) ?? new Set<string>()).add(one))
+  }
+  const isMovable = (key: string): boolean => !isGlobal(file.services[key] ?? {})
+  const written = new Set(uses.filter((use) => use.isWritable).map(({ path }) => path))
+  const paths = new Set(uses.map(({ path }) => path))
+  for (const use of uses.filter(({ key }) => isMovable(key))) {
+    const holders = [use.path, ...parentsOf(use.path)].filter((each) => paths.has(each))
+    if (isLocalFile(use) && !holders.some((each) => written.has(each))) continue
+    for (const path of holders) link(`service ${use.key}`, `path ${path}`)
+  }
+  for (const [key, service] of Object.entries(file.services)) {
+    if (!isMovable(key)) continue
+    for (const name of nodeVolumes(file, service)) link(`service ${key}`, `volume ${name}`)
+    for (const [option, value] of Object.entries(service)) {
+      const isNamespace = ['network_mode', 'pid', 'ipc'].includes(option)
+      const other = isNamespace ? /^service:(.+)$/.exec(String(value))?.[1] : undefined
+      if (other !== undefined && isMovable(other)) link(`service ${key}`, `service ${other}`)
+    }
+  }
+  const seen = new Set<string>()
+  return [...uses.map(({ key }) => key), ...bridgingServices(file)].flatMap((key) => {
+    if (seen.has(`service ${key}`)) return []
+    const found = new Set([`service ${key}`])
+    for (const each of found) {
+      seen.add(each)
+      for (const next of links.get(each) ?? []) found.add(next)
+    }
+    const keys = [...found].flatMap((each) => /^service (.*)$/s.exec(each)?.[1] ?? [])
+    return [keys.filter((each) => Object.hasOwn(file.services, each))]
+  })
+}

@@ -1,0 +1,87 @@
+// Turns a project's file or directory into configs and secrets, which reach every node. The mounts
+// of these objects are read-only, so a write to a sent file fails instead of being lost.
+
+import type { ComposeFileReference, ComposeObject, ServiceVolume } from '../compose-file.ts'
+
+/** The contents of a file or directory. Paths are empty for the root, and otherwise like "/a/b". */
+export interface LocalTree {
+  readonly files: readonly TreeFile[]
+  readonly emptyDirectories: readonly string[]
+}
+
+export interface TreeFile {
+  readonly path: string
+  readonly sizeBytes: number
+  readonly mode: number
+  readonly uid: number
+  readonly gid: number
+}
+
+/** Every sent file is a mount of its own, and is kept in the memory of all managers. */
+export const treeLimits = { entriesMax: 200, bytesMax: 4 * 2 ** 20 } as const
+
+export function isDatabaseFile(path: string): boolean {
+  return /\.(db|sqlite3?|rdb|aof|wt|ibd|mdb)$|\/(PG_VERSION|ibdata1)$/.test(path)
+}
+
+/** A file that only its owner or group may read is sent as a secret, which the API never reveals. */
+export function kindOfFile({ mode, sizeBytes }: TreeFile): 'configs' | 'secrets' {
+  return (mode & 0o004) === 0 && sizeBytes > 0 ? 'secrets' : 'configs'
+}
+
+export interface SentFile {
+  readonly kind: 'configs' | 'secrets'
+  readonly object: ComposeObject
+  readonly reference: ComposeFileReference
+}
+
+export interface SentMount {
+  readonly stack: string
+  readonly name: string
+  readonly path: string
+  readonly target: string
+  /** Returns hexadecimal digits that identify a text. */
+  readonly digest: (text: string) => string
+}
+
+export function sentFiles({ files }: LocalTree, mount: SentMount): readonly SentFile[] {
+  const { stack, name, path, target, digest } = mount
+  return files.map((file) => {
+    const whole = `${name}${file.path}`
+    const word = (whole.split('/').at(-1) ?? '').replace(/[^a-z0-9]+/gi, '-').slice(0, 20)
+    const key = `file-${word}-${digest(`${stack} ${whole}`).slice(0, 10)}`
+    // A config cannot be empty, but a template can expand to nothing.
+    const content =
+      file.sizeBytes === 0
+        ? { content: '{{""}}', template_driver: 'golang' }
+        : { file: `${path}${file.path}` }
+    return {
+      kind: kindOfFile(file),
+      // The name leaves room for the digest of a later version.
+      object: { name: `${stack.slice(0, 16)}_${key}`, ...content },
+      reference: {
+        source: key,
+        target: `${target}${file.path}`,
+        uid: String(file.uid),
+        gid: String(file.gid),
+        mode: file.mode,
+      },
+    }
+  })
+}
+
+/**
+ * Returns the mounts that lie under the files of a sent directory. They hide what the image has at
+ * that path, as the bind mount would. `source` is the node's directory for new files.
+ */
+export function sentDirectories(
+  { files, emptyDirectories }: LocalTree,
+  { target, source }: { readonly target: string; readonly source: string | undefined },
+): readonly ServiceVolume[] {
+  if (files[0]?.path === '') return []
+  return ['', ...emptyDirectories].map((path) =>
+    source === undefined
+      ? { type: 'tmpfs', target: `${target}${path}`, read_only: true, tmpfs: { mode: 0o755 } }
+      : { type: 'bind', source: `${source}${path}`, target: `${target}${path}` },
+  )
+}
