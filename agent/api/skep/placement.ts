@@ -7,8 +7,7 @@ import { list, record, text } from '../../../core/base/loose-json.ts'
 import type { Command } from '../../../core/command/command.ts'
 import { type FoundPath, type Node, nodeName, pathKinds } from '../../../core/object/node.ts'
 import type { Service, ServiceSpec } from '../../../core/object/service.ts'
-import type { Task } from '../../../core/object/task.ts'
-import { pinLevel } from '../../../core/object/volume.ts'
+import { isUp, type Task } from '../../../core/object/task.ts'
 import { isAvailable, unavailableState } from '../../../core/schedule/filters.ts'
 import { kindAt } from '../../../core/schedule/host-paths.ts'
 import {
@@ -36,6 +35,8 @@ const nodesMax = 64
 const answerMsMax = 2_000
 /** The number of paths in one question, which keeps it within the limits of a node's report. */
 const questionPathsMax = 32
+/** The state level that introduced the label skep.volume.pin. */
+const pinLevel = 4
 const agreementMsMax = 1_000
 
 interface Deployment {
@@ -104,7 +105,7 @@ function pathJson({ path, kind }: FoundPath): unknown {
 /**
  * POST /skep/paths/find takes `Services`, a list of service specs, and `Paths`. For each node, it
  * responds with what the node has at the paths, which of them tasks have used there, and the indexes
- * of the services that the node may run and can run. Nothing is changed.
+ * of the services that the node runs, may run and can run. Nothing is changed.
  */
 export async function findPaths(call: ClusterRequestContext): Promise<void> {
   const body = await readJson(call)
@@ -130,6 +131,12 @@ export async function findPaths(call: ClusterRequestContext): Promise<void> {
     const fresh = description ? { ...node, description: { ...description, paths: report } } : node
     const indexes = (test: (task: Task) => boolean): readonly number[] =>
       tasks.flatMap((task, index) => (test(task) ? [index] : []))
+    const running = new Set(
+      view
+        .tasksOfNode(id)
+        .filter(isUp)
+        .map((task) => task.serviceName),
+    )
     return {
       ID: id,
       Name: nodeName(node),
@@ -140,6 +147,7 @@ export async function findPaths(call: ClusterRequestContext): Promise<void> {
       Pinned: paths.filter((path) =>
         view.get('volume', path)?.places.some(({ nodeId, isMade }) => nodeId === id && isMade),
       ),
+      Running: indexes((task) => running.has(task.serviceName)),
       Allowed: indexes((task) => isAllowedOn(node, task)),
       Suitable: indexes(
         (task) => certainObstaclesOn(fresh, task).length === 0 && mayHaveVolumes(view, node, task),

@@ -26,8 +26,7 @@ import type { InfoJson, ServiceJson } from '../api-json.ts'
 import type { CommandContext } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import type { LoadedFiles } from './compose-files.ts'
-import { readContents } from './secret-versions.ts'
-import { checkStack } from './stack-check.ts'
+import { type Contents, readContents } from './secret-versions.ts'
 import { stackServices } from './stack-list.ts'
 import { versionDigest } from './version-digest.ts'
 
@@ -38,14 +37,14 @@ import { versionDigest } from './version-digest.ts'
 export async function withPlannedBinds(
   context: CommandContext,
   loaded: LoadedFiles,
-): Promise<LoadedFiles> {
+  contents: Contents,
+): Promise<{ readonly loaded: LoadedFiles; readonly contents: Contents }> {
   const { api, io } = context
   const { stack, file, refuse, projectPaths } = loaded
   const volumes = Object.values(file.services).flatMap((service) => service.volumes ?? [])
   const hasPaths = projectPaths.devices.size > 0 || volumes.some(({ type }) => type === 'bind')
-  if (file.rules !== 'compose' || (!hasPaths && bridgingServices(file).length === 0)) return loaded
-  const contents = await readContents(io, loaded)
-  checkStack(loaded, contents)
+  if (file.rules !== 'compose' || (!hasPaths && bridgingServices(file).length === 0))
+    return { loaded, contents }
   const { kindAt, readTree } = await io.localFiles()
   const uses = bindUses(file, projectPaths, kindAt)
   const deployed = deployedBinds(loaded, await stackServices(api, stack))
@@ -76,7 +75,8 @@ export async function withPlannedBinds(
   if (plan.summary !== '') writeLine(io.stderr, plan.summary)
   for (const warning of plan.warnings) writeWarning(io, refuse([warning]).message)
   if (loaded.hasRelabelling) writeWarning(io, relabelWarning)
-  return { ...loaded, file: plan.file }
+  const planned = { ...loaded, file: plan.file }
+  return { loaded: planned, contents: await readContents(io, planned) }
 }
 
 const relabelWarning =
@@ -138,6 +138,7 @@ interface FoundJson {
     readonly State: string
     readonly Paths: readonly { readonly Path: string; readonly Kind: PathKind }[]
     readonly Pinned: readonly string[]
+    readonly Running: readonly number[]
     readonly Allowed: readonly number[]
     readonly Suitable: readonly number[]
   }[]
@@ -158,7 +159,7 @@ async function findNodes(
       const { Name = '', Swarm } = await api.get<InfoJson>('/info')
       const all = [...keys.keys()]
       const own = { ID: Swarm?.NodeID ?? '', Name, Self: true, Docker: true, State: '' }
-      const Nodes = [{ ...own, Paths: [], Pinned: [], Allowed: all, Suitable: all }]
+      const Nodes = [{ ...own, Paths: [], Pinned: [], Running: [], Allowed: all, Suitable: all }]
       return { CanPin: false, Nodes }
     })
   const keysAt = (indexes: readonly number[]) => new Set(indexes.map((at) => keys[at] ?? ''))
@@ -170,6 +171,7 @@ async function findNodes(
     state: node.State,
     kinds: new Map(node.Paths.map(({ Path, Kind }) => [Path, Kind])),
     recorded: new Set(node.Pinned),
+    running: keysAt(node.Running),
     allowed: keysAt(node.Allowed),
     suitable: keysAt(node.Suitable),
   }))

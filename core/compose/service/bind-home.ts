@@ -20,6 +20,8 @@ export interface HostNode {
   readonly kinds: ReadonlyMap<string, PathKind>
   /** The pinned directories that tasks have used on the node. */
   readonly recorded: ReadonlySet<string>
+  /** The keys of the services that have a running task on the node. */
+  readonly running: ReadonlySet<string>
   /** The keys of the services whose constraints allow the node. */
   readonly allowed: ReadonlySet<string>
   /** The keys of the services whose devices, features and named volumes the node has. */
@@ -120,7 +122,8 @@ export function chooseHome(
   const hasLocalState = uses.some((use) => isState(use) && hasContent(use))
   const hasLocalFiles = uses.some((use) => use.name !== undefined && hasContent(use))
   const scoreOf = (node: HostNode): readonly (boolean | number)[] => {
-    const isPrevious = previous.has(node.id)
+    const isPrevious =
+      previous.size > 0 ? previous.has(node.id) : keys.some((key) => node.running.has(key))
     const isSuitable = keys.every((key) => node.suitable.has(key))
     const isUsable = isSuitable && node.state === ''
     return [
