@@ -17,6 +17,7 @@ import type { FileContent, FileId } from '../../core/dispatch/protocol.ts'
 import type { FileTarget } from '../../core/object/service.ts'
 import type { Task } from '../../core/object/task.ts'
 import { expandPayload, type TemplateHost } from '../../core/template/expand.ts'
+import { allowExecutables } from '../../net/linux/mount.ts'
 import { eraseMemory, isMemory, mountMemory } from '../base/memory-directory.ts'
 import type { PlacedFile } from '../containers/container-config.ts'
 import { type ContainerRoot, resolvConfPath, type TaskFiles } from '../containers/task-container.ts'
@@ -90,6 +91,8 @@ export function createTaskFiles(options: TaskFilesOptions): HostedTaskFiles {
       const files = all.map(({ target }, index) => ({ source: join(own, `${index}`), target }))
       placed.add(task.id)
       mount()
+      // A bind mount inherits noexec from its source.
+      if (wanted.some(({ file }) => (file.mode & 0o111) !== 0)) allowExecutables(directory)
       if (!(await exists(own))) {
         await write({ directory, root }, task.id, [...filledFiles(task, wanted, options), ...given])
       }

@@ -25,15 +25,15 @@ export function mounts(
 ): readonly Json[] {
   const { tmpfs = [], volumes = [] } = service
   const covered = coveredTmpfs(service)
+  const overridden = overriddenVolumes(volumes)
   // Merging Compose files concatenates their lists, so a directory may appear more than once. The
   // last entry for each directory wins.
   const last = new Map(tmpfs.map((text, index) => [directoryOf(text), index]))
   return [
-    ...volumes.map((volume, index) => {
+    ...volumes.flatMap((volume, index) => {
       const at = [...place, 'volumes', index]
-      return around.file.rules === 'compose'
-        ? composeMount(volume, at, around)
-        : mount(volume, at, around)
+      if (around.file.rules !== 'compose') return [mount(volume, at, around)]
+      return overridden.has(index) ? [] : [composeMount(volume, at, around)]
     }),
     ...tmpfs.flatMap((text, index) =>
       covered.includes(text) || last.get(directoryOf(text)) !== index
@@ -41,6 +41,13 @@ export function mounts(
         : [tmpfsMount(text, [...place, 'tmpfs', index])],
     ),
   ]
+}
+
+/** Returns the indexes of the entries that Compose drops, because a later entry has their target. */
+export function overriddenVolumes(volumes: readonly ServiceVolume[]): ReadonlySet<number> {
+  const targets = volumes.map(({ target = '' }) => cleanPath(target))
+  const last = new Map(targets.map((target, index) => [target, index]))
+  return new Set(targets.flatMap((target, index) => (last.get(target) === index ? [] : [index])))
 }
 
 /**

@@ -20,6 +20,13 @@ export const sharedVolumesLabel = 'skep.volume.shared'
  */
 export const pinLabel = 'skep.volume.pin'
 
+/**
+ * The service label in which `stack deploy` records where a project's paths are, for the next
+ * deployment, which may come from another machine. The label does not begin with "skep.", because
+ * released managers reject such labels.
+ */
+export const hostPathsLabel = 'io.skep.host-paths'
+
 /** Matches the names that engines generate for anonymous volumes. */
 export const unnamedPattern = /^[0-9a-f]{64}$/
 

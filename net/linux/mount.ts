@@ -7,6 +7,8 @@ import { MNT_DETACH, MS_NOSUID } from './constants.ts'
 
 const MS_NODEV = 4
 const MS_NOEXEC = 8
+const MS_REMOUNT = 32
+const MS_BIND = 4096
 
 /** libc has no wrappers for these system calls. Their numbers are the same on all architectures. */
 const [fsopen, fsconfig, fsmount] = [430n, 431n, 432n]
@@ -39,6 +41,13 @@ export function mountTmpfs(directory: string): void {
       if (!hasErrno(error, 'EINVAL') || index === choices.length - 1) throw error
     }
   }
+}
+
+/** Lets later bind mounts of the files in a tmpfs of `mountTmpfs` be executed. Throws with the errno. */
+export function allowExecutables(directory: string): void {
+  const flags = BigInt(MS_REMOUNT | MS_BIND | MS_NOSUID | MS_NODEV)
+  const none = cString('')
+  checked(`remount of ${directory}`, libc().mount(none, cString(directory), none, flags, none))
 }
 
 /** Mounts the cgroup v2 hierarchy on the directory, as systemd does. Throws with the errno. */

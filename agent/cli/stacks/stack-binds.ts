@@ -7,7 +7,6 @@ import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { absolutePath } from '../../../core/compose/resolve.ts'
 import {
   type HostNode,
-  hostPathsLabel,
   parseHostPaths,
   possibleSources,
 } from '../../../core/compose/service/bind-home.ts'
@@ -20,7 +19,7 @@ import {
 import { scopedName } from '../../../core/compose/stack-json.ts'
 import type { PathKind } from '../../../core/object/node.ts'
 import { isCreatablePath, isDockerSocket } from '../../../core/object/task-storage.ts'
-import { pinLabel } from '../../../core/object/volume.ts'
+import { hostPathsLabel, pinLabel } from '../../../core/object/volume.ts'
 import { defaultSocket } from '../../base/daemon-flags.ts'
 import type { InfoJson, ServiceJson } from '../api-json.ts'
 import type { CommandContext } from '../command.ts'

@@ -28,13 +28,7 @@ export interface HostNode {
   readonly suitable: ReadonlySet<string>
 }
 
-/**
- * The service label in which a deployment records its decisions for the next deployment, which may
- * come from another machine. The label does not begin with "skep.", because only the command line
- * reads it and because released managers reject such labels.
- */
-export const hostPathsLabel = 'io.skep.host-paths'
-
+/** The value of `hostPathsLabel` (core/object/volume.ts). */
 export interface HostPathsRecord {
   readonly node?: string
   /** The source on the node for each name of a project's path, or `sent`. */

@@ -15,9 +15,10 @@
 import { defined } from '../../base/defined.ts'
 import { shellWord } from '../../base/shell-word.ts'
 import { cleanPath, isCreatablePath, isDockerSocket, isWithin } from '../../object/task-storage.ts'
-import { pinLabel } from '../../object/volume.ts'
+import { hostPathsLabel, pinLabel } from '../../object/volume.ts'
 import type { ComposeFile, ComposeObject, ComposeService, ServiceVolume } from '../compose-file.ts'
 import { type Finding, formatPlace } from '../place.ts'
+import { overriddenVolumes } from '../service-mounts.ts'
 import {
   chooseHome,
   type Delivery,
@@ -26,7 +27,6 @@ import {
   type HostNode,
   type HostPathsRecord,
   hasPath,
-  hostPathsLabel,
   sent,
 } from './bind-home.ts'
 import { deliveryFindings, summaryOf } from './bind-texts.ts'
@@ -181,10 +181,12 @@ function rewrite(
   const byIndex = new Map(plan.placed.map((each) => [each.use.index, each]))
   const targets = written.map(({ target = '' }) => cleanPath(target))
   const own = [...(service.configs ?? []), ...(service.secrets ?? [])].map(({ target }) => target)
+  const overridden = overriddenVolumes(written)
   const files: SentFile[] = []
   const pins: string[] = []
   const volumes = written.flatMap((volume, index): readonly ServiceVolume[] => {
     const { use, delivery } = byIndex.get(index) ?? {}
+    if (overridden.has(index)) return []
     if (volume.type !== 'bind') return [volume]
     if (use === undefined) return [withoutHome(volume, index, plan, around)]
     const target = targets[index] ?? ''

@@ -6,6 +6,7 @@ import { isPinned, isRemoteVolume, pinLabel } from '../../object/volume.ts'
 import type { ComposeFile, ComposeService, ComposeVolume, ServiceVolume } from '../compose-file.ts'
 import { isMapping } from '../reader.ts'
 import { absolutePath } from '../resolve.ts'
+import { overriddenVolumes } from '../service-mounts.ts'
 
 /** Tells the paths of the project from the paths of a node, after all of them were made absolute. */
 export interface ProjectPaths {
@@ -44,20 +45,21 @@ export function bindUses(
   project: ProjectPaths,
   kindAt: (path: string) => LocalKind,
 ): readonly BindUse[] {
-  return Object.entries(file.services).flatMap(([key, { volumes = [], deploy }]) =>
-    volumes.flatMap((volume, index) => {
+  return Object.entries(file.services).flatMap(([key, { volumes = [], deploy }]) => {
+    const overridden = overriddenVolumes(volumes)
+    return volumes.flatMap((volume, index) => {
       const { type, source = '', target = '' } = volume
       const device = type === 'volume' ? project.devices.get(source) : undefined
       const path = type === 'bind' ? source : device
-      if (path === undefined || path.includes('{{')) return []
+      if (path === undefined || path.includes('{{') || overridden.has(index)) return []
       const name = device === undefined ? projectName(path, project) : relativeName(path, project)
       // The user's own label decides which paths of the node hold a task there.
       const labels = { [pinLabel]: deploy?.labels?.[pinLabel] || 'true' }
       if (name === undefined && !isPinned({ type: 'bind', source, target }, labels)) return []
       const isWritable = volume.read_only !== true
       return [{ key, index, volume, path, name, local: kindAt(path), isWritable }]
-    }),
-  )
+    })
+  })
 }
 
 function projectName(path: string, project: ProjectPaths): string | undefined {

@@ -7,7 +7,6 @@ import { readComposeFile } from '../../../core/compose/read.ts'
 import { resolveFile } from '../../../core/compose/resolve.ts'
 import {
   type HostNode,
-  hostPathsLabel,
   parseHostPaths,
   possibleSources,
 } from '../../../core/compose/service/bind-home.ts'
@@ -19,6 +18,7 @@ import {
 } from '../../../core/compose/service/bind-uses.ts'
 import { mounts } from '../../../core/compose/service-mounts.ts'
 import type { PathKind } from '../../../core/object/node.ts'
+import { hostPathsLabel } from '../../../core/object/volume.ts'
 
 interface Given {
   readonly directory?: string
@@ -140,6 +140,10 @@ t.test('a deployment from another machine keeps the data and sends edited files'
   )
   t.equal(shown(plan(lists, laptop)), 'n1 /p/shop/d+ /p/shop/f')
   t.match(plan(lists, { ...laptop, before: after }).problems[0]?.message, /earlier deployment sent/)
+})
+
+t.test('the last mount of a target wins', async (t) => {
+  t.equal(shown(plan({ app: ['./a:/d/', './b:/d'] })), 'n1 /p/shop/b+')
 })
 
 t.test('a directory that tasks have used is not created again', async (t) => {
