@@ -8,6 +8,7 @@
 import { type EnginePlugin, featurePluginType, type NodeDescription } from '../object/node.ts'
 import type { Mount } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
+import { hostPathsLabel } from '../object/volume.ts'
 import type { Obstacle } from './obstacle.ts'
 
 type Runtime = NodeDescription['runtime']
@@ -43,6 +44,19 @@ const features: readonly Feature[] = [
     ),
     runtimes: both,
     released: ['docker'],
+  },
+  {
+    name: 'sent-files',
+    label: 'sent scripts and read-only directories of the project',
+    key: 'volumes',
+    isUsed: ({ serviceLabels, spec: { container } }) =>
+      serviceLabels[hostPathsLabel] !== undefined &&
+      ((container.mounts ?? []).some(({ type, readOnly }) => type === 'tmpfs' && readOnly) ||
+        [...(container.configs ?? []), ...(container.secrets ?? [])].some(
+          ({ file }) => ((file?.mode ?? 0) & 0o111) !== 0,
+        )),
+    runtimes: both,
+    released: [],
   },
   {
     name: 'volume-quotas',

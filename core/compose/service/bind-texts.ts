@@ -59,7 +59,8 @@ function copyAdvice({ use: { path }, home }: Placed, stack: string): string {
 }
 
 /** Matches the names that nearly always belong to a file. */
-const fileNames = /\.(conf|cfg|cnf|ini|json|ya?ml|toml|xml|env|sh|sql|pem|crt|key|txt)$|\/[A-Z][a-z]+file$/
+const fileNames =
+  /\.(conf|cfg|cnf|ini|json|ya?ml|toml|xml|env|sh|sql|pem|crt|key|txt)$|\/[A-Z][a-z]+file$/
 
 function keptWarnings({ use, delivery, home }: Placed): readonly string[] {
   if (delivery.type !== 'kept') return []
