@@ -6,11 +6,12 @@ import { trialService } from '../../../core/compose/check.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { absolutePath } from '../../../core/compose/resolve.ts'
 import {
+  type DeployedBinds,
   type HostNode,
   parseHostPaths,
   possibleSources,
 } from '../../../core/compose/service/bind-home.ts'
-import { type DeployedBinds, planBinds } from '../../../core/compose/service/bind-plan.ts'
+import { planBinds } from '../../../core/compose/service/bind-plan.ts'
 import {
   type BindUse,
   bindUses,

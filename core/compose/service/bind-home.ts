@@ -35,6 +35,15 @@ export interface HostPathsRecord {
   readonly paths: Readonly<Record<string, string>>
 }
 
+/** What an earlier deployment of a service has left in its spec. */
+export interface DeployedBinds {
+  readonly record: HostPathsRecord
+  /** Whether each bind source may be created. */
+  readonly sources: ReadonlyMap<string, boolean>
+  /** The paths of the container's configs and secrets. */
+  readonly fileTargets: readonly string[]
+}
+
 export const sent = 'sent'
 
 /** Parses a value of `hostPathsLabel`, and leaves out whatever is invalid. */
@@ -150,6 +159,12 @@ export type Delivery =
   | { readonly type: 'unsendable'; readonly reason: string }
   /** An earlier deployment sent the path, but the deploying machine does not have it. */
   | { readonly type: 'absent' }
+
+export interface Placed {
+  readonly use: BindUse
+  readonly delivery: Delivery
+  readonly home: HostNode | undefined
+}
 
 export interface DeliveryContext extends HomeContext {
   readonly home: HostNode | undefined

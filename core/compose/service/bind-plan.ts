@@ -21,7 +21,8 @@ import { type Finding, formatPlace } from '../place.ts'
 import { overriddenVolumes } from '../service-mounts.ts'
 import {
   chooseHome,
-  type Delivery,
+  type DeployedBinds,
+  type Placed,
   type DeliveryContext,
   deliveriesOf,
   type HostNode,
@@ -39,15 +40,6 @@ import {
 } from './bind-uses.ts'
 import { type SentFile, type SentMount, sentDirectories, sentFiles } from './sent-files.ts'
 
-/** What an earlier deployment of a service has left in its spec. */
-export interface DeployedBinds {
-  readonly record: HostPathsRecord
-  /** Whether each bind source may be created. */
-  readonly sources: ReadonlyMap<string, boolean>
-  /** The paths of the container's configs and secrets. */
-  readonly fileTargets: readonly string[]
-}
-
 export interface BindContext extends Omit<DeliveryContext, 'home'>, Pick<SentMount, 'digest'> {
   readonly uses: readonly BindUse[]
   readonly nodes: readonly HostNode[]
@@ -64,12 +56,6 @@ export interface BindPlan {
   readonly summary: string
   readonly warnings: readonly Finding[]
   readonly problems: readonly Finding[]
-}
-
-export interface Placed {
-  readonly use: BindUse
-  readonly delivery: Delivery
-  readonly home: HostNode | undefined
 }
 
 interface Notes {

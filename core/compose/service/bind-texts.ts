@@ -3,9 +3,12 @@
 import { shellWord } from '../../base/shell-word.ts'
 import { cleanPath, isWithin } from '../../object/task-storage.ts'
 import { type Finding, formatPlace } from '../place.ts'
-import { hasPath, sent } from './bind-home.ts'
-import type { BindContext, Placed } from './bind-plan.ts'
+import { type DeployedBinds, type HomeContext, hasPath, type Placed, sent } from './bind-home.ts'
 import { isLocalFile } from './bind-uses.ts'
+
+interface TextContext extends HomeContext {
+  readonly deployed: ReadonlyMap<string, DeployedBinds>
+}
 
 /** Returns a line such as "Kept on n1: ./data (new). Sent read-only: ./nginx.conf." */
 export function summaryOf(placed: readonly Placed[]): string {
@@ -25,7 +28,7 @@ export function summaryOf(placed: readonly Placed[]): string {
 /** Returns the warnings and problems of one mount. */
 export function deliveryFindings(
   placed: Placed,
-  around: BindContext,
+  around: TextContext,
 ): { readonly warnings: readonly Finding[]; readonly problems: readonly Finding[] } {
   const place = ['services', placed.use.key, 'volumes', placed.use.index]
   const findings = (texts: readonly string[]): readonly Finding[] =>
@@ -36,7 +39,7 @@ export function deliveryFindings(
   }
 }
 
-function problemsOf(placed: Placed, { stack }: BindContext): readonly string[] {
+function problemsOf(placed: Placed, { stack }: TextContext): readonly string[] {
   const { use, delivery, home } = placed
   if (delivery.type === 'absent') {
     return [
@@ -81,7 +84,7 @@ function keptWarnings({ use, delivery, home }: Placed): readonly string[] {
   ]
 }
 
-function sentWarnings(placed: Placed, { stack, remembered, deployed }: BindContext): string[] {
+function sentWarnings(placed: Placed, { stack, remembered, deployed }: TextContext): string[] {
   const { use, delivery, home } = placed
   if (delivery.type !== 'sent' || !use.isWritable) return []
   const { source, tree } = delivery
