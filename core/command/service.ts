@@ -13,6 +13,7 @@ import { findCycle } from '../control/dependencies.ts'
 import { newJob } from '../control/jobs.ts'
 import { isHealthy, putSpec } from '../control/spec-change.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
+import { namespacesLabel, networkOfLabel } from '../object/host-access.ts'
 import { addressLabel } from '../object/labels/fixed-address.ts'
 import { nextRunDateMs, scheduleLabel, scheduleOf } from '../object/schedule.ts'
 import type { JobStatus, Service, ServiceSpec } from '../object/service.ts'
@@ -47,6 +48,8 @@ const levelOfLabel: Readonly<Record<string, number>> = {
   [pinLabel]: 4,
   [cdiDevicesLabel]: 4,
   [deviceRulesLabel]: 4,
+  [networkOfLabel]: 4,
+  [namespacesLabel]: 4,
 }
 
 export function createService(

@@ -14,6 +14,7 @@ import {
   type ProjectPaths,
   projectPathsOf,
 } from '../../../core/compose/service/bind-uses.ts'
+import { namespaceWarnings } from '../../../core/compose/service/namespaces.ts'
 import type { CliIo } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { writeWarning } from '../messages.ts'
@@ -55,6 +56,8 @@ export interface LoadedFiles {
    * Combines problems into one error, which gives the file name and line number of each problem.
    */
   readonly refuse: (problems: readonly Finding[]) => CodedError
+  /** Formats a finding with its file name and line number. */
+  readonly locate: (finding: Finding) => string
 }
 
 /**
@@ -112,6 +115,7 @@ export async function loadFiles(
       hasRelabelling: project.sources.some(({ source }) => hasRelabelling(source.data)),
       explain,
       refuse,
+      locate: (finding) => locate(finding, project.sources),
     }
   } catch (error) {
     throw explain(error)
@@ -149,7 +153,9 @@ function warnOfSkippedServices(
 /**
  * Prints a warning about the options that are ignored because they have no meaning in a cluster.
  */
-export function writeIgnored(io: CliIo, { file, stack }: LoadedFiles): void {
+export function writeIgnored(io: CliIo, loaded: LoadedFiles): void {
+  const { file, stack } = loaded
+  for (const warning of namespaceWarnings(file)) writeWarning(io, loaded.locate(warning))
   const text = ignoredOptions(file, stack)
   if (text !== '') io.stderr.write(text)
 }

@@ -21,13 +21,13 @@ import { type Finding, formatPlace } from '../place.ts'
 import { overriddenVolumes } from '../service-mounts.ts'
 import {
   chooseHome,
-  type DeployedBinds,
-  type Placed,
   type DeliveryContext,
+  type DeployedBinds,
   deliveriesOf,
   type HostNode,
   type HostPathsRecord,
   hasPath,
+  type Placed,
   sent,
 } from './bind-home.ts'
 import { deliveryFindings, summaryOf } from './bind-texts.ts'

@@ -47,7 +47,11 @@ async function deployed(t: Tap, path: string, files: Readonly<Record<string, str
   const ports = { 'ports.yaml': 'services: {jobs: {ports: !reset []}}' }
   const ended = await run(words, { env, files: { ...files, ...ports }, isReadingFiles: true })
   t.equal(ended.exitCode, 0, ended.err)
-  return { changes: changesOf(server.requests), err: ended.err }
+  // A printed file has absolute paths, so its deployment records and looks up no paths of a project.
+  const changes = changesOf(server.requests)
+    .filter((each) => !each.startsWith('POST /skep/paths/find '))
+    .map((each) => each.replace(/"io\.skep\.host-paths":"(\\.|[^"\\])*"/g, ''))
+  return { changes, err: ended.err }
 }
 
 type Tap = Parameters<Parameters<typeof t.test>[1]>[0]
@@ -58,12 +62,7 @@ t.test(
     const text = readFileSync(printed, 'utf8').replaceAll(recordedDirectory, directory)
     const ours = await deployed(t, join(directory, 'compose.yaml'))
     const theirs = await deployed(t, '/printed/compose.yaml', { '/printed/compose.yaml': text })
-    // Compose also creates missing host directories for short bind mounts. Skep does not, because in
-    // a cluster the data would exist on one node at most.
-    const alike = theirs.changes.map((each) =>
-      each.replace(/"BindOptions":\{"CreateMountpoint":true\},/g, ''),
-    )
-    t.strictSame(ours.changes, alike)
+    t.strictSame(ours.changes, theirs.changes)
     t.notMatch(ours.err, '"docker stack" does not read this file')
     t.match(ours.err, /Skipping services whose profiles are not enabled: shell \(tools\)/)
     t.match(ours.err, 'Ignoring unsupported options: attach, develop, networks.priority\n')
