@@ -7,13 +7,11 @@ import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import {
-  type MachineState,
-  type NetworkDescription,
-  type NodeDescription,
-  type PathReport,
-  type UnavailablePort,
-  unavailablePortsMax,
+import type {
+  MachineState,
+  NetworkDescription,
+  NodeDescription,
+  PathReport,
 } from '../../core/object/node.ts'
 import type { PortReport } from '../../core/object/port-report.ts'
 import { reportedFeatures } from '../../core/schedule/features.ts'
@@ -24,6 +22,7 @@ import { cdiSupportOf } from '../containers/cdi/edits.ts'
 import { describedCdiDirectories } from '../containers/docker/docker-describe.ts'
 import type { Executor } from '../containers/executor.ts'
 import { HardwareWatch } from './hardware-watch.ts'
+import { describePorts, type PortDescription } from './port-description.ts'
 
 export interface DescriptionKeeperOptions {
   readonly executor: Pick<Executor, 'describe' | 'kind'>
@@ -77,7 +76,7 @@ export class DescriptionKeeper {
   #network: NetworkDescription | undefined
   #isNetworkUnread = false
   #machine: MachineState | undefined
-  #unavailablePorts: readonly UnavailablePort[] = []
+  #ports: PortDescription = {}
   #cancelFault: (() => void) | undefined
   #cancelNetworkCheck: (() => void) | undefined
   #cancelPortCheck: (() => void) | undefined
@@ -102,8 +101,7 @@ export class DescriptionKeeper {
     if (this.#engine === undefined) return undefined
     this.#network = this.#readNetwork()
     if (this.#network === undefined) return undefined
-    const ports = unavailablePorts(this.#options.ports())
-    this.#unavailablePorts = ports
+    this.#ports = describePorts(this.#options.ports())
     this.#machine = this.#options.machine()
     if (hasProblem(this.#machine)) this.#checkMachineSoon()
     const { engine } = this.#engine
@@ -113,7 +111,7 @@ export class DescriptionKeeper {
       ...this.hardware.withFindings(this.#machine),
       network: this.#network,
       ...defined({ paths: this.#options.paths?.() }),
-      ...(ports.length === 0 ? {} : { deafPorts: ports }),
+      ...this.#ports,
     }
     return { description, fault: this.#fault }
   }
@@ -124,11 +122,10 @@ export class DescriptionKeeper {
    */
   peek(): Described | undefined {
     if (this.#engine === undefined) return undefined
-    const ports = unavailablePorts(this.#options.ports())
     const description = {
       ...this.#engine,
       ...defined({ network: this.#network }),
-      ...(ports.length === 0 ? {} : { deafPorts: ports }),
+      ...describePorts(this.#options.ports()),
     }
     return { description, fault: this.#fault }
   }
@@ -181,7 +178,7 @@ export class DescriptionKeeper {
     this.#cancelPortCheck ??= clock.after(portCheckMs, () => {
       this.#cancelPortCheck = undefined
       const reports = ports()
-      if (!equal(unavailablePorts(reports), this.#unavailablePorts)) onChange()
+      if (!equal(describePorts(reports), this.#ports)) onChange()
       if (reports.length > 0) this.watchPorts()
     })
   }
@@ -262,12 +259,4 @@ export class DescriptionKeeper {
 
 function hasProblem({ fullDisk, findings = [] }: MachineState): boolean {
   return fullDisk !== undefined || findings.some(({ level }) => level === 'fault')
-}
-
-/** Returns the published ports that this node cannot listen on, with the reasons. */
-function unavailablePorts(reports: readonly PortReport[]): readonly UnavailablePort[] {
-  const all = reports.flatMap(({ port, protocol, serviceName: service, state, reason = '' }) =>
-    state === 'failed' ? [{ port, protocol, service, reason }] : [],
-  )
-  return all.slice(0, unavailablePortsMax)
 }
