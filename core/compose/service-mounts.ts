@@ -12,6 +12,9 @@ interface MountContext {
   readonly file: ComposeFile
 }
 
+/** Ends the name of an anonymous volume under Compose's rules, so that replicas do not share it. */
+export const slotSuffix = '.{{.Task.Slot}}'
+
 const mountTypes = ['volume', 'bind', 'tmpfs', 'image', 'cluster', 'npipe']
 
 /**
@@ -121,7 +124,7 @@ function composeMount(written: ServiceVolume, place: DocumentPath, around: Mount
   const word = (text: string): string =>
     text.replace(/[^a-z0-9_/]/gi, (each) => `-${each.charCodeAt(0).toString(16)}`)
   const path = word(cleanPath(target)).replaceAll('/', '.')
-  const name = `${scopedName(around.stack, String(place[1]))}${path}.{{.Task.Slot}}`
+  const name = `${scopedName(around.stack, String(place[1]))}${path}${slotSuffix}`
   const file = { ...around.file, volumes: { [name]: { name } } }
   return mount({ ...volume, type, source: name }, place, { ...around, file })
 }

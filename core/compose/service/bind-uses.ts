@@ -51,7 +51,7 @@ export function bindUses(
       const { type, source = '', target = '' } = volume
       const device = type === 'volume' ? project.devices.get(source) : undefined
       const path = type === 'bind' ? source : device
-      if (path === undefined || path.includes('{{') || overridden.has(index)) return []
+      if (path === undefined || overridden.has(index)) return []
       const name = device === undefined ? projectName(path, project) : relativeName(path, project)
       // The user's own label decides which paths of the node hold a task there.
       const labels = { [pinLabel]: deploy?.labels?.[pinLabel] || 'true' }

@@ -13,6 +13,7 @@ import { isExpandable } from '../../template/expand.ts'
 import type { ComposeFile } from '../compose-file.ts'
 import { type DocumentPath, type Finding, formatPlace } from '../place.ts'
 import { isMapping } from '../reader.ts'
+import { slotSuffix } from '../service-mounts.ts'
 import type { Json } from '../stack-json.ts'
 
 /** The fields of a mount in which nodes expand templates. */
@@ -41,11 +42,17 @@ export function withLiteralBraces(container: Json, { rules }: ComposeFile): Json
   const { Env: env, Hostname: hostname, Mounts: mounts } = container
   // The name of a variable is never expanded.
   const variable = (entry: string): string => entry.replace(/(?<==).*/s, escaped)
+  // The name that Skep gives to an anonymous volume is a real template.
+  const mount = (each: unknown): unknown => {
+    const { Type: type, Source: source } = isMapping(each) ? each : {}
+    const isPerSlot = type === 'volume' && String(source).endsWith(slotSuffix)
+    return within(each, { ...templated, Source: !isPerSlot })
+  }
   return {
     ...container,
     ...(Array.isArray(env) ? { Env: env.map(variable) } : {}),
     ...(hostname === undefined ? {} : { Hostname: within(hostname, true) }),
-    ...(mounts === undefined ? {} : { Mounts: within(mounts, templated) }),
+    ...(Array.isArray(mounts) ? { Mounts: mounts.map(mount) } : {}),
   }
 }
 
