@@ -14,6 +14,7 @@ import type { StackRules } from './rules.ts'
 import { findLiteralTemplates } from './service/literal-braces.ts'
 import { withPortChoices } from './service/ports.ts'
 import { convertUnquotedValues } from './service/unquoted-values.ts'
+import { withInheritedVolumes } from './service/volumes-from.ts'
 
 /**
  * A parsed file, with the problems and warnings that were found in it. The file must not be used if
@@ -84,6 +85,6 @@ function readWith(
 export function mergeResolved(files: readonly [ComposeFile, ...ComposeFile[]]): ComposeFile {
   const { file, problems } = readComposeFile(mergeFiles(files), undefined)
   const [problem] = problems
-  if (problem === undefined) return file
+  if (problem === undefined) return withInheritedVolumes(file)
   throw new CodedError('invalid-argument', problem.message, { detail: { place: problem.place } })
 }

@@ -15,7 +15,14 @@ import { ingressLabelFaults, ingressLabels, ingressPrefix } from '../object/ingr
 import { addressLabel, addressLabelFault } from '../object/labels/fixed-address.ts'
 import { onDisconnectLabel } from '../object/lease.ts'
 import type { Labels } from '../object/meta.ts'
-import { nameScopeLabel, nameScopes } from '../object/name-scope.ts'
+import {
+  domainNameFault,
+  domainNameLabel,
+  linksFault,
+  linksLabel,
+  nameScopeLabel,
+  nameScopes,
+} from '../object/name-scope.ts'
 import { pullPolicies, pullPolicyLabel } from '../object/pull-policy.ts'
 import { rebalanceLabel } from '../object/rebalance.ts'
 import { scheduleLabel } from '../object/schedule.ts'
@@ -28,6 +35,7 @@ import { alertLabelFault } from './alert-target.ts'
 import { parseBoundPorts, portsLabel } from './bound-ports.ts'
 import { hardwareRules } from './hardware.ts'
 import { hostRules } from './host-rules.ts'
+import { healthLabel, healthModes, restartLabel, restartModes } from './lifecycle-labels.ts'
 import { namespaceRules } from './namespace-rules.ts'
 import { invalid, type Problem } from './problem.ts'
 
@@ -84,6 +92,10 @@ function serviceRules({ mode, name, task }: ServiceSpec): Readonly<Record<string
     [addressLabel]: (value) => addressLabelFault(value, mode),
     [onDisconnectLabel]: oneOf('keep', 'stop'),
     [nameScopeLabel]: oneOf(...nameScopes),
+    [linksLabel]: linksFault,
+    [domainNameLabel]: domainNameFault,
+    [healthLabel]: oneOf(...healthModes),
+    [restartLabel]: oneOf(...restartModes),
     [pullPolicyLabel]: oneOf(...pullPolicies),
     [sharedVolumesLabel]: isEither,
     [portsLabel]: (value) => void parseBoundPorts(value),
