@@ -8,7 +8,12 @@ import type { Environment } from '../../../core/compose/interpolate.ts'
 import type { Finding } from '../../../core/compose/place.ts'
 import { applyProfiles } from '../../../core/compose/profiles.ts'
 import { mergeResolved } from '../../../core/compose/read.ts'
-import { resolveFile } from '../../../core/compose/resolve.ts'
+import { absolutePath, resolveFile } from '../../../core/compose/resolve.ts'
+import {
+  hasRelabelling,
+  type ProjectPaths,
+  projectPathsOf,
+} from '../../../core/compose/service/bind-uses.ts'
 import { withBuiltImages, withResolvedBuilds } from '../../../core/compose/service/build.ts'
 import { namespaceWarnings } from '../../../core/compose/service/namespaces.ts'
 import { mergeAsCompose } from '../../../core/compose/service/overrides.ts'
@@ -42,6 +47,9 @@ export interface LoadedFiles {
    * "secrets.key". The contents are kept out of `file` so that they are never printed.
    */
   readonly values: ReadonlyMap<string, string>
+  readonly projectPaths: ProjectPaths
+  /** True if a bind mount has the short option z or Z. */
+  readonly hasRelabelling: boolean
   /**
    * Adds the file name and line number to an error that refers to a value in the YAML document,
    * such as `services.web.image`.
@@ -106,6 +114,14 @@ export async function loadFiles(
       file: { ...(options.isInterpolating ? withBuiltImages(file, stack) : file), rules },
       leftOut: Object.keys(leftOut),
       values,
+      projectPaths: projectPathsOf(project.files, {
+        directory,
+        home: env['HOME'],
+        others: project.sources.map(({ source }) =>
+          absolutePath(io.directory, `${source.path}/..`),
+        ),
+      }),
+      hasRelabelling: project.sources.some(({ source }) => hasRelabelling(source.data)),
       explain,
       refuse,
       locate: (finding) => locate(finding, project.sources),

@@ -33,6 +33,7 @@ import {
   versionOf,
   type WantedFiles,
 } from './secret-versions.ts'
+import { withPlannedBinds } from './stack-binds.ts'
 import { withImageIds } from './stack-builds.ts'
 import { checkStack } from './stack-check.ts'
 import { checkStackName, stackObjects } from './stack-list.ts'
@@ -59,7 +60,8 @@ export async function diffStack(context: CommandContext): Promise<number> {
   checkStackName(loaded.stack)
   const contents = await checkStack(io, loaded)
   if (loaded.deployed.failure !== undefined) throw loaded.deployed.failure
-  const changes = await findChanges(context, await withImageIds(context, loaded), contents)
+  const planned = await withPlannedBinds(context, await withImageIds(context, loaded), contents)
+  const changes = await findChanges(context, planned.loaded, planned.contents)
   writeChanges(io, io.stdout, changes)
   if (changes.length === 0) writeLine(io.stdout, `Nothing would change in stack ${loaded.stack}`)
   return flags.isOn('exit-code') && changes.length > 0 ? 1 : 0

@@ -1,0 +1,188 @@
+// Tests where the bind mounts of a stack with Compose's rules are kept, created or sent.
+
+import fc from 'fast-check'
+import t from 'tap'
+import type { ComposeFile } from '../../../core/compose/compose-file.ts'
+import { readComposeFile } from '../../../core/compose/read.ts'
+import { resolveFile } from '../../../core/compose/resolve.ts'
+import {
+  type HostNode,
+  parseHostPaths,
+  possibleSources,
+} from '../../../core/compose/service/bind-home.ts'
+import { type BindPlan, planBinds } from '../../../core/compose/service/bind-plan.ts'
+import {
+  bindUses,
+  type LocalKind,
+  projectPathsOf,
+} from '../../../core/compose/service/bind-uses.ts'
+import { mounts } from '../../../core/compose/service-mounts.ts'
+import type { PathKind } from '../../../core/object/node.ts'
+import { hostPathsLabel } from '../../../core/object/volume.ts'
+
+interface Given {
+  readonly directory?: string
+  readonly isLocal?: boolean
+  /** The deploying machine's paths, relative to the project. */
+  readonly local?: Readonly<Record<string, LocalKind>>
+  readonly n1?: Partial<HostNode> & { readonly has?: Readonly<Record<string, PathKind>> }
+  readonly n2?: Given['n1']
+  readonly before?: BindPlan
+  readonly isLarge?: boolean
+  readonly volumes?: unknown
+}
+
+const data = '/var/lib/skep-projects/shop/data'
+
+/** Plans a deployment through the manager n1 of services with these `volumes`. */
+function plan(lists: Readonly<Record<string, readonly unknown[]>>, given: Given = {}): BindPlan {
+  const { directory = '/p/shop', isLocal = true, local = {}, before } = given
+  const keys = new Set(Object.keys(lists))
+  const services = Object.fromEntries([...keys].map((key) => [key, { volumes: lists[key] }]))
+  const { file: read } = readComposeFile({ services, volumes: given.volumes ?? {} }, {})
+  const file = resolveFile(read, { directory, env: { HOME: '/home/ann' }, envFiles: new Map() })
+  const around = { directory, home: '/home/ann', others: [] }
+  const kindAt = (path: string): LocalKind => local[path.slice(directory.length + 1)] ?? 'missing'
+  const uses = bindUses(file, projectPathsOf([{ file: read, directory }], around), kindAt)
+  const deployed = new Map(
+    Object.entries(before?.file.services ?? {}).map(([key, { deploy, volumes = [] }]) => {
+      const sources = volumes.map(({ source = '', bind }) => [source, !!bind?.create_host_path])
+      const record = parseHostPaths(deploy?.labels?.[hostPathsLabel])
+      return [key, { record, sources: new Map(sources as [string, boolean][]), fileTargets: [] }]
+    }),
+  )
+  const records = [...deployed.values()].flatMap(({ record }) => Object.entries(record.paths))
+  const known = { stack: 'shop', remembered: new Map(records) }
+  const missing = uses.flatMap((use) => possibleSources(use, known))
+  const nodes = (['n1', 'n2'] as const).map((id): HostNode => {
+    const kinds = new Map<string, PathKind>(missing.map((path) => [path, 'missing']))
+    for (const { path, local: kind } of id === 'n1' && isLocal ? uses : []) {
+      if (kind !== 'missing') kinds.set(path, kind.endsWith('file') ? 'file' : 'directory')
+    }
+    for (const [path, kind] of Object.entries(given[id]?.has ?? {})) kinds.set(path, kind)
+    const sets = { recorded: new Set<string>(), running: new Set<string>(), allowed: keys }
+    const facts = { id, name: id, isSelf: id === 'n1', hasDocker: false, state: '' }
+    return { ...facts, ...sets, suitable: keys, kinds, ...given[id] }
+  })
+  const readTree = (path: string) => {
+    const file = { sizeBytes: 1, mode: 0o755, uid: 0, gid: 0 }
+    const files = [{ ...file, path: kindAt(path).endsWith('file') ? '' : '/a' }]
+    return given.isLarge === true ? 'it is too large' : { files, emptyDirectories: [] }
+  }
+  const fixed = { canPin: true, agentSockets: ['/run/skep/agent.sock'], digest: () => '0' }
+  return planBinds(file, { ...known, ...fixed, uses, nodes, deployed, isLocal, readTree })
+}
+
+/** Returns a text such as "n1 /p/shop/data+ config:/a", in which + marks a source to create. */
+function shown({ file }: BindPlan, key = 'app'): string {
+  const { deploy, volumes = [], configs = [] } = file.services[key] ?? {}
+  return [
+    deploy?.placement?.constraints?.[0]?.replace('node.id==', '') ?? 'any',
+    ...volumes.map(
+      ({ type, source, bind }) => `${source ?? type}${bind?.create_host_path ? '+' : ''}`,
+    ),
+    ...configs.map(({ target }) => `config:${target}`),
+  ].join(' ')
+}
+
+const remote = { isLocal: false }
+const long = { type: 'bind', source: './d', target: '/d' }
+const cases: readonly (readonly [unknown, Given, string])[] = [
+  ['./d:/d', {}, 'n1 /p/shop/d+'],
+  ['./d:/d:ro,nocopy', {}, 'n1 /p/shop/d+'],
+  [long, {}, 'n1 /p/shop/d+'],
+  [{ ...long, bind: { create_host_path: false } }, {}, 'n1 /p/shop/d'],
+  ['./d:/d', { local: { d: 'directory' } }, 'n1 /p/shop/d'],
+  ['./d:/d', { n2: { has: { '/p/shop/d': 'directory' } } }, 'n2 /p/shop/d'],
+  ['/srv/d:/d', { n2: { has: { '/srv/d': 'directory' }, state: 'drained' } }, 'n2 /srv/d'],
+  ['/srv/d:/d', { n1: { state: 'drained' } }, 'n2 /srv/d+'],
+  ['./d:/d', { local: { d: 'directory' }, n1: { state: 'drained' } }, 'n1 /p/shop/d'],
+  ['./f:/f:ro', { local: { f: 'file' }, n1: { state: 'drained' } }, 'any config:/f'],
+  ['./d:/d', remote, `n1 ${data}/d+`],
+  ['../d:/d', remote, `n1 ${data}/_parent/d+`],
+  ['~/d:/d', remote, `n1 ${data}/_home/d+`],
+  ['./d:/d:ro', { ...remote, local: { d: 'directory' } }, 'any tmpfs config:/d/a'],
+  ['/etc/localtime:/etc/localtime:ro', {}, 'any /etc/localtime'],
+  ['/dev/ttyUSB0:/dev/ttyUSB0', {}, 'any /dev/ttyUSB0'],
+  ['/run/udev:/run/udev:ro', {}, 'any /run/udev+'],
+  ['/srv/php.sock:/php.sock', {}, 'any /srv/php.sock'],
+  ['/var/run/docker.sock:/s', {}, 'any /run/skep/agent.sock'],
+  ['/var/run/docker.sock:/s', { n2: { hasDocker: true } }, 'any /var/run/docker.sock'],
+]
+
+t.test('each kind of source is kept, created or sent', async (t) => {
+  for (const [volume, given, wanted] of cases) {
+    t.equal(shown(plan({ app: [volume] }, given)), wanted, JSON.stringify([volume, given]))
+  }
+})
+
+t.test('services meet if they share nested directories or a chain of volumes', async (t) => {
+  const n2 = { has: { '/srv/m': 'directory' } } as const
+  const nested = plan(
+    { app: ['/srv/m/tv:/tv', 'v:/v'], all: ['/srv/m:/m'], other: ['v:/v'] },
+    { n2 },
+  )
+  t.strictSame([shown(nested), shown(nested, 'other')], ['n2 /srv/m/tv+ v', 'n2 v'])
+  const chain = plan({ app: ['v:/v'], b: ['w:/w'], c: ['v:/v', 'w:/w'], alone: ['x:/x'] })
+  t.strictSame([shown(chain), shown(chain, 'b'), shown(chain, 'alone')], ['n1 v', 'n1 w', 'any x'])
+})
+
+t.test('a deployment from another machine keeps the data and sends edited files', async (t) => {
+  const lists = { app: ['./d:/d', './f:/f:ro'] }
+  const before = plan(lists, { local: { f: 'file' } })
+  const n1 = { has: { '/p/shop/d': 'directory', '/p/shop/f': 'file' } } as const
+  const laptop = { ...remote, directory: '/laptop', before, n1 }
+  const after = plan(lists, { ...laptop, local: { f: 'file', d: 'directory' } })
+  t.equal(shown(after), 'n1 /p/shop/d+ config:/f')
+  t.match(
+    after.warnings[0]?.message,
+    /uses \/p\/shop\/d on n1, so this machine's \.\/d is not sent/,
+  )
+  t.equal(shown(plan(lists, laptop)), 'n1 /p/shop/d+ /p/shop/f')
+  t.match(plan(lists, { ...laptop, before: after }).problems[0]?.message, /earlier deployment sent/)
+})
+
+t.test('the last mount of a target wins', async (t) => {
+  t.equal(shown(plan({ app: ['./a:/d/', './b:/d'] })), 'n1 /p/shop/b+')
+})
+
+t.test('a directory that tasks have used is not created again', async (t) => {
+  const lost = plan({ app: ['./d:/d'] }, { n1: { recorded: new Set(['/p/shop/d']) } })
+  t.equal(shown(lost), 'n1 /p/shop/d')
+  t.match(lost.warnings[0]?.message, /WITHOUT THE EXISTING DATA, run "mkdir -p \/p\/shop\/d" on n1/)
+})
+
+t.test('files of the project are mounted, sent or rejected, but never replaced', async (t) => {
+  const given = fc.record({
+    isLocal: fc.boolean(),
+    isLarge: fc.boolean(),
+    local: fc.record({ d: fc.constantFrom('file', 'empty file', 'directory') }),
+    n1: fc.constantFrom({}, { state: 'drained' }, { allowed: new Set<string>() }),
+  })
+  fc.assert(
+    fc.property(given, fc.constantFrom('./d:/d', './d:/d:ro'), (each, volume) => {
+      const made = plan({ app: [volume] }, each)
+      const isInPlace = each.isLocal && shown(made) === 'n1 /p/shop/d'
+      return isInPlace || shown(made).includes('config:/d') || made.problems.length === 1
+    }),
+  )
+  t.pass()
+})
+
+t.test('a relative device of a volume is a path of the project', async (t) => {
+  const volumes = { v: { driver_opts: { type: 'none', o: 'bind', device: './d' } } }
+  const given = { volumes, local: { d: 'directory' } } as const
+  const made = plan({ app: ['v:/v'] }, given)
+  t.equal(made.file.volumes?.['v']?.driver_opts?.['device'], '/p/shop/d')
+  t.equal(shown(made), 'n1 v')
+  t.equal(plan({ app: ['v:/v'] }, { ...given, ...remote }).problems.length, 1)
+})
+
+t.test("an anonymous volume gets a lasting name only under Compose's rules", async (t) => {
+  const service = { volumes: [{ type: 'volume', target: '/var/my-db/' }] }
+  const sources = (['compose', 'swarm'] as const).map((rules) => {
+    const file: ComposeFile = { version: '3', rules, services: { db: service } }
+    return mounts(service, ['services', 'db'], { stack: 'shop', file })[0]?.['Source']
+  })
+  t.strictSame(sources, ['shop_db.var.my-2ddb.{{.Task.Slot}}', undefined])
+})
