@@ -101,7 +101,7 @@ t.test('the alert for a killed node arrives once at each target', async (t) => {
 
 t.test('status names a target that rejects alerts, and no output shows its URL', async (t) => {
   const { stdout } = await manager.cli('status')
-  t.match(stdout, /^Köln: /)
+  t.match(stdout, /^Cluster Köln: /)
   t.match(
     stdout,
     /gone is rejecting alerts \(since \d\d:\d\d\): the server responded with HTTP 404/,
