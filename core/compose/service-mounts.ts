@@ -124,7 +124,7 @@ function composeMount(written: ServiceVolume, place: DocumentPath, around: Mount
   const word = (text: string): string =>
     text.replace(/[^a-z0-9_/]/gi, (each) => `-${each.charCodeAt(0).toString(16)}`)
   const path = word(cleanPath(target)).replaceAll('/', '.')
-  const name = `${scopedName(around.stack, String(place[1]))}${path}${slotSuffix}`
+  const name = `${volumeName(around.stack, String(place[1]))}${path}${slotSuffix}`
   const file = { ...around.file, volumes: { [name]: { name } } }
   return mount({ ...volume, type, source: name }, place, { ...around, file })
 }
