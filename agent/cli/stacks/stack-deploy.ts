@@ -25,6 +25,7 @@ import { type ServiceChange, waitOnServices } from '../services/progress.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
 import { type Contents, deployFiles, removeVersions } from './secret-versions.ts'
 import { withPlannedBinds } from './stack-binds.ts'
+import { checkNamedImages, withImageIds } from './stack-builds.ts'
 import { checkCluster, checkStack } from './stack-check.ts'
 import { warnOfSwitch } from './stack-diff.ts'
 import { releaseRoutes } from './stack-hosts.ts'
@@ -55,12 +56,17 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
       1,
     )
   }
-  const { loaded, contents } = await withPlannedBinds(context, written, read)
+  const { loaded, contents } = await withPlannedBinds(
+    context,
+    await withImageIds(context, written),
+    read,
+  )
   const { file, explain, stack } = loaded
   const labels = labelsOfRules(loaded)
   const outside = await checkCluster(context, loaded)
   await checkPlacement(context, loaded, contents)
   const logins = await readCredentials(context, file)
+  await checkNamedImages(context, loaded, logins)
   await warnOfSwitch(context, loaded, contents)
   try {
     if (flags.isOn('prune')) await pruneServices(context, loaded)

@@ -34,6 +34,7 @@ import {
   type WantedFiles,
 } from './secret-versions.ts'
 import { withPlannedBinds } from './stack-binds.ts'
+import { withImageIds } from './stack-builds.ts'
 import { checkStack } from './stack-check.ts'
 import { checkStackName, stackObjects } from './stack-list.ts'
 import { labelsOfRules, withLabels } from './stack-rules.ts'
@@ -57,7 +58,9 @@ export async function diffStack(context: CommandContext): Promise<number> {
   for (const name of context.args) checkStackName(name)
   const loaded = await loadFiles(context, { isInterpolating: true, isForCluster: true })
   checkStackName(loaded.stack)
-  const planned = await withPlannedBinds(context, loaded, await checkStack(io, loaded))
+  const contents = await checkStack(io, loaded)
+  if (loaded.deployed.failure !== undefined) throw loaded.deployed.failure
+  const planned = await withPlannedBinds(context, await withImageIds(context, loaded), contents)
   const changes = await findChanges(context, planned.loaded, planned.contents)
   writeChanges(io, io.stdout, changes)
   if (changes.length === 0) writeLine(io.stdout, `Nothing would change in stack ${loaded.stack}`)
