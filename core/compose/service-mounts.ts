@@ -5,7 +5,7 @@ import { parseMemoryBytes } from '../base/quantity.ts'
 import { cleanPath } from '../object/task-storage.ts'
 import type { ComposeFile, ComposeService, ServiceVolume } from './compose-file.ts'
 import { type DocumentPath, errorAt } from './place.ts'
-import { type Json, prune, scopedName, stackLabels, volumeName } from './stack-json.ts'
+import { type Json, prune, stackLabels, volumeName } from './stack-json.ts'
 
 interface MountContext {
   readonly stack: string
