@@ -5,7 +5,7 @@ import { parseMemoryBytes } from '../base/quantity.ts'
 import { cleanPath } from '../object/task-storage.ts'
 import type { ComposeFile, ComposeService, ServiceVolume } from './compose-file.ts'
 import { type DocumentPath, errorAt } from './place.ts'
-import { type Json, prune, scopedName, stackLabels, volumeName } from './stack-json.ts'
+import { type Json, prune, stackLabels, volumeName } from './stack-json.ts'
 
 interface MountContext {
   readonly stack: string
@@ -124,7 +124,7 @@ function composeMount(written: ServiceVolume, place: DocumentPath, around: Mount
   const word = (text: string): string =>
     text.replace(/[^a-z0-9_/]/gi, (each) => `-${each.charCodeAt(0).toString(16)}`)
   const path = word(cleanPath(target)).replaceAll('/', '.')
-  const name = `${scopedName(around.stack, String(place[1]))}${path}${slotSuffix}`
+  const name = `${volumeName(around.stack, String(place[1]))}${path}${slotSuffix}`
   const file = { ...around.file, volumes: { [name]: { name } } }
   return mount({ ...volume, type, source: name }, place, { ...around, file })
 }
