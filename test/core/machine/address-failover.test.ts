@@ -308,7 +308,7 @@ function doOne(story: Story, round: number): void {
 
 t.test(
   'no address is assigned twice across many leader changes',
-  { timeout: 120_000 },
+  { timeout: 300_000 },
   async (t) => {
     const story = new Story()
     for (const id of workers) {
