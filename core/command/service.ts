@@ -15,6 +15,7 @@ import { isHealthy, putSpec } from '../control/spec-change.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
 import { namespacesLabel, networkOfLabel } from '../object/host-access.ts'
 import { addressLabel } from '../object/labels/fixed-address.ts'
+import { domainNameLabel, linksLabel } from '../object/name-scope.ts'
 import { nextRunDateMs, scheduleLabel, scheduleOf } from '../object/schedule.ts'
 import type { JobStatus, Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
@@ -46,6 +47,8 @@ const timeZonesLevel = 2
  */
 const levelOfLabel: Readonly<Record<string, number>> = {
   [addressLabel]: 4,
+  [linksLabel]: 4,
+  [domainNameLabel]: 4,
   [pinLabel]: 4,
   [portsLabel]: 4,
   [cdiDevicesLabel]: 4,
