@@ -251,10 +251,14 @@ interface Source {
 /** The keywords that end the body of a template block such as `if` or `range`. */
 type Ending = 'end' | 'else'
 
+/** The maximum nesting of blocks and parentheses. Deeper nesting could overflow the stack. */
+const depthMax = 500
+
 class Parser {
   readonly defined = new Map<string, readonly TemplateNode[]>()
   readonly #source: Source
   #next = 0
+  #depth = 0
   /** Variables in scope, the newest last. */
   #variables: string[] = ['$']
 
@@ -287,7 +291,7 @@ class Parser {
       }
       if (name === 'if' || name === 'with' || name === 'range') {
         this.#take()
-        nodes.push(this.#parseBlock(name, context))
+        nodes.push(this.#nested(() => this.#parseBlock(name, context)))
       } else if (name === 'break' || name === 'continue') {
         this.#take()
         if (!context.isInRange) throw this.#fail(`{{${name}}} outside {{range}}`)
@@ -301,7 +305,7 @@ class Parser {
         this.#define(defined)
       } else if (name === 'template' || name === 'block') {
         this.#take()
-        nodes.push(this.#parseCall(name))
+        nodes.push(this.#nested(() => this.#parseCall(name)))
       } else {
         const pipe = this.#parsePipe('command', false)
         this.#close()
@@ -373,7 +377,8 @@ class Parser {
       const word = this.#peek()
       if (word?.type === 'word' && (word.text === 'if' || word.text === 'with')) {
         this.#take()
-        otherwise = [this.#parseBlock(word.text, context)]
+        const next = word.text
+        otherwise = [this.#nested(() => this.#parseBlock(next, context))]
         this.#variables = this.#variables.slice(0, scope)
         return { type, pipe, body, otherwise }
       }
@@ -456,7 +461,7 @@ class Parser {
     }
     if (text === '.') return { type: 'dot', at, source: '.' }
     if (text === '(') {
-      const pipe = this.#parsePipe('parenthesized pipeline', false)
+      const pipe = this.#nested(() => this.#parsePipe('parenthesized pipeline', false))
       if (this.#take()?.text !== ')') throw this.#fail('unclosed left paren')
       const path = this.#parsePath()
       const inner = pipe.commands.map((command) => command.source).join(' | ')
@@ -488,6 +493,13 @@ class Parser {
       this.#take()
     }
     return path
+  }
+
+  #nested<T>(parse: () => T): T {
+    if (++this.#depth > depthMax) throw this.#fail(`nested more than ${depthMax} levels deep`)
+    const parsed = parse()
+    this.#depth -= 1
+    return parsed
   }
 
   #close(): void {

@@ -49,10 +49,19 @@ export interface YamlText {
 }
 
 /**
- * The maximum number of list items and keys in the text of a file. The parser needs about a
- * kilobyte for each of them. A 4 MB file of services stays below this limit.
+ * The maximum number of lines in the text of a file, and of list items, keys, anchors and tags. The
+ * parser needs about a kilobyte for each of them. A 4 MB file of services stays below this limit.
  */
 const itemsMax = 400_000
+
+/** The maximum length of a scalar. No config or service spec can hold a scalar of half this length. */
+const scalarCharactersMax = 2 * limits.serviceSpecBytesMax
+
+/**
+ * This many characters are parsed before `checkShape` scans the whole text, so that an early error is
+ * reported at once.
+ */
+const earlyCharacters = 10_000
 
 /**
  * Aliases may multiply the number of values by at most `factor`, unless the result has at most
@@ -66,7 +75,6 @@ const aliasLimit = { factor: 100, smallValues: 10_000 }
 export function parseYaml(text: string): YamlText {
   const lines = new LineCounter()
   const lineAt = (offset: number): number => lines.linePos(offset).line
-  checkShape(text)
   const composer = new Composer({
     logLevel: 'silent',
     // Parse every scalar as a string, even in a %YAML 1.1 file, where "n" would otherwise be a
@@ -105,26 +113,31 @@ function valueAt(data: unknown, place: DocumentPath): unknown {
 }
 
 /**
- * Rejects a large text that has too many items or too deeply nested brackets. The lexer keeps
- * nothing in memory, so this check is much cheaper than parsing the text.
+ * Rejects a large text that the parser would need too much memory for. The lexer keeps nothing in
+ * memory, so this check is much cheaper than parsing the text.
  */
 function checkShape(text: string): void {
-  if (text.length <= itemsMax) return
   let [items, depth, line] = [0, 0, 1]
   for (const lexeme of new Lexer().lex(text)) {
-    if (lexeme.length > 1 || lexeme === '\n') {
-      for (let at = lexeme.indexOf('\n'); at >= 0; at = lexeme.indexOf('\n', at + 1)) line += 1
-    } else if (lexeme === ']' || lexeme === '}') depth -= 1
-    else if (lexeme !== '' && '[{,-?:'.includes(lexeme)) {
-      if ('[{'.includes(lexeme) && ++depth > depthMax + 1) throw invalidAt(line, tooDeep)
-      if (++items <= itemsMax) continue
-      throw invalidAt(
-        line,
-        `the file has more than ${itemsMax} items: split it into several stacks`,
-      )
+    if (lexeme === '[' || lexeme === '{') depth += 1
+    else if (lexeme === ']' || lexeme === '}') depth -= 1
+    // The parser stops at a bracket that closes nothing.
+    if (depth < 0) return
+    if (depth > depthMax + 1) throw invalidAt(line, tooDeep)
+    if (lexeme.length > scalarCharactersMax) {
+      const remedy = 'put large data in a volume or an image'
+      throw invalidAt(line, `a value has more than ${scalarCharactersMax} characters: ${remedy}`)
+    }
+    if (itemStart.test(lexeme)) items += 1
+    for (let at = lexeme.indexOf('\n'); at >= 0; at = lexeme.indexOf('\n', at + 1)) line += 1
+    if (Math.max(items, line) > itemsMax) {
+      const remedy = 'split it into several stacks'
+      throw invalidAt(line, `the file has more than ${itemsMax} items or lines: ${remedy}`)
     }
   }
 }
+
+const itemStart = /^(?:[[{,?:-]$|[&!]|---$|\.\.\.$)/
 
 /**
  * Yields the parser's tokens, and stops at the first error. Throws as soon as the nesting is too
@@ -133,7 +146,12 @@ function checkShape(text: string): void {
 function* tokensOf(text: string, lines: LineCounter): Generator<CST.Token> {
   const parser = new Parser(lines.addNewLine)
   lines.addNewLine(0)
+  let isChecked = text.length <= itemsMax
   for (const lexeme of new Lexer().lex(text)) {
+    if (!isChecked && parser.offset + lexeme.length > earlyCharacters) {
+      checkShape(text)
+      isChecked = true
+    }
     for (const token of parser.next(lexeme)) {
       yield token
       if (token.type === 'error') return yield* parser.end()

@@ -22,6 +22,8 @@ const cases: readonly (readonly [name: string, error: RegExp, file: string, envF
     `x-0: &a0 a\n${lines(99, (at) => `x-${at + 1}: &a${at + 1} [[*a${at}]]`)}`,
   ],
   ['a huge number of items', /more than 400000 items/, `a: [${'[],'.repeat(1_000_000)}]`],
+  ['a huge number of lines', /more than 400000 items or lines/, '\n'.repeat(500_000)],
+  ['a huge value', /a value has more than 2097152 characters/, `a: "${long.repeat(30)}"`],
   ['closing brackets', /a\.yml:1: /, `a: ${']'.repeat(390_000)}`],
   ['aliases of a long string', tooLong, `x-a: &a ${long}\nx-b: [${'*a,'.repeat(400)}]`],
   ['nested variables', /nested more than 20 levels/, web(`user: "${`\${A:-`.repeat(400_000)}"`)],
@@ -44,6 +46,17 @@ const cases: readonly (readonly [name: string, error: RegExp, file: string, envF
     `services:\n  a: {user: ${long}}\n${lines(400, (at) => `  s${at}: {extends: a}`)}`,
   ],
 ]
+
+t.test('a deeply nested template is rejected', async (t) => {
+  const templates = ['{{if .Task}}'.repeat(20_000), `{{.Task.ID ${'('.repeat(20_000)}}}`]
+  for (const template of templates) {
+    const files = { '/app/a.yml': web(`hostname: "${template}"`) }
+    const { err } = await run(['stack', 'config', '--rules', 'swarm', '-c', '/app/a.yml'], {
+      files,
+    })
+    t.match(err, 'nested more than 500 levels deep')
+  }
+})
 
 for (const [name, error, file, envFile = ''] of cases) {
   t.test(`a file with ${name} is rejected with a short message`, async (t) => {
