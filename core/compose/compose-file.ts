@@ -9,8 +9,10 @@ type Texts = Readonly<Record<string, string>>
 export interface ServicePort {
   readonly name?: string
   readonly mode?: string
+  readonly host_ip?: string
   readonly target?: number
-  readonly published?: number
+  /** A string is a range such as "9000-9010", from which one port is chosen for each replica. */
+  readonly published?: number | string
   readonly protocol?: string
 }
 
@@ -204,6 +206,14 @@ export interface ComposeService {
   readonly platform?: string
   readonly ports?: readonly ServicePort[]
   readonly privileged?: boolean
+  readonly network_mode?: string
+  readonly pid?: string
+  readonly ipc?: string
+  readonly uts?: unknown
+  readonly cgroup?: unknown
+  readonly userns_mode?: string
+  readonly container_name?: string
+  readonly links?: readonly string[]
   readonly profiles?: readonly string[]
   readonly pull_policy?: string
   readonly read_only?: boolean

@@ -12,6 +12,7 @@ import { type DocumentPath, type Finding, formatPlace, noFindings } from './plac
 import { Cursor } from './reader.ts'
 import type { StackRules } from './rules.ts'
 import { findLiteralTemplates } from './service/literal-braces.ts'
+import { withPortChoices } from './service/ports.ts'
 import { convertUnquotedValues } from './service/unquoted-values.ts'
 
 /**
@@ -68,7 +69,8 @@ function readWith(
   const converted = convertUnquotedValues(document, options, findings)
   const replaced =
     env === undefined ? converted : interpolate(converted, { env, rulesAt }, findings)
-  const read = composeFile(replaced, new Cursor([], findings)) ?? {}
+  const chosen = options.rules === 'compose' ? withPortChoices(replaced) : replaced
+  const read = composeFile(chosen, new Cursor([], findings)) ?? {}
   // The cast is safe because the reader has checked each field, and callers discard a file that has
   // problems.
   const file = { version: versionNewest, services: {}, ...read } as ComposeFile

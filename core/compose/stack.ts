@@ -13,6 +13,7 @@ import { privilegedLabel } from '../object/host-access.ts'
 import { hostHttpsLabel, hostRoutesOf } from '../object/host-labels.ts'
 import { addressLabel } from '../object/labels/fixed-address.ts'
 import { pullPolicyLabel } from '../object/pull-policy.ts'
+import { splitPorts } from '../spec/bound-ports.ts'
 import { effectiveCapabilities } from '../spec/capabilities.ts'
 import type {
   ComposeFile,
@@ -30,6 +31,8 @@ import { securityPrivileges } from './security-opt.ts'
 import { addressLabelOf, reservedAddresses } from './service/fixed-addresses.ts'
 import { hardwareLabels } from './service/hardware.ts'
 import { withLiteralBraces } from './service/literal-braces.ts'
+import { canPublishPorts, modeNetworkOf, namespaceLabels } from './service/namespaces.ts'
+import { servicePorts } from './service/ports.ts'
 import { mounts } from './service-mounts.ts'
 import { resources } from './service-resources.ts'
 import {
@@ -62,7 +65,9 @@ export function stackNetworks(
   file: ComposeFile,
 ): { readonly own: readonly StackObject[]; readonly external: readonly string[] } {
   const used = new Set(
-    Object.values(file.services).flatMap((service) => Object.keys(networksOf(service))),
+    Object.entries(file.services)
+      .filter(([key]) => modeNetworkOf(file, key) === undefined)
+      .flatMap(([, service]) => Object.keys(networksOf(service))),
   )
   const all = [...used].sort().map((key) => ({ key, network: file.networks?.[key] ?? {} }))
   const own = all.filter(({ network }) => network.external !== true)
@@ -183,10 +188,15 @@ export function stackService(key: string, around: ServiceContext): Json {
   const deploy = service.deploy ?? {}
   const place = ['services', key]
   const isJob = isImpliedJob(key, around)
+  const ports = splitPorts(
+    servicePorts(canPublishPorts(file, key) ? service : {}),
+    deploy.labels ?? {},
+  )
   return {
     Name: scopedName(stack, key),
     Labels: {
-      ...stackLabels(stack, deploy.labels),
+      ...stackLabels(stack, ports.labels),
+      ...namespaceLabels(key, around),
       [imageLabel]: service.image ?? '',
       ...prune({
         ...hardwareLabels(service, place),
@@ -231,17 +241,7 @@ export function stackService(key: string, around: ServiceContext): Json {
         })),
     EndpointSpec: prune({
       Mode: deploy.endpoint_mode?.toLowerCase(),
-      Ports: (service.ports ?? [])
-        .toSorted((one, other) => (one.published ?? 0) - (other.published ?? 0))
-        .map((port) =>
-          prune({
-            Name: port.name,
-            Protocol: port.protocol,
-            TargetPort: port.target,
-            PublishedPort: port.published,
-            PublishMode: port.mode,
-          }),
-        ),
+      Ports: ports.open,
     }),
   }
 }
@@ -516,6 +516,8 @@ function attachments(
   service: ComposeService,
   { stack, file }: ServiceContext,
 ): readonly Json[] {
+  const modeNetwork = modeNetworkOf(file, key)
+  if (modeNetwork !== undefined) return [{ Target: modeNetwork }]
   const all = Object.entries(networksOf(service)).map(([name, options]) => {
     const network = file.networks?.[name]
     if (network === undefined && name !== 'default')

@@ -25,8 +25,10 @@ import { cleanPath } from '../object/task-storage.ts'
 import { trafficProfileLabel, trafficProfiles } from '../object/traffic-profile.ts'
 import { pinLabel, pinnedTargets, sharedVolumesLabel } from '../object/volume.ts'
 import { alertLabelFault } from './alert-target.ts'
+import { parseBoundPorts, portsLabel } from './bound-ports.ts'
 import { hardwareRules } from './hardware.ts'
 import { hostRules } from './host-rules.ts'
+import { namespaceRules } from './namespace-rules.ts'
 import { invalid, type Problem } from './problem.ts'
 
 /**
@@ -84,6 +86,7 @@ function serviceRules({ mode, name, task }: ServiceSpec): Readonly<Record<string
     [nameScopeLabel]: oneOf(...nameScopes),
     [pullPolicyLabel]: oneOf(...pullPolicies),
     [sharedVolumesLabel]: isEither,
+    [portsLabel]: (value) => void parseBoundPorts(value),
     [pinLabel]: (value) => pinFault(value, task),
     [dependsOnLabel]: (value) => {
       const isOwn = dependenciesOf({ [dependsOnLabel]: value }).some(
@@ -116,6 +119,7 @@ export function* checkServiceLabels(spec: ServiceSpec): Problems {
     ...serviceRules(spec),
     ...hostRules(spec),
     ...hardwareRules,
+    ...namespaceRules(spec),
     ...Object.fromEntries(ingress),
   })
 }

@@ -54,6 +54,8 @@ const rules: Rules<ResolvedConfig> = {
   deviceRules: clear,
   cdi: clear,
   network: clear,
+  networkContainer: clear,
+  namespaces: clear,
   endpoints: clear,
   ports: clear,
   hosts: clear,
