@@ -131,16 +131,18 @@ async function findTakenPorts(
         name: spec?.Name ?? '',
       })),
     )
+  const byPort = Map.groupBy(used, ({ port }) => port)
   return wanted.flatMap(({ key, port, mode, address }) => {
     const name = scopedName(stack, key)
-    const other = used.find(
+    const users = byPort.get(port) ?? []
+    byPort.set(port, users)
+    const other = users.find(
       (one) =>
-        one.port === port &&
         addressesOverlap(one.address, address) &&
         one.name !== name &&
         (one.mode !== 'host' || mode !== 'host'),
     )
-    used.push({ port, mode, address, name })
+    users.push({ port, mode, address, name })
     if (other === undefined) return []
     const message = `services.${key}.ports: port ${port} is already in use by service ${other.name}`
     return [{ place: ['services', key, 'ports'], message }]

@@ -17,6 +17,15 @@ interface ProblemJson {
   readonly Message: string
 }
 
+interface TrialService {
+  readonly key: string
+  readonly spec: unknown
+}
+
+interface PlacementFinding extends Finding {
+  readonly isUnsupported: boolean
+}
+
 /**
  * Throws if a service needs a feature that no node supports. Prints a warning for each service that
  * would have to wait, for example for a directory or a device.
@@ -30,7 +39,37 @@ export async function checkPlacement(
   const services = Object.keys(file.services)
     .map((key) => ({ key, spec: trialService(key, { stack, file, data }) }))
     .filter(({ spec }) => trialTasks(parseServiceSpec(spec)).length > 0)
-  if (services.length === 0) return
+  const problems: PlacementFinding[] = []
+  for (const batch of inBatches(services)) problems.push(...(await askManager(api, batch)))
+  for (const problem of problems) {
+    if (!problem.isUnsupported) writeWarning(io, refuse([problem]).message)
+  }
+  const unsupported = problems.filter(({ isUnsupported }) => isUnsupported)
+  if (unsupported.length > 0) throw refuse(unsupported)
+}
+
+/** A request holds about this many bytes of specs at most. The API accepts twice as many. */
+const batchBytesMax = 2 * 1024 * 1024
+
+function inBatches(services: readonly TrialService[]): readonly (readonly TrialService[])[] {
+  const batches: TrialService[][] = []
+  let batchBytes = 0
+  for (const service of services) {
+    const bytes = Buffer.byteLength(JSON.stringify(service.spec))
+    if (batches.length === 0 || batchBytes + bytes > batchBytesMax) {
+      batches.push([])
+      batchBytes = 0
+    }
+    batches.at(-1)?.push(service)
+    batchBytes += bytes
+  }
+  return batches
+}
+
+async function askManager(
+  api: CommandContext['api'],
+  services: readonly TrialService[],
+): Promise<readonly PlacementFinding[]> {
   const body = { Services: services.map(({ spec }) => spec) }
   const answer = await api
     .post<{ readonly Problems?: readonly ProblemJson[] }>('/skep/services/check', { body })
@@ -39,14 +78,8 @@ export async function checkPlacement(
       if (hasCode(error, 'not-found') || hasCode(error, 'not-supported')) return undefined
       throw error
     })
-  const findingOf = ({ Index, ComposeKey, Message }: ProblemJson): Finding => {
+  return (answer?.Problems ?? []).map(({ Index, Unsupported, ComposeKey, Message }) => {
     const place = ['services', services[Index]?.key ?? '', ComposeKey]
-    return { place, message: `${formatPlace(place)}: ${Message}` }
-  }
-  const problems = answer?.Problems ?? []
-  for (const problem of problems) {
-    if (!problem.Unsupported) writeWarning(io, refuse([findingOf(problem)]).message)
-  }
-  const unsupported = problems.filter(({ Unsupported }) => Unsupported)
-  if (unsupported.length > 0) throw refuse(unsupported.map(findingOf))
+    return { place, message: `${formatPlace(place)}: ${Message}`, isUnsupported: Unsupported }
+  })
 }
