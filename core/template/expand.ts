@@ -11,6 +11,7 @@
 
 import { CodedError } from '../base/error.ts'
 import { asId, type ServiceId, type TaskId } from '../base/id.ts'
+import { limits } from '../base/limits.ts'
 import { quote } from '../base/schema.ts'
 import type { GenericResource, Platform } from '../object/node.ts'
 import type { ContainerSpec, Mount } from '../object/service.ts'
@@ -126,7 +127,8 @@ export function isExpandable(text: string): boolean {
 function expander(task: NamedTask, node: TemplateHost): Expand {
   let context: Struct | undefined
   return (text) => {
-    if (!text.includes('{{')) return text
+    // A spec with a longer text is rejected because of its size, so the text need not be parsed.
+    if (!text.includes('{{') || text.length > limits.serviceSpecBytesMax) return text
     context ??= contextOf(task, node, '*template.Context')
     // Lone UTF-16 surrogates in the result are replaced. The result can be a volume name, which is
     // written to the Raft log, and the log accepts only well-formed Unicode.

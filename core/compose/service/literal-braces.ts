@@ -9,7 +9,6 @@
 // not a valid template and does not mention .Service, .Node or .Task. A misspelled field of those
 // three is therefore still an error.
 
-import { limits } from '../../base/limits.ts'
 import { isExpandable } from '../../template/expand.ts'
 import type { ComposeFile } from '../compose-file.ts'
 import { type DocumentPath, type Finding, formatPlace } from '../place.ts'
@@ -26,8 +25,7 @@ const templated = {
 /** Returns a container spec in which the literal braces are escaped. */
 export function withLiteralBraces(container: Json, { rules }: ComposeFile): Json {
   const escaped = (text: string): string => {
-    // A longer text is rejected because of its size, so it need not be parsed.
-    if (!text.includes('{{') || text.length > limits.serviceSpecBytesMax) return text
+    if (!text.includes('{{')) return text
     if (rules !== 'compose' && (taskField.test(text) || isExpandable(text))) return text
     return text.replaceAll('{{', '{{"{{"}}')
   }

@@ -67,6 +67,8 @@ export async function startApiServer(
       answer.body instanceof Uint8Array ? answer.body : (JSON.stringify(answer.body) ?? ''),
     )
   })
+  // A command may compute for a long time between two requests on the same connection.
+  server.keepAliveTimeout = 0
   server.on('upgrade', async (incoming: IncomingMessage, socket: Duplex) => {
     requests.push(await readRequest(incoming))
     socket.write('HTTP/1.1 101 UPGRADED\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n')
