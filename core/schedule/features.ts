@@ -6,6 +6,7 @@
 // manager relays and stores the plugins, whereas it would drop a new field of the description.
 
 import { namespacesLabel, networkOwnerOf } from '../object/host-access.ts'
+import { domainNameLabel, linksLabel } from '../object/name-scope.ts'
 import {
   boundPortsFeature,
   type EnginePlugin,
@@ -15,6 +16,7 @@ import {
 import type { Mount } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { cdiDevicesLabel, deviceRulesLabel } from '../spec/hardware.ts'
+import { isHealthEnforced } from '../spec/lifecycle-labels.ts'
 import type { Obstacle } from './obstacle.ts'
 
 type Runtime = NodeDescription['runtime']
@@ -135,6 +137,33 @@ const features: readonly Feature[] = [
     isUsed: ({ spec }) => spec.container.init !== undefined,
     runtimes: both,
     dockerMin: '1.13',
+  },
+  {
+    name: 'links',
+    label: 'link aliases',
+    key: 'links',
+    isUsed: ({ serviceLabels }) => (serviceLabels[linksLabel] ?? '') !== '',
+    runtimes: both,
+    released: [],
+  },
+  {
+    name: 'domain-name',
+    label: 'a domain name',
+    key: 'domainname',
+    isUsed: ({ serviceLabels }) => (serviceLabels[domainNameLabel] ?? '') !== '',
+    runtimes: both,
+    released: [],
+  },
+  {
+    name: 'reported-health',
+    label: "Compose's rules for health checks",
+    key: 'healthcheck',
+    isUsed: ({ spec: { container }, serviceLabels }) =>
+      container.health !== undefined &&
+      container.health.test?.[0] !== 'NONE' &&
+      !isHealthEnforced(serviceLabels),
+    runtimes: both,
+    released: [],
   },
   {
     name: 'health-start-period',

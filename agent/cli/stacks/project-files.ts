@@ -18,6 +18,7 @@ import { isMapping } from '../../../core/compose/reader.ts'
 import { applyResets, emptiedPlaces } from '../../../core/compose/reset.ts'
 import { absolutePath } from '../../../core/compose/resolve.ts'
 import type { StackRules } from '../../../core/compose/rules.ts'
+import { withoutEmptyCommands } from '../../../core/compose/service/lifecycle.ts'
 import type { CliIo } from '../cli-io.ts'
 import { exitError } from '../command.ts'
 import { writeWarning } from '../messages.ts'
@@ -182,10 +183,11 @@ export class ProjectFiles {
 
   #interpret(source: Source, data: unknown, { env, rules }: ProjectPart): ReadFile {
     const { isUnquoted } = source
-    const read = readComposeFile(data, this.#isInterpolating ? env : undefined, {
+    const whole = readComposeFile(data, this.#isInterpolating ? env : undefined, {
       rules,
       isUnquoted,
     })
+    const read = rules === 'compose' ? whole : withoutEmptyCommands(whole)
     for (const warning of uniqueFindings(read.warnings)) {
       writeWarning(this.#io, formatFinding(source, warning))
     }
