@@ -43,6 +43,12 @@ export async function findHostProblems(
     if (labels[namespaceLabel] === stack && (deployed.has(name) || isPruned)) continue
     for (const route of routesIn(labels)) owners.set(route, name)
   }
+  const own = new Set(
+    Object.entries(file.secrets ?? {}).flatMap(([key, each]) => [
+      key,
+      secretName(stack, key, each),
+    ]),
+  )
   const problems: Finding[] = []
   for (const key of keys) {
     const place = ['services', key, 'deploy', 'labels']
@@ -53,7 +59,7 @@ export async function findHostProblems(
       if (owner === undefined) owners.set(route, scopedName(stack, key))
       else refuse(`host ${route} is already used by service ${owner}`)
     }
-    const missing = await findMissingSecret(context, { stack, file, key })
+    const missing = await findMissingSecret(context, labelsOf(file, key), own)
     if (missing !== undefined)
       refuse(`secret not found: ${missing}; define it in the top-level secrets section`)
   }
@@ -62,22 +68,16 @@ export async function findHostProblems(
 
 /**
  * Returns the name of the secret in the service's `skep.host.https` label, if that secret is
- * missing from both the Compose file and the cluster.
+ * neither in the cluster nor among `own`, the keys and names of the Compose file's secrets.
  */
 async function findMissingSecret(
   context: CommandContext,
-  {
-    stack,
-    file,
-    key,
-  }: { readonly stack: string; readonly file: ComposeFile; readonly key: string },
+  labels: Labels,
+  own: ReadonlySet<string>,
 ): Promise<string | undefined> {
-  const https = hostRoutesOf(labelsOf(file, key))[0]?.https
-  if (https?.type !== 'secret') return undefined
+  const https = hostRoutesOf(labels)[0]?.https
+  if (https?.type !== 'secret' || own.has(https.name)) return undefined
   const { name } = https
-  const own = Object.entries(file.secrets ?? {})
-  if (own.some(([each, secret]) => [each, secretName(stack, each, secret)].includes(name)))
-    return undefined
   const found = await findObjects(context, 'secret', [name])
   const isThere = found.some(({ Spec: spec }) =>
     [spec?.Name, spec?.Labels?.[versionLabel]].includes(name),
