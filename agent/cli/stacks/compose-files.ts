@@ -8,8 +8,15 @@ import type { Environment } from '../../../core/compose/interpolate.ts'
 import type { Finding } from '../../../core/compose/place.ts'
 import { applyProfiles } from '../../../core/compose/profiles.ts'
 import { mergeResolved } from '../../../core/compose/read.ts'
-import { resolveFile } from '../../../core/compose/resolve.ts'
+import { absolutePath, resolveFile } from '../../../core/compose/resolve.ts'
+import {
+  hasRelabelling,
+  type ProjectPaths,
+  projectPathsOf,
+} from '../../../core/compose/service/bind-uses.ts'
+import { withBuiltImages, withResolvedBuilds } from '../../../core/compose/service/build.ts'
 import { namespaceWarnings } from '../../../core/compose/service/namespaces.ts'
+import { mergeAsCompose } from '../../../core/compose/service/overrides.ts'
 import type { CliIo } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { writeWarning } from '../messages.ts'
@@ -18,6 +25,7 @@ import { ProjectFiles } from './project-files.ts'
 import { warnOfFileVariables, withServiceVariables } from './project-variables.ts'
 import { combineProblems, locate, withSourceLine } from './source-file.ts'
 import { askedRules, type DeployedRules, decideRules, readDeployed } from './stack-rules.ts'
+import { withoutNeedlessObjects } from './unused-objects.ts'
 
 /** The merged result of all Compose files of a command. */
 export interface LoadedFiles {
@@ -39,6 +47,9 @@ export interface LoadedFiles {
    * "secrets.key". The contents are kept out of `file` so that they are never printed.
    */
   readonly values: ReadonlyMap<string, string>
+  readonly projectPaths: ProjectPaths
+  /** True if a bind mount has the short option z or Z. */
+  readonly hasRelabelling: boolean
   /**
    * Adds the file name and line number to an error that refers to a value in the YAML document,
    * such as `services.web.image`.
@@ -75,16 +86,22 @@ export async function loadFiles(
     const resolved: ComposeFile[] = []
     const values = new Map<string, string>()
     for (const { file, ...part } of await withServiceVariables(io, project.files, { env, rules })) {
-      resolved.push(resolveFile(file, part))
+      const whole = resolveFile(file, part)
+      const isResolvingBuilds = rules === 'compose' && options.isInterpolating
+      resolved.push(isResolvingBuilds ? withResolvedBuilds(whole, part, resolved) : whole)
       takeValues(values, file, part.env)
     }
     const [base, ...others] = resolved
     if (base === undefined) throw new Error('no file was read')
-    const merged = mergeResolved([base, ...others])
+    const merged = mergeResolved(
+      rules === 'compose' ? [others.reduce(mergeAsCompose, base)] : [base, ...others],
+    )
     const listed = (): readonly string[] =>
       (env['COMPOSE_PROFILES'] ?? '').split(',').map((name) => name.trim())
     const profiles = flags.isSet('profile') ? flags.all('profile') : listed()
-    const { file, leftOut } = applyProfiles(merged, profiles)
+    const { file: enabled, leftOut } = applyProfiles(merged, profiles)
+    const isPruning = rules === 'compose' && options.isInterpolating
+    const file = isPruning ? await withoutNeedlessObjects(io, enabled, merged) : enabled
     if (rules === 'swarm') warnOfFileVariables(io, new Map([...found, ...project.found]))
     warnOfSkippedServices(io, leftOut)
     const refuse = (problems: readonly Finding[]): CodedError =>
@@ -94,9 +111,17 @@ export async function loadFiles(
       directory,
       isDiscovered,
       deployed,
-      file: { ...file, rules },
+      file: { ...(options.isInterpolating ? withBuiltImages(file, stack) : file), rules },
       leftOut: Object.keys(leftOut),
       values,
+      projectPaths: projectPathsOf(project.files, {
+        directory,
+        home: env['HOME'],
+        others: project.sources.map(({ source }) =>
+          absolutePath(io.directory, `${source.path}/..`),
+        ),
+      }),
+      hasRelabelling: project.sources.some(({ source }) => hasRelabelling(source.data)),
       explain,
       refuse,
       locate: (finding) => locate(finding, project.sources),

@@ -19,6 +19,7 @@ import { applyResets, emptiedPlaces } from '../../../core/compose/reset.ts'
 import { absolutePath } from '../../../core/compose/resolve.ts'
 import type { StackRules } from '../../../core/compose/rules.ts'
 import { withoutEmptyCommands } from '../../../core/compose/service/lifecycle.ts'
+import { clearedPlaces } from '../../../core/compose/service/overrides.ts'
 import type { CliIo } from '../cli-io.ts'
 import { exitError } from '../command.ts'
 import { writeWarning } from '../messages.ts'
@@ -131,9 +132,9 @@ export class ProjectFiles {
       }
     }
     const later = { ...part, file: await this.#extend(file, { source, path: whole, part }) }
-    const resets = this.#resetsOf(source, file)
+    const resets = this.#resetsOf(source, file, part.rules)
     this.files.push(...applyResets(this.files.splice(firstIndex), { later, resets }))
-    this.#warnOfIgnoredOverrides(source, file)
+    if (part.rules === 'swarm') this.#warnOfIgnoredOverrides(source, file)
     this.sources.push({ source, variables })
   }
 
@@ -155,7 +156,12 @@ export class ProjectFiles {
   }
 
   /** Returns the YAML paths of the settings that this Compose file removes from earlier files. */
-  #resetsOf({ data, resets }: Source, file: ComposeFile): readonly DocumentPath[] {
+  #resetsOf(
+    { data, resets: tagged }: Source,
+    file: ComposeFile,
+    rules: StackRules,
+  ): readonly DocumentPath[] {
+    const resets = rules === 'compose' ? [...tagged, ...clearedPlaces(data, file)] : tagged
     // When Compose files are merged, `docker stack` normally ignores a `false` in a later file.
     // Skep makes an exception for `privileged: false`, which removes the earlier value. The reason
     // is that neither `docker stack` nor Compose would run this service as privileged.

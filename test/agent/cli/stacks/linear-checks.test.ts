@@ -77,12 +77,13 @@ t.test("the placement check of a large stack stays below the API's size limit", 
   const server = await startApiServer(routes)
   t.teardown(server.close)
   const services = ['a', 'b', 'c', 'd', 'e', 'f'].map((name) => `${name}: *large`)
-  const large = `{image: a, volumes: ["/srv:/srv"], labels: {a: ${'x'.repeat(900_000)}}}`
+  const command = Array.from({ length: 9 }, () => 'x'.repeat(100_000))
+  const large = `{image: a, volumes: ["/srv:/srv"], command: [${command.join(', ')}]}`
   const files = { 'a.yml': `x-large: &large ${large}\nservices: {${services.join(', ')}}` }
   const { err } = await run(['-H', server.host, 'stack', 'deploy', '-c', 'a.yml', 'shop'], {
     files,
   })
   const checks = server.requests.filter(({ path }) => path === '/skep/services/check')
   t.ok(checks.every(({ body }) => JSON.stringify(body).length < 4 * 1024 * 1024))
-  t.strictSame(err.match(/(?<=services\.)\w(?=\.volumes: no node)/g), ['b', 'd', 'f'])
+  t.strictSame(err.match(/(?<=services\.)\w(?=\.volumes: no node)/g), ['b', 'd', 'f'], err.slice(-300))
 })
