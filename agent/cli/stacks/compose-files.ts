@@ -91,6 +91,8 @@ export async function loadFiles(
       resolved.push(isResolvingBuilds ? withResolvedBuilds(whole, part, resolved) : whole)
       takeValues(values, file, part.env)
     }
+    // A file is listed once for each service that is extended from it.
+    const distinct = [...new Set(project.sources.map(({ source }) => source))]
     const [base, ...others] = resolved
     if (base === undefined) throw new Error('no file was read')
     const merged = mergeResolved(
@@ -117,11 +119,9 @@ export async function loadFiles(
       projectPaths: projectPathsOf(project.files, {
         directory,
         home: env['HOME'],
-        others: project.sources.map(({ source }) =>
-          absolutePath(io.directory, `${source.path}/..`),
-        ),
+        others: distinct.map(({ path }) => absolutePath(io.directory, `${path}/..`)),
       }),
-      hasRelabelling: project.sources.some(({ source }) => hasRelabelling(source.data)),
+      hasRelabelling: distinct.some(({ data }) => hasRelabelling(data)),
       explain,
       refuse,
       locate: (finding) => locate(finding, project.sources),

@@ -28,6 +28,7 @@ import { writeLine, writeWarning } from '../messages.ts'
 import type { LoadedFiles } from './compose-files.ts'
 import { type Contents, readContents } from './secret-versions.ts'
 import { stackServices } from './stack-list.ts'
+import { inBatches, type TrialService } from './stack-placement.ts'
 import { versionDigest } from './version-digest.ts'
 
 /**
@@ -144,13 +145,42 @@ interface FoundJson {
   }[]
 }
 
+interface FoundNodes {
+  readonly nodes: readonly HostNode[]
+  readonly canPin: boolean
+}
+
 async function findNodes(
-  { api }: CommandContext,
+  context: CommandContext,
   question: Parameters<typeof trialService>[1] & { readonly paths: readonly string[] },
-): Promise<{ readonly nodes: readonly HostNode[]; readonly canPin: boolean }> {
+): Promise<FoundNodes> {
   const keys = Object.keys(question.file.services)
-  const Services = keys.map((key) => trialService(key, question))
-  const body = { Services, Paths: [...new Set(question.paths)] }
+  const services = keys.map((key) => ({ key, spec: trialService(key, question) }))
+  const nodes = new Map<string, HostNode>()
+  let canPin = true
+  for (const batch of inBatches(services)) {
+    const found = await askForNodes(context, batch, question.paths)
+    canPin &&= found.canPin
+    for (const node of found.nodes) {
+      const earlier = nodes.get(node.id) ?? node
+      nodes.set(node.id, {
+        ...node,
+        running: new Set([...earlier.running, ...node.running]),
+        allowed: new Set([...earlier.allowed, ...node.allowed]),
+        suitable: new Set([...earlier.suitable, ...node.suitable]),
+      })
+    }
+  }
+  return { nodes: [...nodes.values()], canPin }
+}
+
+async function askForNodes(
+  { api }: CommandContext,
+  services: readonly TrialService[],
+  paths: readonly string[],
+): Promise<FoundNodes> {
+  const keys = services.map(({ key }) => key)
+  const body = { Services: services.map(({ spec }) => spec), Paths: [...new Set(paths)] }
   const { CanPin, Nodes } = await api
     .post<FoundJson>('/skep/paths/find', { body })
     .catch(async (error: unknown): Promise<FoundJson> => {

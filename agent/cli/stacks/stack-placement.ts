@@ -17,7 +17,7 @@ interface ProblemJson {
   readonly Message: string
 }
 
-interface TrialService {
+export interface TrialService {
   readonly key: string
   readonly spec: unknown
 }
@@ -51,7 +51,8 @@ export async function checkPlacement(
 /** A request holds about this many bytes of specs at most. The API accepts twice as many. */
 const batchBytesMax = 2 * 1024 * 1024
 
-function inBatches(services: readonly TrialService[]): readonly (readonly TrialService[])[] {
+/** Splits the services into groups whose specs fit into one request. */
+export function inBatches(services: readonly TrialService[]): readonly (readonly TrialService[])[] {
   const batches: TrialService[][] = []
   let batchBytes = 0
   for (const service of services) {

@@ -83,7 +83,7 @@ t.test("the placement check of a large stack stays below the API's size limit", 
   const { err } = await run(['-H', server.host, 'stack', 'deploy', '-c', 'a.yml', 'shop'], {
     files,
   })
-  const checks = server.requests.filter(({ path }) => path === '/skep/services/check')
+  const checks = server.requests.filter(({ path }) => /^\/skep\/(services|paths)\//.test(path))
   t.ok(checks.every(({ body }) => JSON.stringify(body).length < 4 * 1024 * 1024))
-  t.strictSame(err.match(/(?<=services\.)\w(?=\.volumes: no node)/g), ['b', 'd', 'f'], err.slice(-300))
+  t.strictSame(err.match(/(?<=services\.)\w(?=\.volumes: no node)/g), ['b', 'd', 'f'])
 })
