@@ -38,6 +38,7 @@ import {
   isLocalFile,
   sharingGroups,
 } from './bind-uses.ts'
+import { escapeBraces } from './literal-braces.ts'
 import { type SentFile, type SentMount, sentDirectories, sentFiles } from './sent-files.ts'
 
 export interface BindContext extends Omit<DeliveryContext, 'home'>, Pick<SentMount, 'digest'> {
@@ -280,7 +281,7 @@ function deployOf(
   }
   const pin = pins.some((each) => each.includes(',')) ? 'true' : pins.map(cleanPath).join(',')
   const labels = {
-    ...(canPin && pin !== '' ? { [pinLabel]: pin } : {}),
+    ...(canPin && pin !== '' ? { [pinLabel]: escapeBraces(pin) } : {}),
     ...deploy.labels,
     [hostPathsLabel]: JSON.stringify(record),
   }

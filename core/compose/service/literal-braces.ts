@@ -28,7 +28,7 @@ export function withLiteralBraces(container: Json, { rules }: ComposeFile): Json
   const escaped = (text: string): string => {
     if (!text.includes('{{')) return text
     if (rules !== 'compose' && (taskField.test(text) || isExpandable(text))) return text
-    return text.replaceAll('{{', '{{"{{"}}')
+    return escapeBraces(text)
   }
   const within = (value: unknown, fields: unknown): unknown => {
     if (typeof value === 'string') return fields === true ? escaped(value) : value
@@ -54,6 +54,11 @@ export function withLiteralBraces(container: Json, { rules }: ComposeFile): Json
     ...(hostname === undefined ? {} : { Hostname: within(hostname, true) }),
     ...(Array.isArray(mounts) ? { Mounts: mounts.map(mount) } : {}),
   }
+}
+
+/** Returns a template that prints the text. */
+export function escapeBraces(text: string): string {
+  return text.replaceAll('{{', '{{"{{"}}')
 }
 
 const taskField = /(?<![\w.])\.(?:Service|Node|Task)\b/
