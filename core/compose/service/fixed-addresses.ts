@@ -1,10 +1,18 @@
 // Translates `ipv4_address` and `ipv6_address` to the label skep.address. Under Swarm's rules these
 // keys are ignored, as in `docker stack`.
 
-import { containsIp, parseCidr, parseIp } from '../../base/address.ts'
+import {
+  containsIp,
+  firstIp,
+  lastIp,
+  offsetIp,
+  parseCidr,
+  parseIp,
+  sameIp,
+} from '../../base/address.ts'
 import { memoized } from '../../base/maps.ts'
 import { reservedForLabel } from '../../object/labels/fixed-address.ts'
-import type { ComposeFile } from '../compose-file.ts'
+import type { ComposeFile, ComposeNetwork } from '../compose-file.ts'
 import { type DocumentPath, errorAt } from '../place.ts'
 
 interface FixedAddress {
@@ -32,6 +40,10 @@ export function addressLabelOf(file: ComposeFile, key: string): string {
     if (external !== true && !isInside) {
       const remedy = `add a subnet that contains it to networks.${network}.ipam.config`
       throw errorAt(place, `${address} is in no subnet of its network: ${remedy}`)
+    }
+    const role = external === true ? undefined : reservedRole(ipam, address)
+    if (role !== undefined) {
+      throw errorAt(place, `${address} is ${role} of network ${network}: choose another`)
     }
     const [first] = allAddresses(file).get(`${network} ${address}`) ?? []
     if (first !== undefined && first.service !== key) {
@@ -77,6 +89,21 @@ function addressesOf(file: ComposeFile, service: string): readonly FixedAddress[
       return address === '' ? [] : [{ service, network, address, version, place }]
     }),
   )
+}
+
+/** Names the purpose for which a network keeps an address, or returns undefined if it is free. */
+function reservedRole(ipam: ComposeNetwork['ipam'], address: string): string | undefined {
+  const pool = ipam?.config?.find(({ subnet }) => isInSubnet(subnet, address))
+  const [cidr, ip] = [parseCidr(pool?.subnet ?? ''), parseIp(address)]
+  if (pool === undefined || cidr === undefined || ip === undefined) return undefined
+  const auxiliary = Object.entries(pool.aux_addresses ?? {})
+  const roles = [
+    ['the network address', firstIp(cidr)],
+    ['the broadcast address', ip.version === 4 ? lastIp(cidr) : undefined],
+    ['the gateway', parseIp(pool.gateway ?? '') ?? offsetIp(firstIp(cidr), 1)],
+    ...auxiliary.map(([name, text]) => [`the auxiliary address ${name}`, parseIp(text)] as const),
+  ] as const
+  return roles.find(([, kept]) => kept !== undefined && sameIp(kept, ip))?.[0]
 }
 
 function isInSubnet(subnet: string | undefined, address: string): boolean {

@@ -36,7 +36,29 @@ t.test('an address that cannot work is rejected with its place and a remedy', as
     [on('10.0.0.5'), /lan\.ipv4_address.*add a subnet/],
     [on('fd00::5'), /must be an IPv4 address/],
     [on('172.22.1.3', { deploy: { replicas: 2 } }), /run one replica/],
+    [on('172.22.1.0'), /is the network address of network lan/],
+    [on('172.22.1.1'), /is the gateway of network lan/],
+    [on('172.22.1.255'), /is the broadcast address of network lan/],
     [on('172.22.1.2'), /already belongs to service cache/],
   ] as const)
     t.throws(() => trialService('dns', read({ cache: on('172.22.1.2'), dns })), reason)
+})
+
+t.test('the gateway and the auxiliary addresses that the file names are rejected', async (t) => {
+  const pool = {
+    subnet: '172.22.1.0/24',
+    gateway: '172.22.1.9',
+    aux_addresses: { nas: '172.22.1.8' },
+  }
+  const trial = (address: string) => {
+    const project = {
+      services: { dns: on(address) },
+      networks: { lan: { ipam: { config: [pool] } } },
+    }
+    const file = { ...readComposeFile(project, {}).file, rules: 'compose' }
+    return trialService('dns', { stack: 'mail', file, data: () => '' })
+  }
+  t.throws(() => trial('172.22.1.9'), /is the gateway/)
+  t.throws(() => trial('172.22.1.8'), /is the auxiliary address nas/)
+  t.equal(trial('172.22.1.1').Labels['skep.address'], '172.22.1.1')
 })
