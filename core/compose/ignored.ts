@@ -8,6 +8,7 @@ import { type DocumentPath, type Finding, formatPlace } from './place.ts'
 import { parseSecurityOption } from './security-opt.ts'
 import { keyHandling } from './service/key-handling.ts'
 import { coveredTmpfs } from './service-mounts.ts'
+import { normalizeProjectName } from './stack-json.ts'
 
 const deprecated: Readonly<Record<string, string>> = {
   container_name: 'Setting the container name is not supported.',
@@ -29,11 +30,13 @@ export function ignoredOptions(file: ComposeFile, stack = ''): string {
     ([, { driver, external }]) => driver === 'bridge' && external !== true,
   )
   const hasBridgeOptions = bridges.some(([, network]) => network.driver_opts !== undefined)
+  const isNameUsed =
+    file.name === undefined || [file.name, normalizeProjectName(file.name)].includes(stack)
   const names = [
     ...(isCompose && hasBridgeOptions ? ['networks.driver_opts'] : []),
     ...keys.filter((key) => !Object.hasOwn(deprecated, key)),
     ...Object.keys(file.services).flatMap((key) => ignoredValues(file, key)),
-    ...(file.name === undefined || file.name === stack ? [] : ['name']),
+    ...(isNameUsed ? [] : ['name']),
   ]
   const shown = [...new Set(names)].sort()
   const old = Object.keys(deprecated).filter((name) => keys.includes(name))

@@ -88,3 +88,11 @@ export function nanoseconds(duration: string | undefined): number | undefined {
 export function prune(object: Json): Json {
   return Object.fromEntries(Object.entries(object).filter(([, value]) => !isZero(value)))
 }
+
+/** Normalizes a project name as Compose does, for example "My App.v2" to "myappv2". */
+export function normalizeProjectName(name: string): string {
+  return name
+    .toLowerCase()
+    .replace(/[^a-z0-9_-]/g, '')
+    .replace(/^[_-]+/, '')
+}

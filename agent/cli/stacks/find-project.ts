@@ -10,6 +10,7 @@ import { type Environment, interpolateText } from '../../../core/compose/interpo
 import { isMapping } from '../../../core/compose/reader.ts'
 import { absolutePath } from '../../../core/compose/resolve.ts'
 import type { StackRules } from '../../../core/compose/rules.ts'
+import { normalizeProjectName } from '../../../core/compose/stack-json.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { parseCsv } from '../flags/csv.ts'
@@ -155,13 +156,17 @@ function projectName(
     }
     return written
   }
-  if (variable !== normalized(variable)) {
+  if (variable !== normalizeProjectName(variable)) {
     throw exitError(
       `invalid ${nameVariable} ${JSON.stringify(variable)}: use only lower-case letters, digits, "-" and "_", and start with a letter or digit`,
       1,
     )
   }
-  return variable || normalized(written) || normalized(directory.slice(directory.lastIndexOf('/')))
+  return (
+    variable ||
+    normalizeProjectName(written) ||
+    normalizeProjectName(directory.slice(directory.lastIndexOf('/')))
+  )
 }
 
 /** Returns the `name` of a file. An invalid name is reported later, with the file's other problems. */
@@ -175,12 +180,4 @@ function writtenName({ data }: Source, env: Environment, isDiscovered: boolean):
   } catch {
     return ''
   }
-}
-
-/** Normalizes a project name as Compose does, for example "My App.v2" to "myappv2". */
-function normalized(name: string): string {
-  return name
-    .toLowerCase()
-    .replace(/[^a-z0-9_-]/g, '')
-    .replace(/^[_-]+/, '')
 }

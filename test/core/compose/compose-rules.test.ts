@@ -59,6 +59,12 @@ t.test("names, links and an empty entrypoint take effect under Compose's rules",
   t.match(problemsOf(fileOf({ web: { links: ['db'] } })), [/links\[0\]: there is no service "db"/])
 })
 
+t.test('a project name that was only normalized is not reported as ignored', async (t) => {
+  const file = fileOf({ web: {} }, 'compose', { name: 'My.Shop' })
+  t.equal(ignoredOptions(file, 'myshop'), '')
+  t.match(ignoredOptions(file, 'other'), 'Ignoring unsupported options: name')
+})
+
 t.test("the same keys change nothing under Swarm's rules, and cause a warning", async (t) => {
   const file = fileOf(linked, 'swarm')
   t.strictSame(specOf(file), specOf(fileOf({ web: {} }, 'swarm')))
