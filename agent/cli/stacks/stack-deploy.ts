@@ -272,7 +272,7 @@ async function deployService(
   const sendKnown = (spec: Json): ReturnType<typeof send> =>
     send(spec).catch((error: unknown) => {
       const older = withoutNewLabels(spec, error)
-      if (older === undefined) throw error
+      if (older === undefined) throw withUpgradeAdvice(error)
       const help = 'Deploy again after all managers have been upgraded.'
       writeWarning(
         io,
@@ -330,6 +330,19 @@ function withoutNewLabels(
   if (lost.length === 0) return undefined
   const Labels = Object.fromEntries(labels.filter(([label]) => !Object.hasOwn(newLabels, label)))
   return { body: { ...body, Labels }, loss: lost.join(' and ') }
+}
+
+/**
+ * Explains an older leader's rejection of a label that the service cannot do without. The label is
+ * not misspelled, because the stack has passed this version's checks.
+ */
+function withUpgradeAdvice(error: unknown): unknown {
+  const label = /label (\S+): .* does not know this one/.exec(messageOf(error))?.[1]
+  if (label === undefined) return error
+  return exitError(
+    `the leader runs an older version of Skep, which does not support the label ${label} that this service needs; upgrade all managers, then deploy again`,
+    1,
+  )
 }
 
 /**

@@ -423,6 +423,20 @@ t.test(
   },
 )
 
+t.test('an upgrade is advised if an older leader rejects a required label', async (t) => {
+  const message =
+    'label skep.ports: labels that begin with skep. are options of the agent, and it does not know this one; there are skep.schedule'
+  const server = await startApiServer({
+    ...stackRoutes(),
+    'POST /services/create': () => ({ status: 400, body: { message } }),
+  })
+  t.teardown(server.close)
+  const text = 'services: {db: {image: a, ports: ["127.0.0.1:5432:5432"]}}\n'
+  const { err, exitCode } = await run(['-H', server.host, ...deploy, '-d'], file(text))
+  t.match(err, /service shop_db: the leader runs an older .* skep\.ports .* upgrade all managers/)
+  t.equal(exitCode, 1)
+})
+
 t.test('duplicate tmpfs entries produce one mount, and a size may have a unit', async (t) => {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
