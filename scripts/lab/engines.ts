@@ -26,11 +26,17 @@ export const engines = [
   { release: 'forky' },
 ] as const satisfies readonly EngineRelease[]
 
-/** The engine's packages, and the programs that lab hosts and tests run. */
-const packages = [
-  ...['docker.io', 'docker-cli', 'iptables', 'nftables', 'iproute2', 'procps', 'curl'],
+/** The engine's package, and the programs that lab hosts and tests run. */
+const commonPackages = [
+  ...['docker.io', 'iptables', 'nftables', 'iproute2', 'procps', 'curl'],
   'libatomic1', // The pinned Node needs this library to run the agent from source.
 ]
+
+const packages = {
+  bookworm: commonPackages, // Up to Debian 12, the client is part of the engine's package.
+  trixie: [...commonPackages, 'docker-cli', 'docker-compose'],
+  forky: [...commonPackages, 'docker-cli'],
+}
 
 /**
  * Returns the root directory that contains the engine, for `openLab`. Building the directory takes
@@ -41,9 +47,15 @@ export async function engineRoot(
   release: (typeof engines)[number]['release'],
 ): Promise<string | undefined> {
   if (isInPath('dockerd') && releaseHere() === release) return undefined
-  // Up to Debian 12, the client is part of the engine's package.
-  const own = packages.filter((name) => name !== 'docker-cli' || release !== 'bookworm')
-  return rootDirectory({ release, packages: own })
+  return rootDirectory({ release, packages: packages[release] })
+}
+
+/**
+ * Returns a root directory that contains the engine and Docker Compose. It is the directory of
+ * `engineRoot('trixie')`, but is also built on a machine that runs that release.
+ */
+export function composeRoot(): Promise<string> {
+  return rootDirectory({ release: 'trixie', packages: packages.trixie })
 }
 
 /**
