@@ -79,6 +79,7 @@ const projects: Readonly<Record<string, readonly string[]>> = {
   namespaces: [],
   ports: [],
   files: [],
+  volumes: [],
   hardware: [],
 }
 
@@ -146,7 +147,8 @@ t.test('each project deploys from its directory, and Skep says which rules it ch
   for (const { site, results } of deployments) {
     for (const [project, { code, stdout, stderr }] of results) {
       t.equal(code, 0, `${site.name}: ${project} deploys`, { stderr })
-      if (site.isSkep) t.match(stdout + stderr, /Compose.*rules|rules.*Compose/)
+      if (site.isSkep)
+        t.match(stdout + stderr, /Compose's rules/, `${site.name}: ${project} names its rules`)
     }
   }
 })
@@ -200,6 +202,12 @@ t.test('the same names and addresses lead to the same containers', async (t) => 
     'db\ndb\ndb\ndb',
     inside('names', 'app', pagesOf('db', 'shop-postgres', 'dbhost', 'database')),
   )
+  await compare(
+    t,
+    "a container's default name resolves",
+    'store',
+    inside('names', 'app', pagesOf('names-store-1')),
+  )
   await compare(t, 'hostname is set', 'dbhost', inside('names', 'db', 'hostname'))
   await compare(
     t,
@@ -227,8 +235,14 @@ t.test('the same names and addresses lead to the same containers', async (t) => 
   )
 })
 
+t.test('a container that fails its health check keeps serving', async (t) => {
+  const checks = inside('names', 'sick', 'head -n 5 /tmp/checks | wc -l')
+  await compare(t, 'the container survives five failed checks', '5', checks)
+  await compare(t, 'its name still resolves', 'sick', inside('names', 'app', pagesOf('sick')))
+})
+
 t.test('containers share the same namespaces', async (t) => {
-  const script = 'for kind in net pid; do readlink /proc/self/ns/$kind; done'
+  const script = 'for kind in net pid uts; do readlink /proc/self/ns/$kind; done'
   const sharing =
     (service: string): Observe =>
     async (site) => {
@@ -242,9 +256,9 @@ t.test('containers share the same namespaces', async (t) => {
         (link, kind) => `${kind} ${owner(link)}`,
       )
     }
-  await compare(t, 'network_mode: host', 'net host\npid own', sharing('hub'))
-  await compare(t, 'network_mode: service:vpn', 'net vpn\npid own', sharing('torrent'))
-  await compare(t, 'pid: host', 'net own\npid host', sharing('monitor'))
+  await compare(t, 'network_mode: host', 'net host\npid own\nuts own', sharing('hub'))
+  await compare(t, 'network_mode: service:vpn', 'net vpn\npid own\nuts own', sharing('torrent'))
+  await compare(t, 'pid: host and uts: host', 'net own\npid host\nuts host', sharing('monitor'))
   await compare(
     t,
     'network_mode: none leaves only the loopback interface',
@@ -327,6 +341,22 @@ t.test('containers see the same files', async (t) => {
   )
 })
 
+t.test("a mount of Docker's socket never becomes a directory", async (t) => {
+  const kind = inside('files', 'dashboard', 'stat -c %F /var/run/docker.sock')
+  await compare(t, 'the container gets a socket', 'socket', kind)
+})
+
+t.test('a service sees the files in the volumes of two other services', async (t) => {
+  for (const name of ['photos', 'videos']) {
+    const write = inside('volumes', name, `echo ${name} | tee /${name}/a`)
+    await compare(t, `${name} writes a file`, name, write)
+  }
+  for (const name of ['gallery', 'backup']) {
+    const read = inside('volumes', name, 'cat /photos/a /videos/a')
+    await compare(t, `${name} reads both files`, 'photos\nvideos', read)
+  }
+})
+
 t.test('a new container finds the data in a directory that was created for it', async (t) => {
   const write = inside('files', 'archive', 'echo kept | tee /archive/a')
   await compare(t, 'the directory is writable', 'kept', write)
@@ -399,6 +429,69 @@ t.test('a one-shot service runs once', async (t) => {
     'always often\nmigration 1\nnever 1\nnever-failing 1\non-failure 1\nunspecified 1',
     inside('one-shots', 'counter', count),
   )
+})
+
+t.test('a second deployment of an unchanged project replaces no container', async (t) => {
+  const services = { files: ['writer', 'web'], namespaces: ['torrent'], ports: ['db'] }
+  for (const site of sites) {
+    for (const [project, names] of Object.entries(services)) {
+      // Skep replaces containers in the background, so the specs of its services are compared.
+      const state = async (): Promise<unknown> =>
+        site.isSkep
+          ? site.first.json({ path: '/services' }).then(specsOf)
+          : Promise.all(names.map(async (name) => (await site.container(project, name)).id))
+      const before = await state()
+      t.equal((await site.deploy(project)).code, 0)
+      t.strictSame(await state(), before, `${site.name}: ${project}`)
+    }
+  }
+})
+
+function specsOf(services: unknown): Readonly<Record<string, unknown>> {
+  const list = services as readonly { readonly ID: string; readonly Spec: unknown }[]
+  return Object.fromEntries(list.map(({ ID, Spec }) => [ID, Spec]))
+}
+
+t.test("a stack file follows Swarm's rules until the user overrides them", async (t) => {
+  const [, site] = clusters
+  if (site === undefined) throw new Error('there is no second cluster')
+  site.copy('clustered')
+  const passwords: Observe = async () => {
+    const containers = await site.containers('clustered', 'app')
+    return (await Promise.all(containers.map(({ shell }) => shell('echo "$PASSWORD"')))).join('|')
+  }
+  for (const [flags, rules, password] of [
+    [[], /Swarm's rules/, 'secret # part of the value'],
+    [['--rules', 'compose'], /Compose's rules/, 'secret'],
+    [[], /Compose's rules/, 'secret'],
+  ] as const) {
+    const { stdout, stderr } = await site.deploy('clustered', [
+      ...flags,
+      '-c',
+      'stack.yml',
+      'clustered',
+    ])
+    t.match(stdout + stderr, rules)
+    const expected = `${password}|${password}`
+    t.equal(await settle(site, passwords, expected), expected)
+  }
+})
+
+t.test('stack config and stack deploy reject what Skep cannot do, with a remedy', async (t) => {
+  const [site] = clusters
+  if (site === undefined) throw new Error('there is no cluster')
+  for (const [project, error] of [
+    ['unbuilt', /compose\.yaml:\d.*docker (compose )?build .*push /s],
+    ['unsupported', /compose\.yaml:4: .*mac_address is not supported: remove it/],
+  ] as const) {
+    site.copy(project)
+    for (const command of ['config', 'deploy']) {
+      const { code, stderr } = await site.run(project, 'stack', command)
+      t.equal(code, 1, `stack ${command} rejects ${project}`)
+      t.match(stderr, error)
+    }
+  }
+  t.notMatch((await site.run('unbuilt', 'stack', 'ls')).stdout, /unbuilt|unsupported/)
 })
 
 t.test('both nodes of each cluster took part in the comparisons', async (t) => {

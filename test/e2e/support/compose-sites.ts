@@ -6,7 +6,7 @@
 //
 // A project is copied only to the first host of a site, and is deployed from its directory there.
 
-import { cpSync } from 'node:fs'
+import { cpSync, symlinkSync } from 'node:fs'
 import { join } from 'node:path'
 import { composeRoot } from '../../../scripts/lab/engines.ts'
 import { type ProcessResult, run } from '../../../scripts/process.ts'
@@ -46,14 +46,11 @@ export async function startSites(lab: Lab, images: readonly ImagePlan[]): Promis
     for (const image of images) await importImage(daemon, image)
     return daemon
   }
-  const config = { features: { cdi: true } }
   const compose = async (): Promise<Site> =>
-    new Site('Docker Compose', [await withImages(await startEngine(lab.host(0), { config }))])
+    new Site('Docker Compose', [await withImages(await startDocker(lab.host(0)))])
   const cluster = async (name: string, first: number, hasDocker: boolean): Promise<Site> => {
     const start = async (host: Host): Promise<Agent> =>
-      withImages(
-        await startAgent(host, hasDocker ? { engine: await startEngine(host, { config }) } : {}),
-      )
+      withImages(await startAgent(host, hasDocker ? { engine: await startDocker(host) } : {}))
     const [manager, worker] = await Promise.all([
       start(lab.host(first)),
       start(lab.host(first + 1)),
@@ -72,6 +69,13 @@ export async function startSites(lab: Lab, images: readonly ImagePlan[]): Promis
     cluster('Skep on the built-in runtime', 3, false),
   ])
   return { reference, clusters }
+}
+
+/** Starts an engine that supports CDI and has its socket at the usual path. */
+async function startDocker(host: Host): Promise<Engine> {
+  const engine = await startEngine(host, { config: { features: { cdi: true } } })
+  symlinkSync(engine.socket, host.pathOf('/run/docker.sock'))
+  return engine
 }
 
 export class Site {
@@ -125,12 +129,16 @@ export class Site {
 
   /** Returns the running containers of a service on all hosts. */
   async containers(stack: string, service: string): Promise<readonly Container[]> {
-    const label = this.isSkep
-      ? [`com.docker.swarm.service.name=${stack}_${service.replaceAll('.', '-')}`]
-      : [`com.docker.compose.project=${stack}`, `com.docker.compose.service=${service}`]
-    const path = `/containers/json?filters=${encodeURIComponent(JSON.stringify({ label }))}`
+    // Skep replaces the dots in a service's name, and then appends a hash.
+    const pattern = new RegExp(`^${stack}_${service}(-[0-9a-f]{8})?$`)
+    const isWanted = ({ Labels }: ContainerJson): boolean =>
+      pattern.test(
+        Labels['com.docker.swarm.service.name'] ??
+          `${Labels['com.docker.compose.project']}_${Labels['com.docker.compose.service']}`,
+      )
+    const path = '/containers/json'
     const lists = this.daemons.map(async (daemon) =>
-      ((await daemon.json({ path })) as ContainerJson[]).map(({ Id }) => ({
+      ((await daemon.json({ path })) as ContainerJson[]).filter(isWanted).map(({ Id }) => ({
         id: Id,
         host: daemon.host,
         shell: (script: string) => execute(daemon, Id, script),
