@@ -1,26 +1,28 @@
 // Maintains the description that a node sends when it opens a session. The description covers the
 // node's engine, the node's networks, the published ports that the node cannot listen on, whether
-// the node's disk is full, the findings of `agent doctor`, and the paths that services use. Any
-// change reopens the session, so the managers always have a consistent description.
+// the node's disk is full, the findings of `agent doctor`, the CDI devices, and the paths that
+// services use. Any change reopens the session, so the managers always have a consistent description.
 
 import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import {
-  type MachineState,
-  type NetworkDescription,
-  type NodeDescription,
-  type PathReport,
-  type UnavailablePort,
-  unavailablePortsMax,
+import type {
+  MachineState,
+  NetworkDescription,
+  NodeDescription,
+  PathReport,
 } from '../../core/object/node.ts'
 import type { PortReport } from '../../core/object/port-report.ts'
 import { reportedFeatures } from '../../core/schedule/features.ts'
 import type { TemplateHost } from '../../core/template/expand.ts'
 import type { Clock } from '../base/clock.ts'
 import { commit, stateLevel, version } from '../base/version.ts'
+import { cdiSupportOf } from '../containers/cdi/edits.ts'
+import { describedCdiDirectories } from '../containers/docker/docker-describe.ts'
 import type { Executor } from '../containers/executor.ts'
+import { HardwareWatch } from './hardware-watch.ts'
+import { describePorts, type PortDescription } from './port-description.ts'
 
 export interface DescriptionKeeperOptions {
   readonly executor: Pick<Executor, 'describe' | 'kind'>
@@ -64,6 +66,7 @@ export interface Described {
 }
 
 export class DescriptionKeeper {
+  readonly hardware: HardwareWatch
   readonly #options: DescriptionKeeperOptions
   readonly #closing = new AbortController()
   #engine: NodeDescription | undefined
@@ -73,7 +76,7 @@ export class DescriptionKeeper {
   #network: NetworkDescription | undefined
   #isNetworkUnread = false
   #machine: MachineState | undefined
-  #unavailablePorts: readonly UnavailablePort[] = []
+  #ports: PortDescription = {}
   #cancelFault: (() => void) | undefined
   #cancelNetworkCheck: (() => void) | undefined
   #cancelPortCheck: (() => void) | undefined
@@ -82,6 +85,11 @@ export class DescriptionKeeper {
 
   constructor(options: DescriptionKeeperOptions) {
     this.#options = options
+    this.hardware = new HardwareWatch({
+      support: () =>
+        this.#engine && cdiSupportOf(this.#engine.runtime, describedCdiDirectories(this.#engine)),
+      onChange: options.onChange,
+    })
     this.#unwatchMachine = options.watchMachine(() => this.#checkMachineSoon())
   }
 
@@ -93,16 +101,17 @@ export class DescriptionKeeper {
     if (this.#engine === undefined) return undefined
     this.#network = this.#readNetwork()
     if (this.#network === undefined) return undefined
-    const ports = unavailablePorts(this.#options.ports())
-    this.#unavailablePorts = ports
+    this.#ports = describePorts(this.#options.ports())
     this.#machine = this.#options.machine()
     if (hasProblem(this.#machine)) this.#checkMachineSoon()
+    const { engine } = this.#engine
     const description = {
       ...this.#engine,
-      ...this.#machine,
+      engine: { ...engine, plugins: [...engine.plugins, ...this.hardware.plugins] },
+      ...this.hardware.withFindings(this.#machine),
       network: this.#network,
       ...defined({ paths: this.#options.paths?.() }),
-      ...(ports.length === 0 ? {} : { deafPorts: ports }),
+      ...this.#ports,
     }
     return { description, fault: this.#fault }
   }
@@ -113,11 +122,10 @@ export class DescriptionKeeper {
    */
   peek(): Described | undefined {
     if (this.#engine === undefined) return undefined
-    const ports = unavailablePorts(this.#options.ports())
     const description = {
       ...this.#engine,
       ...defined({ network: this.#network }),
-      ...(ports.length === 0 ? {} : { deafPorts: ports }),
+      ...describePorts(this.#options.ports()),
     }
     return { description, fault: this.#fault }
   }
@@ -134,6 +142,7 @@ export class DescriptionKeeper {
     this.#cancelNetworkCheck = clock.after(networkCheckMs, () => {
       if (this.#network !== undefined && !equal(this.#network, this.#readNetwork())) onChange()
       else if (this.#machine !== undefined && this.#machine !== machine()) onChange()
+      void this.hardware.refresh()
       this.start()
     })
   }
@@ -169,7 +178,7 @@ export class DescriptionKeeper {
     this.#cancelPortCheck ??= clock.after(portCheckMs, () => {
       this.#cancelPortCheck = undefined
       const reports = ports()
-      if (!equal(unavailablePorts(reports), this.#unavailablePorts)) onChange()
+      if (!equal(describePorts(reports), this.#ports)) onChange()
       if (reports.length > 0) this.watchPorts()
     })
   }
@@ -181,6 +190,7 @@ export class DescriptionKeeper {
     this.#cancelPortCheck?.()
     this.#cancelMachineCheck?.()
     this.#unwatchMachine()
+    this.hardware.close()
     await this.#lastQuestion
   }
 
@@ -236,6 +246,7 @@ export class DescriptionKeeper {
         this.#fault = undefined
         this.#engine = next
         if (isChanged) onChange()
+        void this.hardware.refresh()
         return
       } catch (error) {
         if (signal.aborted) return
@@ -248,12 +259,4 @@ export class DescriptionKeeper {
 
 function hasProblem({ fullDisk, findings = [] }: MachineState): boolean {
   return fullDisk !== undefined || findings.some(({ level }) => level === 'fault')
-}
-
-/** Returns the published ports that this node cannot listen on, with the reasons. */
-function unavailablePorts(reports: readonly PortReport[]): readonly UnavailablePort[] {
-  const all = reports.flatMap(({ port, protocol, serviceName: service, state, reason = '' }) =>
-    state === 'failed' ? [{ port, protocol, service, reason }] : [],
-  )
-  return all.slice(0, unavailablePortsMax)
 }

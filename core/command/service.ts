@@ -13,12 +13,15 @@ import { findCycle } from '../control/dependencies.ts'
 import { newJob } from '../control/jobs.ts'
 import { isHealthy, putSpec } from '../control/spec-change.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
+import { namespacesLabel, networkOfLabel } from '../object/host-access.ts'
 import { addressLabel } from '../object/labels/fixed-address.ts'
 import { nextRunDateMs, scheduleLabel, scheduleOf } from '../object/schedule.ts'
 import type { JobStatus, Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { pinLabel, staysWithData } from '../object/volume.ts'
+import { openingWarnings, portsLabel, portsOf } from '../spec/bound-ports.ts'
 import { isNodeKey } from '../spec/constraint.ts'
+import { cdiDevicesLabel, deviceRulesLabel } from '../spec/hardware.ts'
 import { validateReferences } from '../spec/references.ts'
 import { makeServiceName } from '../spec/service-name.ts'
 import { checkSupported } from '../spec/supported.ts'
@@ -44,6 +47,11 @@ const timeZonesLevel = 2
 const levelOfLabel: Readonly<Record<string, number>> = {
   [addressLabel]: 4,
   [pinLabel]: 4,
+  [portsLabel]: 4,
+  [cdiDevicesLabel]: 4,
+  [deviceRulesLabel]: 4,
+  [networkOfLabel]: 4,
+  [namespacesLabel]: 4,
 }
 
 export function createService(
@@ -66,7 +74,7 @@ export function createService(
     spec,
     specVersion: draft.index,
     endpoint: {
-      ports: allocatePorts(draft, { serviceId: id, wanted: spec.endpoint?.ports ?? [] }),
+      ports: allocatePorts(draft, { serviceId: id, wanted: portsOf(spec) }),
       virtualIps: allocateVips(draft, { id, spec, had: [] }),
     },
     ...defined({ job, registryAuth: command.registryAuth }),
@@ -133,7 +141,8 @@ export function updateService(
     spec,
     previousSpec: service.spec,
   })
-  return { id: service.id, warnings: warningsOf(draft, spec) }
+  const warnings = [...warningsOf(draft, spec), ...openingWarnings(service.spec, spec)]
+  return { id: service.id, warnings }
 }
 
 /**
@@ -182,8 +191,9 @@ function rollBack(draft: Draft, service: Service): CommandAnswer {
     spec: previousSpec,
     previousSpec: service.spec,
   })
+  const warnings = openingWarnings(service.spec, previousSpec)
   // A job has no rolling update. It simply runs again with the restored spec.
-  if (rolled.job !== undefined) return { id: service.id, warnings: [] }
+  if (rolled.job !== undefined) return { id: service.id, warnings }
   draft.put<Service>({
     ...rolled,
     updateStatus: {
@@ -192,7 +202,7 @@ function rollBack(draft: Draft, service: Service): CommandAnswer {
       message: 'manually requested rollback',
     },
   })
-  return { id: service.id, warnings: [] }
+  return { id: service.id, warnings }
 }
 
 /** Removes the service and marks its tasks to be stopped and deleted. */

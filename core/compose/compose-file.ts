@@ -9,8 +9,10 @@ type Texts = Readonly<Record<string, string>>
 export interface ServicePort {
   readonly name?: string
   readonly mode?: string
+  readonly host_ip?: string
   readonly target?: number
-  readonly published?: number
+  /** A string is a range such as "9000-9010", from which one port is chosen for each replica. */
+  readonly published?: number | string
   readonly protocol?: string
 }
 
@@ -107,11 +109,22 @@ export interface ComposeUpdateConfig {
   readonly order?: string
 }
 
+/** An item of `gpus` or of `deploy.resources.reservations.devices`. */
+export interface DeviceRequest {
+  readonly capabilities?: readonly string[]
+  readonly driver?: string
+  /** The number of devices, or -1 for all devices. */
+  readonly count?: number
+  readonly device_ids?: readonly string[]
+  readonly options?: unknown
+}
+
 export interface ComposeResources {
   readonly limits?: { readonly cpus?: string; readonly memory?: string; readonly pids?: number }
   readonly reservations?: {
     readonly cpus?: string
     readonly memory?: string
+    readonly devices?: readonly DeviceRequest[]
     readonly generic_resources?: readonly {
       readonly discrete_resource_spec?: { readonly kind?: string; readonly value?: number }
     }[]
@@ -162,7 +175,10 @@ export interface ComposeService {
   }
   readonly depends_on?: readonly string[] | Readonly<Record<string, ComposeDependency>>
   readonly deploy?: Deploy
+  readonly device_cgroup_rules?: readonly string[]
   readonly devices?: readonly string[]
+  readonly gpus?: readonly DeviceRequest[]
+  readonly runtime?: string
   readonly dns?: readonly string[]
   readonly dns_opt?: readonly string[]
   readonly dns_search?: readonly string[]
@@ -190,6 +206,14 @@ export interface ComposeService {
   readonly platform?: string
   readonly ports?: readonly ServicePort[]
   readonly privileged?: boolean
+  readonly network_mode?: string
+  readonly pid?: string
+  readonly ipc?: string
+  readonly uts?: unknown
+  readonly cgroup?: unknown
+  readonly userns_mode?: string
+  readonly container_name?: string
+  readonly links?: readonly string[]
   readonly profiles?: readonly string[]
   readonly pull_policy?: string
   readonly read_only?: boolean

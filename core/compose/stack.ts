@@ -9,10 +9,11 @@
 import { defined } from '../base/defined.ts'
 import { parseMemoryBytes } from '../base/quantity.ts'
 import { dependsOnLabel, formatDependencies } from '../object/dependency.ts'
-import { devicesLabel, privilegedLabel } from '../object/host-access.ts'
+import { privilegedLabel } from '../object/host-access.ts'
 import { hostHttpsLabel, hostRoutesOf } from '../object/host-labels.ts'
 import { addressLabel } from '../object/labels/fixed-address.ts'
 import { pullPolicyLabel } from '../object/pull-policy.ts'
+import { splitPorts } from '../spec/bound-ports.ts'
 import { effectiveCapabilities } from '../spec/capabilities.ts'
 import type {
   ComposeFile,
@@ -28,6 +29,10 @@ import { isAwaitedToComplete, startOrder } from './depends-on.ts'
 import { type DocumentPath, errorAt } from './place.ts'
 import { securityPrivileges } from './security-opt.ts'
 import { addressLabelOf, reservedAddresses } from './service/fixed-addresses.ts'
+import { hardwareLabels } from './service/hardware.ts'
+import { withLiteralBraces } from './service/literal-braces.ts'
+import { canPublishPorts, modeNetworkOf, namespaceLabels } from './service/namespaces.ts'
+import { servicePorts } from './service/ports.ts'
 import { mounts } from './service-mounts.ts'
 import { resources } from './service-resources.ts'
 import {
@@ -60,7 +65,9 @@ export function stackNetworks(
   file: ComposeFile,
 ): { readonly own: readonly StackObject[]; readonly external: readonly string[] } {
   const used = new Set(
-    Object.values(file.services).flatMap((service) => Object.keys(networksOf(service))),
+    Object.entries(file.services)
+      .filter(([key]) => modeNetworkOf(file, key) === undefined)
+      .flatMap(([, service]) => Object.keys(networksOf(service))),
   )
   const all = [...used].sort().map((key) => ({ key, network: file.networks?.[key] ?? {} }))
   const own = all.filter(({ network }) => network.external !== true)
@@ -181,13 +188,18 @@ export function stackService(key: string, around: ServiceContext): Json {
   const deploy = service.deploy ?? {}
   const place = ['services', key]
   const isJob = isImpliedJob(key, around)
+  const ports = splitPorts(
+    servicePorts(canPublishPorts(file, key) ? service : {}),
+    deploy.labels ?? {},
+  )
   return {
     Name: scopedName(stack, key),
     Labels: {
-      ...stackLabels(stack, deploy.labels),
+      ...stackLabels(stack, ports.labels),
+      ...namespaceLabels(key, around),
       [imageLabel]: service.image ?? '',
       ...prune({
-        [devicesLabel]: service.devices?.join(','),
+        ...hardwareLabels(service, place),
         [privilegedLabel]: service.privileged === true ? 'true' : '',
         [pullPolicyLabel]: pullPolicy(service),
         // If the user wrote the dependency label explicitly, the label takes precedence over
@@ -199,7 +211,7 @@ export function stackService(key: string, around: ServiceContext): Json {
       }),
     },
     TaskTemplate: {
-      ContainerSpec: container(key, service, around),
+      ContainerSpec: withLiteralBraces(container(key, service, around), file),
       Resources: resources(service, place),
       ...defined({ RestartPolicy: restartPolicy(service, place, isJob) }),
       Placement: prune({
@@ -229,17 +241,7 @@ export function stackService(key: string, around: ServiceContext): Json {
         })),
     EndpointSpec: prune({
       Mode: deploy.endpoint_mode?.toLowerCase(),
-      Ports: (service.ports ?? [])
-        .toSorted((one, other) => (one.published ?? 0) - (other.published ?? 0))
-        .map((port) =>
-          prune({
-            Name: port.name,
-            Protocol: port.protocol,
-            TargetPort: port.target,
-            PublishedPort: port.published,
-            PublishMode: port.mode,
-          }),
-        ),
+      Ports: ports.open,
     }),
   }
 }
@@ -514,6 +516,8 @@ function attachments(
   service: ComposeService,
   { stack, file }: ServiceContext,
 ): readonly Json[] {
+  const modeNetwork = modeNetworkOf(file, key)
+  if (modeNetwork !== undefined) return [{ Target: modeNetwork }]
   const all = Object.entries(networksOf(service)).map(([name, options]) => {
     const network = file.networks?.[name]
     if (network === undefined && name !== 'default')

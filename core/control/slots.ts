@@ -7,7 +7,13 @@ import { equal } from '../base/equal.ts'
 import { makeId, type TaskId } from '../base/id.ts'
 import { fixedAddressesOf } from '../object/labels/fixed-address.ts'
 import type { Labels } from '../object/meta.ts'
-import type { PortConfig, Service, ServiceSpec, TaskSpec } from '../object/service.ts'
+import {
+  isHostMode,
+  type PortConfig,
+  type Service,
+  type ServiceSpec,
+  type TaskSpec,
+} from '../object/service.ts'
 import {
   compareInSlot,
   type DesiredState,
@@ -19,6 +25,7 @@ import {
   type TaskHold,
 } from '../object/task.ts'
 import { fitsAfterPredecessor } from '../schedule/scheduler.ts'
+import { portsOf } from '../spec/bound-ports.ts'
 import { isSameHostAccess, isSamePorts, isSameTask } from '../spec/same-task.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
@@ -99,7 +106,7 @@ export function isTaskChange(from: ServiceSpec, to: ServiceSpec): boolean {
   return (
     !isSameLabels(from.labels, to.labels) ||
     !isSameTask(from.task, to.task) ||
-    !isSamePorts(hostPorts(from.endpoint?.ports ?? []), hostPorts(to.endpoint?.ports ?? []))
+    !isSamePorts(hostPorts(portsOf(from)), hostPorts(portsOf(to)))
   )
 }
 
@@ -113,7 +120,7 @@ function isSameLabels(a: Labels, b: Labels): boolean {
  * out, because they can change without a restart.
  */
 export function hostPorts(ports: readonly PortConfig[]): readonly PortConfig[] {
-  return ports.filter((port) => port.publishMode === 'host')
+  return ports.filter(isHostMode)
 }
 
 /**

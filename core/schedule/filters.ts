@@ -3,6 +3,7 @@
 
 import { shownStateOf } from '../object/agent-restart.ts'
 import { type Node, nodeName, type Platform } from '../object/node.ts'
+import { isHostMode, portsConflict } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { routesOfService, supportsHosts } from '../store/hosts.ts'
@@ -12,6 +13,7 @@ import { networkFault } from './networks.ts'
 import { type NodeUsage, tasksOf } from './node-usage.ts'
 import { explainObstacles } from './obstacle.ts'
 import { certainObstaclesOn } from './requirements.ts'
+import { explainOwnerPlace, isWithOwner } from './shared-network.ts'
 import { nameVolumePlaces } from './volume-waits.ts'
 import { mayHaveVolumes } from './volumes.ts'
 
@@ -29,6 +31,14 @@ export interface Filter {
 const nodes = (count: number): string => (count === 1 ? '1 node' : `${count} nodes`)
 
 const availabilityWords = { active: 'active', pause: 'paused', drain: 'drained' } as const
+
+/** Comes last, so that its advice concerns only nodes that would otherwise be suitable. */
+export const ownerFilter: Filter = {
+  name: 'shared-network',
+  passes: ({ node }, task, view) => isWithOwner(view, node, task),
+  explain: (count) => `shared network not available on ${nodes(count)}`,
+  advise: (_out, task, view) => explainOwnerPlace(view, task),
+}
 
 export const filters: readonly Filter[] = [
   {
@@ -116,13 +126,7 @@ export const filters: readonly Filter[] = [
     name: 'host-port',
     passes: ({ takenPorts }, task) =>
       task.ports.every(
-        (port) =>
-          port.publishMode !== 'host' ||
-          (port.publishedPort ?? 0) === 0 ||
-          !takenPorts.some(
-            (other) =>
-              other.publishedPort === port.publishedPort && other.protocol === port.protocol,
-          ),
+        (port) => !isHostMode(port) || !takenPorts.some((other) => portsConflict(port, other)),
       ),
     explain: (count) => `host-mode port already in use on ${nodes(count)}`,
     advise: () => 'only one task on each node can use a host-mode port',
@@ -137,6 +141,7 @@ export const filters: readonly Filter[] = [
     advise: (_out, task) =>
       `the service allows at most ${task.spec.placement?.maxReplicas} per node`,
   },
+  ownerFilter,
 ]
 
 /** Reports whether the node accepts new tasks. */

@@ -5,12 +5,13 @@ import { asId, type ServiceId, type TaskId } from '../base/id.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
+import { portsOf } from '../spec/bound-ports.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { View } from '../store/view.ts'
 import { hasPlatform, isAvailable, unavailableState } from './filters.ts'
-import { hasPathTemplates, hostPathsOf } from './host-paths.ts'
+import { hasPathTemplates } from './host-paths.ts'
 import { explainObstacles, listNodes, type NodeObstacles, type Obstacle } from './obstacle.ts'
-import { certainObstaclesOn, hasRequirements, obstaclesOn } from './requirements.ts'
+import { askedPathsOf, certainObstaclesOn, hasRequirements, obstaclesOn } from './requirements.ts'
 import { mayHaveVolumes } from './volumes.ts'
 
 export interface PlacementProblem {
@@ -44,7 +45,7 @@ export function trialTasks(spec: ServiceSpec, serviceId = unknownId): readonly T
     slot: mode.type === 'global' || mode.type === 'global-job' ? 0 : 1,
     spec: spec.task,
     specVersion: 0,
-    ports: spec.endpoint?.ports ?? [],
+    ports: portsOf(spec),
     networks: [],
     status: { state: 'pending', atMs: 0, message: '' },
     desiredState: 'running',
@@ -60,7 +61,7 @@ export function trialTasks(spec: ServiceSpec, serviceId = unknownId): readonly T
 export function pathsToCheck(tasks: readonly Task[], node: Node): readonly string[] {
   const paths = tasks
     .filter((task) => isAllowedOn(node, task))
-    .flatMap((task) => hostPathsOf(task, node).map(({ path }) => path))
+    .flatMap((task) => askedPathsOf(task, node))
   return [...new Set(paths)].filter((path) => !path.includes(unknownId))
 }
 
@@ -140,7 +141,7 @@ function findUnmet(
   return { isUnsupported: false, key: keyOf(lacking), message: sentences.join(' ') }
 }
 
-/** Finds a newly used driver that no node lists, but that a Docker plugin might provide. */
+/** Finds a new driver or file system that no node lists, but that a plugin or module might provide. */
 function findUnlisted(
   task: Task,
   allowed: readonly Node[],

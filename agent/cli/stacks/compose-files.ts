@@ -9,12 +9,13 @@ import type { Finding } from '../../../core/compose/place.ts'
 import { applyProfiles } from '../../../core/compose/profiles.ts'
 import { mergeResolved } from '../../../core/compose/read.ts'
 import { resolveFile } from '../../../core/compose/resolve.ts'
+import { namespaceWarnings } from '../../../core/compose/service/namespaces.ts'
 import type { CliIo } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { writeWarning } from '../messages.ts'
 import { findProject } from './find-project.ts'
 import { ProjectFiles } from './project-files.ts'
-import { readServiceVariables, warnOfFileVariables } from './project-variables.ts'
+import { warnOfFileVariables, withServiceVariables } from './project-variables.ts'
 import { combineProblems, locate, withSourceLine } from './source-file.ts'
 import { askedRules, type DeployedRules, decideRules, readDeployed } from './stack-rules.ts'
 
@@ -47,6 +48,8 @@ export interface LoadedFiles {
    * Combines problems into one error, which gives the file name and line number of each problem.
    */
   readonly refuse: (problems: readonly Finding[]) => CodedError
+  /** Formats a finding with its file name and line number. */
+  readonly locate: (finding: Finding) => string
 }
 
 /**
@@ -59,19 +62,20 @@ export async function loadFiles(
 ): Promise<LoadedFiles> {
   const { flags, io } = context
   const asked = askedRules(flags)
-  const { paths, sources, directory, env, found, stack, isDiscovered } = await findProject(context)
+  const { paths, sources, directory, readVariables, found, stack, isDiscovered } =
+    await findProject(context)
   const deployed = options.isForCluster ? await readDeployed(context, stack) : {}
   const subject = options.isForCluster && stack !== '' ? `Stack ${stack}` : 'The stack'
   const rules = decideRules(io, subject, { sources, isDiscovered, asked, stored: deployed.stored })
+  const env = await readVariables(rules)
   const project = new ProjectFiles(io, { ...options, sources })
   for (const path of paths) await project.add(path, { directory, env, rules })
   const explain = (error: unknown): unknown => withSourceLine(error, project.sources)
   try {
     const resolved: ComposeFile[] = []
     const values = new Map<string, string>()
-    for (const { file, ...part } of project.files) {
-      const envFiles = await readServiceVariables(io, file, part)
-      resolved.push(resolveFile(file, { ...part, outside: io.env, envFiles }))
+    for (const { file, ...part } of await withServiceVariables(io, project.files, { env, rules })) {
+      resolved.push(resolveFile(file, part))
       takeValues(values, file, part.env)
     }
     const [base, ...others] = resolved
@@ -95,6 +99,7 @@ export async function loadFiles(
       values,
       explain,
       refuse,
+      locate: (finding) => locate(finding, project.sources),
     }
   } catch (error) {
     throw explain(error)
@@ -132,7 +137,9 @@ function warnOfSkippedServices(
 /**
  * Prints a warning about the options that are ignored because they have no meaning in a cluster.
  */
-export function writeIgnored(io: CliIo, { file, stack }: LoadedFiles): void {
+export function writeIgnored(io: CliIo, loaded: LoadedFiles): void {
+  const { file, stack } = loaded
+  for (const warning of namespaceWarnings(file)) writeWarning(io, loaded.locate(warning))
   const text = ignoredOptions(file, stack)
   if (text !== '') io.stderr.write(text)
 }

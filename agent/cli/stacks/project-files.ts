@@ -117,7 +117,7 @@ export class ProjectFiles {
       let { env } = part
       for (const file of included.envFiles) {
         const isNamed = included.hasOwnEnvFiles
-        const read = { path: file, isNamed, found: this.found, earlier: env }
+        const read = { path: file, isNamed, found: this.found, rules: part.rules, earlier: env }
         env = await withVariables(this.#io, part.env, read)
       }
       const inclusion = { chain: next, firstIndex: this.files.length }
@@ -180,8 +180,12 @@ export class ProjectFiles {
     return this.#parsed.get(path) ?? (await readSource(this.#io, path))
   }
 
-  #interpret(source: Source, data: unknown, { env }: ProjectPart): ReadFile {
-    const read = readComposeFile(data, this.#isInterpolating ? env : undefined)
+  #interpret(source: Source, data: unknown, { env, rules }: ProjectPart): ReadFile {
+    const { isUnquoted } = source
+    const read = readComposeFile(data, this.#isInterpolating ? env : undefined, {
+      rules,
+      isUnquoted,
+    })
     for (const warning of uniqueFindings(read.warnings)) {
       writeWarning(this.#io, formatFinding(source, warning))
     }
@@ -194,10 +198,19 @@ export class ProjectFiles {
     at: { readonly source: Source; readonly path: string; readonly part: ProjectPart },
   ): Promise<ComposeFile> {
     const resets = [...at.source.resets, ...emptiedPlaces(at.source.data, file)]
-    const steps = extendServices({ file, resets }, { path: at.path, directory: at.part.directory })
+    const steps = extendServices(
+      { file, resets },
+      { path: at.path, directory: at.part.directory },
+      at.part.rules,
+    )
     try {
       let step = steps.next()
-      while (step.done !== true) step = steps.next(await this.#serviceOf(step.value, at.part))
+      const known = new Map<string, ExtendingFile | undefined>()
+      while (step.done !== true) {
+        const key = JSON.stringify(step.value)
+        if (!known.has(key)) known.set(key, await this.#serviceOf(step.value, at.part))
+        step = steps.next(known.get(key))
+      }
       return step.value
     } catch (error) {
       const place = error instanceof CodedError ? placeOf(error) : undefined
@@ -228,7 +241,8 @@ export class ProjectFiles {
     const data = { services: { [service]: services[service] } }
     const { file, variables } = this.#interpret(source, data, part)
     this.sources.push({ source, variables })
-    return { file, resets: [...source.resets, ...emptiedPlaces(data, file)] }
+    const resets = source.resetsBelow(['services', service])
+    return { file, resets: [...resets, ...emptiedPlaces(data, file)] }
   }
 }
 

@@ -40,6 +40,7 @@ const config: Omit<ContainerConfig, 'files'> = {
   privileges: { noNewPrivileges: true, seccomp: { mode: 'unconfined' } },
   appArmorProfile: 'mine',
   devices: [{ source: '/dev/null', target: '/dev/nothing', permissions: 'r' }],
+  deviceRules: ['c 189:* rwm'],
   ulimits: [{ name: 'nofile', soft: 10, hard: 20 }],
   limits: {
     nanoCpus: 5e8,
@@ -77,6 +78,8 @@ t.test('a container config survives formatting and parsing as a create request',
 t.test('the request carries each field as the table of fields states', async (t) => {
   const others = {
     files: [{ source: '/secret', target: '/run/secrets/a' }],
+    networkContainer: 'abc',
+    namespaces: { pid: 'host' },
     isolation: 'process',
     name: 'other',
     endpoints: [{ addresses: ['10.0.0.2'], mac: '' }],
