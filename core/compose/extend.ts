@@ -16,6 +16,7 @@ import { type DocumentPath, errorAt } from './place.ts'
 import { placesBelow, withoutPlaces } from './reset.ts'
 import { absolutePath, withAbsolutePaths } from './resolve.ts'
 import type { StackRules } from './rules.ts'
+import { withAbsoluteBuild, withLongBuild } from './service/build.ts'
 
 /** A request for a service from another file. */
 export interface WantedService {
@@ -77,7 +78,9 @@ export function* extendServices(
         const kept = withoutPlaces(base, placesBelow(resets, ['services', service]))
         const merged = mergeService(
           kept,
-          path === at.path ? rest : withAbsolutePaths(rest, directory),
+          path === at.path
+            ? withLongBuild(rest, kept, directory)
+            : withAbsoluteBuild(withAbsolutePaths(rest, directory), directory),
         )
         if (rules === 'swarm' || rest.environment === undefined) return merged
         // In Compose, a variable without a value also overrides the inherited value.

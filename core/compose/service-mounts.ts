@@ -2,14 +2,18 @@
 
 import { defined } from '../base/defined.ts'
 import { parseMemoryBytes } from '../base/quantity.ts'
+import { cleanPath } from '../object/task-storage.ts'
 import type { ComposeFile, ComposeService, ServiceVolume } from './compose-file.ts'
 import { type DocumentPath, errorAt } from './place.ts'
-import { type Json, prune, scopedName, stackLabels } from './stack-json.ts'
+import { type Json, prune, scopedName, stackLabels, volumeName } from './stack-json.ts'
 
 interface MountContext {
   readonly stack: string
   readonly file: ComposeFile
 }
+
+/** Ends the name of an anonymous volume under Compose's rules, so that replicas do not share it. */
+export const slotSuffix = '.{{.Task.Slot}}'
 
 const mountTypes = ['volume', 'bind', 'tmpfs', 'image', 'cluster', 'npipe']
 
@@ -24,17 +28,29 @@ export function mounts(
 ): readonly Json[] {
   const { tmpfs = [], volumes = [] } = service
   const covered = coveredTmpfs(service)
+  const overridden = overriddenVolumes(volumes)
   // Merging Compose files concatenates their lists, so a directory may appear more than once. The
   // last entry for each directory wins.
   const last = new Map(tmpfs.map((text, index) => [directoryOf(text), index]))
   return [
-    ...volumes.map((volume, index) => mount(volume, [...place, 'volumes', index], around)),
+    ...volumes.flatMap((volume, index) => {
+      const at = [...place, 'volumes', index]
+      if (around.file.rules !== 'compose') return [mount(volume, at, around)]
+      return overridden.has(index) ? [] : [composeMount(volume, at, around)]
+    }),
     ...tmpfs.flatMap((text, index) =>
       covered.includes(text) || last.get(directoryOf(text)) !== index
         ? []
         : [tmpfsMount(text, [...place, 'tmpfs', index])],
     ),
   ]
+}
+
+/** Returns the indexes of the entries that Compose drops, because a later entry has their target. */
+export function overriddenVolumes(volumes: readonly ServiceVolume[]): ReadonlySet<number> {
+  const targets = volumes.map(({ target = '' }) => cleanPath(target))
+  const last = new Map(targets.map((target, index) => [target, index]))
+  return new Set(targets.flatMap((target, index) => (last.get(target) === index ? [] : [index])))
 }
 
 /**
@@ -91,6 +107,26 @@ function sizeBytes(size: string, place: DocumentPath): number {
   } catch {
     throw errorAt(place, `size must be a value such as 64m or 50%, not ${JSON.stringify(size)}`)
   }
+}
+
+/**
+ * Converts a mount under Compose's rules, which ignore the options of other mount types. Compose
+ * also keeps an anonymous volume when it restarts or recreates a container, so such a volume gets a
+ * name that is derived from its service, target and replica.
+ */
+function composeMount(written: ServiceVolume, place: DocumentPath, around: MountContext): Json {
+  const { bind, volume: options, ...common } = written
+  const { type = 'volume', source = '', target = '' } = common
+  if (type === 'bind') return mount({ ...common, ...defined({ bind }) }, place, around)
+  const volume = { ...common, ...defined({ volume: options }) }
+  if (type !== 'volume' || source !== '') return mount(volume, place, around)
+  // A dot separates the parts of the target, and other characters are written as their codes.
+  const word = (text: string): string =>
+    text.replace(/[^a-z0-9_/]/gi, (each) => `-${each.charCodeAt(0).toString(16)}`)
+  const path = word(cleanPath(target)).replaceAll('/', '.')
+  const name = `${scopedName(around.stack, String(place[1]))}${path}${slotSuffix}`
+  const file = { ...around.file, volumes: { [name]: { name } } }
+  return mount({ ...volume, type, source: name }, place, { ...around, file })
 }
 
 function mount(volume: ServiceVolume, place: DocumentPath, around: MountContext): Json {
@@ -163,7 +199,7 @@ function mountOptions(
     DriverConfig: prune({ Name: named.driver, Options: named.driver_opts }),
   })
   return {
-    Source: scopedName(stack, source, named),
+    Source: volumeName(stack, source, named),
     VolumeOptions: {
       ...prune({ NoCopy: nocopy, Subpath: subpath }),
       ...(named.external === true ? {} : own),

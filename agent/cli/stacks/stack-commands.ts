@@ -33,9 +33,9 @@ export const stackCommands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'config',
-    usage: '[OPTIONS]',
+    usage: '[OPTIONS] [STACK]',
     short: 'Outputs the final config file, after doing merges and interpolations',
-    arguments: none,
+    arguments: between(0, 1),
     flags: [
       composeFileFlag,
       envFileFlag,
@@ -45,6 +45,11 @@ export const stackCommands: readonly CliCommand[] = [
         name: 'escape-dollars',
         kind: 'bool',
         help: 'Print $ as $$, so that the output can be deployed (default without --compose-file)',
+      },
+      {
+        name: 'no-consistency',
+        kind: 'bool',
+        help: 'Print the files even if they could not be deployed',
       },
       {
         name: 'skip-interpolation',

@@ -10,6 +10,7 @@ import { type NamedId, stackNetworks, stackService } from '../../../core/compose
 import { imageLabel, type Json, scopedName } from '../../../core/compose/stack-json.ts'
 import { dependsOnLabel } from '../../../core/object/dependency.ts'
 import { pullPolicyLabel } from '../../../core/object/pull-policy.ts'
+import { healthLabel, restartLabel } from '../../../core/spec/lifecycle-labels.ts'
 import { formatFilters } from '../api.ts'
 import type { InfoJson, NetworkJson, ServiceJson } from '../api-json.ts'
 import { attempt, type CommandContext, exitError, messageOf, throwAll } from '../command.ts'
@@ -23,6 +24,8 @@ import { resolveImage } from '../services/image-digest.ts'
 import { type ServiceChange, waitOnServices } from '../services/progress.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
 import { type Contents, deployFiles, removeVersions } from './secret-versions.ts'
+import { withPlannedBinds } from './stack-binds.ts'
+import { checkNamedImages, withImageIds } from './stack-builds.ts'
 import { checkCluster, checkStack } from './stack-check.ts'
 import { warnOfSwitch } from './stack-diff.ts'
 import { releaseRoutes } from './stack-hosts.ts'
@@ -43,10 +46,9 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
   if (!resolveModes.includes(resolveMode)) {
     throw exitError(`Invalid option ${resolveMode} for flag --resolve-image`, 1)
   }
-  const loaded = await loadFiles(context, { isInterpolating: true, isForCluster: true })
-  const { file, explain, stack } = loaded
-  checkStackName(stack)
-  const contents = await checkStack(io, loaded)
+  const written = await loadFiles(context, { isInterpolating: true, isForCluster: true })
+  checkStackName(written.stack)
+  const read = await checkStack(io, written)
   const info = await api.get<InfoJson>('/info')
   if (info.Swarm?.ControlAvailable !== true) {
     throw exitError(
@@ -54,10 +56,17 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
       1,
     )
   }
+  const { loaded, contents } = await withPlannedBinds(
+    context,
+    await withImageIds(context, written),
+    read,
+  )
+  const { file, explain, stack } = loaded
   const labels = labelsOfRules(loaded)
   const outside = await checkCluster(context, loaded)
   await checkPlacement(context, loaded, contents)
   const logins = await readCredentials(context, file)
+  await checkNamedImages(context, loaded, logins)
   await warnOfSwitch(context, loaded, contents)
   try {
     if (flags.isOn('prune')) await pruneServices(context, loaded)
@@ -260,19 +269,19 @@ async function deployService(
         },
       })
     })
-  await options.release()
-  const answer = await attempt(`failed to ${action} service ${name}`, () =>
-    send(body).catch((error: unknown) => {
-      const older = withoutNewLabels(body, error)
+  const sendKnown = (spec: Json): ReturnType<typeof send> =>
+    send(spec).catch((error: unknown) => {
+      const older = withoutNewLabels(spec, error)
       if (older === undefined) throw error
       const help = 'Deploy again after all managers have been upgraded.'
       writeWarning(
         io,
         `${name} ${older.loss} because the leader runs an older version of Skep. ${help}`,
       )
-      return send(older.body)
-    }),
-  )
+      return sendKnown(older.body)
+    })
+  await options.release()
+  const answer = await attempt(`failed to ${action} service ${name}`, () => sendKnown(body))
   const warnings = [...(old === undefined ? [] : pinned.warnings), ...(answer?.Warnings ?? [])]
   for (const warning of warnings) writeLine(io.stderr, warning)
   return { id: old?.ID ?? answer?.ID ?? '', name, before }
@@ -290,14 +299,20 @@ async function latestVersion({ api }: CommandContext, old: ServiceJson): Promise
 }
 
 /**
- * The service labels that Skep's first release does not know. A leader that runs that release
- * rejects them. Each label maps to a text that describes the consequence of deploying without the
- * label.
+ * The service labels that a deployment can do without, grouped by the release that added them. An
+ * older leader rejects them. Each label maps to a text that describes the consequence of deploying
+ * without the label.
  */
-const newLabels: Readonly<Record<string, string>> = {
-  [dependsOnLabel]: 'starts without waiting for its dependencies',
-  [pullPolicyLabel]: 'ignores its pull policy',
-}
+const labelsByRelease: readonly Readonly<Record<string, string>>[] = [
+  {
+    [dependsOnLabel]: 'starts without waiting for its dependencies',
+    [pullPolicyLabel]: 'ignores its pull policy',
+  },
+  {
+    [healthLabel]: "follows Swarm's rules for health checks",
+    [restartLabel]: 'is restarted once after a failure',
+  },
+]
 
 /**
  * Handles the error that an older leader returns for labels that it does not know. Returns the spec
@@ -308,11 +323,11 @@ function withoutNewLabels(
   error: unknown,
 ): { readonly body: Json; readonly loss: string } | undefined {
   const labels = Object.entries(body['Labels'] as Readonly<Record<string, string>>)
+  const isUnknown = (label: string): boolean =>
+    new RegExp(`label ${label}: .* does not know this one`).test(messageOf(error))
+  const newLabels = labelsByRelease.find((group) => Object.keys(group).some(isUnknown)) ?? {}
   const lost = labels.flatMap(([label]) => newLabels[label] ?? [])
-  const isUnknown = Object.keys(newLabels).some((label) =>
-    new RegExp(`label ${label}: .* does not know this one`).test(messageOf(error)),
-  )
-  if (lost.length === 0 || !isUnknown) return undefined
+  if (lost.length === 0) return undefined
   const Labels = Object.fromEntries(labels.filter(([label]) => !Object.hasOwn(newLabels, label)))
   return { body: { ...body, Labels }, loss: lost.join(' and ') }
 }
