@@ -14,8 +14,10 @@ import { openSitesLab, projectsDirectory, type Site, startSites } from '../suppo
 
 t.setTimeout(20 * 60_000) // The first run builds the root directory.
 
-/** The time that all projects together may take to reach their final state on a busy machine. */
-const settleTimeoutMs = 240_000
+/** The time that an observation may take to become true on a busy machine. */
+const settleTimeoutMs = 120_000
+/** The same limit after one observation has timed out, so that a broken agent fails quickly. */
+const laterTimeoutMs = 5_000
 
 function scriptImage(name: string, script: string): ImagePlan {
   const files = [{ path: 'start', mode: 0o755, content: `#!/bin/sh\n${script}\n` }]
@@ -93,18 +95,20 @@ const deployments = await Promise.all(
     return { site, results }
   }),
 )
-const deadlineMs = performance.now() + settleTimeoutMs
+let hasTimedOut = false
 
 type Observe = (site: Site) => Promise<string>
 
 /** Repeats an observation until it is the expected text, and returns the last observation. */
 async function settle(site: Site, observe: Observe, expected: string | RegExp): Promise<string> {
   let last = ''
-  const timeoutMs = deadlineMs - performance.now()
+  const timeoutMs = hasTimedOut ? laterTimeoutMs : settleTimeoutMs
   await waitFor({ what: 'expected observation', timeoutMs, everyMs: 300 }, async () => {
     last = await observe(site).catch(String)
     return typeof expected === 'string' ? last === expected : expected.test(last)
-  }).catch(() => undefined) // The caller's assertion shows the difference.
+  }).catch(() => {
+    hasTimedOut = true // The caller's assertion shows the difference.
+  })
   return last
 }
 
