@@ -212,6 +212,16 @@ t.test('the same names and addresses lead to the same containers', async (t) => 
     'store',
     inside('names', 'app', pagesOf('names-store-1')),
   )
+  await compare(
+    t,
+    'a long name resolves',
+    'long',
+    inside(
+      'names',
+      'app',
+      pagesOf('a-service-whose-name-is-too-long-together-with-its-stack-name'),
+    ),
+  )
   await compare(t, 'hostname is set', 'dbhost', inside('names', 'db', 'hostname'))
   await compare(
     t,
@@ -496,6 +506,14 @@ t.test('stack config and stack deploy reject what Skep cannot do, with a remedy'
     }
   }
   t.notMatch((await site.run('unbuilt', 'stack', 'ls')).stdout, /unbuilt|unsupported/)
+})
+
+t.test('deeply nested input is rejected before it uses up the CPU time', async (t) => {
+  const input = `services: ${'['.repeat(1e6)}${']'.repeat(1e6)}`
+  const command = ['--cpu=5', ...agentCommand(), 'stack', 'config', '-c', '-']
+  const { code, stderr } = await run('prlimit', command, { input, timeoutMs: 120_000 })
+  t.equal(code, 1)
+  t.match(stderr, /nested more than 100 levels deep/)
 })
 
 t.test('both nodes of each cluster took part in the comparisons', async (t) => {
