@@ -18,7 +18,9 @@ const otherFields = [
 
 t.test('the dated view converts every time field of the stored objects', async (t) => {
   const source = readFileSync(join(core, 'store/dated-view.ts'), 'utf8')
-  const files = readdirSync(join(core, 'object')).filter((name) => !otherFiles.includes(name))
+  const files = readdirSync(join(core, 'object'), { recursive: true, encoding: 'utf8' }).filter(
+    (name) => name.endsWith('.ts') && !otherFiles.includes(name),
+  )
   const missing = files.flatMap((name) =>
     [...readFileSync(join(core, 'object', name), 'utf8').matchAll(/readonly (\w+Ms)\??:/g)]
       .map(([, field = '']) => field)
