@@ -5,6 +5,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { equal } from '../../../core/base/equal.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { startOrder } from '../../../core/compose/depends-on.ts'
+import { restartNote } from '../../../core/compose/service/lifecycle.ts'
 import { withOwnersLast } from '../../../core/compose/service/namespaces.ts'
 import { type NamedId, stackNetworks, stackService } from '../../../core/compose/stack.ts'
 import { imageLabel, type Json, scopedName } from '../../../core/compose/stack-json.ts'
@@ -68,6 +69,8 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
   const logins = await readCredentials(context, file)
   await checkNamedImages(context, loaded, logins)
   await warnOfSwitch(context, loaded, contents)
+  const note = restartNote(file)
+  if (note !== '') writeLine(io.stderr, note)
   try {
     if (flags.isOn('prune')) await pruneServices(context, loaded)
     await createNetworks(context, { stack, file })

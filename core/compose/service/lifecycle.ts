@@ -3,8 +3,11 @@
 
 import { healthLabel, restartLabel } from '../../spec/lifecycle-labels.ts'
 import type { ComposeFile, ComposeService } from '../compose-file.ts'
+import { isAwaitedToComplete } from '../depends-on.ts'
 import type { ReadFile } from '../read.ts'
 import { type Json, prune } from '../stack-json.ts'
+
+const namesMax = 10
 
 /**
  * Reports whether the file forbids restarting the service's program. Such a task is still replaced
@@ -13,6 +16,19 @@ import { type Json, prune } from '../stack-json.ts'
 export function isRunOnce({ rules }: ComposeFile, service: ComposeService): boolean {
   const { restart, deploy } = service
   return rules === 'compose' && restart === 'no' && deploy?.restart_policy === undefined
+}
+
+/** Returns a note that names the services which Skep restarts although Compose would not, or ''. */
+export function restartNote(file: ComposeFile): string {
+  if (file.rules !== 'compose') return ''
+  const keys = Object.entries(file.services)
+    .filter(([, { restart, deploy }]) => restart === undefined && !deploy?.restart_policy)
+    .filter(([key]) => !isAwaitedToComplete(file, key))
+    .map(([key]) => key)
+  if (keys.length === 0) return ''
+  const more = keys.length > namesMax ? ` and ${keys.length - namesMax} more` : ''
+  const names = `${keys.slice(0, namesMax).join(', ')}${more}`
+  return `Unlike Compose, Skep restarts a failed service that has no restart key (${names}). To prevent this, set restart: "no".`
 }
 
 /**

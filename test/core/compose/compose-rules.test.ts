@@ -10,7 +10,7 @@ import { startOrder } from '../../../core/compose/depends-on.ts'
 import { ignoredOptions } from '../../../core/compose/ignored.ts'
 import { mergeResolved, readComposeFile } from '../../../core/compose/read.ts'
 import type { StackRules } from '../../../core/compose/rules.ts'
-import { withoutEmptyCommands } from '../../../core/compose/service/lifecycle.ts'
+import { restartNote, withoutEmptyCommands } from '../../../core/compose/service/lifecycle.ts'
 import { scopedName, secretName } from '../../../core/compose/stack-json.ts'
 import { isDnsName } from '../../../core/object/meta.ts'
 
@@ -162,4 +162,15 @@ t.test('a chain of 5,000 services is read a constant number of times', async (t)
   const file: ComposeFile = { version: '3', rules: 'compose', services }
   t.strictSame(problemsOf(file), [])
   t.equal(startOrder(file).keys[0], `s${count - 1}`)
+})
+
+t.test('the services that only Skep restarts are named', async (t) => {
+  const services = {
+    web: { depends_on: { seed: { condition: 'service_completed_successfully' } } },
+    db: { restart: 'always' },
+    once: { restart: 'no' },
+    seed: {},
+  }
+  t.match(restartNote({ rules: 'compose', services }), /no restart key \(web\)/)
+  t.equal(restartNote({ rules: 'swarm', services }), '')
 })

@@ -29,7 +29,8 @@ t.test('a deployed stack keeps its rules until --rules switches them', async (t)
   const first = await stack('deploy -c a.yml shop', { 'a.yml': plain })
   t.equal(
     first.rules,
-    "Stack shop follows Compose's rules because a.yml does not declare version 3. Use --rules swarm to change this.\n",
+    "Stack shop follows Compose's rules because a.yml does not declare version 3. Use --rules swarm to change this.\n" +
+      'Unlike Compose, Skep restarts a failed service that has no restart key (web). To prevent this, set restart: "no".\n',
   )
   const files = { 'a.yml': global }
   for (const verb of ['diff', 'config', 'deploy']) {

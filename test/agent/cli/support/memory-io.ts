@@ -29,7 +29,7 @@ export interface RunResult {
   readonly exitCode: number
   readonly out: string
   readonly err: string
-  /** The line in which a stack command names its rules. It is removed from `err`. */
+  /** The lines in which a stack command explains its rules. They are removed from `err`. */
   readonly rules?: string
 }
 
@@ -41,9 +41,10 @@ export async function run(
 ): Promise<RunResult> {
   const written = { out: '', err: '' }
   const exitCode = await runCli(argv, memoryIo(written, options), async () => local)
-  const [rules] = /^(?:The stack|Stack .+) follows \w+'s rules .*\n/m.exec(written.err) ?? []
+  const pattern = /^(?:(?:The stack|Stack .+) follows \w+'s rules|Unlike Compose,) .*\n/gm
+  const rules = written.err.match(pattern)?.join('')
   if (rules === undefined) return { exitCode, ...written }
-  return { exitCode, out: written.out, err: written.err.replace(rules, ''), rules }
+  return { exitCode, out: written.out, err: written.err.replace(pattern, ''), rules }
 }
 
 function bytesOf(content: string | Uint8Array): Uint8Array {
