@@ -123,7 +123,7 @@ t.test('a task stays with its volume after its placement constraint is removed',
   await both((name) => awaitAtHome(name, 1))
   for (const name of names) {
     const pin = `node.hostname==${homes[name]}`
-    await cluster.must(0, 'service', 'update', '--detach', '--constraint-rm', pin, name)
+    await cluster.must(0, 'service', 'update', '--detach', '--force', '--constraint-rm', pin, name)
   }
   await both((name) => awaitAtHome(name, 2))
 })
