@@ -117,7 +117,7 @@ async function deployServices(machine: Machine): Promise<void> {
     secrets: { word: { file: '/etc/hostname' } },
   }
   await machine.must(`cat >se.yml <<'END'\n${JSON.stringify(stack)}\nEND`)
-  await machine.must('agent stack deploy --detach -c se.yml se')
+  await machine.must('agent stack deploy --detach --rules swarm -c se.yml se')
 }
 
 /** Waits until the shell command succeeds, and returns its output. */
