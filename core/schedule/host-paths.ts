@@ -37,7 +37,7 @@ export function hasPathTemplates({ spec }: Task): boolean {
 
 /**
  * Returns the paths that the task would need on the node. A path that contains the task's ID is
- * left out, because nobody can create such a path in advance.
+ * left out, because the operator cannot create such a path in advance.
  */
 export function hostPathsOf(task: Task, node: Node): readonly HostPath[] {
   if (!usesHostPaths(task)) return []

@@ -40,7 +40,7 @@ export function findUnkeptVolumes(
 ): readonly UnkeptVolume[] {
   const { mounts = [], env = [], command = [], args = [] } = container
   const dataMounts = mounts.filter(isDataMount)
-  // A setting such as PGDATA=/srv/pg shows that the program was told to use the mount.
+  // A setting such as PGDATA=/srv/pg shows that the program is configured to use the mount.
   const words = [...env, ...command, ...args].flatMap((text) => text.split(/[\s="']+/))
   const isConfigured = ({ target }: Mount): boolean =>
     words.some((word) => word.startsWith('/') && isWithin(cleanPath(word), cleanPath(target)))

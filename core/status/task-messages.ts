@@ -51,7 +51,7 @@ const ownExit = /^task(: non-zero exit \(\d+\))?($|: (out of memory|dockerexec|t
 
 /**
  * Reports whether the task ended before its program ran, so that it has no logs. A program that
- * exits immediately has no container in its status either, so the error text tells the two apart.
+ * exits immediately has no container in its status either, so the error text distinguishes the two.
  */
 export function isFailedStart(status: {
   readonly state: string

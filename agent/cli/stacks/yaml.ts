@@ -59,7 +59,7 @@ const scalarCharactersMax = 2 * limits.serviceSpecBytesMax
 
 /**
  * This many characters are parsed before `checkShape` scans the whole text, so that an early error is
- * reported at once.
+ * reported immediately.
  */
 const earlyCharacters = 10_000
 

@@ -53,7 +53,7 @@ export interface BindContext extends Omit<DeliveryContext, 'home'>, Pick<SentMou
 
 export interface BindPlan {
   readonly file: ComposeFile
-  /** One line that says what is kept where, or an empty string. */
+  /** One line that names the node and location of each path, or an empty string. */
   readonly summary: string
   readonly warnings: readonly Finding[]
   readonly problems: readonly Finding[]

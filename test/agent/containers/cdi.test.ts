@@ -92,25 +92,28 @@ t.test('Docker with CDI support gets only the names of the devices', async (t) =
   t.notMatch(JSON.stringify(body), /void|libcuda/)
 })
 
-t.test('a node tells unusable devices from missing ones, and lists only usable ones', async (t) => {
-  const directories = [directoryWith(t, { 'n.yaml': nvidia, 'a.json': json({ env: ['A=1'] }) })]
-  const support: CdiSupport = { type: 'translated', directories }
-  const watch = new HardwareWatch({ support: () => support, onChange: () => {} })
-  const paths = [
-    'cdi/a.org/b=c',
-    'cdi/gpu=all',
-    'cdi/gpu:2',
-    'file-system/proc',
-    'file-system/nosuchfs',
-  ]
-  const found = await watch.around(async () => [])(paths.map((path) => `/.skep/${path}`))
-  t.strictSame(
-    found.map(({ kind }) => kind),
-    ['device', 'file', 'missing', 'file', 'missing'],
-  )
-  t.strictSame(watch.plugins, [{ type: 'CDI', name: 'a.org/b=c' }])
-  await t.rejects(selectDevices({ 'skep.cdi-devices': 'gpu=0' }, support), /it uses hooks/)
-})
+t.test(
+  'a node distinguishes unusable devices from missing ones, and lists only usable ones',
+  async (t) => {
+    const directories = [directoryWith(t, { 'n.yaml': nvidia, 'a.json': json({ env: ['A=1'] }) })]
+    const support: CdiSupport = { type: 'translated', directories }
+    const watch = new HardwareWatch({ support: () => support, onChange: () => {} })
+    const paths = [
+      'cdi/a.org/b=c',
+      'cdi/gpu=all',
+      'cdi/gpu:2',
+      'file-system/proc',
+      'file-system/nosuchfs',
+    ]
+    const found = await watch.around(async () => [])(paths.map((path) => `/.skep/${path}`))
+    t.strictSame(
+      found.map(({ kind }) => kind),
+      ['device', 'file', 'missing', 'file', 'missing'],
+    )
+    t.strictSame(watch.plugins, [{ type: 'CDI', name: 'a.org/b=c' }])
+    await t.rejects(selectDevices({ 'skep.cdi-devices': 'gpu=0' }, support), /it uses hooks/)
+  },
+)
 
 t.test(
   'a later directory wins, and a conflict within a directory removes the device',

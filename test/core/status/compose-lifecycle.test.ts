@@ -18,25 +18,36 @@ const web = service('web')
 const container = { id: 'c1', pid: 7, exitCode: 0 }
 const started = { container, ports: [], addresses: [], hasHealthCheck: true }
 
-t.test('a task whose health is only reported serves at once and is never stopped', async (t) => {
-  const assigned = {
-    ...task(web, { state: 'starting' }),
-    serviceLabels: { 'skep.health': 'report' },
-  }
-  const starting = adopt(newDriver(assigned), { state: 'running', health: 'starting', started }, 0)
-  const failedCheck = { exitCode: 1, output: 'refused' }
-  const sick = healthChanged(starting, { health: 'unhealthy', failedCheck }, 1)
-  const well = healthChanged(sick, { health: 'healthy' }, 2)
-  const adopted = adopt(newDriver(assigned), { state: 'running', health: 'unhealthy', started }, 3)
-  const all = [starting, sick, well, adopted]
-  t.ok(all.every((driver) => isServing(driver) && nextStep(driver).type === 'none'))
-  t.strictSame(
-    all.map(({ status }) => isAwaitingHealth(status.message)),
-    [true, true, false, true],
-  )
-  t.strictSame(all.map(isUnhealthy), [false, true, false, true])
-  t.strictSame([sick.status.failedCheck, well.status.failedCheck], [failedCheck, undefined])
-})
+t.test(
+  'a task whose health is only reported serves immediately and is never stopped',
+  async (t) => {
+    const assigned = {
+      ...task(web, { state: 'starting' }),
+      serviceLabels: { 'skep.health': 'report' },
+    }
+    const starting = adopt(
+      newDriver(assigned),
+      { state: 'running', health: 'starting', started },
+      0,
+    )
+    const failedCheck = { exitCode: 1, output: 'refused' }
+    const sick = healthChanged(starting, { health: 'unhealthy', failedCheck }, 1)
+    const well = healthChanged(sick, { health: 'healthy' }, 2)
+    const adopted = adopt(
+      newDriver(assigned),
+      { state: 'running', health: 'unhealthy', started },
+      3,
+    )
+    const all = [starting, sick, well, adopted]
+    t.ok(all.every((driver) => isServing(driver) && nextStep(driver).type === 'none'))
+    t.strictSame(
+      all.map(({ status }) => isAwaitingHealth(status.message)),
+      [true, true, false, true],
+    )
+    t.strictSame(all.map(isUnhealthy), [false, true, false, true])
+    t.strictSame([sick.status.failedCheck, well.status.failedCheck], [failedCheck, undefined])
+  },
+)
 
 t.test('a task that runs once is replaced only if its program was not the cause', async (t) => {
   const cases: readonly (readonly [Pick<TaskStatus, 'state' | 'cause'>, boolean])[] = [

@@ -93,7 +93,7 @@ t.test("a task listens on its service's name, and a client finds its own stack",
   t.equal(pages, 'live')
 })
 
-t.test('slots keep their addresses when all tasks are updated at once', async (t) => {
+t.test('slots keep their addresses when all tasks are updated together', async (t) => {
   const before = await running('member', 2)
   const flags = ['--detach', '--no-resolve-image', '--force', '--update-parallelism', '0']
   await cluster.must(0, 'service', 'update', ...flags, 'member')

@@ -41,7 +41,7 @@ function deploy(name: string, services: Record<string, unknown>) {
   return cluster.cli(0, 'stack', 'deploy', '--resolve-image', 'never', '-c', path, name)
 }
 
-t.test('a task goes to the only node with its directory or device at once', async (t) => {
+t.test('a task goes to the only node with its directory or device immediately', async (t) => {
   await runOn(2, 'mkdir /run/blog')
   await runOn(1, 'ln -s /dev/zero /run/stick')
   t.same((await create('blog', '--replicas 2 --mount type=bind,src=/run/blog,dst=/b')).stderr, '')

@@ -1,7 +1,7 @@
 // Connects to a log server and sends messages to it without ever blocking the event loop.
 //
 // Datagrams are sent with send(2), because Node has no Unix datagram sockets, and because its UDP
-// sockets do not tell which message was not sent.
+// sockets do not report which message was not sent.
 
 import { lookup } from 'node:dns/promises'
 import { once } from 'node:events'
