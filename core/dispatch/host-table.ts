@@ -2,7 +2,7 @@
 // worker state machine builds it from the managers' assignments and its own tasks, and net/web serves it.
 
 import type { NodeId, TaskId } from '../base/id.ts'
-import type { HostRoute } from '../object/host-route.ts'
+import type { HostRoute, Middleware } from '../object/host-route.ts'
 import type { IngressPolicy } from '../object/ingress-policy.ts'
 
 export interface HostTable {
@@ -40,7 +40,8 @@ export interface HostSite {
 }
 
 export interface SiteRoute
-  extends Pick<HostRoute, 'path' | 'prefix' | 'http' | 'isStripped' | 'protocol' | 'basicAuth'> {
+  extends Middleware,
+    Pick<HostRoute, 'path' | 'prefix' | 'http' | 'isStripped' | 'protocol'> {
   /** The `key` of one of the table's upstreams. */
   readonly upstream: string
 }

@@ -34,7 +34,48 @@ export interface PlainPrefix {
   readonly isCaseless: boolean
 }
 
-export interface HostRoute {
+/** Forward authentication: another HTTP server decides whether a request may reach the task. */
+export interface ForwardAuth {
+  /** The server's URL. Its host is the name of a service, or a name or address outside the cluster. */
+  readonly url: string
+  /** The lower-case names of the headers that are copied from the server's response to the request. */
+  readonly copiedHeaders: readonly string[]
+}
+
+/** A fixed header, which replaces all headers of the same name. An empty value only removes them. */
+export interface FixedHeader {
+  readonly name: string
+  readonly value: string
+  /** True if the header is sent only to clients that use HTTPS, as HSTS requires. */
+  readonly isHttpsOnly?: boolean
+}
+
+/** The cookie that keeps a browser with one task. */
+export interface StickyCookie {
+  readonly name: string
+  /** The attributes of Set-Cookie, such as "Path=/" and "HttpOnly". */
+  readonly attributes: readonly string[]
+}
+
+/**
+ * What the proxy does with a route's requests besides forwarding them. Released agents know only
+ * `basicAuth`.
+ */
+export interface Middleware {
+  /** If present, only clients in these networks (CIDR notation) are served. */
+  readonly allowedNetworks?: readonly string[]
+  readonly basicAuth?: BasicAuth
+  readonly forwardAuth?: ForwardAuth
+  readonly requestHeaders?: readonly FixedHeader[]
+  readonly responseHeaders?: readonly FixedHeader[]
+  readonly stickyCookie?: StickyCookie
+  readonly isLogged?: boolean
+  readonly isCompressed?: boolean
+  /** If present, a guard cannot be applied, and every request is rejected. The text is the reason. */
+  readonly blockedBy?: string
+}
+
+export interface HostRoute extends Middleware {
   /**
    * The host name, such as "shop.example" or "*.shop.example", or a normalized IP address. A host
    * name is in lower case, is encoded as Punycode, and has no trailing dot.
@@ -60,7 +101,6 @@ export interface HostRoute {
   readonly protocol: TaskProtocol
   /** Placement constraints. Only nodes that satisfy all of them serve the route. */
   readonly nodes: readonly string[]
-  readonly basicAuth?: BasicAuth
 }
 
 /** Reports whether this is TCP port 80 or 443, on which nodes serve host names. */
