@@ -11,7 +11,9 @@ import type { Scheme } from '../balance/web/web-messages.ts'
 import type { PasswordChecker } from './basic-auth.ts'
 import type { ClientConnection } from './connection.ts'
 import { Exchange, type ExchangeHost } from './exchange.ts'
+import { fixResponseHeaders, withFixedHeaders } from './fixed-headers.ts'
 import { forwardedFields, type Origin } from './forwarded.ts'
+import { GzipResponse } from './gzip.ts'
 import { HeadBudget } from './head-budget.ts'
 import { serveHttp1 } from './http1/client-connection.ts'
 import { serveHttp2 } from './http2/client-connection.ts'
@@ -208,6 +210,8 @@ export class WebClient {
     const name = this.#last?.name ?? ''
     exchange.serviceName = upstream.serviceName
     this.#idleMsMax = upstream.policy.idleTimeoutMs
+    if (route.isCompressed === true || route.responseHeaders !== undefined)
+      this.#filterResponse(exchange, head, route, isSecure(head, visit.origin))
     const hasHttps = route.http === 'redirect' && site.certificate?.isStandIn === false
     if (hasHttps && !isSecure(head, visit.origin))
       return exchange.answer(isGrpc(head) ? grpcNeedsTls(name) : redirectToHttps(name, head.target))
@@ -225,6 +229,20 @@ export class WebClient {
       this.#forward(exchange, { ...head, fields }, { ...found, visit, name })
     })
     this.#host.checkPassword(basicAuth, authorization, visit.origin.address, onVerdict)
+  }
+
+  /** Applies the fixed headers, and then gzip, to the responses of both the task and the proxy. */
+  #filterResponse(
+    exchange: Exchange,
+    head: RequestHead,
+    route: Routed['route'],
+    isHttps: boolean,
+  ): void {
+    const { isCompressed, responseHeaders } = route
+    if (isCompressed === true)
+      exchange.filterResponse((next) => new GzipResponse(next, head, this.#host.soon))
+    if (responseHeaders !== undefined)
+      exchange.filterResponse((next) => fixResponseHeaders(next, responseHeaders, isHttps))
   }
 
   #forward(
@@ -264,7 +282,10 @@ export class WebClient {
     const prefix = route.isStripped && route.path !== '/' ? route.path : undefined
     const { method, authority, length, takesTrailers, upgrade } = head
     const fields = forwardedFields(head, origin, prefix)
-    exchange.forward({ method, target, authority, fields, length, takesTrailers, upgrade }, pool)
+    let sent: RequestHead = { method, target, authority, fields, length, takesTrailers, upgrade }
+    if (route.requestHeaders !== undefined)
+      sent = withFixedHeaders(sent, route.requestHeaders, isSecure(head, origin))
+    exchange.forward(sent, pool)
   }
 
   /**

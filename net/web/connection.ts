@@ -43,8 +43,8 @@ export interface ByteStreamUser {
   readonly onData: (bytes: Buffer) => void
   /** The peer has half-closed the stream, and may still be reading. */
   readonly onEnd: () => void
-  /** The stream has failed or timed out, and is now closed. */
-  readonly onBreak: () => void
+  /** The stream has failed or timed out, and is now closed. The reason is meant for the log. */
+  readonly onBreak: (reason: string) => void
   readonly onDrain: () => void
 }
 
@@ -83,7 +83,9 @@ export interface TaskConnection {
   readonly retire: () => void
 }
 
-export interface TaskResponseSink extends ResponseSink {
+export interface TaskResponseSink extends Omit<ResponseSink, 'abort'> {
+  /** Signals that the task has failed. The reason is logged, and is never shown to the client. */
+  readonly abort: (reason: string) => void
   /**
    * Called instead of `abort` if the task guarantees that it has not processed the request
    * (REFUSED_STREAM, GOAWAY; RFC 9113, 8.7).

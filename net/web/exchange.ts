@@ -13,6 +13,7 @@ import type { TaskId } from '../../core/base/id.ts'
 import type { Verdict } from './basic-auth.ts'
 import { ByteQueue } from './byte-queue.ts'
 import type { TaskResponseSink } from './connection.ts'
+import type { Failure } from './failure-log.ts'
 import { isForwardingHeader } from './forwarded.ts'
 import { type HeadBudget, sizeOf } from './head-budget.ts'
 import type { LinkPool, LinkUser } from './link-pool.ts'
@@ -32,6 +33,8 @@ export interface ExchangeHost {
   readonly soon: (act: () => void) => void
   /** Counts a final response by its HTTP status. */
   readonly countAnswer: (serviceName: string, status: number) => void
+  /** Logs a response with status 502 or 504, or a response that was cut off. */
+  readonly logFailure: (failure: Failure) => void
 }
 
 const idempotent: ReadonlySet<string> = new Set(['GET', 'HEAD', 'OPTIONS', 'PUT', 'DELETE'])
@@ -47,11 +50,16 @@ const copiedBytesMax = 16 * 1024
 export class Exchange implements RequestSink, LinkUser {
   /** The name of the service, which is empty until the request has been routed. */
   serviceName = ''
+  /**
+   * Why the response has status 502 or 504, or why it was cut off. It is set before the client's
+   * side is told.
+   */
+  failureReason: string | undefined
   avoided: TaskId | undefined
   readonly isFragile: boolean
   readonly #host: ExchangeHost
   readonly #budget: HeadBudget
-  readonly #response: ResponseSink
+  #response: ResponseSink
   readonly #method: string
   /** The request head, which is kept from `forward` until the response begins. */
   #head: RequestHead | undefined
@@ -78,6 +86,8 @@ export class Exchange implements RequestSink, LinkUser {
   #hasEnded = false
   #trailers: Fields | undefined
   #hasInterim = false
+  /** The status of the task's final response. */
+  #status = 0
 
   /**
    * If the request head exceeds the memory budget, the exchange responds with 503 and ends
@@ -110,6 +120,14 @@ export class Exchange implements RequestSink, LinkUser {
     return this.#takeVerdict.bind(this)
   }
 
+  /**
+   * Inserts a filter through which the response passes, even if the proxy generates the response.
+   * The filter that is inserted last sees the response first.
+   */
+  filterResponse(wrap: (response: ResponseSink) => ResponseSink): void {
+    this.#response = wrap(this.#response)
+  }
+
   /** Forwards the request to a task, using the given head and a connection from the pool. */
   forward(head: RequestHead, pool: LinkPool): void {
     this.#head = head
@@ -124,6 +142,7 @@ export class Exchange implements RequestSink, LinkUser {
   answer(answer: LocalResponse): void {
     const { head, body } = buildResponse(answer, this.#method)
     const response = this.#response
+    if ('reason' in answer) this.#logFailure('hosts.request-failed', answer.status, answer.reason)
     this.#finish(answer.status)
     this.#host.soon(() => {
       response.head(head)
@@ -189,6 +208,7 @@ export class Exchange implements RequestSink, LinkUser {
     if (head.status < 200 && head.status !== 101) this.#hasInterim = true
     else {
       this.#state = 'answering'
+      this.#status = head.status
       this.#settle(head.status)
     }
     this.#response.head(head)
@@ -212,11 +232,17 @@ export class Exchange implements RequestSink, LinkUser {
    * Handles a failed connection to the task. `isUntouched` is true if the task guarantees that it
    * has not processed the request.
    */
-  onBreak(isUntouched: boolean): void {
+  onBreak(cause: string, isUntouched: boolean): void {
     const link = this.#link
     const pool = this.#pool
     const copy = this.#copy
+    const reason =
+      link?.isTimedOut === true
+        ? 'the connection to the task was idle for longer than skep.ingress.idle-timeout'
+        : cause
     if (this.#state === 'answering') {
+      // An upgraded connection has no response that could be incomplete.
+      if (this.#status !== 101) this.#logFailure('hosts.response-cut-off', this.#status, reason)
       this.#finish(undefined)
       return this.#response.abort()
     }
@@ -224,10 +250,14 @@ export class Exchange implements RequestSink, LinkUser {
     const service = `a task of service ${this.serviceName}`
     link.hasFailed ||= !link.hasAnswered && !isUntouched
     if (link.isTimedOut)
-      return this.answer({ status: 504, text: `${service} did not respond in time` })
+      return this.answer({ status: 504, text: `${service} did not respond in time`, reason })
     const isHarmless = isUntouched ? copy !== 'lost' : !this.isFragile && !this.#hasInterim
     if (!isHarmless || this.avoided !== undefined) {
-      return this.answer({ status: 502, text: `${service} did not send a valid HTTP response` })
+      return this.answer({
+        status: 502,
+        text: `${service} did not send a valid HTTP response`,
+        reason,
+      })
     }
     this.avoided = link.taskId
     this.#state = 'held'
@@ -235,6 +265,12 @@ export class Exchange implements RequestSink, LinkUser {
     this.#body = copy === 'lost' ? undefined : copy
     this.#copy = 'lost'
     this.forward(present(this.#head, 'its head'), pool)
+  }
+
+  #logFailure(event: Failure['event'], status: number, reason: string): void {
+    const [task, node] = [this.#link?.taskId, this.#link?.nodeId]
+    this.failureReason = reason
+    this.#host.logFailure({ event, service: this.serviceName, task, node, status, reason })
   }
 
   #takeVerdict(verdict: Verdict): void {
@@ -315,11 +351,11 @@ class TaskSide implements TaskResponseSink {
     this.#exchange.onRoom()
   }
 
-  abort(): void {
-    this.#exchange.onBreak(false)
+  abort(reason: string): void {
+    this.#exchange.onBreak(reason, false)
   }
 
   refuse(): void {
-    this.#exchange.onBreak(true)
+    this.#exchange.onBreak('the task refused the request (REFUSED_STREAM or GOAWAY)', true)
   }
 }

@@ -3,8 +3,18 @@
 
 import type { Fields, ResponseHead } from './message.ts'
 
-export interface LocalResponse {
-  readonly status: number
+/** A response with status 502 or 504 cannot be created without a reason for the log. */
+export type LocalResponse =
+  | (Content & { readonly status: Exclude<keyof typeof reasons, GatewayStatus> })
+  | (Content & {
+      readonly status: GatewayStatus
+      /** What went wrong. The client does not see this text. */
+      readonly reason: string
+    })
+
+type GatewayStatus = 502 | 504
+
+interface Content {
   /** The body, in ASCII. A newline is appended unless the status is 200. */
   readonly text: string
   readonly fields?: Fields
@@ -18,7 +28,7 @@ export const busy: LocalResponse = {
   fields: ['Retry-After', '1'],
 }
 
-const reasons: Readonly<Record<number, string>> = {
+const reasons = {
   200: 'OK',
   308: 'Permanent Redirect',
   400: 'Bad Request',
@@ -33,7 +43,7 @@ const reasons: Readonly<Record<number, string>> = {
   503: 'Service Unavailable',
   504: 'Gateway Timeout',
   505: 'HTTP Version Not Supported',
-}
+} as const
 
 /** Builds the head and body of a response. The body is empty for a HEAD request. */
 export function buildResponse(
@@ -43,6 +53,7 @@ export function buildResponse(
   const whole = Buffer.from(status === 200 ? text : `${text}\n`, 'latin1')
   const body = method === 'HEAD' ? whole.subarray(0, 0) : whole
   const own = ['Content-Type', contentType, 'X-Content-Type-Options', 'nosniff']
-  const all = [...fields, ...own, 'Content-Length', String(whole.length)]
-  return { head: { status, reason: reasons[status] ?? '', fields: all, length: body.length }, body }
+  const date = new Date().toUTCString()
+  const all = [...fields, ...own, 'Date', date, 'Content-Length', String(whole.length)]
+  return { head: { status, reason: reasons[status], fields: all, length: body.length }, body }
 }

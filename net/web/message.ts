@@ -104,7 +104,17 @@ export type Send = (head: RequestHead, response: ResponseSink) => RequestSink
 
 /** The limits for heads and trailers in all HTTP versions. */
 export const headBytesMax = 64 * 1024
-export const fieldsMax = 100
+/**
+ * The maximum number of fields from a client. Node's server ignores all fields after the first
+ * 1,000, so a larger request could hide the X-Forwarded-* headers that the proxy appends.
+ */
+export const fieldsMax = 900
+/**
+ * The limit for all interim (1xx) responses to one request, which flow control does not slow down.
+ * Each response counts as at least `interimBytesMin`.
+ */
+export const interimBytesMax = 1024 * 1024
+export const interimBytesMin = 1024
 /**
  * The time limit for receiving a head, measured from its first byte or from the start of the
  * connection.
@@ -118,6 +128,11 @@ export function fieldOf(fields: Fields, name: string): string | undefined {
     if (own?.length === name.length && own.toLowerCase() === name) return fields[at + 1]
   }
   return undefined
+}
+
+/** Returns the values of all fields with this lower-case name as one comma-separated list. */
+export function listFieldOf(fields: Fields, name: string): string {
+  return fields.filter((_, at) => at % 2 === 1 && fields[at - 1]?.toLowerCase() === name).join(', ')
 }
 
 /** Returns the fields for which `isDropped` is false. The predicate receives lower-case names. */

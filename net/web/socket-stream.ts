@@ -425,10 +425,20 @@ export class SocketStream implements ByteStream, LoopHandler {
     if (this.#isReadable) this.#tools.loop.again(this.#fd, this)
   }
 
+  #describeFailure(): string {
+    const tls = this.#tls
+    if (tls?.failure !== undefined) return `TLS failed: ${tls.failure}`
+    if (tls?.state === 'handshake') return 'the connection ended during the TLS handshake'
+    return this.#options.isPair === true
+      ? 'the connection was reset, or the connection between the nodes was lost'
+      : 'the connection was reset'
+  }
+
   #finish(how: 'closed' | 'reset' | 'broken', { isReset = how !== 'closed' } = {}): void {
     if (this.#state === 'closed') return
     const { loop } = this.#tools
     const user = this.#user
+    const reason = how === 'broken' ? this.#describeFailure() : 'the proxy closed the connection'
     this.#state = 'closed'
     this.#user = noUser
     this.#backlog = undefined
@@ -439,7 +449,7 @@ export class SocketStream implements ByteStream, LoopHandler {
     if (isReset) loop.calls.reset(this.#fd)
     else loop.calls.close(this.#fd)
     try {
-      user.onBreak()
+      user.onBreak(reason)
     } finally {
       this.#options.onClosed(how)
     }

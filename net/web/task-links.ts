@@ -3,7 +3,7 @@
 // each link to the main thread (net/balance/web/web-messages.ts). A link serves only one client
 // connection.
 
-import type { TaskId } from '../../core/base/id.ts'
+import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { TaskProtocol } from '../../core/object/host-route.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
 import { encodeProxyHeader, type ProxiedPair } from '../balance/proxy-protocol.ts'
@@ -32,6 +32,8 @@ export interface LinkRequest extends Pick<DialReport, 'upstream' | 'avoided'> {
 
 export interface TaskLink {
   readonly taskId: TaskId
+  /** The task's node. It is undefined if the task runs on this node. */
+  readonly nodeId: NodeId | undefined
   readonly connection: TaskConnection
   readonly stream: SocketStream
   /** True if the link has exceeded its service's idle timeout. */
@@ -142,7 +144,7 @@ export class TaskLinks {
   #begin(
     id: number,
     request: LinkRequest,
-    { fd, taskId, isPair }: DialedLink,
+    { fd, taskId, nodeId, isPair }: DialedLink,
   ): TaskLink | undefined {
     const tools = this.#tools
     const { protocol, policy } = request
@@ -171,6 +173,7 @@ export class TaskLinks {
     const connection = protocol === 'h2c' ? openHttp2Task(stream) : openHttp1Task(stream)
     const link: TaskLink = {
       taskId,
+      nodeId,
       connection,
       stream,
       isTimedOut: false,

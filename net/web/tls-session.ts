@@ -58,6 +58,8 @@ export class TlsSession {
    * `broken`, the only permitted call is `free`.
    */
   state: 'handshake' | 'open' | 'ended' | 'broken' = 'handshake'
+  /** OpenSSL's error message, which is set in the state `broken`. */
+  failure: string | undefined
   readonly #engine: TlsEngine
   readonly #ssl: bigint
   readonly #sslAt: number
@@ -161,8 +163,8 @@ export class TlsSession {
 
   #break(): void {
     this.state = 'broken'
-    // The thread's OpenSSL error queue is cleared, because a leftover error would be mistaken for a
+    // This also clears the thread's OpenSSL error queue. A leftover error would be mistaken for a
     // failure of the next session.
-    this.#engine.calls.ERR_clear_error()
+    this.failure = takeOpenSslError()
   }
 }

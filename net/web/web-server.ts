@@ -16,6 +16,7 @@ import { drainEventFd } from '../linux/sockets/eventfd.ts'
 import { collectGarbage } from '../native/garbage.ts'
 import type { PasswordChecker, Verdict } from './basic-auth.ts'
 import type { ClientHost } from './client.ts'
+import { FailureLog } from './failure-log.ts'
 import { HeadBudget } from './head-budget.ts'
 import { Listener } from './listener.ts'
 import { Sites } from './sites.ts'
@@ -51,6 +52,7 @@ export class WebServer {
   readonly #listeners: Readonly<Record<Scheme, Listener>>
   /** Response counts by service name and by the first digit of the status. */
   readonly #answers = new Map<string, number[]>()
+  readonly #failures = new FailureLog((...record) => this.#log(...record))
   #sites = new Sites({ sites: [], upstreams: [] })
   #reports: WebReport[] = []
   #state: 'serving' | 'finishing' | 'closed' = 'serving'
@@ -84,6 +86,7 @@ export class WebServer {
       isShared: (scheme, pair) => this.#listeners[scheme].isShared(pair),
       soon: (act) => this.#loop.soon(act),
       countAnswer: (serviceName, status) => this.#countAnswer(serviceName, status),
+      logFailure: (failure) => this.#failures.add(failure, this.#loop.nowMs),
       checkPassword: this.#checkPassword,
     }
     const common = { host, contexts, limits, report, log }
@@ -172,6 +175,7 @@ export class WebServer {
   #sweep(nowMs: number): void {
     this.#sweepAtMs = nowMs + sweepMs
     this.#faults = 0
+    this.#failures.expire(nowMs)
     this.#loop.attempt(() => this.#links.expire(nowMs))
     for (const listener of Object.values(this.#listeners)) listener.expire(nowMs)
     this.#links.reportUse()
@@ -235,6 +239,7 @@ export class WebServer {
   #close(): void {
     for (const listener of Object.values(this.#listeners)) listener.close()
     this.#links.close()
+    this.#failures.flush()
     this.#passwords?.close()
     this.#loop.turn(0)
     this.#post()

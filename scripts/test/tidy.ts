@@ -277,7 +277,7 @@ const nameRestrictions: readonly NameRestriction[] = [
   {
     pattern: /\bDate\.now\b|\bnew Date\(\)|\bDate\(\)/,
     what: 'reading the date',
-    doors: [clock, 'agent/ui/page.ts'],
+    doors: [clock, 'agent/ui/page.ts', 'net/web/local-responses.ts'],
   },
   {
     // The date can be stepped at any time, so durations use steadyMs or hostTimeMs. These files

@@ -7,6 +7,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import { dirname } from 'node:path'
 import { promisify } from 'node:util'
 import { gzip } from 'node:zlib'
+import { acceptsGzip } from '../../../core/base/accept-encoding.ts'
 import { AssertionError } from '../../../core/base/assert.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
@@ -106,7 +107,7 @@ async function answer(
   if (scrape === undefined) return refuse(503, 'the agent is starting')
   try {
     const { plain, gzipped } = await scrape()
-    const isPacked = /\bgzip\b/.test(request.headers['accept-encoding'] ?? '')
+    const isPacked = acceptsGzip(request.headers['accept-encoding'])
     const body = isPacked ? await gzipped() : plain
     response.setTimeout(idleTimeoutMs).writeHead(200, {
       'Content-Type': metricsContentType,

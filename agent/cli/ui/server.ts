@@ -4,6 +4,7 @@
 
 import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
+import { acceptsGzip } from '../../../core/base/accept-encoding.ts'
 import type { HostPort } from '../../../core/base/address.ts'
 import { CodedError, errorCodes } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
@@ -154,7 +155,7 @@ function isAllowedHost(header: string, { host }: HostPort): boolean {
 }
 
 function sendFile({ request, response }: Exchange, file: PageFile): void {
-  const isPacked = file.isGzipped && /\bgzip\b/.test(request.headers['accept-encoding'] ?? '')
+  const isPacked = file.isGzipped && acceptsGzip(request.headers['accept-encoding'])
   const bytes =
     file.isGzipped && !isPacked
       ? process.getBuiltinModule('node:zlib').gunzipSync(file.bytes)

@@ -7,7 +7,7 @@
 //                                              <-- retire: the connection's task is about to stop
 //   used: byte counts, and how it was closed   -->
 
-import type { TaskId } from '../../../core/base/id.ts'
+import type { NodeId, TaskId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import type { HostSite } from '../../../core/dispatch/host-table.ts'
 import type { IngressPolicy } from '../../../core/object/ingress-policy.ts'
@@ -59,6 +59,8 @@ export interface Publisher {
 export interface DialedLink {
   readonly fd: number
   readonly taskId: TaskId
+  /** The task's node. It is undefined if the task runs on this node. */
+  readonly nodeId: NodeId | undefined
   /** True if the descriptor is one end of a socket pair whose other end is in the main thread. */
   readonly isPair: boolean
 }

@@ -192,6 +192,7 @@ export class WebThread {
       id,
       fd,
       taskId: backend.place.taskId,
+      nodeId: 'nodeId' in backend.place ? backend.place.nodeId : undefined,
       isPair: release !== undefined,
     })
     this.#retireIfLeaving(id, lent)

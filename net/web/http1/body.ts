@@ -4,8 +4,9 @@
 //   size [;extensions] CRLF --> data --> CRLF --> size ...          size 0 --> trailers --> ended
 
 import type { ByteStream } from '../connection.ts'
-import type { Fields } from '../message.ts'
-import { formatFields, readTrailers } from './head.ts'
+import { quote } from '../failure-log.ts'
+import { type Fields, headBytesMax } from '../message.ts'
+import { formatFields, readResponseTrailers, readTrailers } from './head.ts'
 import { HeadCollector } from './head-collector.ts'
 
 /**
@@ -14,19 +15,31 @@ import { HeadCollector } from './head-collector.ts'
  */
 export type Framing = number | 'chunked' | 'until-end'
 
-const sizeLineBytesMax = 1_024
-const token = "[!#$%&'*+.^_`|~\\w-]+"
-const sizeLine = new RegExp(
-  `^0{0,16}([\\da-fA-F]{1,13})(?:;${token}(?:=(?:${token}|"[\\t !#-[\\]-~]*"))?)*\\r\\n$`,
-)
+const sizeLineBytesMax = 4_096
+/**
+ * Chunk extensions are never forwarded, so their syntax matters only where it could hide the end of
+ * the line. In a request, they must contain no control characters and no unclosed quotes.
+ */
+const sizeLines = {
+  request:
+    /^0{0,16}([\da-fA-F]{1,13})[ \t]*(?:;(?:[\t !#-~\x80-\xff]|"(?:[\t !#-[\]-~\x80-\xff]|\\[\t -~\x80-\xff])*")*)?\r\n$/,
+  response: /^0{0,16}([\da-fA-F]{1,13})[ \t]*(?:;[^\r\n]*)?\r\n$/,
+} as const
 
 export class BodyReader {
   state: 'size' | 'data' | 'data-end' | 'trailers' | 'ended' | 'bad' = 'ended'
+  /** What is wrong with the body, which is set in the state `bad`. */
+  fault = ''
+  readonly #kind: keyof typeof sizeLines
   #trailers: Fields | undefined
   #isChunked = false
   #left = 0
   #line = ''
   #collector: HeadCollector | undefined
+
+  constructor(kind: keyof typeof sizeLines) {
+    this.#kind = kind
+  }
 
   get isOver(): boolean {
     return this.state === 'ended' || this.state === 'bad'
@@ -74,31 +87,48 @@ export class BodyReader {
     const to = lf < 0 ? bytes.length : lf + 1
     const isSize = this.state === 'size'
     if (this.#line.length + to - from > (isSize ? sizeLineBytesMax : 2)) {
-      this.state = 'bad'
+      const end = Math.min(to, from + sizeLineBytesMax)
+      this.#failAt(this.#line + bytes.toString('latin1', from, end))
       return to
     }
     const line = this.#line + bytes.toString('latin1', from, to)
     this.#line = lf < 0 ? line : ''
     if (lf < 0) return to
     if (isSize) this.#takeSize(line)
-    else this.state = line === '\r\n' ? 'size' : 'bad'
+    else if (line === '\r\n') this.state = 'size'
+    else this.#failAt(line)
     return to
   }
 
   #takeSize(line: string): void {
-    const digits = sizeLine.exec(line)?.[1]
-    this.#left = Number.parseInt(digits ?? '0', 16)
-    this.state = digits === undefined ? 'bad' : this.#left === 0 ? 'trailers' : 'data'
+    const digits = sizeLines[this.#kind].exec(line)?.[1]
+    if (digits === undefined) return this.#failAt(line)
+    this.#left = Number.parseInt(digits, 16)
+    this.state = this.#left === 0 ? 'trailers' : 'data'
   }
 
   #readTrailers(bytes: Buffer, from: number): number {
-    this.#collector ??= new HeadCollector({ isStrict: true })
+    this.#collector ??= new HeadCollector()
     const end = this.#collector.take(bytes, from)
-    if (end === 'more') return bytes.length
-    const trailers = typeof end === 'number' ? readTrailers(this.#collector.takeText()) : undefined
-    this.state = trailers === undefined ? 'bad' : 'ended'
-    if (trailers !== undefined && trailers.length > 0) this.#trailers = trailers
-    return typeof end === 'number' ? end : bytes.length
+    if (end === 'too-long') this.#fail(`the trailers exceed the limit of ${headBytesMax} bytes`)
+    if (typeof end !== 'number') return bytes.length
+    const text = this.#collector.takeText()
+    this.state = 'ended'
+    if (text === '\r\n') return end
+    const trailers = this.#kind === 'request' ? readTrailers(text) : readResponseTrailers(text)
+    if (typeof trailers !== 'object') this.#fail(trailers ?? 'the trailers are invalid')
+    else if (trailers.length > 0) this.#trailers = trailers
+    return end
+  }
+
+  #failAt(line: string): void {
+    const what = this.state === 'size' ? 'the invalid size line' : 'a chunk that is followed by'
+    this.#fail(`the chunked body has ${what} ${quote(line)}`)
+  }
+
+  #fail(fault: string): void {
+    this.state = 'bad'
+    this.fault = fault
   }
 }
 

@@ -2,7 +2,7 @@
 //
 //   head --> body --> waiting --the response has ended--> head
 //              ^         |  pipelined data is held, and reading pauses
-//              '---101---'  after an upgrade, all data is treated as body
+//              '---101---'  after an upgrade, all data that follows the request is treated as body
 //
 // The connection is closed after a malformed request, and after a response that began before the
 // request body ended. In both cases the start of the next request is uncertain.
@@ -86,8 +86,8 @@ class Http1Client implements ClientConnection, ByteStreamUser {
   turn: ClientRequest | undefined
   readonly #stream: ByteStream
   readonly #send: Send
-  readonly #collector = new HeadCollector({ isStrict: true })
-  readonly #body = new BodyReader()
+  readonly #collector = new HeadCollector()
+  readonly #body = new BodyReader('request')
   #state: 'head' | 'body' | 'waiting' | 'closed' = 'head'
   /**
    * The time at which the wait for the current request head began. It is undefined between
@@ -147,7 +147,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
 
   onEnd(): void {
     if (this.#state === 'head') return this.#close()
-    if (this.#state === 'body' && !this.#isUpgraded) return this.#breakOff()
+    if (this.#state === 'body' && !this.#body.isOpenEnded) return this.#breakOff()
     this.#isLast = true
     this.#endedAtMs = this.#stream.nowMs()
     if (this.#isUpgraded) this.turn?.request?.end()
@@ -229,7 +229,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     const end = this.#collector.take(bytes, from)
     this.#headAtMs ??= this.#stream.nowMs()
     if (typeof end !== 'number') {
-      if (end !== 'more') this.#refuse(faults[end])
+      if (end !== 'more') this.#refuse(tooLong)
       return bytes.length
     }
     const text = this.#collector.takeText()
@@ -267,6 +267,7 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     // Reading resumes so that a disconnect of the client is noticed.
     this.#stream.resume()
     turn?.request?.end(this.#body.takeTrailers())
+    if (this.#isUpgraded && this.turn === turn) this.#beginTunnel()
     return at
   }
 
@@ -278,11 +279,17 @@ class Http1Client implements ClientConnection, ByteStreamUser {
     turn.hasAnswer = true
     this.#isUpgraded = true
     this.#isLast = true
-    this.#state = 'body'
-    this.#body.begin('until-end')
     this.#isFull = !this.#stream.writeText(formatResponseHead(head, 'Connection: Upgrade\r\n'))
+    // The new protocol begins after the request's body (RFC 9110, 7.8).
+    if (this.#state === 'body') return
+    this.#beginTunnel()
     if (this.#endedAtMs === undefined) this.#resumeReading()
     else turn.request?.end()
+  }
+
+  #beginTunnel(): void {
+    this.#state = 'body'
+    this.#body.begin('until-end')
   }
 
   /**
@@ -347,10 +354,7 @@ function missingLength(
   return fieldOf(fields, 'content-length') === undefined ? 'Content-Length: 0\r\n' : ''
 }
 
-const faults: Readonly<Record<'too-long' | 'bare-lf', LocalResponse>> = {
-  'too-long': {
-    status: 431,
-    text: `the request headers exceed the limit of ${headBytesMax} bytes`,
-  },
-  'bare-lf': { status: 400, text: 'bad request: a line ends without CR' },
+const tooLong: LocalResponse = {
+  status: 431,
+  text: `the request headers exceed the limit of ${headBytesMax} bytes`,
 }

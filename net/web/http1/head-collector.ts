@@ -1,6 +1,6 @@
 // Collects the lines of a message head or a trailer section, up to the empty line that ends it. The
 // input can be split at any point. Each byte is examined once, and a head that arrives in one piece
-// is not copied.
+// is not copied. A line may end with LF alone here, and the parser decides whether that is valid.
 
 import { headBytesMax } from '../message.ts'
 
@@ -8,7 +8,6 @@ const LF = 0x0a
 const CR = 0x0d
 
 export class HeadCollector {
-  readonly #isStrict: boolean
   #text = ''
   #kept: Buffer | undefined
   #count = 0
@@ -16,26 +15,25 @@ export class HeadCollector {
   #lineBytes = 0
   #isAfterCr = false
 
-  /** If `isStrict` is true, a line that ends with LF alone is an error. */
-  constructor({ isStrict }: { readonly isStrict: boolean }) {
-    this.#isStrict = isStrict
-  }
-
   get isEmpty(): boolean {
     return this.#count === 0
+  }
+
+  /** Returns the text of an incomplete head. */
+  peekText(): string {
+    return this.#kept?.toString('latin1', 0, this.#count) ?? ''
   }
 
   /**
    * Returns the offset after the head, 'more' if the head is incomplete, or an error. After an
    * error the collector is unusable.
    */
-  take(bytes: Buffer, from: number): number | 'more' | 'too-long' | 'bare-lf' {
+  take(bytes: Buffer, from: number): number | 'more' | 'too-long' {
     const limit = Math.min(bytes.length, from + headBytesMax - this.#count)
     let lineAt = from - this.#lineBytes
     for (let at = from; at < limit; at++) {
       if (bytes[at] !== LF) continue
       const isAfterCr = at > from ? bytes[at - 1] === CR : this.#isAfterCr
-      if (!isAfterCr && this.#isStrict) return 'bare-lf'
       if (at - lineAt === (isAfterCr ? 1 : 0)) return this.#end(bytes, from, at + 1)
       lineAt = at + 1
     }

@@ -3,13 +3,18 @@
 // connection is closed if the task sends data that was not requested.
 
 import type { ByteStream, ByteStreamUser, TaskConnection, TaskResponseSink } from '../connection.ts'
-import { type Fields, type RequestHead, type RequestSink, unknownLength } from '../message.ts'
+import {
+  type Fields,
+  headBytesMax,
+  interimBytesMax,
+  interimBytesMin,
+  type RequestHead,
+  type RequestSink,
+  unknownLength,
+} from '../message.ts'
 import { BodyReader, writeChunk, writeLastChunk } from './body.ts'
-import { formatRequestHead, readResponseHead } from './head.ts'
+import { describeStatusLine, formatRequestHead, readResponseHead } from './head.ts'
 import { HeadCollector } from './head-collector.ts'
-
-/** The maximum number of interim (1xx) responses to one request. */
-const interimsMax = 16
 
 export function openHttp1Task(stream: ByteStream): TaskConnection {
   return new Http1Task(stream)
@@ -22,7 +27,8 @@ export function openHttp1Task(stream: ByteStream): TaskConnection {
 class TaskRequest implements RequestSink {
   isSent: boolean
   hasAnswer = false
-  interims = 0
+  isUpgraded = false
+  interimBytes = 0
   /**
    * Only these fields of the request are kept. This saves memory during a long response, which can
    * last for hours.
@@ -45,15 +51,17 @@ class TaskRequest implements RequestSink {
   data(bytes: Uint8Array): boolean {
     if (this.#task.turn !== this) return true
     const { stream } = this.#task
-    return this.request.length === unknownLength ? writeChunk(stream, bytes) : stream.write(bytes)
+    const isChunked = this.request.length === unknownLength && !this.isSent
+    return isChunked ? writeChunk(stream, bytes) : stream.write(bytes)
   }
 
+  /** After an upgrade, a call that follows the end of the request's body ends the new protocol. */
   end(trailers?: Fields): void {
-    if (this.#task.turn !== this || this.isSent) return
+    if (this.#task.turn !== this) return
     const { stream } = this.#task
+    if (!this.isSent && this.request.length === unknownLength) writeLastChunk(stream, trailers)
+    else if (this.isSent && this.isUpgraded) stream.end()
     this.isSent = true
-    if (this.request.length === unknownLength) writeLastChunk(stream, trailers)
-    else if (this.request.upgrade !== undefined) stream.end()
   }
 
   resume(): void {
@@ -68,8 +76,8 @@ class TaskRequest implements RequestSink {
 class Http1Task implements TaskConnection, ByteStreamUser {
   turn: TaskRequest | undefined
   readonly stream: ByteStream
-  readonly #collector = new HeadCollector({ isStrict: false })
-  readonly #body = new BodyReader()
+  readonly #collector = new HeadCollector()
+  readonly #body = new BodyReader('response')
   #isLast = false
 
   constructor(stream: ByteStream) {
@@ -98,7 +106,7 @@ class Http1Task implements TaskConnection, ByteStreamUser {
 
   abort(): void {
     // After a protocol upgrade, the client's last messages count even if the client then resets.
-    const isUpgraded = this.turn?.request.upgrade !== undefined && this.turn.hasAnswer
+    const isUpgraded = this.turn?.isUpgraded === true
     this.turn = undefined
     this.#isLast = true
     if (isUpgraded) this.stream.resetAfterDelivery()
@@ -115,7 +123,7 @@ class Http1Task implements TaskConnection, ByteStreamUser {
     }
     at = this.#body.read(bytes, at, this.#passOn)
     if (this.turn !== turn || !this.#body.isOver) return
-    if (this.#body.state === 'bad') return this.onBreak()
+    if (this.#body.state === 'bad') return this.onBreak(this.#body.fault)
     this.#isLast ||= at < bytes.length
     this.#finish(turn)
   }
@@ -124,33 +132,50 @@ class Http1Task implements TaskConnection, ByteStreamUser {
     const { turn } = this
     if (turn === undefined) this.retire()
     else if (turn.hasAnswer && this.#body.isOpenEnded) this.#finish(turn)
-    else this.onBreak()
+    else this.onBreak(this.#describeEnd(turn))
   }
 
-  onBreak(): void {
+  onBreak(reason: string): void {
     const { turn } = this
     this.abort()
-    turn?.response.abort()
+    turn?.response.abort(this.#describeGarbage() ?? reason)
   }
 
   onDrain(): void {
     this.turn?.response.resume()
   }
 
+  #describeEnd({ hasAnswer }: TaskRequest): string {
+    if (hasAnswer) return 'the task closed the connection before the end of the response body'
+    return this.#collector.isEmpty
+      ? 'the task closed the connection without sending a response'
+      : 'the task closed the connection before the end of the response headers'
+  }
+
+  /** Describes the start of an incomplete head, if that data belongs to another protocol. */
+  #describeGarbage(): string | undefined {
+    const text = this.#collector.peekText()
+    return 'HTTP/'.startsWith(text.slice(0, 5)) ? undefined : describeStatusLine(text)
+  }
+
   /** Returns the offset after the response head, or -1 if the head is incomplete or invalid. */
   #readHead(turn: TaskRequest, bytes: Buffer, from: number): number {
     const end = from < bytes.length ? this.#collector.take(bytes, from) : 'more'
-    if (end === 'more') return -1
+    if (end === 'too-long')
+      this.onBreak(`the response headers exceed the limit of ${headBytesMax} bytes`)
+    if (typeof end !== 'number') return -1
+    const text = this.#collector.takeText()
     const read =
-      typeof end === 'number'
-        ? readResponseHead(this.#collector.takeText(), turn.request)
-        : undefined
-    if (read === undefined || typeof end !== 'number' || turn.interims++ > interimsMax) {
-      this.onBreak()
+      turn.interimBytes > interimBytesMax
+        ? 'the task sent too many interim (1xx) responses'
+        : readResponseHead(text, turn.request)
+    if (typeof read === 'string') {
+      this.onBreak(read)
       return -1
     }
     const { head, isChunked, isLast } = read
-    if (head.status === 101) turn.isSent = false
+    turn.isUpgraded = head.status === 101
+    if (head.status < 200) turn.interimBytes += Math.max(text.length, interimBytesMin)
     if (head.status >= 200 || head.status === 101) {
       turn.hasAnswer = true
       this.#isLast ||= isLast

@@ -2,11 +2,13 @@
 // head or to trailers.
 //
 // nghttp2 already rejects the messages that RFC 9113, 8.2 and 8.3 call malformed: names that are
-// not lower-case tokens, values with control characters or surrounding spaces, invalid
-// pseudo-headers, connection-specific fields and duplicate lengths. This file adds the checks of
-// the HTTP/1.1 parser, because the request may be forwarded to a task over HTTP/1.1.
+// not lower-case tokens, values with control characters, invalid pseudo-headers,
+// connection-specific fields and duplicate lengths. This file adds the checks of the HTTP/1.1
+// parser, because the request may be forwarded to a task over HTTP/1.1. It also removes the blanks
+// around values, which gRPC libraries send although RFC 9113, 8.2.1 forbids them.
 
-import { hostAndPort, methods, type Refusal } from '../http1/head.ts'
+import { quote } from '../failure-log.ts'
+import { encodeTarget, hostAndPort, isForwardable, type Refusal, trimmed } from '../http1/head.ts'
 import {
   fieldsMax,
   headBytesMax,
@@ -44,18 +46,32 @@ export class FieldBlock {
   readonly fields: string[] = []
   /** True if the HEADERS frame had the END_STREAM flag. */
   isEnd = false
+  readonly #countMax: number
   #count = 0
   #bytes = 0
   #listBytes = 0
   #cookieAt = 0
 
+  /** `countMax` is the maximum number of fields. */
+  constructor(countMax: number) {
+    this.#countMax = countMax
+  }
+
+  /** The size of the fields as an HTTP/1.1 head. */
+  get sizeBytes(): number {
+    return this.#bytes
+  }
+
   get isTooLarge(): boolean {
-    return this.#bytes > headBytesMax || this.#count > fieldsMax
+    return (
+      this.#bytes > headBytesMax || this.#count > this.#countMax || this.#listBytes > listBytesMax
+    )
   }
 
   /** Adds a field. Returns false if the block is so large that decoding should stop. */
-  add(name: string, value: string): boolean {
-    this.#listBytes += name.length + value.length + entryBytes
+  add(name: string, padded: string): boolean {
+    const value = trimmed(padded, 0, padded.length)
+    this.#listBytes += name.length + padded.length + entryBytes
     if (this.isTooLarge) return this.#listBytes <= listBytesMax
     if (this.#cookieAt > 0 && name === 'cookie') {
       // Multiple cookie fields are joined into one (RFC 9113, 8.2.3).
@@ -97,13 +113,14 @@ export function parseRequestHead(block: FieldBlock): RequestHead | Refusal {
     const text = `the request headers exceed the limit of ${headBytesMax} bytes or ${fieldsMax} fields`
     return { status: 431, text }
   }
-  if (!methods.has(method)) return { status: 501, text: 'this method is not supported' }
+  if (!isForwardable(method)) return { status: 501, text: 'this method is not supported' }
   // Only the schemes http and https are allowed. For other schemes, nghttp2 does not validate the
   // path. An HTTP/1.1 server could interpret an unvalidated path as the URL of another host.
   if (block.scheme !== 'https' && block.scheme !== 'http') {
     return { status: 400, text: ':scheme must be http or https' }
   }
-  if (!plainPath.test(path)) return { status: 400, text: ':path must be ASCII, without a fragment' }
+  const target = plainPath.test(path) ? path : encodeTarget(path)
+  if (target === undefined) return { status: 400, text: ':path contains "#"; encode it as %23' }
   if (!hostAndPort.test(authority)) return { status: 400, text: ':authority must be NAME[:PORT]' }
   if (host !== undefined && host.toLowerCase() !== authority.toLowerCase()) {
     return { status: 400, text: 'host and :authority must be the same' }
@@ -111,17 +128,20 @@ export function parseRequestHead(block: FieldBlock): RequestHead | Refusal {
   if (!Number.isSafeInteger(length)) {
     return { status: 400, text: `content-length must be at most ${Number.MAX_SAFE_INTEGER}` }
   }
-  return { method, target: path, authority, fields, length, takesTrailers, upgrade: undefined }
+  return { method, target, authority, fields, length, takesTrailers, upgrade: undefined }
 }
 
 /**
- * Builds the response head for a request with this method. Returns undefined if the response cannot
- * be forwarded.
+ * Builds the response head for a request with this method. If the response cannot be forwarded,
+ * returns the reason.
  */
-export function parseResponseHead(block: FieldBlock, method: string): ResponseHead | undefined {
+export function parseResponseHead(block: FieldBlock, method: string): ResponseHead | string {
   const { status, fields } = block
   const stated = Number(block.contentLength ?? unknownLength)
-  if (block.isTooLarge || status < 100 || !Number.isSafeInteger(stated)) return undefined
+  if (block.isTooLarge) return `the response headers exceed the limit of ${headBytesMax} bytes`
+  if (status < 100) return `the response has the invalid status ${status}`
+  if (!Number.isSafeInteger(stated))
+    return `the response has the invalid Content-Length ${quote(block.contentLength ?? '')}`
   const hasNoBody =
     block.isEnd || method === 'HEAD' || status < 200 || status === 204 || status === 304
   // HTTP/2 allows trailers after "content-length: 0", but a ResponseHead with length 0 cannot have

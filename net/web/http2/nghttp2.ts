@@ -10,10 +10,10 @@ import { assert, present } from '../../../core/base/assert.ts'
 import { addressOf, bindFunctions, nativeMemory, registerCallback } from '../../native/ffi.ts'
 import { Memory } from '../../native/memory.ts'
 import { syscallBatch } from '../../native/syscall-batch.ts'
-import { type Fields, fieldsMax, headBytesMax } from '../message.ts'
+import { type Fields, headBytesMax } from '../message.ts'
 
 /** RFC 9113, 6. */
-export const frameTypes = { data: 0, headers: 1, settings: 4, goaway: 7 } as const
+export const frameTypes = { data: 0, headers: 1, reset: 3, settings: 4, goaway: 7 } as const
 /** RFC 9113, 7. */
 export const errorCodes = {
   none: 0,
@@ -39,6 +39,8 @@ export interface SessionUser {
   /** Delivers body data, as a view of the bytes that were passed to `receive`. */
   readonly onChunk: (id: number, bytes: Uint8Array) => void
   readonly onClose: (id: number, code: number) => void
+  /** Receives nghttp2's explanation of why it is about to end a stream or the connection. */
+  readonly onViolation: (message: string) => void
   readonly bodyOf: (id: number) => BodySource | undefined
   /**
    * Receives the frames to send. The bytes are valid only during the call. If this function returns
@@ -83,9 +85,12 @@ const frameTypeAt = 12
 const pairBytes = 40
 const frameHeaderBytes = 9
 
-/** The limits for an outgoing head, which leave space for the fields that the proxy adds. */
+/**
+ * The limits for an outgoing head, which leave space for the fields that the proxy adds. A field of
+ * an HTTP/1.1 response takes at least 3 bytes. Unused space is never touched, so it costs no memory.
+ */
 const sentBytesMax = 2 * headBytesMax
-const sentFieldsMax = 2 * fieldsMax
+const sentFieldsMax = headBytesMax / 2
 /**
  * Output is flushed at about this size. The extra space (`outputSlackBytes`) holds one more frame,
  * because nghttp2's frames have at most 16 kB.
@@ -116,7 +121,9 @@ const batched = [
   'nghttp2_option_set_max_reserved_remote_streams',
   'nghttp2_option_set_peer_max_concurrent_streams',
   'nghttp2_option_set_max_send_header_block_length',
+  'nghttp2_option_set_no_rfc9113_leading_and_trailing_ws_validation',
   'nghttp2_session_callbacks_new',
+  'nghttp2_session_callbacks_set_error_callback2',
   'nghttp2_session_callbacks_set_on_begin_headers_callback',
   'nghttp2_session_callbacks_set_on_header_callback',
   'nghttp2_session_callbacks_set_on_invalid_header_callback',
@@ -408,7 +415,9 @@ function makeOptions(): number {
   batch.call(callees.nghttp2_option_set_peer_max_concurrent_streams, at, 1)
   // nghttp2 silently drops outgoing headers that exceed this limit, and the stream then hangs. The
   // limit is therefore higher than the size of any headers that `writePairs` accepts.
-  batch.call(callees.nghttp2_option_set_max_send_header_block_length, at, 2 * sentBytesMax)
+  batch.call(callees.nghttp2_option_set_max_send_header_block_length, at, 8 * sentBytesMax)
+  // FieldBlock removes the blanks around values instead.
+  batch.call(callees.nghttp2_option_set_no_rfc9113_leading_and_trailing_ws_validation, at, 1)
   return at
 }
 
@@ -452,6 +461,10 @@ function makeCallbacks(): number {
   set(
     callees.nghttp2_session_callbacks_set_send_data_callback,
     registerCallback({ arguments: [], return: int }, () => 0),
+  )
+  set(
+    callees.nghttp2_session_callbacks_set_error_callback2,
+    registerCallback({ arguments: [int, int, 'uint64', int], return: int }, onError),
   )
   // Without this callback, nghttp2 would drop a field with invalid characters and accept the rest
   // of the message.
@@ -534,6 +547,15 @@ function onChunk(_session: number, _flags: number, id: number, low: number, size
 function onStreamClose(_session: number, id: number, code: number): number {
   try {
     user().onClose(id, code)
+    return 0
+  } catch (error) {
+    return failed(error)
+  }
+}
+
+function onError(_session: number, _code: number, message: bigint, size: number): number {
+  try {
+    user().onViolation(readValue(message, size))
     return 0
   } catch (error) {
     return failed(error)

@@ -10,7 +10,9 @@
 
 import { present } from '../../../core/base/assert.ts'
 import type { ByteStream, ByteStreamUser } from '../connection.ts'
-import { headBytesMax, headMsMax } from '../message.ts'
+import { quote } from '../failure-log.ts'
+import { fieldsMax, headBytesMax, headMsMax } from '../message.ts'
+import { describeReset } from './error-names.ts'
 import { FieldBlock } from './field-block.ts'
 import {
   type BodySource,
@@ -85,6 +87,10 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
    * field block.
    */
   #headSinceMs: number | undefined
+  /** The latest protocol violation by a task, until a stream has been closed because of it. */
+  #violation: string | undefined
+  /** The ID of the stream that the peer has reset most recently. */
+  #resetId = 0
   #grownBytes = 0
   #failuresLeft = failuresMax
   #isSocketFull = false
@@ -151,7 +157,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     this.#resetAnswered()
     for (const stream of this.#streams.values()) stream.expire()
     if (this.#headSinceMs === undefined || nowMs - this.#headSinceMs < headMsMax) return
-    this.#terminate(errorCodes.enhanceYourCalm)
+    this.#terminate(errorCodes.enhanceYourCalm, 'the headers did not arrive in time')
     this.schedule()
   }
 
@@ -174,12 +180,12 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
    */
   onEnd(): void {
     this.flush()
-    this.#terminate(errorCodes.none)
+    this.#terminate(errorCodes.none, 'the task closed the HTTP/2 connection')
     this.schedule()
   }
 
-  onBreak(): void {
-    this.#release()
+  onBreak(reason: string): void {
+    this.#release(reason)
     this.schedule()
   }
 
@@ -190,7 +196,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   }
 
   onFieldsBegin(id: number): boolean {
-    this.#block = new FieldBlock()
+    this.#block = new FieldBlock(this.isServer ? fieldsMax : Infinity)
     this.#blockId = id
     this.#headSinceMs = this.#bytes.nowMs()
     return this.#failuresLeft >= -failuresMax
@@ -206,6 +212,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     this.#headSinceMs = undefined
     if (type === frameTypes.headers) this.#onHeaders(id, present(block, 'the field block'), isEnd)
     else if (type === frameTypes.data && isEnd) this.#streams.get(id)?.onReceived()
+    else if (type === frameTypes.reset) this.#resetId = id
     else if (type === frameTypes.settings && this.native !== undefined) {
       const limit = this.native.remoteSetting(settingIds.maxConcurrentStreams)
       this.remoteStreamsMax = Math.min(streamsMax, limit)
@@ -220,7 +227,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
 
   onClose(id: number, code: number): void {
     const stream = this.#streams.get(id)
-    stream?.onClose(code)
+    stream?.onClose(code, this.isServer ? '' : this.#describeClose(id, code))
     if (id === this.#blockId) {
       // nghttp2 has rejected the field block, and will not report its end.
       this.#block = undefined
@@ -229,6 +236,13 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     if (!this.isServer) return
     if (stream?.isBlameless !== true) this.#failuresLeft--
     else if (this.#failuresLeft < failuresMax) this.#failuresLeft++
+  }
+
+  onViolation(message: string): void {
+    if (this.isServer) return
+    // The frame type and the stream ID would make each occurrence look like a different failure.
+    const text = message.replace(/ was received: frame type: \d+, stream: \d+,/, ':')
+    this.#violation = `the task violated HTTP/2: ${quote(text)}`
   }
 
   bodyOf(id: number): BodySource | undefined {
@@ -302,9 +316,19 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
     }
   }
 
+  #describeClose(id: number, code: number): string {
+    if (id === this.#resetId) return describeReset(code)
+    if (code === errorCodes.none) return 'the task ended the HTTP/2 stream early'
+    const violation = this.#violation
+    this.#violation = undefined
+    return violation ?? 'the task sent a malformed HTTP/2 response, or a body of the wrong length'
+  }
+
   #receive(bytes: Buffer): void {
     const code = this.native?.receive(bytes)
-    if (code !== undefined) this.#terminate(code)
+    if (code === errorCodes.enhanceYourCalm)
+      this.#terminate(code, 'the task sent oversized headers or a flood of HTTP/2 frames')
+    else if (code !== undefined) this.#terminate(code, 'the task sent invalid HTTP/2 frames')
     if (this.#failuresLeft < 0) this.retire()
     if (this.native?.hasQueuedFrames() === true) {
       // Send the queued frames now, even if the socket is full. nghttp2 keeps a rejected stream
@@ -313,14 +337,15 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
       this.#send()
       this.#closeIfDone()
     }
-    if (this.#overflowBytes > overflowBytesMax) this.#terminate(errorCodes.enhanceYourCalm)
+    if (this.#overflowBytes > overflowBytesMax)
+      this.#terminate(errorCodes.enhanceYourCalm, 'the task keeps sending but does not read')
   }
 
   #send(): void {
     const { native } = this
     if (native === undefined) return
     if (native.send(this.#isSocketFull)) this.#isWindowShut = native.remoteWindow() <= 0
-    else this.#terminate(errorCodes.internal)
+    else this.#terminate(errorCodes.internal, 'the proxy could not send HTTP/2 frames')
   }
 
   #onHeaders(id: number, block: FieldBlock, isEnd: boolean): void {
@@ -373,9 +398,9 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
   #closeIfDone(): void {
     if (this.native === undefined) return
     if (!this.isServer && this.#isRetired && this.#streams.size === 0) {
-      this.#terminate(errorCodes.none)
+      this.#terminate(errorCodes.none, 'the proxy closed the connection')
     } else if (!this.native.wantsRead()) {
-      this.#release()
+      this.#release('the HTTP/2 connection ended with a protocol error')
       this.#bytes.close()
     }
   }
@@ -384,10 +409,10 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
    * Sends GOAWAY and closes the connection. If the connection has failed and the peer is not
    * reading, the TCP connection is reset instead.
    */
-  #terminate(code: number): void {
+  #terminate(code: number, reason: string): void {
     if (this.native === undefined) return
     const isHeard = !this.#isSocketFull || code === errorCodes.none
-    this.#release()
+    this.#release(reason)
     if (isHeard) {
       this.#bytes.write(goawayFrame(this.#lastId, code))
       this.#bytes.close()
@@ -399,7 +424,7 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
    * and will reuse the shared read buffer, so no stream may keep a reference to that buffer.
    */
   #endByFault(error: unknown): never {
-    this.#terminate(errorCodes.internal)
+    this.#terminate(errorCodes.internal, 'the proxy had an internal error')
     while (this.#awake.length > 0) {
       try {
         this.#deliver()
@@ -414,13 +439,13 @@ export class Http2Session implements ByteStreamUser, SessionUser, StreamOwner {
    * Frees nghttp2's memory. Complete responses from a task are still delivered, and all other
    * streams are aborted.
    */
-  #release(): void {
+  #release(reason: string): void {
     this.native?.close()
     this.native = undefined
     this.#block = undefined
     this.#headSinceMs = undefined
     for (const stream of this.#streams.values()) {
-      if (!stream.isClosed) stream.onClose(errorCodes.cancel)
+      if (!stream.isClosed) stream.onClose(errorCodes.cancel, this.#violation ?? reason)
     }
   }
 }

@@ -9,7 +9,15 @@
 // nghttp2 has returned, so the peer may safely call back.
 
 import { ByteQueue } from '../byte-queue.ts'
-import type { Fields, MessageSink, ResponseHead, ResponseSink } from '../message.ts'
+import {
+  type Fields,
+  headBytesMax,
+  interimBytesMax,
+  interimBytesMin,
+  type MessageSink,
+  type ResponseHead,
+  type ResponseSink,
+} from '../message.ts'
 import { FieldBlock } from './field-block.ts'
 import { errorCodes, type Nghttp2Session } from './nghttp2.ts'
 import { OutgoingBody } from './outgoing-body.ts'
@@ -21,12 +29,8 @@ const firstWindowBytes = 65_535
  * Larger writes are sent immediately, without an extra copy.
  */
 const batchBytesMax = 16 * 1024
-/**
- * The maximum number of header blocks on one stream. It allows for 16 interim (1xx) responses, the
- * final response and trailers. The limit is needed because HTTP/2 flow control does not apply to
- * interim responses.
- */
-const fieldBlocksMax = 16 + 2
+/** The limit for all header blocks of one stream: interim responses, the final head and trailers. */
+const fieldBytesMax = interimBytesMax + 2 * headBytesMax
 
 /**
  * Handles a received head. Returns the length of the body, or undefined if another head will
@@ -39,7 +43,10 @@ export type HeadReader = (stream: Http2Stream, block: FieldBlock) => number | un
  * the request, `refuse` is called instead of `abort`. If the object has no `refuse` method, `abort`
  * is always used.
  */
-type Peer = MessageSink & { readonly refuse?: () => void }
+type Peer = Omit<MessageSink, 'abort'> & {
+  readonly abort: (reason: string) => void
+  readonly refuse?: () => void
+}
 
 /** The operations that a stream needs from its session. */
 export interface StreamOwner {
@@ -112,7 +119,7 @@ export class Http2Stream implements ResponseSink {
    * whenever the receiver is full or the flow-control window grows.
    */
   #flowedBytes = 0
-  #fieldBlockCount = 0
+  #fieldBytes = 0
   /** True after the `data` method has returned false. */
   #isFull = false
   #hasRoomAgain = false
@@ -125,6 +132,8 @@ export class Http2Stream implements ResponseSink {
   #early: { readonly head: ResponseHead; isDue: boolean } | undefined
   /** The stream's error code, which is set when nghttp2 closes the stream. */
   #closeCode: number | undefined
+  /** Why the stream was closed. It is logged if the stream was incomplete. */
+  #closeReason = ''
 
   constructor(session: StreamOwner, id: number, readHead: HeadReader) {
     this.#session = session
@@ -174,7 +183,7 @@ export class Http2Stream implements ResponseSink {
 
   #submit(head: ResponseHead): void {
     if (this.#session.native?.submitResponse(this.id, head) === false)
-      this.fail(errorCodes.internal)
+      this.fail(errorCodes.internal, 'the response headers are too large for HTTP/2')
     this.#session.schedule()
   }
 
@@ -235,17 +244,18 @@ export class Http2Stream implements ResponseSink {
   }
 
   /** Resets the stream and aborts the exchange. */
-  fail(code: number): void {
+  fail(code: number, reason: string): void {
     const peer = this.#peer
     this.#session.native?.submitReset(this.id, code)
     this.abort()
-    peer?.abort()
+    peer?.abort(reason)
   }
 
   /** Records a received header block or body chunk. An nghttp2 callback calls this method. */
   onArrival(arrival: FieldBlock | Uint8Array): void {
-    if (arrival instanceof FieldBlock) this.#fieldBlockCount++
-    if (this.#fieldBlockCount <= fieldBlocksMax || !(arrival instanceof FieldBlock)) {
+    if (arrival instanceof FieldBlock)
+      this.#fieldBytes += Math.max(arrival.sizeBytes, interimBytesMin)
+    if (this.#fieldBytes <= fieldBytesMax || !(arrival instanceof FieldBlock)) {
       this.#arrivals.push(arrival)
     }
     this.#session.wake(this)
@@ -264,7 +274,8 @@ export class Http2Stream implements ResponseSink {
   }
 
   /** Records that nghttp2 has closed the stream, or that the connection has closed. */
-  onClose(code: number): void {
+  onClose(code: number, reason: string): void {
+    this.#closeReason = reason
     this.#closeCode = code
     this.body.clear()
     // If a request's headers and its RST_STREAM arrive in the same socket read, the request is
@@ -279,8 +290,8 @@ export class Http2Stream implements ResponseSink {
    * Passes all recorded events to the object that receives this stream's incoming message (`Peer`).
    */
   deliver(): void {
-    if (this.#fieldBlockCount > fieldBlocksMax && !this.#isAborted)
-      this.fail(errorCodes.enhanceYourCalm)
+    if (this.#fieldBytes > fieldBytesMax && !this.#isAborted)
+      this.fail(errorCodes.enhanceYourCalm, 'the task sent too many interim (1xx) responses')
     if (this.#arrivals.length > 0) {
       const arrivals = this.#arrivals
       this.#arrivals = []
@@ -337,7 +348,7 @@ export class Http2Stream implements ResponseSink {
   #giveUpRequest(): void {
     const peer = this.#peer
     this.abort()
-    peer?.abort()
+    peer?.abort('the response ended before the request')
   }
 
   #resumeBody(): void {
@@ -351,7 +362,11 @@ export class Http2Stream implements ResponseSink {
     if (this.#length === undefined) {
       this.#hadHead = true
       this.#length = this.#readHead(this, block)
-    } else if (block.isTooLarge) this.fail(errorCodes.enhanceYourCalm)
+    } else if (block.isTooLarge)
+      this.fail(
+        errorCodes.enhanceYourCalm,
+        `the trailers exceed the limit of ${headBytesMax} bytes`,
+      )
     else if (this.#length !== 0 && block.fields.length > 0) this.#trailers = block.fields
   }
 
@@ -391,6 +406,6 @@ export class Http2Stream implements ResponseSink {
     if (peer === undefined || (this.#isDelivered && this.body.isEnded)) return
     const isRefused = this.#closeCode === errorCodes.refusedStream && !this.#hadHead
     if (isRefused && peer.refuse !== undefined) peer.refuse()
-    else peer.abort()
+    else peer.abort(this.#closeReason)
   }
 }

@@ -48,9 +48,12 @@ class Http2Task implements TaskConnection {
     const { method } = head
     const stream = session.open(id, (answer, block) => {
       const parsed = parseResponseHead(block, method)
-      if (parsed === undefined) answer.fail(errorCodes.protocol)
-      else response.head(parsed)
-      return block.status < 200 ? undefined : parsed?.length
+      if (typeof parsed === 'string') {
+        answer.fail(errorCodes.protocol, parsed)
+        return undefined
+      }
+      response.head(parsed)
+      return block.status < 200 ? undefined : parsed.length
     })
     stream.join(response)
     session.schedule()
@@ -69,7 +72,7 @@ class Http2Task implements TaskConnection {
  */
 function unsendable(response: TaskResponseSink): RequestSink {
   const data = (): boolean => {
-    response.abort()
+    response.abort('the request headers are too large for HTTP/2')
     return true
   }
   return { data, end: data, resume: () => undefined, abort: () => undefined }

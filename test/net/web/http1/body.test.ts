@@ -14,7 +14,7 @@ import { MemoryStream } from '../../../support/web/memory-stream.ts'
  * Returns the reader's final state, the data, the trailers and the remaining input as one string.
  */
 function read(framing: Framing, text: string, size: number): string {
-  const reader = new BodyReader()
+  const reader = new BodyReader('request')
   let [data, at] = ['', 0]
   reader.begin(framing)
   while (at < text.length && !reader.isOver) {
