@@ -26,7 +26,10 @@ function load(program: string, code: Uint8Array): unknown {
   // The daemon has no V8 code cache. The other programs also lack a cache if they were cross-built
   // for another architecture and no emulator was available.
   const script = new Script(source, cache.length === 0 ? filename : { filename, cachedData: cache })
-  if (script.cachedDataRejected === true) process.emitWarning(`code cache of ${filename} rejected`)
+  // V8 rejects the cache after any change of its flags, as in `agent ui` or through NODE_OPTIONS.
+  // The program then only starts more slowly, so the message is for developers.
+  if (script.cachedDataRejected === true && process.env['NODE_DEBUG'] === 'skep')
+    process.emitWarning(`code cache of ${filename} rejected`)
   const module = { exports: {} }
   const wrapped = script.runInThisContext() as Wrapped
   wrapped(module.exports, requireModule, module)

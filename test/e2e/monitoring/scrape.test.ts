@@ -88,6 +88,7 @@ t.test('the same series and the web UI continue after the leader fails', async (
   const ui = await startUi(second.url)
   t.teardown(() => ui.stop())
   const page = await openPage(ui.link)
+  t.notMatch(ui.output(), /Warning/, 'the command prints no warning from Node')
   const look = await page.look('?logs=web&service=web')
   t.match(await look.next('log', ({ type }) => type === 'log'), {
     lines: [{ task: 'web.1', node: 'n3', text: 'hello' }],
