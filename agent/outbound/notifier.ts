@@ -1,17 +1,18 @@
 // Makes one attempt to deliver a message to an alert target. core/alert decides what to send and
 // when to retry.
 
-import { faultOfStatus, requestOf } from '../../core/alert/request.ts'
+import { failureOf, requestOf } from '../../core/alert/request.ts'
 import { hasCode, reasonOf } from '../../core/base/error.ts'
 import { limits } from '../../core/base/limits.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { sanitizeText } from '../../core/base/text.ts'
-import { type AlertMessage, alertLabel, type TargetFault } from '../../core/object/alert.ts'
+import { type AlertMessage, alertLabel, type DeliveryFailure } from '../../core/object/alert.ts'
 import type { SecretSpec } from '../../core/object/secret.ts'
 import { urlOfTarget } from '../../core/spec/alert-target.ts'
 import { registryOptions } from './docker-settings.ts'
 import { OutboundHttp, type OutboundHttpOptions } from './outbound-http.ts'
 import { hostAndPortOf } from './proxy-rules.ts'
+import { retryAfterMsOf } from './retry-after.ts'
 
 export interface NotifierOptions extends Omit<OutboundHttpOptions, 'proxies'> {
   readonly log: Log
@@ -44,16 +45,19 @@ export class Notifier {
   async deliver(
     target: SecretSpec,
     message: AlertMessage | undefined,
-  ): Promise<TargetFault | undefined> {
+  ): Promise<DeliveryFailure | undefined> {
     const url = URL.parse(urlOfTarget(target))
     if (url === null) return { reason: 'its URL is invalid', isRefusal: true }
     try {
       const request = requestOf(target.labels[alertLabel] ?? '', message)
-      const { status } = await this.#http.send(url, { ...request, signal: this.#closing.signal })
-      return faultOfStatus(status)
+      const response = await this.#http.send(url, { ...request, signal: this.#closing.signal })
+      return failureOf(response.status, retryAfterMsOf(response.headers))
     } catch (error) {
       const reason = sanitizeText(withoutHost(reasonOf(error), url), reasonCharactersMax)
-      return { reason, isRefusal: hasCode(error, 'invalid-argument') }
+      // A template can fail for one message only.
+      return hasCode(error, 'invalid-argument')
+        ? { reason, isRefusal: true, mayBeContent: true }
+        : { reason, isRefusal: false }
     }
   }
 

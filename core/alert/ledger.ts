@@ -72,8 +72,8 @@ export function withTargets(
   return { alerts, targets: targets.map((each) => (isIdle(each.id) ? withoutFault(each) : each)) }
 }
 
-function withoutFault({ id, last }: TargetStatus): TargetStatus {
-  return last === undefined ? { id } : { id, last }
+function withoutFault({ id, last, dropped }: TargetStatus): TargetStatus {
+  return { id, ...defined({ last, dropped }) }
 }
 
 /**
@@ -223,24 +223,20 @@ function keep(alerts: Map<string, Alert>, alert: Alert): void {
   if (oldest !== undefined) alerts.delete(oldest.id)
 }
 
-/**
- * Finds the oldest message that a target has not received yet, and returns the alerts in that
- * message.
- */
-export function undeliveredAlerts({ alerts }: AlertState, target: SecretId): readonly Alert[] {
-  const owed = alerts.filter((alert) => alert.owed.includes(target))
-  const turnMs = Math.min(...owed.map((alert) => alert.turnMs))
-  return owed.filter((alert) => alert.turnMs === turnMs)
+/** Returns the `turnMs` of each message that a target has not received yet, oldest first. */
+export function undeliveredTurns({ alerts }: AlertState, target: SecretId): readonly number[] {
+  const turns = alerts.filter(({ owed }) => owed.includes(target)).map(({ turnMs }) => turnMs)
+  return [...new Set(turns)].sort((a, b) => a - b)
 }
 
 /**
- * Records that an alert target accepted the message with the timestamp `turnMs`. If `turnMs` is
- * absent, the target accepted a heartbeat.
+ * Records that a message needs no further delivery to a target, because it was accepted (`last`) or
+ * `dropped`. If `turnMs` is absent, the target accepted a heartbeat.
  */
-export function withSuccess(
+export function withSettled(
   told: AlertState,
   target: SecretId,
-  { turnMs, last }: Pick<TargetStatus, 'last'> & { readonly turnMs?: number },
+  { turnMs, ...outcome }: Pick<TargetStatus, 'last' | 'dropped'> & { readonly turnMs?: number },
 ): AlertState {
   const others = (ids: readonly SecretId[]) => ids.filter((id) => id !== target)
   const alerts = told.alerts.map((alert) =>
@@ -255,7 +251,7 @@ export function withSuccess(
     return {
       ...withoutFault(status),
       ...(isBehind && lateReason !== undefined ? { lateReason } : {}),
-      ...defined({ last }),
+      ...outcome,
     }
   })
   return { alerts, targets }

@@ -1,6 +1,10 @@
 // Combines the stored alert state with the state that a manager keeps only in memory. The in-memory
 // state consists of the deliveries in progress, the retry times, and the time at which each problem
 // was first seen. Each alert target has its own retry schedule.
+//
+// A message that a target rejects for its content does not hold back later messages. It is dropped
+// only if the target accepts another message and then rejects it again, so a target that rejects
+// everything for a while loses nothing.
 
 import type { SecretId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
@@ -10,7 +14,7 @@ import {
   type AlertMessage,
   type AlertState,
   alertLabel,
-  type TargetFault,
+  type DeliveryFailure,
 } from '../object/alert.ts'
 import { hasLeft } from '../object/node.ts'
 import type { Secret } from '../object/secret.ts'
@@ -19,9 +23,9 @@ import type { View } from '../store/view.ts'
 import {
   advance,
   type Observed,
-  undeliveredAlerts,
+  undeliveredTurns,
   withFault,
-  withSuccess,
+  withSettled,
   withTargets,
 } from './ledger.ts'
 import { messageOf, type Sender } from './message.ts'
@@ -39,7 +43,15 @@ interface RetrySchedule {
   /** The time of the next attempt, or Infinity while a delivery is in progress. */
   readonly nextAtMs: number
   readonly failureCount: number
+  /** The earliest time at which a message that is not in `rejected` is sent. */
+  readonly untriedAtMs?: number
+  /** The `turnMs` of the messages whose content was rejected, with the latest rejection last. */
+  readonly rejected: readonly number[]
+  /** The rejected messages that have not been tried since the target accepted another message. */
+  readonly overtaken: readonly number[]
 }
+
+const noRetries: RetrySchedule = { nextAtMs: 0, failureCount: 0, rejected: [], overtaken: [] }
 
 const heartbeatMs = 5 * minuteMs
 /** The first retry delay, which doubles with each failure. */
@@ -50,6 +62,8 @@ const retryMsMax = 2 * minuteMs
  * failures, because servers block clients that keep repeating rejected requests.
  */
 const refusedMsMax = 10 * minuteMs
+/** A longer Retry-After is not believed, because it could silence a target for days. */
+const retryAfterMsMax = 60 * minuteMs
 
 export class Outbox {
   #told: AlertState
@@ -115,43 +129,71 @@ export class Outbox {
     const due = this.#targets.filter((target) => this.#sendAtMs(target) <= sender.nowMs)
     return due.map((target) => {
       const { id } = target
-      this.#paces.set(id, { failureCount: 0, ...this.#paces.get(id), nextAtMs: Infinity })
-      const alerts = undeliveredAlerts(this.#told, id)
-      if (alerts[0] === undefined) return { target }
+      const { failureCount, overtaken, ...pace } = this.#paces.get(id) ?? noRetries
+      const turns = undeliveredTurns(this.#told, id)
+      const rejected = pace.rejected.filter((turnMs) => turns.includes(turnMs))
+      this.#paces.set(id, { nextAtMs: Infinity, failureCount, rejected, overtaken })
+      const turnMs = turns.find((each) => !rejected.includes(each)) ?? rejected[0]
+      if (turnMs === undefined) return { target }
+      const alerts = this.#told.alerts.filter(
+        (alert) => alert.turnMs === turnMs && alert.owed.includes(id),
+      )
       const lateReason = this.#told.targets.find((each) => each.id === id)?.lateReason
       const message = messageOf(alerts, { view, sender, target: id, lateReason })
-      return { target, message, turnMs: alerts[0].turnMs }
+      return { target, message, turnMs }
     })
   }
 
   /** Records the result of a delivery. */
   settle(
     { target, message, ...turn }: Delivery,
-    fault: TargetFault | undefined,
+    fault: DeliveryFailure | undefined,
     nowMs: number,
   ): void {
     const { id } = target
     const pace = this.#paces.get(id)
     if (pace === undefined) return
+    const rejected = pace.rejected.filter((each) => each !== turn.turnMs)
     if (fault === undefined) {
       const last = message && { id: message.id, title: message.title, secretName: target.spec.name }
-      this.#told = withSuccess(this.#told, id, { ...turn, ...(last && { last }) })
-      this.#paces.set(id, {
-        nextAtMs: nowMs + (isHeartbeatTarget(target) ? heartbeatMs : 0),
-        failureCount: 0,
-      })
+      this.#told = withSettled(this.#told, id, { ...turn, ...(last && { last }) })
+      const nextAtMs = nowMs + (isHeartbeatTarget(target) ? heartbeatMs : 0)
+      this.#paces.set(id, { nextAtMs, failureCount: 0, rejected, overtaken: rejected })
       return
     }
-    this.#told = withFault(this.#told, id, { ...fault, nowMs })
-    const delayMsMax = fault.isRefusal ? refusedMsMax : retryMsMax
+    const { reason, isRefusal, mayBeContent = false, retryAfterMs = 0 } = fault
+    const turnMs = mayBeContent ? turn.turnMs : undefined
+    const askedAtMs = nowMs + Math.min(retryAfterMs, retryAfterMsMax)
+    // A server error may be a coincidence, so it never causes a message to be dropped.
+    if (isRefusal && message && turnMs !== undefined && pace.overtaken.includes(turnMs)) {
+      const dropped = { title: message.title, reason, atMs: nowMs }
+      this.#told = withSettled(this.#told, id, { turnMs, dropped })
+      this.#paces.set(id, { ...pace, nextAtMs: askedAtMs, rejected })
+      return
+    }
+    this.#told = withFault(this.#told, id, { reason, isRefusal, nowMs })
+    const delayMsMax = isRefusal ? refusedMsMax : retryMsMax
     const delayMs = Math.min(delayMsMax, retryMsMin * 2 ** pace.failureCount)
-    this.#paces.set(id, { nextAtMs: nowMs + delayMs, failureCount: pace.failureCount + 1 })
+    this.#paces.set(id, {
+      nextAtMs: Math.max(askedAtMs, nowMs + delayMs),
+      failureCount: pace.failureCount + 1,
+      // After any failure, the earlier success no longer shows that the target works.
+      overtaken: [],
+      ...(turnMs === undefined
+        ? { rejected: pace.rejected }
+        : {
+            rejected: [...rejected, turnMs],
+            untriedAtMs: Math.max(askedAtMs, nowMs + retryMsMin),
+          }),
+    })
   }
 
   #sendAtMs(target: Secret): number {
-    const isOwed =
-      isHeartbeatTarget(target) || this.#told.alerts.some(({ owed }) => owed.includes(target.id))
-    return isOwed ? (this.#paces.get(target.id)?.nextAtMs ?? 0) : Infinity
+    const { nextAtMs, untriedAtMs = nextAtMs, rejected } = this.#paces.get(target.id) ?? noRetries
+    if (isHeartbeatTarget(target)) return nextAtMs
+    const turns = undeliveredTurns(this.#told, target.id)
+    if (turns.length === 0) return Infinity
+    return turns.every((turnMs) => rejected.includes(turnMs)) ? nextAtMs : untriedAtMs
   }
 }
 

@@ -2,9 +2,10 @@
 // secret selects the request format.
 
 import { encodeBase64 } from '../base/base64.ts'
+import { defined } from '../base/defined.ts'
 import { encodeText, sanitizeText } from '../base/text.ts'
 import { formatTime } from '../base/time.ts'
-import type { AlertMessage, TargetFault } from '../object/alert.ts'
+import type { AlertMessage, DeliveryFailure } from '../object/alert.ts'
 import { fillTemplate, isJson } from '../spec/alert-target.ts'
 
 export interface AlertRequest {
@@ -24,6 +25,7 @@ export function requestOf(format: string, message: AlertMessage | undefined): Al
   if (format === 'alive' || message === undefined) return { method: 'GET', headers: {} }
   if (format === 'ntfy') return ntfyRequest(message)
   if (format === 'webhook') return { method: 'POST', headers: json, body: webhookBody(message) }
+  if (format === 'slack') return { method: 'POST', headers: json, body: slackBody(message) }
   const body = fillTemplate(format, message)
   return { method: 'POST', headers: isJson(body) ? json : plain, body }
 }
@@ -70,11 +72,33 @@ function webhookBody(message: AlertMessage): string {
 }
 
 /**
- * Returns the error for an HTTP status, or undefined on success. The response body is never read,
- * because it may repeat the secret URL.
+ * Escapes Slack's control characters, and breaks up the words with which Mattermost notifies a
+ * whole channel. An alert can quote the output of any container.
  */
-export function faultOfStatus(status: number): TargetFault | undefined {
+function slackBody({ text }: AlertMessage): string {
+  const escaped = text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('>', '&gt;')
+  return JSON.stringify({ text: escaped.replaceAll(/@(?=channel|all|here)/gi, '@\u200b') })
+}
+
+/**
+ * The statuses with which servers reject one particular body. A web application firewall uses 403
+ * or 406, and a script that cannot parse the body causes 500.
+ */
+const contentStatuses: ReadonlySet<number> = new Set([400, 403, 406, 413, 415, 422, 500])
+/** The statuses below 500 that ask the client to try again later. */
+const temporaryStatuses: ReadonlySet<number> = new Set([408, 425, 429])
+
+/**
+ * Returns the failure for an HTTP response, or undefined on success. The response body is never
+ * read, because it may repeat the secret URL.
+ */
+export function failureOf(status: number, retryAfterMs?: number): DeliveryFailure | undefined {
   if (status >= 200 && status < 300) return undefined
   const more = status >= 300 && status < 400 ? ', and redirects are not followed' : ''
-  return { reason: `the server responded with HTTP ${status}${more}`, isRefusal: status < 500 }
+  return {
+    reason: `the server responded with HTTP ${status}${more}`,
+    isRefusal: status < 500 && !temporaryStatuses.has(status),
+    ...(contentStatuses.has(status) ? { mayBeContent: true } : {}),
+    ...defined({ retryAfterMs }),
+  }
 }

@@ -7,13 +7,17 @@ import { alertLabel, isAlertTarget } from '../object/alert.ts'
 import type { Cluster } from '../object/cluster.ts'
 import type { SecretSpec } from '../object/secret.ts'
 import type { Draft } from '../store/draft.ts'
-import type { View } from '../store/view.ts'
+import { requireLevel } from '../store/level.ts'
 import type { Command, CommandAnswer } from './command.ts'
 
-/** Throws `failed-precondition` if this secret would exceed the limit on alert targets. */
-export function checkTargetCount(view: View, spec: SecretSpec): void {
+/**
+ * Throws `failed-precondition` if this secret would exceed the limit on alert targets, or if a
+ * manager does not know its format.
+ */
+export function checkAlertSecret(draft: Draft, spec: SecretSpec): void {
   if (!isAlertTarget(spec)) return
-  const others = view
+  if (spec.labels[alertLabel] === 'slack') requireLevel(draft, 4)
+  const others = draft
     .all('secret')
     .filter((each) => isAlertTarget(each.spec) && each.spec.name !== spec.name)
   if (others.length < limits.alertTargetsMax) return

@@ -9,7 +9,7 @@ import { validateConfig, validateSecret, validateSecretChange } from '../spec/va
 import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 import { checkTemplating } from '../template/expand.ts'
-import { checkTargetCount } from './alerts.ts'
+import { checkAlertSecret } from './alerts.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { hostSecretUsers } from './hosts.ts'
@@ -33,7 +33,7 @@ export function createSecret(
   }
   checkTemplating(spec)
   checkName(draft, 'secret', spec.name)
-  checkTargetCount(draft, spec)
+  checkAlertSecret(draft, spec)
   const { id } = draft.put<Secret>({ kind: 'secret', id: makeId<SecretId>(context.random), spec })
   return { id, warnings: [] }
 }
@@ -63,7 +63,7 @@ export function updateSecret(
   const secret = objectOf(draft, 'secret', command.id)
   validateSecretChange('secret', secret.spec, command.spec)
   checkVersion(secret, command.version)
-  checkTargetCount(draft, command.spec)
+  checkAlertSecret(draft, command.spec)
   // A stack can have several versions of a certificate secret, and this label is used to find the
   // current version. The label must therefore not change while a host name uses the secret.
   const versionOf = secret.spec.labels[versionLabel]

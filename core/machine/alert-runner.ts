@@ -19,7 +19,7 @@ import { gatherMs } from '../alert/rules.ts'
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { minuteMs } from '../base/time.ts'
-import { type AlertState, isAlertTarget, type TargetFault } from '../object/alert.ts'
+import { type AlertState, type DeliveryFailure, isAlertTarget } from '../object/alert.ts'
 import { nodeName, nodeOfMember } from '../object/node.ts'
 import type { Secret } from '../object/secret.ts'
 import type { Timeline } from '../object/timeline.ts'
@@ -126,7 +126,7 @@ export class AlertRunner {
   }
 
   /** Records the result of an attempt to deliver a notification (a `tell` effect). */
-  settle(deliveryId: number, fault: TargetFault | undefined, nowMs: number): void {
+  settle(deliveryId: number, fault: DeliveryFailure | undefined, nowMs: number): void {
     const sent = this.#deliveries.get(deliveryId)
     if (sent === undefined) return
     this.#deliveries.delete(deliveryId)

@@ -6,7 +6,7 @@ import type { NodeId } from '../base/id.ts'
 import type { LogRecord } from '../base/log-record.ts'
 import type { Command, CommandAnswer } from '../command/command.ts'
 import type { Assignments } from '../dispatch/protocol.ts'
-import type { AlertMessage, TargetFault } from '../object/alert.ts'
+import type { AlertMessage, DeliveryFailure } from '../object/alert.ts'
 import type { NodeDescription } from '../object/node.ts'
 import type { ClockReading } from '../object/node-clock.ts'
 import type { ClusterObject } from '../object/object.ts'
@@ -131,7 +131,7 @@ export type ManagerEvent =
       readonly type: 'told'
       readonly nowMs: number
       readonly deliveryId: number
-      readonly fault: TargetFault | undefined
+      readonly fault: DeliveryFailure | undefined
     }
   | { readonly type: 'diskFull'; readonly nowMs: number }
   | { readonly type: 'diskFreed'; readonly nowMs: number }

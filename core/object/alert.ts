@@ -14,7 +14,7 @@ import type { SecretSpec } from './secret.ts'
 
 /**
  * The label that turns a secret containing a URL into an alert target. The label's value is `ntfy`,
- * `webhook`, `alive` or a request body template.
+ * `slack`, `webhook`, `alive` or a request body template.
  */
 export const alertLabel = 'skep.alert'
 
@@ -78,6 +78,8 @@ export interface TargetStatus {
    * been sent.
    */
   readonly lateReason?: string
+  /** The last message that was dropped because the target rejected it while it accepted others. */
+  readonly dropped?: { readonly title: string; readonly reason: string; readonly atMs: number }
   /** The last message that an alert target accepted. This message is shown in the event stream. */
   readonly last?: Pick<AlertMessage, 'id' | 'title'> & { readonly secretName: string }
 }
@@ -90,6 +92,14 @@ export interface TargetFault {
   readonly reason: string
   /** True if the target was reached and rejected the message, so that retrying will not help. */
   readonly isRefusal: boolean
+}
+
+/** A failed delivery, with the details that only the sending manager needs. */
+export interface DeliveryFailure extends TargetFault {
+  /** True if the message's content may be the cause, so that the target might accept another one. */
+  readonly mayBeContent?: boolean
+  /** The delay that the target asks for, from its Retry-After header. */
+  readonly retryAfterMs?: number
 }
 
 /** The message that is sent to an alert target. */

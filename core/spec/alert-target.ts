@@ -12,7 +12,7 @@ import { makeStruct, plainValue } from '../template/go-print.ts'
 import { compileTemplate, runTemplate } from '../template/template.ts'
 import { invalid, type Problem } from './problem.ts'
 
-const formats = ['ntfy', 'webhook', 'alive']
+const formats = ['ntfy', 'slack', 'webhook', 'alive']
 const example = '{"text":{{json .Message}}}'
 const functions = { json: (value: unknown) => JSON.stringify(plainValue(value) ?? null) }
 

@@ -111,7 +111,10 @@ function clusterWithTimes(cluster: Cluster, convert: Convert): Cluster {
     ...cluster.told,
     targets: cluster.told.targets.map((target) => ({
       ...target,
-      ...defined({ fault: target.fault && converted(target.fault, ['sinceMs'], convert) }),
+      ...defined({
+        fault: target.fault && converted(target.fault, ['sinceMs'], convert),
+        dropped: target.dropped && converted(target.dropped, ['atMs'], convert),
+      }),
     })),
   }
   return { ...converted(cluster, ['lastBackupMs'], convert), ...defined({ told }) }

@@ -74,7 +74,18 @@ const answers: readonly [string, Handler, unknown][] = [
   [
     'answers 500',
     (_, response) => response.writeHead(500).end(),
-    { reason: 'the server responded with HTTP 500', isRefusal: false },
+    { reason: 'the server responded with HTTP 500', isRefusal: false, mayBeContent: true },
+  ],
+  [
+    'answers 429 with a date in Retry-After',
+    (_, response) => {
+      const headers = {
+        Date: new Date(0).toUTCString(),
+        'Retry-After': new Date(120_000).toUTCString(),
+      }
+      response.writeHead(429, headers).end()
+    },
+    { reason: 'the server responded with HTTP 429', isRefusal: false, retryAfterMs: 120_000 },
   ],
   [
     'answers 404, with the path',

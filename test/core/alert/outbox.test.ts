@@ -3,11 +3,13 @@
 
 import t from 'tap'
 import { Outbox } from '../../../core/alert/outbox.ts'
+import { failureOf } from '../../../core/alert/request.ts'
 import { limits } from '../../../core/base/limits.ts'
 import { encodeText } from '../../../core/base/text.ts'
 import type { AlertMessage } from '../../../core/object/alert.ts'
 import type { Secret } from '../../../core/object/secret.ts'
 import type { Condition, ConditionKind } from '../../../core/status/condition.ts'
+import { findTargetConditions } from '../../../core/status/target-conditions.ts'
 import type { View } from '../../../core/store/view.ts'
 
 const phone = {
@@ -27,12 +29,14 @@ interface Story {
   /** The state of every node. */
   readonly state?: string
   readonly isDeaf?: boolean
+  /** Returns the target's HTTP status and its Retry-After delay. */
+  readonly respond?: (text: string, second: number) => readonly [number, number?]
 }
 
 /**
  * Runs a scenario in steps of ten seconds, and returns the messages with their times in seconds.
  */
-function play({ seconds, at, moreCount = 0, state = 'ready', isDeaf = false }: Story) {
+function play({ seconds, at, moreCount = 0, state = 'ready', isDeaf = false, respond }: Story) {
   const node = { status: { state }, spec: {} }
   const view = { get: (_: string, id: string) => (id === '' ? undefined : node) } as unknown as View
   const outbox = new Outbox({ alerts: [], targets: [] })
@@ -42,7 +46,9 @@ function play({ seconds, at, moreCount = 0, state = 'ready', isDeaf = false }: S
     outbox.look({ conditions: at(second), moreCount }, { view, targets: [phone], nowMs })
     for (const each of outbox.take(view, { id: 'c', cluster: 'c', nowMs, utcOffsetMs: 0 })) {
       told.push([second, each.message])
-      outbox.settle(each, isDeaf ? { reason: 'timeout', isRefusal: false } : undefined, nowMs)
+      const [status, retryAfterMs] = respond?.(each.message?.text ?? '', second) ?? [200]
+      const timeout = { reason: 'timeout', isRefusal: false }
+      outbox.settle(each, isDeaf ? timeout : failureOf(status, retryAfterMs), nowMs)
     }
   }
   return { told, outbox, lines: told.map(([second, message]) => `${second} ${message?.text}`) }
@@ -122,4 +128,61 @@ t.test('the backlog of an unreachable target is bounded and keeps the newest ale
     [alerts.some(({ id }) => id === '0'), alerts.some(({ id }) => id === '2990')],
     [false, true],
   )
+})
+
+/** Three problems that begin ten minutes apart. */
+function threeProblems(second: number): readonly Condition[] {
+  return ['first', 'second', 'third']
+    .map((id, at) => conditionOf('update', { id, title: id, message: id, sinceMs: at * 600_000 }))
+    .filter(({ sinceMs }) => sinceMs <= second * 1000)
+}
+
+t.test('a rejected alert does not delay later alerts, and is reported as dropped', async (t) => {
+  for (const status of [400, 403, 406, 413, 415, 422]) {
+    const respond = (text: string) => [text.startsWith('first') ? status : 200] as const
+    const { lines, outbox } = play({ seconds: 3_000, at: threeProblems, respond })
+    t.same(
+      lines.slice(-3).map((line) => line.split(' ', 2).join(' ')),
+      ['610 second', '620 first', '1210 third'],
+      `status ${status}`,
+    )
+    const view = { cluster: () => ({ told: outbox.told }), get: () => phone } as unknown as View
+    const messagesAt = (nowMs: number) =>
+      findTargetConditions(view, { nowMs, utcOffsetMs: 0 }).map(({ message }) => message)
+    t.same(messagesAt(3_000_000), [
+      `phone did not receive the alert "first" (dropped at 00:10): the server responded with HTTP ${status}`,
+    ])
+    t.same(messagesAt(90_000_000), [], 'the report ends after a day')
+  }
+})
+
+t.test('an alert that causes a server error is retried without delaying others', async (t) => {
+  const respond = (text: string, second: number) =>
+    [text.startsWith('first') && second < 2_000 ? 500 : 200] as const
+  const { told } = play({ seconds: 3_000, at: threeProblems, respond })
+  const others = told.filter(([, sent]) => sent?.title !== 'first').map(([second]) => second)
+  t.same(others, [610, 1_210])
+  t.ok((told.at(-1)?.[0] ?? 0) >= 2_000, 'the first alert is delivered in the end')
+})
+
+t.test('a target that rejects everything for a while loses no alert', async (t) => {
+  for (const status of [400, 401, 403, 404, 429, 500, 503]) {
+    for (const fixedAt of [300, 610, 1_210, 2_000]) {
+      const respond = (_: string, second: number) => [second < fixedAt ? status : 200] as const
+      const { told } = play({ seconds: 4_000, at: threeProblems, respond })
+      const accepted = told.filter(([second]) => second >= fixedAt).map(([, sent]) => sent?.title)
+      t.same(accepted.sort(), ['first', 'second', 'third'], `status ${status} until ${fixedAt}`)
+    }
+  }
+})
+
+t.test('Retry-After is obeyed for up to an hour', async (t) => {
+  const secondsOf = (retryAfterMs: number) => {
+    const respond = (_: string, second: number) => [second < 20 ? 429 : 200, retryAfterMs] as const
+    const { told } = play({ seconds: 4_000, at: () => threeProblems(0), respond })
+    return told.map(([second]) => second)
+  }
+  t.same(secondsOf(120_000), [10, 130])
+  t.same(secondsOf(Infinity), [10, 3_610])
+  t.equal(failureOf(429)?.isRefusal, false)
 })

@@ -28,6 +28,13 @@ function decodeHeader(value = ''): string {
   )
 }
 
+t.test("a task's output cannot create a link or a mention in Slack or Mattermost", async (t) => {
+  const text = '<!channel> <https://a.example|b> & @here a@b.example'
+  t.same(JSON.parse(requestOf('slack', { ...message, text }).body ?? ''), {
+    text: '&lt;!channel&gt; &lt;https://a.example|b&gt; &amp; @\u200bhere a@b.example',
+  })
+})
+
 t.test('ntfy receives a title, the message, and a high priority for urgent problems', async (t) => {
   const headers = {
     'Content-Type': 'text/plain; charset=utf-8',

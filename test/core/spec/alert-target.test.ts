@@ -36,7 +36,7 @@ t.test("invalid targets are rejected without revealing the secret's content", as
     ['webhook', `https://h.example/${'s3cr3t'.repeat(400)}`, /2048 characters at most/],
     ['alive', Uint8Array.of(0xff, 0xe4, 1), noUrl],
     ['ntfy', 'https://s3cr3t.example/', /the URL of a topic/],
-    ['slack', undefined, /must be ntfy, webhook, alive, or a template/],
+    ['teams', undefined, /must be ntfy, slack, webhook, alive, or a template/],
     ['{{.Message', undefined, /unclosed action/],
     ['{{if not .Urgent}}{{.Text}}{{end}}', undefined, /field Text.*a template can use .ID .State/],
     ['{"text":"{{.Message}}"}', undefined, /invalid JSON.*\{\{json .Message\}\}/],
