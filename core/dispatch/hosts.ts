@@ -19,6 +19,7 @@ import { offlineLabel, offlineSecretsLabel, versionLabel } from '../object/secre
 import { type Constraint, matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { accountThumbprint, certificateFor, isOrdered } from '../store/certificates.ts'
 import type { Applied } from '../store/change.ts'
+import { passwordsOf } from '../store/host-passwords.ts'
 import {
   type Host,
   type Hosts,
@@ -26,10 +27,17 @@ import {
   nodesOfHost,
   type ServiceRoute,
   supportsHosts,
+  supportsMiddleware,
   touchedNames,
 } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
-import { packSites, type RouteToService, type Site, type SiteChange } from './sites.ts'
+import {
+  packSites,
+  type RouteToService,
+  routeForReleased,
+  type Site,
+  type SiteChange,
+} from './sites.ts'
 
 /**
  * A site (host name) with all its routes. It includes the constraints that select which nodes serve
@@ -129,6 +137,7 @@ function siteOn(node: Node | undefined, placed: PlacedSite | undefined): Site | 
   const { site, nodes, routeNodes } = placed
   if (!matchesNode(nodes, node)) return undefined
   const routes = site.routes.filter((_, at) => matchesNode(routeNodes[at] ?? [], node))
+  if (!supportsMiddleware(node)) return { ...site, routes: routes.map(routeForReleased) }
   return routes.length === site.routes.length ? site : { ...site, routes }
 }
 
@@ -174,13 +183,15 @@ function placeSites(
     const owners = isLent ? [host, wildcard] : [host]
     const certificate = served && {
       isStandIn: served.isStandIn,
-      isOffline: owners.every(mayBeOffline),
+      isOffline: owners.every(({ https }) =>
+        mayBeOffline(https.type === 'secret' ? https.name : undefined),
+      ),
       keys: { chain: served.chain, key: served.key },
     }
     return {
       site: {
         name,
-        routes: routes.map(routeToService),
+        routes: routes.map((route) => routeToService(view, route, mayBeOffline)),
         isOrdered: isOrdered(view, name),
         ...defined({ certificate }),
       },
@@ -197,17 +208,33 @@ function placeSites(
   return sites
 }
 
-function routeToService({ route, service }: ServiceRoute): RouteToService {
-  const { name: _name, https: _https, nodes: _nodes, ...rest } = route
-  return { ...rest, serviceId: service.id, serviceName: service.spec.name }
+/** Returns the route as nodes receive it, with the users from its htpasswd secret. */
+export function routeToService(
+  view: View,
+  { route, service }: ServiceRoute,
+  mayBeOffline: OfflineRule,
+): RouteToService {
+  const { name: _name, https: _https, nodes: _nodes, authSecret, ...rest } = route
+  const plain = { ...rest, serviceId: service.id, serviceName: service.spec.name }
+  if (authSecret === undefined) return plain
+  const passwords = passwordsOf(view, authSecret)
+  if (passwords.type === 'fault')
+    return { ...plain, blockedBy: 'the password file of this route cannot be used' }
+  return {
+    ...plain,
+    basicAuth: { realm: route.name, users: passwords.users, isRemoved: false },
+    ...(mayBeOffline(authSecret) ? {} : { isMemoryOnly: true }),
+  }
 }
 
+type OfflineRule = (secretName: string | undefined) => boolean
+
 /**
- * Returns a function that reports whether the private key for a host name may be stored on disk. As
- * with secrets, the cluster's settings can forbid this. If the key comes from a secret, the
+ * Returns a function that reports whether a private key or password hashes may be stored on disk.
+ * As with secrets, the cluster's settings can forbid this. If the data comes from a secret, the
  * secret's label can also forbid it.
  */
-function offlineRule(view: View): (host: Host) => boolean {
+export function offlineRule(view: View): OfflineRule {
   if (view.cluster()?.spec.labels[offlineSecretsLabel] === 'false') return () => false
   const forbidden = new Set(
     view
@@ -215,5 +242,5 @@ function offlineRule(view: View): (host: Host) => boolean {
       .filter(({ spec }) => spec.labels[offlineLabel] === 'false')
       .flatMap(({ spec }) => [spec.name, spec.labels[versionLabel]]),
   )
-  return ({ https }) => https.type !== 'secret' || !forbidden.has(https.name)
+  return (secretName) => secretName === undefined || !forbidden.has(secretName)
 }

@@ -6,15 +6,19 @@
 // Most of a certificate chain is the same for all host names, and one wildcard certificate may
 // cover all of the host names. To avoid repetition, a change contains each PEM block once, and
 // sites refer to the blocks by index.
+//
+// A released agent ignores the guards that it does not know, and may get a route from the session
+// or from the disk of a newer agent. A change therefore wraps such a route in one that the released
+// agent does know: a route that requires a password and has no users.
 
 import { defined } from '../base/defined.ts'
 import type { ServiceId } from '../base/id.ts'
-import type { HostRoute } from '../object/host-route.ts'
+import { type HostRoute, hasNewGuard } from '../object/host-route.ts'
 
-export interface Site<Keys = SiteKeys> {
+export interface Site<Keys = SiteKeys, Route = RouteToService> {
   readonly name: string
   /** The routes, ordered by descending path length. */
-  readonly routes: readonly RouteToService[]
+  readonly routes: readonly Route[]
   readonly isOrdered: boolean
   /** Absent if HTTPS is off or the first certificate is still being created. */
   readonly certificate?: {
@@ -32,9 +36,16 @@ export interface Site<Keys = SiteKeys> {
   }
 }
 
-export interface RouteToService extends Omit<HostRoute, 'name' | 'https' | 'nodes'> {
+export interface RouteToService extends Omit<HostRoute, 'name' | 'https' | 'nodes' | 'authSecret'> {
   readonly serviceId: ServiceId
   readonly serviceName: string
+  /** Present if the password hashes come from a secret that must not be stored on disk. */
+  readonly isMemoryOnly?: true
+}
+
+interface PackedRoute extends RouteToService {
+  /** The real route, if a released agent must not serve it. The other fields reject all requests. */
+  readonly guarded?: RouteToService
 }
 
 /** A certificate chain and its private key in PEM format. */
@@ -54,7 +65,7 @@ interface PackedKeys {
  * node's sites or only the new and changed ones.
  */
 export interface SiteChange {
-  readonly sites: readonly Site<PackedKeys>[]
+  readonly sites: readonly Site<PackedKeys, PackedRoute>[]
   readonly removedSites: readonly string[]
   readonly blocks: readonly string[]
   /** The current ACME account thumbprint. It is sent whether or not it has changed. */
@@ -82,7 +93,7 @@ export function packSites(change: {
     return place
   }
   const sites = Array.from(change.sites, (site) =>
-    withKeys(site, ({ chain, key }) => ({
+    withKeys({ ...site, routes: site.routes.map(packRoute) }, ({ chain, key }) => ({
       chain: chain.split(/(?=-----BEGIN )/).map(placeOf),
       key: placeOf(key),
     })),
@@ -95,16 +106,52 @@ export function packSites(change: {
   }
 }
 
+function packRoute(route: RouteToService): PackedRoute {
+  return needsNewAgent(route) ? { ...closedRoute(route), guarded: route } : route
+}
+
+function unpackRoute(route: PackedRoute): RouteToService {
+  return route.guarded ?? route
+}
+
+/** A released agent would ignore the route's guard, or would store its password hashes on disk. */
+export function needsNewAgent(route: RouteToService): boolean {
+  return hasNewGuard(route) || route.isMemoryOnly === true
+}
+
+/**
+ * Returns the route as it is sent to a released agent. The route keeps its path even if that agent
+ * cannot serve it, because its requests would otherwise go to a route with a shorter path, to a
+ * wildcard, or to a service that publishes the port.
+ */
+export function routeForReleased(route: RouteToService): RouteToService {
+  if (needsNewAgent(route)) return closedRoute(route)
+  return { ...withoutMiddleware(route), ...defined({ basicAuth: route.basicAuth }) }
+}
+
+function closedRoute(route: RouteToService): RouteToService {
+  const realm = 'This node cannot serve this site until its agent is upgraded'
+  return { ...withoutMiddleware(route), basicAuth: { realm, users: [], isRemoved: true } }
+}
+
+function withoutMiddleware(route: RouteToService): RouteToService {
+  const { serviceId, serviceName, path, prefix, port, http, isStripped, protocol } = route
+  return { serviceId, serviceName, path, http, isStripped, protocol, ...defined({ prefix, port }) }
+}
+
 /** Applies a change to the state. */
 export function applySites(state: SiteState, change: SiteChange): SiteState {
   const { blocks, accountThumbprint } = change
   const sites = new Map(state.sites)
   for (const name of change.removedSites) sites.delete(name)
   for (const packed of change.sites) {
-    const site = withKeys(packed, ({ chain, key }) => ({
-      chain: chain.map((place) => blocks[place]).join(''),
-      key: blocks[key] ?? '',
-    }))
+    const site = withKeys(
+      { ...packed, routes: packed.routes.map(unpackRoute) },
+      ({ chain, key }) => ({
+        chain: chain.map((place) => blocks[place]).join(''),
+        key: blocks[key] ?? '',
+      }),
+    )
     sites.set(site.name, site)
   }
   if (sites.size === 0) return noSites
@@ -112,13 +159,18 @@ export function applySites(state: SiteState, change: SiteChange): SiteState {
 }
 
 /**
- * Returns the site in the form that is saved to disk. Its certificate and private key are removed
- * if they must not be stored there.
+ * Returns the site in the form that is saved to disk. Its certificate, private key and password
+ * hashes are removed if they must not be stored there.
  */
 export function siteForDisk(site: Site): Site {
+  const routes = site.routes.map((route) =>
+    route.isMemoryOnly === true
+      ? { ...withoutHashes(route), blockedBy: credentialsMissing }
+      : route,
+  )
   return site.certificate?.isOffline === true
-    ? site
-    : withKeys<SiteKeys, never>(site, () => undefined)
+    ? { ...site, routes }
+    : withKeys<SiteKeys, never>({ ...site, routes }, () => undefined)
 }
 
 /** Converts the state to a single change that contains the whole state. */
@@ -127,20 +179,32 @@ export function sitesOf({ sites, accountThumbprint }: SiteState): SiteChange {
 }
 
 /**
- * Removes private keys and password hashes from a change. A locked manager receives only redacted
- * changes, and a manager with autolock stores only redacted changes on disk. A route that requires
- * a password rejects every client while its password hashes are missing.
+ * Removes private keys, password hashes and the values of fixed request headers from a change. A
+ * locked manager receives only redacted changes, and a manager with autolock stores only redacted
+ * changes on disk. A route rejects every client while its hashes or header values are missing.
  */
 export function redactSites(change: SiteChange): SiteChange {
   const sites = change.sites.map((site) => ({
     ...withKeys<PackedKeys, never>(site, () => undefined),
     routes: site.routes.map((route) =>
-      route.basicAuth === undefined
-        ? route
-        : { ...route, basicAuth: { ...route.basicAuth, users: [] } },
+      packRoute(withoutHeaderValues(withoutHashes(unpackRoute(route)))),
     ),
   }))
   return { ...change, sites, blocks: [] }
+}
+
+const credentialsMissing = 'this node is waiting for the credentials of this route'
+
+function withoutHashes(route: RouteToService): RouteToService {
+  const { basicAuth } = route
+  return basicAuth === undefined ? route : { ...route, basicAuth: { ...basicAuth, users: [] } }
+}
+
+/** A fixed request header may hold a credential for the task, such as an API token. */
+function withoutHeaderValues(route: RouteToService): RouteToService {
+  const { requestHeaders = [], ...rest } = route
+  const hasValues = requestHeaders.some(({ value }) => value !== '')
+  return hasValues ? { ...rest, blockedBy: credentialsMissing } : route
 }
 
 function withKeys<From, To>(site: Site<From>, convert: (keys: From) => To | undefined): Site<To> {

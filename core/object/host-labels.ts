@@ -1,5 +1,6 @@
 // Parses a service's `skep.host*` labels into routes. Parsing and validation use the same table of
-// labels. A label with an empty value is treated as absent.
+// labels. A label with an empty value is treated as absent. labels/host-middleware.ts parses the
+// labels for guards, headers and similar features.
 //
 //   skep.host           NAME[:PORT][/PATH], ...
 //   skep.host.https     auto | local | off | secret:NAME
@@ -13,6 +14,7 @@ import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { readHostName, readHostPath } from './host-name.ts'
 import type { HostRoute, HttpsMode } from './host-route.ts'
+import { middlewareReaders } from './labels/host-middleware.ts'
 import type { Labels } from './meta.ts'
 
 export { coversName, isPrivateName } from './host-name.ts'
@@ -35,7 +37,9 @@ const defaults: Options = {
  * Maps each option label to its parser. The parsed option applies to all routes of the service. The
  * parsers throw `invalid-argument`.
  */
-export const hostOptionReaders: Readonly<Record<string, (text: string) => Partial<Options>>> = {
+export const hostOptionReaders: Readonly<
+  Record<string, (text: string, before?: Options) => Partial<Options>>
+> = {
   [hostHttpsLabel]: (text) => ({ https: readHttps(text) }),
   'skep.host.http': (text) => ({ http: readWord(text, ['redirect', 'serve']) }),
   'skep.host.strip': (text) => ({ isStripped: readWord(text, ['true', 'false']) === 'true' }),
@@ -43,6 +47,7 @@ export const hostOptionReaders: Readonly<Record<string, (text: string) => Partia
   'skep.host.nodes': (text) => ({
     nodes: text === 'all' ? [] : text.split(',').map((item) => item.trim()),
   }),
+  ...middlewareReaders,
 }
 
 const noRoutes: readonly HostRoute[] = []
@@ -88,7 +93,7 @@ function readRoutes(labels: Labels): readonly HostRoute[] {
   let options = defaults
   for (const [label, read] of Object.entries(hostOptionReaders)) {
     const text = labels[label] ?? ''
-    if (text !== '') options = { ...options, ...read(text) }
+    if (text !== '') options = { ...options, ...read(text, options) }
   }
   return readHostTargets(labels[hostLabel] ?? '').map((target) => ({ ...target, ...options }))
 }

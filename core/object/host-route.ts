@@ -45,6 +45,7 @@ export interface ForwardAuth {
 /** A fixed header, which replaces all headers of the same name. An empty value only removes them. */
 export interface FixedHeader {
   readonly name: string
+  /** The value's UTF-8 bytes, one for each character, which is how the proxy holds header values. */
   readonly value: string
   /** True if the header is sent only to clients that use HTTPS, as HSTS requires. */
   readonly isHttpsOnly?: boolean
@@ -99,8 +100,15 @@ export interface HostRoute extends Middleware {
   /** True if `path` is removed from the request before it reaches the task. */
   readonly isStripped: boolean
   readonly protocol: TaskProtocol
+  /** The name of the secret with an htpasswd file, from which the leader fills in `basicAuth`. */
+  readonly authSecret?: string
   /** Placement constraints. Only nodes that satisfy all of them serve the route. */
   readonly nodes: readonly string[]
+}
+
+/** Reports whether the route has a guard that released agents would ignore. */
+export function hasNewGuard({ allowedNetworks, forwardAuth, blockedBy }: Middleware): boolean {
+  return (allowedNetworks ?? forwardAuth ?? blockedBy) !== undefined
 }
 
 /** Reports whether this is TCP port 80 or 443, on which nodes serve host names. */

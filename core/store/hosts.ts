@@ -173,3 +173,11 @@ export function hostSecret(view: View, name: string): Secret | undefined {
 export function supportsHosts({ description }: Pick<Node, 'description'>): boolean {
   return (description?.stateLevel ?? 1) >= levelOfKind.certificate
 }
+
+/** The state level that introduced every field of `Middleware` except `basicAuth`. */
+export const middlewareLevel = 4
+
+/** Reports whether the node's agent applies all fields of `Middleware`. */
+export function supportsMiddleware({ description }: Pick<Node, 'description'>): boolean {
+  return (description?.stateLevel ?? 1) >= middlewareLevel
+}
