@@ -76,9 +76,8 @@ function compile(headers: readonly FixedHeader[], isHttps: boolean): Edit {
       !reserved.test(canonicalName(name)),
   )
   const fields = usable.flatMap(({ name, value }) => {
-    // Fields hold one character for each byte, and must not contain control characters.
-    const text = value.replaceAll(/[^\t -~\x80-\uffff]/g, ' ').trim()
-    return text === '' ? [] : [name, Buffer.from(text).toString('latin1')]
+    // The label parser has checked the value. The check is repeated because the proxy relies on it.
+    return value === '' || /[^\t -~\x80-\xff]/.test(value) ? [] : [name, value]
   })
   return {
     removed: new Set(usable.map(({ name }) => canonicalName(name))),

@@ -199,9 +199,12 @@ function readBareLines(text: string): ReadRequest | Refusal {
 /**
  * Reports whether requests with this method are sent to tasks. CONNECT is excluded, because this is
  * not a forward proxy. PRI is excluded, because a task could take it for the start of HTTP/2.
+ * "head" in another case is excluded, because the task and the proxy could disagree about whether
+ * the response has a body.
  */
 export function isForwardable(method: string): boolean {
-  return method === 'GET' || (method.length <= methodBytesMax && !/^(?:connect|pri)$/i.test(method))
+  if (method === 'GET' || method === 'HEAD') return true
+  return method.length <= methodBytesMax && !/^(?:connect|pri|head)$/i.test(method)
 }
 
 /**

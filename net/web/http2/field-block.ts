@@ -120,7 +120,7 @@ export function parseRequestHead(block: FieldBlock): RequestHead | Refusal {
     return { status: 400, text: ':scheme must be http or https' }
   }
   const target = plainPath.test(path) ? path : encodeTarget(path)
-  if (target === undefined) return { status: 400, text: ':path contains "#"; encode it as %23' }
+  if (target === undefined) return { status: 400, text: ':path has a fragment; encode "#" as %23' }
   if (!hostAndPort.test(authority)) return { status: 400, text: ':authority must be NAME[:PORT]' }
   if (host !== undefined && host.toLowerCase() !== authority.toLowerCase()) {
     return { status: 400, text: 'host and :authority must be the same' }

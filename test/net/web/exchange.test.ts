@@ -26,7 +26,11 @@ function open({ isLinked = true, budget = new HeadBudget() } = {}) {
     wait: () => true,
     leave: () => undefined,
   }
-  const host = { soon: (act: () => void) => client.soon(act), countAnswer: () => undefined, logFailure: () => undefined }
+  const host = {
+    soon: (act: () => void) => client.soon(act),
+    countAnswer: () => undefined,
+    logFailure: () => undefined,
+  }
   const exchanges: Exchange[] = []
   serveHttp1(client, (head, response) => {
     const exchange = new Exchange({ host, budget }, head, response)

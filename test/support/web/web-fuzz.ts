@@ -4,10 +4,11 @@
 //   bytes --> Skep's client connection --> Skep's task connection --> Node   must read the same requests as Skep
 //     '-------------------------------------------------------------> Node   must agree on all that Skep accepts
 //
-// The result must not depend on how the bytes are split into reads.
+// Node rejects or keeps some harmless oddities that Skep normalizes (`tolerated`). For such input,
+// only the forwarded requests are compared. The result must not depend on how the bytes are split into reads.
 
 import { deepStrictEqual, ok } from 'node:assert'
-import { createServer, type IncomingMessage } from 'node:http'
+import { createServer, type IncomingMessage, METHODS } from 'node:http'
 import { Duplex } from 'node:stream'
 import { setImmediate } from 'node:timers/promises'
 import { below, numberedRandom, type Random } from '../../../core/base/random.ts'
@@ -58,6 +59,15 @@ const splinters = [
   ...[':', ';', ',', '"', '\\', '=', '#', '@', '?', '/', '[', '{', '^', '_', '.', '+', '-'],
   ...['0', '1', 'f', '0x', 'chunked', ', identity', '0\r\n\r\n', 'ffffffffffffffff'],
 ]
+const tolerated: readonly RegExp[] = [
+  // A target with bytes beyond ASCII, with "#", or with an unusual authority.
+  /[^\r\n ]+ (?:[^\r\n ]*[#\x80-\xff]|https?:\/\/[^\r\n /?]*[:_])[^\r\n ]* HTTP\//i,
+  /HTTP\/1\.[2-9]/,
+  // Identical lengths in one head.
+  /\ncontent-length:[ \t]*(\d+)[ \t]*\r\n(?:[^\r\n]+\r\n)*content-length:[ \t]*\1[ \t]*\r/i,
+  // A chunk size that is followed by blanks, or by extensions outside the grammar.
+  /\n[\da-f]+(?=[ \t;])(?!(?:;\w+(?:=(?:\w+|"[\w ;]*"))?)+\r\n)[ \t]*(?:;[^\r\n]*)?\r\n/i,
+]
 const smuggled = 'GET /smuggled HTTP/1.1\r\nHost: a.test\r\n\r\n'
 
 /**
@@ -80,6 +90,7 @@ export async function fuzzHeads(seed: number): Promise<{ taken: number; isRefuse
 
   const direct = await askNode(text)
   for (const [at, read] of ours.reads.slice(0, direct.countMax).entries()) {
+    if (!METHODS.includes(read.method) || tolerated.some((one) => one.test(text))) break
     const theirs = direct.reads[at]
     ok(
       theirs !== undefined && (theirs.isWhole || !read.isWhole),
@@ -97,9 +108,15 @@ export async function fuzzHeads(seed: number): Promise<{ taken: number; isRefuse
   const passed = await askNode(cut.passed)
   const reads = passed.reads.map((read) => ({ ...read, fields: endToEnd(read.fields) }))
   ok(!passed.hasFailed, said('Node rejects the forwarded requests'))
-  deepStrictEqual(reads, ours.reads, said('the task receives different requests'))
+  const sent = ours.reads.map((read) => ({ ...read, method: knownMethod(read.method) }))
+  deepStrictEqual(reads, sent, said('the task receives different requests'))
   const taken = ours.reads.filter(({ isWhole }) => isWhole).length
   return { taken, isRefused: /HTTP\/1.1 [45]/.test(ours.answers) }
+}
+
+/** Replaces a method that Node's parser does not know. */
+function knownMethod(method: string): string {
+  return METHODS.includes(method) ? method : 'POST'
 }
 
 function makeRequest(random: Random): string {
@@ -162,20 +179,23 @@ function readOurselves(pieces: readonly string[]): {
   serveHttp1(client, (head, response) => {
     const { method, target, authority: host, fields } = head
     const read: Read = { method, target, host, fields, body: '', trailers: [], isWhole: false }
-    const request = connection.send(head, {
-      head: (one) => response.head(one),
-      data: (bytes) => response.data(bytes),
-      end: () => response.end(),
-      abort: () => response.abort(),
-      resume: () => undefined,
-      refuse: () => undefined,
-    })
+    const request = connection.send(
+      { ...head, method: knownMethod(method) },
+      {
+        head: (one) => response.head(one),
+        data: (bytes) => response.data(bytes),
+        end: () => response.end(),
+        abort: () => response.abort(),
+        resume: () => undefined,
+        refuse: () => undefined,
+      },
+    )
     const answer = (): void => {
       read.isWhole = true
       client.soon(() => task.receive('HTTP/1.1 204 No Content\r\n\r\n'))
     }
     reads.push(read)
-    if (head.upgrade !== undefined) answer()
+    if (head.upgrade !== undefined && head.length === 0) answer()
     return {
       data: (bytes) => {
         read.body += Buffer.from(bytes).toString('latin1')

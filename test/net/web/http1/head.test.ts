@@ -51,7 +51,7 @@ t.test('a request is parsed as RFC 9112 specifies', async (t) => {
     ],
     [`${upgrade}websocket`, { upgrade: 'websocket' }],
     [`${upgrade}SPDY/3.1`, { upgrade: 'SPDY/3.1' }],
-    [`${upgrade}websocket|Content-Length: 1`, { length: 1 }],
+    [`${upgrade}websocket|Content-Length: 1`, { length: 1, upgrade: 'websocket' }],
     ...['h2c', 'H2C', 'h2c-14', 'h2', 'h2-16', 'HTTP/2.0', 'TLS/1.2', 'a, h2c'].map(
       (name): [string, object] => [upgrade + name, {}],
     ),
@@ -64,7 +64,7 @@ t.test('a request is parsed as RFC 9112 specifies', async (t) => {
 
 t.test('a rejected request gets an explanation', async (t) => {
   const table = [
-    [`${get}|Content-Length: 1|Content-Length: 1`, 400, /length is specified more than once/],
+    [`${get}|Content-Length: 1|Content-Length: 2`, 400, /length is specified more than once/],
     [
       `${get}|Content-Length: 1|Transfer-Encoding: chunked`,
       400,
@@ -75,8 +75,12 @@ t.test('a rejected request gets an explanation', async (t) => {
     [`${get}\nX: y`, 400, /ends with CRLF/],
     ['GET / HTTP/1.1', 400, /one valid Host/],
     [`${get}|Host: a.test`, 400, /one valid Host/],
-    [get + '|X: y'.repeat(100), 431, /101 headers exceed the limit of 100/],
-    [get.replace('GET', 'get'), 501, /method/],
+    [get + '|X: y'.repeat(900), 431, /901 headers exceed the limit of 900/],
+    ...['head', 'connect', 'PRI', 'A'.repeat(65)].map(
+      (method) => [get.replace('GET', method), 501, /method/] as const,
+    ),
+    [get.replace(' / ', ' /a#b '), 400, /encode it as %23/],
+    [get.replace(' / ', ' http://b.test:80/ '), 400, /host in the Host header/],
     [get.replace('1.1', '2.0'), 505, /use HTTP\/1.1/],
   ] as const
   for (const [lines, status, text] of table) {
@@ -119,19 +123,22 @@ t.test('the length of a response follows RFC 9112, 6.3', async (t) => {
     ['1.1 200 OK|Content-Length: -2', undefined],
     ['1.1 200 OK|Transfer-Encoding: gzip, chunked', undefined],
     ['1.1 200 OK|A: b\rSet-Cookie: c', undefined],
-    ['1.1 200 O\rK', undefined],
-    ['1.1 200 OK|A: b| c', undefined],
+    ['1.1 200 O\rK', '-1 last'],
+    ['1.1 204 None|A: b| c', '0 last A,b c'],
     ['1.1 099 Low', undefined],
-    ['2.0 200 OK', undefined],
+    ['2 200 OK', undefined],
   ]
   for (const [lines, want, request] of table) {
     const read = readResponseHead(headOf(`HTTP/${lines}`), { ...plain, ...request })
-    const words = read && [
-      `${read.head.length}`,
-      read.isChunked && 'chunked',
-      read.isLast && 'last',
-      read.head.fields.join(),
-    ]
+    const words =
+      typeof read === 'string'
+        ? undefined
+        : [
+            `${read.head.length}`,
+            read.isChunked && 'chunked',
+            read.isLast && 'last',
+            read.head.fields.join(),
+          ]
     t.equal(words?.filter(Boolean).join(' '), want, JSON.stringify(lines))
   }
 })
@@ -143,15 +150,15 @@ t.test('trailers with routing or framing fields are rejected', async (t) => {
     'Content-Length: 1',
     'Transfer-Encoding: chunked',
     'Sum',
-    `A: b${'|A: b'.repeat(100)}`,
+    `A: b${'|A: b'.repeat(900)}`,
   ]) {
     t.equal(readTrailers(headOf(lines)), undefined, lines.slice(0, 30))
   }
 })
 
 t.test('a head of up to 64 kB is collected, however the input is split', async (t) => {
-  const collect = (text: string, size: number, isStrict = true): string => {
-    const collector = new HeadCollector({ isStrict })
+  const collect = (text: string, size: number): string => {
+    const collector = new HeadCollector()
     for (let at = 0; at < text.length; at += size) {
       const end = collector.take(Buffer.from(`-${text.slice(at, at + size)}`), 1)
       if (typeof end === 'number') return `${at + end - 1} ${collector.takeText().length}`
@@ -168,10 +175,10 @@ t.test('a head of up to 64 kB is collected, however the input is split', async (
           collect('a\r\n\r', size),
           collect('a\r\n\n', size),
         ],
-        ...[collect('a\nb\r\n\nrest', size, false), collect('a\r\n\r\r\n', size)],
+        ...[collect('a\nb\r\n\nrest', size), collect('a\r\n\r\r\n', size)],
         ...[collect(ofSize(headBytesMax), size), collect(ofSize(headBytesMax + 1), size)],
       ],
-      ['8 8', 'more', 'bare-lf', '6 6', 'more', '65536 65536', 'too-long'],
+      ['8 8', 'more', '4 4', '6 6', 'more', '65536 65536', 'too-long'],
       `in pieces of ${size}`,
     )
   }

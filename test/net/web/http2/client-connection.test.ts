@@ -115,7 +115,7 @@ const refused: readonly { name: string; fields: readonly string[]; words?: strin
     name: `the length "${value}"`,
     fields: [...post, 'content-length', value],
   })),
-  ...['a\r\nb: c', 'a\nb', 'a\rb', 'a\0b', ' a', 'a\t', 'a\x7f'].map((value) => ({
+  ...['a\r\nb: c', 'a\nb', 'a\rb', 'a\0b', 'a\x7f'].map((value) => ({
     name: `the value ${JSON.stringify(value)}`,
     fields: [...post, 'x', value],
   })),
@@ -152,9 +152,8 @@ const refused: readonly { name: string; fields: readonly string[]; words?: strin
     words: 'method is not supported',
   },
   { name: 'a method in lower case', fields: request({ method: 'head' }), words: 'method' },
-  { name: 'a space of Latin-1', fields: request({ path: '/a\xa0b' }), words: 'ASCII' },
   { name: 'a non-numeric port', fields: request({ authority: 'a:b' }), words: 'NAME[:PORT]' },
-  { name: '101 fields', fields: [...post, ...many(101)], words: 'or 100 fields' },
+  { name: '901 fields', fields: [...post, ...many(901)], words: 'or 900 fields' },
   {
     name: 'a head above 64 kB',
     fields: [...post, 'a', 'x'.repeat(40_000), 'b', 'x'.repeat(30_000)],
@@ -180,6 +179,17 @@ for (const { name, fields, words } of refused) {
   })
 }
 
+t.test('blanks around a value are removed, and an unusual target is encoded', async (t) => {
+  const { bytes, exchange } = served()
+  const first = request({ method: 'VERSION-CONTROL', path: '/a\xa0b?\xc3\xb6#' })
+  bytes.receive(headers(1, [...first, 'a', ' Bob\t', 'b', ' ', ...many(898)]))
+  const { method, target, fields } = exchange(0).head
+  t.strictSame(
+    [method, target, fields.slice(0, 4), fields.length / 2],
+    ['VERSION-CONTROL', '/a%A0b?%C3%B6%23', ['a', 'Bob', 'b', ''], 900],
+  )
+})
+
 t.test('a head at the limits is accepted, and cookie fields are joined', async (t) => {
   const { bytes, exchange } = served()
   const crumbs = Array.from({ length: 300 }, () => ['cookie', 'a=1']).flat()
@@ -201,7 +211,7 @@ const brokenBodies: Readonly<Record<string, Buffer>> = {
   'trailers with a line break': Buffer.concat([data(1, 'lo'), headers(1, ['a', '\n'], END_STREAM)]),
   'trailers with a path': Buffer.concat([data(1, 'lo'), headers(1, [':path', '/'], END_STREAM)]),
   'trailers that do not end it': Buffer.concat([data(1, 'lo'), headers(1, ['a', 'b'])]),
-  'too many trailers': Buffer.concat([data(1, 'lo'), headers(1, many(101), END_STREAM)]),
+  'too many trailers': Buffer.concat([data(1, 'lo'), headers(1, many(901), END_STREAM)]),
   'a reset without an error': reset(1, 0),
 }
 

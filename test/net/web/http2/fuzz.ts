@@ -168,7 +168,7 @@ async function judged(random: Random): Promise<number> {
     bytes.receive(one.subarray(0, cut))
     bytes.receive(one.subarray(cut))
   }
-  bytes.turn(() => bytes.user?.onBreak())
+  bytes.turn(() => bytes.user?.onBreak('the connection was reset'))
   const [exchange] = exchanges
   if (exchange === undefined) return 0
   const { head, request: body } = exchange

@@ -109,7 +109,7 @@ const broken: Readonly<Record<string, readonly Buffer[]>> = {
   chunks: [headers(1, status(200, 'transfer-encoding', 'chunked'))],
   'status 101': [headers(1, status(101))],
   'status 099': [headers(1, [':status', '099'])],
-  'heads below 200 without end': Array.from({ length: 19 }, () => headers(1, status(103))),
+  'heads below 200 without end': Array.from({ length: 1_200 }, () => headers(1, status(103))),
   'no status': [headers(1, ['a', 'b'])],
   'a body before its head': [headers(1, status(103)), data(1, 'hi')],
   'a short body': [headers(1, status(200, 'content-length', '3')), data(1, 'hi', END_STREAM)],
