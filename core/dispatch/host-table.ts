@@ -44,6 +44,8 @@ export interface SiteRoute
     Pick<HostRoute, 'path' | 'prefix' | 'http' | 'isStripped' | 'protocol'> {
   /** The `key` of one of the table's upstreams. */
   readonly upstream: string
+  /** The `key` of the upstream that `forwardAuth` names, if it names an existing service. */
+  readonly authUpstream?: string
 }
 
 export interface SiteCertificate {

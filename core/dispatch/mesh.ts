@@ -18,6 +18,7 @@ import type { Node } from '../object/node.ts'
 import { isHostMode, type PortConfig, type Service } from '../object/service.ts'
 import { isUp, soleListeningPort, type Task } from '../object/task.ts'
 import { mayNameHosts } from '../proxy-labels/foreign-routes.ts'
+import { authPortsOf, touchedAuthServices } from '../store/auth-services.ts'
 import type { Applied } from '../store/change.ts'
 import { routesOfService, supportsHosts } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
@@ -43,7 +44,10 @@ export interface MeshServiceChange {
   readonly name: string
   /** The service's ingress ports, each with its published port number. */
   readonly ports: readonly PortConfig[]
-  /** The container ports that are the targets of host name routes, if there are any. */
+  /**
+   * The container ports that are the targets of host name routes or of forward authentication, if
+   * there are any.
+   */
   readonly routePorts?: readonly number[]
   /** The ingress policy settings from the service's labels. They override the default settings. */
   readonly policy: Partial<IngressPolicy>
@@ -112,7 +116,7 @@ export function completeMesh(view: View): MeshChange {
  * applied changes.
  */
 export function meshChanges(view: View, applied: readonly Applied[]): MeshChange {
-  const whole = new Set<ServiceId>()
+  const whole = new Set(touchedAuthServices(view, applied))
   const touched = new Map<TaskId, ServiceId>()
   const reread = rereadServices(view, applied)
   for (const { before, after } of [...applied, ...(reread ?? [])]) {
@@ -248,15 +252,16 @@ function taskKey(object: Applied['before']): string | undefined {
 type ServiceFacts = Pick<MeshServiceChange, 'id' | 'name' | 'ports' | 'routePorts' | 'policy'>
 
 /**
- * Returns the service's fields that the routing mesh needs, or undefined if the service has neither
- * an ingress port nor a host name.
+ * Returns the service's fields that the routing mesh needs, or undefined if the service has no
+ * ingress port and receives no requests from the proxy.
  */
 function factsOf(view: View, object: Applied['before']): ServiceFacts | undefined {
   if (object?.kind !== 'service') return undefined
   const ports = ingressPorts(object)
   const routes = routesOfService(view, object)
-  if (ports.length + routes.length === 0) return undefined
-  const routePorts = [...new Set(routes.map(({ port = listeningPort }) => port))]
+  const authPorts = authPortsOf(view, object)
+  if (ports.length + routes.length + authPorts.length === 0) return undefined
+  const routePorts = [...new Set([...routes.map(({ port = listeningPort }) => port), ...authPorts])]
   return {
     id: object.id,
     name: object.spec.name,

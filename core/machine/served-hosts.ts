@@ -98,8 +98,10 @@ export class ServedHosts {
 
   #replaceSite(name: string, { was, is }: Readonly<Record<'was' | 'is', Site | undefined>>): void {
     this.#sites.set(name, is && hostSite(is))
-    const targets = Map.groupBy(is?.routes.map(targetOf) ?? [], ({ serviceId }) => serviceId)
-    for (const { serviceId } of [...(was?.routes ?? []), ...(is?.routes ?? [])]) {
+    const targets = Map.groupBy(is?.routes.flatMap(targetsOf) ?? [], ({ serviceId }) => serviceId)
+    for (const { serviceId } of [...(was?.routes ?? []), ...(is?.routes ?? [])].flatMap(
+      targetsOf,
+    )) {
       this.#targets.set(serviceId, name, targets.get(serviceId))
       this.#stale.add(serviceId)
     }
@@ -184,11 +186,16 @@ function hostSite({ name, routes, isOrdered, certificate }: Site): HostSite {
     name,
     isOrdered,
     routes: routes.map((route) => {
-      const { serviceId: _id, serviceName: _name, port: _port, ...rest } = route
-      return { ...rest, upstream: upstreamKey(targetOf(route)) }
+      const { serviceId: _id, serviceName: _name, port: _port, authService, ...rest } = route
+      const authUpstream = authService && upstreamKey(authService)
+      return { ...rest, upstream: upstreamKey(targetOf(route)), ...defined({ authUpstream }) }
     }),
     ...(keys === undefined ? {} : { certificate: { ...keys, isStandIn } }),
   }
+}
+
+function targetsOf(route: RouteToService): readonly Target[] {
+  return route.authService === undefined ? [targetOf(route)] : [targetOf(route), route.authService]
 }
 
 function targetOf({ serviceId, serviceName, port = listeningPort }: RouteToService): Target {

@@ -1,28 +1,30 @@
 // Handles a client connection that the web thread has decided to serve, and routes each of its
 // requests:
 //
-//   host name --> certificate check --> ACME challenge? --> path --> redirect? --> password --> task
+//   host name --> certificate check --> ACME challenge? --> path --> guards (guards.ts) --> task
 
 import { parseIp } from '../../core/base/address.ts'
+import type { TaskProtocol } from '../../core/object/host-route.ts'
 import type { Descriptors } from '../balance/descriptors.ts'
 import type { ClientPair } from '../balance/listen.ts'
 import type { ProxiedPair } from '../balance/proxy-protocol.ts'
 import type { Scheme } from '../balance/web/web-messages.ts'
-import type { PasswordChecker } from './basic-auth.ts'
 import type { ClientConnection } from './connection.ts'
 import { Exchange, type ExchangeHost } from './exchange.ts'
+import { withIdentity } from './forward-auth.ts'
 import { forwardedFields, type Origin } from './forwarded.ts'
+import { type GuardHost, guardRequest, type RoutedRequest, redirectOf } from './guards.ts'
 import { HeadBudget } from './head-budget.ts'
 import { serveHttp1 } from './http1/client-connection.ts'
 import { serveHttp2 } from './http2/client-connection.ts'
 import { LinkPool } from './link-pool.ts'
-import { busy, type LocalResponse } from './local-responses.ts'
-import { fieldOf, headMsMax, type RequestHead, type Send, withoutFields } from './message.ts'
+import type { LocalResponse } from './local-responses.ts'
+import { type Fields, headMsMax, type RequestHead, type Send } from './message.ts'
 import {
   findRoute,
+  type Guards,
   isAmong,
   nameOf,
-  type Routed,
   type Site,
   type Sites,
   type Upstream,
@@ -33,7 +35,7 @@ import type { TaskLinks } from './task-links.ts'
 import type { TlsSession } from './tls-session.ts'
 
 /** The functions and state of the web thread that a client connection uses. */
-export interface ClientHost extends ExchangeHost {
+export interface ClientHost extends ExchangeHost, GuardHost {
   readonly tools: StreamTools
   readonly links: TaskLinks
   readonly descriptors: Descriptors
@@ -44,7 +46,6 @@ export interface ClientHost extends ExchangeHost {
    */
   readonly isShared: (scheme: Scheme, pair: ClientPair) => boolean
   readonly budget: HeadBudget
-  readonly checkPassword: PasswordChecker['check']
   /**
    * The number of open connections from each client address to each upstream service. Only
    * upstreams that have a connection limit are counted.
@@ -71,6 +72,10 @@ interface ClientIdentity {
   readonly upstream: Upstream
   readonly origin: Origin
   readonly pair: ProxiedPair
+}
+
+interface FoundRoute extends RoutedRequest {
+  readonly visit: ClientIdentity
 }
 
 const challengePath = /^\/\.well-known\/acme-challenge\/([\w-]{1,256})$/
@@ -168,7 +173,7 @@ export class WebClient {
     return exchange
   }
 
-  #route(head: RequestHead): (Routed & { readonly site: Site }) | LocalResponse {
+  #route(head: RequestHead): FoundRoute | LocalResponse {
     const { target, authority } = head
     const sites = this.#host.sites()
     if (this.#last?.authority !== authority || this.#last.sites !== sites) {
@@ -185,7 +190,8 @@ export class WebClient {
     if (found === undefined)
       return { status: 404, text: `no service is configured for this path of ${name}` }
     if (found === 'ambiguous') return ambiguous
-    return { ...found, site }
+    const visit = this.#identityFor(found.route.upstream)
+    return { ...found, site, name, visit, origin: visit.origin }
   }
 
   #siteOf(sites: Sites, name: string): Site | LocalResponse {
@@ -200,43 +206,30 @@ export class WebClient {
     return isCovered ? site : misdirected
   }
 
-  /** Redirects the request, asks for a password, or forwards the request. */
-  #admit(exchange: Exchange, head: RequestHead, found: Routed & { readonly site: Site }): void {
-    const { route, site } = found
-    const { upstream, basicAuth } = route
-    const visit = this.#identityFor(upstream)
-    const name = this.#last?.name ?? ''
+  #admit(exchange: Exchange, head: RequestHead, found: FoundRoute): void {
+    const { upstream, guards } = found.route
     exchange.serviceName = upstream.serviceName
     this.#idleMsMax = upstream.policy.idleTimeoutMs
-    const hasHttps = route.http === 'redirect' && site.certificate?.isStandIn === false
-    if (hasHttps && !isSecure(head, visit.origin))
-      return exchange.answer(isGrpc(head) ? grpcNeedsTls(name) : redirectToHttps(name, head.target))
-    if (found.withSlash !== undefined && isPageRequest(head))
-      return exchange.answer(redirect(found.withSlash))
-    if (basicAuth === undefined) return this.#forward(exchange, head, { ...found, visit, name })
-    const authorization = fieldOf(head.fields, 'authorization')
-    const onVerdict = exchange.awaitVerdict((verdict) => {
-      if (verdict !== 'right')
-        return exchange.answer(verdict === 'busy' ? busy : askForPassword(basicAuth.realm))
-      // Only one Authorization header has been checked. Any other Authorization headers are
-      // unverified, so the task must not receive them.
-      const fields = withoutFields(head.fields, (one) => one === 'authorization')
-      if (!basicAuth.isRemoved) fields.push('Authorization', authorization ?? '')
-      this.#forward(exchange, { ...head, fields }, { ...found, visit, name })
-    })
-    this.#host.checkPassword(basicAuth, authorization, visit.origin.address, onVerdict)
+    if (guards !== undefined) return this.#guard(exchange, head, found, guards)
+    const redirect = redirectOf(head, found)
+    if (redirect === undefined) this.#forward(exchange, head, found)
+    else exchange.answer(redirect)
   }
 
-  #forward(
-    exchange: Exchange,
-    head: RequestHead,
-    {
-      route,
-      target,
-      visit,
-      name,
-    }: Routed & { readonly visit: ClientIdentity; readonly name: string },
-  ): void {
+  /** This is a method of its own, so that only guarded requests allocate its closures. */
+  #guard(exchange: Exchange, head: RequestHead, found: FoundRoute, guards: Guards): void {
+    guardRequest(this.#host, guards, {
+      exchange,
+      head,
+      found,
+      poolFor: (upstream, protocol) =>
+        this.#poolFor(upstream, protocol, '', this.#identityFor(upstream).pair),
+      admit: (checked, identity) => this.#forward(exchange, checked, found, identity),
+    })
+  }
+
+  #forward(exchange: Exchange, head: RequestHead, found: FoundRoute, identity?: Fields): void {
+    const { route, target, visit, name } = found
     const { upstream, pair, origin } = visit
     if (!this.#count(visit)) return exchange.answer(tooManyConnections(upstream))
     // HTTP/2 does not support protocol upgrades, so an upgrade request is sent to the task over
@@ -244,27 +237,39 @@ export class WebClient {
     const protocol =
       route.protocol === 'h2c' && head.upgrade !== undefined ? 'http' : route.protocol
     const serverName = protocol === 'https' && parseIp(name) === undefined ? name : ''
-    const key = protocol === 'http' ? upstream.key : `${upstream.key} ${protocol} ${serverName}`
-    let pool = this.#pools.get(key)
-    if (pool?.options.policy !== upstream.policy) {
-      if (pool === undefined && !this.#hasRoomForPool()) return exchange.answer(misdirected)
-      const options = {
-        links: this.#host.links,
-        places: this.#places,
-        upstream: upstream.key,
-        pair,
-        policy: upstream.policy,
-        protocol,
-        serverName,
-      }
-      pool ??= new LinkPool(options)
-      pool.options = options
-      this.#pools.set(key, pool)
-    }
+    const pool = this.#poolFor(upstream, protocol, serverName, pair)
+    if (pool === undefined) return exchange.answer(misdirected)
     const prefix = route.isStripped && route.path !== '/' ? route.path : undefined
     const { method, authority, length, takesTrailers, upgrade } = head
-    const fields = forwardedFields(head, origin, prefix)
+    let fields = forwardedFields(head, origin, prefix)
+    if (identity !== undefined) fields = withIdentity(fields, identity, route.guards?.authServer)
     exchange.forward({ method, target, authority, fields, length, takesTrailers, upgrade }, pool)
+  }
+
+  /** Returns the pool of connections to an upstream, or undefined if there are too many pools. */
+  #poolFor(
+    upstream: Upstream,
+    protocol: TaskProtocol,
+    serverName: string,
+    pair: ProxiedPair,
+  ): LinkPool | undefined {
+    const key = protocol === 'http' ? upstream.key : `${upstream.key} ${protocol} ${serverName}`
+    let pool = this.#pools.get(key)
+    if (pool?.options.policy === upstream.policy) return pool
+    if (pool === undefined && !this.#hasRoomForPool()) return undefined
+    const options = {
+      links: this.#host.links,
+      places: this.#places,
+      upstream: upstream.key,
+      pair,
+      policy: upstream.policy,
+      protocol,
+      serverName,
+    }
+    pool ??= new LinkPool(options)
+    pool.options = options
+    this.#pools.set(key, pool)
+    return pool
   }
 
   /**
@@ -291,7 +296,7 @@ export class WebClient {
     this.#visit = {
       upstream,
       pair,
-      origin: { address, isTrusted, scheme, port: pair.destination.port },
+      origin: { address, isTrusted, scheme },
     }
     return this.#visit
   }
@@ -340,58 +345,6 @@ export class WebClient {
     for (const pool of this.#pools.values()) pool.close()
     this.#arrival.onClosed()
   }
-}
-
-/**
- * Reports whether the client used HTTPS. A request also counts as HTTPS if a trusted load balancer
- * has terminated TLS and forwarded it as plain HTTP. Redirecting such a request to HTTPS would
- * cause an endless loop.
- */
-function isSecure(head: RequestHead, origin: Origin): boolean {
-  if (origin.scheme === 'https') return true
-  return origin.isTrusted && fieldOf(head.fields, 'x-forwarded-proto') === 'https'
-}
-
-/**
- * Reports whether the response may be a page with relative links. Other requests are not redirected
- * to add a slash, because API and WebSocket clients often do not follow redirects.
- */
-function isPageRequest({ method, upgrade }: RequestHead): boolean {
-  return (method === 'GET' || method === 'HEAD') && upgrade === undefined
-}
-
-function isGrpc({ fields }: RequestHead): boolean {
-  return /^application\/grpc(?:[+;]|$)/i.test(fieldOf(fields, 'content-type') ?? '')
-}
-
-/**
- * Builds a gRPC error with the status FAILED_PRECONDITION. gRPC clients follow no redirects, and
- * show only the message in these fields ("Trailers-Only" in gRPC's PROTOCOL-HTTP2.md).
- */
-function grpcNeedsTls(name: string): LocalResponse {
-  const message = `${name} requires TLS; connect to port 443 with TLS, or set the label skep.host.http=serve on the service`
-  const fields = ['grpc-status', '9', 'grpc-message', message]
-  return { status: 200, text: '', fields, contentType: 'application/grpc' }
-}
-
-function redirectToHttps(name: string, target: string): LocalResponse {
-  return redirect(
-    `https://${name.includes(':') ? `[${name}]` : name}${target === '*' ? '' : target}`,
-  )
-}
-
-/**
- * Builds a redirect. The response has a max-age, because browsers would otherwise keep using the
- * cached redirect even after the service's labels have changed.
- */
-function redirect(place: string): LocalResponse {
-  return { status: 308, text: place, fields: ['Location', place, 'Cache-Control', 'max-age=3600'] }
-}
-
-function askForPassword(realm: string): LocalResponse {
-  const quoted = realm.replaceAll(/[^ -~]/g, '?').replaceAll(/["\\]/g, '\\$&')
-  const fields = ['WWW-Authenticate', `Basic realm="${quoted}", charset="UTF-8"`]
-  return { status: 401, text: 'a user name and password are required', fields }
 }
 
 function tooManyConnections({ serviceName, policy }: Upstream): LocalResponse {

@@ -3,16 +3,31 @@
 
 import { type Cidr, containsIp, formatIp, parseCidr, parseIp } from '../../core/base/address.ts'
 import type { HostSite, SiteRoute } from '../../core/dispatch/host-table.ts'
+import { defaultIngressPolicy } from '../../core/object/ingress-policy.ts'
 import type { WebTableChange, WebUpstream } from '../balance/web/web-messages.ts'
+import { type AuthServer, authServerOf } from './forward-auth.ts'
 
 export interface Site extends Omit<HostSite, 'routes'> {
   /** The routes, with the longest path first. */
   readonly routes: readonly Route[]
-  readonly hasPasswords: boolean
+  readonly hasGuards: boolean
+  /** The site as the main thread has sent it. */
+  readonly source: HostSite
 }
 
 export interface Route extends Omit<SiteRoute, 'upstream'> {
   readonly upstream: Upstream
+  /** Undefined if the route is open to all clients. */
+  readonly guards: Guards | undefined
+}
+
+/** The access rules of a route, in the form in which guards.ts applies them. */
+export interface Guards {
+  /** Two routes admit the same requests if they have the same key. */
+  readonly key: string
+  readonly blockedBy: string | undefined
+  readonly networks: readonly Cidr[] | undefined
+  readonly authServer: AuthServer | undefined
 }
 
 export interface Upstream extends WebUpstream {
@@ -23,6 +38,8 @@ export interface Routed {
   readonly route: Route
   /** The request target to send to the task. */
   readonly target: string
+  /** The target with the route's path, if that path was stripped. */
+  readonly unstripped?: string
   /**
    * Present if the request names a stripped path without a trailing slash. The value is the same
    * target with that slash. Routes from Traefik and Caddy labels never have it, because those
@@ -46,11 +63,10 @@ export class Sites {
     this.#sites = new Map(before === undefined ? [] : before.#sites)
     for (const key of removedUpstreams) this.#upstreams.delete(key)
     for (const name of removedSites) this.#sites.delete(name)
-    const hasOthers =
-      removedUpstreams.length > 0 || upstreams.some(({ key }) => this.#upstreams.has(key))
     for (const one of upstreams)
       this.#upstreams.set(one.key, { ...one, proxies: parseProxies(one.policy) })
-    if (hasOthers) for (const site of this.#sites.values()) this.#follow(site)
+    const changed = new Set([...removedUpstreams, ...upstreams.map(({ key }) => key)])
+    if (changed.size > 0) for (const site of this.#sites.values()) this.#follow(site, changed)
     for (const site of sites) this.#place(site)
     const trustedProxies = new Set<string>()
     for (const { policy } of this.#upstreams.values())
@@ -67,20 +83,26 @@ export class Sites {
 
   #place(site: HostSite): void {
     const routes = site.routes
-      .flatMap((route) => {
-        const upstream = this.#upstreams.get(route.upstream)
-        return upstream === undefined ? [] : [{ ...route, upstream }]
-      })
+      .flatMap((route) => this.#routeOf(route) ?? [])
       .sort((a, b) => textOf(b).length - textOf(a).length)
-    const hasPasswords = routes.some(({ basicAuth }) => basicAuth !== undefined)
-    this.#sites.set(site.name, { ...site, routes, hasPasswords })
+    const hasGuards = routes.some(({ guards }) => guards !== undefined)
+    this.#sites.set(site.name, { ...site, routes, hasGuards, source: site })
   }
 
-  /** Rebuilds a site's routes if any of its upstreams has been replaced or removed. */
-  #follow(site: Site): void {
-    if (site.routes.every(({ upstream }) => upstream === this.#upstreams.get(upstream.key))) return
-    const routes = site.routes.map((route) => ({ ...route, upstream: route.upstream.key }))
-    this.#place({ ...site, routes })
+  #routeOf(route: SiteRoute): Route | undefined {
+    const upstream = this.#upstreams.get(route.upstream)
+    const guards = guardsOf(route, this.#upstreams)
+    if (upstream !== undefined) return { ...route, upstream, guards }
+    // A guarded route keeps its path, because a shorter route would otherwise get its requests.
+    const blockedBy = 'this node does not know the service of this route'
+    return guards && { ...route, upstream: noUpstream, guards: { ...guards, blockedBy } }
+  }
+
+  /** Rebuilds a site's routes if any of its upstreams has been added, replaced or removed. */
+  #follow({ source }: Site, changed: ReadonlySet<string>): void {
+    const isTouched = ({ upstream, authUpstream = upstream }: SiteRoute): boolean =>
+      changed.has(upstream) || changed.has(authUpstream)
+    if (source.routes.some(isTouched)) this.#place(source)
   }
 
   /** Returns the certificate chains of all sites. */
@@ -113,6 +135,21 @@ export class Sites {
   }
 }
 
+const noUpstream: Upstream = { key: '', serviceName: '', policy: defaultIngressPolicy, proxies: [] }
+
+function guardsOf(route: SiteRoute, upstreams: ReadonlyMap<string, Upstream>): Guards | undefined {
+  const { blockedBy, allowedNetworks, basicAuth, forwardAuth, authUpstream } = route
+  const rules = [blockedBy, allowedNetworks, basicAuth?.users, forwardAuth]
+  if (rules.every((rule) => rule === undefined)) return undefined
+  const upstream = authUpstream === undefined ? undefined : upstreams.get(authUpstream)
+  return {
+    key: JSON.stringify([...rules, authUpstream]),
+    blockedBy,
+    networks: allowedNetworks?.flatMap((text) => parseCidr(text) ?? []),
+    authServer: forwardAuth && authServerOf(forwardAuth, upstream),
+  }
+}
+
 export function parseProxies(policy: {
   readonly trustedProxies: readonly string[]
 }): readonly Cidr[] {
@@ -138,12 +175,13 @@ export function nameOf(authority: string): string {
 /**
  * Returns the route for a request target, or undefined if none matches. Returns 'ambiguous' if the
  * path is unsafe to forward because servers could interpret it differently. Such a path could
- * escape from its route, or bypass the password of another route.
+ * escape from its route, or bypass the guards of another route.
  */
 export function findRoute(site: Site, target: string): Routed | 'ambiguous' | undefined {
   const { routes } = site
   const [first] = routes
-  if (first?.path === '/') return { route: first, target }
+  // An authentication server may have rules for paths, so it must see the normalized path.
+  if (first?.path === '/' && first.guards?.authServer === undefined) return { route: first, target }
   const mark = target.indexOf('?')
   const [raw, query] = mark < 0 ? [target, ''] : [target.slice(0, mark), target.slice(mark)]
   const decoded = raw.includes('%') ? decodeUnreserved(raw) : raw
@@ -155,15 +193,20 @@ export function findRoute(site: Site, target: string): Routed | 'ambiguous' | un
     }),
   )
   if (route === undefined) return undefined
-  if ((site.hasPasswords || route.path !== '/') && hidesDots(path)) return 'ambiguous'
-  if (site.hasPasswords && isAmbiguous(routes, route, path)) return 'ambiguous'
+  if ((site.hasGuards || route.path !== '/') && hidesDots(path)) return 'ambiguous'
+  if (site.hasGuards && isAmbiguous(routes, route, path)) return 'ambiguous'
   if (route.isStripped && route.path !== '/') {
     const rest = path.slice(route.path.length)
+    const unstripped = path + query
     if (rest === '' && route.prefix === undefined)
-      return { route, target: `/${query}`, withSlash: `${path}/${query}` }
+      return { route, target: `/${query}`, unstripped, withSlash: `${path}/${query}` }
     // Removing the route's prefix can leave a path that starts with "." or "..". For example,
     // removing "/app" from "/app../x" leaves "../x". Such segments are resolved here.
-    return { route, target: (rest.startsWith('/') ? rest : withoutDots(`/${rest}`)) + query }
+    return {
+      route,
+      target: (rest.startsWith('/') ? rest : withoutDots(`/${rest}`)) + query,
+      unstripped,
+    }
   }
   // The segments "." and ".." are resolved before the path is forwarded, so that the task cannot
   // resolve them differently.
@@ -196,8 +239,8 @@ function hidesDots(path: string): boolean {
 }
 
 /**
- * Reports whether a server could interpret the path so that it matches a route with a different
- * password. Some servers do the following:
+ * Reports whether a server could interpret the path so that it matches a route with different
+ * guards. Some servers do the following:
  * - decode slashes, treat backslashes as slashes, or merge slashes
  * - drop ";parameters" before or after decoding
  * - treat the text after "//" as a host
@@ -216,8 +259,7 @@ function isAmbiguous(routes: readonly Route[], found: Route, path: string): bool
     const other = routes.find((route) =>
       takes(route, { path: reading, text: unwrap(textOf(route)) }),
     )
-    const password = other?.basicAuth
-    return password !== undefined && password.users.join() !== found.basicAuth?.users.join()
+    return other?.guards !== undefined && other.guards.key !== found.guards?.key
   })
 }
 

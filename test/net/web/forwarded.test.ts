@@ -14,7 +14,7 @@ function told(lines: readonly string[], isTrusted: boolean, prefix?: string): re
     takesTrailers: false,
     upgrade: undefined,
   }
-  const origin = { address: '192.0.2.1', isTrusted, scheme: 'https', port: 443 } as const
+  const origin = { address: '192.0.2.1', isTrusted, scheme: 'https' } as const
   return formatFields(forwardedFields(head, origin, prefix))
     .trim()
     .split('\r\n')
@@ -22,7 +22,7 @@ function told(lines: readonly string[], isTrusted: boolean, prefix?: string): re
 
 const own = [
   ...['X-Forwarded-For: 192.0.2.1', 'X-Forwarded-Proto: https', 'X-Forwarded-Host: a.test:8'],
-  ...['X-Forwarded-Port: 443', 'X-Real-IP: 192.0.2.1'],
+  ...['X-Forwarded-Port: 8', 'X-Real-IP: 192.0.2.1'],
 ]
 const disguised = [
   'X_Forwarded_For',
@@ -55,7 +55,7 @@ t.test("a trusted load balancer's headers are kept, and its address is appended"
   const said = ['x-forwarded-proto: http', 'Forwarded: for=a', 'X-Real-IP: a']
   t.strictSame(told(['X-Forwarded-For: a, b', ...said, 'x-forwarded-for: c'], true), [
     ...[...said, 'X-Forwarded-For: a, b, c, 192.0.2.1'],
-    ...['X-Forwarded-Host: a.test:8', 'X-Forwarded-Port: 443'],
+    ...['X-Forwarded-Host: a.test:8', 'X-Forwarded-Port: 8'],
   ])
   t.strictSame(
     told(
