@@ -61,8 +61,8 @@ function publicPortOf(head: RequestHead, origin: Origin): string {
   const port = portOf(head.authority) ?? (told === undefined ? undefined : portOf(told))
   if (port !== undefined) return port
   const scheme = origin.isTrusted ? fieldOf(head.fields, 'x-forwarded-proto') : undefined
-  if (scheme === undefined) return origin.scheme === 'https' ? '443' : '80'
-  return /^(?:https|wss)\b/i.test(scheme) ? '443' : '80'
+  if (scheme === 'http' || scheme === 'ws') return '80'
+  return scheme === 'https' || scheme === 'wss' || origin.scheme === 'https' ? '443' : '80'
 }
 
 function portOf(authority: string): string | undefined {

@@ -150,3 +150,35 @@ t.test('no encoding of a path bypasses a password', async (t) => {
     t.equal(route(target), `/ ${target}`)
   }
 })
+
+const guards: readonly Partial<SiteRoute>[] = [
+  { basicAuth },
+  { allowedNetworks: [] },
+  { forwardAuth: { url: 'http://auth/', copiedHeaders: [] } },
+  { blockedBy: 'a reason' },
+]
+
+t.test('no spelling of a path bypasses any kind of guard', async (t) => {
+  for (const guard of guards) {
+    for (const other of [{}, ...guards.filter((each) => each !== guard)]) {
+      const route = router({ path: '/admin', ...guard }, other)
+      for (const path of ['//admin', '/ADMIN', '/admin%2fx', '/admin;x', '/x/..%2fadmin'])
+        t.equal(route(path), 'ambiguous', `${path} ${JSON.stringify([guard, other])}`)
+    }
+  }
+})
+
+t.test('a guarded route keeps its path while its upstream is missing', async (t) => {
+  for (const guard of guards) {
+    const routes = [{ path: '/admin', upstream: 'admin', ...guard }, {}]
+    const without = new Sites({ sites: [site('a.test', ...routes)], upstreams })
+    const added = new Sites({ sites: [], upstreams: [upstream('admin', [])] }, without)
+    const removed = new Sites({ sites: [], upstreams: [], removedUpstreams: ['admin'] }, added)
+    const reasons = [without, added, removed].map((sites) => {
+      const found = findRoute(present(sites.find('a.test'), 'the site'), '/admin')
+      return typeof found === 'object' ? found.route.guards?.blockedBy : found
+    })
+    const unknown = 'this node does not know the service of this route'
+    t.strictSame(reasons, [unknown, guard.blockedBy, unknown])
+  }
+})
