@@ -32,6 +32,7 @@ import {
   createStandaloneContainers,
   type StandaloneContainers,
 } from '../network/standalone-containers.ts'
+import { AuthClient } from '../outbound/auth-client.ts'
 import { realDisk } from '../storage/disk.ts'
 import { createLockingStore, type LockingStore } from '../storage/locking-store.ts'
 import { createLeaseKeeper, type LeaseKeeper } from '../worker/lease-keeper.ts'
@@ -75,6 +76,7 @@ export class NodeWorker {
   readonly #parts: NodeWorkerParts
   readonly #files: HostedTaskFiles
   readonly #store: LockingStore
+  readonly #authClient: AuthClient
   #overlay: OverlayState = emptyOverlay
   #hosts: HostTable = emptyHostTable
 
@@ -119,7 +121,15 @@ export class NodeWorker {
     })
     const mark = markBit === undefined ? {} : { markBit }
     const steady = withoutSteps(clock)
-    this.ingress = createIngress({ log, clock: steady, mesh: services.mesh, onFatal, ...mark })
+    this.#authClient = new AuthClient(() => steady.nowMs())
+    this.ingress = createIngress({
+      log,
+      clock: steady,
+      mesh: services.mesh,
+      onFatal,
+      askOutside: this.#authClient.ask,
+      ...mark,
+    })
     this.#store = createLockingStore({
       disk: realDisk,
       directory: join(stateDirectory, 'worker'),
@@ -204,6 +214,7 @@ export class NodeWorker {
   async close(): Promise<void> {
     this.lease.close()
     this.paths.close()
+    this.#authClient.close()
     this.host.close()
     await Promise.all([
       this.ingress.close(),

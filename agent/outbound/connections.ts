@@ -32,6 +32,8 @@ export interface ConnectionPolicy {
    * emptied first.
    */
   readonly originsMax?: number
+  /** The maximum number of sockets for each origin. The default is `socketsPerOriginMax`. */
+  readonly socketsMax?: number
   /**
    * Decides whether connections to a host are allowed without a valid certificate. By default, a
    * valid certificate is always required.
@@ -105,7 +107,7 @@ export class ConnectionPool {
     const isSocks = proxy?.protocol.startsWith('socks') === true
     const options = {
       keepAlive: isKeptAlive,
-      maxSockets: socketsPerOriginMax,
+      maxSockets: this.#policy.socketsMax ?? socketsPerOriginMax,
       timeout: idleMsMax,
       ...defined({ lookup: addresses && lookupOf(addresses) }),
       ...(proxy === undefined || isSocks

@@ -89,6 +89,12 @@ export const errorEvents = {
     endsWith: ['disk.has-room', 'manager.closed', 'cluster.left'],
   },
   'engine.failed': bug('a request to the built-in runtime failed unexpectedly'),
+  'hosts.authentication-failed': {
+    text: 'requests are rejected because their authentication server is not available',
+    remedy:
+      'check the server and its URL in the labels of the guarded service; this problem clears a minute after the last failure',
+    quietMs: 70_000,
+  },
   'hosts.connection-failed': bug('an HTTP connection failed unexpectedly'),
   'hosts.no-tls': {
     text: 'HTTPS connections fail because a certificate cannot be used',

@@ -17,6 +17,7 @@ import { wildcardOver } from '../object/host-name.ts'
 import type { Node } from '../object/node.ts'
 import { offlineLabel, offlineSecretsLabel, versionLabel } from '../object/secret.ts'
 import { type Constraint, matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { authServiceOf, touchedAuthServices } from '../store/auth-services.ts'
 import { accountThumbprint, certificateFor, isOrdered } from '../store/certificates.ts'
 import type { Applied } from '../store/change.ts'
 import { passwordsOf } from '../store/host-passwords.ts'
@@ -118,7 +119,10 @@ export class HostFeed {
     const hosts = hostsOf(this.#view)
     const objects = applied.flatMap(({ before, after }) => after ?? before ?? [])
     const certificates = objects.flatMap(({ kind, id }) => (kind === 'certificate' ? [id] : []))
-    const names = objects.some(({ kind }) => commonKinds.has(kind))
+    const isOfAll =
+      objects.some(({ kind }) => commonKinds.has(kind)) ||
+      touchedAuthServices(this.#view, applied).length > 0
+    const names = isOfAll
       ? undefined
       : touchedNames({ before: this.#hosts, after: hosts }, certificates)
     this.#hosts = hosts
@@ -215,7 +219,18 @@ export function routeToService(
   mayBeOffline: OfflineRule,
 ): RouteToService {
   const { name: _name, https: _https, nodes: _nodes, authSecret, ...rest } = route
-  const plain = { ...rest, serviceId: service.id, serviceName: service.spec.name }
+  const auth = authServiceOf(view, { route, service })
+  const authService = auth?.service && {
+    serviceId: auth.service.id,
+    serviceName: auth.service.spec.name,
+    port: auth.port,
+  }
+  const plain = {
+    ...rest,
+    serviceId: service.id,
+    serviceName: service.spec.name,
+    ...defined({ authService }),
+  }
   if (authSecret === undefined) return plain
   const passwords = passwordsOf(view, authSecret)
   if (passwords.type === 'fault')

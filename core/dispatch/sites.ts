@@ -39,6 +39,12 @@ export interface Site<Keys = SiteKeys, Route = RouteToService> {
 export interface RouteToService extends Omit<HostRoute, 'name' | 'https' | 'nodes' | 'authSecret'> {
   readonly serviceId: ServiceId
   readonly serviceName: string
+  /** Present if `forwardAuth` names a service of the cluster, and that service exists. */
+  readonly authService?: {
+    readonly serviceId: ServiceId
+    readonly serviceName: string
+    readonly port: number
+  }
   /** Present if the password hashes come from a secret that must not be stored on disk. */
   readonly isMemoryOnly?: true
 }

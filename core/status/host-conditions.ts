@@ -11,6 +11,7 @@ import { foreignTroubles } from '../store/foreign-hosts.ts'
 import { routePorts } from '../store/host-ports.ts'
 import { type Host, hostsOf, routesOfService } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
+import { findAuthConditions } from './auth-conditions.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
 
 /** A certificate is reported as a problem when it expires within this time. */
@@ -26,6 +27,7 @@ export function findHostConditions(
   return [
     ...[...hostsOf(view).values()].flatMap((host) => ofCertificate(view, host, circumstances)),
     ...view.servicesWithHosts().flatMap((service) => ofRoutes(view, service, circumstances)),
+    ...view.servicesWithHosts().flatMap((service) => findAuthConditions(view, service)),
   ]
 }
 

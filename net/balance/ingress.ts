@@ -149,7 +149,7 @@ export function createIngress(
     readonly limits?: Partial<IngressLimits>
     /** The single bit of the packet mark that identifies replies to clients. */
     readonly markBit?: number
-  } & Pick<HostsOptions, 'onFatal' | 'hostPorts'>,
+  } & Pick<HostsOptions, 'onFatal' | 'askOutside' | 'hostPorts'>,
 ): Ingress {
   const { log, clock, markBit } = options
   const nowMs = (): number => clock.nowMs()

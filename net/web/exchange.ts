@@ -48,6 +48,10 @@ export class Exchange implements RequestSink, LinkUser {
   /** The name of the service, which is empty until the request has been routed. */
   serviceName = ''
   avoided: TaskId | undefined
+  /** The request's forward authentication, while it is in progress or sends its denial. */
+  check: Pick<RequestSink, 'resume' | 'abort'> | undefined
+  /** Selects the trailers that the client must not send to the task. */
+  isForged = isForwardingHeader
   readonly isFragile: boolean
   readonly #host: ExchangeHost
   readonly #budget: HeadBudget
@@ -164,7 +168,7 @@ export class Exchange implements RequestSink, LinkUser {
 
   end(trailers?: Fields): void {
     this.#hasEnded = true
-    const kept = trailers && withoutFields(trailers, isForwardingHeader)
+    const kept = trailers && withoutFields(trailers, this.isForged)
     if (kept !== undefined && (this.#state === 'held' || this.#state === 'sent')) {
       this.#trailers = kept
       this.#keep(sizeOf(trailers ?? kept))
@@ -174,6 +178,7 @@ export class Exchange implements RequestSink, LinkUser {
 
   resume(): void {
     this.#request?.resume()
+    this.check?.resume()
   }
 
   abort(): void {
@@ -285,6 +290,7 @@ export class Exchange implements RequestSink, LinkUser {
   #finish(status: number | undefined): void {
     if (this.#state === 'held') this.#pool?.leave(this)
     if (this.#state === 'held' || this.#state === 'sent') this.#settle(status)
+    this.check?.abort()
     this.#state = 'over'
     this.#request = undefined
     this.#body = undefined

@@ -14,8 +14,10 @@ import type { Scheme, WebCommand, WebReport, WebSettings } from '../balance/web/
 import { EPOLLIN } from '../linux/sockets/epoll.ts'
 import { drainEventFd } from '../linux/sockets/eventfd.ts'
 import { collectGarbage } from '../native/garbage.ts'
+import { OutsideRequests } from './auth-calls.ts'
 import type { PasswordChecker, Verdict } from './basic-auth.ts'
 import type { ClientHost } from './client.ts'
+import { ForwardAuthenticator } from './forward-auth.ts'
 import { HeadBudget } from './head-budget.ts'
 import { Listener } from './listener.ts'
 import { Sites } from './sites.ts'
@@ -48,6 +50,12 @@ export class WebServer {
   readonly #tools = new StreamTools(this.#loop)
   readonly #contexts: TlsContexts
   readonly #links: TaskLinks
+  readonly #outside = new OutsideRequests((report) => this.#report(report))
+  readonly #authenticator = new ForwardAuthenticator({
+    outside: this.#outside,
+    nowMs: () => this.#loop.nowMs,
+    log: (...record) => this.#log(...record),
+  })
   readonly #listeners: Readonly<Record<Scheme, Listener>>
   /** Response counts by service name and by the first digit of the status. */
   readonly #answers = new Map<string, number[]>()
@@ -85,6 +93,7 @@ export class WebServer {
       soon: (act) => this.#loop.soon(act),
       countAnswer: (serviceName, status) => this.#countAnswer(serviceName, status),
       checkPassword: this.#checkPassword,
+      authenticator: this.#authenticator,
     }
     const common = { host, contexts, limits, report, log }
     this.#listeners = {
@@ -153,6 +162,8 @@ export class WebServer {
         return this.#links.settle(command.id, command)
       case 'unanswered':
         return this.#links.settle(command.id, undefined)
+      case 'outside':
+        return this.#outside.receive(command)
       case 'retire':
         return this.#links.retire(command.id)
       case 'broken':
@@ -173,6 +184,7 @@ export class WebServer {
     this.#sweepAtMs = nowMs + sweepMs
     this.#faults = 0
     this.#loop.attempt(() => this.#links.expire(nowMs))
+    this.#loop.attempt(() => this.#authenticator.expire(nowMs))
     for (const listener of Object.values(this.#listeners)) listener.expire(nowMs)
     this.#links.reportUse()
     for (const [serviceName, counts] of this.#answers) {

@@ -194,6 +194,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/network',
     'agent/worker',
     'agent/usage',
+    'agent/outbound',
   ],
   'agent/api': [
     'core/*',

@@ -17,6 +17,7 @@ import type { TcpPort } from '../proxy.ts'
 import type { PortOptions } from '../published-port.ts'
 import { tryRelayTools } from '../relay-tools.ts'
 import { TaskConnector } from '../task-connector.ts'
+import type { AskOutside } from './outside-calls.ts'
 import type { Publisher, Scheme } from './web-messages.ts'
 import { tableChange } from './web-table.ts'
 import { WebThread } from './web-thread.ts'
@@ -24,6 +25,8 @@ import { WebThread } from './web-thread.ts'
 export interface HostsOptions extends Omit<PortOptions, 'port' | 'hostAddress'> {
   /** Called if the web thread exits unexpectedly. By default, the error is thrown. */
   readonly onFatal?: (error: unknown) => void
+  /** Sends the requests of forward authentication to servers outside the cluster. */
+  readonly askOutside?: AskOutside
   /** The default ports are 80 and 443. */
   readonly hostPorts?: Readonly<Record<Scheme, number>>
 }

@@ -14,6 +14,7 @@ import type { IngressPolicy } from '../../../core/object/ingress-policy.ts'
 import type { SocketAddress } from '../../linux/sockets/socket-address.ts'
 import type { ClientAddress } from '../mesh/mesh-target.ts'
 import type { IngressLimits } from '../published-port.ts'
+import type { OutsideCommand, OutsideReport } from './outside-calls.ts'
 
 export interface WebSettings {
   /** An eventfd that the main thread signals after each command. */
@@ -64,6 +65,7 @@ export interface DialedLink {
 }
 
 export type WebCommand =
+  | OutsideCommand
   | { readonly type: 'table'; readonly change: WebTableChange }
   | { readonly type: 'listen'; readonly scheme: Scheme; readonly fd: number }
   | { readonly type: 'unlisten'; readonly scheme: Scheme }
@@ -114,6 +116,7 @@ export interface UseReport {
 export type WebReport =
   | DialReport
   | UseReport
+  | OutsideReport
   /**
    * Hands back a client that requested none of the configured host names. None of its data has been
    * consumed.

@@ -20,6 +20,7 @@ import type {
   TaskConnector,
   Upstream,
 } from '../task-connector.ts'
+import { type AskOutside, OutsideCalls } from './outside-calls.ts'
 import { descriptorFor, discardUpstream, type UpstreamDescriptor } from './upstream-descriptor.ts'
 import type {
   DialReport,
@@ -39,6 +40,7 @@ export interface WebThreadOptions extends ConnectorOptions {
   readonly tools: RelayTools
   readonly descriptors: Descriptors
   readonly log: Log
+  readonly askOutside?: AskOutside
   readonly upstreamOf: (key: string) => TaskConnector | undefined
   /** Takes ownership of a client that has requested none of the configured host names. */
   readonly onForeign: (scheme: Scheme, fd: number, client: SocketAddress) => void
@@ -75,6 +77,7 @@ export class WebThread {
   readonly ended: Promise<void>
   readonly #options: WebThreadOptions
   readonly #worker: Worker
+  readonly #outside: OutsideCalls
   readonly #wakeFd = openEventFd()
   readonly #lent = new Map<number, Lent>()
   #isEnding = false
@@ -90,6 +93,7 @@ export class WebThread {
       hasAes: hasAes(),
     }
     this.#options = options
+    this.#outside = new OutsideCalls(options.askOutside, (command) => this.send(command))
     try {
       this.#worker = startWorker(program, { workerData, resourceLimits: heapMegabytes })
     } catch (error) {
@@ -139,6 +143,8 @@ export class WebThread {
         return this.#dial(report)
       case 'used':
         return this.#recordUse(report)
+      case 'outside':
+        return this.#outside.receive(report)
       case 'foreign':
         return this.#options.onForeign(report.scheme, report.fd, report.client)
       case 'answers':
@@ -225,6 +231,7 @@ export class WebThread {
 
   #onExit(): void {
     this.#hasEnded = true
+    this.#outside.close()
     process.off('exit', this.close)
     closeEventFd(this.#wakeFd)
     for (const id of this.#lent.keys()) {

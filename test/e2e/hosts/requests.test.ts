@@ -277,7 +277,7 @@ t.test(
       host: 'shop.test',
       'x-own': 'kept',
       'x-forwarded-host': 'shop.test',
-      'x-forwarded-port': String(web.ports.https),
+      'x-forwarded-port': '443',
     }
     t.strictSame(
       { ...echoOf(await web.ask('https://shop.test/', { headers, from: '127.0.0.5' })).headers },

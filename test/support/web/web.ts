@@ -26,6 +26,7 @@ import { defaultIngressPolicy, type IngressPolicy } from '../../../core/object/i
 import { createIngress, type Ingress } from '../../../net/balance/ingress.ts'
 import type { MeshDialer } from '../../../net/balance/mesh/mesh.ts'
 import type { IngressLimits } from '../../../net/balance/published-port.ts'
+import type { AskOutside } from '../../../net/balance/web/outside-calls.ts'
 import { makeRoot } from '../../../net/secure/x509.ts'
 import { waitFor } from '../wait.ts'
 import { makeSite } from './site-certificate.ts'
@@ -75,9 +76,10 @@ export async function openWeb(
     readonly limits?: Partial<IngressLimits>
     readonly mesh?: MeshDialer
     readonly expected?: string
+    readonly askOutside?: AskOutside
   } = {},
 ): Promise<Web> {
-  const { limits = {}, mesh = noMesh, expected } = options
+  const { limits = {}, mesh = noMesh, expected, askOutside } = options
   const [http = 0, https = 0] = await freePorts(2)
   const ports = { http, https }
   const ingress = createIngress({
@@ -85,6 +87,7 @@ export async function openWeb(
     mesh,
     limits,
     hostPorts: ports,
+    ...(askOutside && { askOutside }),
     log: (level, event, fields) => {
       if (level === 'error' && event !== expected) t.fail(`${event} ${JSON.stringify(fields)}`)
     },
