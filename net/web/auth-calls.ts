@@ -57,14 +57,14 @@ export class ServiceCall implements AuthCall, LinkUser {
         reason: 'no task accepts connections on the port in the URL',
       })
     let hasHead = false
-    const onBreak = (): void => {
+    const onBreak = (cause: string): void => {
       link.hasFailed ||= !link.hasAnswered
       this.#request = undefined
       if (link.isTimedOut) return sink.fail({ status: 504, reason: 'it did not respond in time' })
       const mayRetry = !hasHead && this.avoided === undefined
       this.avoided = link.taskId
       if (mayRetry && this.start()) return
-      sink.fail({ status: 502, reason: 'it did not send a valid HTTP response' })
+      sink.fail({ status: 502, reason: `it did not send a valid HTTP response: ${cause}` })
     }
     this.#request = link.connection.send(this.#head, {
       head: (head) => {
@@ -76,7 +76,7 @@ export class ServiceCall implements AuthCall, LinkUser {
       end: () => sink.end(),
       resume: () => undefined,
       abort: onBreak,
-      refuse: onBreak,
+      refuse: () => onBreak('the task refused the request'),
     })
     this.#request.end()
   }

@@ -11,9 +11,11 @@ import type { ProxiedPair } from '../balance/proxy-protocol.ts'
 import type { Scheme } from '../balance/web/web-messages.ts'
 import type { ClientConnection } from './connection.ts'
 import { Exchange, type ExchangeHost } from './exchange.ts'
+import { fixResponseHeaders, withFixedHeaders } from './fixed-headers.ts'
 import { withIdentity } from './forward-auth.ts'
-import { forwardedFields, type Origin } from './forwarded.ts'
+import { forwardedFields, isSecure, type Origin } from './forwarded.ts'
 import { type GuardHost, guardRequest, type RoutedRequest, redirectOf } from './guards.ts'
+import { GzipResponse } from './gzip.ts'
 import { HeadBudget } from './head-budget.ts'
 import { serveHttp1 } from './http1/client-connection.ts'
 import { serveHttp2 } from './http2/client-connection.ts'
@@ -207,13 +209,25 @@ export class WebClient {
   }
 
   #admit(exchange: Exchange, head: RequestHead, found: FoundRoute): void {
-    const { upstream, guards } = found.route
+    const { upstream, guards, isCompressed, responseHeaders } = found.route
+    if (isCompressed === true || responseHeaders !== undefined)
+      this.#filterResponse(exchange, head, found)
     exchange.serviceName = upstream.serviceName
     this.#idleMsMax = upstream.policy.idleTimeoutMs
     if (guards !== undefined) return this.#guard(exchange, head, found, guards)
     const redirect = redirectOf(head, found)
     if (redirect === undefined) this.#forward(exchange, head, found)
     else exchange.answer(redirect)
+  }
+
+  /** Applies the fixed headers, and then gzip, to the responses of both the task and the proxy. */
+  #filterResponse(exchange: Exchange, head: RequestHead, { route, origin }: FoundRoute): void {
+    const { isCompressed, responseHeaders } = route
+    const isHttps = isSecure(head, origin)
+    if (isCompressed === true)
+      exchange.filterResponse((next) => new GzipResponse(next, head, this.#host.soon))
+    if (responseHeaders !== undefined)
+      exchange.filterResponse((next) => fixResponseHeaders(next, responseHeaders, isHttps))
   }
 
   /** This is a method of its own, so that only guarded requests allocate its closures. */
@@ -243,7 +257,10 @@ export class WebClient {
     const { method, authority, length, takesTrailers, upgrade } = head
     let fields = forwardedFields(head, origin, prefix)
     if (identity !== undefined) fields = withIdentity(fields, identity, route.guards?.authServer)
-    exchange.forward({ method, target, authority, fields, length, takesTrailers, upgrade }, pool)
+    let sent: RequestHead = { method, target, authority, fields, length, takesTrailers, upgrade }
+    if (route.requestHeaders !== undefined)
+      sent = withFixedHeaders(sent, route.requestHeaders, isSecure(head, origin))
+    exchange.forward(sent, pool)
   }
 
   /** Returns the pool of connections to an upstream, or undefined if there are too many pools. */

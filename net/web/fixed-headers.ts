@@ -87,9 +87,9 @@ function compile(headers: readonly FixedHeader[], isHttps: boolean): Edit {
 }
 
 /**
- * Treats "_" like "-", as CGI and similar interfaces do. A client could otherwise override the fixed
+ * Treats all punctuation like "-", as CGI and similar interfaces do. A client could otherwise override the fixed
  * header X-Role by sending X_Role.
  */
 function canonicalName(name: string): string {
-  return name.toLowerCase().replaceAll('_', '-')
+  return name.toLowerCase().replaceAll(/[^a-z\d]/g, '-')
 }

@@ -103,7 +103,9 @@ export class ForwardAuthenticator {
     const { exchange } = request
     const fail = ({ status, reason }: AuthFailure): void => {
       this.#logFailure(serviceName ?? url?.host ?? exchange.serviceName, reason)
-      exchange.answer({ status, text: 'the authentication server of this site is not available' })
+      const text = 'the authentication server of this site is not available'
+      if (status !== 502 && status !== 504) exchange.answer({ status: 503, text })
+      else exchange.answer({ status, text, reason: `the authentication server failed: ${reason}` })
     }
     if (url === undefined) return fail({ status: 503, reason: 'its URL is invalid' })
     if (serviceName !== undefined && upstream === undefined)
@@ -216,7 +218,10 @@ class Check implements AuthSink {
     const state = this.#finish()
     this.call?.abort()
     if (state === 'asking') this.#options.fail(failure)
-    else if (state === 'denied') this.#options.request.exchange.onBreak(false)
+    else if (state === 'denied') {
+      const reason = `the authentication server failed: ${failure.reason}`
+      this.#options.request.exchange.onBreak(reason, false)
+    }
   }
 
   /** The client has room for more of the denial. */

@@ -17,6 +17,7 @@ import { collectGarbage } from '../native/garbage.ts'
 import { OutsideRequests } from './auth-calls.ts'
 import type { PasswordChecker, Verdict } from './basic-auth.ts'
 import type { ClientHost } from './client.ts'
+import { FailureLog } from './failure-log.ts'
 import { ForwardAuthenticator } from './forward-auth.ts'
 import { HeadBudget } from './head-budget.ts'
 import { Listener } from './listener.ts'
@@ -59,6 +60,7 @@ export class WebServer {
   readonly #listeners: Readonly<Record<Scheme, Listener>>
   /** Response counts by service name and by the first digit of the status. */
   readonly #answers = new Map<string, number[]>()
+  readonly #failures = new FailureLog((...record) => this.#log(...record))
   #sites = new Sites({ sites: [], upstreams: [] })
   #reports: WebReport[] = []
   #state: 'serving' | 'finishing' | 'closed' = 'serving'
@@ -92,6 +94,7 @@ export class WebServer {
       isShared: (scheme, pair) => this.#listeners[scheme].isShared(pair),
       soon: (act) => this.#loop.soon(act),
       countAnswer: (serviceName, status) => this.#countAnswer(serviceName, status),
+      logFailure: (failure) => this.#failures.add(failure, this.#loop.nowMs),
       checkPassword: this.#checkPassword,
       authenticator: this.#authenticator,
     }
@@ -183,6 +186,7 @@ export class WebServer {
   #sweep(nowMs: number): void {
     this.#sweepAtMs = nowMs + sweepMs
     this.#faults = 0
+    this.#failures.expire(nowMs)
     this.#loop.attempt(() => this.#links.expire(nowMs))
     this.#loop.attempt(() => this.#authenticator.expire(nowMs))
     for (const listener of Object.values(this.#listeners)) listener.expire(nowMs)
@@ -247,6 +251,7 @@ export class WebServer {
   #close(): void {
     for (const listener of Object.values(this.#listeners)) listener.close()
     this.#links.close()
+    this.#failures.flush()
     this.#passwords?.close()
     this.#loop.turn(0)
     this.#post()

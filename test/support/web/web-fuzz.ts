@@ -63,6 +63,8 @@ const tolerated: readonly RegExp[] = [
   // A target with bytes beyond ASCII, with "#", or with an unusual authority.
   /[^\r\n ]+ (?:[^\r\n ]*[#\x80-\xff]|https?:\/\/[^\r\n /?]*[:_])[^\r\n ]* HTTP\//i,
   /HTTP\/1\.[2-9]/,
+  // HTTP/1.0 with the host only in the target.
+  /:\/\/[^\r\n ]+ HTTP\/1\.0\r\n(?!(?:[^\r\n]+\r\n)*host:)/i,
   // Identical lengths in one head.
   /\ncontent-length:[ \t]*(\d+)[ \t]*\r\n(?:[^\r\n]+\r\n)*content-length:[ \t]*\1[ \t]*\r/i,
   // A chunk size that is followed by blanks, or by extensions outside the grammar.

@@ -14,6 +14,7 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 import type { Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
 import { asId, type TaskId } from '../../../core/base/id.ts'
+import type { Log } from '../../../core/base/log-record.ts'
 import type {
   HostSite,
   HostTable,
@@ -75,6 +76,7 @@ export async function openWeb(
   options: {
     readonly limits?: Partial<IngressLimits>
     readonly mesh?: MeshDialer
+    readonly log?: Log
     readonly expected?: string
     readonly askOutside?: AskOutside
   } = {},
@@ -88,7 +90,9 @@ export async function openWeb(
     limits,
     hostPorts: ports,
     ...(askOutside && { askOutside }),
-    log: (level, event, fields) => {
+    log: (...record) => {
+      const [level, event, fields] = record
+      options.log?.(...record)
       if (level === 'error' && event !== expected) t.fail(`${event} ${JSON.stringify(fields)}`)
     },
   })

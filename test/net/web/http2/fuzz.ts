@@ -175,7 +175,16 @@ async function judged(random: Random): Promise<number> {
   checkHead(head)
   const verdict = await judge(frames)
   assert.ok(verdict !== undefined, 'Node refuses a request that we have passed on')
-  const told = [head.method, head.target, head.authority, ...head.fields]
+  // Node drops a field whose value has surrounding blanks, but the proxy trims that value.
+  const sent = Buffer.concat(frames).toString('latin1')
+  const isTrimmed = (value = ''): boolean =>
+    value
+      .split('; ')
+      .some((part) =>
+        new RegExp(`[ \\t]${RegExp.escape(part)}|${RegExp.escape(part)}[ \\t]`).test(sent),
+      )
+  const untrimmed = head.fields.filter((_, at) => !isTrimmed(head.fields[at | 1]))
+  const told = [head.method, head.target, head.authority, ...untrimmed]
   for (const part of told.flatMap((text) => text.split('; '))) {
     const isKnown = verdict.fields.some((text) => text.includes(part))
     assert.ok(isKnown, `Node has dropped ${JSON.stringify(part)}`)
