@@ -67,7 +67,12 @@ export interface DomainList {
 
 export interface Domain {
   readonly name: string
-  readonly routes: readonly { readonly path: string; readonly service: string }[]
+  readonly routes: readonly {
+    readonly path: string
+    readonly service: string
+    /** The guards and other features, such as "allow". Absent if there are none. */
+    readonly features?: readonly string[]
+  }[]
   /** The issuer of the certificate that is served or being requested. Empty if HTTPS is off. */
   readonly issuer: string
   readonly expiresMs?: number

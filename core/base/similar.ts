@@ -12,6 +12,18 @@ export function similarNames(word: string, names: readonly string[]): readonly s
     .toSorted()
 }
 
+/**
+ * Returns the similar name with the fewest differences. Of equally close names, it prefers the one
+ * that starts with the most characters of `word`.
+ */
+export function closestName(word: string, names: readonly string[]): string | undefined {
+  const lower = word.toLowerCase()
+  const shared = (name: string): number => [...`${lower}\0`].findIndex((c, at) => c !== name[at])
+  return similarNames(word, names).toSorted(
+    (a, b) => distance(lower, a) - distance(lower, b) || shared(b) - shared(a),
+  )[0]
+}
+
 /** Returns the Levenshtein distance between two words. */
 function distance(one: string, other: string): number {
   let row = Array.from({ length: other.length + 1 }, (_, at) => at)

@@ -6,7 +6,8 @@ import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { nsPerMs } from '../base/time.ts'
 import { fullUpdate } from '../object/defaults.ts'
-import { isHostLabel } from '../object/host-labels.ts'
+import { hasHostLabel, isHostLabel } from '../object/host-labels.ts'
+import { guardLabels } from '../object/labels/host-middleware.ts'
 import type { Service, ServiceSpec, UpdateStatus } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { openedPorts, portsLabel, portsOf } from '../spec/bound-ports.ts'
@@ -86,6 +87,19 @@ export function withoutOpenedPorts({ spec }: Service, target: ServiceSpec): Serv
     labels: { ...target.labels, [portsLabel]: spec.labels[portsLabel] ?? '' },
     endpoint: spec.endpoint ?? { ports: [] },
   }
+}
+
+/**
+ * Returns the spec for an automatic rollback with the current guards of the service's host names.
+ * Only a user may remove a guard or restore a weaker one.
+ */
+export function withCurrentGuards({ spec }: Service, target: ServiceSpec): ServiceSpec {
+  const guards = Object.entries(spec.labels).filter(
+    ([label, value]) =>
+      guardLabels.includes(label) && value !== '' && value !== target.labels[label],
+  )
+  if (guards.length === 0 || !hasHostLabel(target.labels)) return target
+  return { ...target, labels: { ...target.labels, ...Object.fromEntries(guards) } }
 }
 
 /** Reports whether an update is running or paused. */

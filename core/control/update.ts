@@ -26,7 +26,7 @@ import {
   slotsOf,
   type TaskSlot,
 } from './slots.ts'
-import { putSpec, withoutOpenedPorts, withoutTakenHosts } from './spec-change.ts'
+import { putSpec, withCurrentGuards, withoutOpenedPorts, withoutTakenHosts } from './spec-change.ts'
 import {
   monitorMsOf,
   nextStateOf,
@@ -420,7 +420,8 @@ export function stopUpdate(pass: ControlPass, service: Service, reason: StopReas
     return
   }
   endTrials(pass, service)
-  const spec = withoutOpenedPorts(service, withoutTakenHosts(pass.draft, service, target))
+  const guarded = withCurrentGuards(service, withoutTakenHosts(pass.draft, service, target))
+  const spec = withoutOpenedPorts(service, guarded)
   const rolled = putSpec(pass.draft, { service, spec, previousSpec: undefined })
   pass.draft.put<Service>({
     ...rolled,

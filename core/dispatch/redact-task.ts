@@ -18,6 +18,8 @@ import type { Task } from '../object/task.ts'
 
 /** Labels that Docker and the agent set and read themselves. */
 const ownLabels = /^(com\.docker|skep)\./
+/** The agent's service labels, except those whose header values or URL may hold a credential. */
+const ownServiceLabels = /^(com\.docker|skep)\.(?!host\.(request-headers|forward-auth)$)/
 /** Log driver options that control how much log data is kept. */
 const logSizes = /^(max-size|max-file|max-buffer-size|compress|mode)$/
 
@@ -104,7 +106,7 @@ const rules: Rules<Task> = {
   updatedAtMs: clear,
   serviceId: clear,
   serviceName: clear,
-  serviceLabels: clearKeys(ownLabels),
+  serviceLabels: clearKeys(ownServiceLabels),
   slot: clear,
   nodeId: clear,
   spec,

@@ -14,7 +14,7 @@ import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { readHostName, readHostPath } from './host-name.ts'
 import type { HostRoute, HttpsMode } from './host-route.ts'
-import { middlewareReaders } from './labels/host-middleware.ts'
+import { hostAuthLabel, middlewareReaders } from './labels/host-middleware.ts'
 import type { Labels } from './meta.ts'
 
 export { coversName, isPrivateName } from './host-name.ts'
@@ -62,6 +62,15 @@ export function hostRoutesOf(labels: Labels): readonly HostRoute[] {
   const routes = routesOfLabels.get(labels) ?? unlessInvalid(() => readRoutes(labels)) ?? noRoutes
   routesOfLabels.set(labels, routes)
   return routes
+}
+
+/** Maps each label of the form `secret:NAME` to the name of its secret. */
+export function hostSecretsOf(labels: Labels): Readonly<Record<string, string>> {
+  const { https, authSecret } = hostRoutesOf(labels)[0] ?? {}
+  return {
+    ...(https?.type === 'secret' ? { [hostHttpsLabel]: https.name } : {}),
+    ...(authSecret === undefined ? {} : { [hostAuthLabel]: authSecret }),
+  }
 }
 
 export function hasHostLabel(labels: Labels): boolean {

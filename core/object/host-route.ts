@@ -111,6 +111,11 @@ export function hasNewGuard({ allowedNetworks, forwardAuth, blockedBy }: Middlew
   return (allowedNetworks ?? forwardAuth ?? blockedBy) !== undefined
 }
 
+/** Reports whether the route restricts who can reach its service. */
+export function isGuarded(route: HostRoute): boolean {
+  return hasNewGuard(route) || (route.basicAuth ?? route.authSecret) !== undefined
+}
+
 /** Reports whether this is TCP port 80 or 443, on which nodes serve host names. */
 export function isHostPort(at: { readonly port: number; readonly protocol: string }): boolean {
   return at.protocol === 'tcp' && (at.port === 80 || at.port === 443)

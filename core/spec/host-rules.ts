@@ -7,9 +7,11 @@ import {
   hostOptionReaders,
   readHostTargets,
 } from '../object/host-labels.ts'
+import { guardLabels } from '../object/labels/host-middleware.ts'
 import { nodeNetworkOf } from '../object/network.ts'
 import { isJob, type ServiceSpec } from '../object/service.ts'
 import { parseConstraints, whyUnsatisfiable } from './constraint.ts'
+import { invalid, type Problem } from './problem.ts'
 
 /**
  * Returns a validator for each host label. A validator returns an error message or undefined, or
@@ -31,6 +33,28 @@ export function hostRules(
       return refuseService(spec)
     },
     ...Object.fromEntries(options),
+  }
+}
+
+/**
+ * Rejects the mistakes that would leave a host name open although the user asked for a guard: an
+ * empty guard label, and a guard label on the container instead of the service.
+ */
+export function* checkGuardLabels({ labels, task }: ServiceSpec): Generator<Problem, void, undefined> {
+  if (!hasHostLabel(labels)) return
+  for (const label of guardLabels) {
+    if (labels[label] === '') {
+      yield invalid(
+        `Spec.Labels["${label}"]`,
+        `label ${label}: the value is empty, which would leave the service unprotected: set a value (in a stack, check for an unset variable), or remove the label`,
+      )
+    }
+    if (labels[label] === undefined && task.container.labels?.[label] !== undefined) {
+      yield invalid(
+        `Spec.TaskTemplate.ContainerSpec.Labels["${label}"]`,
+        `label ${label}: a container label would leave the service unprotected: set it on the service instead (--label, or deploy.labels in a stack)`,
+      )
+    }
   }
 }
 

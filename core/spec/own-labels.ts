@@ -5,7 +5,7 @@
 import { nextTime, parseCron } from '../base/cron.ts'
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
-import { similarNames } from '../base/similar.ts'
+import { closestName } from '../base/similar.ts'
 import { sanitizeText } from '../base/text.ts'
 import { alertLabel } from '../object/alert.ts'
 import { nameLabel } from '../object/cluster.ts'
@@ -34,7 +34,7 @@ import { pinLabel, pinnedTargets, sharedVolumesLabel } from '../object/volume.ts
 import { alertLabelFault } from './alert-target.ts'
 import { parseBoundPorts, portsLabel } from './bound-ports.ts'
 import { hardwareRules } from './hardware.ts'
-import { hostRules } from './host-rules.ts'
+import { checkGuardLabels, hostRules } from './host-rules.ts'
 import { healthLabel, healthModes, restartLabel, restartModes } from './lifecycle-labels.ts'
 import { namespaceRules } from './namespace-rules.ts'
 import { invalid, type Problem } from './problem.ts'
@@ -120,7 +120,7 @@ function pinFault(value: string, { container: { mounts = [] } }: TaskSpec): stri
   return `"${value}" must be true, false, or a comma-separated list of the targets of bind mounts (${known})`
 }
 
-/** Validates a service's `skep.` labels. An empty value is always accepted. */
+/** Validates a service's `skep.` labels. An empty value is accepted, except for a guard. */
 export function* checkServiceLabels(spec: ServiceSpec): Problems {
   for (const fault of ingressLabelFaults(spec.labels)) yield invalid('Spec.Labels', fault)
   const others = Object.entries(spec.labels).filter(([name]) => !name.startsWith(ingressPrefix))
@@ -134,6 +134,7 @@ export function* checkServiceLabels(spec: ServiceSpec): Problems {
     ...namespaceRules(spec),
     ...Object.fromEntries(ingress),
   })
+  yield* checkGuardLabels(spec)
 }
 
 /** Validates the `skep.` labels of a secret, a config or the cluster. */
@@ -152,7 +153,7 @@ function* check(labels: Labels, known: Readonly<Record<string, Refuse>>): Proble
 }
 
 function unknownLabel(label: string, known: readonly string[]): string {
-  const [similar] = similarNames(label, known)
+  const similar = closestName(label, known)
   const hint =
     similar === undefined ? `the known labels are ${known.join(', ')}` : `did you mean ${similar}?`
   // Do not change the words "does not know this one". Both the current and older releases of `stack

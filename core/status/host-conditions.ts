@@ -12,6 +12,7 @@ import { routePorts } from '../store/host-ports.ts'
 import { type Host, hostsOf, routesOfService } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
+import { findMiddlewareConditions } from './middleware-conditions.ts'
 
 /** A certificate is reported as a problem when it expires within this time. */
 const warnMs = 10 * dayMs
@@ -26,6 +27,7 @@ export function findHostConditions(
   return [
     ...[...hostsOf(view).values()].flatMap((host) => ofCertificate(view, host, circumstances)),
     ...view.servicesWithHosts().flatMap((service) => ofRoutes(view, service, circumstances)),
+    ...findMiddlewareConditions(view),
   ]
 }
 

@@ -3,6 +3,7 @@
 
 import { limits } from '../base/limits.ts'
 import { decodeText } from '../base/text.ts'
+import type { HostRoute } from '../object/host-route.ts'
 import { parsePasswordHash } from '../object/password-hash.ts'
 import type { Secret } from '../object/secret.ts'
 import { hostSecret } from './hosts.ts'
@@ -28,6 +29,13 @@ export function passwordsOf(view: View, name: string): Passwords {
   if (passwords.type === 'users') return passwords
   const fault = `secret ${name} is not a usable htpasswd file, because ${passwords.fault}; use a secret with a corrected file, ${remedy('NAME')}`
   return { type: 'fault', fault }
+}
+
+/** Returns a sentence that explains why the route rejects every request, if it does. */
+export function blockReason(view: View, { authSecret, blockedBy }: HostRoute): string | undefined {
+  const passwords = authSecret === undefined ? undefined : passwordsOf(view, authSecret)
+  const reason = passwords?.type === 'fault' ? passwords.fault : blockedBy
+  return reason === undefined ? undefined : `all requests are rejected: ${reason}`
 }
 
 /** Parses lines of the form NAME:HASH. Like Apache, it skips comments and a third field. */

@@ -1,19 +1,23 @@
 // Formats the cluster's Host objects as JSON. Fields are copied one by one, so that the private
 // keys in the stored objects never reach a response.
 
+import { decodeText } from '../../../core/base/text.ts'
 import { formatTime } from '../../../core/base/time.ts'
 import {
   type CertificateStatus,
   certificateStatus,
 } from '../../../core/control/certificate-status.ts'
 import { parseHostName } from '../../../core/object/host-labels.ts'
-import { isHostPort } from '../../../core/object/host-route.ts'
+import { type HostRoute, isHostPort } from '../../../core/object/host-route.ts'
+import { featuresOf } from '../../../core/object/labels/host-middleware.ts'
 import { nodeName } from '../../../core/object/node.ts'
 import type { Service } from '../../../core/object/service.ts'
 import { isUp } from '../../../core/object/task.ts'
 import { foreignTroubles } from '../../../core/store/foreign-hosts.ts'
+import { blockReason } from '../../../core/store/host-passwords.ts'
 import { routePorts } from '../../../core/store/host-ports.ts'
 import { type Host, routesOfService, type ServiceRoute } from '../../../core/store/hosts.ts'
+import { findOutdatedNodes } from '../../../core/status/middleware-conditions.ts'
 import type { View } from '../../../core/store/view.ts'
 
 /** `Trouble` and `StandIn` are the former names of `Problem` and `Temporary`. */
@@ -62,7 +66,9 @@ function writtenName({ name, routes }: Host): string {
 }
 
 function formatRoute(view: View, { route, service }: ServiceRoute) {
-  const { ports, trouble = '', mayPass = false } = routePorts(view, { route, service })
+  const { ports, trouble: unreached, mayPass = false } = routePorts(view, { route, service })
+  const blocked = blockReason(view, route)
+  const trouble = blocked ?? unreached ?? ''
   const isUnknown = ports.length === 0 && view.tasksOfService(service.id).some(isUp)
   return {
     Path: route.path,
@@ -73,10 +79,36 @@ function formatRoute(view: View, { route, service }: ServiceRoute) {
     HTTP: route.http,
     Strip: route.isStripped,
     Nodes: route.nodes,
-    BasicAuth: route.basicAuth !== undefined,
+    BasicAuth: (route.basicAuth ?? route.authSecret) !== undefined,
+    ...formatMiddleware(route),
     Problem: trouble,
     Trouble: trouble,
-    Pending: trouble === '' ? isUnknown : mayPass,
+    Pending: trouble === '' ? isUnknown : mayPass && blocked === undefined,
+  }
+}
+
+/** Omits the values of request headers and the URL's query, because they may hold credentials. */
+function formatMiddleware(route: HostRoute) {
+  const { forwardAuth } = route
+  const features = featuresOf(route)
+  return {
+    Features: features.length === 0 ? undefined : features,
+    Allow: route.allowedNetworks,
+    AuthSecret: route.authSecret,
+    ForwardAuth: forwardAuth && {
+      URL: forwardAuth.url.replace(/\?.*/, ''),
+      Headers: forwardAuth.copiedHeaders,
+    },
+    RequestHeaders: route.requestHeaders?.map(({ name, value }) => ({
+      Name: name,
+      Remove: value === '',
+    })),
+    ResponseHeaders: route.responseHeaders?.map(({ name, value }) => ({
+      Name: name,
+      Value: decodeText(Buffer.from(value, 'latin1')) ?? value,
+      Remove: value === '',
+    })),
+    StickyCookie: route.stickyCookie?.name,
   }
 }
 
@@ -108,8 +140,8 @@ function formatCertificate(status: CertificateStatus) {
 }
 
 /**
- * Returns the warnings that are not specific to one host name. They report port conflicts on nodes,
- * and unsupported routing rules in Traefik or Caddy labels.
+ * Returns the warnings that are not specific to one host name. They report port conflicts and
+ * outdated agents on nodes, and unsupported routing rules in Traefik or Caddy labels.
  */
 export function formatWarnings(
   view: View,
@@ -128,5 +160,10 @@ export function formatWarnings(
     const named = { ServiceID: service.id, ServiceName: service.spec.name }
     return foreignTroubles(view, service).map((Message) => ({ ...named, Message }))
   })
-  return [...ofNodes, ...ofServices]
+  const outdated = findOutdatedNodes(view, isAsked).map(({ nodeId, subject, message, help }) => ({
+    NodeID: nodeId,
+    Hostname: subject,
+    Message: `This node${message.slice(subject.length)} ${help}`,
+  }))
+  return [...ofNodes, ...outdated, ...ofServices]
 }

@@ -20,6 +20,9 @@ export interface RouteJson extends Progress {
   readonly Path: string
   readonly ServiceName: string
   readonly Ports: readonly number[]
+  /** The guards and other features, such as "allow" and "compress". Absent if there are none. */
+  readonly Features?: readonly string[]
+  readonly AuthSecret?: string
 }
 
 interface Progress {

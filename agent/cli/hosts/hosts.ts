@@ -7,7 +7,7 @@ import { type WarningsJson, writeLine, writeWarning, writeWarnings } from '../me
 import { inspectAll } from '../output/inspect.ts'
 import { type ListForm, type ListRow, listFormat, writeList } from '../output/list.ts'
 import { compareNatural } from '../output/natural-order.ts'
-import { explainOldAgent, getHosts, type HostJson } from './host-api.ts'
+import { explainOldAgent, getHosts, type HostJson, type RouteJson } from './host-api.ts'
 import { formatHostPath, formatTarget, problemsOf, withDisplayName } from './host-text.ts'
 import { waitOnHosts } from './service-hosts.ts'
 
@@ -19,12 +19,23 @@ const hostForm: ListForm = {
     Path: 'PATH',
     Service: 'SERVICE',
     Certificate: 'CERTIFICATE',
+    Features: 'FEATURES',
     Expires: 'EXPIRES',
     Problem: 'PROBLEM',
     // `Trouble` is the former name of `Problem`. It is kept because existing templates may use it.
     Trouble: 'TROUBLE',
   },
   table: 'table {{.Host}}\t{{.Service}}\t{{.Certificate}}',
+}
+
+const featureTable = 'table {{.Host}}\t{{.Service}}\t{{.Certificate}}\t{{.Features}}'
+
+/**
+ * Reports whether a route uses a feature that earlier releases lack. Only then does the table get a
+ * fourth column, so that existing scripts see the same output as before.
+ */
+function hasNewFeature({ Features = [], AuthSecret }: RouteJson): boolean {
+  return AuthSecret !== undefined || Features.some((feature) => feature !== 'auth')
 }
 
 /**
@@ -41,8 +52,10 @@ export async function listHosts({ api, flags, io }: CommandContext): Promise<und
     for (const { DisplayName } of hosts) writeLine(io.stdout, DisplayName)
     return undefined
   }
-  const format = listFormat(hostForm, { format: flags.text('format'), isQuiet: false })
-  writeList(io.stdout, { form: hostForm, format, rows: hosts.flatMap(rowsOf) })
+  const isWide = hosts.some(({ Routes }) => Routes.some(hasNewFeature))
+  const form = isWide ? { ...hostForm, table: featureTable } : hostForm
+  const format = listFormat(form, { format: flags.text('format'), isQuiet: false })
+  writeList(io.stdout, { form, format, rows: hosts.flatMap(rowsOf) })
   if (!isQuiet) for (const text of problemsOf(list)) writeWarning(io, text)
   return undefined
 }
@@ -59,6 +72,7 @@ function rowsOf(host: HostJson): readonly ListRow[] {
         Path: route.Path,
         Service: formatTarget(route),
         Certificate: withDisplayName(host, Status),
+        Features: (route.Features ?? []).join(','),
         Expires: NotAfter,
         Problem: problem,
         Trouble: problem,

@@ -1,5 +1,5 @@
 // Handles the host names of a stack. Before a deployment, this file checks that the host names are
-// free and that their certificate secrets exist. It also moves a host name between two services of
+// free and that their secrets exist. It also moves a host name between two services of
 // the stack. Managers never assign a host name to two services, so the old service must release the
 // host name first.
 
@@ -10,6 +10,7 @@ import {
   formatRoute,
   hostLabel,
   hostRoutesOf,
+  hostSecretsOf,
   isHostLabel,
 } from '../../../core/object/host-labels.ts'
 import type { Labels } from '../../../core/object/meta.ts'
@@ -25,7 +26,7 @@ import { findObjects } from './secret-versions.ts'
  * Finds three kinds of problem with the stack's host names:
  * - Another service still uses a route that the stack requests.
  * - Two services in the Compose file request the same route.
- * - The secret with a certificate is missing.
+ * - The secret with a certificate or an htpasswd file is missing.
  */
 export async function findHostProblems(
   context: CommandContext,
@@ -51,10 +52,11 @@ export async function findHostProblems(
   )
   const problems = [...findTakenRoutes({ stack, file }, owners)]
   for (const key of keys) {
-    const missing = await findMissingSecret(context, labelsOf(file, key), own)
-    if (missing === undefined) continue
-    const why = `secret not found: ${missing}; define it in the top-level secrets section`
-    problems.push(labelProblem(key, why))
+    for (const name of Object.values(hostSecretsOf(labelsOf(file, key)))) {
+      if (own.has(name) || (await hasSecret(context, name))) continue
+      const why = `secret not found: ${name}; define it in the top-level secrets section`
+      problems.push(labelProblem(key, why))
+    }
   }
   return problems
 }
@@ -82,23 +84,10 @@ function labelProblem(key: string, why: string): Finding {
   return { place, message: `${place.join('.')}: ${why}` }
 }
 
-/**
- * Returns the name of the secret in the service's `skep.host.https` label, if that secret is
- * neither in the cluster nor among `own`, the keys and names of the Compose file's secrets.
- */
-async function findMissingSecret(
-  context: CommandContext,
-  labels: Labels,
-  own: ReadonlySet<string>,
-): Promise<string | undefined> {
-  const https = hostRoutesOf(labels)[0]?.https
-  if (https?.type !== 'secret' || own.has(https.name)) return undefined
-  const { name } = https
+/** Reports whether the cluster has a secret with this name, or a version of it. */
+async function hasSecret(context: CommandContext, name: string): Promise<boolean> {
   const found = await findObjects(context, 'secret', [name])
-  const isThere = found.some(({ Spec: spec }) =>
-    [spec?.Name, spec?.Labels?.[versionLabel]].includes(name),
-  )
-  return isThere ? undefined : name
+  return found.some(({ Spec: spec }) => [spec?.Name, spec?.Labels?.[versionLabel]].includes(name))
 }
 
 /**

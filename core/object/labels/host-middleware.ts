@@ -26,10 +26,8 @@ import type {
 } from '../host-route.ts'
 
 export const hostAuthLabel = 'skep.host.auth'
-export const hostAllowLabel = 'skep.host.allow'
-export const hostForwardAuthLabel = 'skep.host.forward-auth'
-export const hostRequestHeadersLabel = 'skep.host.request-headers'
-export const hostHstsLabel = 'skep.host.hsts'
+const hostAllowLabel = 'skep.host.allow'
+const hostForwardAuthLabel = 'skep.host.forward-auth'
 
 /** The labels that restrict who can reach a service. */
 export const guardLabels: readonly string[] = [hostAuthLabel, hostAllowLabel, hostForwardAuthLabel]
@@ -43,6 +41,8 @@ export const middlewareLimits = {
   headerBytesMax: 8_000,
   /** This leaves most of the 64 kB of a message's head to the client and the task. */
   headersBytesMax: 16_000,
+  /** A node receives all of its routes and certificates in one message of at most 8 MiB. */
+  clusterBytesMax: 1_000_000,
   urlCharactersMax: 2_000,
   cookieNameCharactersMax: 100,
 } as const
@@ -59,19 +59,34 @@ export const middlewareReaders: Readonly<
     const [, url = '', headers = ''] = /^\s*(\S*)(.*)$/s.exec(text) ?? []
     return { forwardAuth: readForwardAuth(url, wordsOf(headers)) }
   },
-  [hostRequestHeadersLabel]: (text) => ({ requestHeaders: readHeaderList(text, 'request') }),
+  'skep.host.request-headers': (text) => ({ requestHeaders: readHeaderList(text, 'request') }),
   'skep.host.response-headers': (text) => ({ responseHeaders: readHeaderList(text, 'response') }),
-  [hostHstsLabel]: (text, { responseHeaders = [] } = {}) => {
+  'skep.host.hsts': (text, { responseHeaders = [] } = {}) => {
     if (text === 'false') return {}
-    if (responseHeaders.some(({ name }) => name.toLowerCase() === hstsHeader.toLowerCase()))
-      throw invalid(`skep.host.response-headers also sets ${hstsHeader}: remove one of the two`)
     const hsts = { name: hstsHeader, value: readHsts(text), isHttpsOnly: true }
-    return { responseHeaders: [...responseHeaders, hsts] }
+    return { responseHeaders: [...responseHeaders.filter((header) => !isHsts(header)), hsts] }
   },
   'skep.host.sticky': (text) => (text === 'false' ? {} : { stickyCookie: readSticky(text) }),
   'skep.host.log': (text) => (readSwitch(text, ['true']) ? { isLogged: true } : {}),
   'skep.host.compress': (text) =>
     readSwitch(text, ['true', 'gzip']) ? { isCompressed: true } : {},
+}
+
+/** Returns the features that a route uses. Each is named after the last part of its label. */
+export function featuresOf(route: Settings): readonly string[] {
+  const { responseHeaders = [] } = route
+  const isUsed = {
+    allow: route.allowedNetworks !== undefined,
+    auth: (route.basicAuth ?? route.authSecret) !== undefined,
+    'forward-auth': route.forwardAuth !== undefined,
+    'request-headers': route.requestHeaders !== undefined,
+    'response-headers': !responseHeaders.every(isHsts),
+    hsts: responseHeaders.some(isHsts),
+    sticky: route.stickyCookie !== undefined,
+    log: route.isLogged === true,
+    compress: route.isCompressed === true,
+  }
+  return Object.entries(isUsed).flatMap(([name, isSo]) => (isSo ? [name] : []))
 }
 
 /** The error does not repeat the value, which may be a password or a hash. */
@@ -207,6 +222,10 @@ const hstsHeader = 'Strict-Transport-Security'
 const secondsPerDay = 86_400
 /** This is also the shortest duration that browsers accept for their preload lists. */
 const hstsDefaultSeconds = 365 * secondsPerDay
+
+function isHsts({ name }: FixedHeader): boolean {
+  return name.toLowerCase() === hstsHeader.toLowerCase()
+}
 
 /** Returns the header's value (RFC 6797, 6.1). The header's own syntax is accepted too. */
 function readHsts(text: string): string {
