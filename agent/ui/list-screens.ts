@@ -90,7 +90,13 @@ export function domainList(view: View): Content {
   const nameCell = ({ name, routes, issuer, problems }: Domain): Content => [
     h('b', {}, name),
     routes.map(({ path, service, features }) =>
-      h('span', { class: 'sub' }, `${path || '/'} routes to `, serviceLink(service), features && ` (${features.join(', ')})`),
+      h(
+        'span',
+        { class: 'sub' },
+        `${path || '/'} routes to `,
+        serviceLink(service),
+        features && ` (${features.join(', ')})`,
+      ),
     ),
     h('span', { class: 'sub narrow' }, `Issuer: ${issuerOf(issuer)}`),
     problems.map((problem) => h('span', { class: 'sub' }, status('warn', problem))),

@@ -1,11 +1,17 @@
 // Checks the host names of a service against the rest of the cluster. A route (a host name and
 // path) belongs to the first service that claims it. The number of routes is limited. A secret that
-// holds a certificate must exist for as long as a service uses it.
+// a label names must exist for as long as a service uses it.
 
 import { CodedError } from '../base/error.ts'
 import type { ServiceId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
-import { formatRoute, hostHttpsLabel, hostLabel, hostRoutesOf } from '../object/host-labels.ts'
+import {
+  formatRoute,
+  hostHttpsLabel,
+  hostLabel,
+  hostRoutesOf,
+  hostSecretsOf,
+} from '../object/host-labels.ts'
 import type { HostRoute } from '../object/host-route.ts'
 import { nodeName } from '../object/node.ts'
 import { levelOfKind } from '../object/object.ts'
@@ -16,6 +22,7 @@ import { findTakenRoute, hostSecret, hostsOf, supportsHosts } from '../store/hos
 import { requireLevel } from '../store/level.ts'
 import type { View } from '../store/view.ts'
 import { checkWebPorts } from './host-labels.ts'
+import { checkMiddleware, middlewareWarnings } from './host-middleware.ts'
 
 /**
  * Checks the host names of a spec before the spec is stored in a service. `id` is undefined for a
@@ -35,11 +42,12 @@ export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | unde
     throw new CodedError('already-exists', text)
   }
   checkHostLimits(draft, routes, id)
-  const secret = secretNameOf(spec)
+  const secret = hostSecretsOf(spec.labels)[hostHttpsLabel]
   if (secret !== undefined && hostSecret(draft, secret) === undefined) {
     const text = `label ${hostHttpsLabel}: secret not found: ${secret}; create it from the certificate chain and the key, as in "cat fullchain.pem key.pem | agent secret create ${secret} -"`
     throw new CodedError('invalid-argument', text)
   }
+  checkMiddleware(draft, spec, id)
   requireLevel(draft, levelOfKind.certificate)
 }
 
@@ -71,27 +79,21 @@ export function hostWarnings(view: View, spec: ServiceSpec): readonly string[] {
     ]
   }
   const outdated = view.all('node').filter((node) => node.description && !supportsHosts(node))
-  if (outdated.length === 0) return []
+  if (outdated.length === 0) return middlewareWarnings(spec)
   const names = outdated.map(nodeName).sort().join(', ')
   return [
+    ...middlewareWarnings(spec),
     `The agent on ${names} does not support host names. Until it is upgraded, it serves no host names and gets no new tasks of ${spec.name}.`,
   ]
 }
 
 /**
- * Returns the names of the services that take their certificate from this secret, now or after a
- * possible rollback.
+ * Returns the names of the services that take their certificate or their users from this secret,
+ * now or after a possible rollback.
  */
 export function hostSecretUsers(view: View, secret: Secret): readonly string[] {
-  const usesIt = (spec: ServiceSpec): boolean => {
-    const name = secretNameOf(spec)
-    return name !== undefined && hostSecret(view, name)?.id === secret.id
-  }
+  const usesIt = ({ labels }: ServiceSpec): boolean =>
+    Object.values(hostSecretsOf(labels)).some((name) => hostSecret(view, name)?.id === secret.id)
   const users = view.all('service').filter((service) => specsInUse(service).some(usesIt))
   return users.map(({ spec }) => spec.name)
-}
-
-function secretNameOf({ labels }: ServiceSpec): string | undefined {
-  const https = hostRoutesOf(labels)[0]?.https
-  return https?.type === 'secret' ? https.name : undefined
 }

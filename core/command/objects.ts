@@ -12,6 +12,7 @@ import { checkTemplating } from '../template/expand.ts'
 import { checkAlertSecret } from './alerts.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
+import { checkAuthSecret } from './host-middleware.ts'
 import { hostSecretUsers } from './hosts.ts'
 import { checkVersion } from './version.ts'
 
@@ -33,6 +34,7 @@ export function createSecret(
   }
   checkTemplating(spec)
   checkName(draft, 'secret', spec.name)
+  checkAuthSecret(draft, spec)
   checkAlertSecret(draft, spec)
   const { id } = draft.put<Secret>({ kind: 'secret', id: makeId<SecretId>(context.random), spec })
   return { id, warnings: [] }

@@ -10,7 +10,7 @@ import { defined } from '../base/defined.ts'
 import { parseMemoryBytes } from '../base/quantity.ts'
 import { dependsOnLabel, formatDependencies } from '../object/dependency.ts'
 import { privilegedLabel } from '../object/host-access.ts'
-import { hostHttpsLabel, hostRoutesOf } from '../object/host-labels.ts'
+import { hostSecretsOf } from '../object/host-labels.ts'
 import { addressLabel } from '../object/labels/fixed-address.ts'
 import { pullPolicyLabel } from '../object/pull-policy.ts'
 import { splitPorts } from '../spec/bound-ports.ts'
@@ -211,7 +211,7 @@ export function stackService(key: string, around: ServiceContext): Json {
         // `depends_on`. The label can express more than the plain `depends_on` list that `docker
         // stack` accepts.
         [dependsOnLabel]: deploy.labels?.[dependsOnLabel] ?? dependencies(key, around),
-        [hostHttpsLabel]: hostSecret(service, around),
+        ...hostSecretLabels(service, around),
         [addressLabel]: addressLabelOf(file, key),
       }),
     },
@@ -261,17 +261,22 @@ function dependencies(key: string, { stack, file }: ServiceContext): string {
 }
 
 /**
- * Translates an HTTPS label of the form `secret:KEY`, replacing KEY with the name that the secret
- * has in the cluster. That name refers to the newest version of the secret. Returns an empty string
- * if the label does not name a secret that the Compose file defines.
+ * Translates the host labels of the form `secret:KEY`, replacing KEY with the name that the secret
+ * has in the cluster. That name refers to the newest version of the secret. A label is omitted if
+ * it does not name a secret that the Compose file defines.
  */
-function hostSecret({ deploy }: ComposeService, { stack, file }: ServiceContext): string {
-  const https = hostRoutesOf(deploy?.labels ?? {})[0]?.https
-  const { secrets = {} } = file
-  if (https?.type !== 'secret' || !Object.hasOwn(secrets, https.name)) return ''
-  const secret = secrets[https.name]
-  const isOthers = secret?.external === true
-  return `secret:${isOthers ? (secret.name ?? https.name) : secretName(stack, https.name, secret)}`
+function hostSecretLabels(
+  { deploy }: ComposeService,
+  { stack, file: { secrets = {} } }: ServiceContext,
+): Readonly<Record<string, string>> {
+  const labels = Object.entries(hostSecretsOf(deploy?.labels ?? {}))
+    .filter(([, key]) => Object.hasOwn(secrets, key))
+    .map(([label, key]) => {
+      const secret = secrets[key]
+      const name = secret?.external === true ? (secret.name ?? key) : secretName(stack, key, secret)
+      return [label, `secret:${name}`] as const
+    })
+  return Object.fromEntries(labels)
 }
 
 function container(key: string, service: ComposeService, around: ServiceContext): Json {

@@ -40,7 +40,10 @@ export function hostRules(
  * Rejects the mistakes that would leave a host name open although the user asked for a guard: an
  * empty guard label, and a guard label on the container instead of the service.
  */
-export function* checkGuardLabels({ labels, task }: ServiceSpec): Generator<Problem, void, undefined> {
+export function* checkGuardLabels({
+  labels,
+  task,
+}: ServiceSpec): Generator<Problem, void, undefined> {
   if (!hasHostLabel(labels)) return
   for (const label of guardLabels) {
     if (labels[label] === '') {

@@ -13,11 +13,11 @@ import { featuresOf } from '../../../core/object/labels/host-middleware.ts'
 import { nodeName } from '../../../core/object/node.ts'
 import type { Service } from '../../../core/object/service.ts'
 import { isUp } from '../../../core/object/task.ts'
+import { findOutdatedNodes } from '../../../core/status/middleware-conditions.ts'
 import { foreignTroubles } from '../../../core/store/foreign-hosts.ts'
 import { blockReason } from '../../../core/store/host-passwords.ts'
 import { routePorts } from '../../../core/store/host-ports.ts'
 import { type Host, routesOfService, type ServiceRoute } from '../../../core/store/hosts.ts'
-import { findOutdatedNodes } from '../../../core/status/middleware-conditions.ts'
 import type { View } from '../../../core/store/view.ts'
 
 /** `Trouble` and `StandIn` are the former names of `Problem` and `Temporary`. */

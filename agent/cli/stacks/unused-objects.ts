@@ -4,7 +4,7 @@
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { ComposeFile, ComposeObject } from '../../../core/compose/compose-file.ts'
-import { hostRoutesOf } from '../../../core/object/host-labels.ts'
+import { hostSecretsOf } from '../../../core/object/host-labels.ts'
 import type { CliIo } from '../cli-io.ts'
 
 type Kind = 'secrets' | 'configs'
@@ -45,8 +45,7 @@ function usedKeys(file: ComposeFile, kind: Kind): ReadonlySet<string | undefined
   const keys = Object.values(file.services).flatMap((service) => {
     const mounted = (service[kind] ?? []).map(({ source }) => source)
     if (kind === 'configs') return [...mounted, service.credential_spec?.config]
-    const https = hostRoutesOf(service.deploy?.labels ?? {})[0]?.https
-    return https?.type === 'secret' ? [...mounted, https.name] : mounted
+    return [...mounted, ...Object.values(hostSecretsOf(service.deploy?.labels ?? {}))]
   })
   return new Set(keys)
 }

@@ -76,7 +76,11 @@ export async function readDomains(get: Get): Promise<DomainList> {
   return {
     domains: Hosts.map(({ DisplayName, Routes, Certificate }) => ({
       name: DisplayName,
-      routes: Routes.map(({ Path, ServiceName, Features }) => ({ path: Path, service: ServiceName, ...defined({ features: Features }) })),
+      routes: Routes.map(({ Path, ServiceName, Features }) => ({
+        path: Path,
+        service: ServiceName,
+        ...defined({ features: Features }),
+      })),
       issuer: issuerOf(Certificate),
       ...defined({ expiresMs: timeOf(Certificate.NotAfter) }),
       problems: [...new Set([Certificate, ...Routes].flatMap(({ Trouble }) => Trouble || []))],
