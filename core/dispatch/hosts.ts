@@ -15,7 +15,6 @@ import type { NodeId } from '../base/id.ts'
 import { changedKeys } from '../base/maps.ts'
 import { wildcardOver } from '../object/host-name.ts'
 import type { Node } from '../object/node.ts'
-import { offlineLabel, offlineSecretsLabel, versionLabel } from '../object/secret.ts'
 import { type Constraint, matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { accountThumbprint, certificateFor, isOrdered } from '../store/certificates.ts'
 import type { Applied } from '../store/change.ts'
@@ -25,6 +24,8 @@ import {
   type Hosts,
   hostsOf,
   nodesOfHost,
+  type OfflineRule,
+  offlineRule,
   type ServiceRoute,
   supportsHosts,
   supportsMiddleware,
@@ -34,6 +35,7 @@ import type { View } from '../store/view.ts'
 import {
   packSites,
   type RouteToService,
+  routeForExcluded,
   routeForReleased,
   type Site,
   type SiteChange,
@@ -136,9 +138,12 @@ function siteOn(node: Node | undefined, placed: PlacedSite | undefined): Site | 
   if (node === undefined || placed === undefined || !supportsHosts(node)) return undefined
   const { site, nodes, routeNodes } = placed
   if (!matchesNode(nodes, node)) return undefined
-  const routes = site.routes.filter((_, at) => matchesNode(routeNodes[at] ?? [], node))
+  const isHere = routeNodes.map((constraints) => matchesNode(constraints, node))
+  const routes = isHere.every(Boolean)
+    ? site.routes
+    : site.routes.flatMap((route, at) => (isHere[at] ? route : (routeForExcluded(route) ?? [])))
   if (!supportsMiddleware(node)) return { ...site, routes: routes.map(routeForReleased) }
-  return routes.length === site.routes.length ? site : { ...site, routes }
+  return routes === site.routes ? site : { ...site, routes }
 }
 
 function changedNames(before: PlacedSites, after: PlacedSites): readonly string[] {
@@ -209,7 +214,7 @@ function placeSites(
 }
 
 /** Returns the route as nodes receive it, with the users from its htpasswd secret. */
-export function routeToService(
+function routeToService(
   view: View,
   { route, service }: ServiceRoute,
   mayBeOffline: OfflineRule,
@@ -225,22 +230,4 @@ export function routeToService(
     basicAuth: { realm: route.name, users: passwords.users, isRemoved: false },
     ...(mayBeOffline(authSecret) ? {} : { isMemoryOnly: true }),
   }
-}
-
-type OfflineRule = (secretName: string | undefined) => boolean
-
-/**
- * Returns a function that reports whether a private key or password hashes may be stored on disk.
- * As with secrets, the cluster's settings can forbid this. If the data comes from a secret, the
- * secret's label can also forbid it.
- */
-export function offlineRule(view: View): OfflineRule {
-  if (view.cluster()?.spec.labels[offlineSecretsLabel] === 'false') return () => false
-  const forbidden = new Set(
-    view
-      .all('secret')
-      .filter(({ spec }) => spec.labels[offlineLabel] === 'false')
-      .flatMap(({ spec }) => [spec.name, spec.labels[versionLabel]]),
-  )
-  return (secretName) => secretName === undefined || !forbidden.has(secretName)
 }

@@ -13,7 +13,7 @@
 
 import { defined } from '../base/defined.ts'
 import type { ServiceId } from '../base/id.ts'
-import { type HostRoute, hasNewGuard } from '../object/host-route.ts'
+import { type HostRoute, hasNewGuard, isGuarded } from '../object/host-route.ts'
 
 export interface Site<Keys = SiteKeys, Route = RouteToService> {
   readonly name: string
@@ -115,7 +115,7 @@ function unpackRoute(route: PackedRoute): RouteToService {
 }
 
 /** A released agent would ignore the route's guard, or would store its password hashes on disk. */
-export function needsNewAgent(route: RouteToService): boolean {
+function needsNewAgent(route: RouteToService): boolean {
   return hasNewGuard(route) || route.isMemoryOnly === true
 }
 
@@ -127,6 +127,15 @@ export function needsNewAgent(route: RouteToService): boolean {
 export function routeForReleased(route: RouteToService): RouteToService {
   if (needsNewAgent(route)) return closedRoute(route)
   return { ...withoutMiddleware(route), ...defined({ basicAuth: route.basicAuth }) }
+}
+
+/**
+ * Returns the route as it is sent to a node that serves the site but not this route, or undefined if
+ * the route is omitted. A guarded path is blocked instead of being left to a shorter path.
+ */
+export function routeForExcluded(route: RouteToService): RouteToService | undefined {
+  if (!isGuarded(route)) return undefined
+  return { ...withoutMiddleware(route), blockedBy: 'this node does not serve this path' }
 }
 
 function closedRoute(route: RouteToService): RouteToService {

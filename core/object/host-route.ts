@@ -112,7 +112,7 @@ export function hasNewGuard({ allowedNetworks, forwardAuth, blockedBy }: Middlew
 }
 
 /** Reports whether the route restricts who can reach its service. */
-export function isGuarded(route: HostRoute): boolean {
+export function isGuarded(route: Middleware & Pick<HostRoute, 'authSecret'>): boolean {
   return hasNewGuard(route) || (route.basicAuth ?? route.authSecret) !== undefined
 }
 

@@ -1,9 +1,8 @@
 // Finds routes that reject every request because a guard cannot be applied, and nodes whose agents
 // are too old for the guards or other features of their routes.
 
-import { offlineRule, routeToService } from '../dispatch/hosts.ts'
-import { needsNewAgent } from '../dispatch/sites.ts'
 import { formatRoute } from '../object/host-labels.ts'
+import { hasNewGuard } from '../object/host-route.ts'
 import { featuresOf } from '../object/labels/host-middleware.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
@@ -12,6 +11,7 @@ import { blockReason } from '../store/host-passwords.ts'
 import {
   hostsOf,
   nodesOfHost,
+  offlineRule,
   type ServiceRoute,
   supportsHosts,
   supportsMiddleware,
@@ -72,8 +72,10 @@ function ofOutdatedNode(view: View, node: Node, isAsked: ServiceFilter): readonl
   )
   if (routes.length === 0) return []
   const mayBeOffline = offlineRule(view)
-  const isClosed = (each: ServiceRoute): boolean =>
-    !supportsHosts(node) || needsNewAgent(routeToService(view, each, mayBeOffline))
+  const isClosed = ({ route }: ServiceRoute): boolean =>
+    !supportsHosts(node) ||
+    hasNewGuard(route) ||
+    (route.authSecret !== undefined && !mayBeOffline(route.authSecret))
   const lacking = ({ route }: ServiceRoute): readonly string[] =>
     featuresOf(route).filter((feature) => feature !== 'auth')
   const closed = routes.filter(isClosed)
@@ -82,7 +84,7 @@ function ofOutdatedNode(view: View, node: Node, isAsked: ServiceFilter): readonl
   const subject = nodeName(node)
   const features = [...new Set(reduced.flatMap(lacking))].join(', ')
   const effects = [
-    ...(closed.length === 0 ? [] : [`rejects all requests for ${listRoutes(closed)}`]),
+    ...(closed.length === 0 ? [] : [`does not serve ${listRoutes(closed)}`]),
     ...(reduced.length === 0 ? [] : [`serves ${listRoutes(reduced)} without ${features}`]),
   ]
   return [

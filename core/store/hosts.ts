@@ -9,7 +9,7 @@ import { formatRoute, hostRoutesOf } from '../object/host-labels.ts'
 import type { HostRoute, HttpsMode } from '../object/host-route.ts'
 import type { Node } from '../object/node.ts'
 import { levelOfKind } from '../object/object.ts'
-import { type Secret, versionLabel } from '../object/secret.ts'
+import { offlineLabel, offlineSecretsLabel, type Secret, versionLabel } from '../object/secret.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import { foreignReadings } from './foreign-hosts.ts'
 import type { View } from './view.ts'
@@ -164,6 +164,24 @@ export function hostSecret(view: View, name: string): Secret | undefined {
     .filter(({ spec }) => spec.name === name || spec.labels[versionLabel] === name)
     .sort((a, b) => a.version - b.version)
     .at(-1)
+}
+
+export type OfflineRule = (secretName: string | undefined) => boolean
+
+/**
+ * Returns a function that reports whether a private key or password hashes may be stored on disk.
+ * As with secrets, the cluster's settings can forbid this. If the data comes from a secret, the
+ * secret's label can also forbid it.
+ */
+export function offlineRule(view: View): OfflineRule {
+  if (view.cluster()?.spec.labels[offlineSecretsLabel] === 'false') return () => false
+  const forbidden = new Set(
+    view
+      .all('secret')
+      .filter(({ spec }) => spec.labels[offlineLabel] === 'false')
+      .flatMap(({ spec }) => [spec.name, spec.labels[versionLabel]]),
+  )
+  return (secretName) => secretName === undefined || !forbidden.has(secretName)
 }
 
 /**

@@ -9,7 +9,13 @@ import type { Labels } from '../../../core/object/meta.ts'
 import { offlineLabel, versionLabel } from '../../../core/object/secret.ts'
 import { findMiddlewareConditions } from '../../../core/status/middleware-conditions.ts'
 import { named, siteOn } from '../machine/support/host-story.ts'
-import { create, open as openOld, running, service, update } from '../machine/support/one-service.ts'
+import {
+  create,
+  open as openOld,
+  running,
+  service,
+  update,
+} from '../machine/support/one-service.ts'
 import type { SmallCluster } from '../machine/support/small-cluster.ts'
 
 const hash = '{SHA}W6ph5Mm5Pz8GgiULbPgzG37mj9g='
@@ -134,13 +140,27 @@ t.test('an old node rejects a guarded route until it is upgraded', async (t) => 
     ...['http', 'isStripped', 'path', 'protocol', 'upstream'],
   ])
   t.match(messages(cluster), [
-    /^n2 .* rejects all requests for shop.lan\/admin, and serves blog.lan without request-headers, compress\.$/,
+    /^n2 .* does not serve shop.lan\/admin, and serves blog.lan without request-headers, compress\.$/,
   ])
   startAt(cluster, 'n2', 4)
   t.strictSame(cluster.worker('n2').hosts.sites, cluster.worker('n1').hosts.sites)
   t.same(routeOn(cluster, 'n2')?.allowedNetworks, ['10.0.0.0/8'])
   t.same(messages(cluster), [])
 })
+
+t.test(
+  'a node that is excluded from a guarded path does not pass it to a shorter one',
+  async (t) => {
+    const cluster = open('n2')
+    addSecret(cluster, `ann:${hash}`)
+    const options = { ...auth, nodes: 'node.hostname==n1' }
+    create(cluster, named('shop.lan', { options: { https: 'off' } }))
+    create(cluster, named('shop.lan/admin', { name: 'admin', options }))
+    cluster.advance(5_000)
+    t.match(routeOn(cluster, 'n2'), { path: '/admin', blockedBy: /does not serve this path/ })
+    t.notMatch(knownTo(cluster, 'n2'), hash)
+  },
+)
 
 t.test('a guarded route is sent and stored in a form that released agents reject', async (t) => {
   for (const options of [allow, { https: 'off', 'forward-auth': 'http://auth/' }]) {

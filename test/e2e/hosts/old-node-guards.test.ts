@@ -91,7 +91,7 @@ await t.test('a released worker rejects the guarded path and serves the rest', a
   t.match(await ask(0, '/index.html', 'bob'), /^HTTP\S+ 401/)
   t.match(await ask(1, '/index.html'), closed)
   const status = (await manager.cli('status')).stdout.replaceAll(/\s+/g, ' ')
-  t.match(status, /n2 runs an agent .* rejects all requests for shop.lan\/index.html/)
+  t.match(status, /n2 runs an agent .* does not serve shop.lan\/index.html/)
   t.match(status, 'Upgrade the agent on n2')
   const list = await manager.cli('host', 'ls')
   t.match(list.stdout, /FEATURES\n.* hsts\n.* allow,auth\n/)
