@@ -92,7 +92,8 @@ export const errorEvents = {
   'hosts.authentication-failed': {
     text: 'requests are rejected because their authentication server is not available',
     remedy:
-      'check the server and its URL in the labels of the guarded service; this problem clears a minute after the last failure',
+      'check the server and its URL in the labels of the guarded service; this problem clears when the server responds, or a minute after the last failure',
+    endsWith: ['hosts.authentication-recovered'],
     quietMs: 70_000,
   },
   'hosts.connection-failed': bug('an HTTP connection failed unexpectedly'),

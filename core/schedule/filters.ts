@@ -6,6 +6,7 @@ import { type Node, nodeName, type Platform } from '../object/node.ts'
 import { isHostMode, portsConflict } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { authPortsOf } from '../store/auth-services.ts'
 import { routesOfService, supportsHosts } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import { claim, formatAmounts } from './generic-resources.ts'
@@ -113,7 +114,8 @@ export const filters: readonly Filter[] = [
     name: 'host-names',
     passes: ({ node }, task, view) => {
       const service = supportsHosts(node) ? undefined : view.get('service', task.serviceId)
-      return service === undefined || routesOfService(view, service).length === 0
+      if (service === undefined) return true
+      return routesOfService(view, service).length + authPortsOf(view, service).length === 0
     },
     explain: (count) => `host names not supported on ${nodes(count)}`,
     advise: (out) =>

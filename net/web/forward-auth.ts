@@ -42,11 +42,15 @@ export type PoolSource = (upstream: Upstream, protocol: TaskProtocol) => LinkPoo
 export const authMsMax = 15_000
 /** The body of a 2xx response is read so that the connection can be reused, up to this size. */
 const discardedBytesMax = 64 * 1024
+/** The client's response is cut off if the body of a denial, such as a login page, exceeds this size. */
+const deniedBytesMax = 8 * 1024 * 1024
 /** The failures of one server are logged at most this often. */
 const logEveryMs = 10_000
+/** A server that has not failed for this long is forgotten, because it may no longer be in use. */
+const forgetMs = 60_000
 
 /** These headers describe one connection or one body, so they are never copied. */
-const framing = /^(?:host|te|upgrade|connection|expect|content-length|transfer-encoding)$/
+const framing = /^(?:host|te|upgrade|connection|expect|trailer|content-length|transfer-encoding)$/
 /** Authelia and authentik prefer these headers of nginx to X-Forwarded-Uri and -Method. */
 const original = /^x-original-(?:url|uri|method|host)$/
 
@@ -89,8 +93,8 @@ interface AuthenticatorOptions {
 export class ForwardAuthenticator {
   readonly #options: AuthenticatorOptions
   readonly #checks = new Set<Check>()
-  /** The time of the last logged failure of each server. */
-  readonly #loggedAtMs = new Map<string, number>()
+  /** The last logged failure of each server, and whether the server has responded since. */
+  readonly #failures = new Map<string, { readonly atMs: number; isOver: boolean }>()
 
   constructor(options: AuthenticatorOptions) {
     this.#options = options
@@ -101,8 +105,9 @@ export class ForwardAuthenticator {
     const { outside, nowMs } = this.#options
     const { url, upstream, serviceName } = server
     const { exchange } = request
+    const name = serviceName ?? url?.host ?? exchange.serviceName
     const fail = ({ status, reason }: AuthFailure): void => {
-      this.#logFailure(serviceName ?? url?.host ?? exchange.serviceName, reason)
+      this.#logFailure(name, reason)
       exchange.answer({ status, text: 'the authentication server of this site is not available' })
     }
     if (url === undefined) return fail({ status: 503, reason: 'its URL is invalid' })
@@ -111,7 +116,8 @@ export class ForwardAuthenticator {
     const pool = upstream && request.poolFor(upstream, url.protocol === 'https:' ? 'https' : 'http')
     if (upstream !== undefined && pool === undefined) return exchange.answer(busy)
     const fields = questionFields(request)
-    const check = new Check({ server, request, fail, nowMs, checks: this.#checks })
+    const onResponse = (): void => this.#logRecovery(name)
+    const check = new Check({ server, request, fail, onResponse, nowMs, checks: this.#checks })
     if (pool === undefined) check.call = outside.send({ url: url.href, fields }, check)
     else {
       const call = new ServiceCall({ url, fields }, pool, check)
@@ -120,8 +126,10 @@ export class ForwardAuthenticator {
     }
   }
 
-  /** Enforces the time limit. It is called once a second. */
+  /** Enforces the time limits. It is called once a second. */
   expire(nowMs: number): void {
+    for (const [server, { atMs }] of this.#failures)
+      if (nowMs - atMs >= forgetMs) this.#failures.delete(server)
     for (const check of this.#checks) {
       if (nowMs - check.activeAtMs < authMsMax) continue
       check.fail({ status: 504, reason: `it did not respond within ${authMsMax / 1_000} seconds` })
@@ -130,11 +138,18 @@ export class ForwardAuthenticator {
 
   #logFailure(server: string, why: string): void {
     const nowMs = this.#options.nowMs()
-    for (const [each, atMs] of this.#loggedAtMs)
-      if (nowMs - atMs >= logEveryMs) this.#loggedAtMs.delete(each)
-    if (this.#loggedAtMs.has(server)) return
-    this.#loggedAtMs.set(server, nowMs)
+    const last = this.#failures.get(server)
+    if (last !== undefined && nowMs - last.atMs < logEveryMs) return
+    this.#failures.set(server, { atMs: nowMs, isOver: false })
     this.#options.log('error', 'hosts.authentication-failed', { reason: `${server}: ${why}` })
+  }
+
+  #logRecovery(server: string): void {
+    const failure = this.#failures.get(server)
+    if (failure === undefined || failure.isOver) return
+    failure.isOver = true
+    if (this.#failures.values().every(({ isOver }) => isOver))
+      this.#options.log('info', 'hosts.authentication-recovered')
   }
 }
 
@@ -162,6 +177,7 @@ interface CheckOptions extends Pick<AuthenticatorOptions, 'nowMs'> {
   readonly server: AuthServer
   readonly request: GuardedRequest
   readonly fail: (failure: AuthFailure) => void
+  readonly onResponse: () => void
   /** The checks in progress. A check adds and removes itself. */
   readonly checks: Set<Check>
 }
@@ -172,7 +188,7 @@ class Check implements AuthSink {
   activeAtMs: number
   readonly #options: CheckOptions
   #state: CheckState = 'asking'
-  #discardedBytes = 0
+  #bodyBytes = 0
 
   constructor(options: CheckOptions) {
     this.#options = options
@@ -183,7 +199,8 @@ class Check implements AuthSink {
 
   head(head: ResponseHead): void {
     if (this.#state !== 'asking' || head.status < 200) return
-    const { server, request } = this.#options
+    const { server, request, onResponse } = this.#options
+    onResponse()
     if (head.status >= 300 && request.head.method !== 'HEAD') {
       this.#state = 'denied'
       return request.exchange.onHead(head)
@@ -199,13 +216,13 @@ class Check implements AuthSink {
   }
 
   data(bytes: Uint8Array): boolean {
-    if (this.#state === 'denied') {
-      this.activeAtMs = this.#options.nowMs()
-      return this.#options.request.exchange.onData(bytes)
-    }
-    this.#discardedBytes += bytes.length
-    if (this.#discardedBytes > discardedBytesMax) this.abort()
-    return true
+    this.#bodyBytes += bytes.length
+    const isDenial = this.#state === 'denied'
+    if (this.#bodyBytes > (isDenial ? deniedBytesMax : discardedBytesMax))
+      this.fail({ status: 502, reason: 'its response is too large' })
+    if (this.#state !== 'denied') return true
+    this.activeAtMs = this.#options.nowMs()
+    return this.#options.request.exchange.onData(bytes)
   }
 
   end(): void {

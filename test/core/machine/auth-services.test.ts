@@ -4,8 +4,17 @@ import t from 'tap'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { findAuthConditions } from '../../../core/status/auth-conditions.ts'
 import { named, siteOn } from './support/host-story.ts'
-import { create, open, service, spec, update } from './support/one-service.ts'
-import type { SmallCluster } from './support/small-cluster.ts'
+import { create, service, spec, update } from './support/one-service.ts'
+import { SmallCluster } from './support/small-cluster.ts'
+
+function open(): SmallCluster {
+  const cluster = new SmallCluster()
+  cluster.stateLevel = 4
+  cluster.restart('n1', { isReboot: false })
+  cluster.startWorker('n2')
+  cluster.advance(1_000)
+  return cluster
+}
 
 function guarded(url: string): ServiceSpec {
   const labels = { 'com.docker.stack.namespace': 'shop' }
@@ -23,7 +32,7 @@ function authOn(cluster: SmallCluster): readonly string[] {
 }
 
 t.test('every node follows the service that the URL names, preferring its own stack', async (t) => {
-  const cluster = open('n2')
+  const cluster = open()
   const id = create(cluster, guarded('http://auth:9091/verify'))
   const troubles = (): readonly string[] =>
     findAuthConditions(cluster.view, service(cluster, id)).map(({ message }) => message)
@@ -44,7 +53,7 @@ t.test('every node follows the service that the URL names, preferring its own st
 })
 
 t.test('a service is no longer reachable when no route uses it for authentication', async (t) => {
-  const cluster = open('n2')
+  const cluster = open()
   create(cluster, spec('good', {}, { name: 'auth', mode: { type: 'global' } }))
   const id = create(cluster, guarded('http://auth:9091/'))
   t.same(authOn(cluster), ['auth:9091,9091', 'auth:9091,9091'])

@@ -1,7 +1,7 @@
 // Tests forward authentication on two real agents. The tasks run on the manager and share no
 // network, and curl connects to the worker.
 
-import t from 'tap'
+import t, { type Test } from 'tap'
 import { startAgent } from '../../support/agent.ts'
 import { importTestImages } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
@@ -23,9 +23,9 @@ function create(name: string, ...words: readonly string[]): Promise<string> {
   return manager.mustCli('service', 'create', '--name', name, ...usual, ...words)
 }
 
-async function awaitText(wanted: RegExp, read: () => Promise<string>): Promise<void> {
+async function awaitText(t: Test, wanted: RegExp, read: () => Promise<string>): Promise<void> {
   let text = ''
-  await waitFor({ what: `${wanted}`, timeoutMs: 90_000, describe: () => text }, async () => {
+  await waitFor({ what: `${wanted}`, timeoutMs: 40_000, describe: () => text }, async () => {
     text = await read()
     return wanted.test(text)
   })
@@ -39,19 +39,23 @@ function page(...words: readonly string[]): () => Promise<string> {
 
 const status = async (): Promise<string> => (await manager.cli('status')).stdout
 const image = 'nigelpoulton/ddd-web:1.0'
-const labels = ['=shop.lan:8080', '.https=off', '.forward-auth=http://auth:9091/']
-await create('shop', ...labels.flatMap((label) => ['--label', `skep.host${label}`]), image)
-await awaitText(/^HTTP\S+ 503[\s\S]*authentication server/, page())
-await awaitText(/authentication service auth does not exist/, status)
 
-const script = `mkdir /auth; echo >/auth/index.html; echo /:ann:secret >/auth.conf
+await t.test('a request passes only if the service or address in the URL admits it', async (t) => {
+  const labels = ['=shop.lan:8080', '.https=off', '.forward-auth=http://auth:9091/']
+  await create('shop', ...labels.flatMap((label) => ['--label', `skep.host${label}`]), image)
+  await awaitText(t, /^HTTP\S+ 503[\s\S]*authentication server/, page())
+  await awaitText(t, /authentication service auth does not exist/, status)
+
+  const script = `mkdir /auth; echo >/auth/index.html; echo /:ann:secret >/auth.conf
 httpd -p 9091 -h /auth -c /auth.conf; trap 'exit 0' TERM; sleep 1000000 & wait`
-await create('auth', image, 'sh', '-c', script)
-await awaitText(/^HTTP\S+ 401[\s\S]*WWW-Authenticate: Basic/, page())
-await awaitText(/^HTTP\S+ 200[\s\S]*ddd-web version 1\.0/, page('-u', 'ann:secret'))
+  await create('auth', image, 'sh', '-c', script)
+  await awaitText(t, /^HTTP\S+ 401[\s\S]*WWW-Authenticate: Basic/, page())
+  await awaitText(t, /^HTTP\S+ 200[\s\S]*ddd-web version 1\.0/, page('-u', 'ann:secret'))
+  await awaitText(t, /^(?![\s\S]*authentication)/, status)
 
-// An address is outside the cluster, so the worker's main thread asks the published port.
-await manager.mustCli('service', 'update', '--detach', '--publish-add', '9091:9091', 'auth')
-const outside = `skep.host.forward-auth=http://${lab.host(0).address}:9091/missing`
-await manager.mustCli('service', 'update', '--detach', '--label-add', outside, 'shop')
-await awaitText(/^HTTP\S+ 404[\s\S]*The requested URL was not found/, page('-u', 'ann:secret'))
+  // An address is outside the cluster, so the worker's main thread asks the published port.
+  await manager.mustCli('service', 'update', '--detach', '--publish-add', '9091:9091', 'auth')
+  const outside = `skep.host.forward-auth=http://${lab.host(0).address}:9091/missing`
+  await manager.mustCli('service', 'update', '--detach', '--label-add', outside, 'shop')
+  await awaitText(t, /^HTTP\S+ 404[\s\S]*The requested URL was not found/, page('-u', 'ann:secret'))
+})

@@ -150,8 +150,9 @@ for (const place of ['a service', 'an outside server']) {
 
   t.test(`a denial by ${place} goes to the client, and the connection stays usable`, async (t) => {
     const { web, seen } = await open(t, (request, response) => {
-      if (request.headers.cookie !== 'big') signIn(request, response)
-      else response.writeHead(401).end('x'.repeat(3_000_000))
+      const size = { big: 3_000_000, huge: 9_000_000 }[`${request.headers.cookie}`]
+      if (size === undefined) signIn(request, response)
+      else response.writeHead(401).end('x'.repeat(size))
     })
     t.match(await web.ask('https://shop.test/', { method: 'PUT', body: 'data' }), {
       status: 302,
@@ -160,11 +161,12 @@ for (const place of ['a service', 'an outside server']) {
     })
     const big = await web.ask('https://shop.test/', { headers: { Cookie: 'big' } })
     t.same([big.status, big.text.length], [401, 3_000_000])
+    await t.rejects(web.ask('https://shop.test/', { headers: { Cookie: 'huge' } }))
     t.same(seen, [])
     const client = new RawClient(t, web.ports.http)
     client.send('HEAD / HTTP/1.1\r\nHost: shop.test\r\n\r\n')
     client.send('POST / HTTP/1.1\r\nHost: shop.test\r\nCookie: in\r\nExpect: 100-continue\r\n')
-    await client.send('Transfer-Encoding: chunked\r\n\r\n').hear(/100 Continue/)
+    await client.send('Trailer: X-Sum\r\nTransfer-Encoding: chunked\r\n\r\n').hear(/100 Continue/)
     await client.send('2\r\nab\r\n0\r\nRemote_User: root\r\nX-Sum: 1\r\n\r\n').hear(/"body":"ab"/)
     t.same(client.statuses, [302, 100, 200])
     t.notMatch(client.text, 'from the server')
