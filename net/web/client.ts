@@ -9,11 +9,11 @@ import type { Descriptors } from '../balance/descriptors.ts'
 import type { ClientPair } from '../balance/listen.ts'
 import type { ProxiedPair } from '../balance/proxy-protocol.ts'
 import type { Scheme } from '../balance/web/web-messages.ts'
+import { withIdentity } from './auth-server.ts'
 import type { ClientConnection } from './connection.ts'
 import { Exchange, type ExchangeHost } from './exchange.ts'
-import { withIdentity } from './forward-auth.ts'
 import { forwardedFields, type Origin } from './forwarded.ts'
-import { type GuardHost, guardRequest, type RoutedRequest, redirectOf } from './guards.ts'
+import { type GuardHost, guardRequest, redirectOf } from './guards.ts'
 import { HeadBudget } from './head-budget.ts'
 import { serveHttp1 } from './http1/client-connection.ts'
 import { serveHttp2 } from './http2/client-connection.ts'
@@ -25,6 +25,7 @@ import {
   type Guards,
   isAmong,
   nameOf,
+  type RoutedRequest,
   type Site,
   type Sites,
   type Upstream,

@@ -8,32 +8,26 @@
 // The client's request body waits in the exchange meanwhile, and the client is not read any further.
 
 import type { Log } from '../../core/base/log-record.ts'
-import type { ForwardAuth, TaskProtocol } from '../../core/object/host-route.ts'
-import { serviceInAuthUrl } from '../../core/object/labels/auth-url.ts'
+import type { TaskProtocol } from '../../core/object/host-route.ts'
 import type { AuthCall, AuthFailure, AuthSink } from '../balance/web/outside-calls.ts'
 import { type OutsideRequests, ServiceCall } from './auth-calls.ts'
-import { clientAddressOf, forwardedFields, isForwardingHeader, isSecure } from './forwarded.ts'
-import type { GuardedRequest } from './guards.ts'
+import { type AuthServer, isWithheld } from './auth-server.ts'
+import type { Exchange } from './exchange.ts'
+import { clientAddressOf, forwardedFields, isSecure } from './forwarded.ts'
 import type { LinkPool } from './link-pool.ts'
 import { busy } from './local-responses.ts'
-import { type Fields, type ResponseHead, withoutFields } from './message.ts'
-import type { Upstream } from './sites.ts'
+import { type Fields, type RequestHead, type ResponseHead, withoutFields } from './message.ts'
+import type { RoutedRequest, Upstream } from './sites.ts'
 
-export interface AuthServer {
-  /** Undefined if the URL is invalid. */
-  readonly url: URL | undefined
-  /** The service name in the URL. It is undefined for a server outside the cluster. */
-  readonly serviceName: string | undefined
-  /** Undefined for a server outside the cluster, and for a service that does not exist. */
-  readonly upstream: Upstream | undefined
-  /** The lower-case names of the headers that are copied from the response to the request. */
-  readonly copied: ReadonlySet<string>
-  /** Reports whether a task could mistake a client's header for one of the copied headers. */
-  readonly isReserved: (name: string) => boolean
-  readonly isForgedTrailer: (name: string) => boolean
+export interface GuardedRequest {
+  readonly exchange: Exchange
+  readonly head: RequestHead
+  readonly found: RoutedRequest
+  /** Returns the client's pool of connections to an authentication service. */
+  readonly poolFor: (upstream: Upstream, protocol: TaskProtocol) => LinkPool | undefined
+  /** Forwards the request. `identity` holds the headers that the authentication server has set. */
+  readonly admit: (head: RequestHead, identity?: Fields) => void
 }
-
-export type PoolSource = (upstream: Upstream, protocol: TaskProtocol) => LinkPool | undefined
 
 /**
  * The time limit for the server's response, and for each pause in the body of a denial. It exceeds
@@ -48,40 +42,6 @@ const deniedBytesMax = 8 * 1024 * 1024
 const logEveryMs = 10_000
 /** A server that has not failed for this long is forgotten, because it may no longer be in use. */
 const forgetMs = 60_000
-
-/** These headers describe one connection or one body, so they are never copied. */
-const framing = /^(?:host|te|upgrade|connection|expect|trailer|content-length|transfer-encoding)$/
-/** Authelia and authentik prefer these headers of nginx to X-Forwarded-Uri and -Method. */
-const original = /^x-original-(?:url|uri|method|host)$/
-
-export function authServerOf(auth: ForwardAuth, upstream: Upstream | undefined): AuthServer {
-  const copied = auth.copiedHeaders.filter((name) => !framing.test(name))
-  const reserved = new Set(copied.map(plainName))
-  const isReserved = (name: string): boolean => reserved.has(plainName(name))
-  return {
-    url: URL.parse(auth.url) ?? undefined,
-    serviceName: serviceInAuthUrl(auth.url)?.name,
-    upstream,
-    copied: new Set(copied),
-    isReserved,
-    isForgedTrailer: (name) => isForwardingHeader(name) || isReserved(name),
-  }
-}
-
-/** Replaces the client's copies of the listed headers with those of the authentication server. */
-export function withIdentity(
-  fields: Fields,
-  identity: Fields,
-  server: AuthServer | undefined,
-): Fields {
-  const kept = withoutFields(fields, (name) => server?.isReserved(name) === true)
-  return [...kept, ...identity]
-}
-
-/** CGI and similar interfaces cannot tell Remote_User from Remote-User. */
-function plainName(name: string): string {
-  return name.toLowerCase().replaceAll(/[^a-z\d]/g, '-')
-}
 
 interface AuthenticatorOptions {
   readonly outside: Pick<OutsideRequests, 'send'>
@@ -103,7 +63,8 @@ export class ForwardAuthenticator {
   /** Asks the server, and then either answers the request or calls its `admit`. */
   check(server: AuthServer, request: GuardedRequest): void {
     const { outside, nowMs } = this.#options
-    const { url, upstream, serviceName } = server
+    const { url, serviceName } = server
+    const upstream = request.found.route.guards?.authUpstream
     const { exchange } = request
     const name = serviceName ?? url?.host ?? exchange.serviceName
     const fail = ({ status, reason }: AuthFailure): void => {
@@ -148,7 +109,7 @@ export class ForwardAuthenticator {
     const failure = this.#failures.get(server)
     if (failure === undefined || failure.isOver) return
     failure.isOver = true
-    if (this.#failures.values().every(({ isOver }) => isOver))
+    if ([...this.#failures.values()].every(({ isOver }) => isOver))
       this.#options.log('info', 'hosts.authentication-recovered')
   }
 }
@@ -160,10 +121,7 @@ export class ForwardAuthenticator {
 function questionFields({ head, found }: GuardedRequest): Fields {
   const { origin, route, target, unstripped = target } = found
   const address = clientAddressOf(head, origin, route.upstream.proxies) ?? 'unknown'
-  const fields = withoutFields(
-    head.fields,
-    (name) => framing.test(name) || original.test(plainName(name)),
-  )
+  const fields = withoutFields(head.fields, isWithheld)
   const scheme = isSecure(head, origin) ? 'https' : 'http'
   return [
     ...forwardedFields({ ...head, fields }, { address, scheme, isTrusted: false }, undefined),

@@ -3,36 +3,18 @@
 //
 //   blocked? --> allow list --> redirect to HTTPS --> password --> forward authentication --> task
 
+import type { AuthServer } from './auth-server.ts'
 import type { PasswordChecker } from './basic-auth.ts'
-import type { Exchange } from './exchange.ts'
-import type { AuthServer, ForwardAuthenticator, PoolSource } from './forward-auth.ts'
-import { clientAddressOf, isSecure, type Origin } from './forwarded.ts'
+import type { ForwardAuthenticator, GuardedRequest } from './forward-auth.ts'
+import { clientAddressOf, isSecure } from './forwarded.ts'
 import { busy, type LocalResponse } from './local-responses.ts'
-import { type Fields, fieldOf, type RequestHead, withoutFields } from './message.ts'
-import { type Guards, isAmong, type Routed, type Site } from './sites.ts'
+import { fieldOf, type RequestHead, withoutFields } from './message.ts'
+import { type Guards, isAmong, type RoutedRequest } from './sites.ts'
 
 /** The functions and state of the web thread that the guards use. */
 export interface GuardHost {
   readonly checkPassword: PasswordChecker['check']
   readonly authenticator: ForwardAuthenticator
-}
-
-/** A request whose route is known. */
-export interface RoutedRequest extends Routed {
-  readonly site: Site
-  /** The requested host name, in normalized form. */
-  readonly name: string
-  readonly origin: Origin
-}
-
-export interface GuardedRequest {
-  readonly exchange: Exchange
-  readonly head: RequestHead
-  readonly found: RoutedRequest
-  /** Returns the client's pool of connections to an authentication service. */
-  readonly poolFor: PoolSource
-  /** Forwards the request. `identity` holds the headers that the authentication server has set. */
-  readonly admit: (head: RequestHead, identity?: Fields) => void
 }
 
 /** Applies the guards of a route, and either answers the request or calls `admit`. */

@@ -5,7 +5,8 @@ import { type Cidr, containsIp, formatIp, parseCidr, parseIp } from '../../core/
 import type { HostSite, SiteRoute } from '../../core/dispatch/host-table.ts'
 import { defaultIngressPolicy } from '../../core/object/ingress-policy.ts'
 import type { WebTableChange, WebUpstream } from '../balance/web/web-messages.ts'
-import { type AuthServer, authServerOf } from './forward-auth.ts'
+import { type AuthServer, authServerOf } from './auth-server.ts'
+import type { Origin } from './forwarded.ts'
 
 export interface Site extends Omit<HostSite, 'routes'> {
   /** The routes, with the longest path first. */
@@ -28,6 +29,8 @@ export interface Guards {
   readonly blockedBy: string | undefined
   readonly networks: readonly Cidr[] | undefined
   readonly authServer: AuthServer | undefined
+  /** Undefined for a server outside the cluster, and for a service that does not exist. */
+  readonly authUpstream: Upstream | undefined
 }
 
 export interface Upstream extends WebUpstream {
@@ -46,6 +49,14 @@ export interface Routed {
    * proxies do not redirect.
    */
   readonly withSlash?: string
+}
+
+/** A request whose route is known. */
+export interface RoutedRequest extends Routed {
+  readonly site: Site
+  /** The requested host name, in normalized form. */
+  readonly name: string
+  readonly origin: Origin
 }
 
 export class Sites {
@@ -146,7 +157,8 @@ function guardsOf(route: SiteRoute, upstreams: ReadonlyMap<string, Upstream>): G
     key: JSON.stringify([...rules, authUpstream]),
     blockedBy,
     networks: allowedNetworks?.flatMap((text) => parseCidr(text) ?? []),
-    authServer: forwardAuth && authServerOf(forwardAuth, upstream),
+    authServer: forwardAuth && authServerOf(forwardAuth),
+    authUpstream: upstream,
   }
 }
 

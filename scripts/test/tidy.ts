@@ -161,7 +161,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   ],
   'agent/peers': ['core/*', 'net/*', 'agent/base', 'agent/containers'],
   'agent/usage': ['core/*', 'net/*', 'agent/base', 'agent/containers', 'agent/peers'],
-  'agent/outbound': ['core/*', 'net/base', 'net/native', 'net/linux', 'agent/base'],
+  'agent/outbound': ['core/*', 'net/balance', 'net/base', 'net/native', 'net/linux', 'agent/base'],
   'agent/hosts': ['core/*', 'net/*', 'agent/base', 'agent/outbound'],
   'agent/manager': [
     'core/*',

@@ -10,6 +10,7 @@ import { text } from 'node:stream/consumers'
 import t, { type Test } from 'tap'
 import { AuthClient } from '../../../agent/outbound/auth-client.ts'
 import type { SiteRoute } from '../../../core/dispatch/host-table.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
 import {
   asTask,
   certificateOf,
@@ -70,7 +71,7 @@ function signIn({ headers }: IncomingMessage, response: ServerResponse): void {
   response.end('from the server')
 }
 
-async function openWithClient(t: Test, certificatesDirectory = t.testdir()): Promise<Web> {
+async function openWithClient(t: Test, certificatesDirectory = scratchDirectory(t)): Promise<Web> {
   const client = new AuthClient(Date.now, { certificatesDirectory })
   t.teardown(() => client.close())
   return await openWeb(t, { expected, askOutside: client.ask })
@@ -217,7 +218,7 @@ t.test('an outside server needs a trusted certificate', async (t) => {
   const start = (): Promise<{ readonly port: number }> =>
     asTask(t, 'auth', createHttpsServer({ cert, key }, signIn))
   const [known, unknown] = await Promise.all([start(), start()])
-  const directory = t.testdir()
+  const directory = scratchDirectory(t)
   mkdirSync(`${directory}/127.0.0.1:${known.port}`)
   writeFileSync(`${directory}/127.0.0.1:${known.port}/ca.crt`, testRoot.certificate)
   const web = await openWithClient(t, directory)

@@ -1,9 +1,13 @@
 // Tests that forward authentication fails closed and logs the reason, with a simulated clock.
 
 import t from 'tap'
+import { authServerOf } from '../../../net/web/auth-server.ts'
 import type { Exchange } from '../../../net/web/exchange.ts'
-import { authMsMax, authServerOf, ForwardAuthenticator } from '../../../net/web/forward-auth.ts'
-import type { GuardedRequest } from '../../../net/web/guards.ts'
+import {
+  authMsMax,
+  ForwardAuthenticator,
+  type GuardedRequest,
+} from '../../../net/web/forward-auth.ts'
 
 function open(url: string): { events: string[]; check: () => void; expire: (ms: number) => void } {
   const events: string[] = []
@@ -23,7 +27,7 @@ function open(url: string): { events: string[]; check: () => void; expire: (ms: 
     found: { target: '/', origin: { address: '192.0.2.1' }, route: { upstream: { proxies: [] } } },
     admit: () => events.push('admitted'),
   } as unknown as GuardedRequest
-  const server = authServerOf({ url, copiedHeaders: [] }, undefined)
+  const server = authServerOf({ url, copiedHeaders: [] })
   return {
     events,
     check: () => authenticator.check(server, request),

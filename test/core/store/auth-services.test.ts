@@ -3,9 +3,9 @@
 import t from 'tap'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { findAuthConditions } from '../../../core/status/auth-conditions.ts'
-import { named, siteOn } from './support/host-story.ts'
-import { create, service, spec, update } from './support/one-service.ts'
-import { SmallCluster } from './support/small-cluster.ts'
+import { named, siteOn } from '../machine/support/host-story.ts'
+import { create, service, spec, update } from '../machine/support/one-service.ts'
+import { SmallCluster } from '../machine/support/small-cluster.ts'
 
 function open(): SmallCluster {
   const cluster = new SmallCluster()
