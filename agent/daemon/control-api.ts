@@ -303,7 +303,11 @@ export class LocalControlApi implements ControlApi {
   metrics(): readonly Metric[] {
     const ingress = this.#local.node?.ingress
     const ports = ingress?.status().filter(({ isOfHosts }) => isOfHosts !== true) ?? []
-    return nodeMetrics({ ports, hosts: ingress?.hostStats() ?? [] })
+    return nodeMetrics({
+      ports,
+      hosts: ingress?.hostStats() ?? [],
+      overflows: ingress?.overflows() ?? [],
+    })
   }
 
   kernelLacks(): readonly string[] {

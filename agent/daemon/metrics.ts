@@ -1,8 +1,9 @@
 // Produces the node metrics of GET /skep/metrics. To add metrics, write a function that returns
 // them and call it in `nodeMetrics`.
 
+import { defined } from '../../core/base/defined.ts'
 import type { BackendReport, PortReport } from '../../core/object/port-report.ts'
-import type { HostStats } from '../../net/balance/ingress.ts'
+import type { HostStats, PortOverflow } from '../../net/balance/ingress.ts'
 import { type Column, type Metric, single, tabulate } from '../base/metrics.ts'
 import { version } from '../base/version.ts'
 
@@ -10,8 +11,14 @@ import { version } from '../base/version.ts'
 export function nodeMetrics(node: {
   readonly ports: readonly PortReport[]
   readonly hosts: readonly HostStats[]
+  readonly overflows?: readonly PortOverflow[]
 }): readonly Metric[] {
-  return [...processMetrics(), ...portMetrics(node.ports), ...hostMetrics(node.hosts)]
+  return [
+    ...processMetrics(),
+    ...portMetrics(node.ports),
+    ...hostMetrics(node.hosts),
+    ...overflowMetrics(node.overflows ?? []),
+  ]
 }
 
 /** Returns the process metrics, with the names that Prometheus's client libraries use. */
@@ -186,6 +193,24 @@ function hostMetrics(hosts: readonly HostStats[]): readonly Metric[] {
     hostColumns,
     hosts.map((row) => ({ labels: { service: row.serviceName }, row })),
   )
+}
+
+const overflowColumns = (['refused', 'evicted'] as const).map(
+  (result): Column<PortOverflow> => ({
+    name: 'skep_ingress_full_total',
+    labels: { result },
+    type: 'counter',
+    help: 'Connections that were refused, or closed to make room, because a TCP port was full or the node had no file descriptors left.',
+    value: (row) => row[result],
+  }),
+)
+
+function overflowMetrics(overflows: readonly PortOverflow[]): readonly Metric[] {
+  const named = overflows.map((row) => ({
+    labels: { port: String(row.port), ...defined({ address: row.hostAddress }) },
+    row,
+  }))
+  return tabulate(overflowColumns, named)
 }
 
 function portLabels({

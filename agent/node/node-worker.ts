@@ -19,6 +19,7 @@ import { startWorker } from '../../net/base/assets.ts'
 import { linuxFeatures } from '../../net/linux/features.ts'
 import { openDataPlane } from '../../net/overlay/data-plane.ts'
 import type { DataPlane } from '../../net/overlay/plane.ts'
+import { isAccessSelection } from '../../net/wire/log-messages.ts'
 import { parseHostPort } from '../base/addresses.ts'
 import { hostTimeMs, withoutSteps } from '../base/date-watch.ts'
 import type { Executor } from '../containers/executor.ts'
@@ -37,6 +38,7 @@ import { createLockingStore, type LockingStore } from '../storage/locking-store.
 import { createLeaseKeeper, type LeaseKeeper } from '../worker/lease-keeper.ts'
 import { createTaskFiles, type HostedTaskFiles } from '../worker/task-files.ts'
 import { type UsagePort, WorkerHost } from '../worker/worker-host.ts'
+import { AccessLogs } from './access-logs.ts'
 import { DescriptionKeeper } from './node-description.ts'
 import type { NodeOptions } from './node-options.ts'
 import { createPathProbe, type PathProbe } from './path-probe.ts'
@@ -75,6 +77,7 @@ export class NodeWorker {
   readonly #parts: NodeWorkerParts
   readonly #files: HostedTaskFiles
   readonly #store: LockingStore
+  readonly #accessLogs: AccessLogs
   #overlay: OverlayState = emptyOverlay
   #hosts: HostTable = emptyHostTable
 
@@ -119,7 +122,19 @@ export class NodeWorker {
     })
     const mark = markBit === undefined ? {} : { markBit }
     const steady = withoutSteps(clock)
-    this.ingress = createIngress({ log, clock: steady, mesh: services.mesh, onFatal, ...mark })
+    this.#accessLogs = new AccessLogs({
+      directory: join(stateDirectory, 'access-logs'),
+      clock,
+      log,
+    })
+    this.ingress = createIngress({
+      log,
+      clock: steady,
+      mesh: services.mesh,
+      onFatal,
+      onAccess: (batch) => this.#accessLogs.add(batch),
+      ...mark,
+    })
     this.#store = createLockingStore({
       disk: realDisk,
       directory: join(stateDirectory, 'worker'),
@@ -186,7 +201,14 @@ export class NodeWorker {
   assign(assignments: Assignments): void {
     this.paths.assign(assignments)
     this.host.assign(assignments)
+    if (assignments.isComplete) this.#accessLogs.cleanUpSoon()
   }
+
+  /** Reads the log of a task's container, or the access log of a service. */
+  readonly logs: Executor['logs'] = (id, options, signal) =>
+    isAccessSelection(options)
+      ? this.#accessLogs.read(id, options, signal)
+      : this.executor.logs(id, options, signal)
 
   /**
    * Returns functions that restore kernel settings after other programs have removed them. Each
@@ -206,7 +228,7 @@ export class NodeWorker {
     this.paths.close()
     this.host.close()
     await Promise.all([
-      this.ingress.close(),
+      this.ingress.close().then(() => this.#accessLogs.close()),
       this.standalone.close().then(() => this.networks.close()),
       this.description.close(),
       this.#store.close(),
@@ -240,6 +262,7 @@ export class NodeWorker {
    */
   async erase(): Promise<void> {
     await this.#files.erase()
+    await this.#accessLogs.erase()
     this.lease.erase()
     this.#store.erase()
     this.executor.erase?.()
@@ -282,6 +305,7 @@ export class NodeWorker {
         },
         setHosts: (table) => {
           this.#hosts = table
+          this.#accessLogs.setHosts(table)
           ingress.setHosts(table)
           description.watchPorts()
         },

@@ -167,7 +167,7 @@ export class ClusterNode {
       log,
       isManager: () => this.isManager,
       leaderClient: () => this.#manager?.leaderClient,
-      executor: () => this.#worker.executor,
+      executor: () => this.#worker,
       ingress: () => this.ingress,
     })
     this.usage = this.#createUsage()

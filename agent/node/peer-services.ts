@@ -5,10 +5,12 @@ import type { Duplex } from 'node:stream'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { isWanted } from '../../core/object/task.ts'
+import { keepsAccessLogs } from '../../core/store/access-log.ts'
 import type { View } from '../../core/store/view.ts'
 import type { Ingress } from '../../net/balance/ingress.ts'
 import type { MeshDialer } from '../../net/balance/mesh/mesh.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
+import { isAccessSelection, type LogSelection } from '../../net/wire/log-messages.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Executor } from '../containers/executor.ts'
 import type { LocalImages } from '../containers/neighbor-images.ts'
@@ -146,7 +148,10 @@ export class PeerServices {
     request: Pick<LogRequest, 'log' | 'signal' | 'onMissed'>,
     view: () => View,
   ): AsyncIterable<readonly TaskLog[]> {
-    return this.#logs.read({ ...request, ...logTargets(tasks, view) })
+    const targets = isAccessSelection(request.log)
+      ? accessLogTargets(tasks, request.log, view)
+      : logTargets(tasks, view)
+    return this.#logs.read({ ...request, ...targets })
   }
 
   /** Opens a connection to another node's API. Throws `unavailable`. */
@@ -168,6 +173,20 @@ export class PeerServices {
       [usageKind, { from: ['manager'] }],
       [remoteApiKind, { from: ['manager'] }],
     ])
+  }
+}
+
+/** Any node may have served a service's requests, so all nodes with a proxy are asked. */
+function accessLogTargets(
+  services: readonly TaskId[],
+  { follow }: LogSelection,
+  view: () => View,
+): Pick<LogRequest, 'tasks' | 'isAsked' | 'isAlive'> {
+  const nodes = view().all('node').filter(keepsAccessLogs)
+  return {
+    tasks: nodes.flatMap((node) => services.map((id) => ({ id, nodeId: node.id }))),
+    isAsked: (nodeId) => follow || view().get('node', nodeId)?.status.state !== 'down',
+    isAlive: () => true,
   }
 }
 

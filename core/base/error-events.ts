@@ -51,6 +51,12 @@ const damagedSnapshot: ReportedError = {
 }
 
 export const errorEvents = {
+  'access-log.failed': {
+    text: 'an access log cannot be saved, so lines are lost',
+    remedy: `${checkDisk}; ${incidentEnd}`,
+    endsWith: ['access-log.recovered', 'cluster.left'],
+    quietMs: incidentMs,
+  },
   'acme.failed': bug('a certificate request failed unexpectedly'),
   'agent.crashed': {
     text: 'the agent crashed and was restarted',
@@ -102,6 +108,12 @@ export const errorEvents = {
   },
   'http.failed': bug('an API request failed unexpectedly'),
   'ingress.failed': { coveredBy: 'port' },
+  'ingress.full': {
+    text: 'clients lost connections because a port was full',
+    remedy:
+      'find the client in the event ingress.full with "agent node logs" and block it in a firewall, or spread the clients over more nodes; if file descriptors ran out, raise LimitNOFILE in the systemd unit; this problem clears 5 minutes after the port was last full',
+    quietMs: 5 * 60_000,
+  },
   'log-driver.failed': {
     text: 'container logs cannot be sent to their log server',
     remedy:

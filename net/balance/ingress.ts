@@ -85,6 +85,8 @@ export interface Ingress {
   readonly status: () => readonly IngressStatus[]
   /** Returns the statistics of the services that have host names. */
   readonly hostStats: () => readonly HostStats[]
+  /** Returns what each TCP port, including ports 80 and 443, has lost because it was full. */
+  readonly overflows: () => readonly PortOverflow[]
   /**
    * Relays a client connection from another node to a task on this node, and calls `onConnected`
    * when the task has accepted the connection. If the task cannot be reached on this node, the
@@ -126,6 +128,11 @@ export interface HostStats {
   readonly totals: readonly PortTotals[]
 }
 
+export interface PortOverflow extends Pick<IngressRow, 'port' | 'hostAddress'> {
+  readonly refused: number
+  readonly evicted: number
+}
+
 const sweepMs = 5_000
 const drainLookMs = 100
 
@@ -149,7 +156,7 @@ export function createIngress(
     readonly limits?: Partial<IngressLimits>
     /** The single bit of the packet mark that identifies replies to clients. */
     readonly markBit?: number
-  } & Pick<HostsOptions, 'onFatal' | 'hostPorts'>,
+  } & Pick<HostsOptions, 'onFatal' | 'hostPorts' | 'onAccess'>,
 ): Ingress {
   const { log, clock, markBit } = options
   const nowMs = (): number => clock.nowMs()
@@ -208,6 +215,7 @@ class NodeIngress {
       drain: (taskId, deadlineMs) => this.#drain(taskId, deadlineMs),
       status: () => this.#status(),
       hostStats: () => this.#hostUsage(),
+      overflows: () => [...this.#entries.values()].flatMap(overflowOf),
       carry: async (to, client, onConnected) => {
         const { owner, backend } = backendOf(to, this.#carriersOf(to).streams)
         const connected = (): void => {
@@ -477,6 +485,7 @@ class NodeIngress {
         port.expire(nowMs)
       }
       this.#hosts.expire(nowMs)
+      this.#options.descriptors.settle()
       if (this.#hosts.fault !== undefined) this.#apply()
       for (const port of this.#leaving) {
         if (port.pool.all().every(isUnused)) this.#leaving.delete(port)
@@ -609,6 +618,12 @@ function unsupportedPort({ port, protocol }: IngressRow): ProtocolPort {
     expire: () => undefined,
     close: () => undefined,
   }
+}
+
+function overflowOf({ row, port }: Entry): readonly PortOverflow[] {
+  if (!(port instanceof TcpPort)) return []
+  const { refused, evicted } = port.full
+  return [{ port: row.port, ...defined({ hostAddress: row.hostAddress }), refused, evicted }]
 }
 
 function describe({ row, port }: Entry): IngressStatus {

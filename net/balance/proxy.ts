@@ -14,8 +14,9 @@ import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
 import { EPOLLET } from '../linux/sockets/epoll.ts'
 import type { SocketAddress } from '../linux/sockets/socket-address.ts'
 import type { BackendPool } from './backend.ts'
-import { ClientAdmission } from './client-admission.ts'
+import { ClientAdmission, type Seat } from './client-admission.ts'
 import { FastRelay } from './fast-relay.ts'
+import { FullPort, outOfDescriptors } from './full-port.ts'
 import { destinationOf, isClientOf, listenWithRetries, pairOf } from './listen.ts'
 import { TcpListener } from './listener.ts'
 import type { ClientAddress } from './mesh/mesh-target.ts'
@@ -26,6 +27,7 @@ import type { PortOptions, PortState, ProtocolPort } from './published-port.ts'
 import { relayTools } from './relay-tools.ts'
 import { StreamRelay } from './stream-relay.ts'
 import { type ConnectRequest, TaskConnector, type Upstream } from './task-connector.ts'
+import { discardUpstream } from './web/upstream-descriptor.ts'
 
 /** How long a load balancer may take to send its PROXY header. */
 const headerMs = 5_000
@@ -44,11 +46,8 @@ type AnyRelay = FastRelay | TunnelRelay | StreamRelay
 /** A client that has been admitted, but whose data is not yet being relayed to a task. */
 interface Arrival extends ConnectRequest {
   readonly fd: number
-  /**
-   * The address that is used for the limit on connections per client. Behind a load balancer, this
-   * is the balancer's address.
-   */
-  readonly peerAddress: string
+  /** Behind a load balancer, the seat's address is the balancer's address. */
+  readonly seat: Seat
   /** The address that the client connected to, if a load balancer has reported it. */
   readonly destination?: ClientAddress
 }
@@ -56,6 +55,7 @@ interface Arrival extends ConnectRequest {
 export class TcpPort implements ProtocolPort {
   readonly connector: TaskConnector
   readonly pool: BackendPool
+  readonly full: FullPort
   /**
    * The ports with the same number that are bound to addresses. The kernel does not let them listen
    * beside this port, so they receive their clients from this port's socket.
@@ -68,7 +68,7 @@ export class TcpPort implements ProtocolPort {
    * The relays of the clients that connected to this port directly. Clients that other nodes
    * forward to this node are not included.
    */
-  readonly #relays = new Set<AnyRelay>()
+  readonly #relays = new Map<AnyRelay, Seat>()
   #listener: TcpListener | undefined
   #borrower: Borrower | undefined
   #state: PortState = { state: 'starting' }
@@ -80,9 +80,8 @@ export class TcpPort implements ProtocolPort {
     this.#options = options
     this.connector = new TaskConnector(options)
     this.pool = this.connector.pool
-    this.#admission = new ClientAdmission(options, () =>
-      [...this.#relays].filter(({ isSilent }) => isSilent),
-    )
+    this.full = new FullPort(options)
+    this.#admission = new ClientAdmission({ ...options, onFull: (lost) => this.full.note(lost) })
     if (isGuest) return
     listenWithRetries(options, {
       protocol: 'tcp',
@@ -168,6 +167,7 @@ export class TcpPort implements ProtocolPort {
         if (isExhausted && !this.#isExhausted) {
           log('warn', 'ingress.exhausted', { port, reason: exhausted })
         }
+        if (isExhausted) this.full.note(outOfDescriptors)
         this.#isExhausted = isExhausted
       },
     })
@@ -181,19 +181,21 @@ export class TcpPort implements ProtocolPort {
       if (hostAddress !== undefined && isClientOf(hostAddress, pairOf(fd, peer)))
         return guest.#serve(fd, peer)
     }
-    if (!this.#admission.admit(host)) return relayTools().calls.reset(fd)
-    const arrival: Arrival = { fd, peerAddress: host, client: { address: host, port } }
-    if (this.#admission.isProxy(host)) this.#serveProxied(arrival)
-    else this.connector.connect(arrival, (upstream) => this.#join(arrival, upstream))
+    const isProxy = this.#admission.isProxy(host)
+    const seat = this.#admission.admit(host, isProxy)
+    if (seat === undefined) return relayTools().calls.reset(fd)
+    const arrival: Arrival = { fd, seat, client: { address: host, port } }
+    if (isProxy) this.#serveProxied(arrival)
+    else this.#connect(arrival, false)
   }
 
   #serveProxied(balancer: Arrival): void {
-    const { fd, peerAddress } = balancer
+    const { fd, seat } = balancer
     const tools = relayTools()
     readProxyHeader(tools, { fd, timeoutMs: headerMs }, (result) => {
       if (result.type === 'invalid') {
         const { reason } = result
-        this.#options.log('debug', 'ingress.bad-header', { balancer: peerAddress, reason })
+        this.#options.log('debug', 'ingress.bad-header', { balancer: seat.address, reason })
         this.#badHeaders += 1
         return this.#reject(balancer)
       }
@@ -202,14 +204,34 @@ export class TcpPort implements ProtocolPort {
         pair === undefined
           ? balancer
           : { ...balancer, client: pair.source, destination: pair.destination }
-      // The socket is watched so that the search for a backend stops if the client resets the
-      // connection. Health checks often do that right after the PROXY header. No event types are
-      // requested, because epoll always reports a reset.
-      const isWatched = tools.poller.add(fd, EPOLLET, { onReady: () => pending.cancel() })
-      const pending = this.connector.connect(arrival, (upstream) => {
-        if (isWatched) tools.poller.remove(fd)
-        this.#join(arrival, upstream)
-      })
+      if (pair !== undefined) this.#admission.attribute(seat, pair.source.address)
+      this.#connect(arrival, true)
+    })
+  }
+
+  /** Searches for a task. The client can be evicted while it waits. */
+  #connect(arrival: Arrival, isProxied: boolean): void {
+    const { fd, seat } = arrival
+    const { poller } = relayTools()
+    // A load balancer's socket is watched so that the search for a backend stops if the client
+    // resets the connection. Health checks often do that right after the PROXY header. No event
+    // types are requested, because epoll always reports a reset.
+    const isWatched = isProxied && poller.add(fd, EPOLLET, { onReady: () => pending.cancel() })
+    let isEvicted = false
+    seat.flow = {
+      isSilent: false,
+      activeAtMs: this.#options.clock.nowMs,
+      destroy: () => {
+        isEvicted = true
+        if (isWatched) poller.remove(fd)
+        pending.cancel()
+        this.#reject(arrival)
+      },
+    }
+    const pending = this.connector.connect(arrival, (upstream) => {
+      if (isEvicted) return upstream && discardUpstream(upstream)
+      if (isWatched) poller.remove(fd)
+      this.#join(arrival, upstream)
     })
   }
 
@@ -219,7 +241,8 @@ export class TcpPort implements ProtocolPort {
       this.#admission.refused += 1
       return this.#reject(arrival)
     }
-    const { fd, peerAddress: clientAddress } = arrival
+    const { fd, seat } = arrival
+    const clientAddress = seat.address
     const { backend } = upstream
     const tools = relayTools()
     const { nowMs } = this.#options.clock
@@ -232,7 +255,7 @@ export class TcpPort implements ProtocolPort {
         // The result needs no check, because the first bytes of a connection always fit into the
         // kernel's send buffer.
         if (head !== undefined) tools.calls.send(task, head)
-        return this.#remember(new FastRelay(plan)).start()
+        return this.#remember(new FastRelay(plan), seat).start()
       }
       case 'tunnel': {
         const relay = new TunnelRelay({
@@ -246,13 +269,13 @@ export class TcpPort implements ProtocolPort {
           nowMs,
           onClosed,
         })
-        return this.#remember(relay).start(head)
+        return this.#remember(relay, seat).start(head)
       }
       case 'stream': {
         const { stream } = upstream
         const plan = { tools, stream, fd, isClient: true, backend, clientAddress, nowMs, onClosed }
         if (head !== undefined) stream.write(head)
-        return this.#remember(new StreamRelay(plan)).start()
+        return this.#remember(new StreamRelay(plan), seat).start()
       }
       default:
         unreachable(upstream)
@@ -267,25 +290,27 @@ export class TcpPort implements ProtocolPort {
     return encodeProxyHeader(version, pair)
   }
 
-  #remember<Relay extends AnyRelay>(relay: Relay): Relay {
+  #remember<Relay extends AnyRelay>(relay: Relay, seat: Seat): Relay {
     relay.backend.flows.add(relay)
-    this.#relays.add(relay)
+    this.#relays.set(relay, seat)
+    seat.flow = relay
     return relay
   }
 
   readonly #forget = (relay: AnyRelay): void => {
     relay.backend.flows.delete(relay)
+    const seat = this.#relays.get(relay)
     this.#relays.delete(relay)
-    this.#dismiss(relay.clientAddress)
+    if (seat !== undefined) this.#dismiss(seat)
   }
 
-  #reject({ fd, peerAddress }: Arrival): void {
+  #reject({ fd, seat }: Arrival): void {
     relayTools().calls.reset(fd)
-    this.#dismiss(peerAddress)
+    this.#dismiss(seat)
   }
 
-  #dismiss(address: string): void {
-    this.#admission.dismiss(address)
+  #dismiss(seat: Seat): void {
+    this.#admission.dismiss(seat)
     this.pool.sweep()
   }
 }

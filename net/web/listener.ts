@@ -5,7 +5,13 @@
 import type { Cidr } from '../../core/base/address.ts'
 import { hasCode, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import { ClientAdmission } from '../balance/client-admission.ts'
+import {
+  type AdmittedFlow,
+  ClientAdmission,
+  type Overflow,
+  type Seat,
+} from '../balance/client-admission.ts'
+import { outOfDescriptors } from '../balance/full-port.ts'
 import { type ClientPair, destinationOf, isClientOf, pairOf } from '../balance/listen.ts'
 import type { IngressLimits } from '../balance/published-port.ts'
 import type { Publisher, Scheme, WebReport } from '../balance/web/web-messages.ts'
@@ -36,6 +42,8 @@ export interface ListenerOptions {
 interface PendingClient extends LoopHandler {
   readonly fd: number
   readonly client: SocketAddress
+  readonly seat: Seat
+  readonly isProxy: boolean
   readonly atMs: number
   /** All epoll events that have been reported for the descriptor so far. */
   events: number
@@ -64,19 +72,15 @@ export class Listener {
    */
   #publisher: readonly Cidr[] | undefined
   #publishedOn: Publisher['hostAddresses']
+  /** The connections that were lost since the last report to the main thread. */
+  #overflow: Overflow | undefined
 
   constructor(options: ListenerOptions) {
     const { limits, host } = options
     const clock = { nowMs: () => host.tools.loop.nowMs }
     this.#options = options
-    this.#admission = new ClientAdmission({ limits, descriptors: host.descriptors, clock }, () =>
-      [...this.#clients]
-        .filter(({ isIdle }) => isIdle)
-        .map(({ stream }) => ({
-          activeAtMs: () => stream.activeAtMs,
-          destroy: () => stream.fail(),
-        })),
-    )
+    const onFull = (lost: Overflow): void => this.#noteFull(lost)
+    this.#admission = new ClientAdmission({ limits, descriptors: host.descriptors, clock, onFull })
   }
 
   get clientCount(): number {
@@ -89,9 +93,9 @@ export class Listener {
     return this.#publishedOn?.some(isHere) ?? this.#publisher !== undefined
   }
 
-  /** True while accepting is paused for lack of descriptors. `expire` resumes it. */
-  get isPaused(): boolean {
-    return this.#socket?.isWatched === false
+  /** True if `expire` must resume accepting, or must report that the port was full. */
+  get isExpiryDue(): boolean {
+    return this.#socket?.isWatched === false || this.#overflow !== undefined
   }
 
   setPublisher(publisher: Publisher | undefined): void {
@@ -142,6 +146,18 @@ export class Listener {
       if (nowMs - newcomer.atMs >= headMsMax) this.#handOffOrClose(newcomer)
     }
     for (const client of this.#clients) loop.attempt(() => client.expire(nowMs))
+    const { scheme, report } = this.#options
+    if (this.#overflow !== undefined) report({ type: 'full', scheme, overflow: this.#overflow })
+    this.#overflow = undefined
+  }
+
+  #noteFull({ limit, refused, evicted, client }: Overflow): void {
+    this.#overflow = {
+      limit,
+      refused: refused + (this.#overflow?.refused ?? 0),
+      evicted: evicted + (this.#overflow?.evicted ?? 0),
+      client,
+    }
   }
 
   #watch(): void {
@@ -160,6 +176,7 @@ export class Listener {
         // No descriptors or memory are left for new clients. The listening socket is removed from
         // epoll, which would otherwise keep reporting the waiting clients.
         socket.isWatched = false
+        this.#noteFull(outOfDescriptors)
         return loop.remove(socket.fd)
       }
       // Any other error concerns a single client that has already disconnected.
@@ -168,15 +185,26 @@ export class Listener {
   }
 
   #take(fd: number, client: SocketAddress): void {
-    const { loop } = this.#options.host.tools
-    if (!this.#admission.admit(client.host)) return loop.calls.reset(fd)
+    const { host } = this.#options
+    const { loop } = host.tools
+    const isProxy =
+      isAmong(host.sites().proxies, client.host) || isAmong(this.#publisher ?? [], client.host)
+    const seat = this.#admission.admit(client.host, isProxy)
+    if (seat === undefined) return loop.calls.reset(fd)
     const newcomer: PendingClient = {
       fd,
       client,
+      seat,
+      isProxy,
       atMs: loop.nowMs,
       events: 0,
       onReady: (_fd, events) => this.#look(newcomer, events),
       onFault: () => this.#drop(newcomer),
+    }
+    seat.flow = {
+      isSilent: false,
+      activeAtMs: () => newcomer.atMs,
+      destroy: () => this.#drop(newcomer),
     }
     this.#newcomers.add(newcomer)
     if (!loop.add(fd, streamEvents, newcomer)) this.#drop(newcomer)
@@ -191,9 +219,7 @@ export class Listener {
     if (count === -EAGAIN) return
     if (count <= 0) return this.#handOffOrClose(newcomer)
     const { buffer, byteOffset } = calls.bytes(count)
-    const address = newcomer.client.host
-    const isProxy =
-      isAmong(host.sites().proxies, address) || isAmong(this.#publisher ?? [], address)
+    const { isProxy } = newcomer
     const isShared = this.#isSharedFor(newcomer)
     const first = readFirstBytes(Buffer.from(buffer, byteOffset, count), {
       scheme,
@@ -206,7 +232,7 @@ export class Listener {
 
   #decide(newcomer: PendingClient, first: FirstBytes): void {
     const { scheme, host, limits } = this.#options
-    const { fd, client, atMs } = newcomer
+    const { fd, client, seat, atMs } = newcomer
     const { protocol, name, proxy } = first
     const sites = host.sites()
     const destination = destinationOf(fd)
@@ -218,12 +244,14 @@ export class Listener {
     const pair = { source: { address: client.host, port: client.port }, destination }
     const onClosed = (): void => {
       this.#clients.delete(web)
-      this.#admission.dismiss(client.host)
+      this.#admission.dismiss(seat)
     }
     const arrival = { fd, scheme, pair, proxied: proxy?.pair, atMs, onClosed }
     const web = new WebClient(host, arrival, limits.tcpIdleMs)
     this.#newcomers.delete(newcomer)
     this.#clients.add(web)
+    seat.flow = new WebFlow(web)
+    if (proxy?.pair !== undefined) this.#admission.attribute(seat, proxy.pair.source.address)
     host.tools.loop.pass(fd, web.stream)
     if (proxy !== undefined) host.tools.loop.calls.readTo(fd, host.tools.received.at, proxy.length)
     if (protocol === 'tls') this.#secure(web, isOurs ? site : undefined)
@@ -256,7 +284,7 @@ export class Listener {
     const { fd, client } = newcomer
     if (!this.#isSharedFor(newcomer)) return this.#drop(newcomer)
     this.#newcomers.delete(newcomer)
-    this.#admission.dismiss(client.host)
+    this.#admission.dismiss(newcomer.seat)
     host.tools.loop.remove(fd)
     report({ type: 'foreign', scheme, fd, client })
   }
@@ -264,9 +292,30 @@ export class Listener {
   #drop(newcomer: PendingClient): void {
     const { loop } = this.#options.host.tools
     if (!this.#newcomers.delete(newcomer)) return
-    this.#admission.dismiss(newcomer.client.host)
+    this.#admission.dismiss(newcomer.seat)
     loop.pass(newcomer.fd, undefined)
     loop.calls.close(newcomer.fd)
+  }
+}
+
+/** Lets the admission close a client's connection when the port is full. */
+class WebFlow implements AdmittedFlow {
+  readonly #web: WebClient
+
+  constructor(web: WebClient) {
+    this.#web = web
+  }
+
+  get isSilent(): boolean {
+    return this.#web.isIdle
+  }
+
+  activeAtMs(): number {
+    return this.#web.stream.activeAtMs
+  }
+
+  destroy(): void {
+    this.#web.stream.fail()
   }
 }
 

@@ -56,10 +56,12 @@ const signatures = {
   EVP_PKEY_free: { arguments: ['pointer'], return: 'void' },
   ERR_get_error: { arguments: [], return: 'uint64' },
   ERR_error_string_n: { arguments: ['uint64', 'pointer', 'uint64'], return: 'void' },
+  RAND_bytes: { arguments: ['pointer', 'int32'], return: 'int32' },
   ERR_clear_error: { arguments: [], return: 'void' },
 } as const
 
 export const SSL_CTRL_MODE = 33
+export const SSL_CTRL_SET_TLSEXT_TICKET_KEYS = 59
 export const SSL_CTRL_SET_SESS_CACHE_MODE = 44
 export const SSL_CTRL_SET_TLSEXT_HOSTNAME = 55
 export const SSL_CTRL_CHAIN_CERT = 89

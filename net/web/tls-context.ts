@@ -3,9 +3,10 @@
 //
 // The contexts allow TLS 1.2 and 1.3 with the ECDHE ciphers of Mozilla's "intermediate" profile,
 // without renegotiation or early data. Sessions are resumed with tickets, which are valid only for
-// one certificate on one node.
+// one certificate on one node, and only until the ticket keys are replaced.
 
 import { CodedError } from '../../core/base/error.ts'
+import { hourMs } from '../../core/base/time.ts'
 import type { SiteCertificate } from '../../core/dispatch/host-table.ts'
 import { cString, registerCallback } from '../native/ffi.ts'
 import {
@@ -15,6 +16,7 @@ import {
   SSL_CTRL_MODE,
   SSL_CTRL_SET_MIN_PROTO_VERSION,
   SSL_CTRL_SET_SESS_CACHE_MODE,
+  SSL_CTRL_SET_TLSEXT_TICKET_KEYS,
   SSL_MODE_NO_AUTO_CHAIN,
   SSL_MODE_RELEASE_BUFFERS,
   SSL_OP_CIPHER_SERVER_PREFERENCE,
@@ -38,6 +40,13 @@ protocols.set(Buffer.from('\x02h2\x08http/1.1\x08http/1.0', 'latin1'))
  * it reads an encrypted key.
  */
 const noPassword = cString('')
+/**
+ * A ticket key decrypts all recorded TLS 1.2 sessions that it has protected, so it must be replaced
+ * regularly (RFC 9325, 3.4).
+ */
+const ticketKeyMsMax = 12 * hourMs
+/** The size of a key name, an HMAC key and an AES key. */
+const ticketKeyBytes = 80
 
 export class TlsContexts {
   readonly #hasAes: boolean
@@ -48,6 +57,7 @@ export class TlsContexts {
   readonly #servers = new Map<string, bigint | undefined>()
   #client: bigint | undefined
   #selectProtocol: bigint | undefined
+  #rotateAtMs = 0
 
   constructor({ hasAes }: { readonly hasAes: boolean }) {
     this.#hasAes = hasAes
@@ -88,6 +98,21 @@ export class TlsContexts {
     }
   }
 
+  /**
+   * Replaces the session ticket keys if they are due. The keys are overwritten in place, because an
+   * open connection would keep a replaced context, with its keys, in memory.
+   */
+  rotateTicketKeys(nowMs: number): void {
+    if (nowMs < this.#rotateAtMs) return
+    this.#rotateAtMs = nowMs + ticketKeyMsMax
+    for (const [chain, context] of this.#servers) {
+      if (context === undefined || replaceTicketKeys(context)) continue
+      // The next client gets a new context, which has new keys.
+      this.#servers.delete(chain)
+      openSsl().SSL_CTX_free(context)
+    }
+  }
+
   close(): void {
     this.keep(new Set())
     if (this.#client !== undefined) openSsl().SSL_CTX_free(this.#client)
@@ -118,6 +143,17 @@ export class TlsContexts {
     calls.SSL_CTX_free(context)
     throw new CodedError('invalid-argument', `OpenSSL rejected the certificate: ${reason}`)
   }
+}
+
+function replaceTicketKeys(context: bigint): boolean {
+  const calls = openSsl()
+  const keys = new Uint8Array(new ArrayBuffer(ticketKeyBytes))
+  const isReplaced =
+    calls.RAND_bytes(keys, keys.length) === 1 &&
+    calls.SSL_CTX_ctrl(context, SSL_CTRL_SET_TLSEXT_TICKET_KEYS, BigInt(keys.length), keys) === 1n
+  keys.fill(0)
+  calls.ERR_clear_error()
+  return isReplaced
 }
 
 function makeContext(method: bigint): bigint {

@@ -14,6 +14,7 @@ import type { Scheme, WebCommand, WebReport, WebSettings } from '../balance/web/
 import { EPOLLIN } from '../linux/sockets/epoll.ts'
 import { drainEventFd } from '../linux/sockets/eventfd.ts'
 import { collectGarbage } from '../native/garbage.ts'
+import { AccessLog } from './access-log.ts'
 import type { PasswordChecker, Verdict } from './basic-auth.ts'
 import type { ClientHost } from './client.ts'
 import { HeadBudget } from './head-budget.ts'
@@ -48,6 +49,8 @@ export class WebServer {
   readonly #tools = new StreamTools(this.#loop)
   readonly #contexts: TlsContexts
   readonly #links: TaskLinks
+  readonly #descriptors: Descriptors
+  readonly #accessLog = new AccessLog(this.#loop)
   readonly #listeners: Readonly<Record<Scheme, Listener>>
   /** Response counts by service name and by the first digit of the status. */
   readonly #answers = new Map<string, number[]>()
@@ -74,12 +77,14 @@ export class WebServer {
     this.#options = options
     this.#contexts = contexts
     this.#links = new TaskLinks({ tools, contexts, report })
+    this.#descriptors = new Descriptors(openFilesMax(), descriptors)
     const host: ClientHost = {
       tools,
       links: this.#links,
       connectionCounts: new Map(),
       budget: new HeadBudget(),
-      descriptors: new Descriptors(openFilesMax(), descriptors),
+      descriptors: this.#descriptors,
+      accessLog: this.#accessLog,
       sites: () => this.#sites,
       isShared: (scheme, pair) => this.#listeners[scheme].isShared(pair),
       soon: (act) => this.#loop.soon(act),
@@ -104,12 +109,13 @@ export class WebServer {
     for (let isNodesTurn = false; !isNodesTurn; ) {
       const isBusy = http.clientCount + https.clientCount + this.#links.count > 0
       if (this.#state === 'closed' || (this.#state === 'finishing' && !isBusy)) return this.#close()
-      const isDue = isBusy || http.isPaused || https.isPaused || this.#answers.size > 0
+      const isDue = isBusy || http.isExpiryDue || https.isExpiryDue || this.#answers.size > 0
       const waitMs = isDue ? Math.max(0, Math.ceil(this.#sweepAtMs - loop.nowMs)) : sleepMs
       this.#collectWhenQuiet(isBusy)
-      loop.turn(this.#checkCount > 0 ? passwordTurnMs : waitMs)
+      loop.turn(this.#checkCount > 0 ? passwordTurnMs : Math.min(waitMs, this.#accessLog.waitMs))
       isNodesTurn = this.#checkCount > 0 || loop.nowMs >= this.#sweepAtMs
       if (loop.nowMs >= this.#sweepAtMs) this.#sweep(loop.nowMs)
+      if (this.#accessLog.waitMs === 0) this.#accessLog.flush(this.#report)
       this.#post()
     }
     setImmediate(() => this.run())
@@ -174,6 +180,8 @@ export class WebServer {
     this.#faults = 0
     this.#loop.attempt(() => this.#links.expire(nowMs))
     for (const listener of Object.values(this.#listeners)) listener.expire(nowMs)
+    this.#loop.attempt(() => this.#descriptors.settle())
+    this.#contexts.rotateTicketKeys(nowMs)
     this.#links.reportUse()
     for (const [serviceName, counts] of this.#answers) {
       this.#report({ type: 'answers', serviceName, counts })
@@ -237,6 +245,8 @@ export class WebServer {
     this.#links.close()
     this.#passwords?.close()
     this.#loop.turn(0)
+    this.#descriptors.settle()
+    this.#accessLog.flush(this.#report)
     this.#post()
     this.#contexts.close()
     this.#tools.close()

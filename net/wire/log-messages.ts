@@ -44,6 +44,15 @@ export interface LogSelection {
   readonly tail?: number
 }
 
+/**
+ * Reports whether a selection asks for the proxy's access log. Such a selection has neither stream,
+ * and its only "task" is the ID of a service. A released manager relays that request intact, whereas
+ * it would drop a new field. A released node finds no container with that ID, and sends no lines.
+ */
+export function isAccessSelection({ stdout, stderr }: LogSelection): boolean {
+  return !stdout && !stderr
+}
+
 export interface LogRequestMessage {
   readonly tasks: readonly TaskId[]
   readonly log: LogSelection

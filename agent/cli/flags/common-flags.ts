@@ -46,6 +46,11 @@ export const taskFlags: readonly Flag[] = [
 ]
 
 export const logFlags: readonly Flag[] = [
+  {
+    name: 'access',
+    kind: 'bool',
+    help: 'Show the HTTP requests of a service that has the label skep.host.log',
+  },
   { name: 'no-resolve', kind: 'bool', help: 'Do not map IDs to Names in output' },
   { name: 'no-trunc', kind: 'bool', help: 'Do not truncate output' },
   { name: 'raw', kind: 'bool', help: 'Do not neatly format logs', since: '1.30' },

@@ -25,6 +25,7 @@ export async function showLogs(
   signal = new AbortController().signal,
 ): Promise<undefined> {
   const { api, flags, io } = context
+  if (flags.isOn('access')) return (await import('./access-log.ts')).showAccessLog(context, signal)
   const name = context.args[0] ?? ''
   const source = await findSource(api, name)
   const isRaw = flags.isOn('raw')

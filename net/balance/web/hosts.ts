@@ -17,6 +17,7 @@ import type { TcpPort } from '../proxy.ts'
 import type { PortOptions } from '../published-port.ts'
 import { tryRelayTools } from '../relay-tools.ts'
 import { TaskConnector } from '../task-connector.ts'
+import type { AccessBatch } from './access-batch.ts'
 import type { Publisher, Scheme } from './web-messages.ts'
 import { tableChange } from './web-table.ts'
 import { WebThread } from './web-thread.ts'
@@ -24,6 +25,8 @@ import { WebThread } from './web-thread.ts'
 export interface HostsOptions extends Omit<PortOptions, 'port' | 'hostAddress'> {
   /** Called if the web thread exits unexpectedly. By default, the error is thrown. */
   readonly onFatal?: (error: unknown) => void
+  /** Receives the access log lines of routes that are logged. */
+  readonly onAccess?: (batch: AccessBatch) => void
   /** The default ports are 80 and 443. */
   readonly hostPorts?: Readonly<Record<Scheme, number>>
 }
@@ -203,6 +206,7 @@ export class Hosts {
         onForeign: (scheme, fd, client) => {
           if (this.#ports.get(scheme)?.port.takeBack(fd, client) !== true) tools.calls.reset(fd)
         },
+        onFull: (scheme, overflow) => this.#ports.get(scheme)?.port.full.note(overflow),
         onAnswers: (serviceName, counts) => this.#count(serviceName, counts),
       })
       this.#threads.add(thread)
