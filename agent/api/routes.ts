@@ -109,6 +109,11 @@ export const routes: readonly Route<Shared>[] = [
   { method: 'GET', path: '/skep/nodes/{id}/logs', handle: nodeLog },
   {
     method: 'GET',
+    path: '/skep/services/{id}/access-log',
+    handle: async (call) => (await import('./skep/access-log.ts')).accessLog(call),
+  },
+  {
+    method: 'GET',
     path: '/skep/overview',
     handle: async (call) => (await import('./skep/overview.ts')).showOverview(call),
   },

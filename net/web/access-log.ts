@@ -89,7 +89,9 @@ export class AccessLog {
   }
 }
 
-type Outcome = Pick<Exchange, 'taskId' | 'localAnswer'>
+type Outcome = Pick<Exchange, 'taskId' | 'localAnswer'> & {
+  readonly failureReason?: string | undefined
+}
 
 /** Observes one response on its way to the client, and writes the line when the request is over. */
 export class AccessEntry implements ResponseSink {
@@ -158,11 +160,12 @@ export class AccessEntry implements ResponseSink {
   #write(failure: string | undefined): void {
     if (this.#isWritten) return
     this.#isWritten = true
-    const { taskId = '-', localAnswer } = this.#outcome ?? {}
+    const { taskId = '-', localAnswer, failureReason } = this.#outcome ?? {}
     const status = this.#status ?? localAnswer?.status ?? clientClosedStatus
     const durationMs = Math.round(this.#log.clock.nowMs - this.#startMs)
     // The text of a redirect is the whole URL, which could contain credentials.
-    const reason = localAnswer !== undefined && status >= 400 ? localAnswer.text : failure
+    const reason =
+      failureReason ?? (localAnswer !== undefined && status >= 400 ? localAnswer.text : failure)
     const text = `${this.#request} ${status} ${this.#bytes} ${durationMs}ms task=${taskId} agent=${this.#agent}`
     this.#log.add(this.#upstream, reason === undefined ? text : `${text} reason=${quote(reason)}`)
   }

@@ -9,17 +9,24 @@ import type { Descriptors } from '../balance/descriptors.ts'
 import type { ClientPair } from '../balance/listen.ts'
 import type { ProxiedPair } from '../balance/proxy-protocol.ts'
 import type { Scheme } from '../balance/web/web-messages.ts'
+import type { AccessLog } from './access-log.ts'
 import type { ClientConnection } from './connection.ts'
 import { Exchange, type ExchangeHost } from './exchange.ts'
 import { withIdentity } from './forward-auth.ts'
-import { forwardedFields, type Origin } from './forwarded.ts'
+import { clientAddressOf, forwardedFields, type Origin } from './forwarded.ts'
 import { type GuardHost, guardRequest, type RoutedRequest, redirectOf } from './guards.ts'
 import { HeadBudget } from './head-budget.ts'
 import { serveHttp1 } from './http1/client-connection.ts'
 import { serveHttp2 } from './http2/client-connection.ts'
 import { LinkPool } from './link-pool.ts'
 import type { LocalResponse } from './local-responses.ts'
-import { type Fields, headMsMax, type RequestHead, type Send } from './message.ts'
+import {
+  type Fields,
+  headMsMax,
+  type RequestHead,
+  type ResponseSink,
+  type Send,
+} from './message.ts'
 import {
   findRoute,
   type Guards,
@@ -46,6 +53,7 @@ export interface ClientHost extends ExchangeHost, GuardHost {
    */
   readonly isShared: (scheme: Scheme, pair: ClientPair) => boolean
   readonly budget: HeadBudget
+  readonly accessLog: AccessLog
   /**
    * The number of open connections from each client address to each upstream service. Only
    * upstreams that have a connection limit are counted.
@@ -101,6 +109,7 @@ export class WebClient {
   #connection: ClientConnection | undefined
   /** The name of the website whose TLS certificate was presented to this client. */
   #shownName = ''
+  #isHttp2 = false
   #idleMsMax: number
   #linkCount = 0
   // The result of the last lookup is cached, because most clients repeatedly request the same host
@@ -134,6 +143,7 @@ export class WebClient {
   }
 
   startHttp(isHttp2: boolean): void {
+    this.#isHttp2 = isHttp2
     this.#connection = (isHttp2 ? serveHttp2 : serveHttp1)(this.stream, this.#send)
   }
 
@@ -165,9 +175,19 @@ export class WebClient {
   }
 
   readonly #send: Send = (head, response) => {
+    const found = this.#route(head)
+    if ('status' in found || found.route.isLogged !== true)
+      return this.#start(head, response, found)
+    const { key, proxies } = found.route.upstream
+    const clientAddress = clientAddressOf(head, found.origin, proxies) ?? found.origin.address
+    const request = { upstream: key, clientAddress, isHttp2: this.#isHttp2, head }
+    const entry = this.#host.accessLog.begin(request, response)
+    return entry.watch(this.#start(head, entry, found))
+  }
+
+  #start(head: RequestHead, response: ResponseSink, found: FoundRoute | LocalResponse): Exchange {
     const exchange = new Exchange({ host: this.#host, budget: this.#budget }, head, response)
     if (exchange.isOver) return exchange
-    const found = this.#route(head)
     if ('status' in found) exchange.answer(found)
     else this.#admit(exchange, head, found)
     return exchange
@@ -231,7 +251,11 @@ export class WebClient {
   #forward(exchange: Exchange, head: RequestHead, found: FoundRoute, identity?: Fields): void {
     const { route, target, visit, name } = found
     const { upstream, pair, origin } = visit
-    if (!this.#count(visit)) return exchange.answer(tooManyConnections(upstream))
+    if (!this.#count(visit)) {
+      // The connection is closed after the response, because it exceeds the limit.
+      this.#host.soon(this.retire.bind(this))
+      return exchange.answer(tooManyConnections(upstream))
+    }
     // HTTP/2 does not support protocol upgrades, so an upgrade request is sent to the task over
     // HTTP/1.1.
     const protocol =

@@ -48,6 +48,8 @@ export class Exchange implements RequestSink, LinkUser {
   /** The name of the service, which is empty until the request has been routed. */
   serviceName = ''
   avoided: TaskId | undefined
+  /** The response that the proxy has generated itself, if any. */
+  localAnswer: LocalResponse | undefined
   readonly isFragile: boolean
   readonly #host: ExchangeHost
   readonly #budget: HeadBudget
@@ -96,6 +98,11 @@ export class Exchange implements RequestSink, LinkUser {
     this.#keep(exchangeBytes + head.target.length + head.authority.length + sizeOf(head.fields))
   }
 
+  /** The task to which the request was last sent. */
+  get taskId(): TaskId | undefined {
+    return this.#link?.taskId
+  }
+
   get isOver(): boolean {
     return this.#state === 'over'
   }
@@ -124,6 +131,7 @@ export class Exchange implements RequestSink, LinkUser {
   answer(answer: LocalResponse): void {
     const { head, body } = buildResponse(answer, this.#method)
     const response = this.#response
+    this.localAnswer = answer
     this.#finish(answer.status)
     this.#host.soon(() => {
       response.head(head)

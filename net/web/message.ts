@@ -94,6 +94,8 @@ export interface MessageSink {
 export type RequestSink = MessageSink
 
 export interface ResponseSink extends MessageSink {
+  /** True if the response goes to a client that uses HTTP/1.0. */
+  readonly isOld?: boolean
   readonly head: (head: ResponseHead) => void
 }
 

@@ -12,8 +12,10 @@ import type { Log } from '../../../core/base/log-record.ts'
 import type { HostSite } from '../../../core/dispatch/host-table.ts'
 import type { IngressPolicy } from '../../../core/object/ingress-policy.ts'
 import type { SocketAddress } from '../../linux/sockets/socket-address.ts'
+import type { Overflow } from '../client-admission.ts'
 import type { ClientAddress } from '../mesh/mesh-target.ts'
 import type { IngressLimits } from '../published-port.ts'
+import type { AccessBatch } from './access-batch.ts'
 
 export interface WebSettings {
   /** An eventfd that the main thread signals after each command. */
@@ -129,4 +131,6 @@ export type WebReport =
    * status. `serviceName` is an empty string if no service matched.
    */
   | { readonly type: 'answers'; readonly serviceName: string; readonly counts: readonly number[] }
+  | { readonly type: 'full'; readonly scheme: Scheme; readonly overflow: Overflow }
+  | { readonly type: 'access'; readonly batch: AccessBatch }
   | { readonly type: 'log'; readonly record: Parameters<Log> }

@@ -12,6 +12,7 @@ import { hasAes } from '../../linux/features.ts'
 import { closeEventFd, openEventFd, signalEventFd } from '../../linux/sockets/eventfd.ts'
 import type { SocketAddress } from '../../linux/sockets/socket-address.ts'
 import { type ClientFlow, noteBreak, noteResponse, type TaskBackend } from '../backend.ts'
+import type { Overflow } from '../client-admission.ts'
 import type { Descriptors } from '../descriptors.ts'
 import type { RelayTools } from '../relay-tools.ts'
 import type {
@@ -20,6 +21,7 @@ import type {
   TaskConnector,
   Upstream,
 } from '../task-connector.ts'
+import type { AccessBatch } from './access-batch.ts'
 import { descriptorFor, discardUpstream, type UpstreamDescriptor } from './upstream-descriptor.ts'
 import type {
   DialReport,
@@ -42,6 +44,8 @@ export interface WebThreadOptions extends ConnectorOptions {
   readonly upstreamOf: (key: string) => TaskConnector | undefined
   /** Takes ownership of a client that has requested none of the configured host names. */
   readonly onForeign: (scheme: Scheme, fd: number, client: SocketAddress) => void
+  readonly onFull: (scheme: Scheme, overflow: Overflow) => void
+  readonly onAccess?: (batch: AccessBatch) => void
   readonly onAnswers: (serviceName: string, counts: readonly number[]) => void
 }
 
@@ -143,6 +147,10 @@ export class WebThread {
         return this.#options.onForeign(report.scheme, report.fd, report.client)
       case 'answers':
         return this.#options.onAnswers(report.serviceName, report.counts)
+      case 'full':
+        return this.#options.onFull(report.scheme, report.overflow)
+      case 'access':
+        return this.#options.onAccess?.(report.batch)
       case 'log':
         return this.#options.log(...report.record)
       default:

@@ -78,7 +78,7 @@ t.test(
 t.test(
   'headers time out after 10 s, slow bodies do not, and idle clients are evicted on a full port',
   async (t) => {
-    const web = await openWeb(t, { limits: { connectionsPerPortMax: 5 } })
+    const web = await openWeb(t, { limits: { connectionsPerPortMax: 5 }, expected: 'ingress.full' })
     await web.serve(shop([await echoTask(t, 'one')]))
     const { http, https } = web.ports
     const kept = await new RawClient(t, http).send(get()).hear(/ 200 /)

@@ -26,6 +26,7 @@ import { defaultIngressPolicy, type IngressPolicy } from '../../../core/object/i
 import { createIngress, type Ingress } from '../../../net/balance/ingress.ts'
 import type { MeshDialer } from '../../../net/balance/mesh/mesh.ts'
 import type { IngressLimits } from '../../../net/balance/published-port.ts'
+import type { HostsOptions } from '../../../net/balance/web/hosts.ts'
 import { makeRoot } from '../../../net/secure/x509.ts'
 import { waitFor } from '../wait.ts'
 import { makeSite } from './site-certificate.ts'
@@ -75,6 +76,7 @@ export async function openWeb(
     readonly limits?: Partial<IngressLimits>
     readonly mesh?: MeshDialer
     readonly expected?: string
+    readonly onAccess?: HostsOptions['onAccess']
   } = {},
 ): Promise<Web> {
   const { limits = {}, mesh = noMesh, expected } = options
@@ -85,6 +87,7 @@ export async function openWeb(
     mesh,
     limits,
     hostPorts: ports,
+    onAccess: (batch) => options.onAccess?.(batch),
     log: (level, event, fields) => {
       if (level === 'error' && event !== expected) t.fail(`${event} ${JSON.stringify(fields)}`)
     },
