@@ -132,6 +132,13 @@ export class ClientAdmission implements DescriptorHolder {
     return ip !== undefined && this.#proxies.some((network) => containsIp(network, ip))
   }
 
+  /** Returns the weighted number of connections of the client with this address. */
+  loadOf(address: string): number {
+    const client =
+      this.#clients.get(clientNameOf(address)) ?? this.#clients.get(proxyNameOf(address))
+    return client === undefined ? 0 : client.seats.size * client.weight
+  }
+
   largestLoad(): number {
     if (this.#heaviest === undefined) {
       for (const client of this.#clients.values()) {
@@ -162,7 +169,7 @@ export class ClientAdmission implements DescriptorHolder {
   }
 
   #clientOf(address: string, isProxy: boolean): Client {
-    const name = isProxy ? `load balancer ${address}` : clientNameOf(address)
+    const name = isProxy ? proxyNameOf(address) : clientNameOf(address)
     const weight = isProxy ? 1 : clientsPerProxy
     return this.#clients.get(name) ?? { name, weight, seats: new Set() }
   }
@@ -219,6 +226,10 @@ function leastUsed({ seats }: Client): Seat | undefined {
     if (++count === candidatesMax) break
   }
   return oldest
+}
+
+function proxyNameOf(address: string): string {
+  return `load balancer ${address}`
 }
 
 function clientNameOf(address: string): string {

@@ -54,8 +54,16 @@ export class Descriptors {
   }
 
   /** Reserves the descriptors for one connection. Returns false if the budget is used up. */
-  take(): boolean {
-    return this.#takeBelow(this.connectionsMax)
+  take(mayBorrow = false): boolean {
+    return this.#takeBelow(this.connectionsMax + (mayBorrow ? this.#loansMax : 0))
+  }
+
+  /**
+   * Reports whether a client with this load may borrow descriptors for its connections to tasks,
+   * because another client holds far more.
+   */
+  mayBorrow(load: number): boolean {
+    return 2 * load <= Math.max(this.#ownLoad, this.#otherLoad)
   }
 
   /** Works like `take`, at the expense of a client whose load is larger than `load`. */
@@ -63,7 +71,7 @@ export class Descriptors {
     const holder = this.#heaviestHolder()
     const [own, other] = [holder?.largestLoad() ?? 0, this.#otherLoad]
     if (Math.max(own, other) <= load) return false
-    if (own < other) return this.#takeBelow(this.connectionsMax + this.#loansMax)
+    if (own < other) return this.take(true)
     if (holder?.evict() !== true) return false
     Atomics.add(this.#counters, 0, 1)
     return true
@@ -78,7 +86,7 @@ export class Descriptors {
     if (load > this.#ownLoad) this.#publish(load)
   }
 
-  /** Closes connections to repay what the other thread has borrowed. Call this periodically. */
+  /** Closes connections to repay what has been borrowed. Call this periodically. */
   settle(): void {
     for (;;) {
       const holder = this.#heaviestHolder()

@@ -184,7 +184,7 @@ export class TcpPort implements ProtocolPort {
     const isProxy = this.#admission.isProxy(host)
     const seat = this.#admission.admit(host, isProxy)
     if (seat === undefined) return relayTools().calls.reset(fd)
-    const arrival: Arrival = { fd, seat, client: { address: host, port } }
+    const arrival: Arrival = { fd, seat, isAdmitted: true, client: { address: host, port } }
     if (isProxy) this.#serveProxied(arrival)
     else this.#connect(arrival, false)
   }

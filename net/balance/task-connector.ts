@@ -72,6 +72,8 @@ export interface ConnectRequest {
    * responsible for choosing a backend and for retrying.
    */
   readonly only?: TaskBackend
+  /** True if the port has counted the client, so that the port's limit also bounds the waiting. */
+  readonly isAdmitted?: true
 }
 
 /** An established connection to a task. */
@@ -320,7 +322,8 @@ export class TaskConnector {
   #hold(search: Search, nowMs: number): void {
     const { clock, limits } = this.#options
     const leftMs = search.giveUpAtMs - nowMs
-    const isFull = this.#held.size >= limits.connectionsPerPortMax
+    const isFull =
+      search.request.isAdmitted !== true && this.#held.size >= limits.connectionsPerPortMax
     if (leftMs <= 0 || this.#isClosed || isFull) return search.settle(undefined)
     // If there is no backend at all, periodic retries are useless. The client then waits until the
     // backend pool changes or the client's timeout expires.

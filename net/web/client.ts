@@ -46,6 +46,8 @@ export interface ClientHost extends ExchangeHost, GuardHost {
   readonly tools: StreamTools
   readonly links: TaskLinks
   readonly descriptors: Descriptors
+  /** Reports whether the client with this address may exceed the descriptor budget. */
+  readonly mayBorrow: (address: string) => boolean
   readonly sites: () => Sites
   /**
    * Reports whether a service also publishes the web proxy's port (80 or 443). If a client requests
@@ -97,6 +99,8 @@ const graceMs = 2_000
  * pool for each combination of upstream service and TLS server name.
  */
 const poolsMax = 256
+/** A client connection can borrow descriptors only while it has fewer links than this. */
+const borrowingLinksMax = 8
 
 export class WebClient {
   readonly stream: SocketStream
@@ -349,7 +353,12 @@ export class WebClient {
    */
   readonly #places = {
     take: (): boolean => {
-      if (this.#linkCount > 0 && !this.#host.descriptors.take()) return false
+      if (this.#linkCount > 0 && !this.#host.descriptors.take()) {
+        const { proxied, pair } = this.#arrival
+        const { address } = (proxied ?? pair).source
+        const mayBorrow = this.#linkCount < borrowingLinksMax && this.#host.mayBorrow(address)
+        if (!mayBorrow || !this.#host.descriptors.take(true)) return false
+      }
       this.#linkCount += 1
       return true
     },

@@ -87,6 +87,10 @@ export class Listener {
     return this.#admission.count
   }
 
+  loadOf(address: string): number {
+    return this.#admission.loadOf(address)
+  }
+
   /** Reports whether a service publishes this port on the address that the client has contacted. */
   isShared(pair: ClientPair): boolean {
     const isHere = (address: string): boolean => isClientOf(address, pair)

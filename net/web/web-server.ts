@@ -84,6 +84,7 @@ export class WebServer {
       connectionCounts: new Map(),
       budget: new HeadBudget(),
       descriptors: this.#descriptors,
+      mayBorrow: (address) => this.#mayBorrow(address),
       accessLog: this.#accessLog,
       sites: () => this.#sites,
       isShared: (scheme, pair) => this.#listeners[scheme].isShared(pair),
@@ -220,7 +221,13 @@ export class WebServer {
   }
 
   readonly #report = (report: WebReport): void => {
+    if (report.type === 'dial') report.mayBorrow = this.#mayBorrow(report.client.address)
     this.#reports.push(report)
+  }
+
+  #mayBorrow(address: string): boolean {
+    const { http, https } = this.#listeners
+    return this.#descriptors.mayBorrow(Math.max(http.loadOf(address), https.loadOf(address)))
   }
 
   readonly #log: Log = (...record) => {

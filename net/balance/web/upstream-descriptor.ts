@@ -20,6 +20,7 @@ import type { Upstream } from '../task-connector.ts'
 export interface PairOptions {
   readonly tools: RelayTools
   readonly descriptors: Descriptors
+  readonly mayBorrow?: boolean
   readonly nowMs: () => number
   readonly clientAddress: string
   /**
@@ -57,7 +58,7 @@ export function descriptorFor(
 ): UpstreamDescriptor | undefined {
   if (upstream.type === 'socket') return upstream
   try {
-    const pair = takePair(options.descriptors)
+    const pair = takePair(options.descriptors, options.mayBorrow === true)
     if (pair !== undefined) return join(upstream, pair, options)
   } catch (error) {
     if (!hasCode(error, 'unavailable')) throw error
@@ -111,8 +112,8 @@ function join(
 }
 
 /** Opens a socket pair and counts it against the descriptor budget. Returns undefined if the budget is used up. */
-function takePair(descriptors: Descriptors): SocketPair | undefined {
-  if (!descriptors.take()) return undefined
+function takePair(descriptors: Descriptors, mayBorrow: boolean): SocketPair | undefined {
+  if (!descriptors.take(mayBorrow)) return undefined
   try {
     return openSocketPair(SOCK_NONBLOCK)
   } catch (error) {

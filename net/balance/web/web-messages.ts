@@ -96,6 +96,8 @@ export interface DialReport {
   readonly id: number
   readonly upstream: string
   readonly client: ClientAddress
+  /** The result of `Descriptors.mayBorrow` for the client. It is set when the report is queued. */
+  mayBorrow?: boolean
   /** A task that has just failed a request. It is chosen again only if there is no other task. */
   readonly avoided: TaskId | undefined
 }

@@ -53,6 +53,7 @@ export interface WebThreadOptions extends ConnectorOptions {
 interface Lent {
   readonly connector: TaskConnector
   readonly clientAddress: string
+  readonly mayBorrow: boolean
   pending?: PendingConnect
   /** Absent until a task has answered. */
   joined?: {
@@ -158,10 +159,10 @@ export class WebThread {
     }
   }
 
-  #dial({ id, upstream, client, avoided }: DialReport): void {
+  #dial({ id, upstream, client, avoided, mayBorrow = false }: DialReport): void {
     const connector = this.#options.upstreamOf(upstream)
     if (connector === undefined) return this.send({ type: 'unanswered', id })
-    const lent: Lent = { connector, clientAddress: client.address, isRetired: false }
+    const lent: Lent = { connector, clientAddress: client.address, mayBorrow, isRetired: false }
     this.#lent.set(id, lent)
     lent.pending = connector.connect({ client, avoided }, (connected) => {
       if (connected !== undefined && this.#lend(id, lent, connected)) return
@@ -181,6 +182,7 @@ export class WebThread {
       descriptors,
       nowMs: clock.nowMs,
       clientAddress: lent.clientAddress,
+      mayBorrow: lent.mayBorrow,
       onBroken: () => this.send({ type: 'broken', id }),
     })
     if (descriptor === undefined) return false

@@ -1,9 +1,13 @@
-// Tests on loopback that one client cannot occupy a port of the web proxy or a published port.
+// Tests that one client cannot occupy a port of the web proxy or a published port.
 
 import { once } from 'node:events'
 import { connect as connectHttp2 } from 'node:http2'
 import t from 'tap'
+import { agentCommand, startAgent } from '../../support/agent.ts'
+import { openLab } from '../../support/lab.ts'
 import { echoTask, freePorts, openWeb, RawClient, shop, until } from '../../support/web/web.ts'
+
+t.setTimeout(300_000)
 
 const get = (host: string): string => `GET / HTTP/1.1\r\nHost: ${host}\r\n\r\n`
 const options = { limits: { connectionsPerPortMax: 4 }, expected: 'ingress.full' }
@@ -71,4 +75,33 @@ t.test('status 429 closes the connection', async (t) => {
   const [head] = await once(session.request({ ':authority': 'shop.test' }).resume(), 'response')
   t.equal(head[':status'], 429)
   await closed
+})
+
+t.test('a client that uses all descriptors is reported, and keeps nobody out', async (t) => {
+  const lab = await openLab({ hosts: 1 })
+  t.teardown(() => lab.close())
+  const host = lab.host(0)
+  const agent = await startAgent(host, { command: ['prlimit', '--nofile=512', ...agentCommand()] })
+  await agent.mustCli('swarm', 'init', '--acme', 'off')
+  const create = 'service create --detach --no-resolve-image --replicas 0 --name shop'
+  await agent.mustCli(...create.split(' '), '--label', 'skep.host=shop.lan', 'web')
+  const ask = async (): Promise<string> =>
+    (await host.run(['curl', '-s', '--interface', '127.0.0.2', 'http://127.0.0.1/'])).stdout
+  await until('the proxy answers', async () => (await ask()) !== '')
+
+  const flood = `for (let count = 0; count < 250; count++)
+    require('node:net').connect(80, '127.0.0.1').on('error', () => {}).write(${JSON.stringify(get('other.lan'))})`
+  host.start('flood', [process.execPath, '-e', flood])
+  let status = ''
+  await until('the status reports the port', async () => {
+    status = (await agent.cli('status')).stdout
+    return status.includes('port 80 has no file descriptors left')
+  })
+  t.match(status, 'LimitNOFILE')
+  t.match(await ask(), 'no service in this cluster')
+  await until('the eviction is counted', async () =>
+    /^skep_ingress_full_total\{port="80",result="evicted"\} [1-9]/m.test(
+      await agent.mustCli('metrics'),
+    ),
+  )
 })

@@ -124,6 +124,16 @@ t.test('a client that uses all descriptors loses one to a newcomer on another po
   t.notOk(descriptors.take())
 })
 
+t.test('only a client with few connections can borrow descriptors to reach a task', async (t) => {
+  const descriptors = new Descriptors(80)
+  const admission = open({ portMax: 99, descriptors })
+  join(admission, '192.0.2.2', [])
+  fill(admission, () => '192.0.2.1', [])
+  const take = (address: string): boolean =>
+    descriptors.take(descriptors.mayBorrow(admission.loadOf(address)))
+  t.same(['192.0.2.1', '192.0.2.2'].map(take), [false, true])
+})
+
 t.test('descriptors that a newcomer in another thread borrows are repaid', async (t) => {
   const ended: string[] = []
   const first = new Descriptors(80)
