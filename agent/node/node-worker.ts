@@ -33,6 +33,7 @@ import {
   createStandaloneContainers,
   type StandaloneContainers,
 } from '../network/standalone-containers.ts'
+import { AuthClient } from '../outbound/auth-client.ts'
 import { realDisk } from '../storage/disk.ts'
 import { createLockingStore, type LockingStore } from '../storage/locking-store.ts'
 import { createLeaseKeeper, type LeaseKeeper } from '../worker/lease-keeper.ts'
@@ -78,6 +79,7 @@ export class NodeWorker {
   readonly #files: HostedTaskFiles
   readonly #store: LockingStore
   readonly #accessLogs: AccessLogs
+  readonly #authClient: AuthClient
   #overlay: OverlayState = emptyOverlay
   #hosts: HostTable = emptyHostTable
 
@@ -127,12 +129,14 @@ export class NodeWorker {
       clock,
       log,
     })
+    this.#authClient = new AuthClient(() => steady.nowMs())
     this.ingress = createIngress({
       log,
       clock: steady,
       mesh: services.mesh,
       onFatal,
       onAccess: (batch) => this.#accessLogs.add(batch),
+      askOutside: this.#authClient.ask,
       ...mark,
     })
     this.#store = createLockingStore({
@@ -226,6 +230,7 @@ export class NodeWorker {
   async close(): Promise<void> {
     this.lease.close()
     this.paths.close()
+    this.#authClient.close()
     this.host.close()
     await Promise.all([
       this.ingress.close().then(() => this.#accessLogs.close()),

@@ -15,8 +15,10 @@ import { EPOLLIN } from '../linux/sockets/epoll.ts'
 import { drainEventFd } from '../linux/sockets/eventfd.ts'
 import { collectGarbage } from '../native/garbage.ts'
 import { AccessLog } from './access-log.ts'
+import { OutsideRequests } from './auth-calls.ts'
 import type { PasswordChecker, Verdict } from './basic-auth.ts'
 import type { ClientHost } from './client.ts'
+import { ForwardAuthenticator } from './forward-auth.ts'
 import { HeadBudget } from './head-budget.ts'
 import { Listener } from './listener.ts'
 import { Sites } from './sites.ts'
@@ -51,6 +53,12 @@ export class WebServer {
   readonly #links: TaskLinks
   readonly #descriptors: Descriptors
   readonly #accessLog = new AccessLog(this.#loop)
+  readonly #outside = new OutsideRequests((report) => this.#report(report))
+  readonly #authenticator = new ForwardAuthenticator({
+    outside: this.#outside,
+    nowMs: () => this.#loop.nowMs,
+    log: (...record) => this.#log(...record),
+  })
   readonly #listeners: Readonly<Record<Scheme, Listener>>
   /** Response counts by service name and by the first digit of the status. */
   readonly #answers = new Map<string, number[]>()
@@ -91,6 +99,7 @@ export class WebServer {
       soon: (act) => this.#loop.soon(act),
       countAnswer: (serviceName, status) => this.#countAnswer(serviceName, status),
       checkPassword: this.#checkPassword,
+      authenticator: this.#authenticator,
     }
     const common = { host, contexts, limits, report, log }
     this.#listeners = {
@@ -160,6 +169,8 @@ export class WebServer {
         return this.#links.settle(command.id, command)
       case 'unanswered':
         return this.#links.settle(command.id, undefined)
+      case 'outside':
+        return this.#outside.receive(command)
       case 'retire':
         return this.#links.retire(command.id)
       case 'broken':
@@ -180,6 +191,7 @@ export class WebServer {
     this.#sweepAtMs = nowMs + sweepMs
     this.#faults = 0
     this.#loop.attempt(() => this.#links.expire(nowMs))
+    this.#loop.attempt(() => this.#authenticator.expire(nowMs))
     for (const listener of Object.values(this.#listeners)) listener.expire(nowMs)
     this.#loop.attempt(() => this.#descriptors.settle())
     this.#contexts.rotateTicketKeys(nowMs)

@@ -18,6 +18,7 @@ import type { PortOptions } from '../published-port.ts'
 import { tryRelayTools } from '../relay-tools.ts'
 import { TaskConnector } from '../task-connector.ts'
 import type { AccessBatch } from './access-batch.ts'
+import type { AskOutside } from './outside-calls.ts'
 import type { Publisher, Scheme } from './web-messages.ts'
 import { tableChange } from './web-table.ts'
 import { WebThread } from './web-thread.ts'
@@ -27,6 +28,8 @@ export interface HostsOptions extends Omit<PortOptions, 'port' | 'hostAddress'> 
   readonly onFatal?: (error: unknown) => void
   /** Receives the access log lines of routes that are logged. */
   readonly onAccess?: (batch: AccessBatch) => void
+  /** Sends the requests of forward authentication to servers outside the cluster. */
+  readonly askOutside?: AskOutside
   /** The default ports are 80 and 443. */
   readonly hostPorts?: Readonly<Record<Scheme, number>>
 }

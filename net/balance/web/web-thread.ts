@@ -22,6 +22,7 @@ import type {
   Upstream,
 } from '../task-connector.ts'
 import type { AccessBatch } from './access-batch.ts'
+import { type AskOutside, OutsideCalls } from './outside-calls.ts'
 import { descriptorFor, discardUpstream, type UpstreamDescriptor } from './upstream-descriptor.ts'
 import type {
   DialReport,
@@ -41,6 +42,7 @@ export interface WebThreadOptions extends ConnectorOptions {
   readonly tools: RelayTools
   readonly descriptors: Descriptors
   readonly log: Log
+  readonly askOutside?: AskOutside
   readonly upstreamOf: (key: string) => TaskConnector | undefined
   /** Takes ownership of a client that has requested none of the configured host names. */
   readonly onForeign: (scheme: Scheme, fd: number, client: SocketAddress) => void
@@ -80,6 +82,7 @@ export class WebThread {
   readonly ended: Promise<void>
   readonly #options: WebThreadOptions
   readonly #worker: Worker
+  readonly #outside: OutsideCalls
   readonly #wakeFd = openEventFd()
   readonly #lent = new Map<number, Lent>()
   #isEnding = false
@@ -95,6 +98,7 @@ export class WebThread {
       hasAes: hasAes(),
     }
     this.#options = options
+    this.#outside = new OutsideCalls(options.askOutside, (command) => this.send(command))
     try {
       this.#worker = startWorker(program, { workerData, resourceLimits: heapMegabytes })
     } catch (error) {
@@ -144,6 +148,8 @@ export class WebThread {
         return this.#dial(report)
       case 'used':
         return this.#recordUse(report)
+      case 'outside':
+        return this.#outside.receive(report)
       case 'foreign':
         return this.#options.onForeign(report.scheme, report.fd, report.client)
       case 'answers':
@@ -235,6 +241,7 @@ export class WebThread {
 
   #onExit(): void {
     this.#hasEnded = true
+    this.#outside.close()
     process.off('exit', this.close)
     closeEventFd(this.#wakeFd)
     for (const id of this.#lent.keys()) {

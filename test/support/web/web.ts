@@ -27,6 +27,7 @@ import { createIngress, type Ingress } from '../../../net/balance/ingress.ts'
 import type { MeshDialer } from '../../../net/balance/mesh/mesh.ts'
 import type { IngressLimits } from '../../../net/balance/published-port.ts'
 import type { HostsOptions } from '../../../net/balance/web/hosts.ts'
+import type { AskOutside } from '../../../net/balance/web/outside-calls.ts'
 import { makeRoot } from '../../../net/secure/x509.ts'
 import { waitFor } from '../wait.ts'
 import { makeSite } from './site-certificate.ts'
@@ -77,9 +78,10 @@ export async function openWeb(
     readonly mesh?: MeshDialer
     readonly expected?: string
     readonly onAccess?: HostsOptions['onAccess']
+    readonly askOutside?: AskOutside
   } = {},
 ): Promise<Web> {
-  const { limits = {}, mesh = noMesh, expected } = options
+  const { limits = {}, mesh = noMesh, expected, askOutside } = options
   const [http = 0, https = 0] = await freePorts(2)
   const ports = { http, https }
   const ingress = createIngress({
@@ -88,6 +90,7 @@ export async function openWeb(
     limits,
     hostPorts: ports,
     onAccess: (batch) => options.onAccess?.(batch),
+    ...(askOutside && { askOutside }),
     log: (level, event, fields) => {
       if (level === 'error' && event !== expected) t.fail(`${event} ${JSON.stringify(fields)}`)
     },
