@@ -3,7 +3,7 @@
 
 import { readdir, rm } from 'node:fs/promises'
 import { join } from 'node:path'
-import { reasonOf } from '../../core/base/error.ts'
+import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { minuteMs } from '../../core/base/time.ts'
 import type { HostTable } from '../../core/dispatch/host-table.ts'
@@ -27,6 +27,9 @@ const linesPerBatch = 128
 export class AccessLogs {
   readonly #options: AccessLogsOptions
   readonly #files = new Map<string, AccessFile>()
+  /** Wakes the readers that wait for a log to be created. */
+  readonly #waiting = new Set<() => void>()
+  #isClosed = false
   #cancelCleanup: (() => void) | undefined
 
   constructor(options: AccessLogsOptions) {
@@ -49,6 +52,7 @@ export class AccessLogs {
       const options = { path: join(directory, id), fileBytesMax: this.#fileBytesMax, clock, log }
       this.#files.set(id, new AccessFile(options))
     }
+    for (const wake of this.#waiting) wake()
   }
 
   /**
@@ -84,7 +88,7 @@ export class AccessLogs {
       const atMs = Date.parse(timeOf(line))
       return atMs >= sinceMs && atMs <= untilMs
     }
-    for await (const all of this.#files.get(serviceId)?.read(options.follow, signal) ?? []) {
+    for await (const all of this.#batches(serviceId, options.follow, signal)) {
       const lines = all.filter(isSelected)
       for (let at = Math.max(0, lines.length - tail); at < lines.length; at += linesPerBatch) {
         yield lines.slice(at, at + linesPerBatch).map(entryOf)
@@ -93,7 +97,37 @@ export class AccessLogs {
     }
   }
 
+  /**
+   * A follower also waits for a log that does not exist yet, as after a restart of the agent. It
+   * fails with `unavailable` when the agent stops, so that the manager reconnects.
+   */
+  async *#batches(
+    serviceId: string,
+    follow: boolean,
+    signal: AbortSignal,
+  ): AsyncIterable<readonly string[]> {
+    while (!signal.aborted) {
+      if (this.#isClosed) throw new CodedError('unavailable', 'its agent has stopped')
+      const file = this.#files.get(serviceId)
+      if (file !== undefined) yield* file.read(follow, signal)
+      if (!follow) return
+      if (file === undefined) await this.#nextChange(signal)
+    }
+  }
+
+  async #nextChange(signal: AbortSignal): Promise<void> {
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const wake = (): void => resolve()
+    this.#waiting.add(wake)
+    signal.addEventListener('abort', wake)
+    await promise
+    signal.removeEventListener('abort', wake)
+    this.#waiting.delete(wake)
+  }
+
   async close(): Promise<void> {
+    this.#isClosed = true
+    for (const wake of this.#waiting) wake()
     this.#cancelCleanup?.()
     await Promise.all([...this.#files.values()].map((file) => file.close()))
   }

@@ -48,6 +48,19 @@ t.test('a follower gets the tail, and then each new line with a later time', asy
   t.equal(times.size, 3)
 })
 
+t.test('a follower waits for a log to appear, and fails when the agent stops', async (t) => {
+  const logs = open(t, t.testdir())
+  logs.setHosts({ sites: [], upstreams: [] })
+  const { signal } = new AbortController()
+  const reader = logs.read('shop', { ...all, follow: true }, signal)[Symbol.asyncIterator]()
+  const first = reader.next()
+  logs.setHosts({ sites: [{ name: 'shop.test', routes, isOrdered: false }], upstreams: [] })
+  add(logs, ['a'])
+  t.match(await first, { done: false })
+  await logs.close()
+  await t.rejects(reader.next(), { code: 'unavailable' })
+})
+
 t.test('the files are bounded and keep the newest lines', async (t) => {
   const directory = t.testdir()
   const logs = open(t, directory)

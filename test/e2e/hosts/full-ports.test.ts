@@ -101,7 +101,7 @@ t.test('a client that uses all descriptors is reported, and keeps nobody out', a
   t.match(await ask(), 'no service in this cluster')
   await until('the eviction is counted', async () =>
     /^skep_ingress_full_total\{port="80",result="evicted"\} [1-9]/m.test(
-      await agent.mustCli('metrics'),
+      String((await agent.request({ path: '/skep/metrics' })).body),
     ),
   )
 })
