@@ -30,7 +30,7 @@ export async function accessLog(call: ClusterRequestContext): Promise<void> {
   checkLogged(view, service)
   const nameOf = (id: NodeId): string => view.get('node', id)?.description?.hostname ?? id
   const warn = (id: NodeId, reason: string): void => {
-    const Warning = `The requests that node ${nameOf(id)} served are missing: ${reason}.`
+    const Warning = `The requests that node ${nameOf(id)} served may be missing: ${reason}.`
     response.write(`${JSON.stringify({ Warning })}\n`)
   }
   const removed = new AbortController()

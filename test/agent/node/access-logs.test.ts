@@ -7,6 +7,7 @@ import { systemClock } from '../../../agent/base/clock.ts'
 import { AccessLogs } from '../../../agent/node/access-logs.ts'
 import type { WebReport } from '../../../net/balance/web/web-messages.ts'
 import { AccessLog } from '../../../net/web/access-log.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
 
 const route = { path: '/', http: 'serve', isStripped: false, protocol: 'http' } as const
 const routes = [{ ...route, upstream: 'shop:80', isLogged: true }]
@@ -33,7 +34,7 @@ async function read(logs: AccessLogs): Promise<readonly string[]> {
 }
 
 t.test('a follower gets the tail, and then each new line with a later time', async (t) => {
-  const logs = open(t, t.testdir())
+  const logs = open(t, scratchDirectory(t))
   const stop = new AbortController()
   add(logs, ['a', 'b'])
   const seen: string[] = []
@@ -49,7 +50,7 @@ t.test('a follower gets the tail, and then each new line with a later time', asy
 })
 
 t.test('a follower waits for a log to appear, and fails when the agent stops', async (t) => {
-  const logs = open(t, t.testdir())
+  const logs = open(t, scratchDirectory(t))
   logs.setHosts({ sites: [], upstreams: [] })
   const { signal } = new AbortController()
   const reader = logs.read('shop', { ...all, follow: true }, signal)[Symbol.asyncIterator]()
@@ -62,7 +63,7 @@ t.test('a follower waits for a log to appear, and fails when the agent stops', a
 })
 
 t.test('the files are bounded and keep the newest lines', async (t) => {
-  const directory = t.testdir()
+  const directory = scratchDirectory(t)
   const logs = open(t, directory)
   for (let round = 0; round < 12; round++) {
     add(logs, Array(500).fill(`${round} ${'x'.repeat(1_000)}`))
@@ -77,7 +78,7 @@ t.test('the files are bounded and keep the newest lines', async (t) => {
 })
 
 t.test('lines that the disk cannot take are counted', async (t) => {
-  const logs = open(t, t.testdir())
+  const logs = open(t, scratchDirectory(t))
   add(logs, Array(2_000).fill('x'.repeat(1_000)))
   const lines = await read(logs)
   t.match(lines.at(-1), `dropped ${2_000 - (lines.length - 1)} lines`)
@@ -85,7 +86,7 @@ t.test('lines that the disk cannot take are counted', async (t) => {
 
 t.test('a failed write is reported as an error and in the log', async (t) => {
   const events: string[] = []
-  const logs = open(t, join(t.testdir({ file: '' }), 'file', 'logs'), events)
+  const logs = open(t, '/dev/null/logs', events)
   add(logs, Array(200).fill('x'.repeat(1_000)))
   t.match(await read(logs), [/dropped 200 lines/])
   t.same(events, ['access-log.failed'])
