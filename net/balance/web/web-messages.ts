@@ -12,8 +12,10 @@ import type { Log } from '../../../core/base/log-record.ts'
 import type { HostSite } from '../../../core/dispatch/host-table.ts'
 import type { IngressPolicy } from '../../../core/object/ingress-policy.ts'
 import type { SocketAddress } from '../../linux/sockets/socket-address.ts'
+import type { Overflow } from '../client-admission.ts'
 import type { ClientAddress } from '../mesh/mesh-target.ts'
 import type { IngressLimits } from '../published-port.ts'
+import type { AccessBatch } from './access-batch.ts'
 import type { OutsideCommand, OutsideReport } from './outside-calls.ts'
 
 export interface WebSettings {
@@ -96,6 +98,8 @@ export interface DialReport {
   readonly id: number
   readonly upstream: string
   readonly client: ClientAddress
+  /** The result of `Descriptors.mayBorrow` for the client. It is set when the report is queued. */
+  mayBorrow?: boolean
   /** A task that has just failed a request. It is chosen again only if there is no other task. */
   readonly avoided: TaskId | undefined
 }
@@ -132,4 +136,6 @@ export type WebReport =
    * status. `serviceName` is an empty string if no service matched.
    */
   | { readonly type: 'answers'; readonly serviceName: string; readonly counts: readonly number[] }
+  | { readonly type: 'full'; readonly scheme: Scheme; readonly overflow: Overflow }
+  | { readonly type: 'access'; readonly batch: AccessBatch }
   | { readonly type: 'log'; readonly record: Parameters<Log> }

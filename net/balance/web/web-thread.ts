@@ -12,6 +12,7 @@ import { hasAes } from '../../linux/features.ts'
 import { closeEventFd, openEventFd, signalEventFd } from '../../linux/sockets/eventfd.ts'
 import type { SocketAddress } from '../../linux/sockets/socket-address.ts'
 import { type ClientFlow, noteBreak, noteResponse, type TaskBackend } from '../backend.ts'
+import type { Overflow } from '../client-admission.ts'
 import type { Descriptors } from '../descriptors.ts'
 import type { RelayTools } from '../relay-tools.ts'
 import type {
@@ -20,6 +21,7 @@ import type {
   TaskConnector,
   Upstream,
 } from '../task-connector.ts'
+import type { AccessBatch } from './access-batch.ts'
 import { type AskOutside, OutsideCalls } from './outside-calls.ts'
 import { descriptorFor, discardUpstream, type UpstreamDescriptor } from './upstream-descriptor.ts'
 import type {
@@ -44,6 +46,8 @@ export interface WebThreadOptions extends ConnectorOptions {
   readonly upstreamOf: (key: string) => TaskConnector | undefined
   /** Takes ownership of a client that has requested none of the configured host names. */
   readonly onForeign: (scheme: Scheme, fd: number, client: SocketAddress) => void
+  readonly onFull: (scheme: Scheme, overflow: Overflow) => void
+  readonly onAccess?: (batch: AccessBatch) => void
   readonly onAnswers: (serviceName: string, counts: readonly number[]) => void
 }
 
@@ -51,6 +55,7 @@ export interface WebThreadOptions extends ConnectorOptions {
 interface Lent {
   readonly connector: TaskConnector
   readonly clientAddress: string
+  readonly mayBorrow: boolean
   pending?: PendingConnect
   /** Absent until a task has answered. */
   joined?: {
@@ -149,6 +154,10 @@ export class WebThread {
         return this.#options.onForeign(report.scheme, report.fd, report.client)
       case 'answers':
         return this.#options.onAnswers(report.serviceName, report.counts)
+      case 'full':
+        return this.#options.onFull(report.scheme, report.overflow)
+      case 'access':
+        return this.#options.onAccess?.(report.batch)
       case 'log':
         return this.#options.log(...report.record)
       default:
@@ -156,10 +165,10 @@ export class WebThread {
     }
   }
 
-  #dial({ id, upstream, client, avoided }: DialReport): void {
+  #dial({ id, upstream, client, avoided, mayBorrow = false }: DialReport): void {
     const connector = this.#options.upstreamOf(upstream)
     if (connector === undefined) return this.send({ type: 'unanswered', id })
-    const lent: Lent = { connector, clientAddress: client.address, isRetired: false }
+    const lent: Lent = { connector, clientAddress: client.address, mayBorrow, isRetired: false }
     this.#lent.set(id, lent)
     lent.pending = connector.connect({ client, avoided }, (connected) => {
       if (connected !== undefined && this.#lend(id, lent, connected)) return
@@ -179,6 +188,7 @@ export class WebThread {
       descriptors,
       nowMs: clock.nowMs,
       clientAddress: lent.clientAddress,
+      mayBorrow: lent.mayBorrow,
       onBroken: () => this.send({ type: 'broken', id }),
     })
     if (descriptor === undefined) return false
