@@ -133,6 +133,13 @@ export interface ControlApi {
   readonly makeJoinSecret: () => string
   /** Generates a new 32-byte unlock key for autolock. */
   readonly makeUnlockKey: () => Uint8Array
+  /** Generates a root of the internal CA. Its certificate and key are in PEM format. */
+  readonly makeHostRoot: (name: string) => Promise<{ certificate: string; key: string }>
+  /**
+   * Returns the PEM certificates in the text. Throws `invalid-argument` with a message that starts
+   * with `what`.
+   */
+  readonly readRoots: (text: string, what: string) => Promise<string>
   /** Returns the cluster's public key in the form of a certificate. */
   readonly trustRoot: (cluster: Cluster) => TrustRootFacts
   /** Encodes a public key of the cluster in DER, as it appears in the `trustRoot` certificate. */

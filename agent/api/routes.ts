@@ -149,6 +149,11 @@ export const routes: readonly Route<Shared>[] = [
     path: '/skep/host-ca',
     handle: async (call) => (await hosts()).showHostRoot(call),
   },
+  {
+    method: 'POST',
+    path: '/skep/host-ca/rotate',
+    handle: async (call) => (await hosts()).rotateHostRoot(call),
+  },
   { method: 'GET', path: '/skep/acme', handle: async (call) => (await acme()).inspectAcme(call) },
   { method: 'POST', path: '/skep/acme', handle: async (call) => (await acme()).updateAcme(call) },
   {

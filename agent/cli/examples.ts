@@ -52,7 +52,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
     'events --since 10m --filter type=service',
     "events --format '{{json .}}'",
   ],
-  'host ca': ['host ca'],
+  'host ca': ['host ca', 'host ca --rotate', 'host ca --finish', 'host ca --rotate --compromised'],
   'host inspect': [
     'host inspect shop.example',
     "host inspect --format '{{.Certificate.NotAfter}}' shop.example",

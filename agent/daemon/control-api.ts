@@ -231,6 +231,14 @@ export class LocalControlApi implements ControlApi {
     return makeJoinSecret()
   }
 
+  async makeHostRoot(name: string): ReturnType<ControlApi['makeHostRoot']> {
+    return (await import('../../net/secure/x509.ts')).makeRoot(name)
+  }
+
+  async readRoots(text: string, what: string): Promise<string> {
+    return (await import('../../net/secure/x509-chain.ts')).readRoots(text, what)
+  }
+
   trustRoot(cluster: Cluster): TrustRootFacts {
     return trustRootOf(cluster.key)
   }

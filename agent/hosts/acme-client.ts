@@ -36,6 +36,18 @@ export interface Account {
   readonly url?: string
 }
 
+export interface NewAccount {
+  readonly key: string
+  readonly binding?: Binding | undefined
+  readonly email?: string | undefined
+}
+
+export interface RenewalAdvice {
+  readonly window: Validity
+  /** The time after which the server wants to be asked again (RFC 9773, 4.3). */
+  readonly retryAfterMs: number | undefined
+}
+
 export interface NewOrder {
   readonly account: Required<Account>
   readonly name: string
@@ -74,15 +86,25 @@ export class AcmeClient {
    * Returns the URL of the key's account, and creates the account if necessary. Creating an account
    * accepts the CA's terms of service.
    */
-  async register(
-    { key, binding }: { readonly key: string; readonly binding?: Binding | undefined },
-    signal: AbortSignal,
-  ): Promise<string> {
+  async register({ key, binding, email }: NewAccount, signal: AbortSignal): Promise<string> {
     const { newAccount: url } = await this.#begin(signal)
     const bound = binding && { externalAccountBinding: signBinding(binding, { key, url }) }
-    const payload = { termsOfServiceAgreed: true, ...bound }
+    const contact = email === undefined ? {} : contactOf(email)
+    const payload = { termsOfServiceAgreed: true, ...contact, ...bound }
     const answer = await this.post(url, { account: { key }, payload, signal })
-    return readUrl(answer.headers.location, 'the account')
+    const accountUrl = readUrl(answer.headers.location, 'the account')
+    // The server ignores the request's fields if the key already has an account (RFC 8555, 7.3.1).
+    if (answer.status === 200 && email !== undefined)
+      await this.setContact({ account: { key, url: accountUrl }, email }, signal)
+    return accountUrl
+  }
+
+  /** Replaces the account's contact address, or removes it (RFC 8555, 7.3.2). */
+  async setContact(
+    { account, email }: { readonly account: Required<Account>; readonly email?: string },
+    signal: AbortSignal,
+  ): Promise<void> {
+    await this.post(account.url, { account, payload: contactOf(email), signal })
   }
 
   /** Creates an order. Returns its URL and the server's current time. */
@@ -104,10 +126,11 @@ export class AcmeClient {
    * Returns the renewal window that the CA suggests, or undefined if the CA does not provide
    * renewal information.
    */
-  async renewalWindow(renewalId: string, signal: AbortSignal): Promise<Validity | undefined> {
+  async renewalAdvice(renewalId: string, signal: AbortSignal): Promise<RenewalAdvice | undefined> {
     const { renewalInfo } = await this.directory(signal)
     if (renewalInfo === undefined) return undefined
-    return readWindow(await this.#get(`${renewalInfo.replace(/\/$/, '')}/${renewalId}`, signal))
+    const answer = await this.#get(`${renewalInfo.replace(/\/$/, '')}/${renewalId}`, signal)
+    return { window: readWindow(answer), retryAfterMs: readRetryAfterMs(answer) }
   }
 
   /** Returns the ACME directory, from the cache if possible. */
@@ -194,4 +217,8 @@ export class AcmeClient {
       await this.#options.clock.sleep(waitMs, signal)
     }
   }
+}
+
+function contactOf(email: string | undefined): { readonly contact: readonly string[] } {
+  return { contact: email === undefined ? [] : [`mailto:${email}`] }
 }

@@ -31,6 +31,8 @@ export interface Completion {
   readonly name: string
   /** Resolves when the nodes are ready for the CA to validate this token. */
   readonly prepare: (token: string) => Promise<void>
+  /** Called each time the server responds that it needs more time. */
+  readonly onProcessing?: () => void
   readonly clock: Pick<Clock, 'sleep'>
   /** Aborting this signal is the only way to stop waiting for an order that makes no progress. */
   readonly signal: AbortSignal
@@ -192,6 +194,7 @@ function checkChain({ body }: AuthorityAnswer, { order, name }: Completion): Cha
 }
 
 function pause(answer: AuthorityAnswer, polls: number, work: Completion): Promise<void> {
+  work.onProcessing?.()
   const ownMs = Math.min(pollMsMin * 2 ** polls, pollMsMax)
   const askedMs = Math.min(readRetryAfterMs(answer) ?? 0, retryAfterMsMax)
   return work.clock.sleep(Math.max(ownMs, askedMs), work.signal)

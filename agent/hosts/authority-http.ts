@@ -30,7 +30,8 @@ export class AuthorityHttp {
   readonly #http: OutboundHttp
 
   constructor(options: AuthorityHttpOptions) {
-    this.#http = new OutboundHttp(options, limits)
+    const trustAdvice = 'supply its root certificate with "agent swarm update --acme-ca FILE"'
+    this.#http = new OutboundHttp({ ...options, trustAdvice }, limits)
   }
 
   /**

@@ -2,12 +2,14 @@
 // certificate produces a command for the Raft log, even if the step fails. Connections and the list
 // of trusted root certificates are released shortly after the last job.
 
+import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { CertificateCommand } from '../../core/command/command.ts'
 import { type CertificateJob, stepTimeoutMs } from '../../core/control/certificate-work.ts'
 import type { OrderFault } from '../../core/object/certificate.ts'
+import { acmeOf, lacksContact } from '../../core/object/cluster.ts'
 import type { View } from '../../core/store/view.ts'
 import { withDeadline } from '../../net/base/abort.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
@@ -24,7 +26,14 @@ import { makeProblem, OrderFailure, unreachableFailure } from './order-failure.t
 
 type Job<Type> = Extract<CertificateJob, { readonly type: Type }>
 export type StepJob = Job<'register' | 'order' | 'complete'>
-export type WatchJob = Job<'watch-dns' | 'watch-renewal'>
+export type WatchJob = Job<'watch-dns' | 'watch-renewal' | 'update-contact'>
+
+export interface WatchResult {
+  /** Absent if nothing has changed. */
+  readonly command?: CertificateCommand
+  /** The delay that the ACME server asks for before the next check. */
+  readonly retryAfterMs?: number
+}
 
 export interface AuthorityJobsOptions {
   readonly view: () => View
@@ -37,6 +46,8 @@ export interface AuthorityJobsOptions {
 /** The connections and clients that are kept while jobs run, and briefly afterwards. */
 interface AcmeConnections {
   readonly http: AuthorityHttp
+  /** The cluster's additional root certificates when `http` was opened. */
+  readonly trustedRoots: string | undefined
   /** The ACME clients by directory URL. */
   readonly clients: Map<string, AcmeClient>
 }
@@ -46,6 +57,7 @@ interface AcmeConnections {
  */
 const idleMs = 10_000
 const httpPort = 80
+const stepTimeout = unreachableFailure('timeout')
 
 export class AuthorityJobs {
   readonly #options: AuthorityJobsOptions
@@ -70,13 +82,17 @@ export class AuthorityJobs {
     const { clock, log } = this.#options
     const { name, turn } = job
     return await withDeadline(
-      { clock, timeoutMs: stepTimeoutMs, reason: unreachableFailure('timeout') },
+      { clock, timeoutMs: stepTimeoutMs, reason: stepTimeout },
       async (deadline) => {
         const signal = AbortSignal.any([stopped, deadline])
         try {
           if (isExampleForDefault(job)) {
             const detail = `${name} is reserved for documentation; use your own domain name, or skep.host.https=local`
             throw new OrderFailure(makeProblem({ problem: 'rejectedIdentifier', detail }))
+          }
+          if (job.type === 'register' && lacksContact(job)) {
+            const detail = 'the server was not asked, because it requires a contact address'
+            throw new OrderFailure(makeProblem({ problem: 'invalidContact', detail }))
           }
           return await this.#withClient(job.directoryUrl, (client) =>
             this.#step(job, client, signal),
@@ -100,22 +116,43 @@ export class AuthorityJobs {
   }
 
   /**
-   * Checks DNS records or renewal information, and returns a command if the result has changed.
-   * Throws OrderFailure, or the signal's abort reason.
+   * Checks DNS records or renewal information, or updates the contact address. Throws OrderFailure,
+   * or the signal's abort reason.
    */
-  async watch(job: WatchJob, signal: AbortSignal): Promise<CertificateCommand | undefined> {
+  async watch(job: WatchJob, signal: AbortSignal): Promise<WatchResult> {
+    if (job.type === 'update-contact') return await this.#updateContact(job, signal)
     const { name } = job
     if (job.type === 'watch-dns') {
       const addresses = await lookUpName(name, signal)
-      if (addresses === undefined || equal(addresses, job.addresses.toSorted())) return undefined
-      return { type: 'certificate.resolved', name, addresses }
+      if (addresses === undefined || equal(addresses, job.addresses.toSorted())) return {}
+      return { command: { type: 'certificate.resolved', name, addresses } }
     }
     const { renewalId } = job
-    const window = await this.#withClient(job.directoryUrl, (client) =>
-      client.renewalWindow(renewalId, signal),
+    const advice = await this.#withClient(job.directoryUrl, (client) =>
+      client.renewalAdvice(renewalId, signal),
     )
-    if (window === undefined || equal(window, job.window)) return undefined
-    return { type: 'certificate.advised', name, renewalId, window }
+    if (advice === undefined) return {}
+    const { window, retryAfterMs } = advice
+    const command = { type: 'certificate.advised', name, renewalId, window } as const
+    return defined({ retryAfterMs, command: equal(window, job.window) ? undefined : command })
+  }
+
+  async #updateContact(job: Job<'update-contact'>, signal: AbortSignal): Promise<WatchResult> {
+    const { account, email } = job
+    const fault = await this.#withClient(job.directoryUrl, (client) =>
+      client.setContact(job, signal),
+    ).then(
+      () => undefined,
+      (error: unknown) => {
+        if (!(error instanceof OrderFailure)) throw error
+        return error.message
+      },
+    )
+    const { log } = this.#options
+    if (fault === undefined) log('info', 'acme.contact-updated', { account: account.url })
+    else log('warn', 'acme.contact-failed', { account: account.url, reason: fault })
+    const { thumbprint } = account
+    return { command: { type: 'account.updated', thumbprint, ...defined({ email, fault }) } }
   }
 
   /** Closes the connections. */
@@ -131,12 +168,13 @@ export class AuthorityJobs {
     switch (job.type) {
       case 'register': {
         const { key, thumbprint } = job.account
+        const { binding, email } = job
         const url = await this.#registrations.run(
-          () => client.register({ key, binding: job.binding }, signal),
+          () => client.register({ key, binding, email }, signal),
           signal,
         )
         log('info', 'acme.registered', { account: url })
-        return { type: 'account.registered', thumbprint, url }
+        return { type: 'account.registered', thumbprint, url, ...defined({ email }) }
       }
       case 'order': {
         const { url, authorityMs } = await client.order(job, signal)
@@ -168,7 +206,21 @@ export class AuthorityJobs {
       if (late.length > 0) log('warn', 'acme.nodes-silent', { name, addresses: late.join() })
     }
     const { renewalInfo } = await client.directory(signal)
-    const issued = await completeOrder({ client, account, order, name, prepare, clock, signal })
+    let isProcessing = false
+    const onProcessing = (): void => {
+      isProcessing = true
+    }
+    const work = { client, account, order, name, prepare, onProcessing, clock, signal }
+    const issued = await completeOrder(work).catch((error: unknown) => {
+      // Each request has a shorter timeout than the step, so the server was still responding.
+      if (!isProcessing || signal.reason !== stepTimeout) throw error
+    })
+    if (issued === undefined) {
+      log('info', 'acme.processing', { name, order: order.url })
+      const reason = 'it is still processing the order'
+      const fault = { type: 'unreachable', reason, isProcessing: true } as const
+      return { type: 'certificate.failed', name, turn, fault }
+    }
     const { chain, notBeforeMs: startMs, notAfterMs: endMs, renewalId } = issued
     log('info', 'acme.issued', { name, order: order.url })
     return {
@@ -185,7 +237,9 @@ export class AuthorityJobs {
   async #withClient<T>(directoryUrl: string, work: (client: AcmeClient) => Promise<T>): Promise<T> {
     const { clock } = this.#options
     this.#cancelIdle?.()
-    this.#line ??= { http: this.#openHttp(), clients: new Map() }
+    const { trustedRoots } = acmeOf(this.#options.view().cluster())
+    if (this.#line?.trustedRoots !== trustedRoots) this.close()
+    this.#line ??= { http: this.#openHttp(trustedRoots), trustedRoots, clients: new Map() }
     const { http, clients } = this.#line
     const client = clients.get(directoryUrl) ?? new AcmeClient({ directoryUrl, http, clock })
     clients.set(directoryUrl, client)
@@ -200,10 +254,10 @@ export class AuthorityJobs {
     }
   }
 
-  #openHttp(): AuthorityHttp {
+  #openHttp(trustedRoots: string | undefined): AuthorityHttp {
     const { log } = this.#options
     const { proxies } = registryOptions({ insecure: [], mirrors: [] }, { env: process.env, log })
-    return new AuthorityHttp({ ...this.#options, proxies })
+    return new AuthorityHttp({ ...this.#options, proxies, ...defined({ trustedRoots }) })
   }
 }
 

@@ -10,11 +10,12 @@ import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { CertificateCommand } from '../../core/command/command.ts'
+import { adviceDelayMs } from '../../core/control/certificate-pace.ts'
 import { type CertificateJob, certificateWork } from '../../core/control/certificate-work.ts'
 import type { View } from '../../core/store/view.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
-import type { AuthorityJobs, StepJob, WatchJob } from './authority-jobs.ts'
+import type { AuthorityJobs, StepJob, WatchJob, WatchResult } from './authority-jobs.ts'
 import { doLocalJob, type LocalJob } from './local-jobs.ts'
 import { makeProblem, OrderFailure } from './order-failure.ts'
 
@@ -151,30 +152,49 @@ export class CertificateJobs {
     }
   }
 
-  /** Waits until the job is due, and then performs one check. */
+  /** Performs one check of a repeated job, and waits before or after it. */
   async #watch(job: WatchJob, signal: AbortSignal): Promise<void> {
-    const { clock, log } = this.#options
-    const isAdvice = job.type === 'watch-renewal'
-    const askAgainIn = (ms: number): void => {
-      if (isAdvice) this.#nextAdviceMs.set(job.renewalId, clock.steadyMs() + ms)
-    }
+    const { clock } = this.#options
+    if (job.type === 'watch-renewal') return await this.#watchRenewal(job, signal)
     // A job that watches DNS waits before its first check, because DNS was just queried when the
     // certificate request failed. Without the wait, rotating DNS records would always look like a
     // change, and the certificate would be requested again constantly.
-    const adviceMs = isAdvice ? (this.#nextAdviceMs.get(job.renewalId) ?? 0) - clock.steadyMs() : 0
-    await clock.sleep(isAdvice ? Math.max(0, adviceMs) : job.everyMs, signal)
+    if (job.type === 'watch-dns') await clock.sleep(job.everyMs, signal)
+    const { command } = await this.#check(job, signal)
+    if (command !== undefined) await this.#submit(command, signal)
+    if (job.type === 'update-contact') await clock.sleep(job.everyMs, signal)
+  }
+
+  async #watchRenewal(
+    job: Extract<WatchJob, { readonly type: 'watch-renewal' }>,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { clock, log } = this.#options
+    const askAgain = (everyMs: number, retryAfterMs: number | undefined): void => {
+      const delayMs = adviceDelayMs({ ...job, everyMs }, { nowMs: clock.nowMs(), retryAfterMs })
+      this.#nextAdviceMs.set(job.renewalId, clock.steadyMs() + (delayMs ?? job.everyMs))
+    }
+    const dueMs = this.#nextAdviceMs.get(job.renewalId) ?? 0
+    await clock.sleep(Math.max(0, dueMs - clock.steadyMs()), signal)
+    // The server must not be asked about an expired certificate (RFC 9773, 4.3).
+    if (job.life.endMs <= clock.nowMs()) return askAgain(job.everyMs, undefined)
     try {
-      const command = await this.#watches.run(async () => {
-        await this.#confirm(signal)
-        return await (await this.#loadAuthority(signal)).watch(job, signal)
-      }, signal)
-      askAgainIn(job.everyMs)
+      const { command, retryAfterMs } = await this.#check(job, signal)
+      askAgain(job.everyMs, retryAfterMs)
       if (command !== undefined) await this.#submit(command, signal)
     } catch (error) {
-      askAgainIn(Math.min(job.everyMs, adviceAgainMsMax))
-      if (!(error instanceof OrderFailure)) throw error
-      log('debug', 'acme.no-advice', { name: job.name, reason: error.message })
+      const fault = error instanceof OrderFailure ? error.fault : undefined
+      askAgain(adviceAgainMsMax, fault?.type === 'problem' ? fault.retryAfterMs : undefined)
+      if (fault === undefined) throw error
+      log('debug', 'acme.no-advice', { name: job.name, reason: reasonOf(error) })
     }
+  }
+
+  #check(job: WatchJob, signal: AbortSignal): Promise<WatchResult> {
+    return this.#watches.run(async () => {
+      await this.#confirm(signal)
+      return await (await this.#loadAuthority(signal)).watch(job, signal)
+    }, signal)
   }
 
   /**

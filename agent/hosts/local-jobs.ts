@@ -1,6 +1,7 @@
 // Runs the certificate jobs that need no network access: creating the internal CA, signing with it,
 // creating the ACME account key, and reading a certificate from a secret.
 
+import { defined } from '../../core/base/defined.ts'
 import { hasCode } from '../../core/base/error.ts'
 import type { CertificateCommand } from '../../core/command/command.ts'
 import type { CertificateJob } from '../../core/control/certificate-work.ts'
@@ -25,7 +26,8 @@ export function doLocalJob(job: LocalJob): CertificateCommand {
       const key = makeP256Key()
       const validity = { notBeforeMs: startMs, notAfterMs: endMs }
       const chain = certify({ root, names: [name], publicKey: publicKeyOf(key), validity })
-      return { type: 'certificate.signed', name, chain, key, startMs, endMs }
+      const signer = defined({ generation: root.generation })
+      return { type: 'certificate.signed', name, chain, key, startMs, endMs, ...signer }
     }
     case 'inspect-secret': {
       const { name, secretId, data } = job

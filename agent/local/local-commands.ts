@@ -76,7 +76,7 @@ const initCommandRow: CliCommand = {
     return {
       run: initSwarm,
       check: async (call) => {
-        acmeRequest(call)
+        await acmeRequest(call, { isNewCluster: !call.flags.isOn('force-new-cluster') })
         await initRequest(call)
       },
       needsPort: true,

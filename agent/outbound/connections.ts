@@ -20,6 +20,8 @@ export interface ConnectionSettings {
    * The directory of per-host certificates. The default is Docker's directory, /etc/docker/certs.d.
    */
   readonly certificatesDirectory?: string
+  /** Root certificates in PEM format that are trusted in addition to those of this machine. */
+  readonly trustedRoots?: string
 }
 
 /** The connection settings that each creator of a connection pool chooses for itself. */
@@ -120,7 +122,11 @@ export class ConnectionPool {
             rejectUnauthorized: !isInsecure,
             // Pass a shared TLS context instead of a list of CA certificates. Given a list, Node
             // would build a new context for each socket, which blocks the event loop.
-            secureContext: await secureContextFor(url, { directory, isInsecure }),
+            secureContext: await secureContextFor(url, {
+              directory,
+              isInsecure,
+              ...defined({ trustedRoots: this.#settings.trustedRoots }),
+            }),
           })
     if (proxy !== undefined && isSocks) connectBySocks(agent, proxy)
     return { url, proxy, agent, isInsecure }

@@ -39,6 +39,8 @@ export interface OutboundResponse {
 
 export interface OutboundHttpOptions extends ConnectionSettings {
   readonly clock: Pick<Clock, 'after' | 'nowMs'>
+  /** The remedy for a server whose CA is unknown, if there is an easier one than a file. */
+  readonly trustAdvice?: string
 }
 
 export interface OutboundLimits {
@@ -111,7 +113,8 @@ export class OutboundHttp {
     if (error instanceof CodedError) return error.message
     const code = codeOf(error)
     if (isUnknownSigner(code)) {
-      return `its certificate is not trusted; copy its CA certificate to ${certificatesDirectory}/${url.host}/ca.crt`
+      const byFile = `copy its CA certificate to ${certificatesDirectory}/${url.host}/ca.crt`
+      return `its certificate is not trusted; ${this.#options.trustAdvice ?? byFile}`
     }
     if (code === 'CERT_HAS_EXPIRED' || code === 'CERT_NOT_YET_VALID') {
       const today = formatTime(this.#options.clock.nowMs()).slice(0, 'YYYY-MM-DD'.length)

@@ -61,15 +61,20 @@ export async function trustOf(
  */
 export async function secureContextFor(
   url: URL,
-  { directory, isInsecure }: { readonly directory: string; readonly isInsecure: boolean },
+  trust: {
+    readonly directory: string
+    readonly isInsecure: boolean
+    readonly trustedRoots?: string
+  },
 ): Promise<SecureContext> {
+  const { directory, isInsecure, trustedRoots } = trust
   const { createSecureContext } = await import('node:tls')
   const { ca, cert, key } = givenFor(url, directory)
   // The CAs need not be loaded if certificates are not verified.
   const authorities = isInsecure ? [] : await readAuthorities()
   try {
     return createSecureContext({
-      ca: [...authorities, ...ca],
+      ca: [...authorities, ...ca, ...(trustedRoots === undefined ? [] : [trustedRoots])],
       ...(cert.length === 0 ? {} : { cert: [...cert], key: [...key] }),
     })
   } catch (cause) {

@@ -87,6 +87,8 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
   // A board without a clock battery has a wrong clock after every boot, until NTP responds.
   clock: undefined,
   volume: undefined,
+  // The user has started the change that is unfinished, and all sites keep working.
+  authority: undefined,
   'alert-target': undefined,
   agent: undefined,
 }

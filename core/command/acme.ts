@@ -1,41 +1,98 @@
 // Implements the commands for the settings that all host names share: the ACME server, the ACME
 // account and the internal CA.
 
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
-import type { Certificate } from '../object/certificate.ts'
-import { acmeOf, type Cluster } from '../object/cluster.ts'
+import { sanitizeText } from '../base/text.ts'
+import type { Certificate, TroubleKind } from '../object/certificate.ts'
+import {
+  type AcmeAccount,
+  type AcmeChange,
+  type AcmeSettings,
+  acmeOf,
+  type Cluster,
+  lacksContact,
+} from '../object/cluster.ts'
 import { levelOfKind } from '../object/object.ts'
-import { checkPem, checkUrl, validateAcme } from '../spec/acme.ts'
+import { changedAcme, checkPem, checkUrl, validateAcme } from '../spec/acme.ts'
 import type { Draft } from '../store/draft.ts'
 import { requireLevel } from '../store/level.ts'
 import type { Command, CommandAnswer } from './command.ts'
 
-/**
- * Changes the ACME settings. Throws `invalid-argument`, or `failed-precondition` if a manager is too
- * old to store certificates.
- */
+/** An older leader would ignore the contact address, the private names and the trusted roots. */
+const optionsLevel = 4
+
+/** Selects the ACME server. Throws the errors of `updateAcme`. */
 export function setAcme(
   draft: Draft,
   { settings }: Extract<Command, { type: 'acme.set' }>,
 ): CommandAnswer {
+  return updateAcme(draft, { type: 'acme.update', change: { server: settings } })
+}
+
+/**
+ * Changes the ACME settings. Throws `invalid-argument`, or `failed-precondition` if a manager is too
+ * old for the settings.
+ */
+export function updateAcme(
+  draft: Draft,
+  { change }: Extract<Command, { type: 'acme.update' }>,
+): CommandAnswer {
+  const before = acmeOf(draft.cluster())
+  const settings = changedAcme(before, change)
   validateAcme(settings)
+  const { email, isForPrivateNames, trustedRoots } = settings
+  if ((email ?? isForPrivateNames ?? trustedRoots) !== undefined) requireLevel(draft, optionsLevel)
   const { acmeAccount, ...cluster } = clusterOf(draft)
-  const answer = { id: cluster.id, warnings: [] }
-  const before = acmeOf(cluster)
+  const answer = { id: cluster.id, warnings: warningsOf(before, settings, change) }
   if (equal(before, settings)) return answer
   const isSameAccount =
     before.directoryUrl === settings.directoryUrl &&
     (settings.binding === undefined || equal(before.binding, settings.binding))
-  const account = isSameAccount && acmeAccount !== undefined ? { acmeAccount } : {}
+  const account =
+    isSameAccount && acmeAccount !== undefined ? { acmeAccount: withoutFault(acmeAccount) } : {}
   draft.put<Cluster>({ ...cluster, acme: settings, ...account })
-  if (isSameAccount) return answer
+  if (isSameAccount) {
+    if (trustedRoots !== before.trustedRoots) forgetTroubles(draft, 'authority-away')
+    if (email !== before.email && acmeAccount?.url === undefined) forgetTroubles(draft, 'refused')
+    return answer
+  }
   // Pending orders and recorded failures belong to the previous account or ACME server, so they are
   // discarded.
   for (const { attempt, order, trouble, ...rest } of draft.all('certificate')) {
     if ((attempt ?? order ?? trouble) !== undefined) draft.put<Certificate>(rest)
   }
   return answer
+}
+
+function warningsOf(before: AcmeSettings, after: AcmeSettings, change: AcmeChange): string[] {
+  const warnings: string[] = []
+  if (lacksContact(after)) {
+    warnings.push(
+      'Google requires a contact address, so no account is created until you run "agent swarm update --acme-email ADDRESS".',
+    )
+  }
+  if (
+    before.isForPrivateNames &&
+    (change.isForPrivateNames ?? after.isForPrivateNames) === undefined
+  ) {
+    warnings.push(
+      'Private names use the internal CA again, because --acme-private applied to the previous ACME server.',
+    )
+  }
+  return warnings
+}
+
+/** Clears the failures that a changed setting may have fixed, so that they are retried at once. */
+function forgetTroubles(draft: Draft, kind: TroubleKind): void {
+  for (const { trouble, ...rest } of draft.all('certificate')) {
+    if (trouble?.kind === kind) draft.put<Certificate>(rest)
+  }
+}
+
+function withoutFault({ contactFault: _, ...account }: AcmeAccount): AcmeAccount {
+  return account
 }
 
 /** Stores the internal CA, unless the cluster already has one. */
@@ -76,17 +133,39 @@ export function storeAccountKey(
  */
 export function storeAccountUrl(
   draft: Draft,
-  { thumbprint, url }: Extract<Command, { type: 'account.registered' }>,
+  { thumbprint, url, email }: Extract<Command, { type: 'account.registered' }>,
 ): CommandAnswer {
   checkUrl(url, "the account's URL")
   const cluster = clusterOf(draft)
-  const { acmeAccount } = cluster
-  if (acmeAccount?.thumbprint !== thumbprint) {
-    throw new CodedError('conflict', "the cluster's ACME account has changed in the meantime")
-  }
+  const acmeAccount = accountOf(cluster, thumbprint)
   if (acmeAccount.url === undefined)
-    draft.put<Cluster>({ ...cluster, acmeAccount: { ...acmeAccount, url } })
+    draft.put<Cluster>({ ...cluster, acmeAccount: { ...acmeAccount, url, ...defined({ email }) } })
   return { id: cluster.id, warnings: [] }
+}
+
+/**
+ * Records the result of updating the account's contact address. Throws `conflict` if the account
+ * has been replaced in the meantime.
+ */
+export function storeContact(
+  draft: Draft,
+  { thumbprint, email, fault }: Extract<Command, { type: 'account.updated' }>,
+): CommandAnswer {
+  const cluster = clusterOf(draft)
+  const before = accountOf(cluster, thumbprint)
+  const { email: _, ...rest } = withoutFault(before)
+  const isWanted = email === acmeOf(cluster).email && email !== before.email
+  const acmeAccount =
+    fault === undefined
+      ? { ...rest, ...defined({ email }) }
+      : { ...before, ...(isWanted ? { contactFault: sanitizeText(fault, 300) } : {}) }
+  if (!equal(acmeAccount, before)) draft.put<Cluster>({ ...cluster, acmeAccount })
+  return { id: cluster.id, warnings: [] }
+}
+
+function accountOf({ acmeAccount }: Cluster, thumbprint: string): AcmeAccount {
+  if (acmeAccount?.thumbprint === thumbprint) return acmeAccount
+  throw new CodedError('conflict', "the cluster's ACME account has changed in the meantime")
 }
 
 /**

@@ -9,18 +9,21 @@ import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { below } from '../base/random.ts'
 import { sanitizeText } from '../base/text.ts'
-import { formatDay, formatTime, hourMs, minuteMs } from '../base/time.ts'
+import { dayMs, formatDay, formatTime, hourMs, minuteMs } from '../base/time.ts'
+import { pauseMs, restMs } from '../control/certificate-pace.ts'
+import { acmeAdvice } from '../control/certificate-source.ts'
 import { type Failure, sortedAddresses, troubleAfter } from '../control/certificate-trouble.ts'
 import { clockSkewMsMax } from '../control/certificate-work.ts'
 import type {
   Certificate,
   IssuedCertificate,
+  Order,
   OrderFault,
   SecretFinding,
   Trouble,
   Validity,
 } from '../object/certificate.ts'
-import { acmeOf, type Cluster } from '../object/cluster.ts'
+import { acmeOf, type Cluster, isOfRoot } from '../object/cluster.ts'
 import { coversName } from '../object/host-labels.ts'
 import { checkPem, checkUrl } from '../spec/acme.ts'
 import type { Draft } from '../store/draft.ts'
@@ -37,6 +40,10 @@ type Attempted = Certificate & Required<Pick<Certificate, 'manager'>>
  */
 const promptTries = 3
 const dnsPauseMs = 15 * minuteMs
+/** The longest pause before an order that the CA is still processing is polled again. */
+const resumeMsMax = 10 * minuteMs
+/** ZeroSSL may need a day for an order. An order that takes longer is replaced. */
+const processingMsMax = dayMs
 
 /**
  * Stores a new ACME order. It also advances the attempt's step number (`turn`), so that late
@@ -107,7 +114,7 @@ export function storeIssued(
     receivedAtMs: wallMs,
     renewAtMs: startMs + Math.floor(parseIp(name) === undefined ? (lifeMs * 2) / 3 : lifeMs / 2),
     ...defined({ renewalId }),
-    ...(isHasty ? { restUntilMs: wallMs + Math.min(hourMs, Math.ceil(lifeMs / 3)) } : {}),
+    ...(isHasty ? { restUntilMs: wallMs + restMs(command, wallMs) } : {}),
   }
   return put(draft, { ...rest, issued })
 }
@@ -122,6 +129,8 @@ export function storeFailure(
   const certificate = attempted(draft, command)
   const { issued, order, manager } = certificate
   const wallMs = wallMsOf(draft, context)
+  if (fault.type === 'unreachable' && fault.isProcessing === true && order !== undefined)
+    return resumeLater(draft, { ...certificate, order }, wallMs)
   const cluster = draft.cluster()
   const problem = fault.type === 'problem' ? fault.problem : ''
   const wasReplacing =
@@ -142,6 +151,28 @@ export function storeFailure(
     draft.put<Cluster>({ ...cluster, acmeAccount: { key, thumbprint } })
   }
   return fail(draft, certificate, { fault, managerId: manager.id, wallMs })
+}
+
+/**
+ * Ends an attempt without a failure, because the CA is still processing the order. Other host names
+ * can then have their attempts until the order is polled again.
+ */
+function resumeLater(
+  draft: Draft,
+  certificate: Attempted & { readonly order: Order },
+  wallMs: number,
+): CommandAnswer {
+  const { attempt: _attempt, trouble: _trouble, order, ...rest } = certificate
+  const ageMs = Math.abs(wallMs - order.atMs)
+  if (ageMs > processingMsMax)
+    return fail(draft, certificate, {
+      fault: { type: 'order-lost' },
+      managerId: rest.manager.id,
+      wallMs,
+    })
+  const wantedMs = Math.min(resumeMsMax, Math.ceil(ageMs / 10))
+  const resumeAtMs = wallMs + pauseMs({ fromMs: wallMs, wantedMs, isAsked: false }, rest.issued)
+  return put(draft, { ...rest, order: { ...order, resumeAtMs } })
 }
 
 function fail(draft: Draft, certificate: Certificate, failure: Failure): CommandAnswer {
@@ -216,15 +247,15 @@ export function storeRenewalWindow(
 
 /**
  * Stores a certificate from the internal CA. Throws `conflict` unless a certificate with the same
- * validity dates was requested.
+ * validity dates was requested, and the current root has signed it.
  */
 export function storeSigned(draft: Draft, command: Of<'signed'>): CommandAnswer {
-  const { name, chain, key, startMs, endMs } = command
+  const { name, chain, key, startMs, endMs, generation } = command
   checkPem({ chain, key })
   const { signing, ...rest } = certificateOf(draft, name)
-  if (!equal(signing, { startMs, endMs }))
+  if (!equal(signing, { startMs, endMs }) || !isOfRoot(command, draft.cluster()?.hostRoot))
     throw new CodedError('conflict', `${name} no longer needs this certificate`)
-  return put(draft, { ...rest, signed: { chain, key, startMs, endMs } })
+  return put(draft, { ...rest, signed: { chain, key, startMs, endMs, ...defined({ generation }) } })
 }
 
 /**
@@ -285,7 +316,8 @@ export function retryCertificate(
   { name }: Of<'retry'>,
   context: CommandContext,
 ): CommandAnswer {
-  if (!hostsOf(draft).has(name))
+  const host = hostsOf(draft).get(name)
+  if (host === undefined)
     throw new CodedError('not-found', `no service uses the host name ${sanitizeText(name, 300)}`)
   const certificate = draft.get('certificate', name)
   const wallMs = wallMsOf(draft, context)
@@ -296,10 +328,11 @@ export function retryCertificate(
   if (certificate?.source !== 'authority') {
     throw new CodedError(
       'failed-precondition',
-      `${name} does not get its certificate from an ACME server, so there is nothing to retry`,
+      acmeAdvice(draft, host) ??
+        `${name} does not get its certificate from an ACME server, so there is nothing to retry`,
     )
   }
-  const { attempt, trouble, issued, retriesAtMs = [] } = certificate
+  const { attempt, trouble, issued, order, retriesAtMs = [] } = certificate
   if (attempt !== undefined)
     return { id: certificate.id, warnings: [`A certificate for ${name} is already being ordered.`] }
   const recent = retriesAtMs.filter((atMs) => Math.abs(wallMs - atMs) < hourMs)
@@ -311,6 +344,8 @@ export function retryCertificate(
   const counted = { ...certificate, retriesAtMs: [...recent, wallMs] }
   if (trouble !== undefined)
     return put(draft, { ...counted, trouble: { ...trouble, nextTryAtMs: wallMs } })
+  if (order?.resumeAtMs !== undefined)
+    return put(draft, { ...counted, order: { ...order, resumeAtMs: wallMs } })
   if (issued === undefined) return put(draft, counted)
   const { restUntilMs: _, ...rested } = issued
   return put(draft, {

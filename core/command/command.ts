@@ -18,7 +18,7 @@ import type {
 import type { AlertState } from '../object/alert.ts'
 import type { OrderFault, SecretFinding, Validity } from '../object/certificate.ts'
 import type {
-  AcmeSettings,
+  AcmeChange,
   ClusterEpoch,
   ClusterKey,
   ClusterSpec,
@@ -264,16 +264,24 @@ export interface AttemptRef {
   readonly turn: number
 }
 
+export type RotationStep =
+  | { readonly type: 'begin' | 'replace'; readonly root: HostRoot }
+  | { readonly type: 'finish' | 'abort' }
+
 /**
- * Users submit the first two commands. Each of the other commands reports the result of a job from
+ * Users submit the first four commands. Each of the other commands reports the result of a job from
  * core/control/certificate-work.ts.
  */
 export type CertificateCommand =
   /**
-   * Replaces the ACME settings (`swarm update --acme`, `--acme-eab`). Changing the ACME server also
+   * Selects the ACME server (`swarm update --acme`, `--acme-eab`). Changing the ACME server also
    * replaces the account.
    */
-  | { readonly type: 'acme.set'; readonly settings: AcmeSettings }
+  | { readonly type: 'acme.set'; readonly settings: NonNullable<AcmeChange['server']> }
+  /** Changes any of the ACME settings. An older leader rejects this command. */
+  | { readonly type: 'acme.update'; readonly change: AcmeChange }
+  /** Implements the flags of `host ca` that rotate the internal CA. */
+  | { readonly type: 'root.rotate'; readonly step: RotationStep }
   /**
    * Implements `host retry`. Throws `not-found`, `failed-precondition` (nothing to retry) or
    * `resource-exhausted` (more than three retries per hour).
@@ -283,7 +291,19 @@ export type CertificateCommand =
   | { readonly type: 'root.made'; readonly root: HostRoot }
   /** Stores the ACME account key. Only the first such command has an effect. */
   | { readonly type: 'account.keyed'; readonly key: string; readonly thumbprint: string }
-  | { readonly type: 'account.registered'; readonly thumbprint: string; readonly url: string }
+  | {
+      readonly type: 'account.registered'
+      readonly thumbprint: string
+      readonly url: string
+      readonly email?: string
+    }
+  /** Reports that the server has stored the contact address, or with `fault`, why it has not. */
+  | {
+      readonly type: 'account.updated'
+      readonly thumbprint: string
+      readonly email?: string
+      readonly fault?: string
+    }
   | ({
       readonly type: 'certificate.ordered'
       readonly url: string
@@ -326,6 +346,8 @@ export type CertificateCommand =
    */
   | ({
       readonly type: 'certificate.signed'
+      /** The generation of the root that has signed the certificate. */
+      readonly generation?: number
       readonly name: string
       readonly chain: string
       readonly key: string

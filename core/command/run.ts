@@ -3,7 +3,14 @@
 
 import { CodedError } from '../base/error.ts'
 import type { Draft } from '../store/draft.ts'
-import { setAcme, storeAccountKey, storeAccountUrl, storeRoot } from './acme.ts'
+import {
+  setAcme,
+  storeAccountKey,
+  storeAccountUrl,
+  storeContact,
+  storeRoot,
+  updateAcme,
+} from './acme.ts'
 import { storeAlertState } from './alerts.ts'
 import {
   retryCertificate,
@@ -19,6 +26,7 @@ import { initCluster, noteBackup, recoverCluster, updateCluster } from './cluste
 import type { Command, CommandAnswer, CommandType } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { setHostLabels } from './host-labels.ts'
+import { rotateRoot } from './host-root.ts'
 import { removeLogin, setLogin } from './login.ts'
 import {
   createAttachment,
@@ -92,7 +100,10 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'tasks.report': reportTasks,
   'host-labels.set': setHostLabels,
   'acme.set': setAcme,
+  'acme.update': updateAcme,
   'root.made': storeRoot,
+  'root.rotate': rotateRoot,
+  'account.updated': storeContact,
   'account.keyed': storeAccountKey,
   'account.registered': storeAccountUrl,
   'certificate.retry': retryCertificate,

@@ -288,7 +288,9 @@ function checkDependencyCycles(draft: Draft, { name, labels }: ServiceSpec): voi
 }
 
 function checkLabelLevels(draft: Draft, { labels }: ServiceSpec): void {
-  for (const [label, level] of Object.entries(levelOfLabel)) {
+  // An older leader knows this label, but would drop the service's routes because of the value.
+  const ofValues = labels['skep.host.https'] === 'acme' ? { 'skep.host.https': 4 } : {}
+  for (const [label, level] of Object.entries({ ...levelOfLabel, ...ofValues })) {
     if ((labels[label] ?? '') === '') continue
     try {
       requireLevel(draft, level)

@@ -1,7 +1,7 @@
 // Decides where the certificate of a host name comes from, based on the service's labels and the
 // cluster's settings.
 
-import { acmeOf } from '../object/cluster.ts'
+import { acceptsPrivateNames, acmeOf } from '../object/cluster.ts'
 import { isPrivateName } from '../object/host-labels.ts'
 import { wildcardFor } from '../store/certificates.ts'
 import type { Host } from '../store/hosts.ts'
@@ -11,8 +11,8 @@ export type CertificateSource =
   | { readonly type: 'off' }
   | { readonly type: 'authority' }
   /**
-   * The certificate comes from the internal CA. `isUnprovable` is set for a wildcard name in a
-   * public domain, which the ACME http-01 challenge cannot validate (RFC 8555, 8.3).
+   * The certificate comes from the internal CA. `isUnprovable` is set for a wildcard name that
+   * should use the ACME server, because the http-01 challenge cannot validate it (RFC 8555, 8.3).
    */
   | { readonly type: 'root'; readonly isUnprovable: boolean }
   | { readonly type: 'secret'; readonly name: string }
@@ -34,12 +34,35 @@ export function sourceOf(view: View, host: Host): CertificateSource {
 
 function ownSource(view: View, { name, https }: Host): CertificateSource {
   if (https.type === 'off' || https.type === 'secret') return https
-  const isPublic =
-    https.type === 'auto' &&
-    !isPrivateName(name) &&
-    acmeOf(view.cluster()).directoryUrl !== undefined
-  if (isPublic && !name.startsWith('*.')) return { type: 'authority' }
-  return { type: 'root', isUnprovable: isPublic }
+  const isForAcme = usesAcme(view, { name, https })
+  if (isForAcme && !name.startsWith('*.')) return { type: 'authority' }
+  return { type: 'root', isUnprovable: isForAcme }
+}
+
+function usesAcme(view: View, { name, https }: Pick<Host, 'name' | 'https'>): boolean {
+  if (https.type !== 'auto' && https.type !== 'acme') return false
+  const acme = acmeOf(view.cluster())
+  if (!isPrivateName(name)) return acme.directoryUrl !== undefined
+  return (https.type === 'acme' || acme.isForPrivateNames === true) && acceptsPrivateNames(acme)
+}
+
+/**
+ * Explains how a host name that uses the internal CA can get its certificate from the ACME server.
+ * Returns undefined if the labels ask for another source, or if no suitable server is configured
+ * and the labels do not ask for one.
+ */
+export function acmeAdvice(view: View, host: Host): string | undefined {
+  if (usesAcme(view, host)) return undefined
+  const acme = acmeOf(view.cluster())
+  if (host.https.type === 'acme') {
+    const cause =
+      acme.directoryUrl === undefined
+        ? 'ACME is off'
+        : 'private names are never sent to a public certificate authority'
+    return `${host.name} uses the internal CA despite skep.host.https=acme, because ${cause}: select your ACME server with "agent swarm update --acme URL", or remove the label`
+  }
+  if (host.https.type !== 'auto' || !acceptsPrivateNames(acme)) return undefined
+  return `${host.name} does not get its certificate from an ACME server, because it is a private name: to use the ACME server, add the label skep.host.https=acme to its service, or run "agent swarm update --acme-private" for all private names`
 }
 
 /**

@@ -3,13 +3,14 @@
 
 import { unreachable } from '../base/assert.ts'
 import { defined } from '../base/defined.ts'
-import { formatDay } from '../base/time.ts'
+import { formatDay, formatHumanDuration, hourMs } from '../base/time.ts'
 import type { Certificate, Trouble, Validity } from '../object/certificate.ts'
+import { isOfRoot } from '../object/cluster.ts'
 import { nodeName } from '../object/node.ts'
 import { servedOf } from '../store/certificates.ts'
 import { hostsOf } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
-import { type CertificateSource, sourceOf } from './certificate-source.ts'
+import { acmeAdvice, type CertificateSource, sourceOf } from './certificate-source.ts'
 import { authorityName } from './certificate-trouble.ts'
 import { dueAtMs, resignAtMs } from './certificates.ts'
 
@@ -88,7 +89,12 @@ function wordsOf(
       const { name, signed } = certificate
       if (signed === undefined) return pending('being created')
       const summary = `from the internal CA, until ${formatDay(signed.endMs)}`
-      if (!source.isUnprovable) return { summary, isPending: false }
+      if (!isOfRoot(signed, view.cluster()?.hostRoot)) return { summary, isPending: true }
+      if (!source.isUnprovable) {
+        const host = hostsOf(view).get(name)
+        const trouble = host?.https.type === 'acme' ? acmeAdvice(view, host) : undefined
+        return { summary, ...defined({ trouble }), isPending: false }
+      }
       const trouble = `${authorityName(view)} cannot issue a certificate for ${name}, because wildcards cannot be validated over port 80: supply a certificate with skep.host.https=secret:NAME, or keep using the internal CA with skep.host.https=local`
       return { summary, trouble, isPending: false }
     }
@@ -98,8 +104,10 @@ function wordsOf(
 }
 
 function wordsOfOrdered(view: View, certificate: Certificate, nowMs: number): Words {
-  const { issued, trouble, attempt } = certificate
+  const { issued, trouble, attempt, order } = certificate
   const isPending = attempt !== undefined || dueAtMs(view, certificate, nowMs) <= nowMs
+  if (trouble === undefined && order?.resumeAtMs !== undefined)
+    return { ...wordsOfSlowOrder(view, certificate, { orderedAtMs: order.atMs, nowMs }), isPending }
   if (issued === undefined) {
     if (trouble === undefined) return pending(`being ordered from ${authorityName(view)}`)
     return {
@@ -122,6 +130,24 @@ function wordsOfOrdered(view: View, certificate: Certificate, nowMs: number): Wo
     trouble: `${trouble.sentence}; ${rest}`,
     isPending,
   }
+}
+
+/** A slow order becomes a problem after an hour, or when the previous certificate expires. */
+function wordsOfSlowOrder(
+  view: View,
+  { name, issued }: Certificate,
+  { orderedAtMs, nowMs }: { orderedAtMs: number; nowMs: number },
+): Omit<Words, 'isPending'> {
+  const isEnded = issued !== undefined && issued.endMs <= nowMs
+  const slow = `${authorityName(view)} is still processing the order`
+  const summary =
+    issued === undefined
+      ? `not available yet: ${slow}`
+      : `${isEnded ? 'expired' : 'until'} ${formatDay(issued.endMs)}, ${slow}`
+  if (!isEnded && nowMs - orderedAtMs < hourMs) return { summary }
+  const span = formatHumanDuration(nowMs - orderedAtMs).toLowerCase()
+  const trouble = `${slow} for ${name} after ${span}: the order is checked automatically, and is replaced after a day`
+  return { summary, trouble }
 }
 
 function wordsOfSupplied(

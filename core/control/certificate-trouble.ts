@@ -6,6 +6,8 @@
 //   rate-limit                       at the time that the CA specifies
 //   authority-away, clock            after 1 minute, doubling up to an hour, on another manager
 //
+// certificate-pace.ts shortens these delays as the current certificate approaches its expiry.
+//
 // DNS is checked only to explain a failure that the CA has reported, because nodes behind NAT do
 // not know their correct public address. The CA's error messages are parsed in the formats of
 // Boulder and Pebble.
@@ -23,10 +25,11 @@ import {
   parseTime,
 } from '../base/time.ts'
 import type { Certificate, OrderFault, Trouble, TroubleKind } from '../object/certificate.ts'
-import { acmeOf } from '../object/cluster.ts'
+import { acmeOf, lacksContact } from '../object/cluster.ts'
 import { isPrivateName } from '../object/host-labels.ts'
 import { nodeName } from '../object/node.ts'
 import type { View } from '../store/view.ts'
+import { paceTrouble } from './certificate-pace.ts'
 
 export interface Failure {
   readonly fault: OrderFault
@@ -66,7 +69,7 @@ export function troubleAfter(view: View, certificate: Certificate, failure: Fail
   const { delayMs, ...diagnosis } = diagnose(view, certificate, failure)
   const before = certificate.trouble?.kind === diagnosis.kind ? certificate.trouble : undefined
   const tries = (before?.tries ?? 0) + 1
-  return {
+  const trouble = {
     ...diagnosis,
     detail: fault.type === 'problem' ? sanitizeText(fault.detail, detailCharactersMax) : '',
     tries,
@@ -74,6 +77,7 @@ export function troubleAfter(view: View, certificate: Certificate, failure: Fail
     atMs: wallMs,
     nextTryAtMs: wallMs + delayMs(tries),
   }
+  return paceTrouble(trouble, certificate.issued)
 }
 
 /** Returns the name of the CA as it appears in messages. */
@@ -107,15 +111,23 @@ function diagnose(view: View, certificate: Certificate, failure: Failure): Diagn
         delayMs: atOnceFirst,
       }
     case 'problem':
-      if (fault.problem === 'rateLimited')
-        return rateLimit(fault, { authority, name, wallMs: failure.wallMs })
+      if (fault.problem === 'rateLimited') {
+        const wallMs = failure.wallMs
+        return (
+          pausedName(fault, { authority, name }) ?? rateLimit(fault, { authority, name, wallMs })
+        )
+      }
       if (fault.problem === 'serverInternal' || fault.problem === 'badNonce') {
         return diagnoseUnreachable(view, certificate, {
           id: managerId,
           reason: fault.detail || fault.problem,
         })
       }
-      return failedChallenge(view, name, fault) ?? refusal(fault, { authority, name })
+      return (
+        contactFault(view, name, fault) ??
+        failedChallenge(view, name, fault) ??
+        refusal(fault, { authority, name })
+      )
     default:
       return unreachable(fault)
   }
@@ -138,6 +150,42 @@ function diagnoseUnreachable(
 
 function managerName(view: View, id: NodeId): string {
   return nodeName(view.get('node', id) ?? { id })
+}
+
+/**
+ * Diagnoses a block that only a person can end, from a message such as "Your account is temporarily
+ * prevented from requesting certificates for ... Please visit: URL".
+ */
+function pausedName(
+  { detail }: Problem,
+  { authority, name }: { authority: string; name: string },
+): Diagnosis | undefined {
+  const link = /temporarily prevented.*?(https:\/\/[!-~]+)/s.exec(detail)?.[1]
+  if (link === undefined) return undefined
+  const sentence = `${authority} has paused orders for ${name} after too many failed validations: fix the cause, open ${link.slice(0, detailCharactersMax)} to resume orders, and then run "agent host retry ${name}"`
+  return { kind: 'refused', sentence, delayMs: tenfold }
+}
+
+/**
+ * Diagnoses a registration that failed because of the contact address. Servers have no common
+ * problem type for a missing address, so the message is examined too.
+ */
+function contactFault(view: View, name: string, fault: Problem): Diagnosis | undefined {
+  const cluster = view.cluster()
+  const mentionsContact = /\bcontacts?\b(?! (?:us|our|the|your|support))|\be-?mails?\b/i.test(
+    fault.detail.replaceAll(name, ''),
+  )
+  const isOfContact = /^(?:invalid|unsupported)Contact$/.test(fault.problem) || mentionsContact
+  if (!isOfContact || cluster?.acmeAccount?.url !== undefined) return undefined
+  const { email, binding } = acmeOf(cluster)
+  const cause =
+    email === undefined ? 'requires a contact address' : `rejected the contact address ${email}`
+  const newKey =
+    binding === undefined || lacksContact(acmeOf(cluster))
+      ? ''
+      : ', and supply a new --acme-eab key if that key was valid for only one request'
+  const sentence = `${authorityName(view)} ${cause}: run "agent swarm update --acme-email ADDRESS"${newKey}`
+  return { kind: 'refused', sentence, delayMs: tenfold }
 }
 
 /**
@@ -202,6 +250,12 @@ function failedChallenge(view: View, name: string, fault: Problem): Diagnosis | 
     return diagnosis('old-aaaa', sentence)
   }
   const asked = named ?? foreign[0] ?? found[0]
+  // Let's Encrypt reports a secondary validation only if its first location has succeeded.
+  const isFiltered = problem === 'connection' || /: (?:403|451)$/.test(detail)
+  if (detail.startsWith('During secondary validation') && isFiltered) {
+    const sentence = `${authorityName(view)} can reach port 80 of ${asked ?? name} from some countries, but not from all: remove the country filter (geoblocking) for port 80 from your firewall, router or CDN`
+    return { kind: 'port-closed', sentence, delayMs: tenfold }
+  }
   if (problem === 'connection') {
     const sentence = `${authorityName(view)} cannot reach port 80 of ${asked ?? name} (${connectionFault(detail)}): open it, or forward it to a node`
     const isRight = asked === undefined || ours.includes(asked)

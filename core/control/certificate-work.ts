@@ -15,7 +15,7 @@
 import { parseIp } from '../base/address.ts'
 import { defined } from '../base/defined.ts'
 import type { NodeId, SecretId } from '../base/id.ts'
-import { dayMs, hourMs } from '../base/time.ts'
+import { dayMs, hourMs, minuteMs } from '../base/time.ts'
 import type { Certificate, Order, Validity } from '../object/certificate.ts'
 import {
   type AcmeAccount,
@@ -68,14 +68,23 @@ export type CertificateJob = { readonly id: string } & (
       readonly type: 'register'
       readonly account: AcmeAccount
       readonly binding?: NonNullable<AcmeSettings['binding']>
+      readonly email?: string
     } & AttemptJob)
+  /** Sets or removes the account's contact address (RFC 8555, 7.3.2). Submits `account.updated`. */
+  | {
+      readonly type: 'update-contact'
+      readonly directoryUrl: string
+      readonly account: RegisteredAccount
+      readonly email?: string
+      readonly everyMs: number
+    }
   /**
    * Calls ACME's newOrder without starting validation. Submits `certificate.ordered` or
    * `certificate.failed`.
    */
   | ({
       readonly type: 'order'
-      readonly account: Required<AcmeAccount>
+      readonly account: RegisteredAccount
       /** The certificate profile to request if the ACME directory offers it. */
       readonly profile?: 'shortlived'
       /** The ID of the certificate that this order replaces (RFC 9773, 5). */
@@ -87,7 +96,7 @@ export type CertificateJob = { readonly id: string } & (
    */
   | ({
       readonly type: 'complete'
-      readonly account: Required<AcmeAccount>
+      readonly account: RegisteredAccount
       readonly order: Order
     } & AttemptJob)
   /**
@@ -102,7 +111,7 @@ export type CertificateJob = { readonly id: string } & (
     }
   /**
    * Polls the CA's renewal information. Submits `certificate.advised` if the result differs from
-   * `window`. Failures are ignored.
+   * `window`. Failures are ignored. `adviceDelayMs` computes the actual interval.
    */
   | {
       readonly type: 'watch-renewal'
@@ -110,9 +119,13 @@ export type CertificateJob = { readonly id: string } & (
       readonly directoryUrl: string
       readonly renewalId: string
       readonly window?: Validity
+      readonly life: Validity
       readonly everyMs: number
+      readonly isMetered: boolean
     }
 )
+
+type RegisteredAccount = AcmeAccount & { readonly url: string }
 
 /**
  * One step of an attempt to obtain a certificate. The command that reports the result must contain
@@ -142,6 +155,7 @@ export const clockSkewMsMax = dayMs
  * stack may add a thousand host names at once.
  */
 const localJobsMax = 16
+const contactRetryMs = 15 * minuteMs
 
 /**
  * Returns the certificate jobs that one manager must run now. If the cluster has no certificates,
@@ -153,13 +167,14 @@ export function certificateWork(view: View, managerId: NodeId, nowMs: number): C
     .all('certificate')
     .filter(({ manager, source }) => manager?.id === managerId && source !== undefined)
     .filter(mayHaveWork)
-  if (cluster === undefined || own.length === 0) return { jobs: [], wakeAtMs: undefined }
+  if (cluster === undefined) return { jobs: [], wakeAtMs: undefined }
   own.sort((a, b) => (a.id < b.id ? -1 : 1))
   const local = own.flatMap((each) => [...signJob(cluster, each), ...inspectJob(view, each)])
   const remote = own.flatMap((each) => [
     ...attemptJob(cluster, each),
     ...watchJobs(cluster, each, nowMs),
   ])
+  remote.push(...contactJob(view, managerId))
   const jobs = new Map([...local.slice(0, localJobsMax), ...remote].map((job) => [job.id, job]))
   const slowerAtMs = own.flatMap(({ trouble }) =>
     trouble?.addresses !== undefined && nowMs < trouble.sinceMs + hourMs
@@ -179,7 +194,34 @@ function mayHaveWork({ source, signing, secret, attempt, trouble }: Certificate)
 function signJob({ id, hostRoot }: Cluster, { name, signing }: Certificate): CertificateJob[] {
   if (signing === undefined) return []
   if (hostRoot === undefined) return [{ id: 'make-root', type: 'make-root', clusterId: id }]
-  return [{ id: `sign ${name} ${signing.endMs}`, type: 'sign', name, root: hostRoot, ...signing }]
+  const jobId = `sign ${name} ${signing.endMs} ${hostRoot.generation}`
+  return [{ id: jobId, type: 'sign', name, root: hostRoot, ...signing }]
+}
+
+/**
+ * Lists the update of the contact address for the manager of the first host name. In a cluster
+ * without host names, the update waits until there is one.
+ */
+function contactJob(view: View, managerId: NodeId): CertificateJob[] {
+  const cluster = view.cluster()
+  const { directoryUrl, email, trustedRoots } = acmeOf(cluster)
+  const account = cluster?.acmeAccount
+  if (directoryUrl === undefined || account?.url === undefined || account.email === email) return []
+  const [first] = view
+    .all('certificate')
+    .filter(({ manager }) => manager !== undefined)
+    .sort((a, b) => (a.id < b.id ? -1 : 1))
+  if (first?.manager?.id !== managerId) return []
+  return [
+    {
+      id: `update-contact ${account.url} ${email} ${trustedRoots}`,
+      type: 'update-contact',
+      directoryUrl,
+      account: { ...account, url: account.url },
+      ...defined({ email }),
+      everyMs: contactRetryMs,
+    },
+  ]
 }
 
 function inspectJob(view: View, { name, secret }: Certificate): CertificateJob[] {
@@ -201,7 +243,7 @@ function attemptJob(
   cluster: Cluster,
   { name, attempt, order, issued }: Certificate,
 ): CertificateJob[] {
-  const { directoryUrl, binding } = acmeOf(cluster)
+  const { directoryUrl, binding, email } = acmeOf(cluster)
   if (attempt === undefined || directoryUrl === undefined) return []
   const { acmeAccount } = cluster
   if (acmeAccount === undefined) return [{ id: 'make-account-key', type: 'make-account-key' }]
@@ -209,7 +251,7 @@ function attemptJob(
   const step = { name, turn: attempt.turn, directoryUrl, identifier } as const
   const of = `${name} ${attempt.turn}`
   if (acmeAccount.url === undefined) {
-    const bound = binding === undefined ? {} : { binding }
+    const bound = defined({ binding, email })
     return [{ id: `register ${of}`, type: 'register', ...step, account: acmeAccount, ...bound }]
   }
   const account = { ...acmeAccount, url: acmeAccount.url }
@@ -249,8 +291,10 @@ function watchJobs(cluster: Cluster, certificate: Certificate, nowMs: number): C
   }
   if (issued?.renewalId === undefined || issued.directoryUrl !== acmeOf(cluster).directoryUrl)
     return []
-  const { directoryUrl, renewalId, window } = issued
-  const everyMs = (cluster.spec.labels[trafficProfileLabel] === 'metered' ? 24 : 12) * hourMs
+  const { directoryUrl, renewalId, window, startMs, endMs } = issued
+  if (endMs <= nowMs) return []
+  const isMetered = cluster.spec.labels[trafficProfileLabel] === 'metered'
+  const everyMs = (isMetered ? 24 : 12) * hourMs
   return [
     {
       id: `watch-renewal ${renewalId} ${everyMs} ${window?.startMs} ${window?.endMs}`,
@@ -258,7 +302,9 @@ function watchJobs(cluster: Cluster, certificate: Certificate, nowMs: number): C
       name,
       directoryUrl,
       renewalId,
+      life: { startMs, endMs },
       everyMs,
+      isMetered,
       ...defined({ window }),
     },
   ]

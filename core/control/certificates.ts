@@ -11,12 +11,13 @@ import { asId, type CertificateId, type NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { dayMs, hourMs, minuteMs, plausibleMsMin } from '../base/time.ts'
 import type { Certificate, Validity } from '../object/certificate.ts'
-import { acmeOf } from '../object/cluster.ts'
+import { acmeOf, isOfRoot } from '../object/cluster.ts'
 import { levelOfKind } from '../object/object.ts'
 import type { Draft } from '../store/draft.ts'
 import { type Host, hostSecret, hostsOf } from '../store/hosts.ts'
 import { allManagersSupport, levelInUse } from '../store/level.ts'
 import type { View } from '../store/view.ts'
+import { paceTrouble } from './certificate-pace.ts'
 import { sourceOf } from './certificate-source.ts'
 import { stepTimeoutMs } from './certificate-work.ts'
 
@@ -147,12 +148,14 @@ function followSecret(pass: Pass, certificate: Certificate, secretName: string):
 
 /**
  * Clears a renewal failure if the renewal is no longer due. This happens when a clock is corrected
- * or the CA postpones the renewal.
+ * or the CA postpones the renewal. Also shortens a pause that an older leader has stored.
  */
 function followTrouble({ draft, wallMs }: Pass, certificate: Certificate): Certificate {
   if (certificate.trouble === undefined || certificate.attempt !== undefined) return certificate
   const { trouble: _, ...rest } = certificate
-  return dueAtMs(draft, rest, wallMs) > wallMs ? rest : certificate
+  if (dueAtMs(draft, rest, wallMs) > wallMs) return rest
+  const trouble = paceTrouble(certificate.trouble, certificate.issued)
+  return trouble === certificate.trouble ? certificate : { ...rest, trouble }
 }
 
 /**
@@ -189,7 +192,7 @@ function followRoot(pass: Pass, certificate: Certificate): Certificate {
     wake(resignAtMs(newest))
     const signedAtMs = newest.endMs - rootLifeMs
     const isOfFuture = signedAtMs - backdatedMs > wallMs && wallMs >= plausibleMsMin
-    if (wallMs < resignAtMs(newest) && !isOfFuture) return certificate
+    if (wallMs < resignAtMs(newest) && !isOfFuture) return followRotation(pass, certificate)
   }
   // A renewal is overdue after downtime, but also if the leader's clock is far ahead. The new
   // certificate then starts when the old one did, so that it is valid in both cases.
@@ -199,6 +202,18 @@ function followRoot(pass: Pass, certificate: Certificate): Certificate {
     endMs: wholeSeconds(wallMs + rootLifeMs),
   }
   return { ...withNewWork(pass, certificate), signing: dates }
+}
+
+/**
+ * Requests a new certificate if a previous root has signed the current one. The dates stay the
+ * same, so that a rotation does not depend on the leader's clock.
+ */
+function followRotation(pass: Pass, certificate: Certificate): Certificate {
+  const { signed, signing } = certificate
+  if (signed === undefined || signing !== undefined) return certificate
+  if (isOfRoot(signed, pass.draft.cluster()?.hostRoot)) return certificate
+  const { startMs, endMs } = signed
+  return { ...withNewWork(pass, certificate), signing: { startMs, endMs } }
 }
 
 /**
@@ -315,7 +330,9 @@ export function dueAtMs(
   wallMs: number,
 ): number {
   if (trouble !== undefined) return trouble.atMs > wallMs + minuteMs ? 0 : trouble.nextTryAtMs
-  if (issued === undefined || order !== undefined) return 0
+  const resumeAtMs = order?.resumeAtMs ?? 0
+  if (order !== undefined) return resumeAtMs > wallMs + hourMs ? 0 : resumeAtMs
+  if (issued === undefined) return 0
   if (issued.directoryUrl !== acmeOf(view.cluster()).directoryUrl) return 0
   const { renewAtMs, restUntilMs = 0 } = issued
   return restUntilMs > wallMs + 2 * hourMs ? renewAtMs : Math.max(renewAtMs, restUntilMs)

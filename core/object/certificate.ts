@@ -45,7 +45,8 @@ export interface Certificate extends Meta<CertificateId> {
   /** The recent times at which `host retry` was run, oldest first. */
   readonly retriesAtMs?: readonly number[]
 
-  readonly signed?: KeyedChain
+  /** `generation` is that of the root that has signed the certificate. */
+  readonly signed?: KeyedChain & { readonly generation?: number }
   /**
    * The validity dates for a new `signed` certificate. The field is present while the manager still
    * has to create that certificate.
@@ -109,6 +110,8 @@ export interface Order {
   /** A new P-256 key in PEM format for the ordered certificate. */
   readonly key: string
   readonly atMs: number
+  /** The time of the next poll. It is set if the server needs more than one step for the order. */
+  readonly resumeAtMs?: number
 }
 
 export type TroubleKind =
@@ -154,9 +157,11 @@ export type SecretVerdict =
 export type OrderFault =
   /**
    * There was no response, a 5xx status, or a non-ACME response. `reason` is short, such as
-   * "timeout" or "connection refused".
+   * "timeout" or "connection refused". With `isProcessing`, the server did respond, but it had not
+   * finished the order when the step timed out. That is not a type of its own, because an older
+   * leader must understand the fault.
    */
-  | { readonly type: 'unreachable'; readonly reason: string }
+  | { readonly type: 'unreachable'; readonly reason: string; readonly isProcessing?: true }
   /**
    * The manager's clock is ahead of the ACME server's `Date` header by `aheadMs`, or behind it if
    * the value is negative.

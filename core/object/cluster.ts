@@ -78,7 +78,7 @@ export interface ClusterRestore {
   readonly nodeIds: readonly NodeId[]
 }
 
-/** The ACME server from which the cluster obtains certificates for public host names. */
+/** The ACME server from which the cluster obtains certificates. */
 export interface AcmeSettings {
   /**
    * The ACME directory URL (RFC 8555, 7.1.1). If absent, ACME is off and all host names get
@@ -87,10 +87,49 @@ export interface AcmeSettings {
   readonly directoryUrl?: string
   /** The external account binding (RFC 8555, 7.3.4). `key` is a secret in base64url. */
   readonly binding?: { readonly keyId: string; readonly key: string }
+  /** The contact address of the account (RFC 8555, 7.3). */
+  readonly email?: string
+  /** Set if private host names also get their certificates from the ACME server. */
+  readonly isForPrivateNames?: true
+  /** Root certificates in PEM format that are also trusted for the ACME server's HTTPS. */
+  readonly trustedRoots?: string
+}
+
+/** A change of the ACME settings. An absent field is kept, and an empty text removes a setting. */
+export interface AcmeChange {
+  readonly server?: Pick<AcmeSettings, 'directoryUrl' | 'binding'>
+  readonly email?: string
+  readonly isForPrivateNames?: boolean
+  readonly trustedRoots?: string
 }
 
 export const defaultAcme: AcmeSettings = {
   directoryUrl: 'https://acme-v02.api.letsencrypt.org/directory',
+}
+
+/** The domains of ACME servers that are known to issue certificates only for public names. */
+const publicAuthorities = ['letsencrypt.org', 'pki.goog', 'zerossl.com', 'ssl.com']
+
+/** Returns the domain of a well-known public CA if the directory URL belongs to one. */
+export function publicAuthorityOf(directoryUrl: string | undefined): string | undefined {
+  const host = /^https:\/\/([^/:?]*?)\.?(?:[/:?]|$)/.exec(directoryUrl ?? '')?.[1] ?? ''
+  return publicAuthorities.find((domain) => `.${host.toLowerCase()}`.endsWith(`.${domain}`))
+}
+
+/** Reports whether the cluster has an ACME server that may be asked for private host names. */
+export function acceptsPrivateNames({ directoryUrl }: AcmeSettings): boolean {
+  return directoryUrl !== undefined && publicAuthorityOf(directoryUrl) === undefined
+}
+
+/**
+ * Reports whether the server is known to reject an account without a contact address, and none is
+ * set. Google invalidates the one-time key of the external account even when it rejects the request.
+ */
+export function lacksContact(settings: {
+  readonly directoryUrl?: string
+  readonly email?: string
+}): boolean {
+  return settings.email === undefined && publicAuthorityOf(settings.directoryUrl) === 'pki.goog'
 }
 
 /** Returns the cluster's effective ACME settings. */
@@ -109,17 +148,36 @@ export interface AcmeAccount {
   readonly thumbprint: string
   /** The account's URL. Absent until the account is registered. */
   readonly url?: string
+  /** The contact address that the server has for the account. */
+  readonly email?: string
+  /** The reason why the server does not have the contact address of the settings yet. */
+  readonly contactFault?: string
 }
 
 /**
- * The cluster's internal certificate authority for host names. It is never replaced, because
- * clients are configured to trust it.
+ * The cluster's internal certificate authority for host names. Only the user replaces it
+ * (core/command/host-root.ts), because clients are configured to trust it.
  */
 export interface HostRoot {
   /** The CA certificate in PEM format. */
   readonly certificate: string
   /** The CA's private key in PEM format. */
   readonly key: string
+  /** A number that grows with each rotation. It is absent from the first root. */
+  readonly generation?: number
+}
+
+/** Returns the generation that a new root of the internal CA must have. */
+export function nextRootGeneration({ hostRoot, nextHostRoot }: Cluster): number {
+  return ((nextHostRoot ?? hostRoot)?.generation ?? 1) + 1
+}
+
+/** Reports whether this root has signed the certificate. */
+export function isOfRoot(
+  signed: { readonly generation?: number },
+  root: HostRoot | undefined,
+): boolean {
+  return signed.generation === root?.generation
 }
 
 /** The kind of reverse proxy whose labels define HTTP routes in addition to Skep's own labels. */
@@ -170,6 +228,8 @@ export interface Cluster extends Meta<ClusterId> {
   readonly acme?: AcmeSettings
   readonly acmeAccount?: AcmeAccount
   readonly hostRoot?: HostRoot
+  /** The root that replaces `hostRoot` when the user finishes a rotation. It signs nothing yet. */
+  readonly nextHostRoot?: HostRoot
   /**
    * The reverse proxy (Traefik or Caddy) whose service labels also define HTTP routes. If absent,
    * only Skep's own labels are read.

@@ -6,6 +6,8 @@
 export type HttpsMode =
   /** Uses a public CA. For private host names and IP addresses, uses the internal CA instead. */
   | { readonly type: 'auto' }
+  /** Uses the ACME server even for a private host name, unless that server is a public CA. */
+  | { readonly type: 'acme' }
   /** Always uses the internal CA. */
   | { readonly type: 'local' }
   | { readonly type: 'off' }

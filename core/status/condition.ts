@@ -57,6 +57,8 @@ export type ConditionKind =
    * obtained, or requests for the host name do not reach a task.
    */
   | 'host'
+  /** The internal CA is being rotated, or the ACME account cannot be updated. */
+  | 'authority'
   /** `agent doctor` finds a problem on a node, or the node's agent has logged an error. */
   | 'machine'
   /** A node's clock is wrong. */

@@ -11,6 +11,7 @@ import { limits } from '../base/limits.ts'
 import { dayMs, formatDay } from '../base/time.ts'
 import type { View } from '../store/view.ts'
 import { findAgentConditions } from './agent-conditions.ts'
+import { findAuthorityConditions } from './authority-conditions.ts'
 import { findClockConditions } from './clock-conditions.ts'
 import type { Condition, Consequence, FoundCondition, Status, StatusContext } from './condition.ts'
 import { findHostConditions } from './host-conditions.ts'
@@ -39,6 +40,7 @@ const finders: readonly Finder[] = [
   findVolumeConditions,
   findStorageConditions,
   findHostConditions,
+  findAuthorityConditions,
   findOldBackup,
   findTargetConditions,
 ]

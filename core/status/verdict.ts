@@ -47,6 +47,7 @@ const kindWords: ReadonlyMap<string, string> = new Map<ConditionKind, string>([
   ['clock', 'a clock is wrong'],
   ['host', 'a host name is not working'],
   ['certificate', 'a certificate is expiring or has expired'],
+  ['authority', 'a certificate authority needs attention'],
   ['backup', 'the last backup is out of date'],
   ['alert-target', 'alerts cannot be delivered'],
 ])

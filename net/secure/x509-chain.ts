@@ -56,6 +56,20 @@ export function readChain(text: string): Chain {
   return chainOf(certificatesIn(text))
 }
 
+/**
+ * Returns the PEM certificates of a file of trusted roots, without any other text. Throws
+ * `invalid-argument` with a message that starts with `what`.
+ */
+export function readRoots(text: string, what: string): string {
+  try {
+    if (text.includes('PRIVATE KEY-----'))
+      throw invalid('contains a private key: supply only the root certificate')
+    return readChain(text).chain
+  } catch (error) {
+    throw error instanceof CodedError ? invalid(`${what} ${error.message}`) : error
+  }
+}
+
 /** Reports whether the private key matches the first certificate of the chain. */
 export function fitsKey(site: { readonly chain: string; readonly key: string }): boolean {
   const bytes = parsePem(site.chain)[0]?.bytes

@@ -1,14 +1,15 @@
 // Serves GET and POST /skep/acme. These routes read and select the ACME server that issues
-// certificates for public host names. This file also warns the user when the cluster accepts that
+// certificates for host names. This file also warns the user when the cluster accepts that
 // server's terms of service. Clients can set the key for ACME external account binding (EAB), but
 // the API never returns that key.
 
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
-import { record } from '../../../core/base/loose-json.ts'
+import { type JsonRecord, record } from '../../../core/base/loose-json.ts'
 import type { Command, CommandAnswer } from '../../../core/command/command.ts'
 import { sourceOf } from '../../../core/control/certificate-source.ts'
 import { authorityName } from '../../../core/control/certificate-trouble.ts'
-import { type AcmeSettings, acmeOf } from '../../../core/object/cluster.ts'
+import { type AcmeChange, acmeOf } from '../../../core/object/cluster.ts'
 import { hostsOf } from '../../../core/store/hosts.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { ControlApi } from '../backend.ts'
@@ -19,31 +20,62 @@ import { readView } from '../read-view.ts'
 /** Handles GET /skep/acme. */
 export async function inspectAcme(call: ClusterRequestContext): Promise<void> {
   const cluster = (await readView(call)).cluster()
-  const { directoryUrl = 'off', binding } = acmeOf(cluster)
-  const Account = cluster?.acmeAccount?.url ?? ''
-  sendJson(call, 200, { Directory: directoryUrl, EABKeyID: binding?.keyId ?? '', Account })
+  const acme = acmeOf(cluster)
+  sendJson(call, 200, {
+    Directory: acme.directoryUrl ?? 'off',
+    EABKeyID: acme.binding?.keyId ?? '',
+    Account: cluster?.acmeAccount?.url ?? '',
+    Email: acme.email ?? '',
+    PrivateNames: acme.isForPrivateNames === true,
+    CACert: acme.trustedRoots ?? '',
+  })
 }
 
 /**
- * Handles POST /skep/acme. Throws `bad-request`, `invalid-argument`, or `failed-precondition` if a
- * manager's version is too old.
+ * Handles POST /skep/acme. An absent field keeps its setting. Throws `bad-request`,
+ * `invalid-argument`, or `failed-precondition` if a manager's version is too old.
  */
 export async function updateAcme(call: ClusterRequestContext): Promise<void> {
-  const settings = parseAcme(await readJson(call))
-  const answer = await submitWithTerms(call.api.backend, { type: 'acme.set', settings })
-  sendWarnings(call, answer.warnings)
+  const body = record(await readJson(call))
+  const server = parseServer(body)
+  const options = await parseOptions(body, call.api.backend)
+  const hasOptions = Object.keys(options).length > 0
+  if (server === undefined && !hasOptions) throw badBody()
+  // An older leader knows only `acme.set`.
+  const command: Command =
+    server === undefined || hasOptions
+      ? { type: 'acme.update', change: { ...defined({ server }), ...options } }
+      : { type: 'acme.set', settings: server }
+  sendWarnings(call, (await submitWithTerms(call.api.backend, command)).warnings)
 }
 
-function parseAcme(body: unknown): AcmeSettings {
-  const { Directory: directory, EABKeyID: keyId = '', EABKey: key = '' } = record(body)
-  if (typeof directory !== 'string' || typeof keyId !== 'string' || typeof key !== 'string') {
-    const text = 'the body must be {"Directory": URL or "off"}, optionally with EABKeyID and EABKey'
-    throw new CodedError('bad-request', text)
-  }
+function parseServer(body: JsonRecord): AcmeChange['server'] {
+  const { Directory: directory, EABKeyID: keyId = '', EABKey: key = '' } = body
+  if (directory === undefined && keyId === '' && key === '') return undefined
+  if (typeof directory !== 'string' || typeof keyId !== 'string' || typeof key !== 'string')
+    throw badBody()
   return {
     ...(directory === 'off' ? {} : { directoryUrl: directory }),
     ...(keyId === '' && key === '' ? {} : { binding: { keyId, key } }),
   }
+}
+
+async function parseOptions(
+  body: JsonRecord,
+  backend: Pick<ControlApi, 'readRoots'>,
+): Promise<AcmeChange> {
+  const { Email: email, PrivateNames: isForPrivateNames, CACert: roots } = body
+  if (email !== undefined && typeof email !== 'string') throw badBody()
+  if (isForPrivateNames !== undefined && typeof isForPrivateNames !== 'boolean') throw badBody()
+  if (roots !== undefined && typeof roots !== 'string') throw badBody()
+  const trustedRoots = roots && (await backend.readRoots(roots, '--acme-ca'))
+  return defined({ email, isForPrivateNames, trustedRoots })
+}
+
+function badBody(): CodedError {
+  const text =
+    'the body must be {"Directory": URL or "off"}, optionally with EABKeyID and EABKey, or must set Email (a string), PrivateNames (a boolean) or CACert (a string)'
+  return new CodedError('bad-request', text)
 }
 
 /**

@@ -2,7 +2,10 @@
 // a service label.
 
 import { CodedError } from '../../../core/base/error.ts'
+import { record } from '../../../core/base/loose-json.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
+import { clusterWithRoot } from '../../../core/command/host-root.ts'
+import { nextRootGeneration } from '../../../core/object/cluster.ts'
 import { parseHostName } from '../../../core/object/host-labels.ts'
 import type { Service } from '../../../core/object/service.ts'
 import { type Host, hostsOf } from '../../../core/store/hosts.ts'
@@ -16,7 +19,7 @@ import {
 } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { param, sendJson, sendWarnings } from '../http/request-context.ts'
+import { param, readJson, sendJson, sendWarnings } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 import { formatHost, formatWarnings, type HostJson, hasProblem } from './host-json.ts'
 
@@ -73,13 +76,38 @@ function findHost(view: View, text: string): Host {
   throw new CodedError('not-found', `no service uses the host name ${sanitizeText(text, 300)}`)
 }
 
-/** Handles GET /skep/host-ca. Throws `not-found` until the cluster has an internal CA. */
+/**
+ * Handles GET /skep/host-ca. During a rotation, `Certificate` holds the current root followed by
+ * the new root. Throws `not-found` until the cluster has an internal CA.
+ */
 export async function showHostRoot(call: ClusterRequestContext): Promise<void> {
-  const root = (await readView(call)).cluster()?.hostRoot
-  if (root === undefined) {
-    const text =
-      'the cluster has no root certificate yet: it is created when the first host name (label skep.host) uses HTTPS'
-    throw new CodedError('not-found', text)
+  sendRoots(call, await readView(call))
+}
+
+/**
+ * Handles POST /skep/host-ca/rotate, and responds like GET /skep/host-ca. Throws `bad-request`,
+ * `not-found`, `failed-precondition` or `conflict`.
+ */
+export async function rotateHostRoot(call: ClusterRequestContext): Promise<void> {
+  const { backend } = call.api
+  const { Step: type } = record(await readJson(call))
+  if (type === 'finish' || type === 'abort') {
+    await backend.submit({ type: 'root.rotate', step: { type } })
+  } else if (type === 'begin' || type === 'replace') {
+    const cluster = clusterWithRoot((await backend.read()).cluster())
+    const generation = nextRootGeneration(cluster)
+    // Each root has its own name, so that users can tell the roots apart on a device.
+    const name = `Skep cluster ${cluster.id} root ${generation}`
+    const root = { ...(await backend.makeHostRoot(name)), generation }
+    await backend.submit({ type: 'root.rotate', step: { type, root } })
+  } else {
+    const text = 'the body must be {"Step": "begin", "finish", "abort" or "replace"}'
+    throw new CodedError('bad-request', text)
   }
-  sendJson(call, 200, { Certificate: root.certificate })
+  sendRoots(call, await backend.read())
+}
+
+function sendRoots(call: ClusterRequestContext, view: View): void {
+  const { hostRoot, nextHostRoot } = clusterWithRoot(view.cluster())
+  sendJson(call, 200, { Certificate: hostRoot.certificate + (nextHostRoot?.certificate ?? '') })
 }

@@ -51,14 +51,13 @@ export function getHosts(api: ApiClient, filters: FilterValues): Promise<HostLis
  * route. An older agent forwards unknown routes to its engine, which responds with 404 (Docker) or
  * 501 (the built-in runtime).
  */
-export async function explainOldAgent<T>(answer: Promise<T>): Promise<T> {
+export async function explainOldAgent<T>(answer: Promise<T>, feature = 'host names'): Promise<T> {
   try {
     return await answer
   } catch (error) {
     const isNoPage = hasCode(error, 'not-found') && error.message.includes('page not found')
     if (!isNoPage && !hasCode(error, 'not-supported')) throw error
-    const text =
-      'this agent is too old to support host names: upgrade it ("agent version" shows the client and server versions)'
+    const text = `this agent is too old to support ${feature}: upgrade it ("agent version" shows the client and server versions)`
     throw new CodedError('not-supported', text)
   }
 }

@@ -3,15 +3,37 @@
 import { atLeast, type CliCommand, none } from '../command.ts'
 import { filterFlag, inspectFormatFlag, listFormatFlag } from '../flags/common-flags.ts'
 
+const rotationFlags = [
+  {
+    name: 'rotate',
+    kind: 'bool',
+    help: 'Create a new root certificate and print both roots. The old root keeps signing until --finish',
+  },
+  {
+    name: 'finish',
+    kind: 'bool',
+    help: 'Finish the rotation: reissue all certificates with the new root, and delete the old key',
+  },
+  { name: 'abort', kind: 'bool', help: 'Cancel the rotation, and delete the new root' },
+  {
+    name: 'compromised',
+    kind: 'bool',
+    help: 'With --rotate, switch to a new root at once. Devices reject the sites until they trust the new root',
+  },
+] as const
+
 export const hostCommands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'ca',
-    usage: '',
+    usage: '[OPTIONS]',
     short: "Print the root certificate of the cluster's internal CA, to install on client devices",
     arguments: none,
-    flags: [],
-    run: async (context) => (await import('./hosts.ts')).showHostRoot(context),
+    flags: rotationFlags,
+    run: async (context) =>
+      rotationFlags.some(({ name }) => context.flags.isOn(name))
+        ? (await import('./host-rotation.ts')).rotateHostRoot(context)
+        : (await import('./hosts.ts')).showHostRoot(context),
   },
   {
     type: 'command',

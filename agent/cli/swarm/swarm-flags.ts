@@ -52,6 +52,21 @@ export const swarmFlags: readonly Flag[] = [
     help: 'Directory URL of the ACME server that issues HTTPS certificates, or "off" (a new cluster uses Let\'s Encrypt)',
   },
   {
+    name: 'acme-ca',
+    kind: 'string',
+    help: 'Path to the PEM root certificate that the managers trust for the HTTPS of the ACME server ("" removes it)',
+  },
+  {
+    name: 'acme-email',
+    kind: 'string',
+    help: 'Contact address of the ACME account ("" removes it)',
+  },
+  {
+    name: 'acme-private',
+    kind: 'bool',
+    help: 'Request certificates for private names and addresses from your own ACME server instead of the internal CA',
+  },
+  {
     name: 'acme-eab',
     kind: 'string',
     help: 'External account binding, if the ACME server requires one (format: "<kid>:<key>")',

@@ -36,7 +36,7 @@ export async function initSwarm(context: CommandContext): Promise<undefined> {
     throw exitError('--dry-run requires --force-new-cluster', 1)
   }
   const request = await initRequest(context)
-  const acme = acmeRequest(context)
+  const acme = await acmeRequest(context, { isNewCluster: !flags.isOn('force-new-cluster') })
   if (acme !== undefined) await checkAcmeKnown(context)
   const nodeId = await postInit(api, request)
   writeLine(io.stdout, `Swarm initialized: current node (${nodeId}) is now a manager.\n`)
@@ -171,7 +171,7 @@ export async function updateSwarm(context: CommandContext): Promise<undefined> {
   const cluster = await getCluster(api)
   const caCert = cluster.TLSInfo?.TrustRoot ?? ''
   const spec = await clusterSpec(cluster.Spec ?? {}, { flags, io, caCert })
-  const acme = acmeRequest(context)
+  const acme = await acmeRequest(context, { isNewCluster: false })
   const setHostLabels = flags.isSet('host-labels') ? await prepareHostLabels(context) : undefined
   // The ACME settings and the --host-labels setting are sent before the cluster spec, because they
   // are the most likely to be rejected. Each of these requests changes the version of the cluster

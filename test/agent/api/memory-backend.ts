@@ -22,6 +22,8 @@ import { Store } from '../../../core/store/store.ts'
 import type { View } from '../../../core/store/view.ts'
 import { makeSigningKeys } from '../../../net/secure/crypto.ts'
 import { issuerOf, trustRootOf } from '../../../net/secure/trust-root.ts'
+import { makeRoot } from '../../../net/secure/x509.ts'
+import { readRoots } from '../../../net/secure/x509-chain.ts'
 
 export interface MemoryBackend extends ControlApi {
   /** The log entries of all tasks. */
@@ -229,6 +231,8 @@ export function createMemoryBackend(): MemoryBackend {
       const { description } = store.committed.get('node', nodeId ?? '') ?? {}
       return ownNode(backend.state(), { ...(description && { description }), found: {} })
     },
+    makeHostRoot: async (name) => makeRoot(name),
+    readRoots: async (text, what) => readRoots(text, what),
     trustRoot: ({ key }) => trustRootOf(key),
     issuerKey: (key) => issuerOf(key).publicKey,
     makeClusterKey: () => ({ key: makeSigningKeys() }),

@@ -62,13 +62,13 @@ t.test(
     const { renewalId: replaces = '' } = await get()
     const window = { startMs: Date.UTC(2027, 0, 2), endMs: Date.UTC(2027, 0, 3) }
     authority.windows.set(replaces, window)
-    t.same(await client.renewalWindow(replaces, never), window)
+    t.same(await client.renewalAdvice(replaces, never), { window, retryAfterMs: 6 * 3_600_000 })
     await get(name, { replaces })
     t.equal(authority.orders.at(-1)?.replaces, replaces)
     await t.rejects(customer.order(name, { replaces }), { fault: { problem: 'alreadyReplaced' } })
     const backwards = { start: '2027-01-03T00:00:00Z', end: '2027-01-02T00:00:00Z' }
     spoil('renewal', withFields({ suggestedWindow: backwards }))
-    await t.rejects(client.renewalWindow(replaces, never), /no valid renewal window/)
+    await t.rejects(client.renewalAdvice(replaces, never), /no valid renewal window/)
   },
 )
 
@@ -196,7 +196,7 @@ t.test('an untrusted, unresponsive or unreachable CA is reported with the reason
   const wary = openClient(t, { ...trusted, root: makeRoot('Another').certificate }).client
   await t.rejects(
     wary.directory(never),
-    reason(/not trusted; copy its CA certificate to .*\/ca\.crt$/),
+    reason(/not trusted; supply its root certificate with "agent swarm update --acme-ca FILE"$/),
   )
 
   let expire = (): void => undefined

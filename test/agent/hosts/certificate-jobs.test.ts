@@ -5,12 +5,14 @@ import { X509Certificate } from 'node:crypto'
 import t, { type Test } from 'tap'
 import { type Clock, systemClock } from '../../../agent/base/clock.ts'
 import { startHostCertificates } from '../../../agent/manager/host-certificates.ts'
+import { present } from '../../../core/base/assert.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NodeId } from '../../../core/base/id.ts'
 import { noLeader } from '../../../core/base/no-leader.ts'
 import { dayMs, hourMs, minuteMs } from '../../../core/base/time.ts'
 import type { Command } from '../../../core/command/command.ts'
 import { certificateStatus } from '../../../core/control/certificate-status.ts'
+import { findAuthorityConditions } from '../../../core/status/authority-conditions.ts'
 import { accountThumbprint, certificateFor } from '../../../core/store/certificates.ts'
 import type { Applied } from '../../../core/store/change.ts'
 import { fitsKey } from '../../../net/secure/x509-chain.ts'
@@ -52,6 +54,7 @@ class Manager {
     const { directoryUrl, root } = authority
     this.#directory = trustDirectory(t, { directoryUrl, root: root.certificate })
     this.pass(Date.now() - this.cluster.nowMs)
+    this.#reportLevel(4)
     this.submit({ type: 'acme.set', settings: { directoryUrl } })
     this.start()
     t.teardown(() => this.stop())
@@ -140,6 +143,14 @@ class Manager {
 
   get timerCount(): number {
     return this.#timers.size
+  }
+
+  #reportLevel(stateLevel: number): void {
+    const id = asId<NodeId>('n1')
+    const description = present(this.cluster.view.get('node', id)?.description, 'a description')
+    const address = '10.0.0.1'
+    this.cluster.stateLevel = stateLevel
+    this.submit({ type: 'node.describe', id, address, description: { ...description, stateLevel } })
   }
 
   #announce(): void {
@@ -291,7 +302,7 @@ t.test(
   },
 )
 
-t.test('a step that hangs times out, and its order is reused', async (t) => {
+t.test('an order that is processed slowly is resumed, and is not a failure', async (t) => {
   const manager = await open(t)
   const { authority } = manager
   authority.intercept = ({ step }, answer) =>
@@ -302,11 +313,78 @@ t.test('a step that hangs times out, and its order is reused', async (t) => {
   manager.serve(name)
   await manager.untilWaits(25_000)
   manager.pass(90_000)
+  const { summary, trouble, failure } = await manager.status()
+  t.same(
+    [summary, trouble, failure],
+    ['not available yet: 127.0.0.1 is still processing the order', undefined, undefined],
+  )
+  manager.pass(hourMs)
+  await manager.untilWaits(25_000)
+  manager.pass(90_000)
+  t.match((await manager.status()).trouble, /is still processing the order for shop.example after/)
+  authority.intercept = (_, answer) => answer()
+  manager.pass(10 * minuteMs)
+  t.match((await manager.status()).summary, /^until /)
+  t.equal(authority.count('new-order'), 1)
+})
+
+t.test('a step that hangs times out, and its order is reused', async (t) => {
+  const manager = await open(t)
+  const { authority } = manager
+  authority.intercept = ({ step }, answer) => (step === 'order' ? new Promise(() => {}) : answer())
+  manager.serve(name)
+  await manager.until('poll', () => authority.count('order') === 1)
+  manager.pass(90_000)
   t.match((await manager.status()).trouble, 'no manager can reach 127.0.0.1 (n1: timeout)')
   authority.intercept = (_, answer) => answer()
   manager.pass(minuteMs)
   t.match((await manager.status()).summary, /^until /)
   t.equal(authority.count('new-order'), 1)
+})
+
+t.test('the contact address is registered, changed and removed on one account', async (t) => {
+  const manager = await open(t)
+  const { authority, cluster } = manager
+  const setEmail = (email: string): void =>
+    manager.submit({ type: 'acme.update', change: { email } })
+  const problems = (): readonly string[] =>
+    findAuthorityConditions(cluster.view, { nowMs: cluster.nowMs }).map(({ message }) => message)
+  const stored = (email: string | undefined): Promise<void> =>
+    manager.until(`contact ${email}`, () => cluster.view.cluster()?.acmeAccount?.email === email)
+  authority.intercept = ({ step, payload }, answer) => {
+    if (step !== 'new-account') return answer()
+    if (payload?.contact === undefined)
+      return problem(400, 'malformed', 'Accounts must have at least one contact.')
+    return payload.contact[0]?.includes('bad') ? problem(400, 'invalidContact', 'no') : answer()
+  }
+  manager.serve(name)
+  t.match((await manager.status()).trouble, '--acme-email ADDRESS')
+  setEmail('a@shop.example')
+  t.match((await manager.status()).summary, /^until /, 'the registration is repeated at once')
+  t.same(authority.contact, ['mailto:a@shop.example'])
+  setEmail('bad@shop.example')
+  await manager.until('rejection', () => problems().length > 0)
+  t.match(problems(), [/could not be updated \(invalidContact: no\)/])
+  setEmail('b@shop.example')
+  await stored('b@shop.example')
+  t.same([authority.contact, problems()], [['mailto:b@shop.example'], []])
+  setEmail('')
+  await stored(undefined)
+  t.same([authority.contact, authority.count('new-order')], [[], 1])
+})
+
+t.test('an account whose first response was lost gets the current contact address', async (t) => {
+  const manager = await open(t)
+  const { authority } = manager
+  authority.intercept = ({ step }, answer) =>
+    step === 'new-account' ? { ...answer(), status: 502 } : answer()
+  manager.serve(name)
+  await manager.status()
+  authority.intercept = (_, answer) => answer()
+  manager.submit({ type: 'acme.update', change: { email: 'a@shop.example' } })
+  manager.pass(minuteMs)
+  await manager.status()
+  t.same(authority.contact, ['mailto:a@shop.example'])
 })
 
 t.test('CA data that the leader rejects is recorded as a failure', async (t) => {
@@ -319,15 +397,15 @@ t.test('CA data that the leader rejects is recorded as a failure', async (t) => 
 })
 
 t.test(
-  'renewal information is fetched twice a day, and the renewal order sets replaces',
+  'renewal information is fetched as often as Retry-After says, and the renewal order sets replaces',
   async (t) => {
     const manager = await open(t)
     const { authority, cluster } = manager
     manager.serve(name)
-    await manager.untilWaits(12 * hourMs)
+    await manager.untilWaits(6 * hourMs)
     await manager.until('advice', () => manager.commands.includes('certificate.advised'))
     const { renewalId = '', chain } = cluster.view.get('certificate', name)?.issued ?? {}
-    manager.pass(11 * hourMs)
+    manager.pass(5 * hourMs)
     await manager.untilWaits(hourMs)
     t.equal(authority.count('renewal'), 1, 'a new window does not trigger another request')
 

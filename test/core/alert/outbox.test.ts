@@ -61,6 +61,7 @@ const table: Readonly<Record<ConditionKind, readonly string[]>> = {
   host: ['300 x is bad', '900 x is working again after 10 min.'],
   managers: [],
   machine: [],
+  authority: [],
   'alert-target': [],
   agent: [],
 }

@@ -151,10 +151,50 @@ const rows: readonly {
   },
   {
     name: 'a closed port 80 is diagnosed when only the CA can see the record',
-    fault: problemOf('connection', `During secondary validation: 203.0.113.7: ${timeout}`, {
-      addresses: [],
-    }),
+    fault: problemOf('connection', `203.0.113.7: ${timeout}`, { addresses: [] }),
     sentence: closed('203.0.113.7', 'timeout'),
+    minutes: tenfold,
+  },
+  ...[
+    problemOf('connection', `During secondary validation: 203.0.113.7: ${timeout}`),
+    problemOf(
+      'unauthorized',
+      `During secondary validation: 203.0.113.7: Invalid response from ${url}: 403`,
+    ),
+  ].map((fault, at) => ({
+    name: `a country filter is diagnosed when it ${at === 0 ? 'drops' : 'rejects'} a secondary validation`,
+    fault,
+    sentence:
+      'letsencrypt.org can reach port 80 of 203.0.113.7 from some countries, but not from all: remove the country filter (geoblocking) for port 80 from your firewall, router or CDN',
+    minutes: tenfold,
+  })),
+  {
+    name: 'a paused host name is reported with the link that resumes it',
+    fault: problemOf(
+      'rateLimited',
+      'Your account is temporarily prevented from requesting certificates for new.example and possibly others. Please visit: https://portal.letsencrypt.org/sfe/v1/unpause?jwt=a.b-c',
+    ),
+    sentence:
+      'letsencrypt.org has paused orders for new.example after too many failed validations: fix the cause, open https://portal.letsencrypt.org/sfe/v1/unpause?jwt=a.b-c to resume orders, and then run "agent host retry new.example"',
+    minutes: tenfold,
+  },
+  ...[
+    problemOf('malformed', 'Accounts must have at least one contact.'),
+    problemOf('invalidContact', ''),
+    problemOf('unauthorized', 'An e-mail address is required'),
+  ].map((fault, at) => ({
+    name: `a demand for a contact address names the flag (wording ${at + 1})`,
+    fault,
+    sentence:
+      'letsencrypt.org requires a contact address: run "agent swarm update --acme-email ADDRESS"',
+    minutes: tenfold,
+  })),
+  {
+    name: 'other uses of the words "contact" and "email" are not a demand for an address',
+    host: 'email.example',
+    fault: problemOf('rejectedIdentifier', 'email.example is blocked, please contact support'),
+    sentence:
+      'letsencrypt.org rejected email.example: email.example is blocked, please contact support',
     minutes: tenfold,
   },
   {

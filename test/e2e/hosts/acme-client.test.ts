@@ -84,7 +84,7 @@ t.test("a host name gets a certificate chain that verifies against the CA's root
   t.equal(tokens.length, 1)
   t.match(pebble.log(), tokens[0])
   t.equal(
-    await client.renewalWindow(issued.renewalId ?? '', never),
+    await client.renewalAdvice(issued.renewalId ?? '', never),
     undefined,
     'Pebble suggests no renewal window',
   )

@@ -48,6 +48,7 @@ interface Payload {
   readonly profile?: string
   readonly replaces?: string
   readonly csr?: string
+  readonly contact?: readonly string[]
 }
 
 export interface AuthorityOrder {
@@ -111,6 +112,8 @@ export class SmallAuthority {
    * certificate's lifetime.
    */
   readonly windows = new Map<string, { startMs: number; endMs: number }>()
+  /** The contact URLs of the account that was last created or updated. */
+  contact: readonly string[] = []
   /** How far the server's clock is ahead of the real time. */
   aheadMs = 0
   /** The rate limit, as the number of certificates for one name. */
@@ -206,7 +209,7 @@ export class SmallAuthority {
   #post({ step, payload = {} }: Asked, id: string, jws: Record<string, string>): Reply {
     const { jwk, kid, nonce, url } = decode(jws['protected'] ?? '')
     if (!this.#nonces.delete(nonce)) return problem(400, 'badNonce', 'JWS has an invalid nonce')
-    const key = step === 'new-account' ? jwk : this.#accounts.get(kid)
+    const key = step === 'new-account' && id === '' ? jwk : this.#accounts.get(kid)
     if (key === undefined) return problem(400, 'accountDoesNotExist', `Account "${kid}" not found`)
     const isSigned = verify(
       'sha256',
@@ -219,8 +222,11 @@ export class SmallAuthority {
     }
     if (step === 'new-account') {
       const location = this.#url(step, thumbprintOf(key))
+      const isNew = !this.#accounts.has(location)
       this.#accounts.set(location, key)
-      return { status: 201, headers: { location }, body: { status: 'valid' } }
+      // A request with an ID goes to the account's own URL, and updates the account.
+      if (isNew || id !== '') this.contact = payload.contact ?? []
+      return { status: isNew ? 201 : 200, headers: { location }, body: { status: 'valid' } }
     }
     if (step === 'new-order') return this.#takeOrder(kid, payload)
     const order = this.orders.find((each) => each.id === id && each.account === kid)

@@ -71,7 +71,14 @@ t.test('no route returns a private key', async (t) => {
     t.equal(status, 200, path)
     t.notMatch(body, new RegExp(`${secretWord}|PRIVATE KEY`), path)
   }
-  t.same(await api.json('GET', '/skep/acme'), { ...authority, EABKeyID: 'kid', Account: '' })
+  t.same(await api.json('GET', '/skep/acme'), {
+    ...authority,
+    EABKeyID: 'kid',
+    Account: '',
+    Email: '',
+    PrivateNames: false,
+    CACert: '',
+  })
   t.same(await api.json('GET', '/skep/host-ca'), { Certificate: chainOf('root') })
 })
 

@@ -3,6 +3,7 @@
 // next due event, so a test can cover months.
 
 import { present, unreachable } from '../../../../core/base/assert.ts'
+import { defined } from '../../../../core/base/defined.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { asId, type NodeId, type ServiceId } from '../../../../core/base/id.ts'
 import { decodeText } from '../../../../core/base/text.ts'
@@ -269,8 +270,25 @@ export class CertificateWorld {
         }
       case 'sign': {
         const { name, startMs, endMs } = job
-        const chain = pemOf('CERTIFICATE', `${name} of the root`)
-        return { type: 'certificate.signed', name, chain, key: this.#newKey(), startMs, endMs }
+        const { generation } = job.root
+        const chain = pemOf(
+          'CERTIFICATE',
+          `${name} of ${generation ? `root ${generation}` : 'the root'}`,
+        )
+        const key = this.#newKey()
+        return {
+          type: 'certificate.signed',
+          name,
+          chain,
+          key,
+          startMs,
+          endMs,
+          ...defined({ generation }),
+        }
+      }
+      case 'update-contact': {
+        const { account, email } = job
+        return { type: 'account.updated', thumbprint: account.thumbprint, ...defined({ email }) }
       }
       case 'inspect-secret': {
         // In this model, a secret contains the result of its inspection as JSON.
@@ -326,7 +344,7 @@ export class CertificateWorld {
       const { thumbprint } = job.account
       const url = `https://ca.example/account/${thumbprint}`
       authority.accounts.add(url)
-      return { type: 'account.registered', thumbprint, url }
+      return { type: 'account.registered', thumbprint, url, ...defined({ email: job.email }) }
     }
     if (job.type === 'order') {
       const made = authority.newOrder({
