@@ -231,6 +231,14 @@ export class LocalControlApi implements ControlApi {
     return makeJoinSecret()
   }
 
+  async makeHostRoot(name: string): ReturnType<ControlApi['makeHostRoot']> {
+    return (await import('../../net/secure/x509.ts')).makeRoot(name)
+  }
+
+  async readRoots(text: string, what: string): Promise<string> {
+    return (await import('../../net/secure/x509-chain.ts')).readRoots(text, what)
+  }
+
   trustRoot(cluster: Cluster): TrustRootFacts {
     return trustRootOf(cluster.key)
   }
@@ -303,7 +311,11 @@ export class LocalControlApi implements ControlApi {
   metrics(): readonly Metric[] {
     const ingress = this.#local.node?.ingress
     const ports = ingress?.status().filter(({ isOfHosts }) => isOfHosts !== true) ?? []
-    return nodeMetrics({ ports, hosts: ingress?.hostStats() ?? [] })
+    return nodeMetrics({
+      ports,
+      hosts: ingress?.hostStats() ?? [],
+      overflows: ingress?.overflows() ?? [],
+    })
   }
 
   kernelLacks(): readonly string[] {

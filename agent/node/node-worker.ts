@@ -19,6 +19,7 @@ import { startWorker } from '../../net/base/assets.ts'
 import { linuxFeatures } from '../../net/linux/features.ts'
 import { openDataPlane } from '../../net/overlay/data-plane.ts'
 import type { DataPlane } from '../../net/overlay/plane.ts'
+import { isAccessSelection } from '../../net/wire/log-messages.ts'
 import { parseHostPort } from '../base/addresses.ts'
 import { hostTimeMs, withoutSteps } from '../base/date-watch.ts'
 import type { Executor } from '../containers/executor.ts'
@@ -38,6 +39,7 @@ import { createLockingStore, type LockingStore } from '../storage/locking-store.
 import { createLeaseKeeper, type LeaseKeeper } from '../worker/lease-keeper.ts'
 import { createTaskFiles, type HostedTaskFiles } from '../worker/task-files.ts'
 import { type UsagePort, WorkerHost } from '../worker/worker-host.ts'
+import { AccessLogs } from './access-logs.ts'
 import { DescriptionKeeper } from './node-description.ts'
 import type { NodeOptions } from './node-options.ts'
 import { createPathProbe, type PathProbe } from './path-probe.ts'
@@ -76,6 +78,7 @@ export class NodeWorker {
   readonly #parts: NodeWorkerParts
   readonly #files: HostedTaskFiles
   readonly #store: LockingStore
+  readonly #accessLogs: AccessLogs
   readonly #authClient: AuthClient
   #overlay: OverlayState = emptyOverlay
   #hosts: HostTable = emptyHostTable
@@ -121,12 +124,18 @@ export class NodeWorker {
     })
     const mark = markBit === undefined ? {} : { markBit }
     const steady = withoutSteps(clock)
+    this.#accessLogs = new AccessLogs({
+      directory: join(stateDirectory, 'access-logs'),
+      clock,
+      log,
+    })
     this.#authClient = new AuthClient(() => steady.nowMs())
     this.ingress = createIngress({
       log,
       clock: steady,
       mesh: services.mesh,
       onFatal,
+      onAccess: (batch) => this.#accessLogs.add(batch),
       askOutside: this.#authClient.ask,
       ...mark,
     })
@@ -196,7 +205,14 @@ export class NodeWorker {
   assign(assignments: Assignments): void {
     this.paths.assign(assignments)
     this.host.assign(assignments)
+    if (assignments.isComplete) this.#accessLogs.cleanUpSoon()
   }
+
+  /** Reads the log of a task's container, or the access log of a service. */
+  readonly logs: Executor['logs'] = (id, options, signal) =>
+    isAccessSelection(options)
+      ? this.#accessLogs.read(id, options, signal)
+      : this.executor.logs(id, options, signal)
 
   /**
    * Returns functions that restore kernel settings after other programs have removed them. Each
@@ -217,7 +233,7 @@ export class NodeWorker {
     this.#authClient.close()
     this.host.close()
     await Promise.all([
-      this.ingress.close(),
+      this.ingress.close().then(() => this.#accessLogs.close()),
       this.standalone.close().then(() => this.networks.close()),
       this.description.close(),
       this.#store.close(),
@@ -251,6 +267,7 @@ export class NodeWorker {
    */
   async erase(): Promise<void> {
     await this.#files.erase()
+    await this.#accessLogs.erase()
     this.lease.erase()
     this.#store.erase()
     this.executor.erase?.()
@@ -293,6 +310,7 @@ export class NodeWorker {
         },
         setHosts: (table) => {
           this.#hosts = table
+          this.#accessLogs.setHosts(table)
           ingress.setHosts(table)
           description.watchPorts()
         },

@@ -51,6 +51,12 @@ const damagedSnapshot: ReportedError = {
 }
 
 export const errorEvents = {
+  'access-log.failed': {
+    text: 'an access log cannot be saved, so lines are lost',
+    remedy: `${checkDisk}; ${incidentEnd}`,
+    endsWith: ['access-log.recovered', 'cluster.left'],
+    quietMs: incidentMs,
+  },
   'acme.failed': bug('a certificate request failed unexpectedly'),
   'agent.crashed': {
     text: 'the agent crashed and was restarted',
@@ -92,7 +98,8 @@ export const errorEvents = {
   'hosts.authentication-failed': {
     text: 'requests are rejected because their authentication server is not available',
     remedy:
-      'check the server and its URL in the labels of the guarded service; this problem clears a minute after the last failure',
+      'check the server and its URL in the labels of the guarded service; this problem clears when the server responds, or a minute after the last failure',
+    endsWith: ['hosts.authentication-recovered'],
     quietMs: 70_000,
   },
   'hosts.connection-failed': bug('an HTTP connection failed unexpectedly'),
@@ -108,6 +115,12 @@ export const errorEvents = {
   },
   'http.failed': bug('an API request failed unexpectedly'),
   'ingress.failed': { coveredBy: 'port' },
+  'ingress.full': {
+    text: 'clients lost connections because a port was full',
+    remedy:
+      'find the client in the event ingress.full with "agent node logs" and block it in a firewall, or spread the clients over more nodes; if file descriptors ran out, raise LimitNOFILE in the systemd unit; this problem clears 5 minutes after the port was last full',
+    quietMs: 5 * 60_000,
+  },
   'log-driver.failed': {
     text: 'container logs cannot be sent to their log server',
     remedy:

@@ -3,7 +3,7 @@
 // labels for guards, headers and similar features.
 //
 //   skep.host           NAME[:PORT][/PATH], ...
-//   skep.host.https     auto | local | off | secret:NAME
+//   skep.host.https     auto | acme | local | off | secret:NAME
 //   skep.host.http      redirect | serve
 //   skep.host.strip     false | true
 //   skep.host.protocol  http | h2c | https
@@ -14,7 +14,7 @@ import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { readHostName, readHostPath } from './host-name.ts'
 import type { HostRoute, HttpsMode } from './host-route.ts'
-import { middlewareReaders } from './labels/host-middleware.ts'
+import { hostAuthLabel, middlewareReaders } from './labels/host-middleware.ts'
 import type { Labels } from './meta.ts'
 
 export { coversName, isPrivateName } from './host-name.ts'
@@ -62,6 +62,15 @@ export function hostRoutesOf(labels: Labels): readonly HostRoute[] {
   const routes = routesOfLabels.get(labels) ?? unlessInvalid(() => readRoutes(labels)) ?? noRoutes
   routesOfLabels.set(labels, routes)
   return routes
+}
+
+/** Maps each label of the form `secret:NAME` to the name of its secret. */
+export function hostSecretsOf(labels: Labels): Readonly<Record<string, string>> {
+  const { https, authSecret } = hostRoutesOf(labels)[0] ?? {}
+  return {
+    ...(https?.type === 'secret' ? { [hostHttpsLabel]: https.name } : {}),
+    ...(authSecret === undefined ? {} : { [hostAuthLabel]: authSecret }),
+  }
 }
 
 export function hasHostLabel(labels: Labels): boolean {
@@ -150,8 +159,9 @@ function readPort(text: string): number {
 function readHttps(text: string): HttpsMode {
   const [, name] = /^secret:(.+)$/.exec(text) ?? []
   if (name !== undefined) return { type: 'secret', name }
-  if (text === 'auto' || text === 'local' || text === 'off') return { type: text }
-  throw invalid(`"${text}" is not one of auto, local, off or secret:NAME`)
+  if (text === 'auto' || text === 'acme' || text === 'local' || text === 'off')
+    return { type: text }
+  throw invalid(`"${text}" is not one of auto, acme, local, off or secret:NAME`)
 }
 
 function readWord<const Word extends string>(text: string, words: readonly Word[]): Word {

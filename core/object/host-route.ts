@@ -6,6 +6,8 @@
 export type HttpsMode =
   /** Uses a public CA. For private host names and IP addresses, uses the internal CA instead. */
   | { readonly type: 'auto' }
+  /** Uses the ACME server even for a private host name, unless that server is a public CA. */
+  | { readonly type: 'acme' }
   /** Always uses the internal CA. */
   | { readonly type: 'local' }
   | { readonly type: 'off' }
@@ -109,6 +111,11 @@ export interface HostRoute extends Middleware {
 /** Reports whether the route has a guard that released agents would ignore. */
 export function hasNewGuard({ allowedNetworks, forwardAuth, blockedBy }: Middleware): boolean {
   return (allowedNetworks ?? forwardAuth ?? blockedBy) !== undefined
+}
+
+/** Reports whether the route restricts who can reach its service. */
+export function isGuarded(route: Middleware & Pick<HostRoute, 'authSecret'>): boolean {
+  return hasNewGuard(route) || (route.basicAuth ?? route.authSecret) !== undefined
 }
 
 /** Reports whether this is TCP port 80 or 443, on which nodes serve host names. */

@@ -13,6 +13,7 @@ import { type Host, hostsOf, routesOfService } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import { findAuthConditions } from './auth-conditions.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
+import { findMiddlewareConditions } from './middleware-conditions.ts'
 
 /** A certificate is reported as a problem when it expires within this time. */
 const warnMs = 10 * dayMs
@@ -28,6 +29,7 @@ export function findHostConditions(
     ...[...hostsOf(view).values()].flatMap((host) => ofCertificate(view, host, circumstances)),
     ...view.servicesWithHosts().flatMap((service) => ofRoutes(view, service, circumstances)),
     ...view.servicesWithHosts().flatMap((service) => findAuthConditions(view, service)),
+    ...findMiddlewareConditions(view),
   ]
 }
 

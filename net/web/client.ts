@@ -9,24 +9,32 @@ import type { Descriptors } from '../balance/descriptors.ts'
 import type { ClientPair } from '../balance/listen.ts'
 import type { ProxiedPair } from '../balance/proxy-protocol.ts'
 import type { Scheme } from '../balance/web/web-messages.ts'
+import type { AccessLog } from './access-log.ts'
+import { withIdentity } from './auth-server.ts'
 import type { ClientConnection } from './connection.ts'
 import { Exchange, type ExchangeHost } from './exchange.ts'
 import { fixResponseHeaders, withFixedHeaders } from './fixed-headers.ts'
-import { withIdentity } from './forward-auth.ts'
-import { forwardedFields, isSecure, type Origin } from './forwarded.ts'
-import { type GuardHost, guardRequest, type RoutedRequest, redirectOf } from './guards.ts'
+import { clientAddressOf, forwardedFields, isSecure, type Origin } from './forwarded.ts'
+import { type GuardHost, guardRequest, redirectOf } from './guards.ts'
 import { GzipResponse } from './gzip.ts'
 import { HeadBudget } from './head-budget.ts'
 import { serveHttp1 } from './http1/client-connection.ts'
 import { serveHttp2 } from './http2/client-connection.ts'
 import { LinkPool } from './link-pool.ts'
 import type { LocalResponse } from './local-responses.ts'
-import { type Fields, headMsMax, type RequestHead, type Send } from './message.ts'
+import {
+  type Fields,
+  headMsMax,
+  type RequestHead,
+  type ResponseSink,
+  type Send,
+} from './message.ts'
 import {
   findRoute,
   type Guards,
   isAmong,
   nameOf,
+  type RoutedRequest,
   type Site,
   type Sites,
   type Upstream,
@@ -41,6 +49,8 @@ export interface ClientHost extends ExchangeHost, GuardHost {
   readonly tools: StreamTools
   readonly links: TaskLinks
   readonly descriptors: Descriptors
+  /** Reports whether the client with this address may exceed the descriptor budget. */
+  readonly mayBorrow: (address: string) => boolean
   readonly sites: () => Sites
   /**
    * Reports whether a service also publishes the web proxy's port (80 or 443). If a client requests
@@ -48,6 +58,7 @@ export interface ClientHost extends ExchangeHost, GuardHost {
    */
   readonly isShared: (scheme: Scheme, pair: ClientPair) => boolean
   readonly budget: HeadBudget
+  readonly accessLog: AccessLog
   /**
    * The number of open connections from each client address to each upstream service. Only
    * upstreams that have a connection limit are counted.
@@ -91,6 +102,8 @@ const graceMs = 2_000
  * pool for each combination of upstream service and TLS server name.
  */
 const poolsMax = 256
+/** A client connection can borrow descriptors only while it has fewer links than this. */
+const borrowingLinksMax = 8
 
 export class WebClient {
   readonly stream: SocketStream
@@ -103,6 +116,7 @@ export class WebClient {
   #connection: ClientConnection | undefined
   /** The name of the website whose TLS certificate was presented to this client. */
   #shownName = ''
+  #isHttp2 = false
   #idleMsMax: number
   #linkCount = 0
   // The result of the last lookup is cached, because most clients repeatedly request the same host
@@ -136,6 +150,7 @@ export class WebClient {
   }
 
   startHttp(isHttp2: boolean): void {
+    this.#isHttp2 = isHttp2
     this.#connection = (isHttp2 ? serveHttp2 : serveHttp1)(this.stream, this.#send)
   }
 
@@ -167,9 +182,19 @@ export class WebClient {
   }
 
   readonly #send: Send = (head, response) => {
+    const found = this.#route(head)
+    if ('status' in found || found.route.isLogged !== true)
+      return this.#start(head, response, found)
+    const { key, proxies } = found.route.upstream
+    const clientAddress = clientAddressOf(head, found.origin, proxies) ?? found.origin.address
+    const request = { upstream: key, clientAddress, isHttp2: this.#isHttp2, head }
+    const entry = this.#host.accessLog.begin(request, response)
+    return entry.watch(this.#start(head, entry, found))
+  }
+
+  #start(head: RequestHead, response: ResponseSink, found: FoundRoute | LocalResponse): Exchange {
     const exchange = new Exchange({ host: this.#host, budget: this.#budget }, head, response)
     if (exchange.isOver) return exchange
-    const found = this.#route(head)
     if ('status' in found) exchange.answer(found)
     else this.#admit(exchange, head, found)
     return exchange
@@ -245,7 +270,11 @@ export class WebClient {
   #forward(exchange: Exchange, head: RequestHead, found: FoundRoute, identity?: Fields): void {
     const { route, target, visit, name } = found
     const { upstream, pair, origin } = visit
-    if (!this.#count(visit)) return exchange.answer(tooManyConnections(upstream))
+    if (!this.#count(visit)) {
+      // The connection is closed after the response, because it exceeds the limit.
+      this.#host.soon(this.retire.bind(this))
+      return exchange.answer(tooManyConnections(upstream))
+    }
     // HTTP/2 does not support protocol upgrades, so an upgrade request is sent to the task over
     // HTTP/1.1.
     const protocol =
@@ -342,7 +371,12 @@ export class WebClient {
    */
   readonly #places = {
     take: (): boolean => {
-      if (this.#linkCount > 0 && !this.#host.descriptors.take()) return false
+      if (this.#linkCount > 0 && !this.#host.descriptors.take()) {
+        const { proxied, pair } = this.#arrival
+        const { address } = (proxied ?? pair).source
+        const mayBorrow = this.#linkCount < borrowingLinksMax && this.#host.mayBorrow(address)
+        if (!mayBorrow || !this.#host.descriptors.take(true)) return false
+      }
       this.#linkCount += 1
       return true
     },

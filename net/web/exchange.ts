@@ -56,6 +56,8 @@ export class Exchange implements RequestSink, LinkUser {
    */
   failureReason: string | undefined
   avoided: TaskId | undefined
+  /** The response that the proxy has generated itself, if any. */
+  localAnswer: LocalResponse | undefined
   /** The request's forward authentication, while it is in progress or sends its denial. */
   check: Pick<RequestSink, 'resume' | 'abort'> | undefined
   /** Selects the trailers that the client must not send to the task. */
@@ -110,6 +112,11 @@ export class Exchange implements RequestSink, LinkUser {
     this.#keep(exchangeBytes + head.target.length + head.authority.length + sizeOf(head.fields))
   }
 
+  /** The task to which the request was last sent. */
+  get taskId(): TaskId | undefined {
+    return this.#link?.taskId
+  }
+
   get isOver(): boolean {
     return this.#state === 'over'
   }
@@ -147,6 +154,7 @@ export class Exchange implements RequestSink, LinkUser {
     const { head, body } = buildResponse(answer, this.#method)
     const response = this.#response
     if ('reason' in answer) this.#logFailure('hosts.request-failed', answer.status, answer.reason)
+    this.localAnswer = answer
     this.#finish(answer.status)
     this.#host.soon(() => {
       response.head(head)

@@ -161,5 +161,4 @@ t.test('the executable applies the labels, and logs why a request failed', async
   await until('the reason is logged', () =>
     /hosts\.request-failed.*shop.*HTTP\/2/.test(agent.log()),
   )
-  t.comment(agent.log().match(/.*hosts\.request-failed.*/)?.[0])
 })

@@ -213,7 +213,8 @@ function readOurselves(pieces: readonly string[]): {
     }
   })
   client.receive(...pieces)
-  return { reads, answers: client.text, passed: task.text }
+  // The Date header would differ between two runs.
+  return { reads, answers: client.text.replace(/Date: .*/, ''), passed: task.text }
 }
 
 /**

@@ -27,6 +27,7 @@ import { defaultIngressPolicy, type IngressPolicy } from '../../../core/object/i
 import { createIngress, type Ingress } from '../../../net/balance/ingress.ts'
 import type { MeshDialer } from '../../../net/balance/mesh/mesh.ts'
 import type { IngressLimits } from '../../../net/balance/published-port.ts'
+import type { HostsOptions } from '../../../net/balance/web/hosts.ts'
 import type { AskOutside } from '../../../net/balance/web/outside-calls.ts'
 import { makeRoot } from '../../../net/secure/x509.ts'
 import { waitFor } from '../wait.ts'
@@ -78,6 +79,7 @@ export async function openWeb(
     readonly mesh?: MeshDialer
     readonly log?: Log
     readonly expected?: string
+    readonly onAccess?: HostsOptions['onAccess']
     readonly askOutside?: AskOutside
   } = {},
 ): Promise<Web> {
@@ -89,6 +91,7 @@ export async function openWeb(
     mesh,
     limits,
     hostPorts: ports,
+    onAccess: (batch) => options.onAccess?.(batch),
     ...(askOutside && { askOutside }),
     log: (...record) => {
       const [level, event, fields] = record
