@@ -104,6 +104,19 @@ for (const { name, frames, want, trailers } of answers) {
   })
 }
 
+t.test('a gRPC error whose message ends in a space is delivered without the space', async (t) => {
+  const { bytes, ask } = opened()
+  const { answer } = ask()
+  bytes.receive(
+    headers(1, status(200)),
+    headers(1, ['grpc-status', '5', 'grpc-message', 'no such user: '], END_STREAM),
+  )
+  t.strictSame(
+    [answer.endings, answer.trailers],
+    [['end'], ['grpc-status', '5', 'grpc-message', 'no such user:']],
+  )
+})
+
 const broken: Readonly<Record<string, readonly Buffer[]>> = {
   'a line break in a value': [headers(1, status(200, 'a', 'b\r\nc: d'), END_STREAM)],
   chunks: [headers(1, status(200, 'transfer-encoding', 'chunked'))],
