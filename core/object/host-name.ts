@@ -14,6 +14,12 @@ const nameCharactersMax = 253
 const wildcard = '*.'
 
 /**
+ * The name of the site that receives the plain HTTP requests for all host names without a site of
+ * their own. Only a Traefik rule without a host name creates this site.
+ */
+export const anyHost = '*'
+
+/**
  * Normalizes a host name, wildcard or IP address to the format of `HostRoute.name`. Throws
  * `invalid-argument` with the reason if the text is invalid.
  */

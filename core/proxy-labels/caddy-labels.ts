@@ -9,7 +9,9 @@
 // and `\.` is a literal dot. See "Labels to Caddyfile conversion" at
 // github.com/lucaslorentz/caddy-docker-proxy.
 
+import type { CodedError } from '../base/error.ts'
 import type { Labels } from '../object/meta.ts'
+import { readPrefix, refusal, shown } from './claim.ts'
 
 export interface Block {
   readonly name: string
@@ -71,4 +73,30 @@ function splitArguments(value: string): readonly string[] {
   const words =
     value.replaceAll('{{""}}', '').match(/"[^"]*"|`[^`]*`|(?:\{\{[^{}]*\}\}|\S)+/g) ?? []
   return words.map((word) => word.replace(/^(["`])(.*)\1$/s, '$2'))
+}
+
+/**
+ * Splits a directive's arguments into the path prefix of its optional matcher and the remaining
+ * words.
+ */
+export function takeMatcher({ name, words }: Block): { prefix: string; words: readonly string[] } {
+  const [matcher = ''] = words
+  if (!/^([/@]|\*$)/.test(matcher)) return { prefix: '/', words }
+  // Only ASCII paths are supported, because case-insensitive matching is not implemented for
+  // non-ASCII characters.
+  if (!/^(\/[\w./~@:+-]*)?\*$/.test(matcher)) {
+    throw refusal(
+      `${name} has the matcher ${shown(matcher)}, but only matchers like /path/* are supported`,
+    )
+  }
+  return { prefix: readPrefix(matcher.slice(0, -1) || '/').toLowerCase(), words: words.slice(1) }
+}
+
+export function allowOnly({ name, blocks }: Block, known: RegExp): void {
+  const other = blocks.find((block) => !known.test(block.name))
+  if (other !== undefined) throw unsupportedDirective({ name: `${name}.${other.name}` })
+}
+
+export function unsupportedDirective({ name }: Pick<Block, 'name'>): CodedError {
+  return refusal(`it has ${shown(name)}, which is not supported`)
 }

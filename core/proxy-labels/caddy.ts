@@ -2,25 +2,35 @@
 // same address are merged into one site, even if they belong to different services. One service's
 // basicauth therefore also protects the paths of the other services.
 //
-// Within a site, Caddy runs `basicauth`, then the `handle` block with the longest path, then
+// Within a site, Caddy runs the middlewares, then the `handle` block with the longest path, then
 // `route` blocks, then `reverse_proxy`. Paths are case-insensitive. See "Directive order", "Path
 // matchers" and "Addresses" at caddyserver.com/docs/caddyfile.
 
-import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
-import type { BasicAuth } from '../object/host-route.ts'
-import type { Labels } from '../object/meta.ts'
-import { type Block, caddyBlocks } from './caddy-labels.ts'
+import type { ServiceSpec } from '../object/service.ts'
+import {
+  allowOnly,
+  type Block,
+  caddyBlocks,
+  takeMatcher,
+  unsupportedDirective,
+} from './caddy-labels.ts'
+import {
+  addressMatcher,
+  hasMatcher,
+  inCaddyOrder,
+  isRejection,
+  readProxyOptions,
+  readStep,
+  type Step,
+} from './caddy-middlewares.ts'
 import {
   type Claim,
-  type Handling,
   orRefusal,
   pathOfPrefix,
-  readBasicAuth,
   readName,
   readPort,
-  readPrefix,
   readProtocol,
   refusal,
   type Scheme,
@@ -28,6 +38,7 @@ import {
   shown,
   unserved,
 } from './claim.ts'
+import { combine, wrongOrder } from './middleware.ts'
 
 interface Site {
   readonly title: string
@@ -40,7 +51,7 @@ interface Site {
  * Handles the requests for one path prefix of a site. `owner` is the index of the service whose
  * labels define the handler.
  */
-interface Handler extends Pick<Claim, 'prefix' | 'priority' | 'handling'> {
+interface Handler extends Pick<Claim, 'prefix' | 'priority' | 'handling' | 'ignored'> {
   readonly owner: number
 }
 
@@ -59,19 +70,15 @@ const ranks = new Map([
   ['reverse_proxy', 0],
 ])
 const tooLarge = `it has more than ${limits.claimsPerNameMax} addresses or directives`
-const isAuth = ({ name }: Block): boolean => name === 'basicauth' || name === 'basic_auth'
-/**
- * Reports whether the block has no effect on routing. A named matcher has no effect until a
- * directive uses it.
- */
-const isIdle = ({ name }: Block): boolean => name === 'log' || name.startsWith('@')
+/** A named matcher has no effect until a directive uses it. */
+const isMatcher = ({ name }: Block): boolean => name.startsWith('@')
 
 /**
  * Returns each service's claims, in the order of `services`. A claim describes the requests that a
  * Caddy directive matches, and how they are handled.
  */
-export function caddyClaims(services: readonly Labels[]): readonly (readonly Claim[])[] {
-  const outermost = services.flatMap((labels, owner) =>
+export function caddyClaims(services: readonly ServiceSpec[]): readonly (readonly Claim[])[] {
+  const outermost = services.flatMap(({ labels }, owner) =>
     caddyBlocks(labels).map((block) => ({ ...block, owner })),
   )
   const snippets = Map.groupBy(outermost, ({ words }) => /^\((.*)\)$/.exec(words[0] ?? '')?.[1])
@@ -142,42 +149,93 @@ function handlersOf(directives: readonly Directive[]): readonly Handler[] {
     .filter(({ name }) => name === 'tls')
     .map(readTls)
     .includes(true)
-  const guards = directives.filter(isAuth).map(readGuard)
-  const rest = directives.filter(
-    (block) => !isIdle(block) && !isAuth(block) && block.name !== 'tls',
+  const { steps, rest } = splitSteps(
+    directives.filter(({ name }) => name !== 'tls'),
+    directives,
   )
-  const handlers = rest.map((directive): Handler => {
-    const rank = ranks.get(directive.name)
-    if (rank === undefined) throw unsupportedDirective(directive)
-    const { prefix, words } = takeMatcher(directive)
-    const served = orRefusal(() => readHandler({ ...directive, words }, prefix))
-    const handling = served instanceof CodedError ? unserved(served) : { ...served, isLocal }
-    return { owner: directive.owner, prefix, priority: rank + prefix.length, handling }
-  })
+  // Caddy runs `respond` and `abort` after the `handle` and `route` blocks. Without a matcher, they
+  // reject the remaining requests, for which Skep has no route either.
+  const isFallback = (block: Block): boolean =>
+    isRejection(block) &&
+    !hasMatcher(block) &&
+    rest.every(
+      (other) => isRejection(other) || (other.name.startsWith('handle') && other.words.length > 0),
+    )
+  const handlers = rest
+    .filter((directive) => !isFallback(directive))
+    .map((directive) => handlerOf(directive, { directives, isLocal }))
   if (handlers.length === 0) throw refusal('it has no reverse_proxy')
-  // If a password protects only some of a handler's paths, those paths need a separate route.
-  const parts = guards.flatMap(({ prefix }): Handler[] => {
+  // If a middleware applies to only some of a handler's paths, those paths need a separate route.
+  const parts = [...Map.groupBy(steps, ({ prefix }) => prefix)].flatMap(([prefix, [step]]) => {
     const above = handlers.filter((handler) => prefix.startsWith(handler.prefix))
     const [first] = above.sort((a, b) => b.priority - a.priority)
     if (first === undefined || first.prefix === prefix) return []
     if (first.handling.type === 'served' && first.handling.isStripped) {
-      throw refusal(`basicauth for ${prefix} inside a stripped path is not supported`)
+      throw refusal(`${step?.name} for ${prefix} inside a stripped path is not supported`)
     }
     return [{ ...first, prefix, priority: first.priority + prefix.length - first.prefix.length }]
   })
   return [...handlers, ...parts].map((handler) => {
-    const own = guards.filter(({ prefix }) => handler.prefix.startsWith(prefix))
-    return { ...handler, handling: own.reduce(guarded, handler.handling) }
+    const { handling, ignored = [] } = handler
+    if (handling.type === 'unserved') return handler
+    const own = inCaddyOrder(steps.filter(({ prefix }) => handler.prefix.startsWith(prefix)))
+    return { ...handler, ...withSteps({ handling, ignored }, own) }
   })
 }
 
-function guarded<Kind extends Handling>(
-  handling: Kind,
-  { basicAuth }: { basicAuth: BasicAuth },
-): Kind {
-  if (handling.type === 'unserved') return handling
-  if (equal(handling.basicAuth ?? basicAuth, basicAuth)) return { ...handling, basicAuth }
-  throw refusal('it uses basicauth more than once for one path')
+/** Separates the middlewares from the other directives, and leaves out the named matchers. */
+function splitSteps<Kind extends Block>(
+  blocks: readonly Kind[],
+  scope: readonly Block[],
+): { steps: readonly Step[]; rest: readonly Kind[] } {
+  const steps: Step[] = []
+  const rest: Kind[] = []
+  for (const block of blocks.filter((each) => !isMatcher(each))) {
+    const step = readStep(block, scope)
+    if (step === undefined) rest.push(block)
+    else steps.push(step)
+  }
+  return { steps, rest }
+}
+
+function handlerOf(
+  directive: Directive,
+  { directives, isLocal }: { directives: readonly Block[]; isLocal: boolean },
+): Handler {
+  const { owner, name } = directive
+  const rank = ranks.get(name)
+  if (rank === undefined) throw unsupportedDirective(directive)
+  const matcher = addressMatcher(directive.words[0], directives)
+  const allowed = matcher?.isNegated === false && name !== 'handle_path' ? matcher : undefined
+  const { prefix, words } = allowed
+    ? { prefix: allowed.prefix, words: directive.words.slice(1) }
+    : takeMatcher(directive)
+  // Caddy tries a directive with a named matcher before a directive without a matcher.
+  const priority = rank + prefix.length + (allowed ? 0.5 : 0)
+  const read = orRefusal(() => {
+    const proxied = readHandler({ ...directive, words }, prefix, directives)
+    const settings = allowed ? { allowedNetworks: allowed.networks } : {}
+    return withSteps(proxied, [{ settings, ignored: [] }])
+  })
+  if (read instanceof CodedError) return { owner, prefix, priority, handling: unserved(read) }
+  return { owner, prefix, priority, ignored: read.ignored, handling: { ...read.handling, isLocal } }
+}
+
+interface Proxied {
+  readonly handling: Served
+  readonly ignored: readonly string[]
+}
+
+/** Puts middlewares in front of a handler. */
+function withSteps(
+  { handling, ignored }: Proxied,
+  steps: readonly Pick<Step, 'settings' | 'ignored'>[],
+): Proxied {
+  const outer = steps.map(({ settings }) => settings).reduce(combine, {})
+  return {
+    handling: { ...handling, ...combine(outer, handling) },
+    ignored: [...steps.flatMap((step) => step.ignored), ...ignored],
+  }
 }
 
 /**
@@ -192,58 +250,42 @@ function readTls(tls: Block): boolean {
   throw refusal('tls with files is not supported: use skep.host.https=secret:NAME')
 }
 
-function readGuard(block: Block): { prefix: string; basicAuth: BasicAuth } {
-  const { prefix, words } = takeMatcher(block)
-  const [algorithm = 'bcrypt', realm = 'restricted'] = words
-  if (algorithm !== 'bcrypt') throw refusal('basicauth is only supported with bcrypt')
-  const users = block.blocks.map(({ name, words }) => `${name}:${words.join(' ')}`)
-  return { prefix, basicAuth: readBasicAuth({ realm, users, isRemoved: false }) }
-}
-
-/**
- * Splits a directive's arguments into the path prefix of its optional matcher and the remaining
- * words.
- */
-function takeMatcher({ name, words }: Block): { prefix: string; words: readonly string[] } {
-  const [matcher = ''] = words
-  if (!/^([/@]|\*$)/.test(matcher)) return { prefix: '/', words }
-  // Only ASCII paths are supported, because case-insensitive matching is not implemented for
-  // non-ASCII characters.
-  if (!/^(\/[\w./~@:+-]*)?\*$/.test(matcher)) {
-    throw refusal(
-      `${name} has the matcher ${shown(matcher)}, but only matchers like /path/* are supported`,
-    )
-  }
-  return { prefix: readPrefix(matcher.slice(0, -1) || '/').toLowerCase(), words: words.slice(1) }
-}
-
-function readHandler(handler: Block, prefix: string): Served {
+function readHandler(handler: Block, prefix: string, scope: readonly Block[]): Proxied {
   if (handler.name === 'reverse_proxy') return readProxy(handler)
   if (handler.words.length > 0) throw unsupportedDirective(handler)
-  const inner = handler.blocks.filter((block) => !isIdle(block))
+  const inner = handler.blocks.filter((block) => !isMatcher(block))
   const [proxy] = inner.filter(({ name }) => name === 'reverse_proxy')
+  // Inside a `route` block, Caddy runs directives in the written order, so a directive after
+  // `reverse_proxy` has no effect. In other blocks, the written order does not matter.
+  const isOrdered = handler.name === 'route'
+  const steps: Step[] = []
   let isStripped = handler.name === 'handle_path' && prefix !== '/'
   for (const [at, block] of inner.entries()) {
-    const { prefix: own, words } = takeMatcher(block)
+    const step = readStep(block, [...scope, ...handler.blocks])
+    const { prefix: own, words } = step ? { prefix: step.prefix, words: [] } : takeMatcher(block)
     const [verb, path = ''] = words
     const isStrip = block.name === 'uri' && verb === 'strip_prefix' && !isStripped
-    // Inside a `route` block, Caddy runs directives in the written order, so the prefix must be
-    // stripped before `reverse_proxy`. In other blocks, the written order does not matter.
-    const isInTime = handler.name !== 'route' || (proxy !== undefined && at < inner.indexOf(proxy))
+    const isInTime = !isOrdered || (proxy !== undefined && at < inner.indexOf(proxy))
     if (own !== '/') throw refusal(`a path inside ${handler.name} is not supported`)
-    if (isStrip && isInTime && pathOfPrefix(path.toLowerCase()) === pathOfPrefix(prefix)) {
+    if (step !== undefined) steps.push(step)
+    else if (isStrip && isInTime && pathOfPrefix(path.toLowerCase()) === pathOfPrefix(prefix)) {
       isStripped = prefix !== '/'
-    } else if (block !== proxy && !isAuth(block)) throw unsupportedDirective(block)
+    } else if (block !== proxy) throw unsupportedDirective(block)
   }
   if (proxy === undefined) throw refusal(`${handler.name} has no reverse_proxy`)
-  const served = { ...readProxy({ ...proxy, words: takeMatcher(proxy).words }), isStripped }
-  return inner.filter(isAuth).map(readGuard).reduce(guarded, served)
+  const positionOf = (wanted: string): number => inner.findIndex(({ name }) => name === wanted)
+  const authAt = positionOf('forward_auth')
+  if (isStripped && authAt >= 0 && !(isOrdered && authAt < positionOf('uri')))
+    throw wrongOrder('strips a prefix', 'forward authentication')
+  const { handling, ignored } = readProxy({ ...proxy, words: takeMatcher(proxy).words })
+  const proxied = { handling: { ...handling, isStripped }, ignored }
+  return withSteps(proxied, isOrdered ? steps : inCaddyOrder(steps))
 }
 
 const upstreamsPattern = /^(?:(\w+):\/\/)?\{\{ *upstreams(?: +"?([a-z]\w*)"?)?(?: +(\d+))? *\}\}$/
 
-function readProxy(proxy: Block): Served {
-  allowOnly(proxy, /^(lb_\w+|health_\w+|fail_duration|max_fails|flush_interval)$/)
+function readProxy(proxy: Block): Proxied {
+  const { settings, ignored } = readProxyOptions(proxy)
   const match = upstreamsPattern.exec(proxy.words.join(' '))
   if (match === null) {
     throw refusal(
@@ -252,14 +294,16 @@ function readProxy(proxy: Block): Served {
   }
   const protocol = readProtocol(match[1] ?? match[2] ?? 'http')
   const port = readPort(match[3] ?? (protocol === 'https' ? '443' : '80'))
-  return { type: 'served', port, protocol, isStripped: false, isCaseless: true, isLocal: false }
-}
-
-function allowOnly({ name, blocks }: Block, known: RegExp): void {
-  const other = blocks.find((block) => !known.test(block.name))
-  if (other !== undefined) throw unsupportedDirective({ name: `${name}.${other.name}` })
-}
-
-function unsupportedDirective({ name }: Pick<Block, 'name'>): CodedError {
-  return refusal(`it has ${shown(name)}, which is not supported`)
+  return {
+    handling: {
+      type: 'served',
+      port,
+      protocol,
+      isStripped: false,
+      isCaseless: true,
+      isLocal: false,
+      ...settings,
+    },
+    ignored,
+  }
 }

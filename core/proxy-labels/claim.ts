@@ -10,7 +10,7 @@ import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
 import { readHostName, readHostPath } from '../object/host-name.ts'
-import type { BasicAuth, HostRoute } from '../object/host-route.ts'
+import type { BasicAuth, HostRoute, Middleware } from '../object/host-route.ts'
 import { parsePasswordHash } from '../object/password-hash.ts'
 
 export type Scheme = 'http' | 'https'
@@ -20,6 +20,8 @@ export interface Match {
   readonly name?: string
   /** The path prefix, in the format of `PlainPrefix.text`. */
   readonly prefix: string
+  /** True if `name` comes from a regular expression, which may also match other host names. */
+  readonly isPattern?: boolean
 }
 
 export interface Claim extends Match {
@@ -37,12 +39,20 @@ export interface Claim extends Match {
   readonly priority: number
   /** True if a claim without a host name also applies to the host names of other services. */
   readonly isGlobal?: boolean
+  /** True if Traefik would redirect the HTTP requests to HTTPS before this router gets them. */
+  readonly isRedirected?: boolean
+  /** True if the user is not told that this claim is not served. */
+  readonly isSilent?: boolean
+  /** The options that have no effect in Skep and do not restrict access. */
+  readonly ignored?: readonly string[]
   readonly handling: Handling
 }
 
+export type RouteSettings = Omit<Middleware, 'blockedBy'> & Pick<HostRoute, 'authSecret'>
+
 export type Handling = Served | Unserved
 
-export interface Served extends Pick<HostRoute, 'port' | 'protocol' | 'isStripped' | 'basicAuth'> {
+export interface Served extends RouteSettings, Pick<HostRoute, 'port' | 'protocol' | 'isStripped'> {
   readonly type: 'served'
   readonly isCaseless: boolean
   /** True if the certificate should come from the internal CA. */
@@ -131,6 +141,10 @@ export function readBasicAuth({ realm, users, isRemoved }: BasicAuth): BasicAuth
       `the hash of user "${shown(name)}" is not bcrypt (cost ${limits.bcryptCostMax} at most), $apr1$ or {SHA}; in a stack file, write each $ as $$`,
     )
   }
-  // The realm is sanitized because it is sent as a quoted string in a header.
-  return { realm: realm.replace(/[^ -~]|["\\]/g, '_').slice(0, 100), users, isRemoved }
+  return { realm: readRealm(realm), users, isRemoved }
+}
+
+/** Sanitizes a realm, because it is sent as a quoted string in a header. */
+export function readRealm(text: string): string {
+  return text.replace(/[^ -~]|["\\]/g, '_').slice(0, 100)
 }

@@ -13,15 +13,17 @@ import type { ServiceId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import type { HostLabels } from '../object/cluster.ts'
 import { formatRoute, hasHostLabel, hostLabel, hostRoutesOf } from '../object/host-labels.ts'
-import { wildcardOver } from '../object/host-name.ts'
+import { anyHost, wildcardOver } from '../object/host-name.ts'
 import type { HostRoute, HttpsMode } from '../object/host-route.ts'
 import type { Labels } from '../object/meta.ts'
 import { nodeNetworkOf } from '../object/network.ts'
-import { isJob, type Service } from '../object/service.ts'
+import { isJob, type Service, type ServiceSpec } from '../object/service.ts'
 import { caddyClaims } from './caddy.ts'
 import { isCaddyLabel } from './caddy-labels.ts'
-import { type Claim, pathOfPrefix, refusal, type Served, unserved } from './claim.ts'
+import { type Claim, pathOfPrefix, refusal, type Served, shown, unserved } from './claim.ts'
+import { hasGuard, lostProtection } from './middleware.ts'
 import { traefikClaims } from './traefik.ts'
+import { traefikContainer } from './traefik-arguments.ts'
 
 export interface ForeignReading {
   readonly routes: readonly HostRoute[]
@@ -30,6 +32,8 @@ export interface ForeignReading {
    * admin is not served: ...".
    */
   readonly sentences: readonly string[]
+  /** One explanation for each router or site that is served without some of its options. */
+  readonly warnings: readonly string[]
 }
 
 type Labelled = Pick<Service, 'id' | 'spec'>
@@ -50,6 +54,11 @@ interface Routed {
   readonly service: Labelled
 }
 
+/** Reports whether the service can affect routes, either by its labels or because it runs Traefik. */
+export function mayAffectHosts(spec: ServiceSpec): boolean {
+  return mayNameHosts(spec.labels) || traefikContainer(spec) !== undefined
+}
+
 /** Reports whether the labels include `skep.host` or any Traefik or Caddy label. */
 export function mayNameHosts(labels: Labels): boolean {
   if (hasHostLabel(labels)) return true
@@ -58,7 +67,7 @@ export function mayNameHosts(labels: Labels): boolean {
 
 /**
  * Computes the routes from Traefik or Caddy labels. `services` must list, oldest first, every
- * service that has `skep.host`, Traefik or Caddy labels. No resulting route has the same host name
+ * service for which `mayAffectHosts` is true. No resulting route has the same host name
  * and path as any other route, including the `skep.host` routes. A service is omitted from the
  * result if its labels define no Traefik or Caddy routing.
  */
@@ -67,7 +76,7 @@ export function readForeignRoutes(
   services: readonly Labelled[],
 ): ReadonlyMap<ServiceId, ForeignReading> {
   const read = proxy === 'traefik' ? traefikClaims : caddyClaims
-  const claims = read(services.map(({ spec }) => spec.labels))
+  const claims = read(services.map(({ spec }) => spec))
   const entries = services.flatMap((service, at) =>
     (claims[at] ?? []).map((claim) => entryOf(claim, service)),
   )
@@ -76,14 +85,16 @@ export function readForeignRoutes(
   )
   const own = Map.groupBy(ownRoutes, ({ route }) => route.name)
   const routes = Map.groupBy(settleAll(entries, own), ({ service }) => service.id)
+  const hasNames = [...ownRoutes, ...[...routes.values()].flat()].some(
+    ({ route }) => route.name !== anyHost,
+  )
   const byService = Map.groupBy(entries, ({ service }) => service.id)
   return new Map(
     [...byService].map(([id, list]) => {
       const sentences = new Set(list.flatMap((entry) => sentenceOf(entry, own) ?? []))
-      return [
-        id,
-        { routes: (routes.get(id) ?? []).map(({ route }) => route), sentences: [...sentences] },
-      ]
+      const warnings = new Set(list.flatMap((entry) => warningsOf(entry, hasNames)))
+      const served = (routes.get(id) ?? []).map(({ route }) => route)
+      return [id, { routes: served, sentences: [...sentences], warnings: [...warnings] }]
     }),
   )
 }
@@ -100,7 +111,7 @@ function entryOf(claim: Claim, service: Labelled): Entry {
 }
 
 function isGuarded({ handling }: Claim): boolean {
-  return handling.type === 'served' ? handling.basicAuth !== undefined : handling.isGuarded
+  return handling.type === 'served' ? hasGuard(handling) : handling.isGuarded
 }
 
 function isCandidate(entry: Entry): entry is Candidate {
@@ -112,10 +123,10 @@ function settleAll(
   own: ReadonlyMap<string, readonly Routed[]>,
 ): readonly Routed[] {
   const byName = Map.groupBy(entries, ({ name }) => name)
-  // A Traefik or Caddy rule without a host name applies either to all host names or only to the
+  // A rule without a host name, or with a pattern, applies either to all host names or only to the
   // host names of its own service.
   const nameless = Map.groupBy(
-    (byName.get(undefined) ?? []).filter(isGuarded),
+    entries.filter((entry) => isUnspecific(entry) && isGuarded(entry)),
     ({ isGlobal, service }) => (isGlobal ? 'all' : service),
   )
   const names = [...byName.keys()].filter((name) => name !== undefined)
@@ -125,16 +136,23 @@ function settleAll(
   const ownCount = [...own.values()].flat().length
   // Wildcards are processed last. If a host name is not served, its requests go to the matching
   // wildcard. The unserved host names must therefore be known first.
-  for (const name of names.sort((a, b) => Number(a.startsWith('*')) - Number(b.startsWith('*')))) {
-    const claims = byName.get(name) ?? []
-    const others = [
-      ...[...new Set(['all' as const, ...claims.map(({ service }) => service)])].flatMap(
-        (key) => nameless.get(key) ?? [],
-      ),
-      ...(below.get(name) ?? [])
-        .flatMap((other) => (other === name ? [] : (byName.get(other) ?? [])))
-        .filter((entry) => !isCandidate(entry)),
-    ]
+  names.sort((a, b) => Number(a.startsWith('*')) - Number(b.startsWith('*')))
+  const unnamed = byName.get(undefined) ?? []
+  for (const name of unnamed.some(isCandidate) ? [...names, anyHost] : names) {
+    const claims = name === anyHost ? unnamed : (byName.get(name) ?? [])
+    const others =
+      name === anyHost
+        ? withoutSite(entries, new Set([...own.keys(), ...routes.map(({ route }) => route.name)]))
+        : [
+            ...[...new Set(['all' as const, ...claims.map(({ service }) => service)])]
+              .flatMap((key) => nameless.get(key) ?? [])
+              .filter(
+                (entry) => entry.name !== name && name.endsWith(entry.name?.replace('*', '') ?? ''),
+              ),
+            ...(below.get(name) ?? [])
+              .flatMap((other) => (other === name ? [] : (byName.get(other) ?? [])))
+              .filter((entry) => !isCandidate(entry)),
+          ]
     const ours = own.get(name) ?? []
     const isNew = ours.length === 0
     const full = whyFull({
@@ -148,6 +166,15 @@ function settleAll(
     routes.push(...settled)
   }
   return routes
+}
+
+function isUnspecific({ name, isPattern }: Claim): boolean {
+  return name === undefined || isPattern === true
+}
+
+/** Returns the rules whose host names have no route. Their requests go to `anyHost`. */
+function withoutSite(entries: readonly Entry[], served: ReadonlySet<string>): readonly Entry[] {
+  return entries.filter(({ name }) => name !== undefined && !served.has(name))
 }
 
 function whyFull(counts: Record<'claims' | 'names' | 'routes', number>): string | undefined {
@@ -195,7 +222,8 @@ function settle(site: {
   // routes. This keeps the `skep.host` settings in effect. A host name takes both settings from the
   // route with the shortest path, which might be a Traefik or Caddy route.
   const [first] = ours.map(({ route }) => route).sort((a, b) => a.path.length - b.path.length)
-  const shared = { name, https: first?.https ?? httpsOf(left), nodes: first?.nodes ?? [] }
+  const https = first?.https ?? httpsOf(name === anyHost ? [] : left)
+  const shared = { name, https, nodes: first?.nodes ?? [] }
   return [...Map.groupBy(left, ({ prefix }) => prefix).values()].flatMap((rivals) =>
     merge(rivals, shared),
   )
@@ -210,6 +238,7 @@ function keepGuards(claims: readonly Entry[], name: string): void {
   let taken = 0
   for (const taker of claims
     .filter(isCandidate)
+    .filter((entry) => (entry.name ?? anyHost) === name)
     .sort((a, b) => b.prefix.length - a.prefix.length)) {
     if (taker.prefix.length < taken) return
     const guard = claims.find((claim) => wouldLose(claim, taker))
@@ -271,20 +300,28 @@ function wouldLose(claim: Entry, taker: Candidate): boolean {
   if (!isSecure(claim) && !taker.schemes.includes('http')) return false
   const isFirst = claim.priority >= taker.priority
   const isReached =
-    claim.name === undefined
+    isUnspecific(claim) &&
+    claim.name !== taker.name &&
+    taker.name !== undefined &&
+    !isBelow(claim, taker)
       ? isFirst && (claim.isGlobal === true || claim.service === taker.service)
       : isFirst || claim.prefix.length >= taker.prefix.length || claim.name !== taker.name
   if (!isReached) return false
-  const admitted = taker.handling.basicAuth?.users
-  if (claim.handling.type === 'unserved') return claim.handling.isGuarded || admitted === undefined
-  const users = claim.handling.basicAuth?.users
-  return users !== undefined && admitted?.every((user) => users.includes(user)) !== true
+  if (claim.handling.type === 'served')
+    return lostProtection(claim.handling, taker.handling) !== undefined
+  return claim.handling.isGuarded || !hasGuard(taker.handling)
+}
+
+function isBelow({ name = '' }: Claim, wildcard: Claim): boolean {
+  return wildcardOver(name) === wildcard.name
 }
 
 function whyLost(guard: Entry, { name, taker }: { name: string; taker: Candidate }): string {
   const path = guard.prefix.length > taker.prefix.length ? guard.prefix : taker.prefix
   const place = formatRoute({ name: guard.name ?? name, path })
-  const what = guard.handling.type === 'served' ? 'requires a password' : 'is not served'
+  const { handling } = guard
+  const what =
+    handling.type === 'served' ? lostProtection(handling, taker.handling) : 'is not served'
   return `it would receive the requests for ${place} of ${titleOf(guard, taker)}, which ${what}`
 }
 
@@ -316,11 +353,15 @@ function merge(
   const { type: _type, isLocal: _isLocal, isCaseless, ...target } = first.handling
   const path = pathOfPrefix(first.prefix)
   for (const rival of rivals) {
-    const handling = { ...rival.handling, isLocal: first.handling.isLocal }
-    if (rival.service === first.service && equal(handling, first.handling)) continue
+    if (rival.service === first.service && equal(essenceOf(rival), essenceOf(first))) continue
     rival.why = `${formatRoute({ ...shared, path })} belongs to ${titleOf(first, rival)}`
   }
-  const isPlain = rivals.some(({ why, schemes }) => why === undefined && schemes.includes('http'))
+  const isPlain = rivals.some(
+    ({ why, schemes, isRedirected }) =>
+      why === undefined &&
+      schemes.includes('http') &&
+      (!isRedirected || shared.https.type === 'off'),
+  )
   const route: HostRoute = {
     ...shared,
     ...target,
@@ -331,6 +372,33 @@ function merge(
   return [{ route, service: first.service }]
 }
 
+/** Returns the settings in which the HTTP rule and the HTTPS rule of one route must agree. */
+function essenceOf({ handling }: Candidate): unknown {
+  const {
+    isLocal: _local,
+    isLogged: _log,
+    isCompressed: _gzip,
+    stickyCookie: _cookie,
+    ...rest
+  } = handling
+  return rest
+}
+
+/** `hasNames` is true if the cluster has a route with a host name. */
+function warningsOf(
+  { title, name, why, ignored = [] }: Entry,
+  hasNames: boolean,
+): readonly string[] {
+  if (why !== undefined) return []
+  const options = [...new Set(ignored)].map(shown).join(', ')
+  return [
+    ...(options === '' ? [] : [`${title} is served, but Skep ignores ${options}`]),
+    ...(name === undefined && hasNames
+      ? [`${title} has no host name, so it is served only for names that have no other routes`]
+      : []),
+  ]
+}
+
 /**
  * Returns the explanation for a Traefik or Caddy rule that is not served. The explanation includes
  * a warning if the rule had access control and a `skep.host` route now receives the rule's
@@ -338,7 +406,7 @@ function merge(
  */
 function sentenceOf(entry: Entry, own: ReadonlyMap<string, readonly Routed[]>): string | undefined {
   const { title, name = '', prefix, why, service } = entry
-  if (why === undefined) return undefined
+  if (why === undefined || entry.isSilent === true) return undefined
   const ours = own.get(name) ?? own.get(wildcardOver(name)) ?? []
   const [taker] = ours
     .filter(({ route }) => route.path === '/' || `${prefix}/`.startsWith(`${route.path}/`))
@@ -346,6 +414,7 @@ function sentenceOf(entry: Entry, own: ReadonlyMap<string, readonly Routed[]>): 
   const sentence = `${title} is not served: ${why}`
   if (taker === undefined) return sentence
   if (!isGuarded(entry) && taker.service === service && why === takenByOwn) return undefined
-  const how = isGuarded(entry) ? ' without access control' : ''
+  const isOpen = !hasGuard(taker.route) && taker.route.authSecret === undefined
+  const how = isGuarded(entry) && isOpen ? ' without access control' : ''
   return `${sentence}; service ${taker.service.spec.name} serves these requests through ${hostLabel}${how}`
 }

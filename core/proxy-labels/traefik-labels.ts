@@ -25,6 +25,10 @@ export interface TraefikLabels {
   readonly segments: ReadonlyMap<string, Settings>
   /** The titles of TCP and UDP routers, such as "TCP router db". */
   readonly otherRouters: ReadonlySet<string>
+  /** True if the service has the label `traefik.enable`. */
+  readonly isEnabled: boolean
+  /** The value of `traefik.domain`, which replaces the domain in the default rule of Traefik v1. */
+  readonly domain: string | undefined
   /** A problem that prevents all of the service's routers from being served. */
   readonly fault: CodedError | undefined
 }
@@ -62,7 +66,7 @@ export function sortTraefikLabels(labels: Labels): TraefikLabels | undefined {
       fault ??= refusal(`label traefik.${shown(key)} is not recognized`)
     }
   }
-  return { ...groups, otherRouters, fault }
+  return { ...groups, otherRouters, isEnabled: all.has('enable'), domain: all.get('domain'), fault }
 }
 
 function lowered(labels: Labels): { all: Settings; twice: string | undefined } {
@@ -78,6 +82,15 @@ function lowered(labels: Labels): { all: Settings; twice: string | undefined } {
   return { all, twice }
 }
 
+/** Returns the settings whose keys start with `prefix` and a dot, without that part of the keys. */
+export function settingsBelow(settings: Settings, prefix: string): Settings {
+  return new Map(
+    [...settings]
+      .filter(([key]) => key.startsWith(`${prefix}.`))
+      .map(([key, value]) => [key.slice(prefix.length + 1), value]),
+  )
+}
+
 /** Parses a boolean as Go's strconv.ParseBool does, but ignores case. */
 export function parseBoolean(text: string | undefined): boolean | undefined {
   if (/^(1|t|true)$/i.test(text ?? '')) return true
@@ -88,7 +101,7 @@ export function parseBoolean(text: string | undefined): boolean | undefined {
  * Throws an error for the first key that does not match `known`. `owner` is the text with which the
  * error message identifies these settings, such as "middleware auth".
  */
-export function allowOnly(settings: Settings, known: RegExp, owner: string): void {
+export function allowOnly(settings: Settings, known: Pick<RegExp, 'test'>, owner: string): void {
   const key = [...settings.keys()].find((each) => !known.test(each))
   if (key !== undefined) throw refusal(`${owner} has ${shown(key)}, which is not supported`)
 }

@@ -1,25 +1,47 @@
-// Computes the combined effect of a Traefik router's middlewares. Four kinds are supported:
-// basicauth, stripprefix, redirectscheme to https, and chain. A middleware may be defined in the
-// labels of any service.
+// Computes the combined effect of a Traefik router's middlewares. A middleware may be defined in the
+// labels of any service. See "Middlewares" at doc.traefik.io.
 
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
-import type { BasicAuth } from '../object/host-route.ts'
-import { orRefusal, readBasicAuth, refusal, shown } from './claim.ts'
-import { allowOnly, parseBoolean, type Settings, type TraefikLabels } from './traefik-labels.ts'
+import { readForwardAuth, readNetworks } from '../object/labels/host-middleware.ts'
+import { orRefusal, type RouteSettings, readBasicAuth, readRealm, refusal, shown } from './claim.ts'
+import { combine, validated, wrongOrder } from './middleware.ts'
+import type { StaticConfiguration } from './traefik-arguments.ts'
+import { readHeaders } from './traefik-headers.ts'
+import {
+  allowOnly,
+  parseBoolean,
+  type Settings,
+  settingsBelow,
+  type TraefikLabels,
+} from './traefik-labels.ts'
 import { splitList } from './traefik-rule.ts'
 
 export interface Effects {
+  readonly settings?: RouteSettings
   readonly isRedirected?: boolean
-  readonly basicAuth?: BasicAuth
+  /** The host name to which Traefik would redirect HTTP requests, if the middleware sets one. */
+  readonly sslHost?: string
   /** The prefixes to strip. The first matching prefix is removed from the path. */
   readonly stripped?: readonly string[]
+  /** The options that have no effect in Skep. */
+  readonly ignored?: readonly string[]
   /** The error for the first unsupported middleware. */
   readonly fault?: CodedError
+  /**
+   * The error for an undefined middleware whose name suggests a redirect to HTTPS. The router is
+   * not served, but the user does not need to be told if the router only listens for HTTP.
+   */
+  readonly presumedRedirect?: CodedError
 }
 
+type Definition = Effects & { readonly chain?: readonly string[] }
+
 /** Maps each middleware name to its effects, or to the names in its chain. */
-export type Middlewares = ReadonlyMap<string, Effects & { readonly chain?: readonly string[] }>
+export type Middlewares = ReadonlyMap<string, Definition>
+
+type Secrets = StaticConfiguration['secrets']
 
 /**
  * The maximum number of middlewares per router, including those in chains. The limit also prevents
@@ -33,16 +55,18 @@ const guardWords = /auth|sso|log-?in|sign-?in|oidc|openid|saml|ldap|keycloak|all
  * Collects the middlewares of all services. As in Traefik, a name with two different definitions is
  * invalid.
  */
-export function collectMiddlewares(services: readonly TraefikLabels[]): Middlewares {
+export function collectMiddlewares(
+  services: readonly TraefikLabels[],
+  secrets: Secrets,
+): Middlewares {
   const texts = new Map<string, unknown>()
-  const middlewares = new Map<string, Effects>()
+  const middlewares = new Map<string, Definition>()
   for (const [name, settings] of services.flatMap((labels) => [...labels.middlewares])) {
     const text = Object.fromEntries(settings)
     const owner = `middleware ${shown(name)}`
     if (!texts.has(name)) {
-      const read = orRefusal(() => readMiddleware(settings, owner))
       texts.set(name, text)
-      middlewares.set(name, read instanceof CodedError ? { fault: read } : read)
+      middlewares.set(name, readMiddleware(settings, { owner, secrets }))
     } else if (!equal(texts.get(name), text)) {
       middlewares.set(name, { fault: refusal(`two services define ${owner} differently`) })
     }
@@ -50,75 +74,153 @@ export function collectMiddlewares(services: readonly TraefikLabels[]): Middlewa
   return middlewares
 }
 
-function readMiddleware(
-  settings: Settings,
-  owner: string,
-): Effects & { chain?: readonly string[] } {
-  const [kind = ''] = [...settings.keys()].map((key) => key.replace(/\..*/s, ''))
-  switch (kind) {
-    case 'chain':
-      allowOnly(settings, /^chain\.middlewares$/, owner)
-      return { chain: splitList(settings.get('chain.middlewares')) }
-    case 'stripprefix':
-      allowOnly(settings, /^stripprefix\.(prefixes|forceslash)$/, owner)
-      return { stripped: splitList(settings.get('stripprefix.prefixes')) }
-    case 'redirectscheme': {
-      allowOnly(settings, /^redirectscheme\.(scheme|permanent|port)$/, owner)
-      const port = settings.get('redirectscheme.port') || '443'
-      if (settings.get('redirectscheme.scheme') === 'https' && port === '443') {
-        return { isRedirected: true }
-      }
-      throw refusal(`${owner} redirects to something other than https on port 443`)
-    }
-    case 'basicauth':
-      allowOnly(settings, /^basicauth\.(users|realm|removeheader)$/, owner)
-      return {
-        basicAuth: readBasicAuth({
-          realm: settings.get('basicauth.realm') || 'traefik',
-          users: splitList(settings.get('basicauth.users')),
-          isRemoved: parseBoolean(settings.get('basicauth.removeheader')) === true,
-        }),
-      }
-    default:
-      throw refusal(`${owner} is ${shown(kind)}, which is not supported`)
-  }
+interface Context {
+  /** The text that identifies the middleware in messages, such as "middleware auth". */
+  readonly owner: string
+  readonly secrets: Secrets
 }
 
-/** Returns the combined effects of the middlewares listed in a router's `middlewares` label. */
-export function effectsOf(list: string | undefined, middlewares: Middlewares): Effects {
+interface Kind {
+  /** The accepted options. Any other option might restrict access. */
+  readonly keys: RegExp
+  readonly read: (options: Settings, context: Context) => Definition
+}
+
+const allowList: Kind = {
+  keys: /^(sourcerange|rejectstatuscode)$/,
+  read: (options, { owner }) => ({
+    settings: {
+      allowedNetworks: validated(owner, () => readNetworks(splitList(options.get('sourcerange')))),
+    },
+    ignored: (options.get('rejectstatuscode') ?? '403') === '403' ? [] : ['rejectstatuscode'],
+  }),
+}
+
+const kinds = new Map<string, Kind>(
+  Object.entries({
+    chain: {
+      keys: /^middlewares$/,
+      read: (options) => ({ chain: splitList(options.get('middlewares')) }),
+    },
+    stripprefix: {
+      keys: /^(prefixes|forceslash)$/,
+      read: (options) => ({ stripped: splitList(options.get('prefixes')) }),
+    },
+    redirectscheme: { keys: /^(scheme|permanent|port)$/, read: readRedirect },
+    basicauth: { keys: /^(users|usersfile|realm|removeheader)$/, read: readPasswords },
+    ipallowlist: allowList,
+    ipwhitelist: allowList,
+    // Skep passes a client's X-Forwarded headers on only if the service trusts that client. Traefik's
+    // entry points do the same, so trustForwardHeader changes nothing.
+    forwardauth: {
+      keys: /^(address|authresponseheaders|trustforwardheader|maxresponsebodysize)$/,
+      read: (options, { owner }) => ({
+        settings: {
+          forwardAuth: validated(owner, () =>
+            readForwardAuth(
+              options.get('address') ?? '',
+              splitList(options.get('authresponseheaders')),
+            ),
+          ),
+        },
+        ignored: options.has('maxresponsebodysize') ? ['forwardauth.maxresponsebodysize'] : [],
+      }),
+    },
+    headers: { keys: /./, read: (options, { owner }) => readHeaders(options, owner) },
+    compress: {
+      keys: /./,
+      read: (options) => ({
+        settings: { isCompressed: true },
+        ignored: [...options.keys()].map((key) => `compress.${key}`),
+      }),
+    },
+  } satisfies Record<string, Kind>),
+)
+
+/** Reads one middleware. The keys of `settings` start with its kind, as in "basicauth.users". */
+export function readMiddleware(settings: Settings, context: Context): Definition {
+  const [name = ''] = [...settings.keys()].map((key) => key.replace(/\..*/s, ''))
+  const read = orRefusal(() => {
+    const kind = kinds.get(name)
+    if (kind === undefined)
+      throw refusal(`${context.owner} is ${shown(name)}, which is not supported`)
+    const isKnown = (key: string): boolean =>
+      key.startsWith(`${name}.`)
+        ? kind.keys.test(key.slice(name.length + 1))
+        : key === 'compress' && name === key && parseBoolean(settings.get(key) || 'true') === true
+    allowOnly(settings, { test: isKnown }, context.owner)
+    return kind.read(settingsBelow(settings, name), context)
+  })
+  return read instanceof CodedError ? { fault: read } : read
+}
+
+function readRedirect(options: Settings, { owner }: Context): Effects {
+  if (options.get('scheme') === 'https' && (options.get('port') || '443') === '443')
+    return { isRedirected: true }
+  throw refusal(`${owner} redirects to something other than https on port 443`)
+}
+
+function readPasswords(options: Settings, { owner, secrets }: Context): Effects {
+  const auth = {
+    realm: options.get('realm') || 'traefik',
+    users: splitList(options.get('users')),
+    isRemoved: parseBoolean(options.get('removeheader')) === true,
+  }
+  const file = options.get('usersfile')
+  if (!file) return { settings: { basicAuth: readBasicAuth(auth) } }
+  const authSecret = secrets.get(file)
+  if (authSecret === undefined) {
+    throw refusal(
+      `${owner} has basicauth.usersfile ${shown(file)}, but no Traefik service mounts a secret at that path`,
+    )
+  }
+  const basicAuth =
+    auth.users.length > 0 ? readBasicAuth(auth) : { ...auth, realm: readRealm(auth.realm) }
+  return { settings: { basicAuth, authSecret } }
+}
+
+/** Returns the combined effects of the middlewares with these names. */
+export function effectsOf(names: readonly string[], middlewares: Middlewares): Effects {
   let all: Effects = {}
-  let waiting = splitList(list)
+  let waiting = names
   for (let count = 0; waiting[0] !== undefined; count++) {
     if (count === middlewaresMax) {
       return { fault: refusal(`it has more than ${middlewaresMax} middlewares`), ...all }
     }
     const { chain = [], ...effects } = lookUp(waiting[0], middlewares)
     waiting = [...chain, ...waiting.slice(1)]
-    all = { ...effects, ...clash(all, effects), ...all }
+    all = followedBy(all, effects)
   }
   return all
 }
 
-function lookUp(
-  reference: string,
-  middlewares: Middlewares,
-): Effects & { chain?: readonly string[] } {
+function lookUp(reference: string, middlewares: Middlewares): Definition {
   const name = reference.toLowerCase().replace(/@(docker|swarm)$/, '')
-  const defined = middlewares.get(name)
-  if (defined !== undefined) return defined
-  // If no label defines the middleware and its name contains "redirect", assume that it redirects
-  // to HTTPS. Do not assume this if the name also suggests access control.
-  if (name.includes('redirect') && !guardWords.test(name)) return { isRedirected: true }
-  return {
-    fault: refusal(`middleware ${shown(reference)} is not defined in the labels of any service`),
-  }
+  const definition = middlewares.get(name)
+  if (definition !== undefined) return definition
+  const fault = refusal(
+    `middleware ${shown(reference)} is not defined in the labels of any service`,
+  )
+  return name.includes('redirect') && !guardWords.test(name)
+    ? { presumedRedirect: fault }
+    : { fault }
 }
 
-function clash(before: Effects, next: Effects): Effects {
-  if (before.stripped && next.stripped)
-    return { fault: refusal('it strips prefixes more than once') }
-  if (before.basicAuth && next.basicAuth && !equal(before.basicAuth, next.basicAuth)) {
-    return { fault: refusal('it uses basicauth more than once') }
-  }
-  return {}
+/** Returns the effects of two middlewares that a request passes through in this order. */
+export function followedBy(before: Effects, next: Effects): Effects {
+  const settings = orRefusal(() => {
+    if (before.stripped && next.stripped) throw refusal('it strips prefixes more than once')
+    if (before.stripped && next.settings?.forwardAuth)
+      throw wrongOrder('strips a prefix', 'forward authentication')
+    return combine(before.settings ?? {}, next.settings ?? {})
+  })
+  if (settings instanceof CodedError) return { ...next, fault: settings, ...before }
+  const isPasswordLate =
+    before.settings?.forwardAuth && next.settings?.basicAuth && !before.settings.basicAuth
+  const ignored = [
+    ...(before.ignored ?? []),
+    ...(next.ignored ?? []),
+    ...(isPasswordLate ? ['the order of forwardauth and basicauth'] : []),
+  ]
+  return { ...next, ...before, ...defined({ settings, ignored }) }
 }

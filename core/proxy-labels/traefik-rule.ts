@@ -6,9 +6,9 @@
 // An unsupported matcher is reported, and is assumed to match every request that it possibly could.
 // See "Rules and Priority" at doc.traefik.io, and "Basics" and "Matchers" for version 1.7.
 
-import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
+import { coversName } from '../object/host-name.ts'
 import { type Match, orRefusal, readName, readPrefix, refusal, shown } from './claim.ts'
 
 export interface Rule {
@@ -89,6 +89,7 @@ function readMatcher(matcher: string, values: readonly string[]): Rule {
   const kind = matcher.toLowerCase()
   const rules = values.map((value): Rule => {
     if (kind === 'host' || kind === 'hostheader') return readHost(value)
+    if (kind === 'hostregexp') return readHostPattern(value)
     if (kind !== 'pathprefix' && kind !== 'path') {
       return { matches: anything, fault: unsupportedMatcher(matcher) }
     }
@@ -110,6 +111,26 @@ function readHost(value: string): Rule {
   return { matches: [{ name, prefix: '/' }] }
 }
 
+/** A regular expression for any text, or for any one part of a host name. */
+const anyPart = String.raw`\(?(?:\.|\[\^\.\]|\[(?:a-z|A-Z|0-9|\\?[_-]){3,}\])[+*]\)?`
+const anyName = /^(?:\^?\(?\.[+*]\)?\$?|\{\w+:\(?\.[+*]\)?\})$/
+const anySubdomain = new RegExp(String.raw`^(?:\^?${anyPart}\\\.|\{\w+(?::${anyPart})?\}\.)(?=\w)`)
+
+/**
+ * Reads a HostRegexp that stands for any name, one name, or the subdomains of one name. Traefik v3
+ * takes a regular expression, and earlier versions take a name with {variable:expression} parts.
+ */
+function readHostPattern(value: string): Rule {
+  if (anyName.test(value)) return { matches: anything }
+  const text = value
+    .replace(anySubdomain, '*.')
+    .replace(/^\^|\$$/g, '')
+    .replaceAll('\\.', '.')
+  const name = /^(?:\*\.)?[\w.-]+$/.test(text) ? orRefusal(() => readName(text)) : undefined
+  if (typeof name === 'string') return { matches: [{ name, prefix: '/', isPattern: true }] }
+  return { matches: anything, fault: unsupportedMatcher(`HostRegexp(${value})`) }
+}
+
 function either(left: Rule, right: Rule): Rule {
   return bounded([...left.matches, ...right.matches], left.fault ?? right.fault)
 }
@@ -117,14 +138,17 @@ function either(left: Rule, right: Rule): Rule {
 function both(left: Rule, right: Rule): Rule {
   const matches = left.matches.flatMap((a) =>
     right.matches.flatMap((b) => {
-      const name = a.name ?? b.name
+      const [wide, narrow] = coversHost(a, b) ? [a, b] : [b, a]
       const [short, prefix] =
         a.prefix.length < b.prefix.length ? [a.prefix, b.prefix] : [b.prefix, a.prefix]
-      if ((b.name ?? name) !== name || !prefix.startsWith(short)) return []
-      return [{ ...defined({ name }), prefix }]
+      return coversHost(wide, narrow) && prefix.startsWith(short) ? [{ ...narrow, prefix }] : []
     }),
   )
   return bounded(matches, left.fault ?? right.fault)
+}
+
+function coversHost(wide: Match, narrow: Match): boolean {
+  return wide.name === undefined || coversName(wide.name, narrow.name ?? '')
 }
 
 function bounded(matches: readonly Match[], fault: CodedError | undefined): Rule {
@@ -133,5 +157,5 @@ function bounded(matches: readonly Match[], fault: CodedError | undefined): Rule
 }
 
 function unsupportedMatcher(matcher: string): CodedError {
-  return refusal(`its rule has ${shown(matcher)}, but only Host and PathPrefix are supported`)
+  return refusal(`its rule has ${shown(matcher)}, but only Host and PathPrefix are fully supported`)
 }

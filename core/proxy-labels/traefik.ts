@@ -1,81 +1,73 @@
 // Converts Traefik routers (v2, v3) and frontends (v1) into claims. A router is served only if each
 // of its settings is either supported or known not to restrict access.
 //
-// See "Traefik & Docker Swarm" and "Routers" at doc.traefik.io, and "Docker Provider" for version
-// 1.7.
+// See "Traefik & Docker Swarm" and "Rules and Priority" at doc.traefik.io.
 
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import type { Labels } from '../object/meta.ts'
+import type { ServiceSpec } from '../object/service.ts'
 import {
   type Claim,
   type Handling,
   type Match,
   orRefusal,
   pathOfPrefix,
-  readBasicAuth,
-  readPort,
   readPrefix,
-  readProtocol,
   refusal,
   type Scheme,
-  type Served,
-  shown,
   unserved,
 } from './claim.ts'
-import {
-  allowOnly,
-  parseBoolean,
-  type Settings,
-  sortTraefikLabels,
-  type TraefikLabels,
-} from './traefik-labels.ts'
-import {
-  collectMiddlewares,
-  type Effects,
-  effectsOf,
-  type Middlewares,
-} from './traefik-middlewares.ts'
-import { parseFrontendRule, parseRule, type Rule, splitList } from './traefik-rule.ts'
-
-/** A Traefik v2 or v3 router, or a v1 frontend. */
-interface Router extends Effects {
-  readonly title: string
-  readonly rule: Rule | CodedError
-  readonly ruleLength: number
-  readonly priority: string | undefined
-  readonly entryPoints: readonly string[]
-  readonly hasTls: boolean
-  /**
-   * The port and protocol to forward to, or the error for an unsupported setting of the router or
-   * its service.
-   */
-  readonly target: Pick<Served, 'port' | 'protocol'> | CodedError
-}
+import { hasGuard } from './middleware.ts'
+import { readStaticConfiguration } from './traefik-arguments.ts'
+import { sortTraefikLabels, type TraefikLabels } from './traefik-labels.ts'
+import { collectMiddlewares } from './traefik-middlewares.ts'
+import { noRule, type Router, routersOf, schemesOf, unknownEntryPoint } from './traefik-routers.ts'
 
 const sortedLabels = new WeakMap<Labels, TraefikLabels | undefined>()
-const noRule = "it has no rule, and Traefik's default rule cannot be read from labels"
 
 /**
  * Returns each service's claims, in the order of `services`. A claim describes the requests that a
  * Traefik router matches, and how they are handled.
  */
-export function traefikClaims(services: readonly Labels[]): readonly (readonly Claim[])[] {
-  const sorted = services.map((labels) => {
+export function traefikClaims(services: readonly ServiceSpec[]): readonly (readonly Claim[])[] {
+  const sorted = services.map(({ labels }) => {
     if (!sortedLabels.has(labels)) sortedLabels.set(labels, sortTraefikLabels(labels))
     return sortedLabels.get(labels)
   })
-  const middlewares = collectMiddlewares(sorted.filter((labels) => labels !== undefined))
-  return sorted.map((labels) => (labels === undefined ? [] : claimsOfService(labels, middlewares)))
+  const configuration = readStaticConfiguration(services)
+  const enabled = sorted.filter((labels) => labels !== undefined)
+  const middlewares = collectMiddlewares(enabled, configuration.secrets)
+  const routers = services.map(({ name: serviceName }, at) => {
+    const labels = sorted[at]
+    return labels ? routersOf({ serviceName, labels, middlewares, configuration }) : []
+  })
+  const redirectPriority = configuration.isRedirected
+    ? Number.POSITIVE_INFINITY
+    : Math.max(...routers.flat().filter(redirectsAll).map(priorityOf))
+  return sorted.map((labels, at) =>
+    labels === undefined ? [] : claimsOfService(labels, routers[at] ?? [], redirectPriority),
+  )
 }
 
-function claimsOfService(labels: TraefikLabels, middlewares: Middlewares): readonly Claim[] {
-  const routers = [
-    ...[...labels.routers].map(([name, settings]) =>
-      readRouter({ name, settings, labels, middlewares }),
-    ),
-    ...frontendsOf(labels),
-  ]
+/** Reports whether the router redirects the HTTP requests for all host names to HTTPS. */
+function redirectsAll(router: Router): boolean {
+  const { rule, isRedirected, presumedRedirect } = router
+  if (rule instanceof CodedError || !schemesOf(router).includes('http')) return false
+  const isForAll = rule.matches.some(({ name, prefix }) => name === undefined && prefix === '/')
+  return isForAll && (isRedirected === true || presumedRedirect !== undefined)
+}
+
+function priorityOf({ rule, priority, ruleLength }: Router): number {
+  return rule instanceof CodedError ? Number.POSITIVE_INFINITY : Number(priority) || ruleLength
+}
+
+/** `redirectPriority` is the priority with which Traefik redirects all HTTP requests to HTTPS. */
+function claimsOfService(
+  labels: TraefikLabels,
+  routers: readonly Router[],
+  redirectPriority: number,
+): readonly Claim[] {
   const others = [...labels.otherRouters].map((title) =>
     emptyClaim(title, 'only HTTP is routed by name: publish its port'),
   )
@@ -83,11 +75,19 @@ function claimsOfService(labels: TraefikLabels, middlewares: Middlewares): reado
     return [emptyClaim('its default router', labels.fault?.message ?? noRule)]
   }
   const hasTls = routers.some((router) => router.hasTls)
-  const serving = routers.filter((router) => !onlyRedirects(router, hasTls))
-  const idle = serving.length > 0 ? [] : routers.filter(({ rule }) => namesHosts(rule))
+  const redirects = routers.filter((router) => onlyRedirects(router, hasTls))
+  const serving = routers.filter((router) => !redirects.includes(router))
+  const named = redirects.filter(namesHosts)
   return [
-    ...serving.flatMap((router) => claimsOfRouter(router, labels.fault)),
-    ...idle.map(({ title }) =>
+    ...serving.flatMap((router) =>
+      claimsOfRouter({ ...router, ...defined({ fault: labels.fault }) }, redirectPriority),
+    ),
+    // The undefined middleware might be a guard, so no other route may serve these requests.
+    ...named
+      .filter(({ presumedRedirect }) => presumedRedirect !== undefined)
+      .flatMap((router) => claimsOfRouter(router, redirectPriority))
+      .map((claim): Claim => ({ ...claim, schemes: ['http'], isSilent: true })),
+    ...(serving.length > 0 ? [] : named).map(({ title }) =>
       emptyClaim(title, 'it only redirects to HTTPS, and the service has no HTTPS router'),
     ),
     ...others,
@@ -99,15 +99,17 @@ function claimsOfService(labels: TraefikLabels, middlewares: Middlewares): reado
  * is true if any router of the service uses TLS.
  */
 function onlyRedirects(router: Router, hasTls: boolean): boolean {
+  const { isRedirected, presumedRedirect, fault, settings = {} } = router
+  if (isRedirected !== true && presumedRedirect === undefined) return false
   // A router with access control is never treated as a pure redirect. Skep only infers the redirect
   // from the labels. With Traefik, the same router may actually have passed requests to the
   // service.
-  if (!router.isRedirected || (router.basicAuth ?? router.fault) !== undefined) return false
+  if (hasGuard(settings) || fault !== undefined) return false
   if (router.entryPoints.length > 0) return schemesOf(router).join() === 'http'
-  return hasTls && !router.hasTls
+  return !router.hasTls && (hasTls || !namesHosts(router))
 }
 
-function namesHosts(rule: Rule | CodedError): boolean {
+function namesHosts({ rule }: Router): boolean {
   return !(rule instanceof CodedError) && rule.matches.some(({ name }) => name !== undefined)
 }
 
@@ -119,168 +121,48 @@ function emptyClaim(title: string, why: string): Claim {
   return { title, prefix: '/', schemes: [], priority: 0, handling: unserved(refusal(why), false) }
 }
 
-function readRouter(router: {
-  name: string
-  settings: Settings
-  labels: TraefikLabels
-  middlewares: Middlewares
-}): Router {
-  const { name, settings, labels, middlewares } = router
-  const text = settings.get('rule') ?? ''
-  return {
-    title: `router ${shown(name)}`,
-    rule: text === '' ? refusal(noRule) : orRefusal(() => parseRule(text)),
-    ruleLength: text.length,
-    priority: settings.get('priority'),
-    entryPoints: splitList(settings.get('entrypoints')),
-    hasTls: [...settings].some(
-      ([key, value]) => key.startsWith('tls.') || (key === 'tls' && parseBoolean(value) !== false),
-    ),
-    ...effectsOf(settings.get('middlewares'), middlewares),
-    target: orRefusal(() => readTarget(settings, labels.services)),
-  }
-}
-
-const routerKeys =
-  /^(rule|rulesyntax|entrypoints|middlewares|service|priority|observability\..*|tls(\.(certresolver|options|domains\[.*))?)$/
-/**
- * The accepted keys of a Traefik service. Load balancing and health check options are ignored,
- * because the cluster handles both.
- */
-const serviceKeys =
-  /^loadbalancer\.(server\.(port|scheme|weight)|passhostheader|strategy|serverstransport|(sticky|healthcheck|passivehealthcheck|responseforwarding)(\..*)?)$/
-
-function readTarget(router: Settings, services: TraefikLabels['services']): Router['target'] {
-  allowOnly(router, routerKeys, 'it')
-  const options = router.get('tls.options') || 'default'
-  if (options !== 'default') {
-    throw refusal(`its TLS options "${shown(options)}" may require client certificates`)
-  }
-  const reference = router.get('service') ?? ''
-  if (reference === '' && services.size > 1) {
-    throw refusal(`it does not specify which of ${services.size} services it routes to`)
-  }
-  const [only = ''] = services.keys()
-  const name = reference.toLowerCase().replace(/@(docker|swarm)$/, '') || only
-  const settings = name === '' ? new Map<string, string>() : services.get(name)
-  if (settings === undefined) {
-    throw refusal(`it routes to ${shown(reference)}, which this service's labels do not define`)
-  }
-  allowOnly(settings, serviceKeys, `its service ${shown(name)}`)
-  const server = 'loadbalancer.server'
-  return targetOf({
-    port: settings.get(`${server}.port`),
-    scheme: settings.get(`${server}.scheme`),
-  })
-}
-
-function targetOf({
-  port,
-  scheme,
-}: Record<'port' | 'scheme', string | undefined>): Router['target'] {
-  return { ...(port ? { port: readPort(port) } : {}), protocol: readProtocol(scheme || 'http') }
-}
-
-/**
- * Returns the frontends that Traefik v1 labels define. Labels without a segment name provide the
- * defaults for the named segments. If there are no named segments, these labels define a frontend
- * of their own.
- */
-function frontendsOf({ segments }: TraefikLabels): readonly Router[] {
-  const shared = segments.get('') ?? []
-  return [...segments]
-    .filter(([name]) => name !== '' || segments.size === 1)
-    .map(([name, own]) => ({ name, settings: new Map([...shared, ...own]) }))
-    .filter(({ settings }) => [...settings.keys()].some((key) => key.startsWith('frontend.')))
-    .map(({ name, settings }) => readFrontend(name, settings))
-}
-
-const frontendKeys =
-  /^(port|protocol|backend\.(loadbalancer|healthcheck|circuitbreaker)\..*|frontend\.(rule|entrypoints|priority|passhostheader|redirect\.(entrypoint|permanent)|headers\.sslredirect|auth\.basic(\.users|\.removeheader)?))$/
-
-function readFrontend(name: string, settings: Settings): Router {
-  const text = settings.get('frontend.rule') ?? ''
-  const rule = text === '' ? refusal(noRule) : orRefusal(() => parseFrontendRule(text))
-  const auth = orRefusal(() => frontendAuth(settings))
-  const leadsTo = settings.get('frontend.redirect.entrypoint') ?? ''
-  return {
-    title: `frontend ${shown(name)}`.trim(),
-    rule,
-    ruleLength: text.length,
-    priority: settings.get('frontend.priority'),
-    entryPoints: splitList(settings.get('frontend.entrypoints')),
-    hasTls: false,
-    isRedirected:
-      leadsTo !== '' || parseBoolean(settings.get('frontend.headers.sslredirect')) === true,
-    ...(rule instanceof CodedError ? {} : { stripped: rule.stripped }),
-    ...(auth instanceof CodedError ? { fault: auth } : auth),
-    target: orRefusal(() => {
-      allowOnly(settings, frontendKeys, 'it')
-      if (leadsTo !== '' && schemeOfEntryPoint(leadsTo) !== 'https')
-        throw unknownEntryPoint(leadsTo)
-      return targetOf({ port: settings.get('port'), scheme: settings.get('protocol') })
-    }),
-  }
-}
-
-function frontendAuth(settings: Settings): Effects {
-  const basic = 'frontend.auth.basic'
-  if (![...settings.keys()].some((key) => key.startsWith(basic))) return {}
-  const users = splitList(settings.get(basic) ?? settings.get(`${basic}.users`))
-  const isRemoved = parseBoolean(settings.get(`${basic}.removeheader`)) === true
-  return { basicAuth: readBasicAuth({ realm: 'traefik', users, isRemoved }) }
-}
-
-/**
- * Infers the scheme (http or https) of a Traefik entry point from its name, because labels do not
- * include the port. Returns undefined for names that do not indicate a scheme, such as "internal"
- * or "vpn", because access to such an entry point might be restricted.
- */
-function schemeOfEntryPoint(name: string): Scheme | undefined {
-  if (/^(http|web|web[-_]?insecure)$/i.test(name)) return 'http'
-  return /^(https|web[-_]?secured?)$/i.test(name) ? 'https' : undefined
-}
-
-function unknownEntryPoint(name: string): CodedError {
-  return refusal(
-    `entry point ${shown(name)} may not be public: only web, websecure, http and https are served`,
-  )
-}
-
-function schemesOf({ entryPoints, hasTls }: Router): readonly Scheme[] {
-  const named = entryPoints.map(schemeOfEntryPoint)
-  const all = (['http', 'https'] as const).filter(
-    (one) => named.length === 0 || named.includes(one),
-  )
-  return hasTls && all.length > 0 ? ['https'] : all
-}
-
-function claimsOfRouter(router: Router, fault: CodedError | undefined): readonly Claim[] {
-  const { title, rule } = router
+function claimsOfRouter(router: Router, redirectPriority: number): readonly Claim[] {
+  const { title, rule, settings = {}, target, sslHost } = router
   const listened = schemesOf(router)
-  const stated = Number(router.priority ?? 0) || undefined
+  const priority = priorityOf(router)
+  const hasLogin = (settings.basicAuth ?? settings.forwardAuth) !== undefined
+  // A login is also redirected if the redirect has a lower priority, unless the router explicitly
+  // listens for HTTP.
+  const isRedirected =
+    redirectPriority >= priority ||
+    (hasLogin && router.entryPoints.length === 0 && Number.isFinite(redirectPriority))
+  const isHttpsOnly = router.isRedirected === true || (isRedirected && hasLogin)
   const matches = rule instanceof CodedError ? [] : rule.matches
-  return (matches.length > 0 ? matches : [{ prefix: '/' }]).map((match): Claim => {
-    const handling = handlingOf({ ...router, ...defined({ fault }) }, match)
+  return (matches.length > 0 ? matches : [{ prefix: '/' }]).map((match: Match): Claim => {
+    const needsTls = isHttpsOnly || isRedirected || !listened.includes('http')
+    const handling = handlingOf(router, { ...match, needsTls })
     // If a router has access control and its entry point is unknown, the router is assumed to cover
     // both port 80 and port 443.
     const isUnsure = listened.length === 0 && handling.type === 'unserved' && handling.isGuarded
-    const schemes =
-      router.isRedirected && handling.type === 'served' ? (['https'] as const) : listened
+    const schemes: readonly Scheme[] =
+      isHttpsOnly && handling.type === 'served' ? ['https'] : listened
+    const hasSecureEntry = router.entryPoints.length > 0 && listened.includes('https')
     return {
       ...match,
       title,
       handling,
       schemes: isUnsure ? ['http', 'https'] : schemes,
-      priority:
-        rule instanceof CodedError ? Number.POSITIVE_INFINITY : (stated ?? router.ruleLength),
-      isGlobal: stated !== undefined && matches.length > 0,
+      priority,
+      isGlobal: Boolean(Number(router.priority)) && matches.length > 0,
+      isRedirected,
+      ignored: [
+        ...(router.ignored ?? []),
+        ...(target instanceof CodedError ? [] : target.ignored),
+        ...(sslHost === undefined || sslHost.toLowerCase() === match.name ? [] : ['sslhost']),
+        ...(match.name === undefined && hasSecureEntry ? ['its HTTPS entry point'] : []),
+      ],
     }
   })
 }
 
-function handlingOf(router: Router, match: Match): Handling {
-  const { rule, target, basicAuth, fault } = router
+function handlingOf(router: Router, match: Match & { needsTls: boolean }): Handling {
+  const { rule, target, settings = {} } = router
+  const fault = router.fault ?? router.presumedRedirect
   if (fault !== undefined) return unserved(fault)
   if (target instanceof CodedError) return unserved(target)
   const isStripped = orRefusal(() => {
@@ -288,19 +170,23 @@ function handlingOf(router: Router, match: Match): Handling {
     if (rule instanceof CodedError) throw rule
     if (rule.fault !== undefined) throw rule.fault
     if (rule.matches.length === 0) throw refusal('no request can match its rule')
-    if (rule.matches.some(({ name }) => name === undefined)) {
-      throw refusal('its rule has no host name: add Host(`NAME`)')
+    if (match.name === undefined && match.needsTls) {
+      throw refusal('its rule has no host name, which HTTPS requires: add Host(`NAME`)')
     }
     return stripsAll(router.stripped ?? [], match.prefix)
   })
-  if (isStripped instanceof CodedError) return unserved(isStripped, basicAuth !== undefined)
+  if (isStripped instanceof CodedError) {
+    return unserved(isStripped, hasGuard(settings) || settings.requestHeaders !== undefined)
+  }
+  const { ignored: _ignored, ...destination } = target
   return {
     type: 'served',
-    ...target,
+    ...destination,
+    ...settings,
+    ...(router.isLogged ? { isLogged: true } : {}),
     isStripped,
     isCaseless: false,
     isLocal: false,
-    ...defined({ basicAuth }),
   }
 }
 

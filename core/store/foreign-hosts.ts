@@ -56,6 +56,12 @@ export function foreignTroubles(view: View, { id }: Pick<Service, 'id'>): readon
   return foreignReadings(view).get(id)?.sentences ?? []
 }
 
+/** Returns the explanations of `foreignTroubles`, followed by the options that Skep ignores. */
+export function foreignWarnings(view: View, { id }: Pick<Service, 'id'>): readonly string[] {
+  const { sentences = [], warnings = [] } = foreignReadings(view).get(id) ?? {}
+  return [...sentences, ...warnings]
+}
+
 /** Returns 80 or 443 if that port is published, which usually indicates a reverse proxy. */
 export function webPortOf(ports: readonly PortConfig[]): number | undefined {
   return ports.find(({ protocol, publishedPort: port = 0 }) => isHostPort({ port, protocol }))

@@ -6,7 +6,7 @@ import type { ServiceId } from '../base/id.ts'
 import type { ClusterObject, ObjectKind, ObjectOf } from '../object/object.ts'
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
-import { mayNameHosts } from '../proxy-labels/foreign-routes.ts'
+import { mayAffectHosts } from '../proxy-labels/foreign-routes.ts'
 import type { NamedKind, View } from './view.ts'
 
 /**
@@ -235,7 +235,7 @@ export function viewOf(layers: readonly Layer[]): View {
 }
 
 function mayHaveHosts(object: ClusterObject | undefined): boolean {
-  return object?.kind === 'service' && mayNameHosts(object.spec.labels)
+  return object?.kind === 'service' && mayAffectHosts(object.spec)
 }
 
 /**

@@ -21,17 +21,20 @@ export async function showHostLabels(call: ClusterRequestContext): Promise<void>
   sendJson(call, 200, {
     Proxy: proxy,
     Routes: readings.flatMap(({ routes, ServiceName }) =>
-      routes.map(({ name, path, port, https, basicAuth }) => ({
+      routes.map(({ name, path, port, https, http, basicAuth, allowedNetworks, forwardAuth }) => ({
         Name: name,
         Path: path,
         ServiceName,
         Port: port,
         HTTPS: https.type !== 'off',
+        PlainHTTP: https.type === 'off' || http === 'serve',
         Password: basicAuth !== undefined,
+        AllowList: allowedNetworks !== undefined,
+        ForwardAuth: forwardAuth !== undefined,
       })),
     ),
-    Warnings: readings.flatMap(({ sentences, ServiceName }) =>
-      sentences.map((Message) => ({ ServiceName, Message })),
+    Warnings: readings.flatMap(({ sentences, warnings, ServiceName }) =>
+      [...sentences, ...warnings].map((Message) => ({ ServiceName, Message })),
     ),
     Problem: problem,
     // This is the former name of `Problem`.

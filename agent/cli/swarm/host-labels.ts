@@ -15,6 +15,10 @@ interface HostLabelsJson {
     readonly Port?: number
     readonly HTTPS: boolean
     readonly Password: boolean
+    /** The next three fields are missing from the responses of older agents. */
+    readonly PlainHTTP?: boolean
+    readonly AllowList?: boolean
+    readonly ForwardAuth?: boolean
   }[]
   readonly Warnings: readonly { readonly ServiceName: string; readonly Message: string }[]
   readonly Obstacle: string
@@ -47,11 +51,18 @@ export async function prepareHostLabels(context: CommandContext): Promise<() => 
 }
 
 function formatRoutes({ Routes }: HostLabelsJson): string {
-  const rows = Routes.map(({ Name, Path, ServiceName, Port, HTTPS, Password }) => [
-    formatRoute({ name: Name, path: Path === '/' ? '' : Path }),
-    Port === undefined ? ServiceName : `${ServiceName}:${Port}`,
-    HTTPS ? 'yes' : 'no',
-    Password ? 'password required' : 'public',
+  const rows = Routes.map((route) => [
+    formatRoute({ name: route.Name, path: route.Path === '/' ? '' : route.Path }),
+    route.Port === undefined ? route.ServiceName : `${route.ServiceName}:${route.Port}`,
+    route.HTTPS ? (route.PlainHTTP ? 'yes, also plain HTTP' : 'yes') : 'no',
+    [
+      route.AllowList && 'allow list',
+      route.Password &&
+        (route.PlainHTTP ? 'password required (unencrypted on HTTP)' : 'password required'),
+      route.ForwardAuth && 'forward authentication',
+    ]
+      .filter(Boolean)
+      .join(', ') || 'public',
   ])
   const lines = rows.map((row) => `${row.join('\t')}\n`).sort()
   return alignColumns(`HOST\tSERVICE\tHTTPS\tACCESS\n${lines.join('')}`, listShape)

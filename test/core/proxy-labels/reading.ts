@@ -21,7 +21,9 @@ export function read(proxy: HostLabels, all: readonly Labels[], more: Partial<Se
   const readings = [...readForeignRoutes(proxy, services)]
   return {
     routes: readings.flatMap(([id, { routes }]) => routes.map((route) => ({ ...route, id }))),
-    sentences: readings.flatMap(([id, { sentences }]) => sentences.map((text) => `${id} ${text}`)),
+    sentences: readings.flatMap(([id, { sentences, warnings }]) =>
+      [...sentences, ...warnings].map((text) => `${id} ${text}`),
+    ),
   }
 }
 
