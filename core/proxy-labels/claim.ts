@@ -41,6 +41,8 @@ export interface Claim extends Match {
   readonly isGlobal?: boolean
   /** True if Traefik would redirect the HTTP requests to HTTPS before this router gets them. */
   readonly isRedirected?: boolean
+  /** The Traefik service. Traefik balances over all Swarm services that define it for one router. */
+  readonly pool?: string
   /** True if the user is not told that this claim is not served. */
   readonly isSilent?: boolean
   /** The options that have no effect in Skep and do not restrict access. */

@@ -67,8 +67,8 @@ export function mayNameHosts(labels: Labels): boolean {
 
 /**
  * Computes the routes from Traefik or Caddy labels. `services` must list, oldest first, every
- * service for which `mayAffectHosts` is true. No resulting route has the same host name
- * and path as any other route, including the `skep.host` routes. A service is omitted from the
+ * service for which `mayAffectHosts` is true. Except for peers, no resulting route has the
+ * same host name and path as any other route, including the `skep.host` routes. A service is omitted from the
  * result if its labels define no Traefik or Caddy routing.
  */
 export function readForeignRoutes(
@@ -342,7 +342,7 @@ function httpsOf(candidates: readonly Candidate[]): HttpsMode {
 /**
  * Merges the Traefik or Caddy rules (claims) for one path prefix into a route. The first rule
  * defines the route. Other rules become part of the route if they differ from the first rule only
- * in their scheme (HTTP or HTTPS).
+ * in their scheme (HTTP or HTTPS), or if another service repeats them to share the load.
  */
 function merge(
   rivals: readonly Candidate[],
@@ -352,8 +352,13 @@ function merge(
   if (first === undefined) return []
   const { type: _type, isLocal: _isLocal, isCaseless, ...target } = first.handling
   const path = pathOfPrefix(first.prefix)
+  const titles = new Set(
+    rivals.filter(({ service }) => service === first.service).map(({ title }) => title),
+  )
   for (const rival of rivals) {
-    if (rival.service === first.service && equal(essenceOf(rival), essenceOf(first))) continue
+    const isPeer = first.pool !== undefined && rival.pool === first.pool && titles.has(rival.title)
+    if ((rival.service === first.service || isPeer) && equal(essenceOf(rival), essenceOf(first)))
+      continue
     rival.why = `${formatRoute({ ...shared, path })} belongs to ${titleOf(first, rival)}`
   }
   const isPlain = rivals.some(
@@ -369,7 +374,11 @@ function merge(
     http: isPlain ? 'serve' : 'redirect',
     ...(path === '/' ? {} : { prefix: { text: first.prefix, isCaseless } }),
   }
-  return [{ route, service: first.service }]
+  const services = [...new Set(rivals.filter(isCandidate).map(({ service }) => service))]
+  return services.map((service) => {
+    const peerIds = services.filter((other) => other !== service).map(({ id }) => id)
+    return { route: peerIds.length === 0 ? route : { ...route, peerIds }, service }
+  })
 }
 
 /** Returns the settings in which the HTTP rule and the HTTPS rule of one route must agree. */

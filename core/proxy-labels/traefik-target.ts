@@ -16,6 +16,8 @@ import {
 } from './traefik-labels.ts'
 
 export interface Target extends Pick<Served, 'port' | 'protocol' | 'stickyCookie'> {
+  /** The name of the Traefik service, if labels define it. */
+  readonly pool?: string
   /** The options that have no effect in Skep. */
   readonly ignored: readonly string[]
 }
@@ -38,13 +40,14 @@ export function readService(reference: string, services: TraefikLabels['services
   const options = settingsBelow(settings, 'loadbalancer')
   const switches = [options.get('sticky'), options.get('sticky.cookie')].map(parseBoolean)
   const isSticky = settingsBelow(options, 'sticky').size > 0 || switches.includes(true)
-  return targetOf(options, {
+  const target = targetOf(options, {
     port: options.get('server.port'),
     scheme: options.get('server.scheme'),
     cookie:
       isSticky && !switches.includes(false) ? settingsBelow(options, 'sticky.cookie') : undefined,
     name,
   })
+  return name === '' ? target : { ...target, pool: name }
 }
 
 /** Reads the backend of a Traefik v1 frontend. `name` distinguishes its default sticky cookie. */

@@ -150,6 +150,7 @@ function claimsOfRouter(router: Router, redirectPriority: number): readonly Clai
       priority,
       isGlobal: Boolean(Number(router.priority)) && matches.length > 0,
       isRedirected,
+      ...defined({ pool: target instanceof CodedError ? undefined : target.pool }),
       ignored: [
         ...(router.ignored ?? []),
         ...(target instanceof CodedError ? [] : target.ignored),
@@ -178,7 +179,7 @@ function handlingOf(router: Router, match: Match & { needsTls: boolean }): Handl
   if (isStripped instanceof CodedError) {
     return unserved(isStripped, hasGuard(settings) || settings.requestHeaders !== undefined)
   }
-  const { ignored: _ignored, ...destination } = target
+  const { ignored: _ignored, pool: _pool, ...destination } = target
   return {
     type: 'served',
     ...destination,

@@ -7,7 +7,7 @@ import { limits } from '../../../core/base/limits.ts'
 import { check, labelsOf, read } from './reading.ts'
 
 const guards =
-  'M.ali.basicauth.users=ali:HASH\nM.bo.basicauth.users=bo:HASH\nM.sso.forwardauth.address=x'
+  'M.ali.basicauth.users=ali:HASH\nM.bo.basicauth.users=bo:HASH\nM.sso.plugin.oidc.url=x\nM.lan.ipallowlist.sourcerange=10.0.0.0/8\nM.ask.forwardauth.address=http://sso'
 /**
  * Builds the labels of a router for a.example. `words` holds a path prefix and optional
  * middlewares, as in "/admin ali".
@@ -19,7 +19,7 @@ function router(words: string, more = '', name = 'r'): string {
 }
 const plain = (words: string) => router(words, 'R.p.entrypoints=http', 'p')
 const nameless = (more = '') => `R.n.rule=PathPrefix(\`/metrics\`)\nR.n.middlewares=sso\n${more}`
-const isSso = /is forwardauth/
+const isSso = /is plugin/
 
 t.test('protected requests never go to a less protected route', async (t) => {
   check(t, 'traefik', [
@@ -75,7 +75,7 @@ t.test('protected requests never go to a less protected route', async (t) => {
     ['HTTP without the guard', [`${router('/ sso')}\n${plain('/')}`], [], /router p/, isSso],
     [
       'a password behind a redirect',
-      [plain('/'), plain('/x www-redirect,ali')],
+      [plain('/'), `${plain('/x tls,ali')}\nM.tls.redirectscheme.scheme=https`],
       ['s0 a.example/ serve', 's1 a.example/x ali'],
     ],
     ['a guard behind a redirect', [plain('/'), plain('/x www-redirect,sso')], [], /^s0/, isSso],
@@ -184,7 +184,7 @@ t.test('no route admits a client that Traefik would have rejected', async (t) =>
   const paths = ['/', '/a', '/a/', '/ab', '/a/b', '/a/b/', '/c']
   const one = fc.record({
     path: fc.constantFrom(...paths),
-    guard: fc.constantFrom('', '', 'ali', 'bo', 'sso'),
+    guard: fc.constantFrom('', '', 'ali', 'bo', 'sso', 'lan', 'ask', 'lan,ali', 'my-redirect'),
     priority: fc.constantFrom(0, 0, 1, 99),
   })
   let served = 0
@@ -203,10 +203,12 @@ t.test('no route admits a client that Traefik would have rejected', async (t) =>
       if (ours === undefined) return true
       served++
       const user = ours.basicAuth?.users[0]?.split(':')[0]
-      return theirs.length > 0 && theirs.every(({ guard }) => guard === '' || guard === user)
+      const applied = ['', user, ours.allowedNetworks && 'lan', ours.forwardAuth && 'ask']
+      const wanted = theirs.flatMap(({ guard }) => guard.split(','))
+      return theirs.length > 0 && wanted.every((guard) => applied.includes(guard))
     })
   })
-  fc.assert(property, { numRuns: 1_000, seed: 18 })
+  fc.assert(property, { numRuns: 2_000, seed: 18 })
   t.ok(served > 1_000)
 })
 
@@ -241,6 +243,9 @@ t.test('no label value makes a parser throw or print control characters', async 
       'traefik.frontend.rule',
       'traefik.http.middlewares.host.stripprefix.prefixes',
       'traefik.port',
+      'traefik.frontend.headers.customRequestHeaders',
+      'traefik.frontend.whiteList.sourceRange',
+      'traefik.frontend.auth.forward.address',
     ],
     ...[
       'caddy',
@@ -249,6 +254,9 @@ t.test('no label value makes a parser throw or print control characters', async 
       'caddy.basicauth.x',
       'caddy.',
       'caddy.import',
+      'caddy.header',
+      'caddy.encode',
+      'caddy.forward_auth',
     ],
   ]
   const property = fc.property(fc.dictionary(fc.constantFrom(...keys), text), (labels) =>

@@ -1,7 +1,7 @@
 // Test helpers that parse the proxy labels of several services and summarize the resulting routes.
 
 import type { Test } from 'tap'
-import { asId, type ServiceId } from '../../../core/base/id.ts'
+import { asId, type SecretId, type ServiceId } from '../../../core/base/id.ts'
 import type { HostLabels } from '../../../core/object/cluster.ts'
 import type { HostRoute } from '../../../core/object/host-route.ts'
 import type { Labels } from '../../../core/object/meta.ts'
@@ -16,7 +16,7 @@ export const hash = '$2y$05$Tba2L/caxkAHLbzQy/9ET.TGsO63Il/aC4F13Kgb8L4eWIzwB5BF
 export function read(proxy: HostLabels, all: readonly Labels[], more: Partial<ServiceSpec> = {}) {
   const services = all.map((labels, at) => ({
     id: asId<ServiceId>(`s${at}`),
-    spec: spec('good', {}, { name: `s${at}`, labels, ...more }),
+    spec: withTraefik(spec('good', {}, { name: `s${at}`, labels, ...more })),
   }))
   const readings = [...readForeignRoutes(proxy, services)]
   return {
@@ -24,6 +24,17 @@ export function read(proxy: HostLabels, all: readonly Labels[], more: Partial<Se
     sentences: readings.flatMap(([id, { sentences, warnings }]) =>
       [...sentences, ...warnings].map((text) => `${id} ${text}`),
     ),
+  }
+}
+
+/** A service with the label ARGS runs Traefik with those arguments and mounts the secret `users`. */
+function withTraefik(service: ServiceSpec): ServiceSpec {
+  const args = service.labels.ARGS?.split(' ')
+  if (args === undefined) return service
+  const secrets = [{ secretId: asId<SecretId>('1'), secretName: 'users' }]
+  return {
+    ...service,
+    task: { ...service.task, container: { image: 'traefik:v3', args, secrets } },
   }
 }
 
@@ -35,6 +46,16 @@ export function describe(route: HostRoute & { readonly id: string }): string {
     ...[https.type !== 'auto' && https.type, http === 'serve' && http],
     ...[protocol !== 'http' && protocol, isStripped && 'strip'],
     basicAuth?.users.map((user) => user.split(':')[0]).join(),
+    route.authSecret && `secret:${route.authSecret}`,
+    route.allowedNetworks && `allow:${route.allowedNetworks}`,
+    route.forwardAuth && `ask:${[route.forwardAuth.url, ...route.forwardAuth.copiedHeaders]}`,
+    ...(route.requestHeaders ?? []).map(({ name, value }) => `>${name}:${value}`),
+    ...(route.responseHeaders ?? []).map(
+      ({ name, value, isHttpsOnly }) => `<${name}:${value}${isHttpsOnly ? ' (https)' : ''}`,
+    ),
+    route.stickyCookie && `cookie:${[route.stickyCookie.name, ...route.stickyCookie.attributes]}`,
+    ...[route.isLogged && 'log', route.isCompressed && 'gzip'],
+    route.peerIds && `peers:${route.peerIds}`,
   ]
     .filter(Boolean)
     .join(' ')

@@ -175,18 +175,13 @@ t.test('supported middlewares are applied, and others disable the router', async
       [],
       /basicauth more than once/,
     ],
-    [
-      'another kind',
-      [using('M.m.forwardauth.address=x')],
-      [],
-      /middleware m is forwardauth, which/,
-    ],
+    ['another kind', [using('M.m.digestauth.users=x')], [], /middleware m is digestauth, which/],
     ['behind a redirect', [router('R.r.middlewares=redirect,sso@file')], [], /sso@file/],
     [
       'a redirect by name only',
-      [router('R.r.middlewares=redirect\nM.redirect.forwardauth.address=x')],
+      [router('R.r.middlewares=redirect\nM.redirect.digestauth.users=x')],
       [],
-      /is forwardauth/,
+      /is digestauth/,
     ],
     [
       'a redirect to a login',
@@ -234,7 +229,7 @@ t.test('supported middlewares are applied, and others disable the router', async
       'chains',
       [
         using(
-          'M.m.chain.middlewares=n,redirect\nM.n.chain.middlewares=a\nM.a.basicauth.users=ali:HASH',
+          'M.m.chain.middlewares=n,tls\nM.tls.redirectscheme.scheme=https\nM.n.chain.middlewares=a\nM.a.basicauth.users=ali:HASH',
         ),
       ],
       ['s0 a.example/ ali'],
@@ -268,8 +263,7 @@ t.test('Traefik v1 frontends become routes', async (t) => {
     [
       'a list of addresses',
       [frontend('whiteList.sourceRange=::1')],
-      [],
-      /frontend is not served: it has frontend.whitelist/,
+      ['s0 a.example/ serve allow:::1/128'],
     ],
     ['a modifier', ['traefik.frontend.rule=Host:a.example;AddPrefix:/x'], [], /has AddPrefix/],
     [
