@@ -242,7 +242,12 @@ function routeToService(
     return { ...plain, blockedBy: 'the password file of this route cannot be used' }
   return {
     ...plain,
-    basicAuth: { realm: route.name, users: passwords.users, isRemoved: false },
+    basicAuth: {
+      realm: route.name,
+      isRemoved: false,
+      ...route.basicAuth,
+      users: [...passwords.users, ...(route.basicAuth?.users ?? [])],
+    },
     ...(mayBeOffline(authSecret) ? {} : { isMemoryOnly: true }),
   }
 }

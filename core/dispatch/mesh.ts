@@ -17,7 +17,8 @@ import { nodeNetworkOf } from '../object/network.ts'
 import type { Node } from '../object/node.ts'
 import { isHostMode, type PortConfig, type Service } from '../object/service.ts'
 import { isUp, soleListeningPort, type Task } from '../object/task.ts'
-import { mayNameHosts } from '../proxy-labels/foreign-routes.ts'
+import { mayAffectHosts } from '../proxy-labels/foreign-routes.ts'
+import { traefikContainer } from '../proxy-labels/traefik-arguments.ts'
 import { authPortsOf, touchedAuthServices } from '../store/auth-services.ts'
 import type { Applied } from '../store/change.ts'
 import { routesOfService, supportsHosts } from '../store/hosts.ts'
@@ -286,9 +287,9 @@ function rereadServices(
   const isRead = view.cluster()?.hostLabels !== undefined
   const basisOf = (object: Applied['before']): unknown => {
     if (object?.kind === 'cluster') return object.hostLabels
-    if (!isRead || object?.kind !== 'service' || !mayNameHosts(object.spec.labels)) return undefined
+    if (!isRead || object?.kind !== 'service' || !mayAffectHosts(object.spec)) return undefined
     const { labels, task } = object.spec
-    return [labels, nodeNetworkOf(task.networks)]
+    return [labels, nodeNetworkOf(task.networks), traefikContainer(object.spec)]
   }
   if (applied.every(({ before, after }) => equal(basisOf(before), basisOf(after)))) return undefined
   return view.servicesWithHosts().map((after) => ({ before: undefined, after }))

@@ -33,6 +33,7 @@ interface Target {
   readonly serviceId: ServiceId
   readonly serviceName: string
   readonly port: number
+  readonly peerIds?: readonly ServiceId[]
 }
 
 export class ServedHosts {
@@ -55,6 +56,8 @@ export class ServedHosts {
   readonly #watched = new SortedRows<ServiceId, readonly WatchedContainer[]>()
   /** The services whose upstreams must be recomputed. */
   readonly #stale = new Set<ServiceId>()
+  /** The services with an upstream that also contains the tasks of other services. */
+  readonly #withPeers = new Set<ServiceId>()
   /** The next three fields hold the input and the results of the last call of `next`. */
   #mesh: MeshState = emptyMesh
   #table: HostTable = { sites: this.#sites.list, upstreams: this.#upstreams.list }
@@ -121,6 +124,7 @@ export class ServedHosts {
   next(drivers: Drivers, mesh: MeshState): readonly WorkerEffect[] {
     for (const id of changedKeys(this.#mesh.services, mesh.services)) this.#stale.add(id)
     if (mesh.nodes !== this.#mesh.nodes) for (const id of this.#keys.keys()) this.#stale.add(id)
+    if (this.#stale.size > 0) for (const id of this.#withPeers) this.#stale.add(id)
     this.#mesh = mesh
     for (const id of this.#stale) this.#renew(id, drivers)
     this.#stale.clear()
@@ -156,13 +160,26 @@ export class ServedHosts {
     const targets = new Map([...ofSites, ...ofTasks].map((target) => [upstreamKey(target), target]))
     for (const key of new Set([...(this.#keys.get(serviceId) ?? []), ...targets.keys()])) {
       const target = targets.get(key)
-      this.#upstreams.set(key, target && upstreamOf(target, { own, drivers, mesh }))
+      this.#upstreams.set(key, target && this.#upstreamWithPeers(target, drivers))
     }
+    if (ofSites.some(({ peerIds }) => peerIds !== undefined)) this.#withPeers.add(serviceId)
+    else this.#withPeers.delete(serviceId)
     if (targets.size === 0) this.#keys.delete(serviceId)
     else this.#keys.set(serviceId, [...targets.keys()])
     const isWatched = [...targets.values()].some(({ port }) => port === listeningPort)
     const watched = isWatched ? own.flatMap(watchedContainer) : []
     this.#watched.set(serviceId, watched.length === 0 ? undefined : watched)
+  }
+
+  #upstreamWithPeers(target: Target, drivers: Drivers): HostUpstream {
+    const of = (serviceId: ServiceId): HostUpstream =>
+      upstreamOf(
+        { ...target, serviceId },
+        { own: this.#own.get(serviceId), drivers, mesh: this.#mesh },
+      )
+    const upstream = of(target.serviceId)
+    const others = (target.peerIds ?? []).flatMap((id) => of(id).backends)
+    return { ...upstream, backends: [...upstream.backends, ...others] }
   }
 }
 
@@ -187,8 +204,9 @@ function hostSite({ name, routes, isOrdered, certificate }: Site): HostSite {
     isOrdered,
     routes: routes.map((route) => {
       const { serviceId: _id, serviceName: _name, port: _port, authService, ...rest } = route
+      const { peerIds: _peerIds, ...settings } = rest
       const authUpstream = authService && upstreamKey(authService)
-      return { ...rest, upstream: upstreamKey(targetOf(route)), ...defined({ authUpstream }) }
+      return { ...settings, upstream: upstreamKey(targetOf(route)), ...defined({ authUpstream }) }
     }),
     ...(keys === undefined ? {} : { certificate: { ...keys, isStandIn } }),
   }
@@ -198,11 +216,13 @@ function targetsOf(route: RouteToService): readonly Target[] {
   return route.authService === undefined ? [targetOf(route)] : [targetOf(route), route.authService]
 }
 
-function targetOf({ serviceId, serviceName, port = listeningPort }: RouteToService): Target {
-  return { serviceId, serviceName, port }
+function targetOf(route: RouteToService): Target {
+  const { serviceId, serviceName, port = listeningPort, peerIds } = route
+  return { serviceId, serviceName, port, ...defined({ peerIds }) }
 }
 
-function upstreamKey({ serviceId, port }: Target): string {
+function upstreamKey({ serviceId, port, peerIds }: Target): string {
+  if (peerIds !== undefined) return `${[serviceId, ...peerIds].join('+')}:${port}`
   return port === listeningPort ? serviceId : `${serviceId}:${port}`
 }
 

@@ -2,6 +2,8 @@
 // 80 and 443. Routes are defined by the service's `skep.host*` labels, or by Traefik or Caddy
 // labels if the cluster is configured to read them.
 
+import type { ServiceId } from '../base/id.ts'
+
 /** The source of a host name's certificate. */
 export type HttpsMode =
   /** Uses a public CA. For private host names and IP addresses, uses the internal CA instead. */
@@ -102,12 +104,17 @@ export interface HostRoute extends Middleware {
   readonly protocol: TaskProtocol
   /** The name of the secret with an htpasswd file, from which the leader fills in `basicAuth`. */
   readonly authSecret?: string
+  /** Other services with the same route. Requests are balanced over their tasks too. */
+  readonly peerIds?: readonly ServiceId[]
   /** Placement constraints. Only nodes that satisfy all of them serve the route. */
   readonly nodes: readonly string[]
 }
 
 /** Reports whether the route has a guard that released agents would ignore. */
-export function hasNewGuard({ allowedNetworks, forwardAuth, blockedBy }: Middleware): boolean {
+export function hasNewGuard(route: Middleware): boolean {
+  const { allowedNetworks, forwardAuth, blockedBy, requestHeaders } = route
+  // A task may trust a header because the proxy removes it from the requests of clients.
+  if (requestHeaders?.some(({ value }) => value === '') === true) return true
   return (allowedNetworks ?? forwardAuth ?? blockedBy) !== undefined
 }
 

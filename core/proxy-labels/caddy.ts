@@ -53,6 +53,8 @@ interface Site {
  */
 interface Handler extends Pick<Claim, 'prefix' | 'priority' | 'handling' | 'ignored'> {
   readonly owner: number
+  /** True for a `handle`, `handle_path` or `route` block. */
+  readonly isBlock?: boolean
 }
 
 interface Directive extends Block {
@@ -179,7 +181,12 @@ function handlersOf(directives: readonly Directive[]): readonly Handler[] {
     const { handling, ignored = [] } = handler
     if (handling.type === 'unserved') return handler
     const own = inCaddyOrder(steps.filter(({ prefix }) => handler.prefix.startsWith(prefix)))
-    return { ...handler, ...withSteps({ handling, ignored }, own) }
+    // Caddy would not apply these allow lists to a `handle` or `route` block, but Skep does.
+    const late = own.filter(
+      ({ name, settings }) => handler.isBlock && settings.allowedNetworks && name !== 'handle',
+    )
+    const reordered = late.map(({ name }) => lateDirective(name))
+    return { ...handler, ...withSteps({ handling, ignored: [...ignored, ...reordered] }, own) }
   })
 }
 
@@ -218,7 +225,18 @@ function handlerOf(
     return withSteps(proxied, [{ settings, ignored: [] }])
   })
   if (read instanceof CodedError) return { owner, prefix, priority, handling: unserved(read) }
-  return { owner, prefix, priority, ignored: read.ignored, handling: { ...read.handling, isLocal } }
+  return {
+    owner,
+    prefix,
+    priority,
+    isBlock: rank > 0,
+    ignored: read.ignored,
+    handling: { ...read.handling, isLocal },
+  }
+}
+
+function lateDirective(name: string): string {
+  return `that Caddy would run ${name} too late to have an effect`
 }
 
 interface Proxied {
@@ -267,8 +285,9 @@ function readHandler(handler: Block, prefix: string, scope: readonly Block[]): P
     const isStrip = block.name === 'uri' && verb === 'strip_prefix' && !isStripped
     const isInTime = !isOrdered || (proxy !== undefined && at < inner.indexOf(proxy))
     if (own !== '/') throw refusal(`a path inside ${handler.name} is not supported`)
-    if (step !== undefined) steps.push(step)
-    else if (isStrip && isInTime && pathOfPrefix(path.toLowerCase()) === pathOfPrefix(prefix)) {
+    if (step !== undefined) {
+      steps.push(isInTime ? step : { ...step, ignored: [lateDirective(step.name)] })
+    } else if (isStrip && isInTime && pathOfPrefix(path.toLowerCase()) === pathOfPrefix(prefix)) {
       isStripped = prefix !== '/'
     } else if (block !== proxy) throw unsupportedDirective(block)
   }

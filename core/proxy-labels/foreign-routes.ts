@@ -16,6 +16,7 @@ import { formatRoute, hasHostLabel, hostLabel, hostRoutesOf } from '../object/ho
 import { anyHost, wildcardOver } from '../object/host-name.ts'
 import type { HostRoute, HttpsMode } from '../object/host-route.ts'
 import type { Labels } from '../object/meta.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import { nodeNetworkOf } from '../object/network.ts'
 import { isJob, type Service, type ServiceSpec } from '../object/service.ts'
 import { caddyClaims } from './caddy.ts'
@@ -356,7 +357,7 @@ function merge(
     rivals.filter(({ service }) => service === first.service).map(({ title }) => title),
   )
   for (const rival of rivals) {
-    const isPeer = first.pool !== undefined && rival.pool === first.pool && titles.has(rival.title)
+    const isPeer = sharesPool(first, rival) && titles.has(rival.title)
     if ((rival.service === first.service || isPeer) && equal(essenceOf(rival), essenceOf(first)))
       continue
     rival.why = `${formatRoute({ ...shared, path })} belongs to ${titleOf(first, rival)}`
@@ -379,6 +380,16 @@ function merge(
     const peerIds = services.filter((other) => other !== service).map(({ id }) => id)
     return { route: peerIds.length === 0 ? route : { ...route, peerIds }, service }
   })
+}
+
+/**
+ * Reports whether two services of one stack define the same Traefik service. A copy of the stack
+ * under another name does not take over a share of the original's requests.
+ */
+function sharesPool(a: Candidate, b: Candidate): boolean {
+  const [stack, other] = [a, b].map(({ service }) => service.spec.labels[namespaceLabel])
+  const isNamed = stack !== undefined && a.pool !== undefined && a.handling.port !== undefined
+  return isNamed && stack === other && a.pool === b.pool
 }
 
 /** Returns the settings in which the HTTP rule and the HTTPS rule of one route must agree. */

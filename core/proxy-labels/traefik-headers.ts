@@ -63,7 +63,12 @@ export function readHeaders(options: Settings, owner: string): Effects {
     },
     ...(isRedirected ? { isRedirected } : {}),
     ...(sslHost ? { sslHost } : {}),
-    ignored: [...options.keys()].filter((key) => ignored.test(key)).map((key) => `headers.${key}`),
+    ignored: [
+      ...[...options.keys()].filter((key) => ignored.test(key)).map((key) => `headers.${key}`),
+      ...(request.some(({ name, value }) => /^x-forwarded-for$/i.test(name) && value !== '')
+        ? ["the client's address, which Traefik appends to a fixed X-Forwarded-For"]
+        : []),
+    ],
   }
 }
 

@@ -44,18 +44,24 @@ export function traefikClaims(services: readonly ServiceSpec[]): readonly (reado
   })
   const redirectPriority = configuration.isRedirected
     ? Number.POSITIVE_INFINITY
-    : Math.max(...routers.flat().filter(redirectsAll).map(priorityOf))
+    : Math.max(...routers.flat().map(redirectPriorityOf))
   return sorted.map((labels, at) =>
     labels === undefined ? [] : claimsOfService(labels, routers[at] ?? [], redirectPriority),
   )
 }
 
-/** Reports whether the router redirects the HTTP requests for all host names to HTTPS. */
-function redirectsAll(router: Router): boolean {
+/**
+ * Returns the router's priority if it redirects the HTTP requests for all host names to HTTPS.
+ * Returns 0 if the router might do so, and negative infinity if it does not.
+ */
+function redirectPriorityOf(router: Router): number {
   const { rule, isRedirected, presumedRedirect } = router
-  if (rule instanceof CodedError || !schemesOf(router).includes('http')) return false
-  const isForAll = rule.matches.some(({ name, prefix }) => name === undefined && prefix === '/')
-  return isForAll && (isRedirected === true || presumedRedirect !== undefined)
+  const isRedirect = isRedirected === true || presumedRedirect !== undefined
+  if (rule instanceof CodedError || !isRedirect || !schemesOf(router).includes('http'))
+    return Number.NEGATIVE_INFINITY
+  if (!rule.matches.some(({ name, prefix }) => name === undefined && prefix === '/'))
+    return Number.NEGATIVE_INFINITY
+  return rule.fault === undefined ? priorityOf(router) : 0
 }
 
 function priorityOf({ rule, priority, ruleLength }: Router): number {
@@ -106,7 +112,7 @@ function onlyRedirects(router: Router, hasTls: boolean): boolean {
   // service.
   if (hasGuard(settings) || fault !== undefined) return false
   if (router.entryPoints.length > 0) return schemesOf(router).join() === 'http'
-  return !router.hasTls && (hasTls || !namesHosts(router))
+  return !router.hasTls && hasTls
 }
 
 function namesHosts({ rule }: Router): boolean {

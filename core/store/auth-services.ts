@@ -8,6 +8,7 @@ import { serviceInAuthUrl } from '../object/labels/auth-url.ts'
 import type { Labels } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { Service } from '../object/service.ts'
+import { traefikContainer } from '../proxy-labels/traefik-arguments.ts'
 import type { Applied } from './change.ts'
 import { type Hosts, hostsOf, type ServiceRoute } from './hosts.ts'
 import type { View } from './view.ts'
@@ -90,7 +91,8 @@ const referencesByName = memoized((hosts: Hosts): ReadonlyMap<string, readonly R
 function basisOf(object: Applied['before']): unknown {
   if (object?.kind === 'cluster') return object.hostLabels
   if (object?.kind !== 'service') return undefined
-  return [object.spec.name, object.spec.labels, object.spec.task.networks]
+  const { spec } = object
+  return [spec.name, spec.labels, spec.task.networks, traefikContainer(spec)]
 }
 
 /** Matches the spellings of Skep, Caddy, Traefik and Traefik 1. */

@@ -3,6 +3,7 @@
 
 import { type Cidr, containsIp, formatIp, parseCidr, parseIp } from '../../core/base/address.ts'
 import type { HostSite, SiteRoute } from '../../core/dispatch/host-table.ts'
+import { anyHost } from '../../core/object/host-name.ts'
 import { defaultIngressPolicy } from '../../core/object/ingress-policy.ts'
 import type { WebTableChange, WebUpstream } from '../balance/web/web-messages.ts'
 import { type AuthServer, authServerOf } from './forward-auth.ts'
@@ -120,7 +121,9 @@ export class Sites {
   find(name: string): Site | undefined {
     const own = this.#sites.get(name)
     const dot = name.indexOf('.')
-    return own !== undefined || dot <= 0 ? own : this.#sites.get(`*${name.slice(dot)}`)
+    if (own !== undefined) return own
+    const wildcard = dot <= 0 ? undefined : this.#sites.get(`*${name.slice(dot)}`)
+    return wildcard ?? this.#sites.get(anyHost)
   }
 
   /**

@@ -14,7 +14,7 @@ import { nodeName } from '../../../core/object/node.ts'
 import type { Service } from '../../../core/object/service.ts'
 import { isUp } from '../../../core/object/task.ts'
 import { findOutdatedNodes } from '../../../core/status/middleware-conditions.ts'
-import { foreignTroubles } from '../../../core/store/foreign-hosts.ts'
+import { foreignWarnings } from '../../../core/store/foreign-hosts.ts'
 import { blockReason } from '../../../core/store/host-passwords.ts'
 import { routePorts } from '../../../core/store/host-ports.ts'
 import { type Host, routesOfService, type ServiceRoute } from '../../../core/store/hosts.ts'
@@ -158,7 +158,7 @@ export function formatWarnings(
   })
   const ofServices = services.flatMap((service) => {
     const named = { ServiceID: service.id, ServiceName: service.spec.name }
-    return foreignTroubles(view, service).map((Message) => ({ ...named, Message }))
+    return foreignWarnings(view, service).map((Message) => ({ ...named, Message }))
   })
   const outdated = findOutdatedNodes(view, isAsked).map(({ nodeId, subject, message, help }) => ({
     NodeID: nodeId,

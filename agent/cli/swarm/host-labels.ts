@@ -54,16 +54,22 @@ function formatRoutes({ Routes }: HostLabelsJson): string {
   const rows = Routes.map((route) => [
     formatRoute({ name: route.Name, path: route.Path === '/' ? '' : route.Path }),
     route.Port === undefined ? route.ServiceName : `${route.ServiceName}:${route.Port}`,
-    route.HTTPS ? (route.PlainHTTP ? 'yes, also plain HTTP' : 'yes') : 'no',
+    route.HTTPS ? 'yes' : 'no',
     [
       route.AllowList && 'allow list',
-      route.Password &&
-        (route.PlainHTTP ? 'password required (unencrypted on HTTP)' : 'password required'),
+      route.Password && 'password required',
       route.ForwardAuth && 'forward authentication',
     ]
       .filter(Boolean)
       .join(', ') || 'public',
+    describePlainHttp(route),
   ])
   const lines = rows.map((row) => `${row.join('\t')}\n`).sort()
-  return alignColumns(`HOST\tSERVICE\tHTTPS\tACCESS\n${lines.join('')}`, listShape)
+  return alignColumns(`HOST\tSERVICE\tHTTPS\tACCESS\tPLAIN HTTP\n${lines.join('')}`, listShape)
+}
+
+function describePlainHttp({ PlainHTTP, Password }: HostLabelsJson['Routes'][number]): string {
+  if (PlainHTTP === undefined) return 'unknown'
+  if (!PlainHTTP) return 'redirected'
+  return Password ? 'served, password unencrypted' : 'served'
 }

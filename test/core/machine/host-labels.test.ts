@@ -57,6 +57,24 @@ t.test('a route is served only while another service defines its middleware', as
   t.same(cluster.worker('n1').hosts.upstreams, [])
 })
 
+t.test('the tasks of services that share a Traefik service form one upstream', async (t) => {
+  const cluster = open('n2')
+  set(cluster, 'traefik')
+  const member = (name: string) => labelled(name, `${shop}\ncom.docker.stack.namespace=es`)
+  create(cluster, member('first'))
+  cluster.advance(5_000)
+  const id = create(cluster, member('second'))
+  cluster.advance(5_000)
+  const counts = () => ['n1', 'n2'].map((node) => backendsOn(cluster, node, 'shop.lan').length)
+  t.same(counts(), [2, 2])
+  update(cluster, id, { ...member('second'), mode: { type: 'replicated', replicas: 3 } })
+  cluster.advance(5_000)
+  t.same(counts(), [4, 4])
+  cluster.submit({ type: 'service.remove', id })
+  cluster.advance(5_000)
+  t.same(counts(), [1, 1])
+})
+
 t.test('a host name conflict rejects a skep.host label but not a Traefik label', async (t) => {
   const cluster = open('n2')
   set(cluster, 'traefik')

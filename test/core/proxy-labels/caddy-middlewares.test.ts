@@ -26,6 +26,12 @@ t.test('the usual forms of an allow list are applied', async (t) => {
       site(outside, '@out.path=/admin*', 'abort=@out'),
       [...at(''), 's0:81 a.example/admin allow:10.0.0.0/8'],
     ],
+    [
+      'a rejection that Caddy runs after the handle',
+      only(outside, 'abort=@out', `handle.reverse_proxy=${upstream}`),
+      lan,
+      /Caddy would run abort too late/,
+    ],
     ['a deny list', site(inside, 'abort=@in'), [], /it has abort/],
     ['a further condition', site(outside, '@out.method=POST', 'abort=@out'), [], /it has abort/],
     [

@@ -202,11 +202,13 @@ t.test('rules without a host name and simple patterns become routes', async (t) 
 })
 
 t.test('services that repeat a router and its Traefik service share the route', async (t) => {
-  const member = (name: string, port = 81) => router(`S.${name}.loadbalancer.server.port=${port}`)
+  const member = (name: string, port = 81, stack = 'shop') =>
+    router(`S.${name}.loadbalancer.server.port=${port}\ncom.docker.stack.namespace=${stack}`)
   const first = ['s0:81 a.example/']
   check(t, 'traefik', [
     ['peers', [member('x'), member('x')], [`${first} peers:s1`, 's1:81 a.example/ peers:s0']],
     ['another Traefik service', [member('x'), member('y')], first, /^s1.*belongs to/],
+    ['another stack', [member('x'), member('x', 81, 'copy')], first, /^s1.*belongs to/],
     ['another port', [member('x'), member('x', 82)], first, /^s1.*belongs to/],
   ])
 })

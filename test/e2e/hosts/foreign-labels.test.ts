@@ -4,6 +4,7 @@
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
+import { hash } from '../../core/proxy-labels/reading.ts'
 import { startAgent } from '../../support/agent.ts'
 import { importTestImages } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
@@ -86,5 +87,76 @@ await t.test(
       (await manager.cli('service', 'ps', 'shop_web')).stderr,
       'router wiki is not served: middleware sso@file',
     )
+  },
+)
+
+const member = (name: string, replicas: number) => `
+  ${name}:
+    image: nigelpoulton/ddd-web:1.0
+    stop_grace_period: 1s
+    deploy:
+      replicas: ${replicas}
+      placement: { constraints: [node.role==manager] }
+      update_config: { order: start-first, monitor: 1s }
+      labels:
+        - traefik.http.services.pool.loadbalancer.server.port=8080
+        - traefik.http.services.pool.loadbalancer.passhostheader=false
+        - traefik.http.routers.pool.rule=PathPrefix(\`/\`)
+        - traefik.http.routers.pool.middlewares=users
+`
+const pool = `
+services:${member('idle', 0)}${member('running', 1)}
+  proxy:
+    image: traefik:v3
+    secrets: [users]
+    deploy:
+      replicas: 0
+      labels:
+        - traefik.http.middlewares.users.basicauth.usersfile=/run/secrets/users
+        - traefik.http.middlewares.users.basicauth.realm=pool
+secrets:
+  users: { file: ./users }
+`
+
+await t.test(
+  "a stack's services share a rule without a host name and Traefik's secret",
+  async (t) => {
+    const file = join(lab.directory, 'pool.yml')
+    writeFileSync(join(lab.directory, 'users'), `ali:${hash}\n`)
+    await manager.mustCli('service', 'rm', 'shop_web')
+    // The older service owns the route, so the task that answers belongs to a peer of that service.
+    for (const text of [pool.replace(member('running', 1), ''), pool]) {
+      writeFileSync(file, text)
+      await manager.mustCli(
+        'stack',
+        'deploy',
+        '--detach=true',
+        '--resolve-image=never',
+        '-c',
+        file,
+        'pool',
+      )
+    }
+    const url = `http://${lab.host(1).address}/`
+    const signIn = () => ask(url, '-u', 'ali:open sesame')
+    let page = ''
+    await waitFor({ what: 'the page', timeoutMs: 120_000, describe: () => page }, async () => {
+      page = await signIn()
+      return /^HTTP\S+ 200/.test(page)
+    })
+    t.match(await ask(url), /^HTTP\S+ 401[\s\S]*www-authenticate: Basic realm="pool"/i)
+    const { stdout, stderr } = await manager.cli('host', 'ls')
+    t.match(stdout, /^\* +pool_idle:8080/m)
+    t.match(stderr, 'router pool is served, but Skep ignores passhostheader=false')
+    let isUpdating = true
+    const updated = manager
+      .mustCli('service', 'update', '--force', '--no-resolve-image', 'pool_running')
+      .finally(() => {
+        isUpdating = false
+      })
+    const statuses = new Set<string>()
+    while (isUpdating) statuses.add((await signIn()).slice(9, 12))
+    await updated
+    t.same([...statuses], ['200'])
   },
 )

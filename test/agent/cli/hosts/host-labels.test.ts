@@ -13,9 +13,9 @@ const services = {
     'R.r.rule=Host(`shop.example`) && PathPrefix(`/admin`)\nR.r.middlewares=m\nM.m.basicauth.users=ali:HASH',
   wiki: 'R.wiki.rule=Host(`wiki.example`)\nR.wiki.middlewares=sso@file',
 }
-const table = `HOST                 SERVICE     HTTPS     ACCESS
-shop.example         shop:3000   yes       public
-shop.example/admin   admin       yes       password required
+const table = `HOST                 SERVICE     HTTPS     ACCESS              PLAIN HTTP
+shop.example         shop:3000   yes       public              redirected
+shop.example/admin   admin       yes       password required   served, password unencrypted
 `
 const sentence =
   'WARNING: service wiki: router wiki is not served: middleware sso@file is not defined in the labels of any service\n'
