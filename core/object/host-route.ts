@@ -71,6 +71,8 @@ export interface Middleware {
   readonly forwardAuth?: ForwardAuth
   readonly requestHeaders?: readonly FixedHeader[]
   readonly responseHeaders?: readonly FixedHeader[]
+  /** A path such as "/app" that is put in front of each request's path. It excludes `isStripped`. */
+  readonly addedPrefix?: string
   readonly stickyCookie?: StickyCookie
   readonly isLogged?: boolean
   readonly isCompressed?: boolean
@@ -113,6 +115,8 @@ export interface HostRoute extends Middleware {
 /** Reports whether the route has a guard that released agents would ignore. */
 export function hasNewGuard(route: Middleware): boolean {
   const { allowedNetworks, forwardAuth, blockedBy, requestHeaders } = route
+  // An added prefix hides the task's other paths.
+  if (route.addedPrefix !== undefined) return true
   // A task may trust a header because the proxy removes it from the requests of clients.
   if (requestHeaders?.some(({ value }) => value === '') === true) return true
   return (allowedNetworks ?? forwardAuth ?? blockedBy) !== undefined

@@ -1,7 +1,7 @@
 // Combines and compares the middleware settings that Traefik and Caddy labels define. Those proxies
 // run middlewares in any order, but Skep's order is fixed:
 //
-//   allow list, redirect, basic auth, forward auth, request headers, strip prefix, task
+//   allow list, redirect, basic auth, forward auth, request headers, path prefix, task
 //
 // An order that would give a guard different input is rejected.
 
@@ -118,6 +118,8 @@ export function lostProtection(wanted: RouteSettings, actual: RouteSettings): st
   }
   if (wanted.forwardAuth !== undefined && !equal(wanted.forwardAuth, actual.forwardAuth))
     return 'uses forward authentication'
+  if (wanted.addedPrefix !== undefined && wanted.addedPrefix !== actual.addedPrefix)
+    return 'adds a prefix'
   // A task may trust a header because the proxy replaces or removes it.
   const isKept = (header: FixedHeader): boolean =>
     actual.requestHeaders?.some((other) => equal(other, header)) === true

@@ -5,7 +5,15 @@ import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import { readForwardAuth, readNetworks } from '../object/labels/host-middleware.ts'
-import { orRefusal, type RouteSettings, readBasicAuth, readRealm, refusal, shown } from './claim.ts'
+import {
+  orRefusal,
+  type RouteSettings,
+  readBasicAuth,
+  readPrefix,
+  readRealm,
+  refusal,
+  shown,
+} from './claim.ts'
 import { combine, validated, wrongOrder } from './middleware.ts'
 import type { StaticConfiguration } from './traefik-arguments.ts'
 import { readHeaders } from './traefik-headers.ts'
@@ -106,6 +114,12 @@ const kinds = new Map<string, Kind>(
       keys: /^(prefixes|forceslash)$/,
       read: (options) => ({ stripped: splitList(options.get('prefixes')) }),
     },
+    addprefix: {
+      keys: /^prefix$/,
+      read: (options) => ({
+        settings: { addedPrefix: readAddedPrefix(options.get('prefix') ?? '') },
+      }),
+    },
     redirectscheme: { keys: /^(scheme|permanent|port)$/, read: readRedirect },
     basicauth: { keys: /^(users|usersfile|realm|removeheader)$/, read: readPasswords },
     ipallowlist: allowList,
@@ -152,6 +166,12 @@ export function readMiddleware(settings: Settings, context: Context): Definition
     return kind.read(settingsBelow(settings, name), context)
   })
   return read instanceof CodedError ? { fault: read } : read
+}
+
+function readAddedPrefix(text: string): string {
+  const prefix = readPrefix(text)
+  if (!prefix.endsWith('/')) return prefix
+  throw refusal(`the added prefix ${shown(text)} must not end with a slash`)
 }
 
 function readRedirect(options: Settings, { owner }: Context): Effects {
@@ -206,12 +226,18 @@ function lookUp(reference: string, middlewares: Middlewares): Definition {
     : { fault }
 }
 
+function changesPath({ stripped, settings }: Effects): boolean {
+  return (stripped ?? settings?.addedPrefix) !== undefined
+}
+
 /** Returns the effects of two middlewares that a request passes through in this order. */
 export function followedBy(before: Effects, next: Effects): Effects {
   const settings = orRefusal(() => {
     if (before.stripped && next.stripped) throw refusal('it strips prefixes more than once')
-    if (before.stripped && next.settings?.forwardAuth)
-      throw wrongOrder('strips a prefix', 'forward authentication')
+    if (changesPath(before) && changesPath(next))
+      throw refusal('it changes the path more than once')
+    if (changesPath(before) && next.settings?.forwardAuth)
+      throw wrongOrder('changes the path', 'forward authentication')
     return combine(before.settings ?? {}, next.settings ?? {})
   })
   if (settings instanceof CodedError) return { ...next, fault: settings, ...before }

@@ -162,15 +162,16 @@ function readFrontend(name: string, settings: Settings, around: Surroundings): R
   const leadsTo = settings.get('frontend.redirect.entrypoint') ?? ''
   const entryPoints = splitList(settings.get('frontend.entrypoints'))
   const { secrets, isLogged } = around.configuration
+  const context = { owner: 'it', secrets }
   const own = frontendMiddlewares.map((spellings) => {
     const options = [...settingsBelow(settings, 'frontend')].flatMap(([key, value]) =>
       spellings
         .filter(([old]) => old.test(key))
         .map(([old, current]) => [key.replace(old, current), value] as const),
     )
-    return options.length === 0 ? {} : readMiddleware(new Map(options), { owner: 'it', secrets })
+    return options.length === 0 ? {} : readMiddleware(new Map(options), context)
   })
-  const stripped = rule instanceof CodedError ? [] : rule.stripped
+  const { stripped = [], added = [] } = rule instanceof CodedError ? {} : rule
   return {
     title: `frontend ${shown(name)}`.trim(),
     rule,
@@ -182,6 +183,7 @@ function readFrontend(name: string, settings: Settings, around: Surroundings): R
     ...[
       leadsTo === '' ? {} : { isRedirected: true },
       stripped.length === 0 ? {} : { stripped },
+      ...added.map((prefix) => readMiddleware(new Map([['addprefix.prefix', prefix]]), context)),
       ...own,
     ].reduce(followedBy, entryEffects(schemesOf({ entryPoints, hasTls: false }), around)),
     target: orRefusal(() => {

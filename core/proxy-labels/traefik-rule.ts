@@ -66,18 +66,25 @@ export function parseRule(text: string): Rule {
   return rule
 }
 
-/** Parses a `frontend.rule` of Traefik v1, and also returns the prefixes that it strips. */
-export function parseFrontendRule(text: string): Rule & { readonly stripped: readonly string[] } {
+/** Parses a `frontend.rule` of Traefik v1, and also returns the prefixes that it strips or adds. */
+export function parseFrontendRule(
+  text: string,
+): Rule & Record<'stripped' | 'added', readonly string[]> {
+  const added: string[] = []
   let rule: Rule = { matches: anything }
   let stripped: readonly string[] = []
   for (const part of text.split(';').filter((each) => each.trim() !== '')) {
     const [, matcher, list = ''] = /^(\w+) *:(.*)$/s.exec(part.trim()) ?? []
     if (matcher === undefined) throw refusal(`its rule cannot be parsed: at ${shown(part)}`)
     const values = splitList(list)
+    if (matcher === 'AddPrefix') {
+      added.push(list.trim())
+      continue
+    }
     if (matcher === 'PathPrefixStrip') stripped = values
     rule = both(rule, readMatcher(matcher === 'PathPrefixStrip' ? 'PathPrefix' : matcher, values))
   }
-  return { ...rule, stripped }
+  return { ...rule, stripped, added }
 }
 
 /** Splits a comma-separated list such as "a, b", as Traefik does. */

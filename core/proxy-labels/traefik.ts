@@ -18,7 +18,7 @@ import {
   type Scheme,
   unserved,
 } from './claim.ts'
-import { hasGuard } from './middleware.ts'
+import { hasGuard, lostProtection } from './middleware.ts'
 import { readStaticConfiguration } from './traefik-arguments.ts'
 import { sortTraefikLabels, type TraefikLabels } from './traefik-labels.ts'
 import { collectMiddlewares } from './traefik-middlewares.ts'
@@ -183,7 +183,7 @@ function handlingOf(router: Router, match: Match & { needsTls: boolean }): Handl
     return stripsAll(router.stripped ?? [], match.prefix)
   })
   if (isStripped instanceof CodedError) {
-    return unserved(isStripped, hasGuard(settings) || settings.requestHeaders !== undefined)
+    return unserved(isStripped, lostProtection(settings, {}) !== undefined)
   }
   const { ignored: _ignored, pool: _pool, ...destination } = target
   return {

@@ -184,7 +184,8 @@ export function findRoute(site: Site, target: string): Routed | 'ambiguous' | un
   const { routes } = site
   const [first] = routes
   // An authentication server may have rules for paths, so it must see the normalized path.
-  if (first?.path === '/' && first.guards?.authServer === undefined) return { route: first, target }
+  if (first?.path === '/' && (first.guards?.authServer ?? first.addedPrefix) === undefined)
+    return { route: first, target }
   const mark = target.indexOf('?')
   const [raw, query] = mark < 0 ? [target, ''] : [target.slice(0, mark), target.slice(mark)]
   const decoded = raw.includes('%') ? decodeUnreserved(raw) : raw
@@ -198,6 +199,10 @@ export function findRoute(site: Site, target: string): Routed | 'ambiguous' | un
   if (route === undefined) return undefined
   if ((site.hasGuards || route.path !== '/') && hidesDots(path)) return 'ambiguous'
   if (site.hasGuards && isAmbiguous(routes, route, path)) return 'ambiguous'
+  if (route.addedPrefix !== undefined) {
+    if (hidesDots(path) || !path.startsWith('/')) return 'ambiguous'
+    return { route, target: route.addedPrefix + path + query, unstripped: path + query }
+  }
   if (route.isStripped && route.path !== '/') {
     const rest = path.slice(route.path.length)
     const unstripped = path + query

@@ -5,6 +5,7 @@ import t from 'tap'
 import type { HostLabels } from '../../../core/object/cluster.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { foreignTroubles } from '../../../core/store/foreign-hosts.ts'
+import { middlewareLevel } from '../../../core/store/hosts.ts'
 import { hash, labelsOf } from '../proxy-labels/reading.ts'
 import { backendsOn, named, siteOn } from './support/host-story.ts'
 import { create, open, spec, update } from './support/one-service.ts'
@@ -58,7 +59,10 @@ t.test('a route is served only while another service defines its middleware', as
 })
 
 t.test('the tasks of services that share a Traefik service form one upstream', async (t) => {
-  const cluster = open('n2')
+  // The agent of n1 is older, so n1 uses only the tasks of the first service.
+  const cluster = open()
+  cluster.stateLevel = middlewareLevel
+  cluster.startWorker('n2')
   set(cluster, 'traefik')
   const member = (name: string) => labelled(name, `${shop}\ncom.docker.stack.namespace=es`)
   create(cluster, member('first'))
@@ -66,10 +70,10 @@ t.test('the tasks of services that share a Traefik service form one upstream', a
   const id = create(cluster, member('second'))
   cluster.advance(5_000)
   const counts = () => ['n1', 'n2'].map((node) => backendsOn(cluster, node, 'shop.lan').length)
-  t.same(counts(), [2, 2])
+  t.same(counts(), [1, 2])
   update(cluster, id, { ...member('second'), mode: { type: 'replicated', replicas: 3 } })
   cluster.advance(5_000)
-  t.same(counts(), [4, 4])
+  t.same(counts(), [1, 4])
   cluster.submit({ type: 'service.remove', id })
   cluster.advance(5_000)
   t.same(counts(), [1, 1])

@@ -55,6 +55,7 @@ export function describe(route: HostRoute & { readonly id: string }): string {
     ),
     route.stickyCookie && `cookie:${[route.stickyCookie.name, ...route.stickyCookie.attributes]}`,
     ...[route.isLogged && 'log', route.isCompressed && 'gzip'],
+    route.addedPrefix && `add:${route.addedPrefix}`,
     route.peerIds && `peers:${route.peerIds}`,
   ]
     .filter(Boolean)

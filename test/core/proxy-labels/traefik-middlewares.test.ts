@@ -66,7 +66,14 @@ t.test('an order of middlewares that Skep cannot reproduce is noticed', async (t
     ['a header after the server', [using(ask, header('X-A'))], at(`${asked} >X-A:`)],
     ['a header before it', [using(header('X-A'), ask)], [], /header x-a before forward auth/],
     ['a replaced password', [using(header('Authorization'), password)], [], /before basicauth/],
-    ['a stripped prefix', [using('stripprefix.prefixes=/', ask)], [], /strips a prefix before/],
+    ['a stripped prefix', [using('stripprefix.prefixes=/', ask)], [], /changes the path before/],
+    ['an added prefix', [using(ask, 'addprefix.prefix=/x')], at(`${asked} add:/x`)],
+    [
+      'two changes',
+      [using('addprefix.prefix=/x', 'stripprefix.prefixes=/x')],
+      [],
+      /path more than once/,
+    ],
     ['the password first', [using(password, ask)], at(`ali ${asked}`)],
     ['the password last', [using(ask, password)], at(`ali ${asked}`), /ignores the order/],
     [

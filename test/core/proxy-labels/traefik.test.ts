@@ -265,7 +265,12 @@ t.test('Traefik v1 frontends become routes', async (t) => {
       [frontend('whiteList.sourceRange=::1')],
       ['s0 a.example/ serve allow:::1/128'],
     ],
-    ['a modifier', ['traefik.frontend.rule=Host:a.example;AddPrefix:/x'], [], /has AddPrefix/],
+    ['a modifier', ['traefik.frontend.rule=Host:a.example;ReplacePath:/x'], [], /has ReplacePath/],
+    [
+      'an added prefix',
+      ['traefik.frontend.rule=Host:a.example;AddPrefix:/x'],
+      ['s0 a.example/ serve add:/x'],
+    ],
     [
       'segments have the password of all',
       [

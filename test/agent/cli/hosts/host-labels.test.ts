@@ -14,7 +14,7 @@ const services = {
   wiki: 'R.wiki.rule=Host(`wiki.example`)\nR.wiki.middlewares=sso@file',
 }
 const table = `HOST                 SERVICE     HTTPS     ACCESS              PLAIN HTTP
-shop.example         shop:3000   yes       public              redirected
+shop.example         shop:3000   yes       public              served
 shop.example/admin   admin       yes       password required   served, password unencrypted
 `
 const sentence =
