@@ -14,6 +14,25 @@ import type { FixedHeader } from '../object/host-route.ts'
 import { type HeaderSide, readFixedHeaders } from '../object/labels/host-middleware.ts'
 import { orRefusal, type RouteSettings, refusal } from './claim.ts'
 
+/** The effects of one Traefik middleware, or of several. */
+export interface Effects {
+  readonly settings?: RouteSettings
+  readonly isRedirected?: boolean
+  /** The host name to which Traefik would redirect HTTP requests, if the middleware sets one. */
+  readonly sslHost?: string
+  /** The prefixes to strip. The first matching prefix is removed from the path. */
+  readonly stripped?: readonly string[]
+  /** The options that have no effect in Skep. */
+  readonly ignored?: readonly string[]
+  /** The error for the first unsupported middleware. */
+  readonly fault?: CodedError
+  /**
+   * The error for an undefined middleware whose name suggests a redirect to HTTPS. The router is
+   * not served, but the user does not need to be told if the router only listens for HTTP.
+   */
+  readonly presumedRedirect?: CodedError
+}
+
 /** Calls a validator of the `skep.host` labels, and adds `owner` to the message of its error. */
 export function validated<Value>(owner: string, read: () => Value): Value {
   const value = orRefusal(read)

@@ -3,9 +3,8 @@
 
 import type { FixedHeader } from '../object/host-route.ts'
 import { refusal, shown } from './claim.ts'
-import { headerSettings } from './middleware.ts'
+import { type Effects, headerSettings } from './middleware.ts'
 import { allowOnly, parseBoolean, type Settings } from './traefik-labels.ts'
-import type { Effects } from './traefik-middlewares.ts'
 
 /** The options that add a response header if they are true. */
 const switches = [

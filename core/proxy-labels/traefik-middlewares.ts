@@ -5,16 +5,8 @@ import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import { readForwardAuth, readNetworks } from '../object/labels/host-middleware.ts'
-import {
-  orRefusal,
-  type RouteSettings,
-  readBasicAuth,
-  readPrefix,
-  readRealm,
-  refusal,
-  shown,
-} from './claim.ts'
-import { combine, validated, wrongOrder } from './middleware.ts'
+import { orRefusal, readBasicAuth, readPrefix, readRealm, refusal, shown } from './claim.ts'
+import { combine, type Effects, validated, wrongOrder } from './middleware.ts'
 import type { StaticConfiguration } from './traefik-arguments.ts'
 import { readHeaders } from './traefik-headers.ts'
 import {
@@ -25,24 +17,6 @@ import {
   type TraefikLabels,
 } from './traefik-labels.ts'
 import { splitList } from './traefik-rule.ts'
-
-export interface Effects {
-  readonly settings?: RouteSettings
-  readonly isRedirected?: boolean
-  /** The host name to which Traefik would redirect HTTP requests, if the middleware sets one. */
-  readonly sslHost?: string
-  /** The prefixes to strip. The first matching prefix is removed from the path. */
-  readonly stripped?: readonly string[]
-  /** The options that have no effect in Skep. */
-  readonly ignored?: readonly string[]
-  /** The error for the first unsupported middleware. */
-  readonly fault?: CodedError
-  /**
-   * The error for an undefined middleware whose name suggests a redirect to HTTPS. The router is
-   * not served, but the user does not need to be told if the router only listens for HTTP.
-   */
-  readonly presumedRedirect?: CodedError
-}
 
 type Definition = Effects & { readonly chain?: readonly string[] }
 

@@ -5,6 +5,7 @@
 
 import { CodedError } from '../base/error.ts'
 import { orRefusal, refusal, type Scheme, shown } from './claim.ts'
+import type { Effects } from './middleware.ts'
 import { type StaticConfiguration, schemeOfEntryPoint } from './traefik-arguments.ts'
 import {
   allowOnly,
@@ -13,13 +14,7 @@ import {
   settingsBelow,
   type TraefikLabels,
 } from './traefik-labels.ts'
-import {
-  type Effects,
-  effectsOf,
-  followedBy,
-  type Middlewares,
-  readMiddleware,
-} from './traefik-middlewares.ts'
+import { effectsOf, followedBy, type Middlewares, readMiddleware } from './traefik-middlewares.ts'
 import { parseFrontendRule, parseRule, type Rule, splitList } from './traefik-rule.ts'
 import { readBackend, readService, type Target } from './traefik-target.ts'
 
