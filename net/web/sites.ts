@@ -3,6 +3,7 @@
 
 import { type Cidr, containsIp, formatIp, parseCidr, parseIp } from '../../core/base/address.ts'
 import type { HostSite, SiteRoute } from '../../core/dispatch/host-table.ts'
+import { anyHost } from '../../core/object/host-name.ts'
 import { defaultIngressPolicy } from '../../core/object/ingress-policy.ts'
 import type { WebTableChange, WebUpstream } from '../balance/web/web-messages.ts'
 import { type AuthServer, authServerOf } from './auth-server.ts'
@@ -131,7 +132,9 @@ export class Sites {
   find(name: string): Site | undefined {
     const own = this.#sites.get(name)
     const dot = name.indexOf('.')
-    return own !== undefined || dot <= 0 ? own : this.#sites.get(`*${name.slice(dot)}`)
+    if (own !== undefined) return own
+    const wildcard = dot <= 0 ? undefined : this.#sites.get(`*${name.slice(dot)}`)
+    return wildcard ?? this.#sites.get(anyHost)
   }
 
   /**
@@ -193,7 +196,8 @@ export function findRoute(site: Site, target: string): Routed | 'ambiguous' | un
   const { routes } = site
   const [first] = routes
   // An authentication server may have rules for paths, so it must see the normalized path.
-  if (first?.path === '/' && first.guards?.authServer === undefined) return { route: first, target }
+  if (first?.path === '/' && (first.guards?.authServer ?? first.addedPrefix) === undefined)
+    return { route: first, target }
   const mark = target.indexOf('?')
   const [raw, query] = mark < 0 ? [target, ''] : [target.slice(0, mark), target.slice(mark)]
   const decoded = raw.includes('%') ? decodeUnreserved(raw) : raw
@@ -207,6 +211,10 @@ export function findRoute(site: Site, target: string): Routed | 'ambiguous' | un
   if (route === undefined) return undefined
   if ((site.hasGuards || route.path !== '/') && hidesDots(path)) return 'ambiguous'
   if (site.hasGuards && isAmbiguous(routes, route, path)) return 'ambiguous'
+  if (route.addedPrefix !== undefined) {
+    if (hidesDots(path) || !path.startsWith('/')) return 'ambiguous'
+    return { route, target: route.addedPrefix + path + query, unstripped: path + query }
+  }
   if (route.isStripped && route.path !== '/') {
     const rest = path.slice(route.path.length)
     const unstripped = path + query
