@@ -26,7 +26,7 @@ export interface OrderState {
 export interface Authorization {
   /** "pending", "valid", or one of the failure states. */
   readonly status: string
-  /** The http-01 challenge, if the server offers one. */
+  /** The challenge of the requested type, if the server offers one. */
   readonly challenge: Challenge | undefined
 }
 
@@ -85,12 +85,12 @@ export function readOrder(answer: AuthorityAnswer): OrderState {
   }
 }
 
-export function readAuthorization(answer: AuthorityAnswer): Authorization {
+export function readAuthorization(answer: AuthorityAnswer, type = 'http-01'): Authorization {
   const fields = fieldsOf(answer)
   const status = text(fields['status'])
   const found = list(fields['challenges'])
     .map(record)
-    .find((each) => each['type'] === 'http-01')
+    .find((each) => each['type'] === type)
   if (found === undefined) return { status, challenge: undefined }
   const token = text(found['token'])
   if (!base64Url.test(token)) throw notAcme('a token that is not base64url')

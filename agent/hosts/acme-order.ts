@@ -29,7 +29,9 @@ export interface Completion {
   readonly account: Required<Account>
   readonly order: Order
   readonly name: string
-  /** Resolves when the nodes are ready for the CA to validate this token. */
+  /** The default is http-01. */
+  readonly challengeType?: 'dns-01'
+  /** Resolves when the CA can validate this token. */
   readonly prepare: (token: string) => Promise<void>
   readonly clock: Pick<Clock, 'sleep'>
   /** Aborting this signal is the only way to stop waiting for an order that makes no progress. */
@@ -102,13 +104,13 @@ async function authorize(url: string, work: Completion): Promise<void> {
     const answer = await client.post(url, { account, signal }).catch((error: unknown) => {
       throw isGone(error) ? new OrderFailure({ type: 'order-lost' }) : error
     })
-    const { status, challenge } = readAuthorization(answer)
+    const { status, challenge } = readAuthorization(answer, work.challengeType)
     if (status === 'valid') return
     if (status !== 'pending' || (challenge?.error !== undefined && polls >= patientPolls)) {
       throw challengeFailure({ status, challenge }) ?? new OrderFailure({ type: 'order-lost' })
     }
     if (challenge === undefined) {
-      const detail = 'the CA offers no http-01 challenge for this name'
+      const detail = `the CA offers no ${work.challengeType ?? 'http-01'} challenge for this name`
       throw new OrderFailure(makeProblem({ problem: 'unsupportedIdentifier', detail }))
     }
     if (challenge.status === 'pending' && !isAnswered) {
@@ -123,7 +125,7 @@ async function authorize(url: string, work: Completion): Promise<void> {
 async function answerChallenge(
   { url, token }: Challenge,
   authorizationUrl: string,
-  { client, account, prepare, signal }: Completion,
+  { client, account, challengeType, prepare, signal }: Completion,
 ): Promise<AuthorityAnswer> {
   await prepare(token)
   try {
@@ -133,7 +135,7 @@ async function answerChallenge(
     // The server may have rejected the request because the previous manager has just responded to
     // this challenge. The challenge is then no longer pending.
     const answer = await client.post(authorizationUrl, { account, signal })
-    if (readAuthorization(answer).challenge?.status === 'pending') throw error
+    if (readAuthorization(answer, challengeType).challenge?.status === 'pending') throw error
     return answer
   }
 }
@@ -159,7 +161,7 @@ async function failureOf(state: OrderState, work: Completion): Promise<OrderFail
     const answer = await client.post(url, { account, signal }).catch((error: unknown) => {
       if (!isGone(error)) throw error
     })
-    const failure = answer && challengeFailure(readAuthorization(answer))
+    const failure = answer && challengeFailure(readAuthorization(answer, work.challengeType))
     if (failure !== undefined) return failure
   }
   return endedBy(state.error, { isOfChallenge: false })

@@ -69,8 +69,9 @@ export class AuthorityJobs {
   async step(job: StepJob, stopped: AbortSignal): Promise<CertificateCommand> {
     const { clock, log } = this.#options
     const { name, turn } = job
+    const dnsMs = job.type === 'complete' ? (job.dns?.timeoutMs ?? 0) : 0
     return await withDeadline(
-      { clock, timeoutMs: stepTimeoutMs, reason: unreachableFailure('timeout') },
+      { clock, timeoutMs: stepTimeoutMs + dnsMs, reason: unreachableFailure('timeout') },
       async (deadline) => {
         const signal = AbortSignal.any([stopped, deadline])
         try {
@@ -150,7 +151,7 @@ export class AuthorityJobs {
   }
 
   async #complete(
-    { name, turn, account, order }: Job<'complete'>,
+    { name, turn, account, order, dns }: Job<'complete'>,
     client: AcmeClient,
     signal: AbortSignal,
   ): Promise<CertificateCommand> {
@@ -168,7 +169,10 @@ export class AuthorityJobs {
       if (late.length > 0) log('warn', 'acme.nodes-silent', { name, addresses: late.join() })
     }
     const { renewalInfo } = await client.directory(signal)
-    const issued = await completeOrder({ client, account, order, name, prepare, clock, signal })
+    const work = { client, account, order, name, prepare, clock, signal }
+    const issued = await (dns === undefined
+      ? completeOrder(work)
+      : (await import('./dns/dns-order.ts')).completeDnsOrder(work, dns, this.#options))
     const { chain, notBeforeMs: startMs, notAfterMs: endMs, renewalId } = issued
     log('info', 'acme.issued', { name, order: order.url })
     return {

@@ -55,6 +55,8 @@ function describe(fault: OrderFault): string {
       return `the local clock is ${Math.round(fault.aheadMs / 1000)} seconds ahead of the ACME server's clock`
     case 'problem':
       return `${fault.problem}: ${fault.detail}`
+    case 'dns':
+      return fault.sentence
     case 'order-lost':
       return 'the order no longer exists'
   }

@@ -25,7 +25,7 @@ import { isUnknownSigner } from './registry-errors.ts'
 import { certificatesDirectory } from './registry-hosts.ts'
 
 export interface OutboundRequest {
-  readonly method: 'GET' | 'HEAD' | 'POST'
+  readonly method: 'GET' | 'HEAD' | 'POST' | 'DELETE'
   readonly headers?: Readonly<Record<string, string>>
   readonly body?: string
   readonly signal: AbortSignal

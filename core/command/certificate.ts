@@ -157,6 +157,7 @@ function fail(draft: Draft, certificate: Certificate, failure: Failure): Command
  * exactly once more.
  */
 function mayOrderSucceed(fault: OrderFault, { kind, tries }: Trouble): boolean {
+  if (fault.type === 'dns') return fault.detail === undefined
   if (fault.type !== 'problem') return fault.type !== 'order-lost'
   return (
     (kind === 'authority-away' || kind === 'rate-limit') &&

@@ -15,6 +15,7 @@ import type { Draft } from '../store/draft.ts'
 import { findTakenRoute, hostSecret, hostsOf, supportsHosts } from '../store/hosts.ts'
 import { requireLevel } from '../store/level.ts'
 import type { View } from '../store/view.ts'
+import { checkDnsLabel } from './dns-secret.ts'
 import { checkWebPorts } from './host-labels.ts'
 
 /**
@@ -35,7 +36,8 @@ export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | unde
     throw new CodedError('already-exists', text)
   }
   checkHostLimits(draft, routes, id)
-  const secret = secretNameOf(spec)
+  checkDnsLabel(draft, spec, id)
+  const secret = routes[0]?.https.type === 'secret' ? routes[0].https.name : undefined
   if (secret !== undefined && hostSecret(draft, secret) === undefined) {
     const text = `label ${hostHttpsLabel}: secret not found: ${secret}; create it from the certificate chain and the key, as in "cat fullchain.pem key.pem | agent secret create ${secret} -"`
     throw new CodedError('invalid-argument', text)
@@ -79,8 +81,8 @@ export function hostWarnings(view: View, spec: ServiceSpec): readonly string[] {
 }
 
 /**
- * Returns the names of the services that take their certificate from this secret, now or after a
- * possible rollback.
+ * Returns the names of the services that take their certificate or their DNS provider from this
+ * secret, now or after a possible rollback.
  */
 export function hostSecretUsers(view: View, secret: Secret): readonly string[] {
   const usesIt = (spec: ServiceSpec): boolean => {
@@ -93,5 +95,5 @@ export function hostSecretUsers(view: View, secret: Secret): readonly string[] {
 
 function secretNameOf({ labels }: ServiceSpec): string | undefined {
   const https = hostRoutesOf(labels)[0]?.https
-  return https?.type === 'secret' ? https.name : undefined
+  return https !== undefined && 'name' in https ? https.name : undefined
 }

@@ -261,17 +261,17 @@ function dependencies(key: string, { stack, file }: ServiceContext): string {
 }
 
 /**
- * Translates an HTTPS label of the form `secret:KEY`, replacing KEY with the name that the secret
- * has in the cluster. That name refers to the newest version of the secret. Returns an empty string
- * if the label does not name a secret that the Compose file defines.
+ * Translates an HTTPS label of the form `secret:KEY` or `dns:KEY`, replacing KEY with the name that
+ * the secret has in the cluster. That name refers to the newest version of the secret. Returns an
+ * empty string if the label does not name a secret that the Compose file defines.
  */
 function hostSecret({ deploy }: ComposeService, { stack, file }: ServiceContext): string {
   const https = hostRoutesOf(deploy?.labels ?? {})[0]?.https
   const { secrets = {} } = file
-  if (https?.type !== 'secret' || !Object.hasOwn(secrets, https.name)) return ''
+  if (https === undefined || !('name' in https) || !Object.hasOwn(secrets, https.name)) return ''
   const secret = secrets[https.name]
   const isOthers = secret?.external === true
-  return `secret:${isOthers ? (secret.name ?? https.name) : secretName(stack, https.name, secret)}`
+  return `${https.type}:${isOthers ? (secret.name ?? https.name) : secretName(stack, https.name, secret)}`
 }
 
 function container(key: string, service: ComposeService, around: ServiceContext): Json {

@@ -6,6 +6,7 @@ import { isPrivateName } from '../object/host-labels.ts'
 import { wildcardFor } from '../store/certificates.ts'
 import type { Host } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
+import { dnsSecretNameOf, isCoveredByDns } from './certificate-dns.ts'
 
 export type CertificateSource =
   | { readonly type: 'off' }
@@ -25,6 +26,8 @@ export function sourceOf(view: View, host: Host): CertificateSource {
   const wildcard = wildcardFor(view, host)
   if (wildcard === undefined) return own
   const { type } = ownSource(view, wildcard)
+  if (type === 'authority' && isCoveredByDns(view, { wildcard, host }))
+    return { type: 'wildcard', name: wildcard.name }
   const isCovered =
     type === 'secret'
       ? host.https.type === 'auto' && isSupplied(view, { wildcard, host })
@@ -34,8 +37,9 @@ export function sourceOf(view: View, host: Host): CertificateSource {
 
 function ownSource(view: View, { name, https }: Host): CertificateSource {
   if (https.type === 'off' || https.type === 'secret') return https
+  if (dnsSecretNameOf(view, { name, https }) !== undefined) return { type: 'authority' }
   const isPublic =
-    https.type === 'auto' &&
+    https.type !== 'local' &&
     !isPrivateName(name) &&
     acmeOf(view.cluster()).directoryUrl !== undefined
   if (isPublic && !name.startsWith('*.')) return { type: 'authority' }

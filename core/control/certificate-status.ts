@@ -89,7 +89,7 @@ function wordsOf(
       if (signed === undefined) return pending('being created')
       const summary = `from the internal CA, until ${formatDay(signed.endMs)}`
       if (!source.isUnprovable) return { summary, isPending: false }
-      const trouble = `${authorityName(view)} cannot issue a certificate for ${name}, because wildcards cannot be validated over port 80: supply a certificate with skep.host.https=secret:NAME, or keep using the internal CA with skep.host.https=local`
+      const trouble = `${authorityName(view)} cannot issue a certificate for ${name}, because wildcards cannot be validated over port 80: validate it through DNS with skep.host.https=dns:SECRET, supply a certificate with skep.host.https=secret:NAME, or keep using the internal CA with skep.host.https=local`
       return { summary, trouble, isPending: false }
     }
     default:

@@ -68,7 +68,7 @@ export function troubleAfter(view: View, certificate: Certificate, failure: Fail
   const tries = (before?.tries ?? 0) + 1
   return {
     ...diagnosis,
-    detail: fault.type === 'problem' ? sanitizeText(fault.detail, detailCharactersMax) : '',
+    detail: 'detail' in fault ? sanitizeText(fault.detail, detailCharactersMax) : '',
     tries,
     sinceMs: Math.min(before?.sinceMs ?? wallMs, wallMs),
     atMs: wallMs,
@@ -99,6 +99,13 @@ function diagnose(view: View, certificate: Certificate, failure: Failure): Diagn
       const reason = `${span} ${fault.aheadMs > 0 ? 'ahead of' : 'behind'}`
       const sentence = `the clock of ${managerName(view, managerId)} is ${reason} that of ${authority}: correct the system time`
       return { kind: 'clock', sentence, managers: [{ id: managerId, reason }], delayMs: doubling }
+    }
+    case 'dns': {
+      const sentence = sanitizeText(fault.sentence, detailCharactersMax)
+      if (fault.detail !== undefined) return { kind: 'dns-record', sentence, delayMs: tenfold }
+      // The CA has counted no failure, and another manager may be able to reach the DNS provider.
+      const managers = [{ id: managerId, reason: 'the TXT record was not created' }]
+      return { kind: 'dns-provider', sentence, managers, delayMs: doubling }
     }
     case 'order-lost':
       return {

@@ -26,6 +26,7 @@ import {
 } from '../object/cluster.ts'
 import { trafficProfileLabel } from '../object/traffic-profile.ts'
 import type { View } from '../store/view.ts'
+import { type DnsWork, dnsWorkOf } from './certificate-dns.ts'
 
 export interface CertificateWork {
   readonly jobs: readonly CertificateJob[]
@@ -89,6 +90,8 @@ export type CertificateJob = { readonly id: string } & (
       readonly type: 'complete'
       readonly account: Required<AcmeAccount>
       readonly order: Order
+      /** Present if the order is validated with the dns-01 challenge. */
+      readonly dns?: DnsWork
     } & AttemptJob)
   /**
    * Looks up the A and AAAA records. Submits `certificate.resolved` if the result differs from
@@ -157,7 +160,9 @@ export function certificateWork(view: View, managerId: NodeId, nowMs: number): C
   own.sort((a, b) => (a.id < b.id ? -1 : 1))
   const local = own.flatMap((each) => [...signJob(cluster, each), ...inspectJob(view, each)])
   const remote = own.flatMap((each) => [
-    ...attemptJob(cluster, each),
+    ...attemptJob(cluster, each).map((job) =>
+      job.type === 'complete' ? { ...job, ...defined({ dns: dnsWorkOf(view, each) }) } : job,
+    ),
     ...watchJobs(cluster, each, nowMs),
   ])
   const jobs = new Map([...local.slice(0, localJobsMax), ...remote].map((job) => [job.id, job]))

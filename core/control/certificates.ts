@@ -17,6 +17,7 @@ import type { Draft } from '../store/draft.ts'
 import { type Host, hostSecret, hostsOf } from '../store/hosts.ts'
 import { allManagersSupport, levelInUse } from '../store/level.ts'
 import type { View } from '../store/view.ts'
+import { dnsWorkOf, followDns } from './certificate-dns.ts'
 import { sourceOf } from './certificate-source.ts'
 import { stepTimeoutMs } from './certificate-work.ts'
 
@@ -115,6 +116,7 @@ function followHost(pass: Pass, host: Host): boolean {
   }
   if (next.source !== source.type) next = { ...withoutWork(next), source: source.type }
   if (source.type === 'secret') next = followSecret(pass, next, source.name)
+  next = followDns(draft, next, host)
   for (const follow of [followTrouble, followEnd, followRoot, followManager]) {
     next = follow(pass, next)
   }
@@ -130,6 +132,7 @@ function withoutWork(certificate: Certificate): Certificate {
   const {
     source: _,
     attempt: _attempt,
+    dns: _dns,
     secret: _secret,
     supplied: _supplied,
     trouble,
@@ -243,7 +246,8 @@ function followManager(pass: Pass, certificate: Certificate): Certificate {
   const isToRead = secret !== undefined && secret.verdict === undefined
   if (attempt === undefined && signing === undefined && !isToRead) return certificate
   const isLagging = attempt !== undefined && !hasEntry(manager.id, attempt.turn)
-  const patienceMs = isLagging ? lagMs : silenceMs
+  const dnsMs = dnsWorkOf(pass.draft, certificate)?.timeoutMs ?? 0
+  const patienceMs = isLagging ? lagMs : silenceMs + dnsMs
   if (Math.abs(wallMs - manager.sinceMs) >= patienceMs) {
     return assignManager(pass, certificate, isLagging ? leaderId : managerAfter(pass, manager.id))
   }

@@ -40,6 +40,11 @@ export interface Certificate extends Meta<CertificateId> {
    */
   readonly attempt?: { readonly turn: number }
   readonly order?: Order
+  /**
+   * Present if the host name is validated with the dns-01 challenge. It identifies the secret with
+   * the DNS provider's credentials. `secretId` is absent if the secret does not exist.
+   */
+  readonly dns?: { readonly secretName: string; readonly secretId?: SecretId }
   /** The reason why the last attempt failed. It is cleared when a certificate is issued. */
   readonly trouble?: Trouble
   /** The recent times at which `host retry` was run, oldest first. */
@@ -116,6 +121,10 @@ export type TroubleKind =
   | 'wrong-record'
   | 'old-aaaa'
   | 'port-closed'
+  /** The TXT record of a dns-01 challenge could not be created. */
+  | 'dns-provider'
+  /** The CA did not find the TXT record of a dns-01 challenge. */
+  | 'dns-record'
   | 'rate-limit'
   | 'authority-away'
   | 'clock'
@@ -187,6 +196,11 @@ export type OrderFault =
    * status is "invalid" without an `error` field.
    */
   | { readonly type: 'order-lost' }
+  /**
+   * A dns-01 challenge failed. `sentence` states the problem and the remedy. `detail` is the CA's
+   * error message, and is present only if the CA has tried to validate the challenge.
+   */
+  | { readonly type: 'dns'; readonly sentence: string; readonly detail?: string }
 
 /** The result of inspecting a certificate secret. */
 export type SecretFinding =

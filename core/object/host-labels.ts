@@ -2,7 +2,7 @@
 // labels. A label with an empty value is treated as absent.
 //
 //   skep.host           NAME[:PORT][/PATH], ...
-//   skep.host.https     auto | local | off | secret:NAME
+//   skep.host.https     auto | local | off | secret:NAME | dns:NAME
 //   skep.host.http      redirect | serve
 //   skep.host.strip     false | true
 //   skep.host.protocol  http | h2c | https
@@ -143,10 +143,10 @@ function readPort(text: string): number {
 }
 
 function readHttps(text: string): HttpsMode {
-  const [, name] = /^secret:(.+)$/.exec(text) ?? []
-  if (name !== undefined) return { type: 'secret', name }
+  const [, type, name] = /^(secret|dns):(.+)$/.exec(text) ?? []
+  if (name !== undefined) return { type: type === 'dns' ? 'dns' : 'secret', name }
   if (text === 'auto' || text === 'local' || text === 'off') return { type: text }
-  throw invalid(`"${text}" is not one of auto, local, off or secret:NAME`)
+  throw invalid(`"${text}" is not one of auto, local, off, secret:NAME or dns:NAME`)
 }
 
 function readWord<const Word extends string>(text: string, words: readonly Word[]): Word {

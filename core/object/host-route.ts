@@ -11,6 +11,8 @@ export type HttpsMode =
   | { readonly type: 'off' }
   /** Uses the chain and key in the secret with this name. */
   | { readonly type: 'secret'; readonly name: string }
+  /** Uses the ACME dns-01 challenge, with the DNS provider in the secret with this name. */
+  | { readonly type: 'dns'; readonly name: string }
 
 export type TaskProtocol = 'http' | 'h2c' | 'https'
 

@@ -17,7 +17,17 @@ import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 
 /** The record types that this code uses (RFC 1035 section 3.2.2, RFC 3596, RFC 6891). */
-export const recordTypes = { a: 1, ns: 2, cname: 5, ptr: 12, aaaa: 28, opt: 41, any: 255 } as const
+export const recordTypes = {
+  a: 1,
+  ns: 2,
+  cname: 5,
+  soa: 6,
+  ptr: 12,
+  txt: 16,
+  aaaa: 28,
+  opt: 41,
+  any: 255,
+} as const
 
 /** The DNS class IN (Internet). */
 export const classInternet = 1
@@ -145,6 +155,18 @@ export function parseHeader(bytes: Uint8Array): Header {
 export function parseQuestions(bytes: Uint8Array): readonly Question[] {
   const reader = readerOf(bytes)
   return times(reader.view.getUint16(4), () => readQuestion(reader))
+}
+
+/**
+ * Returns the offset of a message's last record, which is where a TSIG signature starts. Throws
+ * `bad-request`.
+ */
+export function lastRecordOffset(bytes: Uint8Array): number {
+  const reader = readerOf(bytes)
+  times(reader.view.getUint16(4), () => readQuestion(reader))
+  const count = [6, 8, 10].reduce((sum, at) => sum + reader.view.getUint16(at), 0)
+  times(count - 1, () => readRecord(reader))
+  return reader.at
 }
 
 /** Reports whether two questions are equal. Names are compared case-insensitively (RFC 4343). */
@@ -394,6 +416,11 @@ export function encodeName(name: string): Uint8Array {
   const encoded = new Uint8Array(bytes.length + 1)
   encoded.set(bytes)
   return encoded
+}
+
+/** Decodes the data of an NS, CNAME or PTR record. Throws `bad-request`. */
+export function decodeName(bytes: Uint8Array): string {
+  return readName({ bytes, view: new DataView(bytes.buffer, bytes.byteOffset), at: 0 })
 }
 
 /** Reports whether the text is a valid DNS name other than the root. */

@@ -165,7 +165,15 @@ export function deriveKey(options: {
 
 /** Computes HMAC-SHA256 (RFC 2104). */
 export function hmacSha256(key: Uint8Array, message: Uint8Array): Uint8Array {
-  return new Uint8Array(createHmac('sha256', key).update(message).digest())
+  return hmac('sha256', key, message)
+}
+
+export function hmac(
+  hash: 'sha1' | 'sha224' | 'sha256' | 'sha384' | 'sha512',
+  key: Uint8Array,
+  message: Uint8Array,
+): Uint8Array {
+  return new Uint8Array(createHmac(hash, key).update(message).digest())
 }
 
 /** Compares two byte strings in constant time. Their lengths are not kept secret. */

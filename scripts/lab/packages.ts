@@ -29,6 +29,7 @@ const unpacked: Readonly<Record<string, readonly string[]>> = {
   'docker.io': ['containerd', 'runc', 'tini'],
   'docker-cli': [],
   'docker-registry': [],
+  knot: [],
   pebble: [],
   prometheus: [],
   promtool: [],
@@ -107,6 +108,8 @@ export const testNeeds: readonly Need[] = [
   { program: 'h2load', debianPackage: 'nghttp2-client' },
   // Pebble is an ACME server with its own DNS server.
   { program: 'pebble', debianPackage: 'pebble' },
+  // Knot is an authoritative DNS server that accepts signed updates.
+  { program: 'knotd', debianPackage: 'knot' },
   // Prometheus scrapes the metrics, and its promtool validates their format.
   { program: 'prometheus', debianPackage: 'prometheus' },
   // sshd is the server for --host ssh://.

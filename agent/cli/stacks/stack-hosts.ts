@@ -92,7 +92,7 @@ async function findMissingSecret(
   own: ReadonlySet<string>,
 ): Promise<string | undefined> {
   const https = hostRoutesOf(labels)[0]?.https
-  if (https?.type !== 'secret' || own.has(https.name)) return undefined
+  if (https === undefined || !('name' in https) || own.has(https.name)) return undefined
   const { name } = https
   const found = await findObjects(context, 'secret', [name])
   const isThere = found.some(({ Spec: spec }) =>

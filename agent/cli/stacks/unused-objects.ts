@@ -46,7 +46,7 @@ function usedKeys(file: ComposeFile, kind: Kind): ReadonlySet<string | undefined
     const mounted = (service[kind] ?? []).map(({ source }) => source)
     if (kind === 'configs') return [...mounted, service.credential_spec?.config]
     const https = hostRoutesOf(service.deploy?.labels ?? {})[0]?.https
-    return https?.type === 'secret' ? [...mounted, https.name] : mounted
+    return https !== undefined && 'name' in https ? [...mounted, https.name] : mounted
   })
   return new Set(keys)
 }

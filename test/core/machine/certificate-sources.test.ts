@@ -135,7 +135,7 @@ t.test(
     t.equal(world.served('*.shop.example'), '*.shop.example of the root')
     t.match(
       world.status('*.shop.example').trouble,
-      /wildcards cannot be validated over port 80: supply a certificate with skep\.host\.https=secret:NAME/,
+      /wildcards cannot be validated over port 80: validate it through DNS with skep\.host\.https=dns:SECRET, supply a certificate with skep\.host\.https=secret:NAME/,
     )
     t.same(
       world.authority.orders.map(({ name }) => name),

@@ -24,6 +24,8 @@ export interface PebbleOptions {
   /** The address on which all servers listen. The default is the switch's address. */
   readonly address?: string
   readonly dnsPort?: number
+  /** The HOST:PORT of a DNS server that Pebble queries instead of its own DNS server. */
+  readonly dnsServer?: string
   /** The port on which Pebble validates challenges. */
   readonly httpPort?: number
   /** The percentage of valid nonces that Pebble rejects. The default is 5, as in Pebble. */
@@ -70,7 +72,8 @@ export async function startPebble(
   const pebble = place.startOnSwitch('pebble', [
     ...['env', 'PEBBLE_VA_NOSLEEP=1', 'PEBBLE_AUTHZREUSE=0'],
     `PEBBLE_WFE_NONCEREJECT=${refusedNonces}`,
-    ...['pebble', '-strict', '-config', configPath, '-dnsserver', `${address}:${dnsPort}`],
+    ...['pebble', '-strict', '-config', configPath, '-dnsserver'],
+    options.dnsServer ?? `${address}:${dnsPort}`,
   ])
   const stop = async (): Promise<void> => void (await Promise.all([pebble.kill(), dns.kill()]))
   const curl = async (...words: readonly string[]): Promise<string> =>
