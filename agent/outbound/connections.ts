@@ -46,7 +46,7 @@ export interface Connection extends RequestRoute {
 }
 
 export interface ConnectionRequest {
-  readonly method: 'GET' | 'HEAD' | 'POST'
+  readonly method: 'GET' | 'HEAD' | 'POST' | 'DELETE'
   readonly headers: OutgoingHttpHeaders
   readonly body?: string | undefined
   /** The request fails if no byte arrives for this long, in the headers or in the body. */

@@ -52,7 +52,7 @@ t.test('an invalid host name is rejected with the reason', async (t) => {
 
 t.test('option labels must have valid values and require a host name', async (t) => {
   const cases: readonly (readonly [string, string, string | undefined])[] = [
-    ['https', 'on', '"on" is not one of auto, local, off or secret:NAME'],
+    ['https', 'on', '"on" is not one of auto, local, off, secret:NAME or dns:NAME'],
     ['https', 'secret:', 'is not one of auto'],
     ['https', 'secret:tls', undefined],
     ['http', 'off', '"off" is neither redirect nor serve'],
