@@ -15,21 +15,32 @@ import type { NodeId } from '../base/id.ts'
 import { changedKeys } from '../base/maps.ts'
 import { wildcardOver } from '../object/host-name.ts'
 import type { Node } from '../object/node.ts'
-import { offlineLabel, offlineSecretsLabel, versionLabel } from '../object/secret.ts'
 import { type Constraint, matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { authServiceOf, touchedAuthServices } from '../store/auth-services.ts'
 import { accountThumbprint, certificateFor, isOrdered } from '../store/certificates.ts'
 import type { Applied } from '../store/change.ts'
+import { passwordsOf } from '../store/host-passwords.ts'
 import {
   type Host,
   type Hosts,
   hostsOf,
   nodesOfHost,
+  type OfflineRule,
+  offlineRule,
   type ServiceRoute,
   supportsHosts,
+  supportsMiddleware,
   touchedNames,
 } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
-import { packSites, type RouteToService, type Site, type SiteChange } from './sites.ts'
+import {
+  packSites,
+  type RouteToService,
+  routeForExcluded,
+  routeForReleased,
+  type Site,
+  type SiteChange,
+} from './sites.ts'
 
 /**
  * A site (host name) with all its routes. It includes the constraints that select which nodes serve
@@ -110,7 +121,10 @@ export class HostFeed {
     const hosts = hostsOf(this.#view)
     const objects = applied.flatMap(({ before, after }) => after ?? before ?? [])
     const certificates = objects.flatMap(({ kind, id }) => (kind === 'certificate' ? [id] : []))
-    const names = objects.some(({ kind }) => commonKinds.has(kind))
+    const isOfAll =
+      objects.some(({ kind }) => commonKinds.has(kind)) ||
+      touchedAuthServices(this.#view, applied).length > 0
+    const names = isOfAll
       ? undefined
       : touchedNames({ before: this.#hosts, after: hosts }, certificates)
     this.#hosts = hosts
@@ -128,8 +142,12 @@ function siteOn(node: Node | undefined, placed: PlacedSite | undefined): Site | 
   if (node === undefined || placed === undefined || !supportsHosts(node)) return undefined
   const { site, nodes, routeNodes } = placed
   if (!matchesNode(nodes, node)) return undefined
-  const routes = site.routes.filter((_, at) => matchesNode(routeNodes[at] ?? [], node))
-  return routes.length === site.routes.length ? site : { ...site, routes }
+  const isHere = routeNodes.map((constraints) => matchesNode(constraints, node))
+  const routes = isHere.every(Boolean)
+    ? site.routes
+    : site.routes.flatMap((route, at) => (isHere[at] ? route : (routeForExcluded(route) ?? [])))
+  if (!supportsMiddleware(node)) return { ...site, routes: routes.map(routeForReleased) }
+  return routes === site.routes ? site : { ...site, routes }
 }
 
 function changedNames(before: PlacedSites, after: PlacedSites): readonly string[] {
@@ -174,13 +192,15 @@ function placeSites(
     const owners = isLent ? [host, wildcard] : [host]
     const certificate = served && {
       isStandIn: served.isStandIn,
-      isOffline: owners.every(mayBeOffline),
+      isOffline: owners.every(({ https }) =>
+        mayBeOffline(https.type === 'secret' ? https.name : undefined),
+      ),
       keys: { chain: served.chain, key: served.key },
     }
     return {
       site: {
         name,
-        routes: routes.map(routeToService),
+        routes: routes.map((route) => routeToService(view, route, mayBeOffline)),
         isOrdered: isOrdered(view, name),
         ...defined({ certificate }),
       },
@@ -197,23 +217,32 @@ function placeSites(
   return sites
 }
 
-function routeToService({ route, service }: ServiceRoute): RouteToService {
-  const { name: _name, https: _https, nodes: _nodes, ...rest } = route
-  return { ...rest, serviceId: service.id, serviceName: service.spec.name }
-}
-
-/**
- * Returns a function that reports whether the private key for a host name may be stored on disk. As
- * with secrets, the cluster's settings can forbid this. If the key comes from a secret, the
- * secret's label can also forbid it.
- */
-function offlineRule(view: View): (host: Host) => boolean {
-  if (view.cluster()?.spec.labels[offlineSecretsLabel] === 'false') return () => false
-  const forbidden = new Set(
-    view
-      .all('secret')
-      .filter(({ spec }) => spec.labels[offlineLabel] === 'false')
-      .flatMap(({ spec }) => [spec.name, spec.labels[versionLabel]]),
-  )
-  return ({ https }) => https.type !== 'secret' || !forbidden.has(https.name)
+/** Returns the route as nodes receive it, with the users from its htpasswd secret. */
+function routeToService(
+  view: View,
+  { route, service }: ServiceRoute,
+  mayBeOffline: OfflineRule,
+): RouteToService {
+  const { name: _name, https: _https, nodes: _nodes, authSecret, ...rest } = route
+  const auth = authServiceOf(view, { route, service })
+  const authService = auth?.service && {
+    serviceId: auth.service.id,
+    serviceName: auth.service.spec.name,
+    port: auth.port,
+  }
+  const plain = {
+    ...rest,
+    serviceId: service.id,
+    serviceName: service.spec.name,
+    ...defined({ authService }),
+  }
+  if (authSecret === undefined) return plain
+  const passwords = passwordsOf(view, authSecret)
+  if (passwords.type === 'fault')
+    return { ...plain, blockedBy: 'the password file of this route cannot be used' }
+  return {
+    ...plain,
+    basicAuth: { realm: route.name, users: passwords.users, isRemoved: false },
+    ...(mayBeOffline(authSecret) ? {} : { isMemoryOnly: true }),
+  }
 }
