@@ -64,7 +64,7 @@ export function hostRoutesOf(labels: Labels): readonly HostRoute[] {
   return routes
 }
 
-/** Maps each label of the form `secret:NAME` to the name of its secret. */
+/** Maps each label of the form `secret:NAME` or `dns:NAME` to the name of its secret. */
 export function hostSecretsOf(labels: Labels): Readonly<Record<string, string>> {
   const { https, authSecret } = hostRoutesOf(labels)[0] ?? {}
   return {

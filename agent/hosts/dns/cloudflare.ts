@@ -72,7 +72,7 @@ async function callApi(
   const { status, body } = await http.send({ ...request, headers })
   const { success, result, errors } = record(parseJson(body))
   if (success === true) return list(result)
-  // The documented response to DELETE has only a `result`.
+  // The response to DELETE may have only a `result`.
   if (status === 200 && success === undefined && result !== undefined) return list(result)
   const error = record(list(errors)[0])
   const code = number(error['code'])
