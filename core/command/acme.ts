@@ -19,6 +19,7 @@ import { changedAcme, checkPem, checkUrl, validateAcme } from '../spec/acme.ts'
 import type { Draft } from '../store/draft.ts'
 import { requireLevel } from '../store/level.ts'
 import type { Command, CommandAnswer } from './command.ts'
+import { checkDnsSecret } from './dns-secret.ts'
 
 /** An older leader would ignore the contact address, the private names and the trusted roots. */
 const optionsLevel = 4
@@ -42,6 +43,7 @@ export function updateAcme(
   const before = acmeOf(draft.cluster())
   const settings = changedAcme(before, change)
   validateAcme(settings)
+  if (change.dnsSecret) checkDnsSecret(draft, change.dnsSecret, '--acme-dns')
   const { email, isForPrivateNames, trustedRoots } = settings
   if ((email ?? isForPrivateNames ?? trustedRoots) !== undefined) requireLevel(draft, optionsLevel)
   const { acmeAccount, ...cluster } = clusterOf(draft)

@@ -2,12 +2,15 @@
 
 import { CodedError } from '../base/error.ts'
 import type { ServiceId } from '../base/id.ts'
+import { acmeOf } from '../object/cluster.ts'
 import { hostHttpsLabel, hostRoutesOf } from '../object/host-labels.ts'
+import type { Secret } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import { readDnsSettings } from '../spec/dns-settings.ts'
 import type { Draft } from '../store/draft.ts'
 import { hostSecret } from '../store/hosts.ts'
 import { requireLevel } from '../store/level.ts'
+import type { View } from '../store/view.ts'
 
 /** An older leader would not understand the label, and would stop serving the service's routes. */
 const dnsChallengeLevel = 4
@@ -32,7 +35,7 @@ export function checkDnsLabel(
  * Throws `invalid-argument` if the secret is missing or invalid, and `failed-precondition` if a
  * manager's version is too old. The message starts with `setting`.
  */
-function checkDnsSecret(draft: Draft, name: string, setting: string): void {
+export function checkDnsSecret(draft: Draft, name: string, setting: string): void {
   const data = hostSecret(draft, name)?.spec.data
   if (data === undefined) {
     const text = `${setting}: secret not found: ${name}; create it from KEY=VALUE lines that set RFC2136_NAMESERVER, CF_DNS_API_TOKEN or HTTPREQ_ENDPOINT, as in "agent secret create ${name} dns.env"`
@@ -46,4 +49,12 @@ function checkDnsSecret(draft: Draft, name: string, setting: string): void {
     const subject = error.code === 'invalid-argument' ? `secret ${name} ` : ''
     throw new CodedError(error.code, `${setting}: ${subject}${error.message}`, { cause: error })
   }
+}
+
+/** Throws `in-use` if the secret holds the cluster's default DNS provider. */
+export function refuseDefaultDnsSecret(view: View, { id, spec }: Secret): void {
+  const { dnsSecret } = acmeOf(view.cluster())
+  if (dnsSecret === undefined || hostSecret(view, dnsSecret)?.id !== id) return
+  const text = `secret '${spec.name}' is in use as the cluster's DNS provider: first select another secret or none with "agent swarm update --acme-dns"`
+  throw new CodedError('in-use', text)
 }

@@ -12,6 +12,7 @@ import { checkTemplating } from '../template/expand.ts'
 import { checkAlertSecret } from './alerts.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
+import { refuseDefaultDnsSecret } from './dns-secret.ts'
 import { checkAuthSecret } from './host-middleware.ts'
 import { hostSecretUsers } from './hosts.ts'
 import { checkVersion } from './version.ts'
@@ -71,6 +72,7 @@ export function updateSecret(
   const versionOf = secret.spec.labels[versionLabel]
   if (versionOf !== undefined && versionOf !== command.spec.labels[versionLabel]) {
     refuseInUse(secret, hostSecretUsers(draft, secret))
+    refuseDefaultDnsSecret(draft, secret)
   }
   draft.put<Secret>({ ...secret, spec: { ...secret.spec, labels: command.spec.labels } })
   return { id: secret.id, warnings: [] }
@@ -113,6 +115,7 @@ function remove(draft: Draft, kind: Kind, id: string): CommandAnswer {
     ...users,
     ...(object.kind === 'secret' ? hostSecretUsers(draft, object) : []),
   ])
+  if (object.kind === 'secret') refuseDefaultDnsSecret(draft, object)
   draft.remove(kind, id)
   return { id, warnings: [] }
 }

@@ -6,8 +6,7 @@ import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
 import type { Certificate } from '../object/certificate.ts'
-import { acmeOf, defaultAcme } from '../object/cluster.ts'
-import { isPrivateName } from '../object/host-labels.ts'
+import { acmeOf } from '../object/cluster.ts'
 import { type DnsSettings, readDnsSettings } from '../spec/dns-settings.ts'
 import { type Host, hostSecret } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
@@ -29,18 +28,16 @@ export const recordCreationMsMax = 90_000
 export const recordRemovalMsMax = 20_000
 
 /**
- * Returns the name of the secret with the DNS provider for a host name, or undefined if the host
- * name does not use the dns-01 challenge. An IP address cannot use the challenge (RFC 8738, 7), and
- * the default CA issues no certificates for private names.
+ * Returns the name of the secret with the DNS provider for a host name that uses the ACME server.
+ * Returns undefined if the host name uses the http-01 challenge, as every IP address does (RFC
+ * 8738, 7).
  */
 export function dnsSecretNameOf(
   view: Pick<View, 'cluster'>,
   { name, https }: Pick<Host, 'name' | 'https'>,
 ): string | undefined {
-  if (https.type !== 'dns' || parseIp(name) !== undefined) return undefined
-  const { directoryUrl } = acmeOf(view.cluster())
-  if (directoryUrl === undefined) return undefined
-  return isPrivateName(name) && directoryUrl === defaultAcme.directoryUrl ? undefined : https.name
+  if (parseIp(name) !== undefined) return undefined
+  return https.type === 'dns' ? https.name : acmeOf(view.cluster()).dnsSecret
 }
 
 /**
@@ -63,7 +60,7 @@ export function isCoveredByDns(
  * failure, so that the next attempt starts immediately. A rate limit still applies.
  */
 export function followDns(view: View, certificate: Certificate, host: Host): Certificate {
-  const secretName = dnsSecretNameOf(view, host)
+  const secretName = certificate.source === 'authority' ? dnsSecretNameOf(view, host) : undefined
   const dns =
     secretName === undefined
       ? undefined

@@ -93,6 +93,8 @@ export interface AcmeSettings {
   readonly isForPrivateNames?: true
   /** Root certificates in PEM format that are also trusted for the ACME server's HTTPS. */
   readonly trustedRoots?: string
+  /** The name of the secret with the default DNS provider. If absent, http-01 is the default. */
+  readonly dnsSecret?: string
 }
 
 /** A change of the ACME settings. An absent field is kept, and an empty text removes a setting. */
@@ -100,6 +102,7 @@ export interface AcmeChange {
   readonly server?: Pick<AcmeSettings, 'directoryUrl' | 'binding'>
   readonly email?: string
   readonly isForPrivateNames?: boolean
+  readonly dnsSecret?: string
   readonly trustedRoots?: string
 }
 

@@ -25,6 +25,7 @@ export function changedAcme(before: AcmeSettings, change: AcmeChange): AcmeSetti
       directoryUrl,
       binding,
       email: (change.email ?? before.email) || undefined,
+      dnsSecret: (change.dnsSecret ?? before.dnsSecret) || undefined,
       trustedRoots: (change.trustedRoots ?? kept.trustedRoots) || undefined,
     }),
     ...((change.isForPrivateNames ?? kept.isForPrivateNames) ? { isForPrivateNames: true } : {}),

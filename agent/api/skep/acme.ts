@@ -28,6 +28,7 @@ export async function inspectAcme(call: ClusterRequestContext): Promise<void> {
     Email: acme.email ?? '',
     PrivateNames: acme.isForPrivateNames === true,
     CACert: acme.trustedRoots ?? '',
+    DNSSecret: acme.dnsSecret ?? '',
   })
 }
 
@@ -65,16 +66,18 @@ async function parseOptions(
   backend: Pick<ControlApi, 'readRoots'>,
 ): Promise<AcmeChange> {
   const { Email: email, PrivateNames: isForPrivateNames, CACert: roots } = body
+  const { DNSSecret: dnsSecret } = body
+  if (dnsSecret !== undefined && typeof dnsSecret !== 'string') throw badBody()
   if (email !== undefined && typeof email !== 'string') throw badBody()
   if (isForPrivateNames !== undefined && typeof isForPrivateNames !== 'boolean') throw badBody()
   if (roots !== undefined && typeof roots !== 'string') throw badBody()
   const trustedRoots = roots && (await backend.readRoots(roots, '--acme-ca'))
-  return defined({ email, isForPrivateNames, trustedRoots })
+  return defined({ dnsSecret, email, isForPrivateNames, trustedRoots })
 }
 
 function badBody(): CodedError {
   const text =
-    'the body must be {"Directory": URL or "off"}, optionally with EABKeyID and EABKey, or must set Email (a string), PrivateNames (a boolean) or CACert (a string)'
+    'the body must be {"Directory": URL or "off"}, optionally with EABKeyID and EABKey, or must set Email (a string), PrivateNames (a boolean), CACert (a string) or DNSSecret (a string)'
   return new CodedError('bad-request', text)
 }
 

@@ -20,6 +20,7 @@ export interface AcmeRequest {
   readonly Email?: string
   readonly PrivateNames?: boolean
   readonly CACert?: string
+  readonly DNSSecret?: string
 }
 
 /**
@@ -32,7 +33,13 @@ export async function acmeRequest(
   { isNewCluster }: { readonly isNewCluster: boolean },
 ): Promise<AcmeRequest | undefined> {
   const { flags } = context
-  if (!flags.isSet('acme', 'acme-eab', 'acme-email', 'acme-private', 'acme-ca')) return undefined
+  if (!flags.isSet('acme', 'acme-eab', 'acme-email', 'acme-private', 'acme-ca', 'acme-dns'))
+    return undefined
+  const dnsSecret = flags.isSet('acme-dns') ? flags.text('acme-dns') : undefined
+  if (dnsSecret && isNewCluster) {
+    const text = `--acme-dns: a new cluster has no secrets: create the cluster and the secret first, and then run "agent swarm update --acme-dns ${dnsSecret}"`
+    throw exitError(text, 1)
+  }
   const isBound = flags.isSet('acme-eab')
   if (isBound && !flags.isSet('acme'))
     throw exitError('--acme-eab requires an ACME server: add --acme URL', 1)
@@ -51,7 +58,7 @@ export async function acmeRequest(
   } else if (isNewCluster) validateAcme(changedAcme(defaultAcme, options))
   else if (email) checkEmail(email)
   return {
-    ...defined({ Directory: directory, Email: email }),
+    ...defined({ Directory: directory, Email: email, DNSSecret: dnsSecret }),
     ...defined({ PrivateNames: isForPrivateNames, CACert: trustedRoots }),
     ...(isBound ? { EABKeyID: keyId, EABKey: key } : {}),
   }
@@ -75,11 +82,11 @@ async function readTrustedRoots(context: Pick<CommandContext, 'flags' | 'io'>): 
 
 export async function sendAcme({ api, io }: CommandContext, body: AcmeRequest): Promise<void> {
   // An older agent would ignore the fields that it does not know.
-  if ((body.Email ?? body.PrivateNames ?? body.CACert) !== undefined) {
+  if ((body.Email ?? body.PrivateNames ?? body.CACert ?? body.DNSSecret) !== undefined) {
     const { Email } = await explainOldAgent(api.get<AcmeRequest>('/skep/acme'))
     if (Email === undefined) {
       const text =
-        'this agent is too old to support --acme-email, --acme-private and --acme-ca: upgrade it ("agent version" shows the client and server versions)'
+        'this agent is too old to support --acme-email, --acme-private, --acme-ca and --acme-dns: upgrade it ("agent version" shows the client and server versions)'
       throw new CodedError('not-supported', text)
     }
   }

@@ -57,6 +57,11 @@ export const swarmFlags: readonly Flag[] = [
     help: 'Path to the PEM root certificate that the managers trust for the HTTPS of the ACME server ("" removes it)',
   },
   {
+    name: 'acme-dns',
+    kind: 'string',
+    help: 'Secret with the DNS provider that validates all domains through DNS instead of port 80 ("" removes it)',
+  },
+  {
     name: 'acme-email',
     kind: 'string',
     help: 'Contact address of the ACME account ("" removes it)',

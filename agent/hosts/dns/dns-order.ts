@@ -16,20 +16,24 @@ import {
 } from '../../../core/control/certificate-dns.ts'
 import { authorityName } from '../../../core/control/certificate-trouble.ts'
 import type { DnsSettings } from '../../../core/spec/dns-settings.ts'
+import type { View } from '../../../core/store/view.ts'
 import { withDeadline } from '../../../net/base/abort.ts'
 import { sha256 } from '../../../net/secure/crypto.ts'
 import type { Chain } from '../../../net/secure/x509-chain.ts'
 import { readAuthorization, readOrder } from '../acme-answers.ts'
 import { type Completion, completeOrder } from '../acme-order.ts'
-import type { AuthorityJobsOptions } from '../authority-jobs.ts'
 import { thumbprintOf } from '../jws.ts'
 import { OrderFailure } from '../order-failure.ts'
 import { cloudflareProvider } from './cloudflare.ts'
 import { httpreqProvider } from './httpreq.ts'
 import { DnsLookup } from './lookup.ts'
 import { awaitPropagation } from './propagation.ts'
-import type { ChallengeRecord, DnsProvider } from './provider.ts'
+import type { ChallengeRecord, DnsProvider, ProviderContext } from './provider.ts'
 import { rfc2136Provider } from './rfc2136.ts'
+
+export interface DnsOrderOptions extends Omit<ProviderContext, 'settings' | 'lookup'> {
+  readonly view: () => View
+}
 
 /** The ACME problem types with which a CA reports a missing or incorrect TXT record. */
 const recordProblems = ['dns', 'unauthorized', 'incorrectResponse', 'connection']
@@ -38,7 +42,7 @@ const recordProblems = ['dns', 'unauthorized', 'incorrectResponse', 'connection'
 export async function completeDnsOrder(
   work: Completion,
   dns: DnsWork,
-  options: AuthorityJobsOptions,
+  options: DnsOrderOptions,
 ): Promise<Chain> {
   if (dns.type === 'unusable')
     throw new OrderFailure({ type: 'dns', sentence: `secret ${dns.secretName} ${dns.reason}` })
@@ -55,7 +59,7 @@ export async function completeDnsOrder(
 
 class DnsChallenge {
   readonly #work: Completion
-  readonly #options: AuthorityJobsOptions
+  readonly #options: DnsOrderOptions
   readonly #secretName: string
   readonly #settings: DnsSettings
   readonly #lookup: DnsLookup
@@ -68,7 +72,7 @@ class DnsChallenge {
   constructor(
     work: Completion,
     { secretName, settings }: Extract<DnsWork, { type: 'ready' }>,
-    options: AuthorityJobsOptions,
+    options: DnsOrderOptions,
   ) {
     this.#work = work
     this.#options = options

@@ -1,7 +1,8 @@
 // Defines the interface of a DNS provider, which adds and removes the TXT record of a challenge.
 
+import type { Log } from '../../../core/base/log-record.ts'
 import type { DnsSettings } from '../../../core/spec/dns-settings.ts'
-import type { AuthorityJobsOptions } from '../authority-jobs.ts'
+import type { Clock } from '../../base/clock.ts'
 import type { DnsLookup } from './lookup.ts'
 
 /**
@@ -24,7 +25,11 @@ export interface ChallengeRecord {
   readonly keyAuthorization: string
 }
 
-export interface ProviderContext extends Omit<AuthorityJobsOptions, 'view'> {
+export interface ProviderContext {
+  readonly clock: Clock
+  readonly log: Log
+  /** The directory of per-host CA certificates. The default is Docker's directory. */
+  readonly certificatesDirectory?: string
   readonly settings: DnsSettings
   readonly lookup: DnsLookup
 }

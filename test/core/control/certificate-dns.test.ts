@@ -126,3 +126,23 @@ t.test('a failed validation discards the order and waits for no address record',
     trouble: { kind: 'dns-record', detail: 'NXDOMAIN', addresses: undefined },
   })
 })
+
+t.test("the cluster's default DNS provider applies to names without a label", async (t) => {
+  const world = open()
+  const select = (dnsSecret: string): unknown =>
+    world.submit({ type: 'acme.update', change: { dnsSecret } })
+  const secretsOf = (): unknown =>
+    world.view.all('certificate').flatMap(({ name, dns }) => (dns ? [name] : []))
+  world.serve(`${wildcard},panel.lan,203.0.113.7`)
+  t.throws(() => select('missing'), /--acme-dns: secret not found: missing/)
+  select('provider')
+  world.run(2_000)
+  t.same(secretsOf(), [wildcard])
+  t.match(world.status(wildcard), { source: 'authority', summary: /^until/ })
+  const remove = (): unknown =>
+    world.submit({ type: 'secret.remove', id: asId(world.view.all('secret')[0]?.id ?? '') })
+  t.throws(remove, /is in use as the cluster's DNS provider/)
+  select('')
+  t.same(secretsOf(), [])
+  t.doesNotThrow(remove)
+})

@@ -87,3 +87,10 @@ t.test('a corrected secret yields certificates for a name and its wildcard', asy
   t.notMatch(agent.log(), knot.secret)
   t.notMatch(agent.log(), /acme\.(nodes-silent|dns-record-unconfirmed)/)
 })
+
+t.test('--acme-dns validates a name that has no label for it', async (t) => {
+  await agent.mustCli('swarm', 'update', '--acme-dns', 'shop_provider')
+  const label = ['--label', 'skep.host=wiki.eu.shop.example:80', '--replicas', '0', '--detach']
+  await agent.mustCli('service', 'create', ...label, 'nigelpoulton/ddd-web:1.0')
+  await t.resolves(awaitOutput(['host', 'ls'], /wiki\.eu\.shop\.example .* {2}until \d{4}-/))
+})

@@ -78,6 +78,7 @@ t.test('no route returns a private key', async (t) => {
     Email: '',
     PrivateNames: false,
     CACert: '',
+    DNSSecret: '',
   })
   t.same(await api.json('GET', '/skep/host-ca'), { Certificate: chainOf('root') })
 })
