@@ -11,7 +11,7 @@ import { below } from '../base/random.ts'
 import { sanitizeText } from '../base/text.ts'
 import { dayMs, formatDay, formatTime, hourMs, minuteMs } from '../base/time.ts'
 import { pauseMs, restMs } from '../control/certificate-pace.ts'
-import { acmeAdvice } from '../control/certificate-source.ts'
+import { acmeAdvice, sourceOf } from '../control/certificate-source.ts'
 import { type Failure, sortedAddresses, troubleAfter } from '../control/certificate-trouble.ts'
 import { clockSkewMsMax } from '../control/certificate-work.ts'
 import type {
@@ -320,6 +320,9 @@ export function retryCertificate(
   const host = hostsOf(draft).get(name)
   if (host === undefined)
     throw new CodedError('not-found', `no service uses the host name ${sanitizeText(name, 300)}`)
+  const source = sourceOf(draft, host)
+  if (source.type === 'wildcard' && draft.get('certificate', source.name)?.source === 'authority')
+    return retryCertificate(draft, { type: 'certificate.retry', name: source.name }, context)
   const certificate = draft.get('certificate', name)
   const wallMs = wallMsOf(draft, context)
   if (certificate?.secret !== undefined && certificate.manager !== undefined) {

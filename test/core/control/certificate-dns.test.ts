@@ -146,3 +146,12 @@ t.test("the cluster's default DNS provider applies to names without a label", as
   t.same(secretsOf(), [])
   t.doesNotThrow(remove)
 })
+
+t.test('host retry for a name under a wildcard orders the shared certificate', async (t) => {
+  const world = open()
+  world.serve(`${wildcard},a.shop.example`, { https })
+  world.run(2_000)
+  world.submit({ type: 'certificate.retry', name: 'a.shop.example' })
+  world.run(2_000)
+  t.equal(world.served('a.shop.example'), `${wildcard} number 1`)
+})
