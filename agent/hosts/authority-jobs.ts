@@ -81,8 +81,9 @@ export class AuthorityJobs {
   async step(job: StepJob, stopped: AbortSignal): Promise<CertificateCommand> {
     const { clock, log } = this.#options
     const { name, turn } = job
+    const dnsMs = job.type === 'complete' ? (job.dns?.timeoutMs ?? 0) : 0
     return await withDeadline(
-      { clock, timeoutMs: stepTimeoutMs, reason: stepTimeout },
+      { clock, timeoutMs: stepTimeoutMs + dnsMs, reason: stepTimeout },
       async (deadline) => {
         const signal = AbortSignal.any([stopped, deadline])
         try {
@@ -188,7 +189,7 @@ export class AuthorityJobs {
   }
 
   async #complete(
-    { name, turn, account, order }: Job<'complete'>,
+    { name, turn, account, order, dns }: Job<'complete'>,
     client: AcmeClient,
     signal: AbortSignal,
   ): Promise<CertificateCommand> {
@@ -211,7 +212,11 @@ export class AuthorityJobs {
       isProcessing = true
     }
     const work = { client, account, order, name, prepare, onProcessing, clock, signal }
-    const issued = await completeOrder(work).catch((error: unknown) => {
+    const completion =
+      dns === undefined
+        ? completeOrder(work)
+        : (await import('./dns/dns-order.ts')).completeDnsOrder(work, dns, this.#options)
+    const issued = await completion.catch((error: unknown) => {
       // Each request has a shorter timeout than the step, so the server was still responding.
       if (!isProcessing || signal.reason !== stepTimeout) throw error
     })

@@ -21,6 +21,7 @@ import type { Draft } from '../store/draft.ts'
 import { findTakenRoute, hostSecret, hostsOf, supportsHosts } from '../store/hosts.ts'
 import { requireLevel } from '../store/level.ts'
 import type { View } from '../store/view.ts'
+import { checkDnsLabel } from './dns-secret.ts'
 import { checkWebPorts } from './host-labels.ts'
 import { checkMiddleware, middlewareWarnings } from './host-middleware.ts'
 
@@ -42,6 +43,7 @@ export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | unde
     throw new CodedError('already-exists', text)
   }
   checkHostLimits(draft, routes, id)
+  checkDnsLabel(draft, spec, id)
   const secret = hostSecretsOf(spec.labels)[hostHttpsLabel]
   if (secret !== undefined && hostSecret(draft, secret) === undefined) {
     const text = `label ${hostHttpsLabel}: secret not found: ${secret}; create it from the certificate chain and the key, as in "cat fullchain.pem key.pem | agent secret create ${secret} -"`
@@ -88,8 +90,8 @@ export function hostWarnings(view: View, spec: ServiceSpec): readonly string[] {
 }
 
 /**
- * Returns the names of the services that take their certificate or their users from this secret,
- * now or after a possible rollback.
+ * Returns the names of the services that take their certificate, their DNS provider or their users
+ * from this secret, now or after a possible rollback.
  */
 export function hostSecretUsers(view: View, secret: Secret): readonly string[] {
   const usesIt = ({ labels }: ServiceSpec): boolean =>

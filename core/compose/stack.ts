@@ -261,9 +261,9 @@ function dependencies(key: string, { stack, file }: ServiceContext): string {
 }
 
 /**
- * Translates the host labels of the form `secret:KEY`, replacing KEY with the name that the secret
- * has in the cluster. That name refers to the newest version of the secret. A label is omitted if
- * it does not name a secret that the Compose file defines.
+ * Translates the host labels of the form `secret:KEY` or `dns:KEY`, replacing KEY with the name that
+ * the secret has in the cluster. That name refers to the newest version of the secret. A label is
+ * omitted if it does not name a secret that the Compose file defines.
  */
 function hostSecretLabels(
   { deploy }: ComposeService,
@@ -274,7 +274,8 @@ function hostSecretLabels(
     .map(([label, key]) => {
       const secret = secrets[key]
       const name = secret?.external === true ? (secret.name ?? key) : secretName(stack, key, secret)
-      return [label, `secret:${name}`] as const
+      const [prefix] = (deploy?.labels?.[label] ?? '').split(':')
+      return [label, `${prefix}:${name}`] as const
     })
   return Object.fromEntries(labels)
 }

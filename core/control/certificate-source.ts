@@ -6,6 +6,7 @@ import { isPrivateName } from '../object/host-labels.ts'
 import { wildcardFor } from '../store/certificates.ts'
 import type { Host } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
+import { dnsSecretNameOf, isCoveredByDns } from './certificate-dns.ts'
 
 export type CertificateSource =
   | { readonly type: 'off' }
@@ -25,6 +26,8 @@ export function sourceOf(view: View, host: Host): CertificateSource {
   const wildcard = wildcardFor(view, host)
   if (wildcard === undefined) return own
   const { type } = ownSource(view, wildcard)
+  if (type === 'authority' && isCoveredByDns(view, { wildcard, host }))
+    return { type: 'wildcard', name: wildcard.name }
   const isCovered =
     type === 'secret'
       ? host.https.type === 'auto' && isSupplied(view, { wildcard, host })
@@ -35,15 +38,21 @@ export function sourceOf(view: View, host: Host): CertificateSource {
 function ownSource(view: View, { name, https }: Host): CertificateSource {
   if (https.type === 'off' || https.type === 'secret') return https
   const isForAcme = usesAcme(view, { name, https })
-  if (isForAcme && !name.startsWith('*.')) return { type: 'authority' }
+  const isProvable = !name.startsWith('*.') || dnsSecretNameOf(view, { name, https }) !== undefined
+  if (isForAcme && isProvable) return { type: 'authority' }
   return { type: 'root', isUnprovable: isForAcme }
 }
 
 function usesAcme(view: View, { name, https }: Pick<Host, 'name' | 'https'>): boolean {
-  if (https.type !== 'auto' && https.type !== 'acme') return false
+  if (https.type !== 'auto' && !asksForAcme(https)) return false
   const acme = acmeOf(view.cluster())
   if (!isPrivateName(name)) return acme.directoryUrl !== undefined
-  return (https.type === 'acme' || acme.isForPrivateNames === true) && acceptsPrivateNames(acme)
+  return (asksForAcme(https) || acme.isForPrivateNames === true) && acceptsPrivateNames(acme)
+}
+
+/** Reports whether the label explicitly asks for a certificate from the ACME server. */
+export function asksForAcme({ type }: Host['https']): boolean {
+  return type === 'acme' || type === 'dns'
 }
 
 /**
@@ -54,12 +63,13 @@ function usesAcme(view: View, { name, https }: Pick<Host, 'name' | 'https'>): bo
 export function acmeAdvice(view: View, host: Host): string | undefined {
   if (usesAcme(view, host)) return undefined
   const acme = acmeOf(view.cluster())
-  if (host.https.type === 'acme') {
+  if (asksForAcme(host.https)) {
+    const value = host.https.type === 'dns' ? `dns:${host.https.name}` : 'acme'
     const cause =
       acme.directoryUrl === undefined
         ? 'ACME is off'
         : 'private names are never sent to a public certificate authority'
-    return `${host.name} uses the internal CA despite skep.host.https=acme, because ${cause}: select your ACME server with "agent swarm update --acme URL", or remove the label`
+    return `${host.name} uses the internal CA despite skep.host.https=${value}, because ${cause}: select your ACME server with "agent swarm update --acme URL", or remove the label`
   }
   if (host.https.type !== 'auto' || !acceptsPrivateNames(acme)) return undefined
   return `${host.name} does not get its certificate from an ACME server, because it is a private name: to use the ACME server, add the label skep.host.https=acme to its service, or run "agent swarm update --acme-private" for all private names`

@@ -10,7 +10,7 @@ import { nodeName } from '../object/node.ts'
 import { servedOf } from '../store/certificates.ts'
 import { hostsOf } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
-import { acmeAdvice, type CertificateSource, sourceOf } from './certificate-source.ts'
+import { acmeAdvice, asksForAcme, type CertificateSource, sourceOf } from './certificate-source.ts'
 import { authorityName } from './certificate-trouble.ts'
 import { dueAtMs, resignAtMs } from './certificates.ts'
 
@@ -92,10 +92,10 @@ function wordsOf(
       if (!isOfRoot(signed, view.cluster()?.hostRoot)) return { summary, isPending: true }
       if (!source.isUnprovable) {
         const host = hostsOf(view).get(name)
-        const trouble = host?.https.type === 'acme' ? acmeAdvice(view, host) : undefined
+        const trouble = host && asksForAcme(host.https) ? acmeAdvice(view, host) : undefined
         return { summary, ...defined({ trouble }), isPending: false }
       }
-      const trouble = `${authorityName(view)} cannot issue a certificate for ${name}, because wildcards cannot be validated over port 80: supply a certificate with skep.host.https=secret:NAME, or keep using the internal CA with skep.host.https=local`
+      const trouble = `${authorityName(view)} cannot issue a certificate for ${name}, because wildcards cannot be validated over port 80: validate it through DNS with skep.host.https=dns:SECRET, supply a certificate with skep.host.https=secret:NAME, or keep using the internal CA with skep.host.https=local`
       return { summary, trouble, isPending: false }
     }
     default:

@@ -3,7 +3,7 @@
 // labels for guards, headers and similar features.
 //
 //   skep.host           NAME[:PORT][/PATH], ...
-//   skep.host.https     auto | acme | local | off | secret:NAME
+//   skep.host.https     auto | acme | local | off | secret:NAME | dns:NAME
 //   skep.host.http      redirect | serve
 //   skep.host.strip     false | true
 //   skep.host.protocol  http | h2c | https
@@ -64,11 +64,11 @@ export function hostRoutesOf(labels: Labels): readonly HostRoute[] {
   return routes
 }
 
-/** Maps each label of the form `secret:NAME` to the name of its secret. */
+/** Maps each label of the form `secret:NAME` or `dns:NAME` to the name of its secret. */
 export function hostSecretsOf(labels: Labels): Readonly<Record<string, string>> {
   const { https, authSecret } = hostRoutesOf(labels)[0] ?? {}
   return {
-    ...(https?.type === 'secret' ? { [hostHttpsLabel]: https.name } : {}),
+    ...(https !== undefined && 'name' in https ? { [hostHttpsLabel]: https.name } : {}),
     ...(authSecret === undefined ? {} : { [hostAuthLabel]: authSecret }),
   }
 }
@@ -157,11 +157,11 @@ function readPort(text: string): number {
 }
 
 function readHttps(text: string): HttpsMode {
-  const [, name] = /^secret:(.+)$/.exec(text) ?? []
-  if (name !== undefined) return { type: 'secret', name }
+  const [, type, name] = /^(secret|dns):(.+)$/.exec(text) ?? []
+  if (name !== undefined) return { type: type === 'dns' ? 'dns' : 'secret', name }
   if (text === 'auto' || text === 'acme' || text === 'local' || text === 'off')
     return { type: text }
-  throw invalid(`"${text}" is not one of auto, acme, local, off or secret:NAME`)
+  throw invalid(`"${text}" is not one of auto, acme, local, off, secret:NAME or dns:NAME`)
 }
 
 function readWord<const Word extends string>(text: string, words: readonly Word[]): Word {
