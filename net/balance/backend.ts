@@ -234,19 +234,36 @@ export class BackendPool {
    * address. Returns undefined if no backend is left.
    */
   pick(nowMs: number, tried: ReadonlySet<TaskBackend>, client = ''): TaskBackend | undefined {
-    const untried = this.all().filter((backend) => backend.isChosen && !tried.has(backend))
-    const reachable = untried.filter(
-      ({ place }) => 'address' in place || this.#silentNodes?.has(place.nodeId) !== true,
-    )
-    const candidates = healthiest(reachable.length > 0 ? reachable : untried, nowMs)
-    const here = candidates.filter(({ place }) => 'address' in place)
-    const near = this.#policy.prefer === 'local' && here.length > 0 ? here : candidates
+    const near = this.choices(nowMs, tried)
     const isSticky = this.#policy.affinity === 'client'
     const choice = isSticky ? highest(near, client) : leastLoaded(near, this.#turn)
     if (choice === undefined) return undefined
     this.#turn += 1
     if (tried.size > 0) this.#retries += 1
     return choice
+  }
+
+  /** Returns the backends among which `pick` chooses by load or by client affinity. */
+  choices(nowMs: number, tried?: ReadonlySet<TaskBackend>): readonly TaskBackend[] {
+    const untried = this.all().filter((backend) => backend.isChosen && !tried?.has(backend))
+    const reachable = untried.filter((backend) => this.#isReachable(backend))
+    const candidates = healthiest(reachable.length > 0 ? reachable : untried, nowMs)
+    const here = candidates.filter(({ place }) => 'address' in place)
+    return this.#policy.prefer === 'local' && here.length > 0 ? here : candidates
+  }
+
+  /**
+   * Returns a task's backend if it can receive new connections and its node responds. The back-off
+   * period is ignored, so that one refused connection does not end all sticky sessions of the task.
+   */
+  find(taskId: TaskId): TaskBackend | undefined {
+    return this.all().find(
+      (backend) => backend.place.taskId === taskId && backend.isChosen && this.#isReachable(backend),
+    )
+  }
+
+  #isReachable({ place }: TaskBackend): boolean {
+    return 'address' in place || this.#silentNodes?.has(place.nodeId) !== true
   }
 }
 
@@ -301,10 +318,10 @@ function healthiest(candidates: readonly TaskBackend[], nowMs: number): readonly
  * Returns the backend that rendezvous hashing selects for the client, which is the one with the
  * highest hash value.
  */
-function highest(candidates: readonly TaskBackend[], client: string): TaskBackend | undefined {
+export function highest<Backend extends Pick<TaskBackend, 'hash'>>(candidates: readonly Backend[], client: string): Backend | undefined {
   // A dual-stack socket reports an IPv4 client as ::ffff:1.2.3.4.
   const seed = hash(client.replace(/^::ffff:(?=\d+\.)/, ''))
-  let best: TaskBackend | undefined
+  let best: Backend | undefined
   let bestWeight = -1
   for (const backend of candidates) {
     const weight = mix(seed ^ backend.hash)

@@ -67,6 +67,8 @@ export interface ConnectRequest {
   readonly client: ClientAddress
   /** A task to avoid. It is chosen only if no other task is available. */
   readonly avoided?: TaskId | undefined
+  /** The task to try first, even if it is `avoided`. If it does not answer, another task is chosen. */
+  readonly wanted?: TaskId | undefined
   /**
    * If set, only this backend is dialed, and only once. The node that accepted the client is
    * responsible for choosing a backend and for retrying.
@@ -169,8 +171,9 @@ export class TaskConnector {
     const { clock, limits } = this.#options
     const nowMs = clock.nowMs()
     const search = new Search(request, settle, nowMs + limits.holdMs)
-    if (request.only === undefined) this.#tryNext(search, nowMs)
-    else this.#dial(search, request.only)
+    const first = request.wanted === undefined ? request.only : this.pool.find(request.wanted)
+    if (first === undefined) this.#tryNext(search, nowMs)
+    else this.#dial(search, first)
     return search
   }
 

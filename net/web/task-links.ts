@@ -7,16 +7,17 @@ import type { TaskId } from '../../core/base/id.ts'
 import type { TaskProtocol } from '../../core/object/host-route.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
 import { encodeProxyHeader, type ProxiedPair } from '../balance/proxy-protocol.ts'
-import type { DialedLink, DialReport, UseReport, WebReport } from '../balance/web/web-messages.ts'
+import type { DialedLink, DialReport, TaskList, UseReport, WebReport } from '../balance/web/web-messages.ts'
 import type { TaskConnection } from './connection.ts'
 import { openHttp1Task } from './http1/task-connection.ts'
 import { openHttp2Task } from './http2/task-connection.ts'
 import { SocketStream, streamEvents } from './socket-stream.ts'
 import type { StreamTools } from './stream-tools.ts'
+import { UpstreamTasks } from './task-choice.ts'
 import type { TlsContexts } from './tls-context.ts'
 import { TlsSession } from './tls-session.ts'
 
-export interface LinkRequest extends Pick<DialReport, 'upstream' | 'avoided'> {
+export interface LinkRequest extends Pick<DialReport, 'upstream' | 'avoided' | 'wanted'> {
   readonly pair: ProxiedPair
   readonly policy: IngressPolicy
   readonly protocol: TaskProtocol
@@ -45,6 +46,8 @@ interface OpenLink {
   readonly link: TaskLink
   readonly fd: number
   readonly idleTimeoutMs: number
+  /** The time after which the link takes no new requests, if its age is limited. */
+  readonly retireAtMs: number | undefined
 }
 
 /**
@@ -52,6 +55,12 @@ interface OpenLink {
  * resources in the task.
  */
 const unusedMsMax = 60_000
+/**
+ * A CDN or load balancer keeps its connections open for days, so its requests would never reach new
+ * replicas. The links of a service with trusted proxies are therefore replaced at this age, unless
+ * the task is already chosen for each request. This costs nothing per request.
+ */
+const proxiedLinkMsMax = 30_000
 
 export class TaskLinks {
   readonly #tools: StreamTools
@@ -59,6 +68,7 @@ export class TaskLinks {
   readonly #report: (report: WebReport) => void
   readonly #asked = new Map<number, LinkRequest>()
   readonly #open = new Map<number, OpenLink>()
+  readonly #tasks = new Map<string, UpstreamTasks>()
   #lastId = 0
 
   constructor(parts: {
@@ -75,12 +85,26 @@ export class TaskLinks {
     return this.#open.size
   }
 
+  get nowMs(): number {
+    return this.#tools.loop.nowMs
+  }
+
+  /** Returns the tasks of an upstream, if one of its routes uses h2c or a sticky cookie. */
+  tasksOf(upstream: string): UpstreamTasks | undefined {
+    return this.#tasks.get(upstream)
+  }
+
+  setTasks(upstream: string, list: TaskList | undefined): void {
+    if (list === undefined) this.#tasks.delete(upstream)
+    else this.#tasks.getOrInsertComputed(upstream, () => new UpstreamTasks()).set(list)
+  }
+
   /** Asks the main thread to open a connection to a task, and returns an ID for `cancel`. */
   dial(request: LinkRequest): number {
-    const { upstream, avoided, pair } = request
+    const { upstream, avoided, wanted, pair } = request
     const id = ++this.#lastId
     this.#asked.set(id, request)
-    this.#report({ type: 'dial', id, upstream, avoided, client: pair.source })
+    this.#report({ type: 'dial', id, upstream, avoided, wanted, client: pair.source })
     return id
   }
 
@@ -116,11 +140,12 @@ export class TaskLinks {
 
   /** Enforces the idle timeouts. It is called once a second. */
   expire(nowMs: number): void {
-    for (const { link, idleTimeoutMs } of this.#open.values()) {
+    for (const { link, idleTimeoutMs, retireAtMs } of this.#open.values()) {
       link.stream.expire(nowMs)
       if (link.stream.isClosed) continue
       const silentMs = nowMs - link.stream.activeAtMs
-      if (link.connection.isIdle && silentMs >= unusedMsMax) link.connection.retire()
+      const isOld = retireAtMs !== undefined && nowMs >= retireAtMs
+      if (isOld || (link.connection.isIdle && silentMs >= unusedMsMax)) link.connection.retire()
       if (silentMs < idleTimeoutMs) continue
       link.isTimedOut = true
       link.stream.fail()
@@ -177,7 +202,9 @@ export class TaskLinks {
       hasAnswered: false,
       hasFailed: false,
     }
-    this.#open.set(id, { link, fd, idleTimeoutMs: policy.idleTimeoutMs })
+    const isAging = policy.trustedProxies.length > 0 && request.wanted === undefined
+    const retireAtMs = isAging ? this.nowMs + proxiedLinkMsMax : undefined
+    this.#open.set(id, { link, fd, idleTimeoutMs: policy.idleTimeoutMs, retireAtMs })
     return link
   }
 

@@ -2,6 +2,7 @@
 // descriptors are sent as numbers. The thread that receives a descriptor must close it.
 //
 //   web thread                                     main thread
+//                                              <-- tasks: the tasks of an upstream with h2c or a sticky cookie
 //   dial: "shop, for 198.51.100.4, not task T" -->
 //                                              <-- dialed: a descriptor; unanswered: no task responded in time
 //                                              <-- retire: the connection's task is about to stop
@@ -25,8 +26,8 @@ export interface WebSettings {
 }
 
 /**
- * The new and changed entries of the host table. Tasks are omitted, because only the main thread
- * needs them.
+ * The new and changed entries of the host table. Tasks are omitted, because they change often and the
+ * web thread needs them only for some upstreams (`TaskList`).
  */
 export interface WebTableChange {
   readonly sites: readonly HostSite[]
@@ -43,6 +44,18 @@ export interface WebUpstream {
   readonly serviceName: string
   readonly policy: IngressPolicy
 }
+
+/** The tasks of an upstream for which the web thread chooses a task for each request. */
+export interface TaskList {
+  /** The tasks for requests without a sticky session. Health and locality are already applied. */
+  readonly choices: readonly { readonly taskId: TaskId; readonly hash: number }[]
+  /** The entry in a sticky cookie (net/web/sticky-session.ts) of each task that is not draining. */
+  readonly cookieEntries: ReadonlyMap<TaskId, string>
+}
+
+/** The numbers of hex digits that identify the service and the task in an entry of a cookie. */
+export const cookieTagLength = 8
+export const cookieTaskLength = 16
 
 export type Scheme = 'http' | 'https'
 
@@ -65,6 +78,7 @@ export interface DialedLink {
 
 export type WebCommand =
   | { readonly type: 'table'; readonly change: WebTableChange }
+  | { readonly type: 'tasks'; readonly upstream: string; readonly list: TaskList | undefined }
   | { readonly type: 'listen'; readonly scheme: Scheme; readonly fd: number }
   | { readonly type: 'unlisten'; readonly scheme: Scheme }
   | {
@@ -96,6 +110,8 @@ export interface DialReport {
   readonly client: ClientAddress
   /** A task that has just failed a request. It is chosen again only if there is no other task. */
   readonly avoided: TaskId | undefined
+  /** The task that the web thread has chosen. If it does not answer, another task is chosen. */
+  readonly wanted: TaskId | undefined
 }
 
 /** The traffic on a connection since its previous report. */

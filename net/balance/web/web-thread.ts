@@ -7,6 +7,7 @@ import type { Worker } from 'node:worker_threads'
 import { unreachable } from '../../../core/base/assert.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
+import type { HostTable } from '../../../core/dispatch/host-table.ts'
 import { startWorker } from '../../base/assets.ts'
 import { hasAes } from '../../linux/features.ts'
 import { closeEventFd, openEventFd, signalEventFd } from '../../linux/sockets/eventfd.ts'
@@ -20,6 +21,7 @@ import type {
   TaskConnector,
   Upstream,
 } from '../task-connector.ts'
+import { TaskLists } from './task-lists.ts'
 import { descriptorFor, discardUpstream, type UpstreamDescriptor } from './upstream-descriptor.ts'
 import type {
   DialReport,
@@ -77,6 +79,7 @@ export class WebThread {
   readonly #worker: Worker
   readonly #wakeFd = openEventFd()
   readonly #lent = new Map<number, Lent>()
+  readonly #lists: TaskLists
   #isEnding = false
   #hasEnded = false
 
@@ -90,6 +93,11 @@ export class WebThread {
       hasAes: hasAes(),
     }
     this.#options = options
+    this.#lists = new TaskLists({
+      poolOf: (key) => options.upstreamOf(key)?.pool,
+      nowMs: options.clock.nowMs,
+      send: (command) => this.send(command),
+    })
     try {
       this.#worker = startWorker(program, { workerData, resourceLimits: heapMegabytes })
     } catch (error) {
@@ -115,11 +123,17 @@ export class WebThread {
 
   readonly close = (): void => this.send({ type: 'close' })
 
+  /** Sends the task lists that the table's routes need. Call this before sending the routes. */
+  sendTaskLists(table: HostTable): void {
+    this.#lists.setTable(table)
+  }
+
   /**
    * Stops new requests on connections to tasks that have been removed from their pools. Call this
    * after every change to the pools.
    */
   retireLeaving(): void {
+    this.#lists.refreshAll()
     for (const [id, lent] of this.#lent) this.#retireIfLeaving(id, lent)
   }
 
@@ -142,6 +156,9 @@ export class WebThread {
       case 'foreign':
         return this.#options.onForeign(report.scheme, report.fd, report.client)
       case 'answers':
+        // This report arrives every second while the service is in use. Tasks whose back-off period
+        // has ended therefore return to the lists without a timer.
+        this.#lists.refreshAll(report.serviceName)
         return this.#options.onAnswers(report.serviceName, report.counts)
       case 'log':
         return this.#options.log(...report.record)
@@ -150,12 +167,13 @@ export class WebThread {
     }
   }
 
-  #dial({ id, upstream, client, avoided }: DialReport): void {
+  #dial({ id, upstream, client, avoided, wanted }: DialReport): void {
     const connector = this.#options.upstreamOf(upstream)
     if (connector === undefined) return this.send({ type: 'unanswered', id })
     const lent: Lent = { connector, clientAddress: client.address, isRetired: false }
     this.#lent.set(id, lent)
-    lent.pending = connector.connect({ client, avoided }, (connected) => {
+    lent.pending = connector.connect({ client, avoided, wanted }, (connected) => {
+      if (connected?.backend.place.taskId !== wanted) this.#lists.refresh(upstream)
       if (connected !== undefined && this.#lend(id, lent, connected)) return
       if (this.#lent.delete(id)) this.send({ type: 'unanswered', id })
     })
