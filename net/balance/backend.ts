@@ -258,7 +258,8 @@ export class BackendPool {
    */
   find(taskId: TaskId): TaskBackend | undefined {
     return this.all().find(
-      (backend) => backend.place.taskId === taskId && backend.isChosen && this.#isReachable(backend),
+      (backend) =>
+        backend.place.taskId === taskId && backend.isChosen && this.#isReachable(backend),
     )
   }
 
@@ -318,7 +319,10 @@ function healthiest(candidates: readonly TaskBackend[], nowMs: number): readonly
  * Returns the backend that rendezvous hashing selects for the client, which is the one with the
  * highest hash value.
  */
-export function highest<Backend extends Pick<TaskBackend, 'hash'>>(candidates: readonly Backend[], client: string): Backend | undefined {
+export function highest<Backend extends Pick<TaskBackend, 'hash'>>(
+  candidates: readonly Backend[],
+  client: string,
+): Backend | undefined {
   // A dual-stack socket reports an IPv4 client as ::ffff:1.2.3.4.
   const seed = hash(client.replace(/^::ffff:(?=\d+\.)/, ''))
   let best: Backend | undefined

@@ -28,6 +28,7 @@ import {
   type Upstream,
 } from './sites.ts'
 import { SocketStream } from './socket-stream.ts'
+import { StickySession } from './sticky-session.ts'
 import type { StreamTools } from './stream-tools.ts'
 import type { TaskLinks } from './task-links.ts'
 import type { TlsSession } from './tls-session.ts'
@@ -261,6 +262,8 @@ export class WebClient {
       pool.options = options
       this.#pools.set(key, pool)
     }
+    if (route.stickyCookie !== undefined)
+      exchange.session = new StickySession(route.stickyCookie, head.fields, isSecure(head, origin))
     const prefix = route.isStripped && route.path !== '/' ? route.path : undefined
     const { method, authority, length, takesTrailers, upgrade } = head
     const fields = forwardedFields(head, origin, prefix)

@@ -25,6 +25,7 @@ import {
   type ResponseSink,
   withoutFields,
 } from './message.ts'
+import type { StickySession } from './sticky-session.ts'
 import type { TaskLink } from './task-links.ts'
 
 /** The functions and state of the web thread that an `Exchange` needs to proxy one request. */
@@ -48,6 +49,8 @@ export class Exchange implements RequestSink, LinkUser {
   /** The name of the service, which is empty until the request has been routed. */
   serviceName = ''
   avoided: TaskId | undefined
+  wanted: TaskId | undefined
+  session: StickySession | undefined
   readonly isFragile: boolean
   readonly #host: ExchangeHost
   readonly #budget: HeadBudget
@@ -185,11 +188,15 @@ export class Exchange implements RequestSink, LinkUser {
   // From the task
 
   onHead(head: ResponseHead): void {
-    if (this.#link !== undefined) this.#link.hasAnswered = true
+    const link = this.#link
+    const { session } = this
+    if (link !== undefined) link.hasAnswered = true
     if (head.status < 200 && head.status !== 101) this.#hasInterim = true
     else {
       this.#state = 'answering'
       this.#settle(head.status)
+      if (session !== undefined && link !== undefined)
+        return this.#response.head(session.withCookie(head, link.taskId))
     }
     this.#response.head(head)
   }
@@ -229,6 +236,7 @@ export class Exchange implements RequestSink, LinkUser {
     if (!isHarmless || this.avoided !== undefined) {
       return this.answer({ status: 502, text: `${service} did not send a valid HTTP response` })
     }
+    if (link.hasFailed) this.session?.noteFailure()
     this.avoided = link.taskId
     this.#state = 'held'
     this.#request = undefined
@@ -275,6 +283,7 @@ export class Exchange implements RequestSink, LinkUser {
    */
   #settle(status: number | undefined): void {
     this.#budget.release(this.#takenBytes)
+    this.session = undefined
     this.#head = undefined
     this.#trailers = undefined
     this.#onVerdict = undefined

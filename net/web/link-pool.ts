@@ -32,7 +32,8 @@ export interface LinkUser {
   readonly onLink: (link: TaskLink | undefined) => void
 }
 
-export interface LinkPoolOptions extends Omit<LinkRequest, 'avoided' | 'wanted' | 'onDialed' | 'onClosed'> {
+export interface LinkPoolOptions
+  extends Omit<LinkRequest, 'avoided' | 'wanted' | 'onDialed' | 'onClosed'> {
   readonly links: TaskLinks
   /** Reserves a file descriptor for each task connection that is open or being opened. */
   readonly places: { readonly take: () => boolean; readonly giveBack: () => void }
@@ -125,7 +126,8 @@ export class LinkPool {
   /** Returns a link to any task, for an h2c request that cannot get a link to its own task. */
   #findSubstitute({ session }: LinkUser): TaskLink | undefined {
     const { protocol, policy } = this.options
-    if (protocol !== 'h2c' || session !== undefined || policy.affinity === 'client') return undefined
+    if (protocol !== 'h2c' || session !== undefined || policy.affinity === 'client')
+      return undefined
     return this.#open.find(({ connection }) => connection.hasRoom)
   }
 

@@ -7,7 +7,13 @@ import type { TaskId } from '../../core/base/id.ts'
 import type { TaskProtocol } from '../../core/object/host-route.ts'
 import type { IngressPolicy } from '../../core/object/ingress-policy.ts'
 import { encodeProxyHeader, type ProxiedPair } from '../balance/proxy-protocol.ts'
-import type { DialedLink, DialReport, TaskList, UseReport, WebReport } from '../balance/web/web-messages.ts'
+import type {
+  DialedLink,
+  DialReport,
+  TaskList,
+  UseReport,
+  WebReport,
+} from '../balance/web/web-messages.ts'
 import type { TaskConnection } from './connection.ts'
 import { openHttp1Task } from './http1/task-connection.ts'
 import { openHttp2Task } from './http2/task-connection.ts'
@@ -96,7 +102,11 @@ export class TaskLinks {
 
   setTasks(upstream: string, list: TaskList | undefined): void {
     if (list === undefined) this.#tasks.delete(upstream)
-    else this.#tasks.getOrInsertComputed(upstream, () => new UpstreamTasks()).set(list)
+    else {
+      const tasks = this.#tasks.get(upstream) ?? new UpstreamTasks()
+      tasks.set(list)
+      this.#tasks.set(upstream, tasks)
+    }
   }
 
   /** Asks the main thread to open a connection to a task, and returns an ID for `cancel`. */

@@ -143,6 +143,8 @@ export class WebServer {
       case 'table':
         this.#sites = new Sites(command.change, this.#sites)
         return this.#contexts.keep(this.#sites.chains())
+      case 'tasks':
+        return this.#links.setTasks(command.upstream, command.list)
       case 'listen':
         return this.#listeners[command.scheme].listen(command.fd)
       case 'unlisten':

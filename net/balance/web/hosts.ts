@@ -181,7 +181,10 @@ export class Hosts {
 
   #sendTable(thread: WebThread): void {
     const change = tableChange(this.#sentTable, this.#table)
-    if (change !== undefined) thread.send({ type: 'table', change })
+    if (change !== undefined) {
+      thread.sendTaskLists(this.#table)
+      thread.send({ type: 'table', change })
+    }
     this.#sentTable = this.#table
   }
 

@@ -91,5 +91,7 @@ function taskIdOf({ place }: TaskBackend): TaskId {
  * function would end all sticky sessions.
  */
 function digest(text: string, length: number): string {
-  return Buffer.from(sha256(Buffer.from(`skep sticky ${text}`))).toString('hex').slice(0, length)
+  return Buffer.from(sha256(Buffer.from(`skep sticky ${text}`)))
+    .toString('hex')
+    .slice(0, length)
 }
