@@ -23,9 +23,9 @@ export interface LinkUser {
    */
   readonly avoided: TaskId | undefined
   /** Present if the request's route has a sticky cookie. */
-  readonly session: StickySession | undefined
+  readonly session?: StickySession | undefined
   /** The task that `find` has chosen for the request. It is undefined if any task will do. */
-  wanted: TaskId | undefined
+  wanted?: TaskId | undefined
   /**
    * Called once with a connection to a task, or with undefined if no connection can be established.
    */
