@@ -90,9 +90,12 @@ t.test('every request is settled once, and the number of idle links stays bounde
   t.doesNotThrow(() => fc.assert(property))
 })
 
-t.test('without a free descriptor, only a request without a cookie uses another task', async (t) => {
-  const { settle, ask } = open('h2c', 2, 1)
-  const first = ask()
-  settle(0, 'wanted')
-  t.strictSame([first, ask(), ask(1)], [['task0'], ['task0'], [undefined]])
-})
+t.test(
+  'without a free descriptor, only a request without a cookie uses another task',
+  async (t) => {
+    const { settle, ask } = open('h2c', 2, 1)
+    const first = ask()
+    settle(0, 'wanted')
+    t.strictSame([first, ask(), ask(1)], [['task0'], ['task0'], [undefined]])
+  },
+)
