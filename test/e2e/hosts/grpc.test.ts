@@ -3,7 +3,7 @@
 
 import { once } from 'node:events'
 import { connect, createServer } from 'node:net'
-import { credentials, status } from '@grpc/grpc-js'
+import { credentials, Metadata, status } from '@grpc/grpc-js'
 import t, { type Test } from 'tap'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
 import type { IngressBackend } from '../../../core/dispatch/host-table.ts'
@@ -97,6 +97,15 @@ t.test('errors keep their status and trailers, and a deadline cancels the call',
     return tasks.some(({ cancelled }) => cancelled.length > 0)
   })
   t.same(await channel.count(2), { a: 1, far: 1 })
+})
+
+t.test('a final space in an error message or in metadata does not fail the call', async (t) => {
+  const { channel } = await open(t, ['a'])
+  const error = await channel.ask('fail no such user: ').catch((thrown) => thrown)
+  t.has(error, { code: status.NOT_FOUND, details: 'no such user:' })
+  const metadata = new Metadata()
+  metadata.set('x-name', 'Bob ')
+  t.equal(await channel.ask('greet', {}, metadata), 'hello Bob')
 })
 
 t.test('a task that refuses connections loses no call, and is used once it listens', async (t) => {

@@ -26,9 +26,9 @@ export interface GrpcServer {
 }
 
 /**
- * Starts a server. Its unary method returns the server's name, except that it never answers "wait"
- * and answers "fail TEXT" with the status NOT_FOUND. Its streaming method echoes each message after
- * the server's name.
+ * Starts a server. Its unary method returns the server's name, except that it never answers "wait",
+ * answers "fail TEXT" with the status NOT_FOUND, and answers "greet" with the metadata x-name. Its
+ * streaming method echoes each message after the server's name.
  */
 export function startGrpcServer(name: string, address: string): Promise<GrpcServer> {
   const server = new Server()
@@ -38,9 +38,13 @@ export function startGrpcServer(name: string, address: string): Promise<GrpcServ
     if (request === 'wait') call.on('cancelled', () => cancelled.push(request))
     else if (request.startsWith('fail ')) {
       const metadata = new Metadata()
+      const details = request.slice('fail '.length)
       metadata.set('x-reason', 'unknown user')
-      answer({ code: status.NOT_FOUND, details: request.slice('fail '.length), metadata })
-    } else answer(null, name)
+      // This library would encode a final space, whereas the libraries of other languages do not.
+      if (details.endsWith(' ')) metadata.set('grpc-message', details)
+      answer({ code: status.NOT_FOUND, details, metadata })
+    } else if (request === 'greet') answer(null, `hello ${call.metadata.get('x-name')}`)
+    else answer(null, name)
   }
   const chat = (call: ServerDuplexStream<string, string>): void => {
     call.on('data', (text) => call.write(`${name} ${text}`)).on('end', () => call.end())
