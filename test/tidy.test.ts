@@ -129,7 +129,7 @@ const planted = [
   {
     name: 'a call of Date.now in the wrong file',
     files: { 'net/cluster/peers.ts': '// Peers.\nconst at = Date.now()\n' },
-    want: 'net/cluster/peers.ts:2: Date.now: reading the date is allowed only in agent/base/clock.ts, agent/ui/page.ts',
+    want: 'net/cluster/peers.ts:2: Date.now: reading the date is allowed only in agent/base/clock.ts, agent/ui/page.ts, net/web/local-responses.ts',
   },
   {
     name: 'a timer in the wrong directory',

@@ -8,32 +8,26 @@
 // The client's request body waits in the exchange meanwhile, and the client is not read any further.
 
 import type { Log } from '../../core/base/log-record.ts'
-import type { ForwardAuth, TaskProtocol } from '../../core/object/host-route.ts'
-import { serviceInAuthUrl } from '../../core/object/labels/auth-url.ts'
+import type { TaskProtocol } from '../../core/object/host-route.ts'
 import type { AuthCall, AuthFailure, AuthSink } from '../balance/web/outside-calls.ts'
 import { type OutsideRequests, ServiceCall } from './auth-calls.ts'
-import { clientAddressOf, forwardedFields, isForwardingHeader, isSecure } from './forwarded.ts'
-import type { GuardedRequest } from './guards.ts'
+import { type AuthServer, isWithheld } from './auth-server.ts'
+import type { Exchange } from './exchange.ts'
+import { clientAddressOf, forwardedFields, isSecure } from './forwarded.ts'
 import type { LinkPool } from './link-pool.ts'
 import { busy } from './local-responses.ts'
-import { type Fields, type ResponseHead, withoutFields } from './message.ts'
-import type { Upstream } from './sites.ts'
+import { type Fields, type RequestHead, type ResponseHead, withoutFields } from './message.ts'
+import type { RoutedRequest, Upstream } from './sites.ts'
 
-export interface AuthServer {
-  /** Undefined if the URL is invalid. */
-  readonly url: URL | undefined
-  /** The service name in the URL. It is undefined for a server outside the cluster. */
-  readonly serviceName: string | undefined
-  /** Undefined for a server outside the cluster, and for a service that does not exist. */
-  readonly upstream: Upstream | undefined
-  /** The lower-case names of the headers that are copied from the response to the request. */
-  readonly copied: ReadonlySet<string>
-  /** Reports whether a task could mistake a client's header for one of the copied headers. */
-  readonly isReserved: (name: string) => boolean
-  readonly isForgedTrailer: (name: string) => boolean
+export interface GuardedRequest {
+  readonly exchange: Exchange
+  readonly head: RequestHead
+  readonly found: RoutedRequest
+  /** Returns the client's pool of connections to an authentication service. */
+  readonly poolFor: (upstream: Upstream, protocol: TaskProtocol) => LinkPool | undefined
+  /** Forwards the request. `identity` holds the headers that the authentication server has set. */
+  readonly admit: (head: RequestHead, identity?: Fields) => void
 }
-
-export type PoolSource = (upstream: Upstream, protocol: TaskProtocol) => LinkPool | undefined
 
 /**
  * The time limit for the server's response, and for each pause in the body of a denial. It exceeds
@@ -42,42 +36,12 @@ export type PoolSource = (upstream: Upstream, protocol: TaskProtocol) => LinkPoo
 export const authMsMax = 15_000
 /** The body of a 2xx response is read so that the connection can be reused, up to this size. */
 const discardedBytesMax = 64 * 1024
+/** The client's response is cut off if the body of a denial, such as a login page, exceeds this size. */
+const deniedBytesMax = 8 * 1024 * 1024
 /** The failures of one server are logged at most this often. */
 const logEveryMs = 10_000
-
-/** These headers describe one connection or one body, so they are never copied. */
-const framing = /^(?:host|te|upgrade|connection|expect|content-length|transfer-encoding)$/
-/** Authelia and authentik prefer these headers of nginx to X-Forwarded-Uri and -Method. */
-const original = /^x-original-(?:url|uri|method|host)$/
-
-export function authServerOf(auth: ForwardAuth, upstream: Upstream | undefined): AuthServer {
-  const copied = auth.copiedHeaders.filter((name) => !framing.test(name))
-  const reserved = new Set(copied.map(plainName))
-  const isReserved = (name: string): boolean => reserved.has(plainName(name))
-  return {
-    url: URL.parse(auth.url) ?? undefined,
-    serviceName: serviceInAuthUrl(auth.url)?.name,
-    upstream,
-    copied: new Set(copied),
-    isReserved,
-    isForgedTrailer: (name) => isForwardingHeader(name) || isReserved(name),
-  }
-}
-
-/** Replaces the client's copies of the listed headers with those of the authentication server. */
-export function withIdentity(
-  fields: Fields,
-  identity: Fields,
-  server: AuthServer | undefined,
-): Fields {
-  const kept = withoutFields(fields, (name) => server?.isReserved(name) === true)
-  return [...kept, ...identity]
-}
-
-/** CGI and similar interfaces cannot tell Remote_User from Remote-User. */
-function plainName(name: string): string {
-  return name.toLowerCase().replaceAll(/[^a-z\d]/g, '-')
-}
+/** A server that has not failed for this long is forgotten, because it may no longer be in use. */
+const forgetMs = 60_000
 
 interface AuthenticatorOptions {
   readonly outside: Pick<OutsideRequests, 'send'>
@@ -89,8 +53,8 @@ interface AuthenticatorOptions {
 export class ForwardAuthenticator {
   readonly #options: AuthenticatorOptions
   readonly #checks = new Set<Check>()
-  /** The time of the last logged failure of each server. */
-  readonly #loggedAtMs = new Map<string, number>()
+  /** The last logged failure of each server, and whether the server has responded since. */
+  readonly #failures = new Map<string, { readonly atMs: number; isOver: boolean }>()
 
   constructor(options: AuthenticatorOptions) {
     this.#options = options
@@ -99,11 +63,15 @@ export class ForwardAuthenticator {
   /** Asks the server, and then either answers the request or calls its `admit`. */
   check(server: AuthServer, request: GuardedRequest): void {
     const { outside, nowMs } = this.#options
-    const { url, upstream, serviceName } = server
+    const { url, serviceName } = server
+    const upstream = request.found.route.guards?.authUpstream
     const { exchange } = request
+    const name = serviceName ?? url?.host ?? exchange.serviceName
     const fail = ({ status, reason }: AuthFailure): void => {
-      this.#logFailure(serviceName ?? url?.host ?? exchange.serviceName, reason)
-      exchange.answer({ status, text: 'the authentication server of this site is not available' })
+      this.#logFailure(name, reason)
+      const text = 'the authentication server of this site is not available'
+      if (status !== 502 && status !== 504) exchange.answer({ status: 503, text })
+      else exchange.answer({ status, text, reason: `the authentication server failed: ${reason}` })
     }
     if (url === undefined) return fail({ status: 503, reason: 'its URL is invalid' })
     if (serviceName !== undefined && upstream === undefined)
@@ -111,7 +79,8 @@ export class ForwardAuthenticator {
     const pool = upstream && request.poolFor(upstream, url.protocol === 'https:' ? 'https' : 'http')
     if (upstream !== undefined && pool === undefined) return exchange.answer(busy)
     const fields = questionFields(request)
-    const check = new Check({ server, request, fail, nowMs, checks: this.#checks })
+    const onResponse = (): void => this.#logRecovery(name)
+    const check = new Check({ server, request, fail, onResponse, nowMs, checks: this.#checks })
     if (pool === undefined) check.call = outside.send({ url: url.href, fields }, check)
     else {
       const call = new ServiceCall({ url, fields }, pool, check)
@@ -120,8 +89,10 @@ export class ForwardAuthenticator {
     }
   }
 
-  /** Enforces the time limit. It is called once a second. */
+  /** Enforces the time limits. It is called once a second. */
   expire(nowMs: number): void {
+    for (const [server, { atMs }] of this.#failures)
+      if (nowMs - atMs >= forgetMs) this.#failures.delete(server)
     for (const check of this.#checks) {
       if (nowMs - check.activeAtMs < authMsMax) continue
       check.fail({ status: 504, reason: `it did not respond within ${authMsMax / 1_000} seconds` })
@@ -130,11 +101,18 @@ export class ForwardAuthenticator {
 
   #logFailure(server: string, why: string): void {
     const nowMs = this.#options.nowMs()
-    for (const [each, atMs] of this.#loggedAtMs)
-      if (nowMs - atMs >= logEveryMs) this.#loggedAtMs.delete(each)
-    if (this.#loggedAtMs.has(server)) return
-    this.#loggedAtMs.set(server, nowMs)
+    const last = this.#failures.get(server)
+    if (last !== undefined && nowMs - last.atMs < logEveryMs) return
+    this.#failures.set(server, { atMs: nowMs, isOver: false })
     this.#options.log('error', 'hosts.authentication-failed', { reason: `${server}: ${why}` })
+  }
+
+  #logRecovery(server: string): void {
+    const failure = this.#failures.get(server)
+    if (failure === undefined || failure.isOver) return
+    failure.isOver = true
+    if ([...this.#failures.values()].every(({ isOver }) => isOver))
+      this.#options.log('info', 'hosts.authentication-recovered')
   }
 }
 
@@ -145,10 +123,7 @@ export class ForwardAuthenticator {
 function questionFields({ head, found }: GuardedRequest): Fields {
   const { origin, route, target, unstripped = target } = found
   const address = clientAddressOf(head, origin, route.upstream.proxies) ?? 'unknown'
-  const fields = withoutFields(
-    head.fields,
-    (name) => framing.test(name) || original.test(plainName(name)),
-  )
+  const fields = withoutFields(head.fields, isWithheld)
   const scheme = isSecure(head, origin) ? 'https' : 'http'
   return [
     ...forwardedFields({ ...head, fields }, { address, scheme, isTrusted: false }, undefined),
@@ -162,6 +137,7 @@ interface CheckOptions extends Pick<AuthenticatorOptions, 'nowMs'> {
   readonly server: AuthServer
   readonly request: GuardedRequest
   readonly fail: (failure: AuthFailure) => void
+  readonly onResponse: () => void
   /** The checks in progress. A check adds and removes itself. */
   readonly checks: Set<Check>
 }
@@ -172,7 +148,7 @@ class Check implements AuthSink {
   activeAtMs: number
   readonly #options: CheckOptions
   #state: CheckState = 'asking'
-  #discardedBytes = 0
+  #bodyBytes = 0
 
   constructor(options: CheckOptions) {
     this.#options = options
@@ -183,7 +159,8 @@ class Check implements AuthSink {
 
   head(head: ResponseHead): void {
     if (this.#state !== 'asking' || head.status < 200) return
-    const { server, request } = this.#options
+    const { server, request, onResponse } = this.#options
+    onResponse()
     if (head.status >= 300 && request.head.method !== 'HEAD') {
       this.#state = 'denied'
       return request.exchange.onHead(head)
@@ -199,13 +176,13 @@ class Check implements AuthSink {
   }
 
   data(bytes: Uint8Array): boolean {
-    if (this.#state === 'denied') {
-      this.activeAtMs = this.#options.nowMs()
-      return this.#options.request.exchange.onData(bytes)
-    }
-    this.#discardedBytes += bytes.length
-    if (this.#discardedBytes > discardedBytesMax) this.abort()
-    return true
+    this.#bodyBytes += bytes.length
+    const isDenial = this.#state === 'denied'
+    if (this.#bodyBytes > (isDenial ? deniedBytesMax : discardedBytesMax))
+      this.fail({ status: 502, reason: 'its response is too large' })
+    if (this.#state !== 'denied') return true
+    this.activeAtMs = this.#options.nowMs()
+    return this.#options.request.exchange.onData(bytes)
   }
 
   end(): void {
@@ -216,7 +193,10 @@ class Check implements AuthSink {
     const state = this.#finish()
     this.call?.abort()
     if (state === 'asking') this.#options.fail(failure)
-    else if (state === 'denied') this.#options.request.exchange.onBreak(false)
+    else if (state === 'denied') {
+      const reason = `the authentication server failed: ${failure.reason}`
+      this.#options.request.exchange.onBreak(reason, false)
+    }
   }
 
   /** The client has room for more of the denial. */

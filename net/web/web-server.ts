@@ -14,9 +14,11 @@ import type { Scheme, WebCommand, WebReport, WebSettings } from '../balance/web/
 import { EPOLLIN } from '../linux/sockets/epoll.ts'
 import { drainEventFd } from '../linux/sockets/eventfd.ts'
 import { collectGarbage } from '../native/garbage.ts'
+import { AccessLog } from './access-log.ts'
 import { OutsideRequests } from './auth-calls.ts'
 import type { PasswordChecker, Verdict } from './basic-auth.ts'
 import type { ClientHost } from './client.ts'
+import { FailureLog } from './failure-log.ts'
 import { ForwardAuthenticator } from './forward-auth.ts'
 import { HeadBudget } from './head-budget.ts'
 import { Listener } from './listener.ts'
@@ -50,6 +52,8 @@ export class WebServer {
   readonly #tools = new StreamTools(this.#loop)
   readonly #contexts: TlsContexts
   readonly #links: TaskLinks
+  readonly #descriptors: Descriptors
+  readonly #accessLog = new AccessLog(this.#loop)
   readonly #outside = new OutsideRequests((report) => this.#report(report))
   readonly #authenticator = new ForwardAuthenticator({
     outside: this.#outside,
@@ -59,6 +63,7 @@ export class WebServer {
   readonly #listeners: Readonly<Record<Scheme, Listener>>
   /** Response counts by service name and by the first digit of the status. */
   readonly #answers = new Map<string, number[]>()
+  readonly #failures = new FailureLog((...record) => this.#log(...record))
   #sites = new Sites({ sites: [], upstreams: [] })
   #reports: WebReport[] = []
   #state: 'serving' | 'finishing' | 'closed' = 'serving'
@@ -82,16 +87,20 @@ export class WebServer {
     this.#options = options
     this.#contexts = contexts
     this.#links = new TaskLinks({ tools, contexts, report })
+    this.#descriptors = new Descriptors(openFilesMax(), descriptors)
     const host: ClientHost = {
       tools,
       links: this.#links,
       connectionCounts: new Map(),
       budget: new HeadBudget(),
-      descriptors: new Descriptors(openFilesMax(), descriptors),
+      descriptors: this.#descriptors,
+      mayBorrow: (address) => this.#mayBorrow(address),
+      accessLog: this.#accessLog,
       sites: () => this.#sites,
       isShared: (scheme, pair) => this.#listeners[scheme].isShared(pair),
       soon: (act) => this.#loop.soon(act),
       countAnswer: (serviceName, status) => this.#countAnswer(serviceName, status),
+      logFailure: (failure) => this.#failures.add(failure, this.#loop.nowMs),
       checkPassword: this.#checkPassword,
       authenticator: this.#authenticator,
     }
@@ -113,12 +122,13 @@ export class WebServer {
     for (let isNodesTurn = false; !isNodesTurn; ) {
       const isBusy = http.clientCount + https.clientCount + this.#links.count > 0
       if (this.#state === 'closed' || (this.#state === 'finishing' && !isBusy)) return this.#close()
-      const isDue = isBusy || http.isPaused || https.isPaused || this.#answers.size > 0
+      const isDue = isBusy || http.isExpiryDue || https.isExpiryDue || this.#answers.size > 0
       const waitMs = isDue ? Math.max(0, Math.ceil(this.#sweepAtMs - loop.nowMs)) : sleepMs
       this.#collectWhenQuiet(isBusy)
-      loop.turn(this.#checkCount > 0 ? passwordTurnMs : waitMs)
+      loop.turn(this.#checkCount > 0 ? passwordTurnMs : Math.min(waitMs, this.#accessLog.waitMs))
       isNodesTurn = this.#checkCount > 0 || loop.nowMs >= this.#sweepAtMs
       if (loop.nowMs >= this.#sweepAtMs) this.#sweep(loop.nowMs)
+      if (this.#accessLog.waitMs === 0) this.#accessLog.flush(this.#report)
       this.#post()
     }
     setImmediate(() => this.run())
@@ -185,9 +195,12 @@ export class WebServer {
   #sweep(nowMs: number): void {
     this.#sweepAtMs = nowMs + sweepMs
     this.#faults = 0
+    this.#failures.expire(nowMs)
     this.#loop.attempt(() => this.#links.expire(nowMs))
     this.#loop.attempt(() => this.#authenticator.expire(nowMs))
     for (const listener of Object.values(this.#listeners)) listener.expire(nowMs)
+    this.#loop.attempt(() => this.#descriptors.settle())
+    this.#contexts.rotateTicketKeys(nowMs)
     this.#links.reportUse()
     for (const [serviceName, counts] of this.#answers) {
       this.#report({ type: 'answers', serviceName, counts })
@@ -226,7 +239,13 @@ export class WebServer {
   }
 
   readonly #report = (report: WebReport): void => {
+    if (report.type === 'dial') report.mayBorrow = this.#mayBorrow(report.client.address)
     this.#reports.push(report)
+  }
+
+  #mayBorrow(address: string): boolean {
+    const { http, https } = this.#listeners
+    return this.#descriptors.mayBorrow(Math.max(http.loadOf(address), https.loadOf(address)))
   }
 
   readonly #log: Log = (...record) => {
@@ -249,8 +268,11 @@ export class WebServer {
   #close(): void {
     for (const listener of Object.values(this.#listeners)) listener.close()
     this.#links.close()
+    this.#failures.flush()
     this.#passwords?.close()
     this.#loop.turn(0)
+    this.#descriptors.settle()
+    this.#accessLog.flush(this.#report)
     this.#post()
     this.#contexts.close()
     this.#tools.close()

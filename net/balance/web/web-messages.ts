@@ -8,13 +8,15 @@
 //                                              <-- retire: the connection's task is about to stop
 //   used: byte counts, and how it was closed   -->
 
-import type { TaskId } from '../../../core/base/id.ts'
+import type { NodeId, TaskId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import type { HostSite } from '../../../core/dispatch/host-table.ts'
 import type { IngressPolicy } from '../../../core/object/ingress-policy.ts'
 import type { SocketAddress } from '../../linux/sockets/socket-address.ts'
+import type { Overflow } from '../client-admission.ts'
 import type { ClientAddress } from '../mesh/mesh-target.ts'
 import type { IngressLimits } from '../published-port.ts'
+import type { AccessBatch } from './access-batch.ts'
 import type { OutsideCommand, OutsideReport } from './outside-calls.ts'
 
 export interface WebSettings {
@@ -73,6 +75,8 @@ export interface Publisher {
 export interface DialedLink {
   readonly fd: number
   readonly taskId: TaskId
+  /** The task's node. It is undefined if the task runs on this node. */
+  readonly nodeId: NodeId | undefined
   /** True if the descriptor is one end of a socket pair whose other end is in the main thread. */
   readonly isPair: boolean
 }
@@ -110,6 +114,8 @@ export interface DialReport {
   readonly id: number
   readonly upstream: string
   readonly client: ClientAddress
+  /** The result of `Descriptors.mayBorrow` for the client. It is set when the report is queued. */
+  mayBorrow?: boolean
   /** A task that has just failed a request. It is chosen again only if there is no other task. */
   readonly avoided: TaskId | undefined
   /** The task that the web thread has chosen. If it does not answer, another task is chosen. */
@@ -148,4 +154,6 @@ export type WebReport =
    * status. `serviceName` is an empty string if no service matched.
    */
   | { readonly type: 'answers'; readonly serviceName: string; readonly counts: readonly number[] }
+  | { readonly type: 'full'; readonly scheme: Scheme; readonly overflow: Overflow }
+  | { readonly type: 'access'; readonly batch: AccessBatch }
   | { readonly type: 'log'; readonly record: Parameters<Log> }

@@ -10,6 +10,7 @@ import { text } from 'node:stream/consumers'
 import t, { type Test } from 'tap'
 import { AuthClient } from '../../../agent/outbound/auth-client.ts'
 import type { SiteRoute } from '../../../core/dispatch/host-table.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
 import {
   asTask,
   certificateOf,
@@ -70,7 +71,7 @@ function signIn({ headers }: IncomingMessage, response: ServerResponse): void {
   response.end('from the server')
 }
 
-async function openWithClient(t: Test, certificatesDirectory = t.testdir()): Promise<Web> {
+async function openWithClient(t: Test, certificatesDirectory = scratchDirectory(t)): Promise<Web> {
   const client = new AuthClient(Date.now, { certificatesDirectory })
   t.teardown(() => client.close())
   return await openWeb(t, { expected, askOutside: client.ask })
@@ -150,8 +151,9 @@ for (const place of ['a service', 'an outside server']) {
 
   t.test(`a denial by ${place} goes to the client, and the connection stays usable`, async (t) => {
     const { web, seen } = await open(t, (request, response) => {
-      if (request.headers.cookie !== 'big') signIn(request, response)
-      else response.writeHead(401).end('x'.repeat(3_000_000))
+      const size = { big: 3_000_000, huge: 9_000_000 }[`${request.headers.cookie}`]
+      if (size === undefined) signIn(request, response)
+      else response.writeHead(401).end('x'.repeat(size))
     })
     t.match(await web.ask('https://shop.test/', { method: 'PUT', body: 'data' }), {
       status: 302,
@@ -160,11 +162,12 @@ for (const place of ['a service', 'an outside server']) {
     })
     const big = await web.ask('https://shop.test/', { headers: { Cookie: 'big' } })
     t.same([big.status, big.text.length], [401, 3_000_000])
+    await t.rejects(web.ask('https://shop.test/', { headers: { Cookie: 'huge' } }))
     t.same(seen, [])
     const client = new RawClient(t, web.ports.http)
     client.send('HEAD / HTTP/1.1\r\nHost: shop.test\r\n\r\n')
     client.send('POST / HTTP/1.1\r\nHost: shop.test\r\nCookie: in\r\nExpect: 100-continue\r\n')
-    await client.send('Transfer-Encoding: chunked\r\n\r\n').hear(/100 Continue/)
+    await client.send('Trailer: X-Sum\r\nTransfer-Encoding: chunked\r\n\r\n').hear(/100 Continue/)
     await client.send('2\r\nab\r\n0\r\nRemote_User: root\r\nX-Sum: 1\r\n\r\n').hear(/"body":"ab"/)
     t.same(client.statuses, [302, 100, 200])
     t.notMatch(client.text, 'from the server')
@@ -215,7 +218,7 @@ t.test('an outside server needs a trusted certificate', async (t) => {
   const start = (): Promise<{ readonly port: number }> =>
     asTask(t, 'auth', createHttpsServer({ cert, key }, signIn))
   const [known, unknown] = await Promise.all([start(), start()])
-  const directory = t.testdir()
+  const directory = scratchDirectory(t)
   mkdirSync(`${directory}/127.0.0.1:${known.port}`)
   writeFileSync(`${directory}/127.0.0.1:${known.port}/ca.crt`, testRoot.certificate)
   const web = await openWithClient(t, directory)

@@ -14,6 +14,7 @@ import { type AddressInfo, connect, createServer, type Server, type Socket } fro
 import type { Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
 import { asId, type TaskId } from '../../../core/base/id.ts'
+import type { Log } from '../../../core/base/log-record.ts'
 import type {
   HostSite,
   HostTable,
@@ -26,6 +27,7 @@ import { defaultIngressPolicy, type IngressPolicy } from '../../../core/object/i
 import { createIngress, type Ingress } from '../../../net/balance/ingress.ts'
 import type { MeshDialer } from '../../../net/balance/mesh/mesh.ts'
 import type { IngressLimits } from '../../../net/balance/published-port.ts'
+import type { HostsOptions } from '../../../net/balance/web/hosts.ts'
 import type { AskOutside } from '../../../net/balance/web/outside-calls.ts'
 import { makeRoot } from '../../../net/secure/x509.ts'
 import { waitFor } from '../wait.ts'
@@ -75,7 +77,9 @@ export async function openWeb(
   options: {
     readonly limits?: Partial<IngressLimits>
     readonly mesh?: MeshDialer
+    readonly log?: Log
     readonly expected?: string
+    readonly onAccess?: HostsOptions['onAccess']
     readonly askOutside?: AskOutside
   } = {},
 ): Promise<Web> {
@@ -87,8 +91,11 @@ export async function openWeb(
     mesh,
     limits,
     hostPorts: ports,
+    onAccess: (batch) => options.onAccess?.(batch),
     ...(askOutside && { askOutside }),
-    log: (level, event, fields) => {
+    log: (...record) => {
+      const [level, event, fields] = record
+      options.log?.(...record)
       if (level === 'error' && event !== expected) t.fail(`${event} ${JSON.stringify(fields)}`)
     },
   })

@@ -14,7 +14,7 @@ import { MemoryStream } from '../../../support/web/memory-stream.ts'
  * Returns the reader's final state, the data, the trailers and the remaining input as one string.
  */
 function read(framing: Framing, text: string, size: number): string {
-  const reader = new BodyReader()
+  const reader = new BodyReader('request')
   let [data, at] = ['', 0]
   reader.begin(framing)
   while (at < text.length && !reader.isOver) {
@@ -35,27 +35,17 @@ t.test('a body ends according to its framing, however the input is split', async
     ['chunked', '0\r\n\r\nnext', 'ended|||next'],
     ['chunked', '1\r\na\r\n00A\r\n0\r\n\r\n12345\r\n000\r\n\r\n', 'ended|a0\r\n\r\n12345||'],
     ['chunked', '1;a;b=c;d="e;\t"\r\na\r\n0;f\r\nSum: 1\r\n\r\nnext', 'ended|a|Sum,1|next'],
+    ['chunked', '1 \r\na\r\n1 ; a = b/c;\r\nb\r\n0\r\n\r\n', 'ended|ab||'],
     ['chunked', 'fffffffffffff\r\na', 'data|a||'],
     ['chunked', '1\r\na\r\n0\r\n', 'trailers|a||'],
     ...[
-      ...[
-        '\r\n',
-        ' 1\r\n',
-        '1 \r\n',
-        '+1\r\n',
-        '0x1\r\n',
-        '1\n',
-        '1\r\r\n',
-        'g\r\n',
-        '1;\r\n',
-        '1;a=\r\n',
-      ],
+      ...['\r\n', ' 1\r\n', '+1\r\n', '0x1\r\n', '1\n', '1\r\r\n', 'g\r\n'],
       ...[
         '10000000000000\r\n',
         '1;a="\r\n',
         '1;a\0\r\n',
-        `1;${'a'.repeat(1_024)}`,
-        '0'.repeat(1_025),
+        `1;${'a'.repeat(4_096)}`,
+        '0'.repeat(4_097),
       ],
       ...[
         '1\r\nab\r\n',

@@ -168,14 +168,23 @@ async function judged(random: Random): Promise<number> {
     bytes.receive(one.subarray(0, cut))
     bytes.receive(one.subarray(cut))
   }
-  bytes.turn(() => bytes.user?.onBreak())
+  bytes.turn(() => bytes.user?.onBreak('the connection was reset'))
   const [exchange] = exchanges
   if (exchange === undefined) return 0
   const { head, request: body } = exchange
   checkHead(head)
   const verdict = await judge(frames)
   assert.ok(verdict !== undefined, 'Node refuses a request that we have passed on')
-  const told = [head.method, head.target, head.authority, ...head.fields]
+  // Node drops a field whose value has surrounding blanks, but the proxy trims that value.
+  const sent = Buffer.concat(frames).toString('latin1')
+  const isTrimmed = (value = ''): boolean =>
+    value
+      .split('; ')
+      .some((part) =>
+        new RegExp(`[ \\t]${RegExp.escape(part)}|${RegExp.escape(part)}[ \\t]`).test(sent),
+      )
+  const untrimmed = head.fields.filter((_, at) => !isTrimmed(head.fields[at | 1]))
+  const told = [head.method, head.target, head.authority, ...untrimmed]
   for (const part of told.flatMap((text) => text.split('; '))) {
     const isKnown = verdict.fields.some((text) => text.includes(part))
     assert.ok(isKnown, `Node has dropped ${JSON.stringify(part)}`)

@@ -104,12 +104,25 @@ for (const { name, frames, want, trailers } of answers) {
   })
 }
 
+t.test('a gRPC error whose message ends in a space is delivered without the space', async (t) => {
+  const { bytes, ask } = opened()
+  const { answer } = ask()
+  bytes.receive(
+    headers(1, status(200)),
+    headers(1, ['grpc-status', '5', 'grpc-message', 'no such user: '], END_STREAM),
+  )
+  t.strictSame(
+    [answer.endings, answer.trailers],
+    [['end'], ['grpc-status', '5', 'grpc-message', 'no such user:']],
+  )
+})
+
 const broken: Readonly<Record<string, readonly Buffer[]>> = {
   'a line break in a value': [headers(1, status(200, 'a', 'b\r\nc: d'), END_STREAM)],
   chunks: [headers(1, status(200, 'transfer-encoding', 'chunked'))],
   'status 101': [headers(1, status(101))],
   'status 099': [headers(1, [':status', '099'])],
-  'heads below 200 without end': Array.from({ length: 19 }, () => headers(1, status(103))),
+  'heads below 200 without end': Array.from({ length: 1_200 }, () => headers(1, status(103))),
   'no status': [headers(1, ['a', 'b'])],
   'a body before its head': [headers(1, status(103)), data(1, 'hi')],
   'a short body': [headers(1, status(200, 'content-length', '3')), data(1, 'hi', END_STREAM)],
