@@ -40,6 +40,7 @@ import {
   type Upstream,
 } from './sites.ts'
 import { SocketStream } from './socket-stream.ts'
+import { StickySession } from './sticky-session.ts'
 import type { StreamTools } from './stream-tools.ts'
 import type { TaskLinks } from './task-links.ts'
 import type { TlsSession } from './tls-session.ts'
@@ -282,6 +283,8 @@ export class WebClient {
     const serverName = protocol === 'https' && parseIp(name) === undefined ? name : ''
     const pool = this.#poolFor(upstream, protocol, serverName, pair)
     if (pool === undefined) return exchange.answer(misdirected)
+    if (route.stickyCookie !== undefined)
+      exchange.session = new StickySession(route.stickyCookie, head.fields, isSecure(head, origin))
     const prefix = route.isStripped && route.path !== '/' ? route.path : undefined
     const { method, authority, length, takesTrailers, upgrade } = head
     let fields = forwardedFields(head, origin, prefix)

@@ -26,6 +26,7 @@ import {
   type ResponseSink,
   withoutFields,
 } from './message.ts'
+import type { StickySession } from './sticky-session.ts'
 import type { TaskLink } from './task-links.ts'
 
 /** The functions and state of the web thread that an `Exchange` needs to proxy one request. */
@@ -56,6 +57,8 @@ export class Exchange implements RequestSink, LinkUser {
    */
   failureReason: string | undefined
   avoided: TaskId | undefined
+  wanted: TaskId | undefined
+  session: StickySession | undefined
   /** The response that the proxy has generated itself, if any. */
   localAnswer: LocalResponse | undefined
   /** The request's forward authentication, while it is in progress or sends its denial. */
@@ -217,12 +220,16 @@ export class Exchange implements RequestSink, LinkUser {
   // From the task
 
   onHead(head: ResponseHead): void {
-    if (this.#link !== undefined) this.#link.hasAnswered = true
+    const link = this.#link
+    const { session } = this
+    if (link !== undefined) link.hasAnswered = true
     if (head.status < 200 && head.status !== 101) this.#hasInterim = true
     else {
       this.#state = 'answering'
       this.#status = head.status
       this.#settle(head.status)
+      if (session !== undefined && link !== undefined)
+        return this.#response.head(session.withCookie(head, link.taskId))
     }
     this.#response.head(head)
   }
@@ -272,6 +279,7 @@ export class Exchange implements RequestSink, LinkUser {
         reason,
       })
     }
+    if (link.hasFailed) this.session?.noteFailure()
     this.avoided = link.taskId
     this.#state = 'held'
     this.#request = undefined
@@ -324,6 +332,7 @@ export class Exchange implements RequestSink, LinkUser {
    */
   #settle(status: number | undefined): void {
     this.#budget.release(this.#takenBytes)
+    this.session = undefined
     this.#head = undefined
     this.#trailers = undefined
     this.#onVerdict = undefined
