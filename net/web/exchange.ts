@@ -10,7 +10,7 @@
 
 import { present } from '../../core/base/assert.ts'
 import type { TaskId } from '../../core/base/id.ts'
-import type { Verdict } from './basic-auth.ts'
+import type { Verdict } from './guards/basic-auth.ts'
 import { ByteQueue } from './byte-queue.ts'
 import type { TaskResponseSink } from './connection.ts'
 import type { Failure } from './failure-log.ts'

@@ -15,11 +15,11 @@ import { EPOLLIN } from '../linux/sockets/epoll.ts'
 import { drainEventFd } from '../linux/sockets/eventfd.ts'
 import { collectGarbage } from '../native/garbage.ts'
 import { AccessLog } from './access-log.ts'
-import { OutsideRequests } from './auth-calls.ts'
-import type { PasswordChecker, Verdict } from './basic-auth.ts'
+import { OutsideRequests } from './guards/auth-calls.ts'
+import type { PasswordChecker, Verdict } from './guards/basic-auth.ts'
 import type { ClientHost } from './client.ts'
 import { FailureLog } from './failure-log.ts'
-import { ForwardAuthenticator } from './forward-auth.ts'
+import { ForwardAuthenticator } from './guards/forward-auth.ts'
 import { HeadBudget } from './head-budget.ts'
 import { Listener } from './listener.ts'
 import { Sites } from './sites.ts'
@@ -225,7 +225,7 @@ export class WebServer {
       return this.#passwords.check(auth, authorization, client, onKnown)
     // The module is loaded only when the first password must be checked. It imports node:crypto,
     // which takes 2.6 MB in each thread that loads it.
-    import('./basic-auth.ts').then(
+    import('./guards/basic-auth.ts').then(
       ({ PasswordChecker }) => {
         this.#passwords ??= new PasswordChecker((error) => this.#noteFault(error))
         if (this.#state === 'closed') onKnown('busy')

@@ -15,12 +15,12 @@
 
 import { isUtf8 } from 'node:buffer'
 import type { Worker } from 'node:worker_threads'
-import { formatCidr, parseIp, subnetOf } from '../../core/base/address.ts'
-import type { BasicAuth } from '../../core/object/host-route.ts'
-import { parsePasswordHash } from '../../core/object/password-hash.ts'
-import { startWorker } from '../base/assets.ts'
-import { makeRandomBytes, sha256 } from '../secure/crypto.ts'
-import type { PasswordQuestion } from './password.worker.ts'
+import { formatCidr, parseIp, subnetOf } from '../../../core/base/address.ts'
+import type { BasicAuth } from '../../../core/object/host-route.ts'
+import { parsePasswordHash } from '../../../core/object/password-hash.ts'
+import { startWorker } from '../../base/assets.ts'
+import { makeRandomBytes, sha256 } from '../../secure/crypto.ts'
+import type { PasswordQuestion } from '../password.worker.ts'
 
 /** `busy` means that the password was not checked, and that the client may try again. */
 export type Verdict = 'right' | 'wrong' | 'busy'

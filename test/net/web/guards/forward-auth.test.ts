@@ -1,13 +1,13 @@
 // Tests that forward authentication fails closed and logs the reason, with a simulated clock.
 
 import t from 'tap'
-import { authServerOf } from '../../../net/web/auth-server.ts'
-import type { Exchange } from '../../../net/web/exchange.ts'
+import { authServerOf } from '../../../../net/web/guards/auth-server.ts'
+import type { Exchange } from '../../../../net/web/exchange.ts'
 import {
   authMsMax,
   ForwardAuthenticator,
   type GuardedRequest,
-} from '../../../net/web/forward-auth.ts'
+} from '../../../../net/web/guards/forward-auth.ts'
 
 function open(url: string): { events: string[]; check: () => void; expire: (ms: number) => void } {
   const events: string[] = []

@@ -2,17 +2,17 @@
 // the cluster is reached through a link pool, like any task. The main thread makes the requests to
 // servers outside the cluster, because it can resolve names and verify certificates.
 
-import type { TaskId } from '../../core/base/id.ts'
+import type { TaskId } from '../../../core/base/id.ts'
 import type {
   AuthCall,
   AuthQuestion,
   AuthSink,
   OutsideCommand,
   OutsideReport,
-} from '../balance/web/outside-calls.ts'
-import type { LinkPool, LinkUser } from './link-pool.ts'
-import type { Fields, RequestHead, RequestSink } from './message.ts'
-import type { TaskLink } from './task-links.ts'
+} from '../../balance/web/outside-calls.ts'
+import type { LinkPool, LinkUser } from '../link-pool.ts'
+import type { Fields, RequestHead, RequestSink } from '../message.ts'
+import type { TaskLink } from '../task-links.ts'
 
 /** A request to a service. It is retried once if the connection fails before any response. */
 export class ServiceCall implements AuthCall, LinkUser {
