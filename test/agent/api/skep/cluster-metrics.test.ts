@@ -123,6 +123,7 @@ function allMetrics(): string {
     ...nodeMetrics({
       ports: [{ port: 80, protocol: 'tcp', serviceName: 'web', totals: sums, backends }],
       hosts: [{ serviceName: 'web', answers: [], totals: [sums] }],
+      overflows: [{ port: 80, refused: 1, evicted: 1 }],
     }),
     ...clusterMetrics({ ...view(), all }, { counters, conditions, nowMs: Date.now() }),
   ])
