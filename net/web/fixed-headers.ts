@@ -2,38 +2,30 @@
 // the same name, and a fixed header with an empty value only removes them.
 
 import type { FixedHeader } from '../../core/object/host-route.ts'
-import {
-  type Fields,
-  fieldOf,
-  type RequestHead,
-  type ResponseSink,
-  withoutFields,
-} from './message.ts'
+import { type Fields, type RequestHead, type ResponseSink, withoutFields } from './message.ts'
 
 interface Edit {
   /** The names of the headers to remove, as `canonicalName` returns them. */
   readonly removed: ReadonlySet<string>
   readonly added: Fields
-  readonly host: string | undefined
 }
 
 /** Each connection writes these headers itself. A fixed value would corrupt the message's framing. */
 const reserved =
-  /^(?:connection|content-length|http2-settings|keep-alive|proxy-connection|te|transfer-encoding|upgrade)$/
+  /^(?:connection|content-length|host|http2-settings|keep-alive|proxy-connection|te|transfer-encoding|upgrade)$/
 /** The edits for HTTP and for HTTPS are computed once for each list of headers. */
 const edits = new WeakMap<readonly FixedHeader[], { http: Edit; https: Edit }>()
 
 /**
  * Returns the request with the fixed headers. `head` already contains the X-Forwarded-* headers, so
- * the fixed headers take precedence. A fixed Host changes the authority.
+ * the fixed headers take precedence.
  */
 export function withFixedHeaders(
   head: RequestHead,
   headers: readonly FixedHeader[],
   isHttps: boolean,
 ): RequestHead {
-  const edit = editOf(headers, isHttps)
-  return { ...head, authority: edit.host ?? head.authority, fields: apply(edit, head.fields) }
+  return { ...head, fields: apply(editOf(headers, isHttps), head.fields) }
 }
 
 /** Returns a sink that applies the fixed headers to the final response, and passes it to `next`. */
@@ -81,8 +73,7 @@ function compile(headers: readonly FixedHeader[], isHttps: boolean): Edit {
   })
   return {
     removed: new Set(usable.map(({ name }) => canonicalName(name))),
-    added: withoutFields(fields, (name) => name === 'host'),
-    host: fieldOf(fields, 'host'),
+    added: fields,
   }
 }
 

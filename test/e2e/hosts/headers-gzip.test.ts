@@ -30,7 +30,6 @@ t.test('fixed request headers replace those of the client and of the proxy', asy
     'X-Forwarded-Proto': 'https',
     'X-Role': 'guest',
     Cookie: '',
-    Host: 'inner.test:81',
     'Content-Length': '0',
     'X-Split': 'a\r\nX-Other: b',
   }).map(([name, value]) => ({ name, value }))
@@ -40,7 +39,7 @@ t.test('fixed request headers replace those of the client and of the proxy', asy
   })
   const headers = { 'x-role': 'admin', x_role: 'admin', cookie: 'a=1' }
   const echo = echoOf(await web.ask('http://shop.test/', { method: 'POST', body: 'hi', headers }))
-  t.match(echo, { body: 'hi', headers: { host: 'inner.test:81', 'x-forwarded-host': 'shop.test' } })
+  t.match(echo, { body: 'hi', headers: { 'x-forwarded-host': 'shop.test' } })
   t.strictSame(
     ['x-forwarded-proto', 'x-role', 'x_role', 'cookie', 'x-other'].map(
       (name) => echo.headers[name],
