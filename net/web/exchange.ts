@@ -10,11 +10,11 @@
 
 import { present } from '../../core/base/assert.ts'
 import type { TaskId } from '../../core/base/id.ts'
-import type { Verdict } from './guards/basic-auth.ts'
 import { ByteQueue } from './byte-queue.ts'
 import type { TaskResponseSink } from './connection.ts'
 import type { Failure } from './failure-log.ts'
 import { isForwardingHeader } from './forwarded.ts'
+import type { Verdict } from './guards/basic-auth.ts'
 import { type HeadBudget, sizeOf } from './head-budget.ts'
 import type { LinkPool, LinkUser } from './link-pool.ts'
 import { buildResponse, busy, type LocalResponse } from './local-responses.ts'

@@ -6,8 +6,8 @@ import type { HostSite, SiteRoute } from '../../core/dispatch/host-table.ts'
 import { anyHost } from '../../core/object/host-name.ts'
 import { defaultIngressPolicy } from '../../core/object/ingress-policy.ts'
 import type { WebTableChange, WebUpstream } from '../balance/web/web-messages.ts'
-import { type AuthServer, authServerOf } from './guards/auth-server.ts'
 import type { Origin } from './forwarded.ts'
+import { type AuthServer, authServerOf } from './guards/auth-server.ts'
 
 export interface Site extends Omit<HostSite, 'routes'> {
   /** The routes, with the longest path first. */

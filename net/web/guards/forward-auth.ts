@@ -10,14 +10,14 @@
 import type { Log } from '../../../core/base/log-record.ts'
 import type { TaskProtocol } from '../../../core/object/host-route.ts'
 import type { AuthCall, AuthFailure, AuthSink } from '../../balance/web/outside-calls.ts'
-import { type OutsideRequests, ServiceCall } from './auth-calls.ts'
-import { type AuthServer, isWithheld } from './auth-server.ts'
 import type { Exchange } from '../exchange.ts'
 import { clientAddressOf, forwardedFields, isSecure } from '../forwarded.ts'
 import type { LinkPool } from '../link-pool.ts'
 import { busy } from '../local-responses.ts'
 import { type Fields, type RequestHead, type ResponseHead, withoutFields } from '../message.ts'
 import type { RoutedRequest, Upstream } from '../sites.ts'
+import { type OutsideRequests, ServiceCall } from './auth-calls.ts'
+import { type AuthServer, isWithheld } from './auth-server.ts'
 
 export interface GuardedRequest {
   readonly exchange: Exchange

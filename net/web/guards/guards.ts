@@ -3,13 +3,13 @@
 //
 //   blocked? --> allow list --> redirect to HTTPS --> password --> forward authentication --> task
 
-import type { AuthServer } from './auth-server.ts'
-import type { PasswordChecker } from './basic-auth.ts'
-import type { ForwardAuthenticator, GuardedRequest } from './forward-auth.ts'
 import { clientAddressOf, isSecure } from '../forwarded.ts'
 import { busy, type LocalResponse } from '../local-responses.ts'
 import { fieldOf, type RequestHead, withoutFields } from '../message.ts'
 import { type Guards, isAmong, type RoutedRequest } from '../sites.ts'
+import type { AuthServer } from './auth-server.ts'
+import type { PasswordChecker } from './basic-auth.ts'
+import type { ForwardAuthenticator, GuardedRequest } from './forward-auth.ts'
 
 /** The functions and state of the web thread that the guards use. */
 export interface GuardHost {

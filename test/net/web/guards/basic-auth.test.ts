@@ -3,7 +3,11 @@
 
 import { execFileSync } from 'node:child_process'
 import t, { type Test } from 'tap'
-import { PasswordChecker, passwordLimits, type Verdict } from '../../../../net/web/guards/basic-auth.ts'
+import {
+  PasswordChecker,
+  passwordLimits,
+  type Verdict,
+} from '../../../../net/web/guards/basic-auth.ts'
 
 const sesame = 'open sesame'
 const cheap = '$2y$05$Tba2L/caxkAHLbzQy/9ET.TGsO63Il/aC4F13Kgb8L4eWIzwB5BFu'

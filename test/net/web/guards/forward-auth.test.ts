@@ -1,8 +1,8 @@
 // Tests that forward authentication fails closed and logs the reason, with a simulated clock.
 
 import t from 'tap'
-import { authServerOf } from '../../../../net/web/guards/auth-server.ts'
 import type { Exchange } from '../../../../net/web/exchange.ts'
+import { authServerOf } from '../../../../net/web/guards/auth-server.ts'
 import {
   authMsMax,
   ForwardAuthenticator,
