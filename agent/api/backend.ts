@@ -10,6 +10,7 @@ import type { FoundPath, ManagerStatus, Node } from '../../core/object/node.ts'
 import type { LeaderTime } from '../../core/object/node-clock.ts'
 import type { NodePorts } from '../../core/object/port-report.ts'
 import type { Task } from '../../core/object/task.ts'
+import type { DeferredJoin } from '../../core/spec/cluster-json.ts'
 import type { LeaderReport, Verdict } from '../../core/status/condition.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { View } from '../../core/store/view.ts'
@@ -68,6 +69,8 @@ export interface ControlApi {
   readonly init: (request: InitRequest) => Promise<NodeId>
   /** Implements POST /swarm/join. Resolves with any warnings once the node is a member. */
   readonly join: (request: JoinCall) => Promise<readonly string[]>
+  /** Stores a join request, which the agent repeats in the background until it succeeds. */
+  readonly deferJoin: (request: DeferredJoin) => Promise<void>
   /**
    * Implements POST /skep/recover, which makes this node the only manager. Throws
    * `failed-precondition` if the cluster still has a leader.
@@ -131,6 +134,8 @@ export interface ControlApi {
   readonly openApi: (nodeId: NodeId, signal: AbortSignal) => Promise<Duplex>
   /** Generates a new secret for a join token. */
   readonly makeJoinSecret: () => string
+  /** Generates the secret of a named token. `format` returns the token for the current cluster key. */
+  readonly makeNamedToken: () => { readonly secretHash: string; readonly format: () => string }
   /** Generates a new 32-byte unlock key for autolock. */
   readonly makeUnlockKey: () => Uint8Array
   /** Generates a root of the internal CA. Its certificate and key are in PEM format. */
@@ -239,6 +244,8 @@ export interface LocalState {
   readonly nodeAddress: string
   readonly isManager: boolean
   readonly error?: string
+  /** Present while a deferred join is pending, with the reason why its last attempt failed. */
+  readonly deferredJoin?: { readonly reason: string }
   readonly remoteManagers: readonly { readonly nodeId: string; readonly address: string }[]
   readonly agentVersion: string
   readonly runtime: 'docker' | 'embedded'

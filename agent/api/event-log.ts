@@ -173,7 +173,7 @@ export function eventOf(applied: Applied, nowMs: number): ClusterEvent | undefin
   if (object.kind === 'attachment' || object.kind === 'volume' || object.kind === 'login') {
     return undefined
   }
-  if (object.kind === 'certificate') return undefined
+  if (object.kind === 'certificate' || object.kind === 'credential') return undefined
   const action = before === undefined ? 'create' : after === undefined ? 'remove' : 'update'
   // An update of a network produces no event. Users cannot update a network, so every update is
   // internal bookkeeping by the managers.
@@ -192,7 +192,7 @@ export function eventOf(applied: Applied, nowMs: number): ClusterEvent | undefin
 function nameOf(
   object: Exclude<
     ClusterObject,
-    { readonly kind: 'task' | 'attachment' | 'volume' | 'login' | 'certificate' }
+    { readonly kind: 'task' | 'attachment' | 'volume' | 'login' | 'certificate' | 'credential' }
   >,
 ): string {
   if (object.kind !== 'node') return object.spec.name

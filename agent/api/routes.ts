@@ -69,6 +69,7 @@ const hostLabels = () => import('./skep/host-labels.ts')
  */
 const usage = () => import('./skep/usage.ts')
 const alerts = () => import('./skep/alerts.ts')
+const tokens = () => import('./skep/tokens.ts')
 
 /** The routes, in the order in which they are matched. */
 export const routes: readonly Route<Shared>[] = [
@@ -118,6 +119,31 @@ export const routes: readonly Route<Shared>[] = [
     handle: async (call) => (await import('./skep/overview.ts')).showOverview(call),
   },
   { method: 'GET', path: '/skep/profile', handle: profileAgent },
+  {
+    method: 'GET',
+    path: '/skep/tokens',
+    handle: async (call) => (await tokens()).listTokens(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/tokens/create',
+    handle: async (call) => (await tokens()).createToken(call),
+  },
+  {
+    method: 'GET',
+    path: '/skep/tokens/{name}',
+    handle: async (call) => (await tokens()).inspectToken(call),
+  },
+  {
+    method: 'DELETE',
+    path: '/skep/tokens/{name}',
+    handle: async (call) => (await tokens()).removeToken(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/deferred-join',
+    handle: async (call) => (await tokens()).deferJoin(call),
+  },
   { method: 'GET', path: '/skep/logins', handle: listLogins },
   { method: 'POST', path: '/skep/logins/create', handle: createLogin },
   { method: 'DELETE', path: '/skep/logins/{registry}', handle: removeLogin },

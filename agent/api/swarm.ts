@@ -171,7 +171,11 @@ export async function showUnlockKey(call: ClusterRequestContext): Promise<void> 
 export async function leaveSwarm(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
   const force = isOn(call, 'force')
-  const { state, isManager } = backend.state()
+  const { state, isManager, deferredJoin } = backend.state()
+  if (deferredJoin !== undefined) {
+    await backend.leave({ force })
+    return sendJson(call, 200, { DeferredJoinCancelled: true })
+  }
   if (state === 'inactive') throw new CodedError('not-in-swarm', swarmTexts.notPart)
   if (!force && state === 'locked') {
     throw new CodedError('locked', swarmTexts.leaveLocked)

@@ -14,6 +14,7 @@ import type { CliIo } from './cli-io.ts'
 import {
   type AnyCommand,
   type CliCommand,
+  type CommandGroup,
   exitError,
   type ResolvedCommand,
   usageLine,
@@ -117,12 +118,11 @@ async function dispatch(invocation: Invocation): Promise<number> {
     throw await unknownCommand({ path: programName, commands: await loadCommands() }, word)
   }
   const resolved = { command: found, path: `${programName} ${found.name}` }
-  if (found.type === 'command') {
-    return runCommand(invocation, {
-      resolved: { ...resolved, command: found },
-      words: rest,
-      given: start.values,
-    })
+  const runWithoutVerb = (command: CliCommand): Promise<number> =>
+    runCommand(invocation, { resolved: { ...resolved, command }, words: rest, given: start.values })
+  if (found.type === 'command') return runWithoutVerb(found)
+  if (found.loadDefault !== undefined && !(await namesVerb(found, rest))) {
+    return runWithoutVerb(await found.loadDefault())
   }
   const usage = usageLine(resolved)
   const inner = parseOrExplain(rest, {
@@ -148,6 +148,17 @@ async function dispatch(invocation: Invocation): Promise<number> {
     words,
     given: new Map([...start.values, ...inner.values]),
   })
+}
+
+/** Reports whether the words ask for the group's help or for one of its commands. */
+async function namesVerb(group: CommandGroup, words: readonly string[]): Promise<boolean> {
+  try {
+    const { rest, isHelp } = parseFlags(words, { flags: globalFlags, isInterspersed: false })
+    return isHelp || findCommand(await group.loadCommands(), rest[0] ?? '') !== undefined
+  } catch (error) {
+    if (error instanceof CodedError) return false
+    throw error
+  }
 }
 
 /**

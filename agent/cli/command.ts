@@ -61,6 +61,8 @@ export interface CommandGroup {
   readonly name: string
   readonly short: string
   readonly loadCommands: () => Promise<readonly CliCommand[]>
+  /** Returns the command that runs if the line names none of the group's commands. */
+  readonly loadDefault?: () => Promise<CliCommand>
 }
 
 export type AnyCommand = CliCommand | CommandGroup

@@ -69,6 +69,13 @@ export const commandGroups: readonly CommandGroup[] = [
   },
   {
     type: 'group',
+    name: 'token',
+    short: 'Manage the tokens with which machines join the cluster',
+    loadCommands: async () => (await import('./swarm/token-commands.ts')).tokenCommands,
+    loadDefault: async () => (await import('./swarm/token-commands.ts')).builtInTokenCommand,
+  },
+  {
+    type: 'group',
     name: 'volume',
     short: 'Manage volumes on all nodes',
     loadCommands: async () => (await import('./volumes/volume-commands.ts')).volumeCommands,

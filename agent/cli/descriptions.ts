@@ -42,7 +42,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'image push':
     'Sends only the layers that the manager lacks. Other nodes fetch the image from the cluster when a task needs it. Unlike "docker push", this command uploads nothing to a registry.',
   init: `${init} ${startsAgent}`,
-  join: `${join} ${startsAgent}`,
+  join: `${join} ${startsAgent} With --defer, the command returns at once and the agent keeps trying, also after a reboot. In a chroot, --defer starts nothing and creates no key, so the disk can be cloned.`,
   leave,
   login:
     'Stores the credentials in the cluster, so that every node can pull private images from the registry. Run this command on a manager.',
@@ -92,7 +92,12 @@ export const descriptions: Readonly<Record<string, string>> = {
   'swarm join-token': token,
   'swarm leave': leave,
   'swarm unlock': unlock,
-  token,
+  token:
+    'Run these commands on a manager. The built-in worker and manager tokens never expire, and are replaced with --rotate. A named token can label its nodes, admit a limited number of nodes, and expire.',
+  'token create':
+    'The token is shown only once, because the cluster stores only its hash. Keep it secret, because anyone who has it can add a node. "agent ca --rotate" revokes all named tokens.',
+  'token manager': token,
+  'token worker': token,
   ui: 'Serves the web UI until you press Ctrl-C. Run this command on a manager, or on your own computer with --host ssh://USER@MANAGER.',
   uninstall:
     "Leaves the cluster, and deletes the system service, the agent's containers and its state directory. On the last manager, this DELETES ALL SERVICES, SECRETS AND CONFIGS. Named volumes are kept unless you pass --remove-volumes.",

@@ -4,6 +4,7 @@
 
 import type { Duplex } from 'node:stream'
 import { parseNodeAddress } from '../../core/base/address.ts'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import { emptyOverlay, type OverlayState } from '../../core/dispatch/overlay.ts'
@@ -16,6 +17,7 @@ import { makeSigningKeys } from '../../net/secure/crypto.ts'
 import {
   clusterDigest,
   formatJoinToken,
+  hashSecret,
   joinAddressesMax,
   makeJoinSecret,
 } from '../../net/secure/join-token.ts'
@@ -95,6 +97,7 @@ export class LocalControlApi implements ControlApi {
       return {
         ...common,
         ...(failure === undefined ? { state: 'inactive' } : { state: 'error', error: failure }),
+        ...defined({ deferredJoin: this.#local.deferredJoin }),
         // The address is parsed only in this branch because parsing can be slow. Resolving an
         // interface name requires listing all network interfaces.
         nodeAddress: parseAdvertised(this.#options.config.advertiseAddress).host,
@@ -171,6 +174,10 @@ export class LocalControlApi implements ControlApi {
     return this.#local.join(request)
   }
 
+  async deferJoin(request: Parameters<ControlApi['deferJoin']>[0]): Promise<void> {
+    await this.#local.deferJoin(request)
+  }
+
   async recover(request: RecoverCall): Promise<RecoveryPlan> {
     return this.#local.recover(request)
   }
@@ -214,6 +221,16 @@ export class LocalControlApi implements ControlApi {
   }
 
   async joinTokens(): Promise<{ readonly worker: string; readonly manager: string }> {
+    const { worker = '', manager = '' } = this.stale().view.cluster()?.joinSecrets ?? {}
+    return { worker: this.#formatToken(worker), manager: this.#formatToken(manager) }
+  }
+
+  makeNamedToken(): ReturnType<ControlApi['makeNamedToken']> {
+    const secret = makeJoinSecret()
+    return { secretHash: hashSecret(secret), format: () => this.#formatToken(secret) }
+  }
+
+  #formatToken(secret: string): string {
     const cluster = this.stale().view.cluster()
     if (cluster === undefined) throw new CodedError('not-in-swarm', swarmTexts.notPart)
     const digest = clusterDigest(cluster.key.publicKey)
@@ -222,9 +239,7 @@ export class LocalControlApi implements ControlApi {
       .trust.managers()
       .flatMap(({ managerAddress }) => parseNodeAddress(managerAddress ?? '') ?? [])
       .slice(0, joinAddressesMax)
-    const format = (secret: string): string => formatJoinToken({ digest, secret, addresses })
-    const { worker, manager } = cluster.joinSecrets
-    return { worker: format(worker), manager: format(manager) }
+    return formatJoinToken({ digest, secret, addresses })
   }
 
   makeJoinSecret(): string {

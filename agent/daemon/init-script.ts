@@ -147,12 +147,28 @@ export function scriptInit(): ScriptInit | undefined {
  * fails.
  */
 export function installScript(plan: InitScriptPlan): void {
+  writeAndEnable(plan)
+  callScript(plan.init, 'start')
+}
+
+/**
+ * Writes the script and enables it for the next boot. It works without a running init system, as in
+ * a chroot. Returns false if neither OpenRC nor sysvinit is installed.
+ */
+export function enableScript(plan: ServicePlan): boolean {
+  if (existsSync('/sbin/openrc-run')) writeAndEnable({ ...plan, init: 'OpenRC' })
+  else if (existsSync('/etc/init.d/rc') && existsSync(enabler)) {
+    writeAndEnable({ ...plan, init: 'sysvinit' })
+  } else return false
+  return true
+}
+
+function writeAndEnable(plan: InitScriptPlan): void {
   writeFileSync(newPath, scriptText(plan), { mode: 0o755, flush: true })
   renameSync(newPath, scriptPath)
   if (plan.init === 'OpenRC') run('rc-update', 'add', scriptName, 'default')
   else run(enabler, scriptName, 'defaults')
   run('sync')
-  callScript(plan.init, 'start')
 }
 
 /** Returns the service's process ID, or 0 if the service has no process yet. */

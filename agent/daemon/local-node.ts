@@ -7,10 +7,13 @@
 //                               failed node --leave --force--> no node
 //
 // Only one transition runs at a time. The API is available in all three states (control-api.ts).
+// Without a node, a deferred join may be repeated in the background (deferred-join.ts). It is
+// cancelled by leave, and as soon as there is a node.
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
+import type { DeferredJoin } from '../../core/spec/cluster-json.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { JoinCall, RecoverCall, RestoreCall } from '../api/backend.ts'
 import { formatHostPort } from '../base/addresses.ts'
@@ -27,7 +30,13 @@ import type { InitRequest, Reconnection, RecoveryPlan } from '../node/requests.t
 import { resumeNode } from '../node/resume-node.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
 import { isUnreadable } from '../storage/damage.ts'
+import {
+  hasDeferredJoin,
+  removeDeferredJoin,
+  saveDeferredJoin,
+} from '../storage/deferred-join-file.ts'
 import { parseUnlockKey } from '../storage/keystore.ts'
+import type { JoinRetries } from './deferred-join.ts'
 import { type OwnAddresses, type OwnAddressFlags, ownAddresses } from './local-address.ts'
 
 /**
@@ -46,6 +55,9 @@ export class LocalNode {
    */
   #joiningNode: JoiningNode | undefined
   #isChanging = false
+  #retries: JoinRetries | undefined
+  /** The running attempt of a deferred join. The promise never rejects. */
+  #attempt: Promise<unknown> | undefined
 
   constructor(options: Omit<NodeOptions, 'onApplied'>) {
     const onApplied = (applied: readonly Applied[]): void => {
@@ -62,6 +74,11 @@ export class LocalNode {
   /** The reason why the node could not be opened, together with the remedy. */
   get failure(): string | undefined {
     return this.#failure
+  }
+
+  /** Present while a deferred join is pending. `reason` is empty until an attempt has failed. */
+  get deferredJoin(): { readonly reason: string } | undefined {
+    return this.#retries && { reason: this.#retries.reason() }
   }
 
   /**
@@ -85,7 +102,7 @@ export class LocalNode {
 
   /**
    * Opens the node that is stored in the state directory. If the stored state is unreadable, this
-   * method reports the problem and does not throw.
+   * method reports the problem and does not throw. Without a node, a deferred join continues.
    */
   async resume(): Promise<void> {
     const { stateDirectory, damages } = this.#options
@@ -98,14 +115,19 @@ export class LocalNode {
       damages.report({ path: stateDirectory, reason: reasonOf(error), remedy, isOfRole: true })
       this.#failure = `${reasonOf(error)}; ${remedy}`
     }
+    if (this.#node !== undefined) await this.#cancelDeferredJoin()
+    else if (this.#failure === undefined && hasDeferredJoin(stateDirectory)) await this.#retryJoin()
   }
 
   /** Handles a machine shutdown. See ClusterNode.shutDown. */
   async shutDown(signal: AbortSignal): Promise<void> {
+    this.#retries?.close()
     await this.#node?.shutDown(signal)
   }
 
   async close(): Promise<void> {
+    this.#retries?.close()
+    if (this.#node === undefined) await this.#attempt
     await this.#node?.close()
   }
 
@@ -191,9 +213,52 @@ export class LocalNode {
     })
   }
 
+  /** Stores the request in place of an earlier one, and keeps trying to join in the background. */
+  async deferJoin(request: DeferredJoin): Promise<void> {
+    await (await import('./deferred-join.ts')).checkDeferredJoin(request)
+    await this.#change(async () => {
+      this.#checkFree()
+      await saveDeferredJoin(this.#options.stateDirectory, request)
+      await this.#retryJoin()
+    })
+  }
+
+  async #retryJoin(): Promise<void> {
+    const { retryJoin } = await import('./deferred-join.ts')
+    const { stateDirectory, clock, log } = this.#options
+    const join = (request: JoinCall): Promise<readonly string[]> => {
+      const joined = this.join(request)
+      this.#attempt = Promise.allSettled([joined]).then(() => {
+        this.#attempt = undefined
+      })
+      return joined
+    }
+    this.#retries?.close()
+    this.#retries = retryJoin({ stateDirectory, clock, log, join })
+  }
+
+  /** Reports whether a deferred join was pending. */
+  async #cancelDeferredJoin(): Promise<boolean> {
+    const wasRetrying = this.#retries !== undefined
+    this.#retries?.close()
+    this.#retries = undefined
+    return (await removeDeferredJoin(this.#options.stateDirectory)) || wasRetrying
+  }
+
   async leave({ force }: { readonly force: boolean }): Promise<void> {
+    const wasDeferred = this.#retries !== undefined
     await this.#change(async () => {
       const { stateDirectory, damages } = this.#options
+      if (wasDeferred && this.#node !== undefined) {
+        // The caller has not checked whether this node, which may be a manager, can safely leave.
+        const text =
+          'the deferred join has just succeeded: run "agent leave" again to leave the cluster'
+        throw new CodedError('conflict', text)
+      }
+      const isCancelled = await this.#cancelDeferredJoin()
+      if (isCancelled && this.#node === undefined && this.#failure === undefined) {
+        return this.#options.log('info', 'join.deferred-cancelled')
+      }
       if (this.#node !== undefined) await this.#node.leave()
       else if (this.#failure === undefined) {
         throw new CodedError('not-in-swarm', swarmTexts.notPart)
@@ -238,6 +303,7 @@ export class LocalNode {
 
   async #adopt(node: ClusterNode): Promise<NodeId> {
     this.#node = node
+    await this.#cancelDeferredJoin()
     await node.ready(readyMsMax)
     return node.identity.nodeId
   }
@@ -252,6 +318,8 @@ export class LocalNode {
   }
 
   async #change<T>(run: () => Promise<T>): Promise<T> {
+    // A user's request waits for an attempt in the background instead of failing.
+    if (this.#attempt !== undefined) await this.#attempt
     if (this.#isChanging) {
       throw new CodedError(
         'conflict',

@@ -5,10 +5,12 @@ import {
   closeSync,
   existsSync,
   fsyncSync,
+  mkdirSync,
   openSync,
   readFileSync,
   renameSync,
   rmSync,
+  symlinkSync,
   writeFileSync,
 } from 'node:fs'
 import { dirname } from 'node:path'
@@ -127,12 +129,37 @@ export function isMachineStopping(): boolean {
  * systemctl fails.
  */
 export function installUnit(command: readonly string[]): void {
-  const text = unitText(command)
-  const isPackaged = existsSync(packagedPath) && readFileSync(packagedPath, 'utf8') === text
-  if (!isPackaged || existsSync(unitPath)) writeUnit(text)
+  provideUnit(command)
   // `systemctl enable` also reloads all units. A separate `daemon-reload` is omitted, because each
   // reload takes a long time on a slow machine.
   systemctl('enable', '--now', unitName)
+  syncUnit()
+}
+
+/**
+ * Writes the unit and enables it for the next boot. It works without a running systemd, as in a
+ * chroot. Returns false if systemd is not the installed init system.
+ */
+export function enableUnit(command: readonly string[]): boolean {
+  if (!['/usr/lib', '/lib'].some((lib) => existsSync(`${lib}/systemd/systemd`))) return false
+  mkdirSync(wantsPath, { recursive: true })
+  const path = provideUnit(command)
+  rmSync(`${wantsPath}/${unitName}`, { force: true })
+  symlinkSync(path, `${wantsPath}/${unitName}`)
+  syncUnit()
+  return true
+}
+
+/** Writes the unit unless the packaged unit is the same, and returns the path of the unit in use. */
+function provideUnit(command: readonly string[]): string {
+  const text = unitText(command)
+  const isPackaged = existsSync(packagedPath) && readFileSync(packagedPath, 'utf8') === text
+  if (isPackaged && !existsSync(unitPath)) return packagedPath
+  writeUnit(text)
+  return unitPath
+}
+
+function syncUnit(): void {
   for (const directory of [dirname(unitPath), wantsPath]) {
     const fd = openSync(directory, 'r')
     fsyncSync(fd)

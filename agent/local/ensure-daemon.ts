@@ -52,6 +52,21 @@ export function daemonCommand(flags: DaemonFlagValues): readonly string[] {
   return [...self, 'daemon', ...formatDaemonFlags(flags)]
 }
 
+/** Works like `daemonCommand`, but first copies the executable if a service could not start it. */
+export function startableCommand(
+  flags: DaemonFlagValues,
+  say: (line: string) => void,
+): readonly string[] {
+  const [program = '', ...words] = daemonCommand(flags)
+  const startable = isExecutable() ? startableProgram(program) : program
+  if (startable !== program) {
+    say(
+      `Copied this executable to ${startable}, because SELinux does not let systemd start programs in ${dirname(program)}.`,
+    )
+  }
+  return [startable, ...words]
+}
+
 /**
  * Starts a daemon unless one is listening on the socket, and reports whether it started one. If the
  * daemon does not start, throws `unavailable` with the last lines of its log.
@@ -74,14 +89,11 @@ export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolea
       `The agent will not start again after a reboot. To start it at boot, make your init system run "${formatShellWords(command)}".`,
     )
   } else {
-    const [program = '', ...words] = command
-    const startable = isExecutable() ? startableProgram(program) : program
-    if (startable !== program) {
-      say(
-        `Copied this executable to ${startable}, because SELinux does not let systemd start programs in ${dirname(program)}.`,
-      )
-    }
-    service.install({ command: [startable, ...words], logPath, markPath: stopMarkOf(socketPath) })
+    service.install({
+      command: startableCommand(flags, say),
+      logPath,
+      markPath: stopMarkOf(socketPath),
+    })
     say(`Started the agent as ${service.name}; it starts automatically at boot.`)
   }
   const startedMs = clock.steadyMs()

@@ -13,7 +13,7 @@ import {
 } from '../base/daemon-flags.ts'
 import { ApiClient } from '../cli/api.ts'
 import type { LocalCommands } from '../cli/cli.ts'
-import { type CliCommand, type CommandContext, exactly, none } from '../cli/command.ts'
+import { type CliCommand, type CommandContext, exactly, exitError, none } from '../cli/command.ts'
 import { hostDefault } from '../cli/daemon-host.ts'
 import { checkFlagVersions } from '../cli/flag-versions.ts'
 import { listFormatFlag } from '../cli/flags/common-flags.ts'
@@ -97,20 +97,51 @@ const joinCommandRow: CliCommand = {
       kind: 'bool',
       help: 'Restore trust between this node and its cluster. The node keeps its ID and containers, and a former manager becomes a worker',
     },
+    {
+      name: 'defer',
+      kind: 'bool',
+      help: 'Store the request and let the agent retry it until it succeeds, for disk images and cloud-init',
+    },
+    {
+      name: 'no-start',
+      kind: 'bool',
+      help: 'With --defer, wait for the next boot, for a running machine whose disk will be cloned',
+    },
+    {
+      name: 'token-file',
+      kind: 'string',
+      help: 'Read the token from this file; with --defer, the file is read again for every attempt',
+    },
     ...daemonFlagRows.filter((flag) => !joinFlags.some((each) => each.name === flag.name)),
     serviceFlag,
   ],
-  ...startingAgent(async () => {
-    const { joinByToken, joinRequest } = await import('../cli/swarm/swarm.ts')
-    const { parseJoinToken } = await import('../../net/secure/join-token.ts')
-    return {
-      run: joinByToken,
-      check: async (call) => void parseJoinToken(joinRequest(call).JoinToken),
-      // After a timeout, a manager may still process the join request. The agent keeps running so
-      // that a retry uses the same node identity, which the manager recognizes.
-      isOpen: (error) => hasCode(error, 'timeout', 'unavailable'),
-    }
-  }),
+  isAgentStarter: true,
+  run: (call) => (call.flags.isOn('defer') ? joinLater(call) : joinNow(call)),
+}
+
+async function joinNow(call: CommandContext): Promise<number | undefined> {
+  if (call.flags.isOn('no-start')) throw exitError('--no-start requires --defer', 1)
+  const { joinByToken, joinRequest } = await import('../cli/swarm/swarm.ts')
+  const { parseJoinToken } = await import('../../net/secure/join-token.ts')
+  const file = call.flags.isSet('token-file')
+    ? await (await import('./defer-join.ts')).tokenFromFile(call)
+    : undefined
+  return startingAgent(async () => ({
+    run: (started) => joinByToken(started, file),
+    check: async () => void parseJoinToken(joinRequest(call, file).JoinToken),
+    // After a timeout, a manager may still process the join request. The agent keeps running so
+    // that a retry uses the same node identity, which the manager recognizes.
+    isOpen: (error) => hasCode(error, 'timeout', 'unavailable'),
+  })).run(call)
+}
+
+async function joinLater(call: CommandContext): Promise<undefined> {
+  const { deferJoin } = await import('./defer-join.ts')
+  return deferJoin(call, {
+    flags: startValues(call),
+    withAgent: (run) =>
+      startingAgent(async () => ({ run, check: async () => undefined, isPatient: true })).run(call),
+  })
 }
 
 const restoreCommandRow: CliCommand = {
@@ -368,6 +399,8 @@ interface StartingCommand {
    * Whether the command fails if the cluster port is in use. A worker can run without that port.
    */
   readonly needsPort?: boolean
+  /** Whether the command can wait for an interface that does not have an address yet. */
+  readonly isPatient?: boolean
   /**
    * Reports whether the request might still succeed despite this error. If so, the agent is left
    * running so that it remembers the request.
@@ -388,23 +421,26 @@ function startingAgent(
       undoEnsureDaemon: dismissDaemon,
       ensureDaemon,
     } = await import('./ensure-daemon.ts')
-    const given = socketValues(call)
-    const listen = given['listen-addr']
-    const flags =
-      listen === undefined ? given : { ...given, 'listen-addr': parseNodeAddress(listen) }
+    const flags = startValues(call)
     const command = await load()
     const check = async (config: DaemonConfig): Promise<void> => {
       const { ownAddresses } = await import('../daemon/local-address.ts')
-      const { listenOn } = ownAddresses(namedAddresses(call.flags), {
-        listen: config.listenAddress,
-        advertise: config.advertiseAddress,
-      })
+      const configured = { listen: config.listenAddress, advertise: config.advertiseAddress }
+      const { listenOn } =
+        command.isPatient === true
+          ? { listenOn: configured.listen }
+          : ownAddresses(namedAddresses(call.flags), configured)
       await command.check(call)
       if (command.needsPort === true) await checkPort(listenOn, config)
       await checkMetricsAddress(config)
       const { worstProblem: worstFault } = await import('./doctor.ts')
       const worst = await worstFault(await placesOf(config))
       if (worst !== undefined) writeLine(call.io.stderr, `WARNING: ${worst}`)
+      // The new daemon would otherwise begin a stored join before it receives this command.
+      const { removeDeferredJoin } = await import('../storage/deferred-join-file.ts')
+      if (await removeDeferredJoin(config.stateDirectory)) {
+        writeLine(call.io.stderr, 'The earlier deferred join was cancelled.')
+      }
     }
     const options: EnsureDaemonOptions = {
       flags,
@@ -427,6 +463,13 @@ function startingAgent(
     })
   }
   return { isAgentStarter: true, run }
+}
+
+/** Returns the flags for a daemon that the command starts. */
+function startValues(call: CommandContext): DaemonFlagValues {
+  const given = socketValues(call)
+  const listen = given['listen-addr']
+  return listen === undefined ? given : { ...given, 'listen-addr': parseNodeAddress(listen) }
 }
 
 /**

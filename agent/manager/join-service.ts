@@ -1,16 +1,19 @@
-// Admits new nodes to the cluster. A joining node presents either the worker token or the manager
-// token, and the token determines the node's role. In return, the node receives the member table
+// Admits new nodes to the cluster. A joining node presents the worker token, the manager token or a
+// named token, which determines the node's role. In return, the node receives the member table
 // and certificates for its keys. A former member can use a token to be re-admitted with its ID.
 
 import { parseNodeAddress } from '../../core/base/address.ts'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
-import type { ClusterId, NodeId } from '../../core/base/id.ts'
+import type { ClusterId, CredentialId, NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { noLeader } from '../../core/base/no-leader.ts'
 import type { Command } from '../../core/command/command.ts'
+import { tokenRefusal } from '../../core/command/join-token.ts'
 import { readmitCommand } from '../../core/command/readmit.ts'
+import { isJoiningWith, stateOfToken } from '../../core/object/fleet/credential.ts'
 import type { Epoch } from '../../core/raft/types.ts'
+import type { View } from '../../core/store/view.ts'
 import type { Newcomer, PeerHandlers } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import {
@@ -33,7 +36,7 @@ import type { LeaderClient } from './leader-client.ts'
 import type { Manager } from './manager.ts'
 import { signTableOf } from './member-table.ts'
 import { clusterOf } from './session-welcome.ts'
-import { createTokenCheck, type TokenCheck } from './token-check.ts'
+import { createTokenCheck, findNamedToken, type TokenCheck } from './token-check.ts'
 
 /**
  * The request of a joining node. The node chooses its own random ID, so the managers can recognize
@@ -153,7 +156,13 @@ async function admit(
   const { role, key, secret } = joining
   const isManager = role === 'manager'
   tags.check(id)
-  if (isManager) await checkReachable(managerAddress, parts)
+  const address = request.address === '' ? joining.host : request.address
+  const checkToken = () => checkNamedToken(leaderClient, { secret, id, address })
+  if (isManager) {
+    // An expired token must not make this manager connect to an address.
+    checkToken()
+    await checkReachable(managerAddress, parts)
+  }
   const command: Command = {
     type: 'node.join',
     id,
@@ -161,10 +170,12 @@ async function admit(
     availability,
     keys: { worker: key, ...(isManager ? { manager: request.managerKey } : {}) },
     ...(isManager ? { managerAddress } : {}),
-    address: request.address === '' ? joining.host : request.address,
+    address,
     ...defined({ stateLevel: request.stateLevel }),
   }
-  const submitted = tokens.atRequest(secret).then(() => leaderClient.submit(command))
+  const submitted = tokens
+    .atRequest(secret)
+    .then(() => leaderClient.submit({ ...command, ...defined({ tokenId: checkToken() }) }))
   const { warnings } = await withLeaderTimeout(clock, submitted)
   for (const warning of warnings) log('warn', 'join.warning', { node: id, warning })
   const cluster = clusterOf(machine)
@@ -204,8 +215,11 @@ async function readmit(
     const claim = isSignedBy(certificate, signers) ? readUnverified(certificate) : undefined
     const address = request.address === '' ? host : request.address
     const index = machine.appliedIndex
+    const tokenId = checkNamedToken(leaderClient, { secret, id, address })
     const readmission = { id, key, tokenRole, claim, address, availability, index }
-    await leaderClient.submit(readmitCommand(machine.view, readmission))
+    await leaderClient.submit(
+      readmitCommand(machine.view, { ...readmission, ...defined({ tokenId }) }),
+    )
     return tokenRole
   }
   const tokenRole = await withLeaderTimeout(clock, submit())
@@ -217,12 +231,41 @@ async function readmit(
     managerCertificate: new Uint8Array(0),
     table: signTableOf(machine).signed,
     epoch: machine.raft.epoch,
-    warnings: tokenRole === 'manager' ? [managerTokenWarning] : [],
+    warnings: tokenRole === 'manager' ? [managerTokenWarning(machine.view, secret)] : [],
   }
 }
 
-const managerTokenWarning =
-  'This worker has seen the manager token. To replace the token, run "agent token manager --rotate" on a manager.'
+/**
+ * Returns the ID of a named token, or undefined for a built-in token. Throws and records the
+ * rejection if the token is expired or used up. The leader checks again when it counts the use.
+ */
+function checkNamedToken(
+  leaderClient: LeaderClient,
+  joining: { readonly secret: string; readonly id: NodeId; readonly address: string },
+): CredentialId | undefined {
+  const { view } = leaderClient.stale()
+  const token = findNamedToken(view, joining.secret)
+  if (token === undefined) return undefined
+  const state = stateOfToken(token, leaderClient.leaderTime().nowMs)
+  const node = view.get('node', joining.id)
+  // A node that has taken one of the uses needs no second use to be re-admitted.
+  const hasUse = state === 'used-up' ? node?.joinToken?.id === token.id : isJoiningWith(node, token)
+  if (state === 'active' || hasUse) return token.id
+  // The machine is rejected even if the cluster cannot record it.
+  leaderClient
+    .submit({ type: 'token.rejected', id: token.id, address: joining.address })
+    .catch((error: unknown) => {
+      if (!(error instanceof CodedError)) throw error
+    })
+  throw tokenRefusal(token, state)
+}
+
+function managerTokenWarning(view: View, secret: string): string {
+  const name = findNamedToken(view, secret)?.name
+  return name === undefined
+    ? 'This worker has seen the manager token. To replace the token, run "agent token manager --rotate" on a manager.'
+    : `This worker has seen a manager token. To remove the token, run "agent token rm ${name}" on a manager.`
+}
 
 /**
  * Checks that the new manager accepts connections at its address. Throws `failed-precondition`, or

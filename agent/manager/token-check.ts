@@ -6,11 +6,16 @@
 //   the leader has just responded.
 // - For a join request, this manager always contacts the leader. All requests that arrive within
 //   20 ms share one call to the leader. These requests then continue together and share one commit.
+//
+// A named token that is expired or used up passes both checks, because only the request shows
+// whether the node has already taken a use. The join command decides (core/command/join-token.ts).
 
 import { CodedError } from '../../core/base/error.ts'
+import { tokenRefusal } from '../../core/command/join-token.ts'
+import type { Credential } from '../../core/object/fleet/credential.ts'
 import type { View } from '../../core/store/view.ts'
 import type { CertificateRole } from '../../net/secure/certificate.ts'
-import { isSameSecret } from '../../net/secure/join-token.ts'
+import { hashSecret, isSameSecret } from '../../net/secure/join-token.ts'
 import type { Clock } from '../base/clock.ts'
 import type { LeaderClient } from './leader-client.ts'
 
@@ -73,7 +78,15 @@ function findRole(view: View | undefined, secret: string): CertificateRole | und
   const secrets = view?.cluster()?.joinSecrets
   if (secrets === undefined) return undefined
   if (isSameSecret(secret, secrets.worker)) return 'worker'
-  return isSameSecret(secret, secrets.manager) ? 'manager' : undefined
+  if (isSameSecret(secret, secrets.manager)) return 'manager'
+  const token = findNamedToken(view, secret)
+  return token?.ended === undefined ? token?.role : undefined
+}
+
+/** Finds a named token in any state. The time of comparing hashes reveals nothing about a secret. */
+export function findNamedToken(view: View | undefined, secret: string): Credential | undefined {
+  const hash = hashSecret(secret)
+  return view?.all('credential').find((each) => each.type === 'join' && each.secretHash === hash)
 }
 
 function roleOf(view: View | undefined, secret: string): CertificateRole {
@@ -85,5 +98,7 @@ function roleOf(view: View | undefined, secret: string): CertificateRole {
   }
   const role = findRole(view, secret)
   if (role !== undefined) return role
+  const token = findNamedToken(view, secret)
+  if (token?.ended !== undefined) throw tokenRefusal(token, token.ended)
   throw new CodedError('invalid-argument', 'A valid join token is necessary to join this cluster')
 }

@@ -229,6 +229,10 @@ export async function askUntilAnswered(
     try {
       return await peers.call({ ...call, timeoutMs })
     } catch (error) {
+      if (error instanceof CodedError && error.detail['isOtherKey'] === true) {
+        const text = `${error.message}; the token belongs to another cluster, or "agent ca --rotate" has revoked it: get a new token from a manager`
+        throw new CodedError(error.code, text, { cause: error })
+      }
       const isLost = error instanceof CodedError && error.detail['isLost'] === true
       if (!isLost || clock.steadyMs() + retryMs * 2 > deadlineMs) throw error
       await clock.sleep(retryMs)

@@ -68,6 +68,7 @@ function facts({ clock }: View, { row, tone, isUnreachable }: NodeStatus): Tree 
     Architecture &&
       h('span', {}, `${Architecture}, ${formatCount(CPUs, 'CPU')}, ${formatBytes(MemoryBytes)}`),
     row.AgentVersion && h('span', {}, `agent ${row.AgentVersion}`),
+    row.JoinToken && h('span', {}, `joined with token ${row.JoinToken}`),
   )
 }
 

@@ -55,6 +55,11 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
   // A node that does not respond is soon marked as down, and a node leaves only on request.
   'node-unknown': undefined,
   'node-left': undefined,
+  'join-token': {
+    delayMs: minuteMs,
+    over: 'no longer rejects machines',
+    was: 'rejected a machine',
+  },
   cluster: undefined,
   update: { delayMs: 0, over: 'no longer has a paused update', was: 'had a paused update' },
   disk: {

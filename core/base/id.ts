@@ -16,6 +16,7 @@ export type ClusterId = Branded<'cluster'>
 export type AttachmentId = Branded<'attachment'>
 export type VolumeId = Branded<'volume'>
 export type LoginId = Branded<'login'>
+export type CredentialId = Branded<'credential'>
 export type CertificateId = Branded<'certificate'>
 
 const digits = '0123456789abcdefghijklmnopqrstuvwxyz'

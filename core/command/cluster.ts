@@ -10,6 +10,7 @@ import type { Draft } from '../store/draft.ts'
 import { allManagersSupport } from '../store/level.ts'
 import { settingsVersionOf } from './alerts.ts'
 import type { Command, CommandAnswer } from './command.ts'
+import { revokeTokens } from './join-token.ts'
 import { demoted } from './node.ts'
 import { checkVersion } from './version.ts'
 
@@ -68,6 +69,7 @@ export function updateCluster(
     spec: command.spec,
     joinSecrets: { ...cluster.joinSecrets, ...command.rotate },
   })
+  if (command.nextKey !== undefined) revokeTokens(draft)
   return { id: cluster.id, warnings: [] }
 }
 

@@ -10,6 +10,7 @@ import type {
   AttachmentId,
   ClusterId,
   ConfigId,
+  CredentialId,
   NetworkId,
   NodeId,
   SecretId,
@@ -38,6 +39,7 @@ import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import type { TaskReport } from '../object/task.ts'
 import type { NodeVolumes } from '../object/volume.ts'
+import type { JoinTokenCommand } from './join-token.ts'
 
 export type Command =
   | {
@@ -121,6 +123,8 @@ export type Command =
       readonly stateLevel?: number
       /** The initial number of key rotations of a re-admitted node. The default is 0. */
       readonly rotation?: number
+      /** The named token that the node has presented. */
+      readonly tokenId?: CredentialId
     }
   /** Replaces a node's keys. The previous keys in `from` prove the node's identity. */
   | {
@@ -239,6 +243,7 @@ export type Command =
       readonly auth: string
     }
   | { readonly type: 'login.remove'; readonly registry: string }
+  | JoinTokenCommand
   /**
    * Starts tracking volume locations, even if no service has volumes yet. The command has no effect
    * while any manager is too old to support volumes.

@@ -9,6 +9,7 @@ import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { releaseNodeVolumes } from '../control/volumes.ts'
 import { isRestarting } from '../object/agent-restart.ts'
+import { isJoiningWith } from '../object/fleet/credential.ts'
 import {
   memberIdOf,
   type Node,
@@ -22,6 +23,7 @@ import { epochOf, succeedsKey } from '../store/key-order.ts'
 import { agentOf, checkLevel, levelFault } from '../store/level.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
+import { returnUse, takeUse, usableToken } from './join-token.ts'
 import { acceptedDescription } from './node-restriction.ts'
 import { checkVersion } from './version.ts'
 
@@ -36,12 +38,24 @@ export function joinNode(
     throw new CodedError('invalid-argument', text)
   }
   const known = draft.get('node', id)
+  // A repeated request has already taken its use, which may have been the last one.
+  const { tokenId } = command
+  const token =
+    tokenId === undefined || isRepeated(draft, known, tokenId)
+      ? undefined
+      : usableToken(draft, tokenId)
   if (known !== undefined) {
     // The node is repeating its request, possibly after a restart, because the first response was
     // lost.
     if (equal(known.keys.worker, keys.worker) && known.spec.role === role) {
       const place = managerAddress === undefined ? {} : { managerAddress }
-      draft.put<Node>({ ...known, keys, ...place })
+      // The machine may have got another token since its first request.
+      const isSwitched = token !== undefined && known.description === undefined
+      if (isSwitched) returnUse(draft, known)
+      const labelled = isSwitched
+        ? { spec: { ...known.spec, labels: token.labels }, joinToken: takeUse(draft, token) }
+        : {}
+      draft.put<Node>({ ...known, keys, ...place, ...labelled })
       return { id, warnings: [] }
     }
     throw new CodedError(
@@ -59,10 +73,10 @@ export function joinNode(
   draft.put<Node>({
     kind: 'node',
     id,
-    spec: { labels: {}, role, availability },
+    spec: { labels: token?.labels ?? {}, role, availability },
     keys,
     generation: 1,
-    ...defined({ rotation: command.rotation }),
+    ...defined({ rotation: command.rotation, joinToken: token && takeUse(draft, token) }),
     ...keyEpochOf(draft),
     status: { state: 'unknown', address },
     ...(keys.manager === undefined || managerAddress === undefined
@@ -70,6 +84,11 @@ export function joinNode(
       : { managerAddress, memberId: id }),
   })
   return { id, warnings: role === 'manager' ? managerWarnings(draft) : [] }
+}
+
+function isRepeated(draft: Draft, known: Node | undefined, tokenId: string): boolean {
+  const token = draft.get('credential', tokenId)
+  return token !== undefined && token.ended === undefined && isJoiningWith(known, token)
 }
 
 /** Updates a node's labels, availability and role. */
@@ -188,6 +207,7 @@ export function removeNode(
     throw new CodedError('failed-precondition', `node ${node.id} is not down and can't be removed`)
   }
   releaseNodeVolumes(draft, node)
+  returnUse(draft, node)
   draft.remove('node', node.id)
   for (const { id, nodeId } of draft.all('attachment')) {
     if (nodeId === node.id) draft.remove('attachment', id)
@@ -201,6 +221,7 @@ export function forgetNode(
   command: Extract<Command, { type: 'node.forget' }>,
 ): CommandAnswer {
   const node = nodeOf(draft, command.id)
+  returnUse(draft, node)
   if (node.description === undefined) draft.remove('node', node.id)
   return { id: node.id, warnings: [] }
 }

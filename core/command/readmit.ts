@@ -4,11 +4,13 @@
 //
 //   - The node holds the member's recorded key.
 //   - The node holds a later key of the member, which the cluster has certified.
-//   - The token is the manager token, whose holder could read all secrets anyway.
+//   - The token is the manager token, whose holder could read all secrets anyway. A named token is
+//     never such a proof, because its holder could then take over more nodes than it has uses.
 
+import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { CodedError } from '../base/error.ts'
-import type { NodeId } from '../base/id.ts'
+import type { CredentialId, NodeId } from '../base/id.ts'
 import { type NodeAvailability, type NodeRole, nodeName } from '../object/node.ts'
 import { isManager, type KeyClaim, originOf, succeedsKey } from '../store/key-order.ts'
 import type { View } from '../store/view.ts'
@@ -19,6 +21,8 @@ export interface Readmission {
   /** The worker key that the node has proved to hold. */
   readonly key: Uint8Array
   readonly tokenRole: NodeRole
+  /** Present for a named token. Its use is counted only if the cluster does not know the node. */
+  readonly tokenId?: CredentialId
   /** The node's certificate, if it is signed with the current cluster key or a successor of it. */
   readonly claim: KeyClaim | undefined
   readonly address: string
@@ -33,13 +37,14 @@ export interface Readmission {
  * the ID belongs to a manager, and `permission-denied` if the node has no proof.
  */
 export function readmitCommand(view: View, request: Readmission): Command {
-  const { id, key, tokenRole, claim, address, availability, index } = request
+  const { id, key, tokenRole, tokenId, claim, address, availability, index } = request
   const keys = { worker: key }
   const node = view.get('node', id)
   if (node === undefined) {
     // The node may have been removed because its key was stolen. Every rotation takes a log entry,
     // so counting on from the log index puts the new key after all keys that the ID has had.
-    return { type: 'node.join', id, role: 'worker', keys, address, availability, rotation: index }
+    const join = { id, role: 'worker', keys, address, availability, rotation: index } as const
+    return { type: 'node.join', ...join, ...defined({ tokenId }) }
   }
   if (isManager(node)) {
     throw new CodedError(
@@ -52,7 +57,8 @@ export function readmitCommand(view: View, request: Readmission): Command {
     claim.role === 'worker' &&
     equal(claim.key, key) &&
     succeedsKey(view, node, originOf(claim, node))
-  if (equal(node.keys.worker, key) || isCertified || tokenRole === 'manager')
+  const isConfirmed = tokenRole === 'manager' && tokenId === undefined
+  if (equal(node.keys.worker, key) || isCertified || isConfirmed)
     return { type: 'node.rekey', id, from: { worker: node.keys.worker }, keys }
   throw new CodedError(
     'permission-denied',

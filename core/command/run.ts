@@ -27,6 +27,7 @@ import type { Command, CommandAnswer, CommandType } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { setHostLabels } from './host-labels.ts'
 import { rotateRoot } from './host-root.ts'
+import { createToken, noteRejection, removeToken } from './join-token.ts'
 import { removeLogin, setLogin } from './login.ts'
 import {
   createAttachment,
@@ -94,6 +95,9 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'attachment.remove': removeAttachment,
   'login.set': setLogin,
   'login.remove': removeLogin,
+  'token.create': createToken,
+  'token.remove': removeToken,
+  'token.rejected': noteRejection,
   'volume.remove': removeVolume,
   'volumes.track': startVolumeTracking,
   'volumes.report': reportVolumes,

@@ -19,6 +19,7 @@
 //   clock-runner.ts        the time of day, and the clocks of the nodes
 //   sessions.ts            node assignments and liveness
 //   members.ts             Raft membership
+//   node-remover.ts        the removal of workers that stay down
 //   snapshots.ts           snapshots of the store
 //   alert-runner.ts        alert notifications
 
@@ -40,6 +41,7 @@ import { ControllerRunner } from './controller-runner.ts'
 import type { ManagerContext } from './manager-context.ts'
 import type { EntryData, ManagerEffect, ManagerEvent } from './manager-events.ts'
 import { Members } from './members.ts'
+import { NodeRemover } from './node-remover.ts'
 import { PendingReads } from './pending-reads.ts'
 import { Proposer } from './proposer.ts'
 import { Sessions } from './sessions.ts'
@@ -82,6 +84,7 @@ export class ManagerMachine {
   readonly #proposer: Proposer
   readonly #sessions: Sessions
   readonly #members: Members
+  readonly #remover: NodeRemover
   readonly #snapshots: Snapshots
   #alerts: AlertRunner | undefined
   /**
@@ -131,6 +134,7 @@ export class ManagerMachine {
       wallMs: () => this.#clock.wallMs,
     })
     this.#sessions = new Sessions(context)
+    this.#remover = new NodeRemover(context)
     this.#snapshots = new Snapshots(context, snapshot)
   }
 
@@ -225,6 +229,7 @@ export class ManagerMachine {
       this.#controllers.wakeAtMs,
       this.#sessions.wakeAtMs,
       this.#members.wakeAtMs,
+      this.#remover.wakeAtMs,
       this.#clocks.wakeAtMs,
       this.#alerts?.wakeAtMs ?? Infinity,
     )
@@ -257,6 +262,7 @@ export class ManagerMachine {
     if (this.#isReady) {
       const { nowMs } = this.#clock
       this.#sessions.judge(nowMs)
+      this.#remover.run(nowMs)
       this.#sessions.releaseVolumes(this.#controllers.due(nowMs), nowMs)
       this.#controllers.run(nowMs)
       this.#members.reconcile(nowMs)
@@ -383,6 +389,7 @@ export class ManagerMachine {
     this.#clocks.begin()
     const { nowMs } = this.#clock
     this.#members.begin(nowMs)
+    this.#remover.begin(nowMs)
     this.#sessions.begin(nowMs)
     this.#controllers.begin(nowMs)
     this.#proposer.runQueued(nowMs)
@@ -395,6 +402,7 @@ export class ManagerMachine {
     this.#controllers.end()
     this.#sessions.end()
     this.#members.end()
+    this.#remover.end()
     this.#alerts?.end()
   }
 
@@ -428,6 +436,7 @@ export class ManagerMachine {
     this.#effects.push({ type: 'applied', applied })
     this.#clocks.follow(applied)
     this.#members.follow(applied)
+    this.#remover.follow(applied, this.#clock.nowMs)
     this.#sessions.follow(applied)
     this.#alerts?.follow(applied, this.#clock.nowMs)
   }

@@ -1,7 +1,7 @@
 // A Node is a machine in the cluster. The administrator sets the `spec`, the node itself reports
 // the `description`, and the managers maintain the `status`.
 
-import type { NodeId } from '../base/id.ts'
+import type { CredentialId, NodeId } from '../base/id.ts'
 import type { Labels, Meta } from './meta.ts'
 
 export type NodeRole = 'worker' | 'manager'
@@ -265,6 +265,13 @@ export interface Node extends Meta<NodeId> {
    * A certificate from an earlier epoch never replaces that key.
    */
   readonly keyEpoch?: number
+  /** The named token with which the node joined. The record outlives the token. */
+  readonly joinToken?: {
+    readonly id: CredentialId
+    readonly name: string
+    /** The duration after which the node is removed if it is a worker and is down. */
+    readonly removeAfterMs?: number
+  }
   readonly description?: NodeDescription
   readonly status: NodeStatus
   /**

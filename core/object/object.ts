@@ -8,6 +8,7 @@
 import type { Attachment } from './attachment.ts'
 import type { Certificate } from './certificate.ts'
 import type { Cluster } from './cluster.ts'
+import type { Credential } from './fleet/credential.ts'
 import type { Login } from './login.ts'
 import type { Network } from './network.ts'
 import type { Node } from './node.ts'
@@ -27,6 +28,7 @@ export type ClusterObject =
   | Config
   | Volume
   | Login
+  | Credential
   | Certificate
 export type ObjectKind = ClusterObject['kind']
 
@@ -41,6 +43,7 @@ export type ObjectOf<Kind extends ObjectKind> = Extract<ClusterObject, { readonl
  */
 export const levelOfKind: { readonly [Kind in ObjectKind]: number } = {
   cluster: 1,
+  credential: 4,
   node: 1,
   network: 1,
   attachment: 1,

@@ -13,6 +13,7 @@ import {
   boolean,
   type Codec,
   durationNs,
+  type FieldMap,
   given,
   int64,
   labels,
@@ -284,18 +285,38 @@ export interface SwarmJoin {
   readonly availability: 'active' | 'pause' | 'drain'
 }
 
-const joinJson = object<SwarmJoin>({
+const joinFields: FieldMap<SwarmJoin> = {
   listenAddress: unlessZero('ListenAddr', string),
   advertiseAddress: unlessZero('AdvertiseAddr', string),
   dataPathAddress: unlessZero('DataPathAddr', string),
   remoteAddresses: always('RemoteAddrs', strings, []),
   joinToken: always('JoinToken', string, ''),
   availability: always('Availability', availabilityJson, 'active'),
-})
+}
+const joinJson = object<SwarmJoin>(joinFields)
 
 /** Parses the body of POST /swarm/join. Throws `bad-request`. */
 export function parseSwarmJoin(body: unknown): SwarmJoin {
   return parseAs(joinJson, body)
+}
+
+/** The parameters of POST /skep/deferred-join. With `tokenFile`, the token is empty. */
+export interface DeferredJoin extends SwarmJoin {
+  readonly tokenFile?: string
+}
+
+const deferredJoinJson = object<DeferredJoin>({
+  ...joinFields,
+  tokenFile: unlessZero('TokenFile', string),
+})
+
+/** Parses the body of POST /skep/deferred-join. Throws `bad-request`. */
+export function parseDeferredJoin(body: unknown): DeferredJoin {
+  return parseAs(deferredJoinJson, body)
+}
+
+export function formatDeferredJoin(join: DeferredJoin): unknown {
+  return deferredJoinJson.format(join)
 }
 
 /** The parameters of POST /skep/recover. */

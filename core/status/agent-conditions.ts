@@ -51,6 +51,12 @@ function wordsOf(
       }
     case 'failed':
       return { title: 'cannot participate in its cluster', rest: `: ${alone.reason}` }
+    case 'joining':
+      return {
+        title: 'is trying to join a cluster',
+        rest: alone.reason === '' ? '.' : `. The last attempt failed: ${alone.reason}`,
+        help: 'The agent tries again at least once a minute. To use another token, replace the token file if there is one, or run "agent join --defer TOKEN". To stop trying, run "agent leave".',
+      }
     case 'outside':
       return {
         title: 'is not part of a cluster',

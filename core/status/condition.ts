@@ -33,6 +33,8 @@ export type ConditionKind =
   | 'node-unknown'
   /** A node has left the cluster, but it is still listed and has not been drained. */
   | 'node-left'
+  /** A machine was recently rejected because its join token is expired or used up. */
+  | 'join-token'
   /** The promotion or demotion of a node has not finished. */
   | 'role'
   /** A service does not run as specified, for a reason that no other kind covers. */
@@ -193,6 +195,8 @@ export type Isolation =
   | { readonly type: 'cut-off'; readonly sinceMs: number; readonly addresses: readonly string[] }
   | { readonly type: 'locked'; readonly sinceMs: number }
   | { readonly type: 'failed'; readonly sinceMs: number; readonly reason: string }
+  /** A deferred join is pending. `reason` is empty until an attempt has failed. */
+  | { readonly type: 'joining'; readonly sinceMs: number; readonly reason: string }
   /** The agent is not part of a cluster. */
   | { readonly type: 'outside'; readonly sinceMs: number }
 

@@ -21,6 +21,7 @@ import { findNodeConditions } from './node-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
 import { findStorageConditions } from './storage-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
+import { findTokenConditions } from './token-conditions.ts'
 import { findTrustConditions } from './trust-conditions.ts'
 import { findVerdictConditions } from './verdict.ts'
 import { findVolumeConditions } from './volume-conditions.ts'
@@ -33,6 +34,7 @@ const finders: readonly Finder[] = [
   findTrustConditions,
   findNodeConditions,
   findMemberConditions,
+  findTokenConditions,
   findVerdictConditions,
   findMachineConditions,
   findClockConditions,

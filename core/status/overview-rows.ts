@@ -59,6 +59,7 @@ export function nodeRow(
     CPUs: (description?.resources.nanoCpus ?? 0) / 1e9,
     MemoryBytes: description?.resources.memoryBytes ?? 0,
     AgentVersion: description?.agentVersion ?? '',
+    ...defined({ JoinToken: node.joinToken?.name }),
     ...(limitsFound.length === 0 ? {} : { Limits: limitsFound, Warnings: limitsFound }),
   }
 }

@@ -88,6 +88,8 @@ export interface NodeRow {
   readonly CPUs: number
   readonly MemoryBytes: number
   readonly AgentVersion: string
+  /** The name of the token with which the node joined. Absent for the built-in tokens. */
+  readonly JoinToken?: string
   /**
    * The warnings of `agent doctor` for this node. More serious findings are listed in `Conditions`
    * instead.

@@ -5,6 +5,7 @@
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { Cluster } from '../object/cluster.ts'
+import type { Credential } from '../object/fleet/credential.ts'
 import type { Node } from '../object/node.ts'
 import type { ClusterObject } from '../object/object.ts'
 import { nextRunDateMs } from '../object/schedule.ts'
@@ -69,6 +70,7 @@ export function withTimes(original: ClusterObject, convert: Convert): ClusterObj
   if (object.kind === 'task') return taskWithTimes(object, convert)
   if (object.kind === 'service') return serviceWithTimes(object, convert)
   if (object.kind === 'node') return nodeWithTimes(object, convert)
+  if (object.kind === 'credential') return credentialWithTimes(object, convert)
   return object.kind === 'cluster' ? clusterWithTimes(object, convert) : object
 }
 
@@ -104,6 +106,11 @@ function nodeWithTimes(node: Node, convert: Convert): Node {
     status: converted(node.status, ['downAtMs'], convert),
     ...defined({ troublesSinceMs: since && converted(since, Object.keys(since), convert) }),
   }
+}
+
+function credentialWithTimes(credential: Credential, convert: Convert): Credential {
+  const rejected = credential.rejected && converted(credential.rejected, ['atMs'], convert)
+  return { ...converted(credential, ['expiresAtMs'], convert), ...defined({ rejected }) }
 }
 
 function clusterWithTimes(cluster: Cluster, convert: Convert): Cluster {

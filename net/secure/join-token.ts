@@ -73,12 +73,18 @@ export function clusterDigest(clusterKey: Uint8Array): Uint8Array {
 export function checkFingerprint(token: JoinToken, clusterKey: Uint8Array): void {
   if (isEqual(clusterDigest(clusterKey), token.digest)) return
   const expected = Buffer.from(token.digest).toString('hex')
-  throw new CodedError('bad-request', `remote CA does not match fingerprint. Expected: ${expected}`)
+  const text = `remote CA does not match fingerprint. Expected: ${expected}`
+  throw new CodedError('bad-request', text, { detail: { isOtherKey: true } })
 }
 
 /** Generates a secret of 25 base36 characters (129 bits) from 32 random bytes. */
 export function makeJoinSecret(): string {
   return formatBase36(makeRandomBytes(32)).padStart(secretCharacters, '0').slice(-secretCharacters)
+}
+
+/** Returns the form in which a named token's secret is stored. A random secret needs no salt. */
+export function hashSecret(secret: string): string {
+  return Buffer.from(sha256(encodeText(secret))).toString('hex')
 }
 
 /**

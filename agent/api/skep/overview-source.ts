@@ -229,8 +229,9 @@ function isolationOf(
   backend: ControlApi,
   { own, since }: { own: OwnNode; since: Since },
 ): Isolation {
-  const { state, error: reason = '', remoteManagers } = backend.state()
+  const { state, error: reason = '', remoteManagers, deferredJoin } = backend.state()
   const nowMs = backend.nowMs()
+  if (deferredJoin) return { type: 'joining', sinceMs: since('joining', nowMs), ...deferredJoin }
   if (state === 'inactive') return { type: 'outside', sinceMs: since(state, nowMs) }
   if (state === 'locked') return { type: 'locked', sinceMs: since(state, nowMs) }
   if (state === 'error') return { type: 'failed', sinceMs: since(state, nowMs), reason }

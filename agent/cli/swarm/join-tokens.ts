@@ -21,6 +21,11 @@ export function showJoinToken(context: CommandContext): Promise<undefined> {
  * join`).
  */
 export function showToken(context: CommandContext): Promise<undefined> {
+  const [word] = context.args
+  if (word !== 'worker' && word !== 'manager') {
+    const remedy = 'specify worker or manager, or run "agent token --help" for named tokens'
+    throw exitError(`unknown role ${word}: ${remedy}`, 1)
+  }
   return showTokenLines(context, (role, nodeId) => writeJoinLines(context, { role, nodeId }))
 }
 

@@ -8,6 +8,7 @@ import { interruptible, pollEveryMs } from '../interruptible.ts'
 import { writeLine } from '../messages.ts'
 import { type ProgressWriter, progressWriter, writeContinuing } from '../output/progress-lines.ts'
 import { caConfig, readPem, updateCluster } from './cluster-spec.ts'
+import { activeTokenNames, warnAboutRevoked } from './named-tokens.ts'
 
 export async function manageCa(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
@@ -24,7 +25,9 @@ export async function manageCa(context: CommandContext): Promise<undefined> {
   }
   const isCompromised = flags.isOn('compromised')
   const spec = await rotatedSpec(context, { cluster, caCert, caKey })
+  const tokenNames = await activeTokenNames(context)
   await updateCluster(api, cluster, { spec, isCompromised })
+  warnAboutRevoked(context, tokenNames)
   if (isCompromised) {
     await writeNodesToRejoin(context)
     return undefined

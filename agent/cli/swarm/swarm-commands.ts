@@ -51,7 +51,7 @@ const unlockCommand: CliCommand = {
   flags: [],
   run: async (context) => (await import('./unlock-key.ts')).unlockSwarm(context),
 }
-const joinTokenCommand: CliCommand = {
+export const joinTokenCommand: CliCommand = {
   type: 'command',
   name: 'join-token',
   usage: '[OPTIONS] (worker|manager)',
@@ -199,11 +199,5 @@ export const clusterCommands: readonly CliCommand[] = [
     arguments: exactly(1),
     flags: [keyFileFlag],
     run: async (context) => (await import('./backup.ts')).backupSwarm(context),
-  },
-  {
-    ...joinTokenCommand,
-    name: 'token',
-    short: 'Print the command that adds a worker or a manager',
-    run: async (context) => (await import('./join-tokens.ts')).showToken(context),
   },
 ]

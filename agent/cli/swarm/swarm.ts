@@ -16,6 +16,11 @@ import { writeJoinLines } from './join-tokens.ts'
 import { recoverSwarm } from './recover.ts'
 import { writeUnlockKey } from './unlock-key.ts'
 
+/** The content of --token-file. With this flag, all arguments are addresses. */
+interface TokenFromFile {
+  readonly token: string
+}
+
 const availabilities = ['active', 'pause', 'drain']
 
 function availabilityOf(flags: FlagValues): string {
@@ -103,8 +108,8 @@ export function joinSwarm(context: CommandContext): Promise<undefined> {
  * Implements `join TOKEN [HOST:PORT]`. The address is optional because a Skep token contains the
  * managers' addresses.
  */
-export function joinByToken(context: CommandContext): Promise<undefined> {
-  const body = joinRequest(context)
+export function joinByToken(context: CommandContext, file?: TokenFromFile): Promise<undefined> {
+  const body = joinRequest(context, file)
   return context.flags.isOn('readmit') ? readmit(context, body) : join(context, body)
 }
 
@@ -120,7 +125,11 @@ async function readmit(
 }
 
 /** Builds the request body of `join`. Throws if the token is missing or a flag is invalid. */
-export function joinRequest({ args, flags }: Pick<CommandContext, 'args' | 'flags'>) {
+export function joinRequest(
+  { args, flags }: Pick<CommandContext, 'args' | 'flags'>,
+  file?: TokenFromFile,
+) {
+  if (file !== undefined) return requestOf(flags, { token: file.token, remotes: args })
   const flag = flags.text('token')
   const [token = '', ...remotes] = flag === '' ? args : [flag, ...args]
   if (token === '') {
@@ -161,8 +170,9 @@ async function join(
 
 export async function leaveSwarm({ api, flags, io }: CommandContext): Promise<undefined> {
   const query = { force: flags.isOn('force') ? '1' : undefined }
-  await api.post('/swarm/leave', { query })
-  writeLine(io.stdout, 'Node left the swarm.')
+  type Answer = { readonly DeferredJoinCancelled?: boolean } | undefined
+  const isCancelled = (await api.post<Answer>('/swarm/leave', { query }))?.DeferredJoinCancelled
+  writeLine(io.stdout, isCancelled ? 'The deferred join was cancelled.' : 'Node left the swarm.')
   return undefined
 }
 

@@ -1,0 +1,144 @@
+// Implements `token create`, `token ls`, `token inspect` and `token rm`.
+
+import { CodedError } from '../../../core/base/error.ts'
+import { parseDuration } from '../../../core/base/time.ts'
+import { formatNames } from '../../../core/status/wording.ts'
+import { type CommandContext, exitError, forEachName } from '../command.ts'
+import type { FlagValues } from '../flags/flags.ts'
+import { recordOf } from '../flags/key-value.ts'
+import { readInt } from '../flags/number.ts'
+import { writeLine, writeWarning } from '../messages.ts'
+import { inspectAll } from '../output/inspect.ts'
+import { formatLabels, type ListForm, listFormat, writeList } from '../output/list.ts'
+
+interface TokenJson {
+  readonly ID: string
+  readonly Name: string
+  readonly Role: string
+  readonly Labels: Readonly<Record<string, string>>
+  readonly State: string
+  readonly Uses: number
+  readonly MaxUses: number | null
+  readonly ExpiresAt: string | null
+  readonly Nodes: readonly { readonly Hostname: string }[]
+}
+
+const tokenForm: ListForm = {
+  typeName: '*token.tokenContext',
+  headings: {
+    ID: 'ID',
+    Name: 'NAME',
+    Role: 'ROLE',
+    State: 'STATE',
+    UsesLeft: 'USES LEFT',
+    Expires: 'EXPIRES',
+    Labels: 'LABELS',
+    Nodes: 'NODES',
+  },
+  table:
+    'table {{.Name}}\t{{.Role}}\t{{.State}}\t{{.UsesLeft}}\t{{.Expires}}\t{{.Labels}}\t{{.Nodes}}',
+}
+
+const pathOf = (name: string): string => `/skep/tokens/${encodeURIComponent(name)}`
+
+export async function createToken({ api, args, flags, io }: CommandContext): Promise<undefined> {
+  const role = flags.isSet('role') ? flags.text('role') : 'worker'
+  if (role !== 'worker' && role !== 'manager') {
+    throw exitError(`invalid --role ${JSON.stringify(role)}: specify worker or manager`, 125)
+  }
+  const body = {
+    Name: args[0],
+    Role: role,
+    Labels: recordOf(flags.all('label')),
+    MaxUses: flags.isSet('uses') ? readInt(flags.text('uses')) : undefined,
+    ExpiresIn: durationNsOf(flags, 'expires'),
+    RemoveAfter: durationNsOf(flags, 'remove-after'),
+  }
+  const { Token } = await api.post<{ readonly Token: string }>('/skep/tokens/create', { body })
+  const advice = `To add a ${role} with the token ${body.Name}, run the following command:
+
+    agent join ${Token}
+
+Save the token now, because it cannot be shown again. In a disk image or in cloud-init, add --defer.`
+  writeLine(io.stdout, flags.isOn('quiet') ? Token : advice)
+  return undefined
+}
+
+/** Parses a duration in Go's format, which may begin with a number of days. */
+function durationNsOf(flags: FlagValues, name: string): number | undefined {
+  if (!flags.isSet(name)) return undefined
+  const text = flags.text(name)
+  try {
+    return parseDuration(text.replace(/^(\d+(?:\.\d+)?)d/, (_, days) => `${Number(days) * 24}h`))
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    const problem = `invalid --${name} ${JSON.stringify(text)}: specify a duration such as 90m, 12h or 30d`
+    throw exitError(problem, 125)
+  }
+}
+
+export async function listTokens({ api, flags, io }: CommandContext): Promise<undefined> {
+  const tokens = await api.get<readonly TokenJson[]>('/skep/tokens')
+  const rows = tokens.map(({ ID, Name, Role, State, Labels, Uses, MaxUses, ExpiresAt, Nodes }) => ({
+    fields: {
+      ID,
+      Name,
+      Role,
+      State,
+      UsesLeft: MaxUses === null ? 'unlimited' : `${MaxUses - Uses} of ${MaxUses}`,
+      Expires: ExpiresAt === null ? 'never' : `${ExpiresAt.slice(0, 16).replace('T', ' ')} UTC`,
+      Labels: formatLabels(Labels),
+      Nodes: formatNames(Nodes.map(({ Hostname }) => Hostname)),
+    },
+  }))
+  const format = flags.isOn('quiet')
+    ? '{{.Name}}'
+    : listFormat(tokenForm, { format: flags.text('format'), isQuiet: false })
+  writeList(io.stdout, { form: tokenForm, format, rows })
+  return undefined
+}
+
+export async function inspectTokens({ api, args, flags, io }: CommandContext): Promise<undefined> {
+  await inspectAll(io.stdout, {
+    names: args,
+    format: flags.text('format'),
+    type: 'any',
+    find: async (name) => {
+      const value = await api.get<TokenJson>(pathOf(name))
+      return { value, text: JSON.stringify(value) }
+    },
+  })
+  return undefined
+}
+
+export async function removeTokens({ api, args, io }: CommandContext): Promise<undefined> {
+  await forEachName(args, async (name) => {
+    const { ID, Nodes } = await api.get<TokenJson>(pathOf(name))
+    await api.delete(pathOf(ID))
+    writeLine(io.stdout, name)
+    if (Nodes.length === 0) return
+    const names = formatNames(Nodes.map(({ Hostname }) => Hostname))
+    writeWarning(io, `The nodes that joined with ${name} stay in the cluster: ${names}.`)
+  })
+  return undefined
+}
+
+/** Names the usable tokens that a rotation of the cluster key has revoked. */
+export function warnAboutRevoked({ io }: CommandContext, names: readonly string[]): void {
+  if (names.length === 0) return
+  writeWarning(
+    io,
+    `The rotation has revoked these join tokens, also in disk images: ${formatNames(names)}. Replace them with "agent token rm" and "agent token create".`,
+  )
+}
+
+/** Returns the names of the usable tokens. An older agent has no such tokens. */
+export async function activeTokenNames({ api }: CommandContext): Promise<readonly string[]> {
+  try {
+    const tokens = await api.get<readonly TokenJson[]>('/skep/tokens')
+    return tokens.filter(({ State }) => State === 'active').map(({ Name }) => Name)
+  } catch (error) {
+    if (error instanceof CodedError) return []
+    throw error
+  }
+}

@@ -1,0 +1,185 @@
+// Implements the commands for named join tokens, and counts their uses. A use is counted in the log
+// entry that creates the node, so concurrent joins cannot exceed the limit.
+
+import { defined } from '../base/defined.ts'
+import { CodedError } from '../base/error.ts'
+import { type CredentialId, makeId } from '../base/id.ts'
+import { limits } from '../base/limits.ts'
+import { dayMs, minuteMs } from '../base/time.ts'
+import { trackVolumes } from '../control/volumes.ts'
+import {
+  type Credential,
+  type JoinTokenSpec,
+  type JoinTokenState,
+  openRejection,
+  stateOfToken,
+} from '../object/fleet/credential.ts'
+import { isDnsName } from '../object/meta.ts'
+import type { Node } from '../object/node.ts'
+import { throwFirst } from '../spec/problem.ts'
+import { checkLabels } from '../spec/validate.ts'
+import type { Draft } from '../store/draft.ts'
+import type { View } from '../store/view.ts'
+import type { CommandAnswer } from './command.ts'
+import type { CommandContext } from './context.ts'
+
+export type JoinTokenCommand =
+  | {
+      readonly type: 'token.create'
+      readonly spec: JoinTokenSpec
+      readonly secretHash: string
+      /** The duration after which the token expires. If absent, it never expires. */
+      readonly lifetimeMs?: number
+    }
+  | { readonly type: 'token.remove'; readonly id: CredentialId }
+  /** Records that a machine presented an expired or used-up token, for `agent status`. */
+  | { readonly type: 'token.rejected'; readonly id: CredentialId; readonly address: string }
+
+/** Every join searches all tokens. The limit allows one token for each node of a large cluster. */
+export const tokensMax = 1_000
+/** The number of removed tokens that are remembered. An older one is reported as invalid. */
+export const removedTokensMax = 200
+/** A machine may retry for ever, so its rejection is written to the log only this often. */
+export const rejectionIntervalMs = 5 * minuteMs
+const durationDaysMax = 36_500
+
+/** Returns the tokens that have not been removed, sorted by name. */
+export function listedTokens(view: View): readonly Credential[] {
+  const tokens = view.all('credential').filter(({ ended }) => ended !== 'removed')
+  return tokens.sort((one, other) => (one.name < other.name ? -1 : 1))
+}
+
+/** Throws `invalid-argument`, `already-exists`, `resource-exhausted` or `failed-precondition`. */
+export function createToken(
+  draft: Draft,
+  { spec, secretHash, lifetimeMs }: Extract<JoinTokenCommand, { type: 'token.create' }>,
+  { random }: CommandContext,
+): CommandAnswer {
+  validateToken(spec, lifetimeMs)
+  const tokens = listedTokens(draft)
+  if (tokens.some(({ name }) => name === spec.name)) {
+    const text = `join token ${spec.name} already exists: choose another name, or remove it with "agent token rm ${spec.name}"`
+    throw new CodedError('already-exists', text)
+  }
+  if (tokens.length >= tokensMax) {
+    const text = `the cluster already has ${tokensMax} join tokens, which is the limit: remove some with "agent token rm NAME"`
+    throw new CodedError('resource-exhausted', text)
+  }
+  // Existing volumes are adopted only while the state level is low, and a token raises the level.
+  trackVolumes(draft)
+  const id = makeId<CredentialId>(random)
+  draft.put<Credential>({
+    ...spec,
+    kind: 'credential',
+    type: 'join',
+    id,
+    secretHash,
+    usedCount: 0,
+    ...(lifetimeMs === undefined ? {} : { expiresAtMs: draft.nowMs + lifetimeMs }),
+  })
+  return { id, warnings: [] }
+}
+
+function validateToken(spec: JoinTokenSpec, lifetimeMs: number | undefined): void {
+  const { name, role, labels, usesMax, removeAfterMs } = spec
+  const invalid = (text: string): CodedError => new CodedError('invalid-argument', text)
+  if (!isDnsName(name) || name.length > limits.nameCharactersMax) {
+    throw invalid(
+      `invalid token name ${JSON.stringify(name.slice(0, 80))}: use at most ${limits.nameCharactersMax} letters, digits, "-" and "_", and begin and end with a letter or digit`,
+    )
+  }
+  if (name === 'worker' || name === 'manager') {
+    throw invalid(`${name} is the name of a built-in token: choose another name`)
+  }
+  throwFirst(checkLabels(labels, 'Labels'))
+  if (usesMax !== undefined && !(Number.isSafeInteger(usesMax) && usesMax >= 1)) {
+    throw invalid(`invalid --uses ${usesMax}: specify at least 1, or omit the flag for no limit`)
+  }
+  for (const [flag, ms] of Object.entries({ expires: lifetimeMs, 'remove-after': removeAfterMs })) {
+    if (ms === undefined || (ms >= 1_000 && ms <= durationDaysMax * dayMs)) continue
+    throw invalid(
+      `invalid --${flag} ${ms / 1_000}s: specify a duration from 1s to ${durationDaysMax}d, or omit the flag for no limit`,
+    )
+  }
+  if (role === 'manager' && removeAfterMs !== undefined) {
+    throw invalid('managers are never removed automatically: omit --remove-after or --role manager')
+  }
+}
+
+/** Removes a token. The nodes that have joined with it stay in the cluster. Throws `not-found`. */
+export function removeToken(
+  draft: Draft,
+  { id }: Extract<JoinTokenCommand, { type: 'token.remove' }>,
+): CommandAnswer {
+  const token = draft.get('credential', id)
+  if (token === undefined || token.ended === 'removed') {
+    throw new CodedError('not-found', `join token ${token?.name ?? id} not found`)
+  }
+  draft.put<Credential>({ ...token, labels: {}, ended: 'removed' })
+  const removed = draft.all('credential').filter(({ ended }) => ended === 'removed')
+  removed.sort((one, other) => other.version - one.version)
+  for (const old of removed.slice(removedTokensMax)) draft.remove('credential', old.id)
+  return { id, warnings: [] }
+}
+
+/**
+ * Revokes all tokens when the cluster key is rotated. The text of a token names the old key, and
+ * cannot be printed again. Its secret must stop working too, because the new key is public.
+ */
+export function revokeTokens(draft: Draft): void {
+  for (const token of draft.all('credential')) {
+    if (token.ended === undefined) draft.put<Credential>({ ...token, ended: 'revoked' })
+  }
+}
+
+export function noteRejection(
+  draft: Draft,
+  { id, address }: Extract<JoinTokenCommand, { type: 'token.rejected' }>,
+): CommandAnswer {
+  const token = draft.get('credential', id)
+  if (token !== undefined && token.ended === undefined) {
+    const lastMs = openRejection(token, draft.all('node'))?.atMs ?? -Infinity
+    if (draft.nowMs - lastMs >= rejectionIntervalMs) {
+      draft.put<Credential>({ ...token, rejected: { atMs: draft.nowMs, address } })
+    }
+  }
+  return { id, warnings: [] }
+}
+
+/** Returns the token if it admits another node. Throws `invalid-argument` otherwise. */
+export function usableToken(draft: Draft, id: CredentialId): Credential {
+  const token = draft.get('credential', id)
+  if (token === undefined) throw tokenRefusal({ name: id }, 'removed')
+  const state = stateOfToken(token, draft.nowMs)
+  if (state !== 'active') throw tokenRefusal(token, state)
+  return token
+}
+
+/** Counts one use, and returns the node's record of the token. */
+export function takeUse(draft: Draft, token: Credential): NonNullable<Node['joinToken']> {
+  const { id, name, removeAfterMs, usedCount } = token
+  draft.put<Credential>({ ...token, usedCount: usedCount + 1 })
+  return { id, name, ...defined({ removeAfterMs }) }
+}
+
+/** Returns the use of a node that has never connected to its token. */
+export function returnUse(draft: Draft, { joinToken, description }: Node): void {
+  const token = joinToken && draft.get('credential', joinToken.id)
+  if (token === undefined || token.ended !== undefined || description !== undefined) return
+  draft.put<Credential>({ ...token, usedCount: token.usedCount - 1 })
+}
+
+/** Returns the error for a machine that has proved that it knows the token's secret. */
+export function tokenRefusal(
+  { name, usesMax = 0 }: Pick<Credential, 'name' | 'usesMax'>,
+  state: Exclude<JoinTokenState, 'active'>,
+): CodedError {
+  const problem = {
+    expired: 'has expired',
+    'used-up': `is used up (its limit is ${usesMax} ${usesMax === 1 ? 'node' : 'nodes'})`,
+    removed: 'was removed',
+    revoked: 'was revoked by "agent ca --rotate"',
+  }[state]
+  const text = `join token ${name} ${problem}: run "agent token create NAME" on a manager, and join with the new token`
+  return new CodedError('invalid-argument', text)
+}
