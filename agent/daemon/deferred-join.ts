@@ -1,5 +1,5 @@
 // Implements the daemon's side of `agent join --defer`. The request is stored in the state directory
-// (agent/storage/deferred-join-file.ts), and the daemon repeats it until it succeeds. The node's ID
+// (deferred-join-file.ts), and the daemon repeats it until it succeeds. The node's ID
 // and keys are generated only by an attempt, so copies of a disk image become different nodes.
 
 import { readFile, stat } from 'node:fs/promises'
@@ -12,8 +12,8 @@ import type { JoinCall } from '../api/backend.ts'
 import { splitHostPort } from '../base/addresses.ts'
 import type { Clock } from '../base/clock.ts'
 import { managersOf } from '../node/join-cluster.ts'
-import { deferredJoinPath } from '../storage/deferred-join-file.ts'
 import { isAbsent } from '../storage/disk.ts'
+import { deferredJoinPath } from './deferred-join-file.ts'
 
 /** The pause doubles after each attempt. With the time of an attempt, it stays below a minute. */
 const pauseMs = { first: 1_000, max: 30_000 } as const

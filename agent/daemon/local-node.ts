@@ -30,13 +30,9 @@ import type { InitRequest, Reconnection, RecoveryPlan } from '../node/requests.t
 import { resumeNode } from '../node/resume-node.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
 import { isUnreadable } from '../storage/damage.ts'
-import {
-  hasDeferredJoin,
-  removeDeferredJoin,
-  saveDeferredJoin,
-} from '../storage/deferred-join-file.ts'
 import { parseUnlockKey } from '../storage/keystore.ts'
 import type { JoinRetries } from './deferred-join.ts'
+import { hasDeferredJoin, removeDeferredJoin, saveDeferredJoin } from './deferred-join-file.ts'
 import { type OwnAddresses, type OwnAddressFlags, ownAddresses } from './local-address.ts'
 
 /**

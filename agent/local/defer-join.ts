@@ -20,12 +20,12 @@ import { writeLine } from '../cli/messages.ts'
 import { joinRequest } from '../cli/swarm/swarm.ts'
 import { bootService } from '../daemon/boot-service.ts'
 import { checkDeferredJoin, readTokenFile } from '../daemon/deferred-join.ts'
+import { saveDeferredJoin } from '../daemon/deferred-join-file.ts'
 import { enableScript } from '../daemon/init-script.ts'
 import { logPathIn } from '../daemon/log-file.ts'
 import { enableUnit, unitName } from '../daemon/service-unit.ts'
 import { stopMarkOf } from '../daemon/stop-daemon.ts'
 import { hasIdentity } from '../keys/identity.ts'
-import { saveDeferredJoin } from '../storage/deferred-join-file.ts'
 import { type DaemonFlagValues, daemonCommand, startableCommand } from './ensure-daemon.ts'
 
 export interface DeferOptions {

@@ -437,7 +437,7 @@ function startingAgent(
       const worst = await worstFault(await placesOf(config))
       if (worst !== undefined) writeLine(call.io.stderr, `WARNING: ${worst}`)
       // The new daemon would otherwise begin a stored join before it receives this command.
-      const { removeDeferredJoin } = await import('../storage/deferred-join-file.ts')
+      const { removeDeferredJoin } = await import('../daemon/deferred-join-file.ts')
       if (await removeDeferredJoin(config.stateDirectory)) {
         writeLine(call.io.stderr, 'The earlier deferred join was cancelled.')
       }

@@ -27,6 +27,7 @@ import type {
   HostRoot,
   JoinSecrets,
 } from '../object/cluster.ts'
+import type { JoinTokenCommand } from '../object/fleet/credential.ts'
 import type { NetworkSpec } from '../object/network.ts'
 import type {
   NodeDescription,
@@ -39,7 +40,6 @@ import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import type { TaskReport } from '../object/task.ts'
 import type { NodeVolumes } from '../object/volume.ts'
-import type { JoinTokenCommand } from './join-token.ts'
 
 export type Command =
   | {

@@ -9,6 +9,7 @@ import { dayMs, minuteMs } from '../base/time.ts'
 import { trackVolumes } from '../control/volumes.ts'
 import {
   type Credential,
+  type JoinTokenCommand,
   type JoinTokenSpec,
   type JoinTokenState,
   openRejection,
@@ -22,18 +23,6 @@ import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 import type { CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
-
-export type JoinTokenCommand =
-  | {
-      readonly type: 'token.create'
-      readonly spec: JoinTokenSpec
-      readonly secretHash: string
-      /** The duration after which the token expires. If absent, it never expires. */
-      readonly lifetimeMs?: number
-    }
-  | { readonly type: 'token.remove'; readonly id: CredentialId }
-  /** Records that a machine presented an expired or used-up token, for `agent status`. */
-  | { readonly type: 'token.rejected'; readonly id: CredentialId; readonly address: string }
 
 /** Every join searches all tokens. The limit allows one token for each node of a large cluster. */
 export const tokensMax = 1_000

@@ -36,6 +36,18 @@ export interface Credential extends Meta<CredentialId>, JoinTokenSpec {
   readonly rejected?: { readonly atMs: number; readonly address: string }
 }
 
+export type JoinTokenCommand =
+  | {
+      readonly type: 'token.create'
+      readonly spec: JoinTokenSpec
+      readonly secretHash: string
+      /** The duration after which the token expires. If absent, it never expires. */
+      readonly lifetimeMs?: number
+    }
+  | { readonly type: 'token.remove'; readonly id: CredentialId }
+  /** Records that a machine presented an expired or used-up token, for `agent status`. */
+  | { readonly type: 'token.rejected'; readonly id: CredentialId; readonly address: string }
+
 export function stateOfToken(token: Credential, nowMs: number): JoinTokenState {
   if (token.ended !== undefined) return token.ended
   if (nowMs >= (token.expiresAtMs ?? Infinity)) return 'expired'

@@ -3,8 +3,8 @@
 
 import { existsSync } from 'node:fs'
 import { type DeferredJoin, formatDeferredJoin } from '../../core/spec/cluster-json.ts'
-import { realDisk } from './disk.ts'
-import { replaceFile } from './files.ts'
+import { realDisk } from '../storage/disk.ts'
+import { replaceFile } from '../storage/files.ts'
 
 export function deferredJoinPath(stateDirectory: string): string {
   return `${stateDirectory}/deferred-join.json`
