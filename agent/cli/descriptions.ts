@@ -92,8 +92,6 @@ export const descriptions: Readonly<Record<string, string>> = {
   'swarm join-token': token,
   'swarm leave': leave,
   'swarm unlock': unlock,
-  token:
-    'Run these commands on a manager. The built-in worker and manager tokens never expire, and are replaced with --rotate. A named token can label its nodes, admit a limited number of nodes, and expire.',
   'token create':
     'The token is shown only once, because the cluster stores only its hash. Keep it secret, because anyone who has it can add a node. "agent ca --rotate" revokes all named tokens.',
   'token manager': token,

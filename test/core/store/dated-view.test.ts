@@ -14,7 +14,7 @@ const otherFiles = ['certificate.ts', 'node-clock.ts', 'schedule.ts', 'timeline.
 const otherFields = [
   ...['turnMs', 'startsMs', 'goneAtMs', 'againAtMs'],
   ...['connectTimeoutMs', 'idleTimeoutMs', 'drainTimeoutMs', 'tickMs', 'fromMs', 'toMs'],
-  ...['removeAfterMs', 'retryAfterMs'],
+  ...['lifetimeMs', 'removeAfterMs', 'retryAfterMs'],
 ]
 
 t.test('the dated view converts every time field of the stored objects', async (t) => {
