@@ -10,6 +10,7 @@ import type {
   AttachmentId,
   ClusterId,
   ConfigId,
+  CredentialId,
   NetworkId,
   NodeId,
   SecretId,
@@ -26,6 +27,7 @@ import type {
   HostRoot,
   JoinSecrets,
 } from '../object/cluster.ts'
+import type { JoinTokenCommand } from '../object/fleet/credential.ts'
 import type { NetworkSpec } from '../object/network.ts'
 import type {
   NodeDescription,
@@ -121,6 +123,8 @@ export type Command =
       readonly stateLevel?: number
       /** The initial number of key rotations of a re-admitted node. The default is 0. */
       readonly rotation?: number
+      /** The named token that the node has presented. */
+      readonly tokenId?: CredentialId
     }
   /** Replaces a node's keys. The previous keys in `from` prove the node's identity. */
   | {
@@ -239,6 +243,7 @@ export type Command =
       readonly auth: string
     }
   | { readonly type: 'login.remove'; readonly registry: string }
+  | JoinTokenCommand
   /**
    * Starts tracking volume locations, even if no service has volumes yet. The command has no effect
    * while any manager is too old to support volumes.
