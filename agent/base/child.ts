@@ -2,6 +2,7 @@
 // and stdout. Alternatively, a process can be given some input and run to completion.
 
 import { spawn } from 'node:child_process'
+import { once } from 'node:events'
 import { Duplex } from 'node:stream'
 
 /**
@@ -49,6 +50,22 @@ export function startDetached([program, ...args]: readonly [string, ...string[]]
   spawn(program, args, { stdio: 'ignore', detached: true })
     .on('error', () => undefined)
     .unref()
+}
+
+/**
+ * Runs a shell script in a process that is not a child of this one and shares its output. Resolves
+ * when the script has started.
+ */
+export async function startShellDetached(
+  script: string,
+  { args, inputFd }: { readonly args: readonly string[]; readonly inputFd: number },
+): Promise<void> {
+  const child = spawn('/bin/sh', ['-c', `{\n${script}\n} <&3 3<&- &`, ...args], {
+    stdio: ['ignore', 'inherit', 'inherit', inputFd],
+    detached: true,
+  })
+  const [code] = await once(child, 'exit')
+  if (code !== 0) throw new Error('/bin/sh could not start a process')
 }
 
 export interface ProgramOptions {

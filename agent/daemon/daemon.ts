@@ -26,6 +26,7 @@ import { type Damages, isUnreadable } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { DurableFiles } from '../storage/durable-files.ts'
 import { openStateDirectory, type StateDirectory } from '../storage/state-directory.ts'
+import type { Installation } from '../upgrade/contracts.ts'
 import { initKind } from './boot-service.ts'
 import { LocalControlApi } from './control-api.ts'
 import type { Embedded } from './embedded.ts'
@@ -43,6 +44,8 @@ export interface Daemon {
    * replace the tasks immediately.
    */
   readonly close: (why?: { readonly isMachineStopping: boolean }) => Promise<void>
+  /** Returns the unlock key of an unlocked manager with autolock. It also works after `close`. */
+  readonly unlockKey: () => Uint8Array | undefined
 }
 
 export interface DaemonOptions {
@@ -53,6 +56,10 @@ export interface DaemonOptions {
   readonly recentLog: RecentLog
   /** Called with an error that must terminate the process. */
   readonly onFatal: (error: unknown) => void
+  /** The agent's executable. A caller that passes it must hold the state directory's lock. */
+  readonly installation?: Installation
+  /** The unlock key that the previous executable of this process handed over. */
+  readonly unlockKey?: Uint8Array
 }
 
 /** The time limit for stopping containers if the engine hangs. */
@@ -66,7 +73,8 @@ export async function startDaemon(given: DaemonOptions): Promise<Daemon> {
   const errors = trackErrors(given.log, given.clock)
   const options = { ...given, log: errors.log, errors }
   const { config, log } = options
-  const directory = await openStateDirectory(realDisk, config.stateDirectory, log)
+  const isLocked = given.installation !== undefined
+  const directory = await openStateDirectory(realDisk, config.stateDirectory, log, { isLocked })
   // Bind the metrics address first. If the address is unavailable, the agent then fails before it
   // has started anything.
   const metrics =
@@ -125,6 +133,9 @@ async function startParts(
     },
   })
   await local.resume()
+  if (options.unlockKey !== undefined && local.node?.isLocked === true) {
+    await local.node.unlock(options.unlockKey)
+  }
   const backend = new LocalControlApi({
     config,
     clock,
@@ -160,6 +171,7 @@ async function startParts(
     runtime: kind,
   })
   return {
+    unlockKey: () => local.node?.unlockKey,
     close: async ({ isMachineStopping } = { isMachineStopping: false }) => {
       stopTrimming()
       stopRepairLoop()

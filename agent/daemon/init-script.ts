@@ -3,8 +3,10 @@
 
 import { execFileSync } from 'node:child_process'
 import { existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { dirname } from 'node:path'
 import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
 import { formatShellWords } from '../base/shell.ts'
+import { trialMarkOf } from './replace/executable-paths.ts'
 import { daemonEnvironment } from './service-unit.ts'
 
 export type ScriptInit = 'sysvinit' | 'OpenRC'
@@ -81,6 +83,7 @@ export function scriptText({ init, command, logPath, markPath }: InitScriptPlan)
 program=${word(command[0] ?? '')}
 log=${word(logPath)}
 mark=${word(markPath)}
+trial=${word(trialMarkOf(dirname(logPath)))}
 pidfile=${pidPath}
 
 is_running() {
@@ -120,7 +123,7 @@ stop() {
   if ! is_running; then rm -f $pidfile; return 0; fi
   # When the machine goes down its containers end first, each by its own signal and grace.
   case \${RUNLEVEL:-}\${RC_GOINGDOWN:-} in 0* | 1* | 6* | S* | *YES) : >"$mark" ;; esac
-  rm -f $pidfile
+  rm -f $pidfile "$trial"
   kill "$pid"
   tries=${stopSecondsMax * 5}
   while kill -0 "$pid" 2>/dev/null && [ $tries -gt 0 ]; do
@@ -158,6 +161,12 @@ export function installScript(plan: InitScriptPlan): void {
 /** Returns the service's process ID, or 0 if the service has no process yet. */
 export function scriptPid(): number {
   return existsSync(pidPath) ? Number(readFileSync(pidPath, 'utf8')) || 0 : 0
+}
+
+/** Returns the command that starts the service again after its process has ended. */
+export function scriptRestartCommand(init: ScriptInit): readonly string[] {
+  // OpenRC still regards the service as started.
+  return init === 'OpenRC' ? ['rc-service', scriptName, 'restart'] : [scriptPath, 'start']
 }
 
 export function stopScript(init: ScriptInit): void {

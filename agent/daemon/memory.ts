@@ -145,8 +145,20 @@ function noAnonymousLine(mapping: CleanMapping): CodedError {
   return new CodedError('damaged-data', `smaps has no Anonymous line for the mapping at ${where}`)
 }
 
-/** Returns the CPU time that this process has used. */
+let inheritedCpuMs = 0
+
+/** Excludes the CPU time that this process used before execve from `ownCpuMs`. */
+export function discountCpu(ms: number): void {
+  inheritedCpuMs = ms
+}
+
+/** Returns the CPU time that this executable has used. */
 export function ownCpuMs(): number {
+  return processCpuMs() - inheritedCpuMs
+}
+
+/** Returns the CPU time that this process has used with all its executables. */
+export function processCpuMs(): number {
   const { user, system } = process.cpuUsage()
   return (user + system) / 1000
 }

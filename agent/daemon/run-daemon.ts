@@ -1,12 +1,15 @@
 // Implements `agent daemon`, which runs in the foreground until it receives a signal or hits a
-// fatal error.
+// fatal error. For an upgrade or a restart, the daemon stops and another executable takes over the
+// process.
 
-import { rmSync, writeFileSync } from 'node:fs'
+import { closeSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
 import { terminateAfter } from '../../net/linux/alarm.ts'
+import { lockForWriting } from '../../net/linux/execute.ts'
 import { preferThisThread } from '../../net/linux/thread-priority.ts'
 import { systemClock } from '../base/clock.ts'
 import { parseDaemonConfig } from '../base/config.ts'
@@ -16,9 +19,13 @@ import { createLog } from '../base/log.ts'
 import { createRecentLog } from '../base/recent-log.ts'
 import { writeVolatile } from '../base/volatile-file.ts'
 import { recordCrash } from '../storage/crash-record.ts'
-import { type Daemon, startDaemon } from './daemon.ts'
+import { type DirectoryLock, lockDirectory } from '../storage/lock.ts'
+import { type Daemon, type DaemonOptions, startDaemon } from './daemon.ts'
 import { boundLogFile, logPathIn } from './log-file.ts'
-import { ownCpuMs } from './memory.ts'
+import { discountCpu, ownCpuMs } from './memory.ts'
+import { type Handover, takeHandover } from './replace/handover.ts'
+import { LocalInstallation } from './replace/installation.ts'
+import { type ReplacementHook, replaceProcess, type Successor } from './replace/replace-process.ts'
 import { isMachineStopping, renewUnit } from './service-unit.ts'
 import { hasStopMark } from './stop-daemon.ts'
 import { extendStopTimeout, startWatchdog } from './watchdog.ts'
@@ -39,6 +46,9 @@ const closeSecondsMax = { restart: 8, shutdown: shutdownGraceSecondsMax + 14 } a
 const exitSecondsMax = 4
 /** How long the process may keep running after the daemon has stopped. */
 const lingerMs = 1_000
+
+/** The components that pass descriptors to the next executable. */
+const replacementHooks: readonly ReplacementHook[] = []
 
 /**
  * Runs the daemon. Returns the exit code: 0 after SIGTERM or SIGINT, 125 for invalid flags, or 1 if
@@ -68,10 +78,9 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
     },
     nowMs: systemClock.nowMs,
   })
-  let stop: (code: number) => void = () => undefined
-  const stopped = new Promise<number>((resolve) => {
-    stop = resolve
-  })
+  const ending = Promise.withResolvers<Successor | undefined>()
+  const stop = new AbortController()
+  stop.signal.addEventListener('abort', () => ending.resolve(undefined))
   const onFatal = (error: unknown): void => {
     log('error', 'agent.fatal', { error: describe(error) })
     recordCrash(config.stateDirectory, error)
@@ -81,31 +90,107 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
   }
   process.on('uncaughtException', onFatal)
   process.on('unhandledRejection', onFatal)
-  process.once('SIGTERM', () => stop(0))
-  process.once('SIGINT', () => stop(0))
+  process.once('SIGTERM', () => stop.abort())
+  process.once('SIGINT', () => stop.abort())
   try {
-    const pidPath = join(config.stateDirectory, pidFileName)
-    makeDirectory({ path: config.stateDirectory, flag: 'state-dir', mode: 0o700 })
-    makeDirectory({ path: dirname(config.socketPath), flag: 'socket', mode: 0o755 })
-    const daemon = await startDaemon({ config, clock: systemClock, log, recentLog, onFatal })
-    writePidFile(pidPath, log)
-    startWatchdog({
-      socketPath: process.env['NOTIFY_SOCKET'],
-      watchdogUsec: process.env['WATCHDOG_USEC'],
-      startCpuMs: ownCpuMs(),
-      clock: systemClock,
-      log,
-    })
-    renew(log)
-    const code = await stopped
-    const isMachineEnding = hasStopMark(config.socketPath) || isMachineStopping()
-    await closeInTime(daemon, { isMachineStopping: isMachineEnding, log })
-    rmSync(pidPath, { force: true })
-    return exitSoon(code)
+    await serve({ config, clock: systemClock, log, recentLog, onFatal }, { ending, stop })
+    return exitSoon(0)
   } catch (error) {
     log('error', 'agent.failed', { error: describe(error) })
     terminateAfter(exitSecondsMax)
     return exitSoon(1)
+  }
+}
+
+/** Runs the daemon until it is stopped. Does not return if another executable replaces it. */
+async function serve(
+  options: DaemonOptions,
+  {
+    ending,
+    stop,
+  }: {
+    /** Resolves when the daemon must stop, with the executable that replaces it, if any. */
+    readonly ending: PromiseWithResolvers<Successor | undefined>
+    readonly stop: AbortController
+  },
+): Promise<void> {
+  const { config, clock, log } = options
+  const { stateDirectory } = config
+  const handover = takeHandover(log)
+  discountCpu(handover?.cpuMs ?? 0)
+  makeDirectory({ path: stateDirectory, flag: 'state-dir', mode: 0o700 })
+  makeDirectory({ path: dirname(config.socketPath), flag: 'socket', mode: 0o755 })
+  const lock = await holdLock(stateDirectory, handover)
+  let daemon: Daemon | undefined
+  const confirmed = Promise.withResolvers<void>()
+  const installation = await LocalInstallation.open({
+    stateDirectory,
+    handover: handover?.trial,
+    stopSecondsMax: closeSecondsMax.restart,
+    replace: ending.resolve,
+    hasUnlockKey: () => daemon?.unlockKey() !== undefined,
+    onConfirmed: confirmed.resolve,
+    clock,
+    log,
+  })
+  try {
+    daemon = await startDaemon({
+      ...options,
+      installation,
+      ...defined({ unlockKey: handover?.unlockKey }),
+    })
+  } catch (error) {
+    if (installation.isOnTrial) recordCrash(stateDirectory, error)
+    throw error
+  }
+  installation.noteStarted()
+  const pidPath = join(stateDirectory, pidFileName)
+  writePidFile(pidPath, log)
+  const startCpuMs = ownCpuMs()
+  let stopWatchdog = (): void => undefined
+  const settle = (): void => {
+    const { NOTIFY_SOCKET: socketPath, WATCHDOG_USEC: watchdogUsec } = process.env
+    stopWatchdog = startWatchdog({ socketPath, watchdogUsec, startCpuMs, clock, log })
+    renew(log)
+  }
+  // During a trial, the alarm replaces the watchdog, and the unit must suit the old executable.
+  if (installation.isOnTrial) void confirmed.promise.then(settle)
+  else settle()
+
+  const successor = await ending.promise
+  if (successor === undefined) {
+    const isMachineEnding = hasStopMark(config.socketPath) || isMachineStopping()
+    const closing = closeInTime(daemon, { isMachineStopping: isMachineEnding, log })
+    await Promise.all([installation.close(), closing])
+  } else {
+    terminateAfter(closeSecondsMax.restart + exitSecondsMax)
+    const collectors = await Promise.all(replacementHooks.map((hook) => hook()))
+    await closeInTime(daemon, { isMachineStopping: false, log })
+    stopWatchdog()
+    await replaceProcess(successor, {
+      stateDirectory,
+      unlockKey: daemon.unlockKey(),
+      inheritances: collectors.map((collect) => collect()),
+      signal: stop.signal,
+      clock,
+      log,
+    })
+    await installation.close()
+  }
+  rmSync(pidPath, { force: true })
+  lock.release()
+}
+
+/** Locks the state directory, unless the previous executable of this process has left it locked. */
+async function holdLock(directory: string, handover: Handover | undefined): Promise<DirectoryLock> {
+  const fds = handover?.lockFds ?? []
+  if (fds.length === 0) return lockDirectory(directory)
+  // Linux before 5.11 can drop the lock when a process with several threads calls execve.
+  for (const fd of fds) lockForWriting(fd)
+  return {
+    release: () => {
+      for (const fd of fds) closeSync(fd)
+    },
   }
 }
 

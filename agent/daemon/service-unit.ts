@@ -145,6 +145,23 @@ export function isUnit(pid: number | 'self'): boolean {
   return hasSystemd() && readFileSync(`/proc/${pid}/cgroup`, 'utf8').includes(`/${unitName}`)
 }
 
+/**
+ * Returns the name and the Restart= setting of the systemd service whose main process is this
+ * process. The service may be one that the user wrote.
+ */
+export function ownUnit(): { readonly name: string; readonly restart: string } | undefined {
+  if (!hasSystemd()) return undefined
+  const groups = readFileSync('/proc/self/cgroup', 'utf8')
+  const name = /^(?:0:|\d+:name=systemd):.*\/([^/\n]+\.service)(?:\/|$)/m.exec(groups)?.[1]
+  if (name === undefined) return undefined
+  const words = ['show', '--property=MainPID,Restart', name]
+  const { stdout } = spawnSync('systemctl', words, { timeout: stateMsMax })
+  const read = (key: string) => new RegExp(`^${key}=(.*)$`, 'm').exec(String(stdout))?.[1]
+  return Number(read('MainPID')) === process.pid
+    ? { name, restart: read('Restart') ?? 'no' }
+    : undefined
+}
+
 /** Returns the service's main process ID, or 0 if it is not running. */
 export function unitPid(): number {
   const words = ['show', '--property=MainPID', '--value', unitName]

@@ -14,8 +14,9 @@ import type { Clock } from '../base/clock.ts'
  * restarts the agent. Only slow machines get a longer timeout.
  */
 const silenceMsMin = 30_000
-/** The maximum timeout, which equals the time that the systemd unit allows for startup. */
-const silenceMsMax = 300_000
+/** The time that the systemd unit allows for startup, which is also the maximum timeout. */
+export const startSecondsMax = 300
+const silenceMsMax = startSecondsMax * 1_000
 /**
  * The watchdog timeout is this factor multiplied by the CPU time that the agent needed to start.
  * Slow machines therefore get a longer timeout.
@@ -50,17 +51,36 @@ export function startWatchdog(options: WatchdogOptions): () => void {
   let cancel = (): void => undefined
   const speak = (): void => {
     cancel = clock.after(notifyIntervalMs, speak)
-    try {
-      notifyService(socketPath, [
-        `WATCHDOG_USEC=${(silenceMs + notifyIntervalMs) * 1000}`,
-        'WATCHDOG=1',
-      ])
-    } catch (error) {
-      log('warn', 'watchdog.not-told', { reason: reasonOf(error) })
-    }
+    setTimeoutMs(socketPath, { silenceMs, log })
   }
   speak()
   return () => cancel()
+}
+
+/**
+ * Lets the process stay silent while a new executable starts or is on trial. Does nothing unless
+ * systemd's watchdog is enabled.
+ */
+export function allowSilence(
+  socketPath: string | undefined,
+  { seconds, log }: { readonly seconds: number; readonly log: Log },
+): void {
+  if (socketPath === undefined || process.env['WATCHDOG_USEC'] === undefined) return
+  setTimeoutMs(socketPath, { silenceMs: seconds * 1_000, log })
+}
+
+function setTimeoutMs(
+  socketPath: string,
+  { silenceMs, log }: { readonly silenceMs: number; readonly log: Log },
+): void {
+  try {
+    notifyService(socketPath, [
+      `WATCHDOG_USEC=${(silenceMs + notifyIntervalMs) * 1000}`,
+      'WATCHDOG=1',
+    ])
+  } catch (error) {
+    log('warn', 'watchdog.not-told', { reason: reasonOf(error) })
+  }
 }
 
 /**

@@ -89,6 +89,11 @@ export class ManagerKeys {
     return this.isLocked || this.#unlockKey !== undefined
   }
 
+  /** The key that unlocks the key file, if autolock is enabled and the manager is unlocked. */
+  get unlockKey(): Uint8Array | undefined {
+    return this.#unlockKey
+  }
+
   get dataKeys(): DataKeys {
     return this.#open().dataKeys
   }

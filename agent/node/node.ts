@@ -258,6 +258,11 @@ export class ClusterNode {
     return this.#manager !== undefined
   }
 
+  /** The unlock key, if this node is an unlocked manager with autolock. */
+  get unlockKey(): Uint8Array | undefined {
+    return this.#managerKeys?.unlockKey
+  }
+
   get isLocked(): boolean {
     return this.#lifecycle.isLocked && !this.#clones.isCopy
   }

@@ -18,6 +18,22 @@ export function recordCrash(stateDirectory: string, error: unknown): void {
   }
 }
 
+/**
+ * Returns the error that crashed the previous run, for a caller that reports it instead of
+ * `reportCrash`, and deletes its record.
+ */
+export function takeCrash(stateDirectory: string): string | undefined {
+  const path = join(stateDirectory, fileName)
+  try {
+    const error = readFileSync(path, 'utf8')
+    rmSync(path)
+    return error
+  } catch {
+    // If the record exists, `reportCrash` reports the failure.
+    return undefined
+  }
+}
+
 /** Logs the crash of the previous run as an error, if there was one, and deletes its record. */
 export function reportCrash(stateDirectory: string, log: Log): void {
   const path = join(stateDirectory, fileName)

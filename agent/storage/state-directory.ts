@@ -13,6 +13,8 @@
 //   unfinished         exists while init, join or restore is in progress (agent/keys/identity.ts)
 //   damaged.json       the list of unreadable files that were renamed (damage.ts)
 //   last-crash         the error that crashed the previous run of the agent (crash-record.ts)
+//   upgrade.state      the last attempt to run a new executable; on-trial exists during the attempt
+//                      (agent/daemon/replace)
 //   docker-containers.json
 //                      the containers that a reboot ended, or that were removed to free space
 //                      (agent/containers/docker/container-record.ts)
@@ -40,16 +42,18 @@ export interface StateDirectory {
 
 /**
  * Opens or creates a state directory and locks it. Throws `conflict` if another agent is using the
- * directory, `not-supported` if the directory has a newer format version, or `disk-full`.
+ * directory, `not-supported` if the directory has a newer format version, or `disk-full`. A caller
+ * that already holds the lock passes `isLocked`, and releases the lock itself.
  */
 export async function openStateDirectory(
   disk: Disk,
   path: string,
   log: Log = () => undefined,
+  { isLocked = false } = {},
 ): Promise<StateDirectory> {
   await disk.makeDirectory(path)
   await disk.syncDirectory(parentOf(path))
-  const lock: DirectoryLock = await lockDirectory(path)
+  const lock: DirectoryLock = isLocked ? { release: () => undefined } : await lockDirectory(path)
   try {
     const damages = new Damages({ disk, log, recordPath: `${path}/damaged.json` })
     const hasVersion = await checkVersion(disk, path, damages)

@@ -25,11 +25,16 @@ export interface Trial {
   readonly reason?: string
   /** True if the attempt failed before the new agent had a session with a manager. */
   readonly wasUnconnected?: boolean
+  /** True if the agent was stopped or restarted on purpose, which is not the file's fault. */
+  readonly wasInterrupted?: boolean
 }
 
 /** This node's installed executable, and the means to replace it. */
 export interface Installation {
-  /** Why this node cannot replace its executable, with the remedy. */
+  /**
+   * Why this node cannot replace its executable, with the remedy. This may run systemctl, so call it
+   * only while an upgrade is due.
+   */
   readonly obstacle: () => string | undefined
   readonly installedPath: string
   /** The path to which the new file must be written before `begin`. */
@@ -38,6 +43,8 @@ export interface Installation {
   readonly oldPath: string
   /** The current or last attempt. It is `running` only in the process of the new executable. */
   readonly trial: () => Trial | undefined
+  /** The state level to report. On trial, it does not exceed that of the installed executable. */
+  readonly stateLevel: () => number
   /** The time that the managers must allow for a restart into a new executable. */
   readonly restartMsMax: number
   /**
@@ -51,4 +58,9 @@ export interface Installation {
   readonly confirm: () => Promise<void>
   /** Ends the trial, and returns to the installed file. */
   readonly abandon: (reason: string) => Promise<never>
+  /**
+   * Stops the agent and executes the installed file, which interrupts a trial. Rejects if the file
+   * is missing, in which case nothing has stopped.
+   */
+  readonly restart: () => Promise<never>
 }
