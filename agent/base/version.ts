@@ -3,6 +3,7 @@
 
 declare const SKEP_VERSION: string | undefined
 declare const SKEP_COMMIT: string | undefined
+declare const SKEP_COMMIT_MS: number | undefined
 
 /** The version from package.json, or "0.0.0-source". */
 export const version: string = typeof SKEP_VERSION === 'string' ? SKEP_VERSION : '0.0.0-source'
@@ -12,6 +13,9 @@ export const version: string = typeof SKEP_VERSION === 'string' ? SKEP_VERSION :
  * The value is "source" when running from source.
  */
 export const commit: string = typeof SKEP_COMMIT === 'string' ? SKEP_COMMIT : 'source'
+
+/** The date of the commit in Unix seconds, or 0 if it is unknown. */
+export const commitSeconds: number = typeof SKEP_COMMIT_MS === 'number' ? SKEP_COMMIT_MS / 1_000 : 0
 
 /**
  * Returns the versions of Node and of the libraries that parse client traffic on ports 80 and 443.
