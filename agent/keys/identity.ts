@@ -213,6 +213,7 @@ function wasUsedSinceMarker(directory: string): boolean {
 export async function eraseState(directory: string): Promise<void> {
   const paths = [
     ...['raft', 'manager.key', 'node.key', tenureFileName].map((name) => join(directory, name)),
+    join(directory, 'upgrade-files'),
     ...pathsIn(directory).filter((path) => basename(path).startsWith(formerManagerPrefix)),
     ...pathsIn(join(directory, 'worker')),
   ]

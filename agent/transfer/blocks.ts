@@ -71,7 +71,11 @@ export async function* readBlocks(
 }
 
 /** Reads a block into `buffer`. The last block of a file may be shorter than the others. */
-export async function readBlock(handle: FileHandle, index: number, buffer: Buffer): Promise<Buffer> {
+export async function readBlock(
+  handle: FileHandle,
+  index: number,
+  buffer: Buffer,
+): Promise<Buffer> {
   const { bytesRead } = await handle.read(buffer, 0, blockBytes, index * blockBytes)
   return buffer.subarray(0, bytesRead)
 }
@@ -99,7 +103,10 @@ export async function* unpackBlocks(packed: AsyncIterable<Uint8Array>): AsyncGen
   if (filled > 0) yield block.subarray(0, filled)
 }
 
-async function* through(input: AsyncIterable<Uint8Array>, codec: Transform): AsyncGenerator<Buffer> {
+async function* through(
+  input: AsyncIterable<Uint8Array>,
+  codec: Transform,
+): AsyncGenerator<Buffer> {
   const source = Readable.from(input, { objectMode: false })
   let failure: unknown
   source.on('error', (error) => {

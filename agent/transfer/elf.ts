@@ -37,7 +37,9 @@ export function readElf(fd: number, fileBytes: number): Elf {
   const end = Math.max(0, ...segments.map(({ offset, sizeBytes }) => offset + sizeBytes))
   if (end > fileBytes) return { type: 'truncated', expectedBytes: end }
   const loader = segments
-    .filter(({ type, sizeBytes }) => type === segmentTypes.interpreter && sizeBytes < loaderBytesMax)
+    .filter(
+      ({ type, sizeBytes }) => type === segmentTypes.interpreter && sizeBytes < loaderBytesMax,
+    )
     .map((segment) => readExtent(fd, segment).toString('latin1'))
   const machine = header.readUInt16LE(18)
   return {

@@ -4,9 +4,9 @@
 import { constants } from 'node:fs'
 import { type FileHandle, mkdtemp, open, rm } from 'node:fs/promises'
 import { tmpdir } from 'node:os'
+import { resolve } from 'node:path'
 import { crc32 } from 'node:zlib'
-import { CodedError, reasonOf, shortReasonOf } from '../../core/base/error.ts'
-import { codeOf } from '../../core/base/system-faults.ts'
+import { CodedError, shortReasonOf } from '../../core/base/error.ts'
 import { type AgentFile, agentFileBytesMax } from '../../core/object/fleet/agent-file.ts'
 import { indexFile } from './blocks.ts'
 import { type Extent, readElf, readExtent } from './elf.ts'
@@ -112,20 +112,16 @@ async function openRegular(path: string): Promise<FileHandle> {
 
 /** Unpacks a package with dpkg-deb, because Node cannot decompress xz. Nothing is installed. */
 async function openPackaged(path: string): Promise<FileHandle> {
-  const { execFile } = await import('node:child_process')
+  const { runProgram } = await import('../base/child.ts')
   const directory = await mkdtemp(`${tmpdir()}/skep-package-`)
   try {
-    await new Promise<void>((resolve, reject) => {
-      const words = ['--extract', '--', path, directory]
-      execFile('dpkg-deb', words, { timeout: unpackMsMax }, (error, _stdout, stderr) => {
-        if (error === null) return resolve()
-        const text =
-          codeOf(error) === 'ENOENT'
-            ? `${path} is a Debian package, and dpkg-deb is not installed; extract the executable with "ar p ${path} data.tar.xz | tar -xJ ./usr/bin/agent", and pass usr/bin/agent`
-            : `cannot unpack ${path} in ${tmpdir()}: ${stderr.trim().split('\n')[0] || reasonOf(error)}; if the package is truncated or damaged, ${copyAgain}`
-        reject(refusal(text))
-      })
-    })
+    const how = { input: '', timeoutMs: unpackMsMax, isQuiet: true }
+    const { failure } = await runProgram(['dpkg-deb', '--extract', resolve(path), directory], how)
+    if (failure !== undefined) {
+      throw refusal(
+        `cannot unpack the Debian package ${path}, because dpkg-deb ${failure}; if the package is truncated or damaged, ${copyAgain}; otherwise extract the executable with "ar p ${path} data.tar.xz | tar -xJ ./usr/bin/agent", and pass usr/bin/agent`,
+      )
+    }
     return await openRegular(`${directory}/usr/bin/agent`).catch(() => {
       throw refusal(`${path} is a Debian package, but it is not Skep; ${passExecutable}`)
     })

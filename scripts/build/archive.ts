@@ -18,6 +18,7 @@ import {
 } from 'node:fs'
 import { basename, join } from 'node:path'
 import { constants, zstdCompressSync } from 'node:zlib'
+import { sealExecutable } from '../../agent/transfer/stamp.ts'
 import { run } from '../process.ts'
 import { Image, segmentTypes, tags } from './elf.ts'
 import { licenseFile, part } from './licenses.ts'
@@ -49,6 +50,7 @@ export async function packArchive(plan: {
   const elf = readFileSync(agentPath)
   const libraries = await librariesOf(agentPath, emulator)
   setLoaderPaths(elf)
+  sealExecutable(elf)
   writeFileSync(join(directory, 'agent'), elf, { mode: 0o755 })
   for (const { name, path } of libraries) copyFileSync(path, join(directory, name))
   const licenses = await licensesOf(libraries.map(({ path }) => path))

@@ -11,6 +11,7 @@
 import { mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
+import { sealExecutable } from '../../agent/transfer/stamp.ts'
 import { packArchive } from './archive.ts'
 import { type Bundle, bundle } from './bundle.ts'
 import { keepWrites } from './elf.ts'
@@ -116,6 +117,7 @@ async function makeExecutable(plan: {
     : runNode('--build-sea', config))
   const elf = readFileSync(partial)
   keepWrites(elf)
+  sealExecutable(elf)
   writeFileSync(partial, elf)
   rmSync(plan.output, { force: true })
   // The file is copied instead of renamed, to reduce the agent's resident memory. The page cache

@@ -6,6 +6,7 @@
 //   agent/daemon/run-daemon.ts  -> daemon.cjs.zst   the daemon, compressed
 //   agent/ui/page.{html,css,ts} -> the same, .gz    minified, and sent to browsers as they are stored
 //   LICENSE                     includes the licences of all bundled packages (licenses.ts)
+//   stamp                       identifies the executable for an upgrade (agent/transfer/stamp.ts)
 //
 // `await import()` stays lazy, because esbuild wraps such modules in functions that run on first use. A command
 // therefore does not initialize the modules of other commands.
@@ -14,6 +15,8 @@ import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { constants, gzipSync, zstdCompressSync } from 'node:zlib'
 import { type BuildOptions, build, buildSync } from 'esbuild'
+import { stateLevel } from '../../agent/base/version.ts'
+import { encodeStamp } from '../../agent/transfer/stamp.ts'
 import { licenseFile, licenseText } from './licenses.ts'
 import { must } from './node-binary.ts'
 
@@ -38,10 +41,11 @@ export interface Program {
 }
 
 export async function bundle(work: string): Promise<Bundle> {
+  const [version, commit, commitMs] = [packageVersion(), await gitCommit(), await commitTimeMs()]
   const define = {
-    SKEP_VERSION: JSON.stringify(packageVersion()),
-    SKEP_COMMIT: JSON.stringify(await gitCommit()),
-    SKEP_COMMIT_MS: JSON.stringify(await commitTimeMs()),
+    SKEP_VERSION: JSON.stringify(version),
+    SKEP_COMMIT: JSON.stringify(commit),
+    SKEP_COMMIT_MS: JSON.stringify(commitMs),
     // This definition makes undici omit its second, experimental parser.
     esbuildDetection: JSON.stringify('bundled'),
   }
@@ -83,10 +87,15 @@ export async function bundle(work: string): Promise<Bundle> {
   packages.delete('')
   writeFileSync(join(work, licenseFile), licenseText([...packages].sort()))
   assets[licenseFile] = join(work, licenseFile)
+  const stamp = join(work, 'stamp')
+  writeFileSync(
+    stamp,
+    encodeStamp({ version, commit, commitSeconds: commitMs / 1_000, stateLevel }),
+  )
   return {
     main,
     programs: [...programs, { name: 'daemon', path: daemon, hasCache: false }],
-    assets: { ...assets, 'daemon.cjs.zst': packedDaemon },
+    assets: { ...assets, 'daemon.cjs.zst': packedDaemon, stamp },
   }
 }
 
