@@ -69,6 +69,7 @@ const hostLabels = () => import('./skep/host-labels.ts')
  */
 const usage = () => import('./skep/usage.ts')
 const alerts = () => import('./skep/alerts.ts')
+const upgradeFiles = () => import('./skep/upgrade-files.ts')
 
 /** The routes, in the order in which they are matched. */
 export const routes: readonly Route<Shared>[] = [
@@ -116,6 +117,16 @@ export const routes: readonly Route<Shared>[] = [
     method: 'GET',
     path: '/skep/overview',
     handle: async (call) => (await import('./skep/overview.ts')).showOverview(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/upgrade/files/{sha256}/begin',
+    handle: async (call) => (await upgradeFiles()).beginUpload(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/upgrade/files/{sha256}/finish',
+    handle: async (call) => (await upgradeFiles()).finishUpload(call),
   },
   { method: 'GET', path: '/skep/profile', handle: profileAgent },
   { method: 'GET', path: '/skep/logins', handle: listLogins },
