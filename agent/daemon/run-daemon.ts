@@ -25,7 +25,7 @@ import { boundLogFile, logPathIn } from './log-file.ts'
 import { discountCpu, ownCpuMs } from './memory.ts'
 import { type Handover, takeHandover } from './replace/handover.ts'
 import { LocalInstallation } from './replace/installation.ts'
-import { type ReplacementHook, replaceProcess, type Successor } from './replace/replace-process.ts'
+import { replaceProcess, type Successor } from './replace/replace-process.ts'
 import { isMachineStopping, renewUnit } from './service-unit.ts'
 import { hasStopMark } from './stop-daemon.ts'
 import { extendStopTimeout, startWatchdog } from './watchdog.ts'
@@ -46,9 +46,6 @@ const closeSecondsMax = { restart: 8, shutdown: shutdownGraceSecondsMax + 14 } a
 const exitSecondsMax = 4
 /** How long the process may keep running after the daemon has stopped. */
 const lingerMs = 1_000
-
-/** The components that pass descriptors to the next executable. */
-const replacementHooks: readonly ReplacementHook[] = []
 
 /**
  * Runs the daemon. Returns the exit code: 0 after SIGTERM or SIGINT, 125 for invalid flags, or 1 if
@@ -163,14 +160,11 @@ async function serve(
     const closing = closeInTime(daemon, { isMachineStopping: isMachineEnding, log })
     await Promise.all([installation.close(), closing])
   } else {
-    terminateAfter(closeSecondsMax.restart + exitSecondsMax)
-    const collectors = await Promise.all(replacementHooks.map((hook) => hook()))
     await closeInTime(daemon, { isMachineStopping: false, log })
     stopWatchdog()
     await replaceProcess(successor, {
       stateDirectory,
       unlockKey: daemon.unlockKey(),
-      inheritances: collectors.map((collect) => collect()),
       signal: stop.signal,
       clock,
       log,

@@ -21,6 +21,7 @@ import { writeVolatile } from '../base/volatile-file.ts'
 import { isAbsent } from '../storage/disk.ts'
 import { lockPathOf } from '../storage/lock.ts'
 import { bootService } from './boot-service.ts'
+import { trialMarkOf } from './replace/executable-paths.ts'
 
 const stopMsMax = 30_000
 /** The stop timeout is longer than the time that daemon.ts allows for stopping containers. */
@@ -40,6 +41,7 @@ export interface StopOptions {
 export async function stopWithContainers(options: StopOptions): Promise<void> {
   const { stateDirectory, socketPath, clock, say } = options
   const pid = visiblePid(stateDirectory)
+  rmSync(trialMarkOf(stateDirectory), { force: true })
   if (pid === undefined) return say('No agent is running on this machine.')
   const found = bootService()
   const service = found?.owns(pid) === true ? found : undefined
@@ -120,6 +122,7 @@ export async function stopDaemon(
   msMax = stopMsMax,
 ): Promise<boolean> {
   const pid = visiblePid(stateDirectory)
+  rmSync(trialMarkOf(stateDirectory), { force: true })
   if (pid === undefined) return false
   process.kill(pid, 'SIGTERM')
   const deadlineMs = clock.steadyMs() + msMax

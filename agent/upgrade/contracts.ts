@@ -31,10 +31,7 @@ export interface Trial {
 
 /** This node's installed executable, and the means to replace it. */
 export interface Installation {
-  /**
-   * Why this node cannot replace its executable, with the remedy. This may run systemctl, so call it
-   * only while an upgrade is due.
-   */
+  /** Why this node cannot replace its executable, with the remedy. */
   readonly obstacle: () => string | undefined
   readonly installedPath: string
   /** The path to which the new file must be written before `begin`. */
@@ -54,7 +51,10 @@ export interface Installation {
   readonly begin: (trial: Pick<Trial, 'id' | 'file' | 'receivedBytes'>) => Promise<never>
   /** Extends the time limit, because the agent on trial has reached a manager. */
   readonly noteSession: () => void
-  /** Installs the file that is on trial, and keeps the previous file. */
+  /**
+   * Installs the file that is on trial, and keeps the previous file. If this rejects, the old file is
+   * still installed and the trial continues.
+   */
   readonly confirm: () => Promise<void>
   /** Ends the trial, and returns to the installed file. */
   readonly abandon: (reason: string) => Promise<never>

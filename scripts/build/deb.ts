@@ -10,6 +10,7 @@ import { copyFileSync, mkdirSync, readFileSync, rmSync, statSync, writeFileSync 
 import { dirname, join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { gzipSync } from 'node:zlib'
+import { extraFilesOf } from '../../agent/daemon/replace/executable-paths.ts'
 import { unitText } from '../../agent/daemon/service-unit.ts'
 import { licenseFile } from './licenses.ts'
 import { manualPages } from './man-pages.ts'
@@ -38,7 +39,19 @@ const unitLink = '/etc/systemd/system/multi-user.target.wants/skep.service'
 const hasSystemd = '[ -d /run/systemd/system ]'
 
 /** dpkg runs these scripts with the current action as the first argument. */
-const maintainerScripts: Readonly<Record<string, string>> = {
+const maintainerScripts = (version: string): Readonly<Record<string, string>> => ({
+  preinst: `#!/bin/sh
+set -e
+# "agent upgrade" replaces the executable without dpkg, which still lists the version in $2.
+if [ "$1" = upgrade ]; then
+  found=$(${program} --version 2>/dev/null | sed -n 's/^Skep agent version //p')
+  if [ -n "$found" ] && [ "$found" != "$2" ] && dpkg --compare-versions "$found" gt ${version}; then
+    echo "skep: ${program} has been upgraded to version $found, which is newer than this package (${version})." >&2
+    echo "skep: Install a package of version $found or later. To downgrade on purpose, remove ${program} first." >&2
+    exit 1
+  fi
+fi
+`,
   postinst: `#!/bin/sh
 set -e
 if [ "$1" = configure ]; then
@@ -56,6 +69,7 @@ if [ "$1" = remove ]; then ${program} stop; fi
 `,
   postrm: `#!/bin/sh
 set -e
+if [ "$1" = remove ] || [ "$1" = purge ]; then rm -f ${extraFilesOf(program).join(' ')}; fi
 if [ "$1" = purge ]; then
   # Remove the unit that "agent init" wrote, unless it starts another copy of the agent.
   if grep -qs '^ExecStart=${program} ' ${ownUnit}; then rm ${ownUnit}; fi
@@ -77,7 +91,7 @@ if [ "$1" = purge ] && [ -e ${initScript} ]; then
   update-rc.d skep remove
 fi
 `,
-}
+})
 
 async function pack(arch: Architecture): Promise<void> {
   const { version } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8')) as {
@@ -104,7 +118,7 @@ async function pack(arch: Architecture): Promise<void> {
     add('/usr/share/doc/skep/copyright', readFileSync(join(dist, licenseFile)))
     const bytes = statSync(executable).size
     add('/DEBIAN/control', control({ version, arch, bytes }))
-    for (const [name, text] of Object.entries(maintainerScripts))
+    for (const [name, text] of Object.entries(maintainerScripts(version)))
       add(`/DEBIAN/${name}`, text, 0o755)
     // Stronger compression would take a minute and save only 10%.
     await must('dpkg-deb', ['--root-owner-group', '-Zxz', '-z1', '--build', work, output])

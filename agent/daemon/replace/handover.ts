@@ -14,7 +14,7 @@ import { count, list, optional, struct, text } from '../../../net/wire/check.ts'
 const variable = 'SKEP_HANDOVER'
 
 /** Descriptors and environment variables that the next executable receives. */
-export interface Inheritance {
+interface Inheritance {
   readonly descriptors: readonly number[]
   readonly environment: Readonly<Record<string, string>>
 }

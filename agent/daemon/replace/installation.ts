@@ -23,7 +23,7 @@ import { type ExecutablePaths, executablePaths, trialMarkOf } from './executable
 import { guardianDelaySeconds, startGuardian } from './guardian.ts'
 import type { TrialHandover } from './handover.ts'
 import { installNewFile, isNewFileInstalled, prepareNewFile, tidyFiles } from './installed-files.ts'
-import { factsOf, obstacleOf } from './obstacle.ts'
+import { watchObstacle } from './obstacle.ts'
 import type { Successor } from './replace-process.ts'
 import {
   explainEnd,
@@ -65,12 +65,13 @@ export class LocalInstallation implements Installation {
   readonly oldPath: string
   readonly #options: InstallationOptions
   readonly #paths: ExecutablePaths
+  readonly #findObstacle: ReturnType<typeof watchObstacle>
   /** The attempt that `trial` reports. */
   #record: TrialRecord | undefined
   /** The attempt that this process has begun for its successor. */
   #begun: TrialRecord | undefined
   #guardianFd: number | undefined
-  #startMs = 0
+  #startMs: number | undefined
   #isEnding = false
   #cancelLimit: (() => void) | undefined
   /** The last queued operation. Operations run one at a time. */
@@ -83,6 +84,7 @@ export class LocalInstallation implements Installation {
     this.installedPath = this.#paths.installedPath
     this.newPath = this.#paths.newPath
     this.oldPath = this.#paths.oldPath
+    this.#findObstacle = watchObstacle(this.installedPath)
     this.#guardianFd = options.handover?.guardianFd
   }
 
@@ -108,16 +110,20 @@ export class LocalInstallation implements Installation {
   }
 
   get #reachSeconds(): number {
-    return reachSeconds + Math.ceil((5 * this.#startMs) / 1_000)
+    return reachSeconds + Math.ceil((5 * this.noteStarted()) / 1_000)
   }
 
-  /** Records how long this executable took to start. */
-  noteStarted(): void {
-    this.#startMs = process.uptime() * 1_000
+  /**
+   * Returns how long this executable took to start. The first call decides, because a change of
+   * `restartMsMax` would make the node open a new session.
+   */
+  noteStarted(): number {
+    this.#startMs ??= process.uptime() * 1_000
+    return this.#startMs
   }
 
   obstacle(): string | undefined {
-    return obstacleOf(factsOf(this.installedPath))
+    return this.#findObstacle()
   }
 
   trial(): Trial | undefined {
@@ -157,17 +163,11 @@ export class LocalInstallation implements Installation {
     })
   }
 
-  /** If the file cannot be installed, the trial is abandoned and the promise stays pending. */
-  async confirm(): Promise<void> {
-    const problem = await this.#inTurn(async () => {
+  confirm(): Promise<void> {
+    return this.#inTurn(async () => {
       const record = this.#record
-      if (this.#isEnding) throw new CodedError('unavailable', 'the agent is stopping')
-      if (record?.state !== 'running') return undefined
-      try {
-        await installNewFile(disk, this.#paths)
-      } catch (error) {
-        return `the new executable could not be installed: ${reasonOf(error)}`
-      }
+      if (this.#isEnding || record?.state !== 'running') return
+      await installNewFile(disk, this.#paths)
       terminateAfter(0)
       this.#cancelLimit?.()
       await this.#tidy({ isInstalled: true })
@@ -175,9 +175,7 @@ export class LocalInstallation implements Installation {
       this.#dismissGuardian()
       this.#options.log('info', 'upgrade.installed', { version: record.file.version })
       this.#options.onConfirmed()
-      return undefined
     })
-    if (problem !== undefined) await this.abandon(problem)
   }
 
   abandon(reason: string): Promise<never> {
@@ -218,7 +216,7 @@ export class LocalInstallation implements Installation {
   }: Parameters<Installation['begin']>[0]): Promise<Successor> {
     const { stateDirectory, stopSecondsMax, clock, log } = this.#options
     const { installedPath } = this
-    const obstacle = this.obstacle()
+    const obstacle = this.#findObstacle(true)
     if (obstacle !== undefined) throw new CodedError('failed-precondition', obstacle)
     await prepareNewFile(this.#paths, { file, timeoutMs: this.#reachSeconds * 1_000 })
     const seconds = this.#reachSeconds + alarmMarginSeconds
@@ -229,6 +227,7 @@ export class LocalInstallation implements Installation {
       receivedBytes,
       state: 'running',
       wasUnconnected: true,
+      installedPath,
       installedLevel: stateLevel,
       bootId: bootId(),
       deadlineBootMs: deadlineIn(stopSecondsMax + seconds),
@@ -343,9 +342,10 @@ export class LocalInstallation implements Installation {
     this.#guardianFd = undefined
   }
 
+  /** If the agent is already stopping, `choose` is not called. Only `choose` can reject. */
   async #replaceWith(choose: () => Promise<Successor>): Promise<never> {
     await this.#inTurn(async () => {
-      if (this.#isEnding) throw new CodedError('unavailable', 'the agent is stopping')
+      if (this.#isEnding) return
       const successor = await choose()
       this.#isEnding = true
       this.#options.replace(successor)

@@ -44,13 +44,11 @@ export async function prepareNewFile(
   if (process.getuid?.() === 0) chownSync(newPath, uid, gid)
   chmodSync(newPath, mode & 0o777)
   copyLabel(installedPath, newPath)
-  const { output, failure } = await runProgram([newPath, '--version'], { input: '', timeoutMs })
-  if (failure === undefined && output.includes(file.version)) return
+  const { failure } = await runProgram([newPath, '--version'], { input: '', timeoutMs })
+  if (failure === undefined) return
   // The kernel also reports a missing dynamic loader as a missing file.
   const problem =
-    failure === 'is not installed'
-      ? 'needs a C library that is not installed'
-      : (failure ?? `did not print the version ${file.version}`)
+    failure === 'is not installed' ? 'needs a C library that is not installed' : failure
   throw refuse(`the new executable does not run on this machine: "${newPath} --version" ${problem}`)
 }
 

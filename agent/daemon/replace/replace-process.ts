@@ -11,13 +11,7 @@ import type { Clock } from '../../base/clock.ts'
 import { lockPathOf } from '../../storage/lock.ts'
 import { processCpuMs } from '../memory.ts'
 import { allowSilence, startSecondsMax } from '../watchdog.ts'
-import { type Inheritance, packHandover, type TrialHandover } from './handover.ts'
-
-/**
- * Is called before the daemon stops for a replacement. It returns a function that is called after
- * the daemon has stopped, and that says what the next executable inherits.
- */
-export type ReplacementHook = () => Promise<() => Inheritance>
+import { packHandover, type TrialHandover } from './handover.ts'
 
 /** The executable that replaces this one. */
 export interface Successor {
@@ -33,7 +27,6 @@ export interface Successor {
 export interface ReplaceOptions {
   readonly stateDirectory: string
   readonly unlockKey: Uint8Array | undefined
-  readonly inheritances: readonly Inheritance[]
   /** Aborts if the process has been asked to exit. */
   readonly signal: AbortSignal
   readonly clock: Clock
@@ -61,14 +54,13 @@ export async function replaceProcess(next: Successor, options: ReplaceOptions): 
     cpuMs: Math.round(processCpuMs()),
     ...defined({ unlockKey, trial }),
   })
-  const parts = [...options.inheritances, handover]
   log('info', 'agent.executing', { path })
   try {
     execute({
       path,
       args: ownCommandLine(),
-      environment: Object.assign({}, process.env, ...parts.map((part) => part.environment)),
-      descriptors: parts.flatMap((part) => part.descriptors),
+      environment: { ...process.env, ...handover.environment },
+      descriptors: handover.descriptors,
     })
   } catch (error) {
     if (next.onRefused === undefined) throw error

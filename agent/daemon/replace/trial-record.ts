@@ -18,6 +18,7 @@ import { loadState, saveState } from '../../storage/files.ts'
 import type { Trial } from '../../upgrade/contracts.ts'
 
 export interface TrialRecord extends Trial {
+  readonly installedPath: string
   /** The highest state level that the installed executable supports. */
   readonly installedLevel: number
   /** The boot in which the attempt began. */
@@ -38,6 +39,7 @@ const readRecord = struct<TrialRecord>('the record of the upgrade', {
   reason: optional(text(4_096)),
   wasUnconnected: optional(flag),
   wasInterrupted: optional(flag),
+  installedPath: text(4_096),
   installedLevel: count(),
   bootId: text(64),
   deadlineBootMs: count(),
@@ -79,10 +81,10 @@ export function explainEnd(record: TrialRecord, evidence: Evidence): TrialRecord
     const detail = crash === '' ? '' : `: ${crash.slice(0, reasonCharactersMax)}`
     return failed(record, `the new agent crashed${detail}`)
   }
-  if (wasStopped) return { ...failed(record, stoppedReason), wasInterrupted: true }
   if (bootId !== record.bootId) {
     return failed(record, 'the machine lost power or was reset during the trial')
   }
+  if (wasStopped) return { ...failed(record, stoppedReason), wasInterrupted: true }
   if (startBootMs >= record.deadlineBootMs) {
     return failed(record, 'the new agent hung and was ended at its time limit')
   }
