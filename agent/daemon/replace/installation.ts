@@ -142,7 +142,7 @@ export class LocalInstallation implements Installation {
         return await this.#prepareTrial(attempt)
       } catch (error) {
         this.#dismissGuardian()
-        await this.#tidy({ isInstalled: false })
+        await this.#tidy(this.#paths, { isInstalled: false })
         throw error
       }
     })
@@ -170,7 +170,7 @@ export class LocalInstallation implements Installation {
       await installNewFile(disk, this.#paths)
       terminateAfter(0)
       this.#cancelLimit?.()
-      await this.#tidy({ isInstalled: true })
+      await this.#tidy(this.#paths, { isInstalled: true })
       await this.#report({ ...record, state: 'confirmed', wasUnconnected: false })
       this.#dismissGuardian()
       this.#options.log('info', 'upgrade.installed', { version: record.file.version })
@@ -282,8 +282,9 @@ export class LocalInstallation implements Installation {
     this.#record = record
     const wasStopped = !existsSync(trialMarkOf(stateDirectory))
     if (record?.state === 'running') {
-      if (await isNewFileInstalled(this.#paths, record.file)) {
-        await this.#tidy({ isInstalled: true })
+      const paths = executablePaths(record.installedPath)
+      if (await isNewFileInstalled(paths, record.file)) {
+        await this.#tidy(paths, { isInstalled: true })
         await this.#report({ ...record, state: 'confirmed', wasUnconnected: false })
       } else {
         const ended = explainEnd(record, {
@@ -309,7 +310,7 @@ export class LocalInstallation implements Installation {
     this.#options.log('warn', 'upgrade.rolled-back', { version: file.version, reason })
     this.#cancelLimit?.()
     this.#begun = undefined
-    await this.#tidy({ isInstalled: false })
+    await this.#tidy(executablePaths(record.installedPath), { isInstalled: false })
     await this.#report(record)
   }
 
@@ -326,8 +327,8 @@ export class LocalInstallation implements Installation {
     )
   }
 
-  async #tidy(result: { readonly isInstalled: boolean }): Promise<void> {
-    await tidyFiles(disk, this.#paths, result).catch((error: unknown) =>
+  async #tidy(paths: ExecutablePaths, result: { readonly isInstalled: boolean }): Promise<void> {
+    await tidyFiles(disk, paths, result).catch((error: unknown) =>
       this.#options.log('warn', 'upgrade.files-not-removed', { error: reasonOf(error) }),
     )
   }
