@@ -7,6 +7,7 @@ import { clusterCommands } from './swarm/swarm-commands.ts'
 import { systemCommands } from './system/system-commands.ts'
 import { taskCommands } from './tasks/task-commands.ts'
 import { topCommand } from './top/top-commands.ts'
+import { upgradeCommand } from './upgrade/upgrade-command.ts'
 
 const completionCommand: CliCommand = {
   type: 'command',
@@ -24,5 +25,6 @@ export const plainCommands: readonly CliCommand[] = [
   ...taskCommands,
   ...systemCommands,
   topCommand,
+  upgradeCommand,
   completionCommand,
 ]

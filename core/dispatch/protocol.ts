@@ -2,6 +2,7 @@
 // in-process session of a manager's own worker, and in the simulator.
 
 import type { ConfigId, SecretId, TaskId } from '../base/id.ts'
+import type { UpgradeOrder } from '../object/fleet/upgrade.ts'
 import type { Task } from '../object/task.ts'
 import type { MeshChange } from './mesh.ts'
 import type { OverlayChange } from './overlay.ts'
@@ -36,6 +37,12 @@ export interface Assignments {
    * none. In an incremental message, it means that they are unchanged.
    */
   readonly paths?: PathQuestion
+  /**
+   * The node's part in an upgrade. `order` is present only while the node has the turn. In a complete
+   * message, an absent field means that there is no order. In an incremental message, it means that
+   * the order is unchanged.
+   */
+  readonly upgrade?: { readonly order?: UpgradeOrder }
 }
 
 export interface PathQuestion {

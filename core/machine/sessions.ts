@@ -18,8 +18,10 @@ import { noOverlayChange } from '../dispatch/overlay.ts'
 import { OverlayTable } from '../dispatch/overlay-table.ts'
 import type { Assignments } from '../dispatch/protocol.ts'
 import { RetiredKeys } from '../dispatch/retired-keys.ts'
+import { orderChanges, orderOf } from '../dispatch/upgrade-orders.ts'
 import { isRestarting, notRestartedMessage, restartingMessage } from '../object/agent-restart.ts'
 import { defaultClusterSpec } from '../object/defaults.ts'
+import { isOnTrial, upgradeId } from '../object/fleet/upgrade.ts'
 import { isLeased } from '../object/lease.ts'
 import { leftMessage, shutDownMessage, silentMessage } from '../object/node.ts'
 import { levelOfKind } from '../object/object.ts'
@@ -245,6 +247,12 @@ export class Sessions {
       this.close(nodeId)
       emit({ type: 'endSession', nodeId })
       const node = store.newest.get('node', nodeId)
+      // An agent on trial may crash or hang at any time, and the old agent then takes over again.
+      const turn = store.newest.get('upgrade', upgradeId)?.turn
+      if (turn?.nodeId === nodeId && isOnTrial(turn) && nowMs < turn.deadlineMs) {
+        this.#awaitRestart(nodeId, restartingMessage, nowMs)
+        continue
+      }
       const isAnnounced = node !== undefined && isRestarting(node)
       // During an upgrade from a release that does not track volumes, a replacement task would
       // start with an empty volume. Such a release cannot announce the restart of its agent.
@@ -275,6 +283,9 @@ export class Sessions {
     for (const [nodeId, question] of this.#paths?.take(applied, this.#open) ?? []) {
       this.#assign(nodeId, question)
     }
+    for (const [nodeId, change] of orderChanges(applied)) {
+      if (this.#open.has(nodeId)) this.#assign(nodeId, change)
+    }
     if (changesOffline(applied)) {
       // The setting that decides which secrets may be stored on disk has changed. Incremental
       // assignments cannot express this change, so all assignments are sent again. Such a change is
@@ -294,8 +305,9 @@ export class Sessions {
     const { committed, appliedIndex: index } = this.#context.store
     if (this.#mesh?.index !== index) this.#mesh = { index, whole: completeMesh(committed) }
     const parts = { overlay, sites: this.#hosts?.complete(nodeId), mesh: this.#mesh.whole }
-    const paths = defined({ paths: this.#paths?.complete(nodeId) })
-    this.#assign(nodeId, { ...completeAssignments(committed, nodeId, parts), ...paths })
+    const order = orderOf(committed.get('upgrade', upgradeId), nodeId)
+    const others = defined({ paths: this.#paths?.complete(nodeId), upgrade: order && { order } })
+    this.#assign(nodeId, { ...completeAssignments(committed, nodeId, parts), ...others })
   }
 
   #assign(nodeId: NodeId, changes: Assignments): void {

@@ -1,9 +1,11 @@
 // Finds the facts that `agent status` mentions although they are not problems: the checks that an
-// older agent makes impossible, and the updates that were rolled back automatically.
+// older agent makes impossible, the updates that were rolled back automatically, and the nodes that
+// an upgrade has left behind.
 
 import type { Service } from '../object/service.ts'
 import type { View } from '../store/view.ts'
 import type { StatusContext } from './condition.ts'
+import { upgradeNotes } from './upgrade-conditions.ts'
 import { formatNames } from './wording.ts'
 
 export function notesOf(view: View, context: StatusContext): readonly string[] {
@@ -28,7 +30,7 @@ export function notesOf(view: View, context: StatusContext): readonly string[] {
       `The last update of ${formatNames(names.sort())} failed and was rolled back. Run "agent service ps NAME" to see why. The next "agent service update" removes this note.`,
     )
   }
-  return notes
+  return [...notes, ...upgradeNotes(view)]
 }
 
 /**

@@ -26,6 +26,8 @@ import { noMeshChange } from '../../core/dispatch/mesh.ts'
 import { noOverlayChange } from '../../core/dispatch/overlay.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import type { FailedCheck } from '../../core/object/failed-check.ts'
+import type { AgentFile } from '../../core/object/fleet/agent-file.ts'
+import { type AttemptReport, attemptStates, type ExecutableReport } from '../../core/object/fleet/upgrade.ts'
 import {
   type EnginePlugin,
   type Finding,
@@ -317,6 +319,39 @@ const pathReport = struct<PathReport>('paths', {
   isPartial: optional(flag),
 })
 
+const agentFile = struct<AgentFile>('file', {
+  sha256: shown(nameMax),
+  sizeBytes: count(),
+  version: shown(textMax),
+  commit: shown(textMax),
+  commitSeconds: count(),
+  platform: shown(nameMax),
+  stateLevel,
+})
+
+/** An attempt is omitted if only a newer agent knows its state. */
+const attempt = refine(
+  struct<Omit<AttemptReport, 'state'> & { readonly state: string }>('attempt', {
+    id: text(nameMax),
+    state: text(nameMax),
+    receivedBytes: count(),
+    reason: optional(shown(sentenceMax)),
+    installed: optional(agentFile),
+  }),
+  (sent): AttemptReport | undefined => {
+    const state = attemptStates.find((each) => each === sent.state)
+    return state && { ...sent, state }
+  },
+)
+
+const executable = struct<ExecutableReport>('executable', {
+  platform: shown(nameMax),
+  commitSeconds: count(),
+  restartMsMax: count(),
+  obstacle: optional(shown(sentenceMax)),
+  attempt: optional(attempt),
+})
+
 const nodeDescription = struct<NodeDescription>('description', {
   hostname: shown(textMax),
   platform: struct<Platform>('platform', { architecture: shown(nameMax), os: shown(nameMax) }),
@@ -342,6 +377,7 @@ const nodeDescription = struct<NodeDescription>('description', {
   findings: optional(list(finding, limits.findingsMax)),
   network: optional(nodeNetwork),
   paths: optional(pathReport),
+  executable: optional(executable),
 })
 
 /**

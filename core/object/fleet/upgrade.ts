@@ -1,0 +1,174 @@
+// Defines the stored state of an upgrade of the agents, and the two messages that drive it.
+//
+// The leader sends an `UpgradeOrder` with the assignments of the node that has the turn. The node
+// responds with an `ExecutableReport` in its description. Both messages describe a state and are
+// repeated in every new session, so a restart, an election or a lost message loses nothing.
+//
+// Agents of different releases exchange these messages in every upgrade and every rollback. Never
+// remove a field or change its meaning. A node waits if it does not know a step, and a manager
+// ignores an attempt whose state it does not know.
+//
+//   order:    fetch ---------------> restart ---> lead (managers only) ---> hold
+//   report:     fetching, ready ----'    trial --'                            done
+
+import type { NodeId } from '../../base/id.ts'
+import type { Meta } from '../meta.ts'
+import type { AgentFile } from './agent-file.ts'
+
+/** The ID of the only upgrade object. */
+export const upgradeId = 'upgrade'
+
+export const monitorMsDefault = 30_000
+/** The time from the first session of an agent on trial until its alarm ends it. */
+export const trialMsMax = 120_000
+/** The longest monitoring period. It leaves half of `trialMsMax` for elections and reconnections. */
+export const monitorMsMax = trialMsMax / 2
+
+export interface UpgradeOrder {
+  /** Identifies the attempt. A node that is tried again gets a new ID. */
+  readonly id: string
+  readonly step: 'fetch' | 'restart' | 'lead' | 'hold'
+  readonly file: AgentFile
+  /** True if the file is the node's own previous executable, which the managers do not have. */
+  readonly isRollback: boolean
+  /** How long the new agent must hold its session in the step `hold`. */
+  readonly monitorMs: number
+}
+
+/**
+ * `ready` means that the file is on the node's disk. `disconnected` means that the trial failed and
+ * the old agent could not reach a manager either, so the file is not to blame.
+ */
+export const attemptStates = [
+  'fetching',
+  'ready',
+  'trial',
+  'done',
+  'failed',
+  'disconnected',
+] as const
+
+export interface AttemptReport {
+  /** The ID of the order. */
+  readonly id: string
+  readonly state: (typeof attemptStates)[number]
+  readonly receivedBytes: number
+  /** Why the attempt failed. */
+  readonly reason?: string
+  /** The installed executable, to which a rollback returns. It is sent with `ready`. */
+  readonly installed?: AgentFile
+}
+
+/** A node's report on its executable. Agents that cannot upgrade themselves do not send it. */
+export interface ExecutableReport {
+  readonly platform: string
+  readonly commitSeconds: number
+  /** The time that the node needs at most to restart into a new executable. */
+  readonly restartMsMax: number
+  /** Why the node cannot replace its executable, with the remedy. */
+  readonly obstacle?: string
+  readonly attempt?: AttemptReport
+}
+
+/** The attempt of the one node that is being upgraded. */
+export interface Turn {
+  readonly nodeId: NodeId
+  /** The serial number of the upgrade that began the turn. A trial outlasts a replaced upgrade. */
+  readonly serial: number
+  readonly order: UpgradeOrder
+  readonly fromVersion: string
+  readonly receivedBytes: number
+  readonly previous?: AgentFile
+  /** The time at which the upgrade pauses unless the node has made progress. */
+  readonly deadlineMs: number
+  /** Set once the deadline of a trial has passed. The turn remains, because the node may return. */
+  readonly isOverdue?: true
+}
+
+export type NodeResult =
+  | { readonly type: 'done'; readonly fromVersion: string; readonly receivedBytes: number }
+  | { readonly type: 'skipped' }
+  | { readonly type: 'postponed'; readonly retryAtMs: number }
+
+/** Records that an upgrade has replaced a node's executable. */
+export interface Replacement {
+  readonly serial: number
+  readonly sha256: string
+  readonly previous: AgentFile
+}
+
+export interface Upgrade extends Meta<string> {
+  readonly kind: 'upgrade'
+  /** A number that grows with each upgrade and each rollback. */
+  readonly serial: number
+  /** One file for each platform. The list is empty in a rollback and after a cancellation. */
+  readonly files: readonly AgentFile[]
+  /** In a rollback, the serial number of the upgrade that is undone. */
+  readonly rollbackOf?: number
+  readonly monitorMs: number
+  /** The nodes to upgrade. If the field is absent, all present and future nodes are upgraded. */
+  readonly nodeIds?: readonly NodeId[]
+  /** The nodes that the user allows to get an older file. */
+  readonly downgradeIds?: readonly NodeId[]
+  readonly isCancelled?: true
+  readonly pause?: { readonly nodeId: NodeId; readonly reason: string; readonly sinceMs: number }
+  /** The unreachable managers that keep the next manager from restarting. */
+  readonly blocked?: { readonly nodeIds: readonly NodeId[]; readonly sinceMs: number }
+  readonly turn?: Turn
+  readonly results: Readonly<Record<string, NodeResult>>
+  /** The last replacement on each node. These records outlast the upgrade that made them. */
+  readonly replacements: Readonly<Record<string, Replacement>>
+}
+
+/** Reports whether the node may have left its installed executable. */
+export function isOnTrial(turn: Turn): boolean {
+  return turn.order.step !== 'fetch'
+}
+
+type Build = Pick<AgentFile, 'version' | 'commitSeconds'>
+
+/** Reports whether a build is newer than another, by version and then by the date of the commit. */
+export function isNewerBuild(build: Build, other: Build): boolean {
+  return (compareVersions(build.version, other.version) || build.commitSeconds - other.commitSeconds) > 0
+}
+
+/** Compares versions by the precedence rules of Semantic Versioning 2.0.0, section 11. */
+function compareVersions(one: string, other: string): number {
+  const split = (version: string): readonly string[] => /^([^-+]*)-?([^+]*)/.exec(version) ?? []
+  const [, release = '', suffix = ''] = split(one)
+  const [, otherRelease = '', otherSuffix = ''] = split(other)
+  return (
+    compareParts(release, otherRelease) ||
+    Number(suffix === '') - Number(otherSuffix === '') ||
+    compareParts(suffix, otherSuffix)
+  )
+}
+
+function compareParts(one: string, other: string): number {
+  const [parts, others] = [one.split('.'), other.split('.')]
+  for (const [at, part] of parts.entries()) {
+    const rival = others[at]
+    if (rival === undefined) return 1
+    if (part === rival) continue
+    const [isNumber, isRivalNumber] = [/^\d+$/.test(part), /^\d+$/.test(rival)]
+    if (isNumber && isRivalNumber) return Number(part) - Number(rival)
+    return Number(isRivalNumber) - Number(isNumber) || (part < rival ? -1 : 1)
+  }
+  return parts.length - others.length
+}
+
+/** Returns a copy of the upgrade in which `convert` has replaced every cluster time. */
+export function upgradeWithTimes(upgrade: Upgrade, convert: (atMs: number) => number): Upgrade {
+  const { pause, blocked, turn } = upgrade
+  const results = Object.entries(upgrade.results).map(([id, result]): [string, NodeResult] => [
+    id,
+    result.type === 'postponed' ? { ...result, retryAtMs: convert(result.retryAtMs) } : result,
+  ])
+  return {
+    ...upgrade,
+    results: Object.fromEntries(results),
+    ...(pause && { pause: { ...pause, sinceMs: convert(pause.sinceMs) } }),
+    ...(blocked && { blocked: { ...blocked, sinceMs: convert(blocked.sinceMs) } }),
+    ...(turn && { turn: { ...turn, deadlineMs: convert(turn.deadlineMs) } }),
+  }
+}

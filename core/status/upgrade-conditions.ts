@@ -1,0 +1,66 @@
+// Reports an upgrade of the agents that is running, waiting or paused, and the nodes that a finished
+// upgrade has left behind.
+
+import { shellWord } from '../base/shell-word.ts'
+import { minuteMs } from '../base/time.ts'
+import { upgradeId } from '../object/fleet/upgrade.ts'
+import type { View } from '../store/view.ts'
+import type { FoundCondition } from './condition.ts'
+import { nameOfNode, nounOf, pauseAdvice, upgradeProgress } from './upgrade-progress.ts'
+import { formatNames } from './wording.ts'
+
+/** A manager is briefly unreachable after every restart and election. */
+const blockedMsMax = 5 * minuteMs
+
+export function findUpgradeConditions(view: View): readonly FoundCondition[] {
+  const upgrade = view.get('upgrade', upgradeId)
+  if (upgrade === undefined) return []
+  const { pause, blocked, turn } = upgrade
+  const noun = nounOf(upgrade)
+  const common = { kind: 'upgrade', subject: 'the upgrade', isUrgent: false, follows: [] } as const
+  if (pause !== undefined) {
+    const { nodeId, reason, sinceMs } = pause
+    const name = nameOfNode(view, nodeId)
+    const title = `The ${noun} of the agents is paused`
+    return [
+      {
+        ...common,
+        id: 'upgrade:paused',
+        nodeId,
+        title,
+        message: `${title}, because it failed on ${name}: ${reason}`,
+        sinceMs,
+        help: `${pauseAdvice(upgrade, name)} The node's log has the details:`,
+        command: `agent node logs ${shellWord(name)}`,
+      },
+    ]
+  }
+  if (blocked === undefined && turn === undefined) return []
+  return [
+    {
+      ...common,
+      id: 'upgrade:unfinished',
+      title: `The ${noun} of the agents is ${blocked === undefined ? 'in progress' : 'waiting for a manager'}`,
+      message: upgradeProgress(view).Message,
+      sinceMs: blocked?.sinceMs ?? upgrade.updatedAtMs,
+      // The controller pauses the upgrade when a turn takes too long.
+      expectedUntilMs: blocked === undefined ? Infinity : blocked.sinceMs + blockedMsMax,
+      command: 'agent upgrade',
+    },
+  ]
+}
+
+/** Names the nodes that still run another build than the one that the last upgrade installed. */
+export function upgradeNotes(view: View): readonly string[] {
+  const upgrade = view.get('upgrade', upgradeId)
+  if (upgrade === undefined) return []
+  const hasBuild = (id: string): boolean => {
+    const { agentVersion, agentCommit } = view.get('node', id)?.description ?? {}
+    return upgrade.files.some(({ version, commit }) => version === agentVersion && commit === agentCommit)
+  }
+  const names = upgradeProgress(view)
+    .Nodes.filter(({ ID, State }) => State === 'postponed' || ((State === 'unable' || State === 'skipped') && !hasBuild(ID)))
+    .map(({ Hostname }) => Hostname)
+  if (names.length === 0 || upgrade.isCancelled) return []
+  return [`The last ${nounOf(upgrade)} has left out ${formatNames(names)}. Run "agent upgrade" to see why.`]
+}

@@ -1,0 +1,168 @@
+// Describes the progress of an upgrade, in the form that GET /skep/upgrade returns. The command, the
+// status, the web UI and the metrics all show this description.
+
+import { unreachable } from '../base/assert.ts'
+import { shellWord } from '../base/shell-word.ts'
+import { type NodePlan, planOf } from '../control/upgrade-plan.ts'
+import { type Turn, type Upgrade, upgradeId } from '../object/fleet/upgrade.ts'
+import { type Node, nodeName } from '../object/node.ts'
+import type { View } from '../store/view.ts'
+import { asSentence, formatBytes, formatCount, formatNames } from './wording.ts'
+
+export const nodeUpgradeStates = [
+  'waiting',
+  'fetching',
+  'restarting',
+  'monitoring',
+  'done',
+  'failed',
+  'absent',
+  'postponed',
+  'skipped',
+  'newer',
+  'unable',
+] as const
+
+export interface NodeProgress {
+  readonly ID: string
+  readonly Hostname: string
+  readonly State: (typeof nodeUpgradeStates)[number]
+  /** The version before the upgrade. */
+  readonly From: string
+  /** The version that the node gets. It is empty if the node gets no file. */
+  readonly To: string
+  readonly ReceivedBytes: number
+  readonly Message: string
+}
+
+export interface UpgradeProgress {
+  /** A `completed` upgrade still applies to the nodes that return or join later. */
+  readonly State: 'none' | 'running' | 'blocked' | 'paused' | 'completed' | 'cancelled'
+  /** A number that grows with each upgrade and each rollback. */
+  readonly Serial: number
+  readonly Rollback: boolean
+  /** The state in complete sentences, with the next command if the user must act. */
+  readonly Message: string
+  readonly Nodes: readonly NodeProgress[]
+}
+
+export function upgradeProgress(view: View): UpgradeProgress {
+  const upgrade = view.get('upgrade', upgradeId)
+  if (upgrade === undefined) {
+    const Message = 'No upgrade has been started. Start one with "agent upgrade FILE".'
+    return { State: 'none', Serial: 0, Rollback: false, Message, Nodes: [] }
+  }
+  const Nodes = view
+    .all('node')
+    .flatMap((node) => nodeProgress(view, upgrade, node) ?? [])
+    .sort((a, b) => (a.Hostname < b.Hostname ? -1 : 1))
+  const State = stateOf(upgrade, Nodes)
+  const Message = summaryOf(view, upgrade, { State, Nodes })
+  return { State, Serial: upgrade.serial, Rollback: upgrade.rollbackOf !== undefined, Message, Nodes }
+}
+
+function stateOf(upgrade: Upgrade, nodes: readonly NodeProgress[]): UpgradeProgress['State'] {
+  if (upgrade.pause !== undefined) return 'paused'
+  if (upgrade.blocked !== undefined) return 'blocked'
+  if (upgrade.turn !== undefined || nodes.some(({ State }) => State === 'waiting')) return 'running'
+  return upgrade.isCancelled ? 'cancelled' : 'completed'
+}
+
+/** Returns "upgrade" or "rollback". */
+export function nounOf({ rollbackOf }: Upgrade): string {
+  return rollbackOf === undefined ? 'upgrade' : 'rollback'
+}
+
+export function nameOfNode(view: View, id: Node['id']): string {
+  return nodeName(view.get('node', id) ?? { id })
+}
+
+/** Returns the ways to end a pause. */
+export function pauseAdvice(upgrade: Upgrade, name: string): string {
+  const end = upgrade.rollbackOf === undefined ? '"agent upgrade --rollback" to undo the upgrade' : '"agent upgrade --cancel" to end the rollback'
+  return `Run "agent upgrade --resume" to try again, "agent upgrade --skip ${shellWord(name)}" to continue without this node, or ${end}.`
+}
+
+function summaryOf(
+  view: View,
+  upgrade: Upgrade,
+  { State, Nodes }: Pick<UpgradeProgress, 'State' | 'Nodes'>,
+): string {
+  const { pause, blocked } = upgrade
+  const noun = nounOf(upgrade)
+  if (pause !== undefined) {
+    const name = nameOfNode(view, pause.nodeId)
+    return `The ${noun} is paused, because it failed on ${name}. See "agent node logs ${shellWord(name)}". ${pauseAdvice(upgrade, name)}`
+  }
+  if (blocked !== undefined) {
+    const names = formatNames(blocked.nodeIds.map((id) => nameOfNode(view, id)))
+    return `The ${noun} is waiting for ${names}, because a manager restarts only while all managers are reachable. It continues automatically.`
+  }
+  const doneCount = Nodes.filter((node) => node.State === 'done').length
+  const count = `${doneCount} of ${formatCount(Nodes.length, 'node')} ${doneCount === 1 ? 'is' : 'are'} done`
+  if (State === 'running') return `The ${noun} is in progress: ${count}.`
+  if (State === 'cancelled') return `The ${noun} was cancelled. Each node keeps the version that it has now.`
+  if (Nodes.length === 0 && upgrade.rollbackOf !== undefined) {
+    return 'The rollback is complete. No node had installed the new file, so no node was changed.'
+  }
+  const rest = upgrade.nodeIds === undefined ? '' : ' To upgrade the other nodes, run the command again without --node.'
+  return `The ${noun} is complete: ${count}.${rest}`
+}
+
+function nodeProgress(view: View, upgrade: Upgrade, node: Node): NodeProgress | undefined {
+  const { turn, pause } = upgrade
+  const plan = planOf(view, upgrade, node)
+  const From = node.description?.agentVersion ?? ''
+  const To = plan.type === 'pending' ? plan.file.version : ''
+  const row = { ID: node.id, Hostname: nodeName(node), From, To, ReceivedBytes: 0 }
+  if (pause?.nodeId === node.id) {
+    return { ...row, State: 'failed', Message: asSentence(`Failed: ${pause.reason}`) }
+  }
+  if (turn?.nodeId === node.id) {
+    const { fromVersion, order, receivedBytes } = turn
+    return { ...row, From: fromVersion, To: order.file.version, ReceivedBytes: receivedBytes, ...turnWords(turn) }
+  }
+  if (plan.type === 'unselected') return undefined
+  if (plan.type !== 'done') return { ...row, ...planWords(plan, node) }
+  const { fromVersion, receivedBytes } = plan
+  const Message = receivedBytes > 0 ? `Done, ${formatBytes(receivedBytes)} received.` : 'Done.'
+  return { ...row, From: fromVersion, To: From, ReceivedBytes: receivedBytes, State: 'done', Message }
+}
+
+type Words = Pick<NodeProgress, 'State' | 'Message'>
+
+function turnWords({ order, receivedBytes }: Turn): Words {
+  switch (order.step) {
+    case 'fetch': {
+      const received = receivedBytes > 0 ? `, ${formatBytes(receivedBytes)} received` : ''
+      return { State: 'fetching', Message: `Preparing the file${received}.` }
+    }
+    case 'restart':
+      return { State: 'restarting', Message: 'Restarting the agent.' }
+    case 'lead':
+      return { State: 'monitoring', Message: 'Making this manager the leader to test it.' }
+    case 'hold':
+      return { State: 'monitoring', Message: `Monitoring the agent for ${order.monitorMs / 1_000} s.` }
+    default:
+      return unreachable(order.step)
+  }
+}
+
+function planWords(plan: Exclude<NodePlan, { type: 'done' | 'unselected' }>, node: Node): Words {
+  switch (plan.type) {
+    case 'pending':
+      return node.status.state === 'down'
+        ? { State: 'absent', Message: 'The node is down and will follow when it returns.' }
+        : { State: 'waiting', Message: 'Waiting.' }
+    case 'postponed':
+      return { State: 'postponed', Message: 'The node lost its connection during the trial and was rolled back. It will be tried again within an hour.' }
+    case 'skipped':
+      return { State: 'skipped', Message: 'Skipped.' }
+    case 'newer':
+      return { State: 'newer', Message: 'The node keeps its agent, which is newer than the file. Use --allow-downgrade to replace it.' }
+    case 'unable':
+      return { State: 'unable', Message: asSentence(`The node cannot be upgraded: ${plan.reason}`) }
+    default:
+      return unreachable(plan)
+  }
+}
