@@ -13,6 +13,7 @@ import type { Addresses, NodeIdentity } from '../keys/identity.ts'
 import type { ManagerKeys } from '../keys/manager-keys.ts'
 import type { NodeKeys } from '../keys/node-keys.ts'
 import type { Damages } from '../storage/damage.ts'
+import type { Installation } from '../upgrade/contracts.ts'
 
 export interface NodeOptions {
   readonly stateDirectory: string
@@ -48,6 +49,8 @@ export interface NodeOptions {
   readonly watchMachine: (listener: () => void) => () => void
   /** On a manager, computes the verdict on the cluster for a worker's `agent status`. */
   readonly judgeCluster: (workerId: NodeId) => Promise<Verdict>
+  /** The installed executable, which an upgrade replaces. */
+  readonly installation: Installation
   /** Receives reports of unreadable files. */
   readonly damages: Damages
   /** Called with each committed batch of changes. */

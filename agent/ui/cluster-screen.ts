@@ -14,6 +14,7 @@ export function clusterScreen(view: View): Content {
   const { Cluster, Services, Conditions, MoreConditions } = view.overview
   const running = Services.reduce((sum, { Running }) => sum + Running, 0)
   const isWhole = Cluster.Scope === 'cluster'
+  const upgrades = view.overview.Transitions.filter(({ Kind }) => Kind === 'upgrade')
   const ports = portTable(view)
   const domains = domainTable(view)
   return [
@@ -25,6 +26,8 @@ export function clusterScreen(view: View): Content {
       Conditions.length === 0 && isWhole && h('p', { class: 'dim' }, summary(view, running)),
       conditionList(view, Conditions),
       MoreConditions > 0 && note(`And ${MoreConditions} more.`),
+      upgrades.map(({ Message }) => note(Message)),
+      (Cluster.Notes ?? []).map((text) => note(text)),
     ),
     h(
       'section',

@@ -136,6 +136,11 @@ export class WorkerMachine {
     )
   }
 
+  /** Whether the engine's containers have been listed and matched with their tasks. */
+  get hasAdopted(): boolean {
+    return this.#isConnected
+  }
+
   /** Returns all tasks with their local status. */
   tasks(): readonly Task[] {
     return [...this.#drivers.values()].map(({ task, status }) => ({ ...task, status }))

@@ -13,6 +13,7 @@ import { shownSlot, slotKey, type Task } from '../../../core/object/task.ts'
 import type { Conditions } from '../../../core/status/condition.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { shortId } from '../../../core/status/overview.ts'
+import { nodeUpgradeStates, upgradeProgress } from '../../../core/status/upgrade-progress.ts'
 import { hostsOf } from '../../../core/store/hosts.ts'
 import { countTasks, type ServiceCounts } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
@@ -61,6 +62,7 @@ export function clusterMetrics(view: View, facts: ClusterFacts): readonly Metric
     ...serviceMetrics(view, labelOf),
     ...slotMetrics(facts.counters, labelOf),
     ...certificateMetrics(view, facts.nowMs),
+    ...upgradeMetrics(view),
   ].map((metric) => ({
     ...metric,
     samples: metric.samples.map(({ labels, value }) => ({
@@ -83,6 +85,18 @@ function nodeLabels(view: View): NodeLabel {
     for (const { id } of nodes) labels.set(id, nodes.length > 1 ? `${name} ${shortId(id)}` : name)
   }
   return (id) => labels.get(id) ?? id
+}
+
+/** A cluster has these series only after its first upgrade. */
+function upgradeMetrics(view: View): readonly Metric[] {
+  const { State, Nodes } = upgradeProgress(view)
+  if (State === 'none') return []
+  const samples = nodeUpgradeStates.map((state) => ({
+    labels: { state },
+    value: Nodes.filter((node) => node.State === state).length,
+  }))
+  const help = 'Number of nodes in each state of the last upgrade of the agents.'
+  return [{ name: 'skep_upgrade_nodes', type: 'gauge', help, samples }]
 }
 
 function conditionMetrics({ conditions, moreCount }: Conditions): readonly Metric[] {

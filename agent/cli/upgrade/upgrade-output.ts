@@ -1,0 +1,120 @@
+// Prints the progress of an upgrade, once or until the upgrade ends. The agent that answers is
+// upgraded too, so a failed request is repeated.
+
+import { CodedError } from '../../../core/base/error.ts'
+import { minuteMs } from '../../../core/base/time.ts'
+import type { NodeProgress, UpgradeProgress } from '../../../core/status/upgrade-progress.ts'
+import { type CommandContext, exitError } from '../command.ts'
+import { interruptible, pollEveryMs } from '../interruptible.ts'
+import { writeLine } from '../messages.ts'
+import { type ListForm, listFormat, writeList } from '../output/list.ts'
+import { type ProgressWriter, progressWriter, writeContinuing } from '../output/progress-lines.ts'
+
+const form: ListForm = {
+  typeName: '*upgrade.nodeContext',
+  headings: {
+    ID: 'ID',
+    Hostname: 'NODE',
+    State: 'STATE',
+    From: 'FROM',
+    To: 'TO',
+    ReceivedBytes: 'RECEIVED',
+    Message: 'DETAILS',
+  },
+  table: 'table {{.Hostname}}\t{{.From}}\t{{.To}}\t{{.State}}\t{{.Message}}',
+}
+
+const requestMsMax = 15_000
+/** A silent agent is mentioned after `noticeMs`. A failed trial ends well before `silentMsMax`. */
+const noticeMs = 10_000
+const silentMsMax = 5 * minuteMs
+/** A manager is briefly unreachable after each restart. After this time, the command stops waiting. */
+const blockedMsMax = 30_000
+
+export function writeProgress({ io, flags }: CommandContext, progress: UpgradeProgress): void {
+  const format = listFormat(form, { format: flags.text('format'), isQuiet: flags.isOn('quiet') })
+  if (format === 'json') return writeLine(io.stdout, JSON.stringify(progress))
+  const rows = progress.Nodes.map((node) => ({ fields: { ...node } }))
+  if (rows.length > 0) writeList(io.stdout, { form, format, rows })
+  if (format === form.table) writeLine(io.stdout, progress.Message)
+}
+
+/** Waits for the end of an upgrade, and returns 0 if it ended as requested. Throws otherwise. */
+export async function followUpgrade(
+  context: CommandContext,
+  first: UpgradeProgress,
+  isCancellation: boolean,
+): Promise<number> {
+  const { io, flags } = context
+  const isQuiet = flags.isOn('quiet') || flags.isSet('format')
+  const write = progressWriter(io.stdout, { isQuiet })
+  const last = await interruptible(io, (signal) => watch(context, first, { write, signal }))
+  if (last === undefined) {
+    writeContinuing(write, 'agent upgrade')
+    return 130
+  }
+  if (flags.isSet('format')) writeProgress(context, last)
+  if (last.State === (isCancellation ? 'cancelled' : 'completed')) {
+    write({ id: '', message: last.Message })
+    return 0
+  }
+  const failed = last.Nodes.filter(({ State }) => isQuiet && State === 'failed')
+  throw exitError([...failed.map((node) => `${node.Hostname}: ${node.Message}`), last.Message].join('\n'), 1)
+}
+
+interface Watch {
+  readonly write: ProgressWriter
+  readonly signal: AbortSignal
+}
+
+/** Returns the last progress, or undefined after Ctrl-C. */
+async function watch(
+  context: CommandContext,
+  first: UpgradeProgress,
+  how: Watch,
+): Promise<UpgradeProgress | undefined> {
+  const { io } = context
+  const lines = new Map<string, string>()
+  let unblockedAtMs = io.now()
+  for (let progress: UpgradeProgress | undefined = first; progress !== undefined; ) {
+    if (progress.Serial !== first.Serial) {
+      throw exitError('another command has replaced this upgrade; run "agent upgrade" to see the progress', 1)
+    }
+    for (const node of progress.Nodes) {
+      const action = formatNode(node)
+      if (lines.get(node.ID) !== action) how.write({ id: node.Hostname, action })
+      lines.set(node.ID, action)
+    }
+    if (progress.State !== 'blocked') unblockedAtMs = io.now()
+    const isWaiting = progress.State === 'running' || progress.State === 'blocked'
+    if (!isWaiting || io.now() - unblockedAtMs > blockedMsMax) return progress
+    progress = await poll(context, how)
+  }
+  return undefined
+}
+
+function formatNode({ From, To, Message }: NodeProgress): string {
+  return `${To === '' ? From : `${From} -> ${To}`}  ${Message}`
+}
+
+async function poll({ api, io }: CommandContext, { write, signal }: Watch): Promise<UpgradeProgress | undefined> {
+  const startMs = io.now()
+  for (let isMentioned = false; ; ) {
+    await io.sleep(pollEveryMs, signal).catch(() => undefined)
+    if (signal.aborted) return undefined
+    const limit = AbortSignal.any([signal, AbortSignal.timeout(requestMsMax)])
+    try {
+      return await api.get('/skep/upgrade', { headers: { 'skep-read': 'strict' }, signal: limit })
+    } catch (error) {
+      if (!(error instanceof CodedError) && !limit.aborted) throw error
+      const reason = error instanceof CodedError ? error.message : 'the agent does not respond'
+      const silentMs = io.now() - startMs
+      if (silentMs > silentMsMax) {
+        throw exitError(`${reason}\nThe upgrade continues in the background. Run "agent upgrade" on a manager to see the progress.`, 1)
+      }
+      if (isMentioned || silentMs < noticeMs) continue
+      isMentioned = true
+      write({ id: '', message: `Waiting for the manager to respond again: ${reason}` })
+    }
+  }
+}

@@ -1,0 +1,107 @@
+// Implements `agent upgrade`, which starts, steers or shows an upgrade of the cluster's agents.
+
+import { resolve } from 'node:path'
+import { parseDuration } from '../../../core/base/time.ts'
+import type { AgentFile } from '../../../core/object/fleet/agent-file.ts'
+import type { UpgradeProgress } from '../../../core/status/upgrade-progress.ts'
+import { formatBytes } from '../../../core/status/wording.ts'
+import { hasCode } from '../../../core/base/error.ts'
+import { manualProcedure } from '../../../core/control/upgrade-plan.ts'
+import type { OpenAgentFile } from '../../transfer/identify.ts'
+import { type CommandContext, exitError } from '../command.ts'
+import type { FlagValues } from '../flags/flags.ts'
+import { writeLine, writeWarning } from '../messages.ts'
+import { nodeReference } from '../nodes/node-reference.ts'
+import { followUpgrade, writeProgress } from './upgrade-output.ts'
+
+type Action = 'show' | 'start' | 'resume' | 'rollback' | 'cancel'
+
+/** For each action, how the user selects it, and the flags that it accepts besides the output flags. */
+const actions: Readonly<Record<Action, { readonly words: string; readonly flags: readonly string[] }>> = {
+  show: { words: 'without a file', flags: [] },
+  start: { words: 'with a file', flags: ['allow-downgrade', 'detach', 'monitor', 'node'] },
+  resume: { words: 'with --resume or --skip', flags: ['resume', 'skip', 'detach', 'monitor'] },
+  rollback: { words: 'with --rollback', flags: ['rollback', 'detach', 'monitor'] },
+  cancel: { words: 'with --cancel', flags: ['cancel', 'detach'] },
+}
+
+export async function upgrade(context: CommandContext): Promise<number> {
+  const { api, args, flags } = context
+  const action = actionOf(args, flags)
+  if (action === 'show') {
+    writeProgress(context, await supported(api.get<UpgradeProgress>('/skep/upgrade')))
+    return 0
+  }
+  const ids = (name: string): Promise<string[]> =>
+    Promise.all(flags.all(name).map((node) => nodeReference(api, node)))
+  const request = {
+    Nodes: await ids('node'),
+    Skip: await ids('skip'),
+    AllowDowngrade: flags.isOn('allow-downgrade'),
+    ...(flags.isSet('monitor') && { Monitor: parseDuration(flags.text('monitor')) }),
+  }
+  const body = action === 'start' ? await upload(context, request) : request
+  const progress = await supported(api.post<UpgradeProgress>(`/skep/upgrade/${action}`, { body }))
+  if (!flags.isOn('detach')) return await followUpgrade(context, progress, action === 'cancel')
+  if (!flags.isOn('quiet')) writeProgress(context, progress)
+  return 0
+}
+
+function actionOf(args: readonly string[], flags: FlagValues): Action {
+  const isResumed = flags.isOn('resume') || flags.isSet('skip')
+  const chosen = (['rollback', 'cancel'] as const).find((name) => flags.isOn(name))
+  const action = args.length > 0 ? 'start' : (chosen ?? (isResumed ? 'resume' : 'show'))
+  const { words, flags: accepted } = actions[action]
+  const stray = flags
+    .given()
+    .filter(({ name, kind }) => kind !== 'bool' || flags.isOn(name))
+    .find(({ name }) => !['format', 'quiet', ...accepted].includes(name))
+  if (stray === undefined) return action
+  throw exitError(`--${stray.name} cannot be used ${words}; see "agent upgrade --help"`, 1)
+}
+
+/** Checks all files before it uploads any of them. Returns the request that starts the upgrade. */
+async function upload(context: CommandContext, request: object): Promise<object> {
+  const { api, args, flags, io } = context
+  const { openAgentFile } = await import('../../transfer/identify.ts')
+  const { uploadAgentFile } = await import('../client/agent-upload.ts')
+  const opened: OpenAgentFile[] = []
+  try {
+    for (const path of args) opened.push(await openAgentFile(resolve(io.directory, path)))
+    const body = { ...request, Files: opened.map(({ file }) => fileJson(file)) }
+    await supported(api.post('/skep/upgrade/check', { body }))
+    for (const each of opened) {
+      const { sentBytes, warnings } = await uploadAgentFile(api, each)
+      for (const warning of warnings) writeWarning(io, warning)
+      if (flags.isOn('quiet') || flags.isSet('format')) continue
+      const { version, commit, platform } = each.file
+      writeLine(io.stdout, `Uploaded version ${version} (commit ${commit}) for ${platform}, ${formatBytes(sentBytes)} sent.`)
+    }
+    return body
+  } finally {
+    await Promise.all(opened.map(({ handle }) => handle.close()))
+  }
+}
+
+function fileJson(file: AgentFile): object {
+  return {
+    SHA256: file.sha256,
+    Size: file.sizeBytes,
+    Version: file.version,
+    Commit: file.commit,
+    CommitSeconds: file.commitSeconds,
+    Platform: file.platform,
+    StateLevel: file.stateLevel,
+  }
+}
+
+/** Explains the response of an agent that does not have these routes. */
+async function supported<T>(response: Promise<T>): Promise<T> {
+  try {
+    return await response
+  } catch (error) {
+    const isUnknown = hasCode(error, 'not-found', 'not-supported') && !/\bnode .* not found/.test(error.message)
+    if (!isUnknown) throw error
+    throw exitError(`the agent that this command is connected to is too old for "agent upgrade"; upgrade the managers manually, one at a time: ${manualProcedure}`, 1)
+  }
+}
