@@ -49,8 +49,8 @@ export interface NodeOptions {
   readonly watchMachine: (listener: () => void) => () => void
   /** On a manager, computes the verdict on the cluster for a worker's `agent status`. */
   readonly judgeCluster: (workerId: NodeId) => Promise<Verdict>
-  /** The installed executable, which an upgrade replaces. */
-  readonly installation: Installation
+  /** The installed executable, which an upgrade replaces. Without it, the node ignores upgrades. */
+  readonly installation?: Installation
   /** Receives reports of unreadable files. */
   readonly damages: Damages
   /** Called with each committed batch of changes. */

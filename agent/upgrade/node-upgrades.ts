@@ -56,12 +56,9 @@ export class NodeUpgrades {
       platform,
       commitSeconds,
       restartMsMax: Math.ceil(installation.restartMsMax),
-      ...defined({
-        obstacle: installation.obstacle(),
-        attempt: this.#follower?.attempt ?? this.#trialReport(),
-      }),
+      ...defined({ attempt: this.#follower?.attempt ?? this.#trialReport() }),
     }
-    return { ...description, executable }
+    return { ...description, stateLevel: installation.stateLevel(), executable }
   }
 
   close(): void {
@@ -74,7 +71,7 @@ export class NodeUpgrades {
     const trial = this.#options.installation.trial()
     if (trial === undefined) return undefined
     const { id, receivedBytes, reason } = trial
-    const failed = this.#wasCutOff ? 'disconnected' : 'failed'
+    const failed = this.#wasCutOff || trial.wasInterrupted === true ? 'interrupted' : 'failed'
     const state = ({ running: 'trial', confirmed: 'done', failed } as const)[trial.state]
     return { id, state, receivedBytes, ...defined({ reason }) }
   }

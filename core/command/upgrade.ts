@@ -33,7 +33,7 @@ export interface UpgradeStart {
 
 export type UpgradeChange =
   | UpgradeStart
-  /** Ends a pause. The nodes in `skipIds` keep their executables. */
+  /** Ends a pause, and tries the postponed and unable nodes again. The nodes in `skipIds` keep their executables. */
   | { readonly type: 'resume'; readonly skipIds: readonly NodeId[]; readonly monitorMs?: number }
   | { readonly type: 'rollback'; readonly monitorMs?: number }
   | { readonly type: 'cancel' }
@@ -128,7 +128,7 @@ function resumed(upgrade: Upgrade, change: Extract<UpgradeChange, { type: 'resum
   const skipped = Object.fromEntries(
     skipIds.flatMap((id) => (upgrade.results[id]?.type === 'done' ? [] : [[id, { type: 'skipped' } as const]])),
   )
-  const kept = Object.entries(upgrade.results).filter(([, { type }]) => type !== 'postponed')
+  const kept = Object.entries(upgrade.results).filter(([, { type }]) => type === 'done' || type === 'skipped')
   const results = { ...Object.fromEntries(kept), ...skipped }
   const { turn, pause } = upgrade
   // A transfer that is under way continues, unless the controller finds that its node is skipped.

@@ -12,8 +12,6 @@ export type NodePlan =
   | { readonly type: 'pending'; readonly file: AgentFile }
   /** The upgrade does not concern the node. */
   | { readonly type: 'unselected' }
-  /** The node cannot be upgraded. `reason` is a clause about the node, and includes the remedy. */
-  | { readonly type: 'unable'; readonly reason: string }
   | { readonly type: 'newer' }
 
 export type UpgradeGoal = Pick<
@@ -40,7 +38,7 @@ export function planOf(view: Pick<View, 'cluster'>, goal: UpgradeGoal, node: Nod
   if (executable === undefined) {
     return unable(`its agent (${version}) is too old to upgrade itself; ${manualProcedure}`)
   }
-  const { platform, commitSeconds, obstacle } = executable
+  const { platform, commitSeconds } = executable
   const file = isRollback
     ? replacement?.previous
     : goal.files.find((each) => each.platform === platform)
@@ -49,7 +47,6 @@ export function planOf(view: Pick<View, 'cluster'>, goal: UpgradeGoal, node: Nod
   }
   const mayDowngrade = isRollback || goal.downgradeIds?.includes(id) === true
   if (!mayDowngrade && isNewerBuild({ version, commitSeconds }, file)) return { type: 'newer' }
-  if (obstacle !== undefined) return unable(obstacle)
   const fault = node.spec.role === 'manager' ? fileLevelFault(view, file) : undefined
   return fault === undefined ? { type: 'pending', file } : unable(fault)
 }

@@ -4,7 +4,7 @@
 //   fetch --ready--> restart --trial--> lead --the node leads--> hold --done--> the next node
 //     |                 '----------------+------------------------'
 //     |-- the node is down: next node    |-- failed, or overdue: pause
-//     '-- failed, or stalled: pause      '-- disconnected: the node is tried again in an hour
+//     '-- failed, or stalled: pause      '-- interrupted: the node is tried again in an hour
 //
 // The controller reads only the report of the node that has the turn. A compromised worker can
 // therefore pause the upgrade during its own turn, and can do nothing else to other nodes.
@@ -111,11 +111,12 @@ function followTurn(upgrade: Upgrade, turn: Turn, context: UpgradeContext): Upgr
     const result = { type: 'done', fromVersion, receivedBytes } as const
     return endTurn(withReplacement(upgrade, turn), turn, result)
   }
-  if (attempt?.state === 'disconnected' && isOnTrial(turn)) {
+  const reason = attempt?.reason ?? 'the node gave no reason'
+  if (attempt?.state === 'unable') return endTurn(upgrade, turn, { type: 'unable', reason })
+  if (attempt?.state === 'interrupted' && isOnTrial(turn)) {
     return endTurn(upgrade, turn, { type: 'postponed', retryAtMs: nowMs + hourMs })
   }
   if (attempt?.state === 'failed') {
-    const reason = attempt.reason ?? 'the node gave no reason'
     const ended = endTurn(upgrade, turn)
     return turn.serial === upgrade.serial ? paused(ended, turn, { reason, nowMs }) : ended
   }

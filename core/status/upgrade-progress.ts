@@ -155,7 +155,7 @@ function planWords(plan: Exclude<NodePlan, { type: 'done' | 'unselected' }>, nod
         ? { State: 'absent', Message: 'The node is down and will follow when it returns.' }
         : { State: 'waiting', Message: 'Waiting.' }
     case 'postponed':
-      return { State: 'postponed', Message: 'The node lost its connection during the trial and was rolled back. It will be tried again within an hour.' }
+      return { State: 'postponed', Message: 'The trial was interrupted by a lost connection or a stop of the agent, and the node was rolled back. It will be tried again within an hour.' }
     case 'skipped':
       return { State: 'skipped', Message: 'Skipped.' }
     case 'newer':

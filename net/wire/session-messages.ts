@@ -348,7 +348,6 @@ const executable = struct<ExecutableReport>('executable', {
   platform: shown(nameMax),
   commitSeconds: count(),
   restartMsMax: count(),
-  obstacle: optional(shown(sentenceMax)),
   attempt: optional(attempt),
 })
 

@@ -54,11 +54,13 @@ export async function followUpgrade(
     return 130
   }
   if (flags.isSet('format')) writeProgress(context, last)
-  if (last.State === (isCancellation ? 'cancelled' : 'completed')) {
+  const has = (state: NodeProgress['State']): boolean => last.Nodes.some(({ State }) => State === state)
+  const isFutile = has('unable') && !has('done')
+  if (isCancellation ? last.State === 'cancelled' : last.State === 'completed' && !isFutile) {
     write({ id: '', message: last.Message })
     return 0
   }
-  const failed = last.Nodes.filter(({ State }) => isQuiet && State === 'failed')
+  const failed = last.Nodes.filter(({ State }) => isQuiet && (State === 'failed' || State === 'unable'))
   throw exitError([...failed.map((node) => `${node.Hostname}: ${node.Message}`), last.Message].join('\n'), 1)
 }
 

@@ -36,8 +36,9 @@ export interface UpgradeOrder {
 }
 
 /**
- * `ready` means that the file is on the node's disk. `disconnected` means that the trial failed and
- * the old agent could not reach a manager either, so the file is not to blame.
+ * `ready` means that the file is on the node's disk, and `unable` that the node cannot replace its
+ * executable at all. `interrupted` means that the trial ended but the file is not to blame: the agent
+ * was stopped on purpose, or the old agent could not reach a manager either.
  */
 export const attemptStates = [
   'fetching',
@@ -45,7 +46,8 @@ export const attemptStates = [
   'trial',
   'done',
   'failed',
-  'disconnected',
+  'interrupted',
+  'unable',
 ] as const
 
 export interface AttemptReport {
@@ -53,7 +55,7 @@ export interface AttemptReport {
   readonly id: string
   readonly state: (typeof attemptStates)[number]
   readonly receivedBytes: number
-  /** Why the attempt failed. */
+  /** Why the attempt failed, or why the node is unable. */
   readonly reason?: string
   /** The installed executable, to which a rollback returns. It is sent with `ready`. */
   readonly installed?: AgentFile
@@ -65,8 +67,6 @@ export interface ExecutableReport {
   readonly commitSeconds: number
   /** The time that the node needs at most to restart into a new executable. */
   readonly restartMsMax: number
-  /** Why the node cannot replace its executable, with the remedy. */
-  readonly obstacle?: string
   readonly attempt?: AttemptReport
 }
 
@@ -88,6 +88,8 @@ export interface Turn {
 export type NodeResult =
   | { readonly type: 'done'; readonly fromVersion: string; readonly receivedBytes: number }
   | { readonly type: 'skipped' }
+  /** The node cannot be upgraded. `reason` includes the remedy. */
+  | { readonly type: 'unable'; readonly reason: string }
   | { readonly type: 'postponed'; readonly retryAtMs: number }
 
 /** Records that an upgrade has replaced a node's executable. */
