@@ -23,6 +23,7 @@ import type {
   EndpointRequest,
 } from '../containers/standalone-endpoint.ts'
 import type { InitRequest, Reconnection, RecoveryPlan } from '../node/requests.ts'
+import type { AgentFiles } from '../transfer/agent-files.ts'
 import type { ClusterUsage } from '../usage/cluster-usage.ts'
 
 export interface ControlApi {
@@ -167,6 +168,8 @@ export interface ControlApi {
    * worker, it covers only that worker. Throws `not-in-swarm`.
    */
   readonly usage: () => Promise<ClusterUsage>
+  /** Returns the store for the executables of an upgrade. */
+  readonly agentFiles: () => AgentFiles
   /** Reports what exists at the given paths of this machine. */
   readonly checkPaths: (paths: readonly string[]) => Promise<readonly FoundPath[]>
   /**

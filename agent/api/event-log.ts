@@ -168,6 +168,7 @@ export function eventOf(applied: Applied, nowMs: number): ClusterEvent | undefin
   const { before, after } = applied
   const object = after ?? before
   if (object === undefined || object.kind === 'task' || object.kind === 'cluster') return undefined
+  if (object.kind === 'upgrade') return undefined
   // A change to the managers' record of a volume produces no cluster event. The node that stores
   // the volume already sends events when the volume is created or removed.
   if (object.kind === 'attachment' || object.kind === 'volume' || object.kind === 'login') {
@@ -192,7 +193,7 @@ export function eventOf(applied: Applied, nowMs: number): ClusterEvent | undefin
 function nameOf(
   object: Exclude<
     ClusterObject,
-    { readonly kind: 'task' | 'attachment' | 'volume' | 'login' | 'certificate' }
+    { readonly kind: 'upgrade' | 'task' | 'attachment' | 'volume' | 'login' | 'certificate' }
   >,
 ): string {
   if (object.kind !== 'node') return object.spec.name

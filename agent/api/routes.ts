@@ -117,6 +117,16 @@ export const routes: readonly Route<Shared>[] = [
     path: '/skep/overview',
     handle: async (call) => (await import('./skep/overview.ts')).showOverview(call),
   },
+  {
+    method: 'GET',
+    path: '/skep/upgrade',
+    handle: async (call) => (await import('./skep/upgrade.ts')).showUpgrade(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/upgrade/{action}',
+    handle: async (call) => (await import('./skep/upgrade.ts')).steerUpgrade(call),
+  },
   { method: 'GET', path: '/skep/profile', handle: profileAgent },
   { method: 'GET', path: '/skep/logins', handle: listLogins },
   { method: 'POST', path: '/skep/logins/create', handle: createLogin },

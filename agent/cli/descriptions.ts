@@ -97,6 +97,8 @@ export const descriptions: Readonly<Record<string, string>> = {
   uninstall:
     "Leaves the cluster, and deletes the system service, the agent's containers and its state directory. On the last manager, this DELETES ALL SERVICES, SECRETS AND CONFIGS. Named volumes are kept unless you pass --remove-volumes.",
   unlock,
+  upgrade:
+    'Installs a new executable on all nodes, one node at a time and workers first. Run this command on a manager, with one executable or .deb package for each platform. Containers keep running. A node whose new agent fails returns to its old executable, and the upgrade pauses. Nodes that are down or join later are upgraded when they connect. Without a file, the command shows the progress.',
   'volume prune':
     'DELETES THE DATA in unused anonymous volumes on all nodes. With --all, it also deletes unused named volumes, such as those of a removed stack.',
   'volume rm':

@@ -170,6 +170,12 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   ui: ['ui', 'ui --port 7378', 'ui --listen-addr 192.168.1.11'],
   uninstall: ['uninstall', 'uninstall --force --remove-volumes'],
   unlock: ['unlock'],
+  upgrade: [
+    'upgrade ./agent ./agent-arm64',
+    'upgrade --node edge-4 ./agent',
+    'upgrade',
+    'upgrade --rollback',
+  ],
   version: ['version', "version --format '{{.Server.Version}}'"],
   'volume create': ['volume create --node n2 --label app=shop shop_pgdata'],
   'volume inspect': ['volume inspect shop_pgdata'],

@@ -281,6 +281,10 @@ export class LocalControlApi implements ControlApi {
     return this.#local.member().usage.cluster()
   }
 
+  agentFiles(): ReturnType<ControlApi['agentFiles']> {
+    return this.#local.member().agentFiles
+  }
+
   async checkPaths(paths: readonly string[]): ReturnType<ControlApi['checkPaths']> {
     return await this.#local.member().checkPaths(paths)
   }

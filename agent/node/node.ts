@@ -56,6 +56,7 @@ import { Membership } from './membership.ts'
 import { newManagers } from './new-managers.ts'
 import type { Described } from './node-description.ts'
 import type { NodeOptions, NodeParts } from './node-options.ts'
+import { createUpgradeParts, type UpgradeParts } from './node-upgrade-parts.ts'
 import { NodeWorker } from './node-worker.ts'
 import { createPeerAddresses, type PeerAddresses } from './peer-addresses.ts'
 import { PeerServices } from './peer-services.ts'
@@ -104,6 +105,7 @@ export class ClusterNode {
   readonly #closing = new AbortController()
   readonly #ownAddresses: AddressFollower
   readonly #search: ManagerSearch
+  readonly #upgrades: UpgradeParts
 
   /**
    * The components refer to each other through callbacks, because a component often needs another
@@ -188,6 +190,17 @@ export class ClusterNode {
     this.#epochs = this.#createEpochExchange()
     this.#clones = this.#createCloneWatch()
     this.#session = this.#createSession()
+    this.#upgrades = createUpgradeParts(options, {
+      ownId,
+      trust,
+      peers: this.#peers,
+      session: this.#session,
+      worker: this.#worker,
+      view: () => this.#manager?.machine.view,
+      hasManagerKeys: () => this.#managerKeys !== undefined,
+      isLocked: () => this.isLocked,
+      trouble: () => this.trouble,
+    })
     this.#lifecycle = this.#createLifecycle()
     this.#rotation = this.#createRotation()
     this.#membership = this.#createMembership()
@@ -228,6 +241,11 @@ export class ClusterNode {
 
   get identity(): NodeIdentity {
     return this.#certificates.identity
+  }
+
+  /** The store for the executables of an upgrade. */
+  get agentFiles(): UpgradeParts['files'] {
+    return this.#upgrades.files
   }
 
   get ingress(): Ingress {
@@ -289,6 +307,7 @@ export class ClusterNode {
       this.#options.log('warn', 'peers.not-listening', { reason: reasonOf(error) })
     })
     this.#worker.description.engineFound()
+    this.#upgrades.start()
     this.#session.start()
   }
 
@@ -522,6 +541,7 @@ export class ClusterNode {
     this.#epochs.close()
     this.#serviceImages.close()
     this.usage.close()
+    await this.#upgrades.close()
     await Promise.all([this.#worker.close(), this.#manager?.close(), this.#clones.close()])
     this.#services.close()
     await this.#peers.close()
@@ -692,7 +712,10 @@ export class ClusterNode {
       router: () => this.#manager?.router,
       openRequest: () => this.#openRequest(),
       onWelcome: (welcome) => this.#membership.welcomed(welcome),
-      onAssign: (assignments) => this.#worker.assign(assignments),
+      onAssign: (assignments) => {
+        this.#worker.assign(assignments)
+        this.#upgrades.assign(assignments)
+      },
       onTable: (change) => {
         if (!this.trust.takeChange(change)) this.#session.renew()
       },
@@ -769,10 +792,11 @@ export class ClusterNode {
       log,
       onFatal,
       identity: () => this.identity,
-      managerHandlers: () => this.#services.managerHandlers(),
+      managerHandlers: () => [...this.#services.managerHandlers(), this.agentFiles.managerHandlers],
       onApplied: (applied) => {
         this.#options.onApplied(applied)
         this.#memberTable.publishChanges(applied)
+        this.#upgrades.follow(applied)
       },
       onStopped: (reason) => this.#membership.managerStopped(reason),
       onSealed: () => this.#followSealing(),
@@ -884,7 +908,7 @@ export class ClusterNode {
     return {
       ...defined({ startCpuMs }),
       incarnation: this.#incarnation,
-      description,
+      description: this.#upgrades.describe(description),
       address,
       reports: this.#worker.host.reports(),
       ...defined({ volumes }),

@@ -191,6 +191,11 @@ export class WorkerHost {
     return this.#options.machine.reports()
   }
 
+  /** Whether the engine's containers have been listed and matched with their tasks. */
+  get hasAdopted(): boolean {
+    return this.#options.machine.hasAdopted
+  }
+
   /** Returns the tasks whose containers are running. */
   running(): readonly RunningTask[] {
     return this.#options.machine.running()

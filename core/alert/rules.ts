@@ -57,6 +57,12 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
   'node-left': undefined,
   cluster: undefined,
   update: { delayMs: 0, over: 'no longer has a paused update', was: 'had a paused update' },
+  upgrade: {
+    delayMs: 0,
+    sentenceSubject: 'The upgrade',
+    over: 'is no longer paused',
+    was: 'was paused',
+  },
   disk: {
     delayMs: 5 * minuteMs,
     over: 'has enough disk space again',

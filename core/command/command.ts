@@ -38,6 +38,7 @@ import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import type { TaskReport } from '../object/task.ts'
 import type { NodeVolumes } from '../object/volume.ts'
+import type { UpgradeChange } from './upgrade.ts'
 
 export type Command =
   | {
@@ -77,6 +78,8 @@ export type Command =
        */
       readonly nextKey?: { readonly key: ClusterKey; readonly signature?: Uint8Array }
     }
+  /** Starts, resumes, cancels or rolls back an upgrade of the agents. */
+  | { readonly type: 'upgrade.change'; readonly change: UpgradeChange }
   /** Records that a manager is creating a backup. */
   | { readonly type: 'cluster.backedUp' }
   /**

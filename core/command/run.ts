@@ -55,6 +55,7 @@ import {
 } from './objects.ts'
 import { createService, rebalanceService, removeService, updateService } from './service.ts'
 import { reportTasks } from './task.ts'
+import { changeUpgrade } from './upgrade.ts'
 import { removeVolume, reportVolumes, startVolumeTracking } from './volume.ts'
 
 type Runner<Type extends CommandType> = (
@@ -98,6 +99,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'volumes.track': startVolumeTracking,
   'volumes.report': reportVolumes,
   'tasks.report': reportTasks,
+  'upgrade.change': changeUpgrade,
   'host-labels.set': setHostLabels,
   'acme.set': setAcme,
   'acme.update': updateAcme,

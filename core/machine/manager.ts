@@ -17,6 +17,7 @@
 //   controller-runner.ts   when the controllers process which services
 //   certificate-runner.ts  when the certificate controller runs
 //   clock-runner.ts        the time of day, and the clocks of the nodes
+//   upgrade-runner.ts      when the controller of an upgrade runs
 //   sessions.ts            node assignments and liveness
 //   members.ts             Raft membership
 //   snapshots.ts           snapshots of the store
@@ -44,6 +45,7 @@ import { PendingReads } from './pending-reads.ts'
 import { Proposer } from './proposer.ts'
 import { Sessions } from './sessions.ts'
 import { Snapshots } from './snapshots.ts'
+import { UpgradeRunner } from './upgrade-runner.ts'
 
 export type { ManagerEffect, ManagerEvent } from './manager-events.ts'
 
@@ -83,6 +85,7 @@ export class ManagerMachine {
   readonly #sessions: Sessions
   readonly #members: Members
   readonly #snapshots: Snapshots
+  readonly #upgrades: UpgradeRunner
   #alerts: AlertRunner | undefined
   /**
    * The index of the first log entry in this leader's term. The leader is ready once that entry is
@@ -131,6 +134,11 @@ export class ManagerMachine {
       wallMs: () => this.#clock.wallMs,
     })
     this.#sessions = new Sessions(context)
+    this.#upgrades = new UpgradeRunner(context, {
+      random,
+      propose: (changes, nowMs) => this.#proposer.propose(changes, nowMs),
+      isReachable: (id) => this.#members.isReachable(id),
+    })
     this.#snapshots = new Snapshots(context, snapshot)
   }
 
@@ -224,6 +232,7 @@ export class ManagerMachine {
     const atMs = Math.min(
       this.#controllers.wakeAtMs,
       this.#sessions.wakeAtMs,
+      this.#upgrades.wakeAtMs,
       this.#members.wakeAtMs,
       this.#clocks.wakeAtMs,
       this.#alerts?.wakeAtMs ?? Infinity,
@@ -259,6 +268,7 @@ export class ManagerMachine {
       this.#sessions.judge(nowMs)
       this.#sessions.releaseVolumes(this.#controllers.due(nowMs), nowMs)
       this.#controllers.run(nowMs)
+      this.#upgrades.run(nowMs)
       this.#members.reconcile(nowMs)
       this.#members.forgetOverdueJoins(nowMs)
     }
@@ -385,6 +395,7 @@ export class ManagerMachine {
     this.#members.begin(nowMs)
     this.#sessions.begin(nowMs)
     this.#controllers.begin(nowMs)
+    this.#upgrades.begin()
     this.#proposer.runQueued(nowMs)
   }
 
@@ -393,6 +404,7 @@ export class ManagerMachine {
     this.#store.dropProposed()
     this.#clocks.end()
     this.#controllers.end()
+    this.#upgrades.end()
     this.#sessions.end()
     this.#members.end()
     this.#alerts?.end()
@@ -429,6 +441,7 @@ export class ManagerMachine {
     this.#clocks.follow(applied)
     this.#members.follow(applied)
     this.#sessions.follow(applied)
+    this.#upgrades.follow(applied)
     this.#alerts?.follow(applied, this.#clock.nowMs)
   }
 }

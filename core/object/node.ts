@@ -2,6 +2,7 @@
 // the `description`, and the managers maintain the `status`.
 
 import type { NodeId } from '../base/id.ts'
+import type { ExecutableReport } from './fleet/upgrade.ts'
 import type { Labels, Meta } from './meta.ts'
 
 export type NodeRole = 'worker' | 'manager'
@@ -204,6 +205,8 @@ export interface NodeDescription {
   readonly findings?: readonly Finding[]
   /** Absent if the agent, or the manager that relays its session, is too old to report paths. */
   readonly paths?: PathReport
+  /** Absent if the agent is too old to upgrade itself. */
+  readonly executable?: ExecutableReport
 }
 
 export interface NodeStatus {

@@ -8,6 +8,7 @@
 import type { Attachment } from './attachment.ts'
 import type { Certificate } from './certificate.ts'
 import type { Cluster } from './cluster.ts'
+import type { Upgrade } from './fleet/upgrade.ts'
 import type { Login } from './login.ts'
 import type { Network } from './network.ts'
 import type { Node } from './node.ts'
@@ -19,6 +20,7 @@ import type { Volume } from './volume.ts'
 export type ClusterObject =
   | Cluster
   | Node
+  | Upgrade
   | Service
   | Task
   | Network
@@ -42,6 +44,7 @@ export type ObjectOf<Kind extends ObjectKind> = Extract<ClusterObject, { readonl
 export const levelOfKind: { readonly [Kind in ObjectKind]: number } = {
   cluster: 1,
   node: 1,
+  upgrade: 4,
   network: 1,
   attachment: 1,
   secret: 1,

@@ -41,6 +41,8 @@ export type ConditionKind =
   | 'cluster'
   /** An update or a rollback is paused. */
   | 'update'
+  /** An upgrade of the agents is in progress, waiting for a manager, or paused. */
+  | 'upgrade'
   | 'disk'
   /** A node cannot listen on a published port. */
   | 'port'

@@ -22,6 +22,7 @@ import { findServiceConditions } from './service-conditions.ts'
 import { findStorageConditions } from './storage-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
 import { findTrustConditions } from './trust-conditions.ts'
+import { findUpgradeConditions } from './upgrade-conditions.ts'
 import { findVerdictConditions } from './verdict.ts'
 import { findVolumeConditions } from './volume-conditions.ts'
 import { asSentence } from './wording.ts'
@@ -41,6 +42,7 @@ const finders: readonly Finder[] = [
   findStorageConditions,
   findHostConditions,
   findAuthorityConditions,
+  findUpgradeConditions,
   findOldBackup,
   findTargetConditions,
 ]

@@ -5,6 +5,7 @@
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { Cluster } from '../object/cluster.ts'
+import { upgradeWithTimes } from '../object/fleet/upgrade.ts'
 import type { Node } from '../object/node.ts'
 import type { ClusterObject } from '../object/object.ts'
 import { nextRunDateMs } from '../object/schedule.ts'
@@ -66,6 +67,7 @@ function convertedView(view: View, convert: Convert): View {
  */
 export function withTimes(original: ClusterObject, convert: Convert): ClusterObject {
   const object = converted(original, ['createdAtMs', 'updatedAtMs'], convert)
+  if (object.kind === 'upgrade') return upgradeWithTimes(object, convert)
   if (object.kind === 'task') return taskWithTimes(object, convert)
   if (object.kind === 'service') return serviceWithTimes(object, convert)
   if (object.kind === 'node') return nodeWithTimes(object, convert)

@@ -193,6 +193,8 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/manager',
     'agent/network',
     'agent/worker',
+    'agent/transfer',
+    'agent/upgrade',
     'agent/usage',
     'agent/outbound',
   ],

@@ -1,0 +1,104 @@
+// Assembles the two components with which a node takes part in upgrades: the store for executables
+// (agent/transfer), and the follower of the leader's orders (agent/upgrade).
+
+import type { NodeId } from '../../core/base/id.ts'
+import type { Assignments } from '../../core/dispatch/protocol.ts'
+import { upgradeId } from '../../core/object/fleet/upgrade.ts'
+import { type NodeDescription, nodeName } from '../../core/object/node.ts'
+import type { Applied } from '../../core/store/change.ts'
+import type { View } from '../../core/store/view.ts'
+import type { Peers } from '../../net/cluster/peers.ts'
+import type { Trust } from '../keys/trust.ts'
+import { type AgentFiles, createAgentFiles } from '../transfer/agent-files.ts'
+import { NodeUpgrades } from '../upgrade/node-upgrades.ts'
+import type { SessionClient } from '../worker/session-client.ts'
+import type { NodeOptions } from './node-options.ts'
+import type { NodeWorker } from './node-worker.ts'
+
+export interface UpgradeSurroundings {
+  readonly ownId: NodeId
+  readonly trust: Pick<Trust, 'managers'>
+  readonly peers: Peers
+  readonly session: Pick<SessionClient, 'isOpen' | 'renew'>
+  readonly worker: Pick<NodeWorker, 'host' | 'description'>
+  /** Returns the cluster state if a manager is running on this node. */
+  readonly view: () => View | undefined
+  readonly hasManagerKeys: () => boolean
+  readonly isLocked: () => boolean
+  readonly trouble: () => string | undefined
+}
+
+export interface UpgradeParts {
+  readonly files: AgentFiles
+  readonly start: () => void
+  readonly assign: (assignments: Assignments) => void
+  readonly follow: (applied: readonly Applied[]) => void
+  /** Completes the description that the node sends to open a session. */
+  readonly describe: (description: NodeDescription) => NodeDescription
+  readonly close: () => Promise<void>
+}
+
+export function createUpgradeParts(options: NodeOptions, node: UpgradeSurroundings): UpgradeParts {
+  const { installation, clock, log, onFatal } = options
+  const { session } = node
+  const files = createFiles(options, node)
+  const upgrades =
+    installation &&
+    new NodeUpgrades({
+      installation,
+      files,
+      hasSession: () => session.isOpen,
+      fault: () => faultOf(node),
+      isLocked: node.isLocked,
+      onChange: () => session.renew(),
+      clock,
+      log,
+      onFatal,
+    })
+  return {
+    files,
+    start: () => upgrades?.start(),
+    assign: (assignments) => {
+      upgrades?.assign(assignments)
+      // Every start, unlock, promotion and demotion is followed by a new session.
+      if (assignments.isComplete) files.refresh()
+    },
+    follow: (applied) => {
+      if (applied.some(({ after }) => after?.kind === 'upgrade')) files.refresh()
+    },
+    describe: (description) => upgrades?.describe(description) ?? description,
+    close: async () => {
+      upgrades?.close()
+      await files.close()
+    },
+  }
+}
+
+function createFiles(
+  { stateDirectory, clock, log }: NodeOptions,
+  { ownId, trust, peers, session, view, hasManagerKeys }: UpgradeSurroundings,
+): AgentFiles {
+  return createAgentFiles({
+    ownId,
+    stateDirectory,
+    peers,
+    managers: () => trust.managers().map(({ id }) => id),
+    nameOf: (id) => nodeName(view()?.get('node', id) ?? { id }),
+    wanted: () => {
+      if (!hasManagerKeys()) return []
+      const state = view()
+      // A manager that is locked or is still reading its log does not know which files are needed.
+      if (state?.cluster() === undefined || !session.isOpen) return undefined
+      return state.get('upgrade', upgradeId)?.files ?? []
+    },
+    onProblem: () => session.renew(),
+    clock,
+    log,
+  })
+}
+
+function faultOf({ worker, isLocked, trouble }: UpgradeSurroundings): string | undefined {
+  if (isLocked()) return 'it is locked'
+  if (!worker.host.hasAdopted) return 'it could not list its containers'
+  return trouble() ?? worker.description.peek()?.fault
+}
