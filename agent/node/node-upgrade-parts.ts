@@ -2,6 +2,7 @@
 // (agent/transfer), and the follower of the leader's orders (agent/upgrade).
 
 import type { NodeId } from '../../core/base/id.ts'
+import { limits } from '../../core/base/limits.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import { upgradeId } from '../../core/object/fleet/upgrade.ts'
 import { type NodeDescription, nodeName } from '../../core/object/node.ts'
@@ -66,7 +67,7 @@ export function createUpgradeParts(options: NodeOptions, node: UpgradeSurroundin
     follow: (applied) => {
       if (applied.some(({ after }) => after?.kind === 'upgrade')) files.refresh()
     },
-    describe: (description) => upgrades?.describe(description) ?? description,
+    describe: (description) => withProblem(upgrades?.describe(description) ?? description, files),
     close: async () => {
       upgrades?.close()
       await files.close()
@@ -95,6 +96,20 @@ function createFiles(
     clock,
     log,
   })
+}
+
+/** Reports that this manager lacks a file of the upgrade, for example after a restore. */
+function withProblem(description: NodeDescription, files: AgentFiles): NodeDescription {
+  const problem = files.problem()
+  if (problem === undefined) return description
+  const finding = {
+    level: 'fault',
+    text: `This manager lacks an executable of the last upgrade: ${problem}`,
+    remedy:
+      'Run "agent upgrade FILE" with that executable again, or end the upgrade with "agent upgrade --cancel".',
+  } as const
+  const findings = [finding, ...(description.findings ?? [])].slice(0, limits.findingsMax)
+  return { ...description, findings }
 }
 
 function faultOf({ worker, isLocked, trouble }: UpgradeSurroundings): string | undefined {

@@ -11,7 +11,11 @@ import { defined } from '../../core/base/defined.ts'
 import { hasCode, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { hourMs } from '../../core/base/time.ts'
-import { type AttemptReport, trialMsMax, type UpgradeOrder } from '../../core/object/fleet/upgrade.ts'
+import {
+  type AttemptReport,
+  trialMsMax,
+  type UpgradeOrder,
+} from '../../core/object/fleet/upgrade.ts'
 import type { Clock } from '../base/clock.ts'
 import type { AgentFiles } from '../transfer/agent-files.ts'
 import type { Installation, Trial } from './contracts.ts'
@@ -87,7 +91,8 @@ export class UpgradeFollower {
     const trial = installation.trial()
     if (trial === undefined) return
     this.#finishTrial(trial).catch((error: unknown) => {
-      if (!this.#closing.signal.aborted) onFatal(error)
+      // The installation rejects with `unavailable` if the agent is already stopping.
+      if (!this.#closing.signal.aborted && !hasCode(error, 'unavailable')) onFatal(error)
     })
   }
 
@@ -108,7 +113,8 @@ export class UpgradeFollower {
         return this.#report({ id, state: 'done', receivedBytes: 0 })
       }
       const reason = installation.obstacle()
-      if (reason !== undefined) return this.#report({ id, state: 'unable', receivedBytes: 0, reason })
+      if (reason !== undefined)
+        return this.#report({ id, state: 'unable', receivedBytes: 0, reason })
       if (order.isRollback) await copyPrevious(installation, file)
       const receivedBytes = order.isRollback ? 0 : await this.#download(order, signal)
       signal.throwIfAborted()
@@ -156,13 +162,8 @@ export class UpgradeFollower {
     const { installation, hasSession, onChange, clock } = this.#options
     while (!hasSession()) await clock.sleep(pollMs, this.#closing.signal)
     installation.noteSession()
-    const failure =
-      (await this.#monitor(trial)) ??
-      (await installation.confirm().then(
-        () => undefined,
-        (error: unknown) => `the new executable could not be installed: ${reasonOf(error)}`,
-      ))
-    if (failure !== undefined) await installation.abandon(failure)
+    const failure = await this.#monitor(trial)
+    await (failure === undefined ? installation.confirm() : installation.abandon(failure))
     onChange()
   }
 

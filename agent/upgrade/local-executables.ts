@@ -10,7 +10,9 @@ import { ownAgentFile } from '../transfer/own-file.ts'
 import type { Installation } from './contracts.ts'
 
 /** Returns undefined if somebody has replaced the installed file with one that cannot be identified. */
-export async function describeInstalled({ installedPath }: Installation): Promise<AgentFile | undefined> {
+export async function describeInstalled({
+  installedPath,
+}: Installation): Promise<AgentFile | undefined> {
   try {
     const { file, handle } = await openAgentFile(installedPath)
     await handle.close()
@@ -27,7 +29,10 @@ export async function isRunning({ sha256 }: AgentFile): Promise<boolean> {
 }
 
 /** Copies the previous executable to the path of the new one, and checks that it is `file`. */
-export async function copyPrevious({ oldPath, newPath }: Installation, file: AgentFile): Promise<void> {
+export async function copyPrevious(
+  { oldPath, newPath }: Installation,
+  file: AgentFile,
+): Promise<void> {
   const remedy = `install version ${file.version} with "agent upgrade --allow-downgrade FILE" instead`
   try {
     await rm(newPath, { force: true })

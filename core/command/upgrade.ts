@@ -52,7 +52,9 @@ export function changedUpgrade(view: View, change: UpgradeChange): Upgrade {
   if (change.type === 'start') return started(view, change)
   const upgrade = view.get('upgrade', upgradeId)
   if (upgrade === undefined) {
-    throw refusal('the cluster has never been upgraded with this command; start an upgrade with "agent upgrade FILE"')
+    throw refusal(
+      'the cluster has never been upgraded with this command; start an upgrade with "agent upgrade FILE"',
+    )
   }
   switch (change.type) {
     case 'resume':
@@ -77,14 +79,22 @@ function started(view: View, start: UpgradeStart): Upgrade {
     const isSame = files.some(({ sha256 }) => sha256 === record.sha256)
     return [id, isSame ? { ...record, serial: next.serial } : record] as const
   })
-  const plain = { ...next, files, monitorMs, ...defined({ nodeIds }), replacements: Object.fromEntries(replacements) }
+  const plain = {
+    ...next,
+    files,
+    monitorMs,
+    ...defined({ nodeIds }),
+    replacements: Object.fromEntries(replacements),
+  }
   const newer = nodes.filter((node) => planOf(view, plain, node).type === 'newer')
   const isDowngrade = start.isDowngradeAllowed && newer.length > 0
   const upgrade = isDowngrade ? { ...plain, downgradeIds: newer.map(({ id }) => id) } : plain
   const plans = nodes.map((node) => ({ node, plan: planOf(view, upgrade, node) }))
   if (plans.some(({ plan }) => plan.type === 'pending')) return upgrade
   if (newer.length > 0 && !isDowngrade) {
-    throw refusal(`${formatBuild(files[0])} is older than the agent of ${listNodes(newer)}; use --allow-downgrade to install it anyway`)
+    throw refusal(
+      `${formatBuild(files[0])} is older than the agent of ${listNodes(newer)}; use --allow-downgrade to install it anyway`,
+    )
   }
   const reasons = plans.flatMap(({ node, plan }) =>
     plan.type === 'unable' ? [`\n${nodeName(node)}: ${plan.reason}`] : [],
@@ -99,12 +109,17 @@ function checkManagers(view: View): void {
   if (unreported.length === 0) return
   // An older leader drops the reports of newer managers too, but it records their state level.
   const older = unreported.filter(({ description }) => (description?.stateLevel ?? 1) < 4)
-  throw refusal(`all managers must support "agent upgrade", but the agent of ${listNodes(older.length > 0 ? older : unreported)} is too old; upgrade these managers manually, one at a time: ${manualProcedure}`)
+  throw refusal(
+    `all managers must support "agent upgrade", but the agent of ${listNodes(older.length > 0 ? older : unreported)} is too old; upgrade these managers manually, one at a time: ${manualProcedure}`,
+  )
 }
 
 function checkFiles(view: View, files: readonly AgentFile[], nodes: readonly Node[]): void {
-  if (files.length === 0) throw new CodedError('invalid-argument', 'an upgrade needs at least one file')
-  const platforms = new Set(nodes.flatMap(({ description }) => description?.executable?.platform ?? []))
+  if (files.length === 0)
+    throw new CodedError('invalid-argument', 'an upgrade needs at least one file')
+  const platforms = new Set(
+    nodes.flatMap(({ description }) => description?.executable?.platform ?? []),
+  )
   for (const file of files) {
     const { platform } = file
     if (files.filter((each) => each.platform === platform).length > 1) {
@@ -113,7 +128,9 @@ function checkFiles(view: View, files: readonly AgentFile[], nodes: readonly Nod
     }
     if (platforms.size > 0 && !platforms.has(platform)) {
       const needed = [...platforms].sort().slice(0, namesMax).join(' and ')
-      throw refusal(`the file for the platform ${platform} matches no node; the nodes need a file for ${needed}`)
+      throw refusal(
+        `the file for the platform ${platform} matches no node; the nodes need a file for ${needed}`,
+      )
     }
     const fault = fileLevelFault(view, file)
     if (fault !== undefined) throw refusal(fault)
@@ -126,9 +143,13 @@ function resumed(upgrade: Upgrade, change: Extract<UpgradeChange, { type: 'resum
     throw refusal('the upgrade was cancelled; start a new one with "agent upgrade FILE"')
   }
   const skipped = Object.fromEntries(
-    skipIds.flatMap((id) => (upgrade.results[id]?.type === 'done' ? [] : [[id, { type: 'skipped' } as const]])),
+    skipIds.flatMap((id) =>
+      upgrade.results[id]?.type === 'done' ? [] : [[id, { type: 'skipped' } as const]],
+    ),
   )
-  const kept = Object.entries(upgrade.results).filter(([, { type }]) => type === 'done' || type === 'skipped')
+  const kept = Object.entries(upgrade.results).filter(
+    ([, { type }]) => type === 'done' || type === 'skipped',
+  )
   const results = { ...Object.fromEntries(kept), ...skipped }
   const { turn, pause } = upgrade
   // A transfer that is under way continues, unless the controller finds that its node is skipped.
@@ -143,7 +164,9 @@ function rolledBack(view: View, upgrade: Upgrade, monitorMs = upgrade.monitorMs)
   const serials = records.map(([, { serial }]) => serial)
   if (next.turn?.order.isRollback === false) serials.push(next.turn.serial)
   if (!isCurrent && serials.length === 0) {
-    throw refusal('no upgrade is left to roll back; to install an older version, use "agent upgrade --allow-downgrade FILE"')
+    throw refusal(
+      'no upgrade is left to roll back; to install an older version, use "agent upgrade --allow-downgrade FILE"',
+    )
   }
   const rollbackOf = isCurrent ? upgrade.serial : Math.max(...serials)
   for (const [id, { serial, previous }] of records) {
@@ -184,14 +207,19 @@ function released({ pause: _pause, blocked: _blocked, ...upgrade }: Upgrade): Up
 function checkMonitor(monitorMs = 0): void {
   if (monitorMs >= 0 && monitorMs <= monitorMsMax) return
   const [given, most] = [monitorMs, monitorMsMax].map((ms) => formatDuration(ms * nsPerMs))
-  throw new CodedError('invalid-argument', `the monitoring period is ${given}, but it must be between 0s and ${most}`)
+  throw new CodedError(
+    'invalid-argument',
+    `the monitoring period is ${given}, but it must be between 0s and ${most}`,
+  )
 }
 
 /** The number of nodes that an error names. */
 const namesMax = 10
 
 function listNodes(nodes: readonly Node[]): string {
-  const names = nodes.map((node) => `${nodeName(node)} (${node.description?.agentVersion ?? 'unknown version'})`)
+  const names = nodes.map(
+    (node) => `${nodeName(node)} (${node.description?.agentVersion ?? 'unknown version'})`,
+  )
   const more = nodes.length > namesMax ? ` and ${nodes.length - namesMax} more` : ''
   return `${names.sort().slice(0, namesMax).join(', ')}${more}`
 }

@@ -43,7 +43,9 @@ export function planOf(view: Pick<View, 'cluster'>, goal: UpgradeGoal, node: Nod
     ? replacement?.previous
     : goal.files.find((each) => each.platform === platform)
   if (file === undefined) {
-    return unable(`no file for its platform ${platform} was given; run "agent upgrade" again with a file for each platform`)
+    return unable(
+      `no file for its platform ${platform} was given; run "agent upgrade" again with a file for each platform`,
+    )
   }
   const mayDowngrade = isRollback || goal.downgradeIds?.includes(id) === true
   if (!mayDowngrade && isNewerBuild({ version, commitSeconds }, file)) return { type: 'newer' }

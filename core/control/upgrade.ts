@@ -10,7 +10,7 @@
 // therefore pause the upgrade during its own turn, and can do nothing else to other nodes.
 
 import { defined } from '../base/defined.ts'
-import { type NodeId, makeId } from '../base/id.ts'
+import { makeId, type NodeId } from '../base/id.ts'
 import type { Random } from '../base/random.ts'
 import { hourMs, minuteMs } from '../base/time.ts'
 import {
@@ -96,7 +96,10 @@ function blockage(node: Node, { view, nowMs, isReachable }: UpgradeContext): Upg
   const isMissing = ({ memberId, description }: Node): boolean =>
     memberId !== undefined &&
     (!isReachable(memberId) || description?.executable?.attempt?.state === 'trial')
-  const nodeIds = view.all('node').filter(isMissing).map(({ id }) => id)
+  const nodeIds = view
+    .all('node')
+    .filter(isMissing)
+    .map(({ id }) => id)
   return nodeIds.length === 0 ? undefined : { nodeIds: nodeIds.sort(), sinceMs: nowMs }
 }
 
@@ -121,7 +124,9 @@ function followTurn(upgrade: Upgrade, turn: Turn, context: UpgradeContext): Upgr
     return turn.serial === upgrade.serial ? paused(ended, turn, { reason, nowMs }) : ended
   }
   const state = { turn, node, attempt }
-  return isOnTrial(turn) ? followTrial(upgrade, state, context) : followFetch(upgrade, state, context)
+  return isOnTrial(turn)
+    ? followTrial(upgrade, state, context)
+    : followFetch(upgrade, state, context)
 }
 
 interface TurnState {
@@ -130,7 +135,11 @@ interface TurnState {
   readonly attempt: AttemptReport | undefined
 }
 
-function followFetch(upgrade: Upgrade, { turn, node, attempt }: TurnState, context: UpgradeContext): Upgrade {
+function followFetch(
+  upgrade: Upgrade,
+  { turn, node, attempt }: TurnState,
+  context: UpgradeContext,
+): Upgrade {
   const { view, nowMs } = context
   const isPending = planOf(view, upgrade, node).type === 'pending'
   if (!isPending || node.status.state === 'down') return withoutTurn(upgrade)
@@ -150,7 +159,11 @@ function followFetch(upgrade: Upgrade, { turn, node, attempt }: TurnState, conte
   return paused(withoutTurn(upgrade), turn, { reason, nowMs })
 }
 
-function followTrial(upgrade: Upgrade, { turn, node, attempt }: TurnState, context: UpgradeContext): Upgrade {
+function followTrial(
+  upgrade: Upgrade,
+  { turn, node, attempt }: TurnState,
+  context: UpgradeContext,
+): Upgrade {
   const { nowMs, leaderId } = context
   const { step } = turn.order
   if (attempt?.state === 'trial' && step !== 'hold') {
@@ -180,11 +193,13 @@ function endTurn(upgrade: Upgrade, turn: Turn, result?: NodeResult): Upgrade {
 
 function paused(
   upgrade: Upgrade,
-  { nodeId }: Turn,
+  turn: Turn,
   { reason, nowMs }: { readonly reason: string; readonly nowMs: number },
 ): Upgrade {
+  const { nodeId } = turn
   if (upgrade.isCancelled || upgrade.results[nodeId]?.type === 'skipped') return upgrade
-  return { ...upgrade, pause: { nodeId, reason, sinceMs: nowMs } }
+  const isRolledBack = isOnTrial(turn) && upgrade.turn === undefined
+  return { ...upgrade, pause: { nodeId, reason, sinceMs: nowMs, isRolledBack } }
 }
 
 function withoutTurn({ turn: _turn, ...rest }: Upgrade): Upgrade {

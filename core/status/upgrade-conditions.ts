@@ -28,7 +28,7 @@ export function findUpgradeConditions(view: View): readonly FoundCondition[] {
         id: 'upgrade:paused',
         nodeId,
         title,
-        message: `${title}, because it failed on ${name}: ${reason}`,
+        message: `${title}, because it failed on ${name}${pause.isRolledBack ? ', which was rolled back' : ''}: ${reason}`,
         sinceMs,
         help: `${pauseAdvice(upgrade, name)} The node's log has the details:`,
         command: `agent node logs ${shellWord(name)}`,
@@ -56,11 +56,18 @@ export function upgradeNotes(view: View): readonly string[] {
   if (upgrade === undefined) return []
   const hasBuild = (id: string): boolean => {
     const { agentVersion, agentCommit } = view.get('node', id)?.description ?? {}
-    return upgrade.files.some(({ version, commit }) => version === agentVersion && commit === agentCommit)
+    return upgrade.files.some(
+      ({ version, commit }) => version === agentVersion && commit === agentCommit,
+    )
   }
   const names = upgradeProgress(view)
-    .Nodes.filter(({ ID, State }) => State === 'postponed' || ((State === 'unable' || State === 'skipped') && !hasBuild(ID)))
+    .Nodes.filter(
+      ({ ID, State }) =>
+        State === 'postponed' || ((State === 'unable' || State === 'skipped') && !hasBuild(ID)),
+    )
     .map(({ Hostname }) => Hostname)
   if (names.length === 0 || upgrade.isCancelled) return []
-  return [`The last ${nounOf(upgrade)} has left out ${formatNames(names)}. Run "agent upgrade" to see why.`]
+  return [
+    `The last ${nounOf(upgrade)} has left out ${formatNames(names)}. Run "agent upgrade" to see why.`,
+  ]
 }

@@ -58,7 +58,13 @@ export function upgradeProgress(view: View): UpgradeProgress {
     .sort((a, b) => (a.Hostname < b.Hostname ? -1 : 1))
   const State = stateOf(upgrade, Nodes)
   const Message = summaryOf(view, upgrade, { State, Nodes })
-  return { State, Serial: upgrade.serial, Rollback: upgrade.rollbackOf !== undefined, Message, Nodes }
+  return {
+    State,
+    Serial: upgrade.serial,
+    Rollback: upgrade.rollbackOf !== undefined,
+    Message,
+    Nodes,
+  }
 }
 
 function stateOf(upgrade: Upgrade, nodes: readonly NodeProgress[]): UpgradeProgress['State'] {
@@ -79,7 +85,10 @@ export function nameOfNode(view: View, id: Node['id']): string {
 
 /** Returns the ways to end a pause. */
 export function pauseAdvice(upgrade: Upgrade, name: string): string {
-  const end = upgrade.rollbackOf === undefined ? '"agent upgrade --rollback" to undo the upgrade' : '"agent upgrade --cancel" to end the rollback'
+  const end =
+    upgrade.rollbackOf === undefined
+      ? '"agent upgrade --rollback" to undo the upgrade'
+      : '"agent upgrade --cancel" to end the rollback'
   return `Run "agent upgrade --resume" to try again, "agent upgrade --skip ${shellWord(name)}" to continue without this node, or ${end}.`
 }
 
@@ -101,11 +110,15 @@ function summaryOf(
   const doneCount = Nodes.filter((node) => node.State === 'done').length
   const count = `${doneCount} of ${formatCount(Nodes.length, 'node')} ${doneCount === 1 ? 'is' : 'are'} done`
   if (State === 'running') return `The ${noun} is in progress: ${count}.`
-  if (State === 'cancelled') return `The ${noun} was cancelled. Each node keeps the version that it has now.`
+  if (State === 'cancelled')
+    return `The ${noun} was cancelled. Each node keeps the version that it has now.`
   if (Nodes.length === 0 && upgrade.rollbackOf !== undefined) {
     return 'The rollback is complete. No node had installed the new file, so no node was changed.'
   }
-  const rest = upgrade.nodeIds === undefined ? '' : ' To upgrade the other nodes, run the command again without --node.'
+  const rest =
+    upgrade.nodeIds === undefined
+      ? ''
+      : ' To upgrade the other nodes, run the command again without --node.'
   return `The ${noun} is complete: ${count}.${rest}`
 }
 
@@ -116,17 +129,31 @@ function nodeProgress(view: View, upgrade: Upgrade, node: Node): NodeProgress | 
   const To = plan.type === 'pending' ? plan.file.version : ''
   const row = { ID: node.id, Hostname: nodeName(node), From, To, ReceivedBytes: 0 }
   if (pause?.nodeId === node.id) {
-    return { ...row, State: 'failed', Message: asSentence(`Failed: ${pause.reason}`) }
+    const outcome = pause.isRolledBack ? 'Rolled back' : 'Failed'
+    return { ...row, State: 'failed', Message: asSentence(`${outcome}: ${pause.reason}`) }
   }
   if (turn?.nodeId === node.id) {
     const { fromVersion, order, receivedBytes } = turn
-    return { ...row, From: fromVersion, To: order.file.version, ReceivedBytes: receivedBytes, ...turnWords(turn) }
+    return {
+      ...row,
+      From: fromVersion,
+      To: order.file.version,
+      ReceivedBytes: receivedBytes,
+      ...turnWords(turn),
+    }
   }
   if (plan.type === 'unselected') return undefined
   if (plan.type !== 'done') return { ...row, ...planWords(plan, node) }
   const { fromVersion, receivedBytes } = plan
   const Message = receivedBytes > 0 ? `Done, ${formatBytes(receivedBytes)} received.` : 'Done.'
-  return { ...row, From: fromVersion, To: From, ReceivedBytes: receivedBytes, State: 'done', Message }
+  return {
+    ...row,
+    From: fromVersion,
+    To: From,
+    ReceivedBytes: receivedBytes,
+    State: 'done',
+    Message,
+  }
 }
 
 type Words = Pick<NodeProgress, 'State' | 'Message'>
@@ -142,7 +169,10 @@ function turnWords({ order, receivedBytes }: Turn): Words {
     case 'lead':
       return { State: 'monitoring', Message: 'Making this manager the leader to test it.' }
     case 'hold':
-      return { State: 'monitoring', Message: `Monitoring the agent for ${order.monitorMs / 1_000} s.` }
+      return {
+        State: 'monitoring',
+        Message: `Monitoring the agent for ${order.monitorMs / 1_000} s.`,
+      }
     default:
       return unreachable(order.step)
   }
@@ -155,11 +185,19 @@ function planWords(plan: Exclude<NodePlan, { type: 'done' | 'unselected' }>, nod
         ? { State: 'absent', Message: 'The node is down and will follow when it returns.' }
         : { State: 'waiting', Message: 'Waiting.' }
     case 'postponed':
-      return { State: 'postponed', Message: 'The trial was interrupted by a lost connection or a stop of the agent, and the node was rolled back. It will be tried again within an hour.' }
+      return {
+        State: 'postponed',
+        Message:
+          'The trial was interrupted by a lost connection or a stop of the agent, and the node was rolled back. It will be tried again within an hour.',
+      }
     case 'skipped':
       return { State: 'skipped', Message: 'Skipped.' }
     case 'newer':
-      return { State: 'newer', Message: 'The node keeps its agent, which is newer than the file. Use --allow-downgrade to replace it.' }
+      return {
+        State: 'newer',
+        Message:
+          'The node keeps its agent, which is newer than the file. Use --allow-downgrade to replace it.',
+      }
     case 'unable':
       return { State: 'unable', Message: asSentence(`The node cannot be upgraded: ${plan.reason}`) }
     default:

@@ -27,7 +27,11 @@ import { noOverlayChange } from '../../core/dispatch/overlay.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import type { FailedCheck } from '../../core/object/failed-check.ts'
 import type { AgentFile } from '../../core/object/fleet/agent-file.ts'
-import { type AttemptReport, attemptStates, type ExecutableReport } from '../../core/object/fleet/upgrade.ts'
+import {
+  type AttemptReport,
+  attemptStates,
+  type ExecutableReport,
+} from '../../core/object/fleet/upgrade.ts'
 import {
   type EnginePlugin,
   type Finding,

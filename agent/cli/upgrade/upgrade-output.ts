@@ -54,14 +54,20 @@ export async function followUpgrade(
     return 130
   }
   if (flags.isSet('format')) writeProgress(context, last)
-  const has = (state: NodeProgress['State']): boolean => last.Nodes.some(({ State }) => State === state)
+  const has = (state: NodeProgress['State']): boolean =>
+    last.Nodes.some(({ State }) => State === state)
   const isFutile = has('unable') && !has('done')
   if (isCancellation ? last.State === 'cancelled' : last.State === 'completed' && !isFutile) {
     write({ id: '', message: last.Message })
     return 0
   }
-  const failed = last.Nodes.filter(({ State }) => isQuiet && (State === 'failed' || State === 'unable'))
-  throw exitError([...failed.map((node) => `${node.Hostname}: ${node.Message}`), last.Message].join('\n'), 1)
+  const failed = last.Nodes.filter(
+    ({ State }) => isQuiet && (State === 'failed' || State === 'unable'),
+  )
+  throw exitError(
+    [...failed.map((node) => `${node.Hostname}: ${node.Message}`), last.Message].join('\n'),
+    1,
+  )
 }
 
 interface Watch {
@@ -80,7 +86,10 @@ async function watch(
   let unblockedAtMs = io.now()
   for (let progress: UpgradeProgress | undefined = first; progress !== undefined; ) {
     if (progress.Serial !== first.Serial) {
-      throw exitError('another command has replaced this upgrade; run "agent upgrade" to see the progress', 1)
+      throw exitError(
+        'another command has replaced this upgrade; run "agent upgrade" to see the progress',
+        1,
+      )
     }
     for (const node of progress.Nodes) {
       const action = formatNode(node)
@@ -99,7 +108,10 @@ function formatNode({ From, To, Message }: NodeProgress): string {
   return `${To === '' ? From : `${From} -> ${To}`}  ${Message}`
 }
 
-async function poll({ api, io }: CommandContext, { write, signal }: Watch): Promise<UpgradeProgress | undefined> {
+async function poll(
+  { api, io }: CommandContext,
+  { write, signal }: Watch,
+): Promise<UpgradeProgress | undefined> {
   const startMs = io.now()
   for (let isMentioned = false; ; ) {
     await io.sleep(pollEveryMs, signal).catch(() => undefined)
@@ -112,7 +124,10 @@ async function poll({ api, io }: CommandContext, { write, signal }: Watch): Prom
       const reason = error instanceof CodedError ? error.message : 'the agent does not respond'
       const silentMs = io.now() - startMs
       if (silentMs > silentMsMax) {
-        throw exitError(`${reason}\nThe upgrade continues in the background. Run "agent upgrade" on a manager to see the progress.`, 1)
+        throw exitError(
+          `${reason}\nThe upgrade continues in the background. Run "agent upgrade" on a manager to see the progress.`,
+          1,
+        )
       }
       if (isMentioned || silentMs < noticeMs) continue
       isMentioned = true

@@ -1,12 +1,12 @@
 // Implements `agent upgrade`, which starts, steers or shows an upgrade of the cluster's agents.
 
 import { resolve } from 'node:path'
+import { hasCode } from '../../../core/base/error.ts'
 import { parseDuration } from '../../../core/base/time.ts'
+import { manualProcedure } from '../../../core/control/upgrade-plan.ts'
 import type { AgentFile } from '../../../core/object/fleet/agent-file.ts'
 import type { UpgradeProgress } from '../../../core/status/upgrade-progress.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
-import { hasCode } from '../../../core/base/error.ts'
-import { manualProcedure } from '../../../core/control/upgrade-plan.ts'
 import type { OpenAgentFile } from '../../transfer/identify.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import type { FlagValues } from '../flags/flags.ts'
@@ -17,7 +17,9 @@ import { followUpgrade, writeProgress } from './upgrade-output.ts'
 type Action = 'show' | 'start' | 'resume' | 'rollback' | 'cancel'
 
 /** For each action, how the user selects it, and the flags that it accepts besides the output flags. */
-const actions: Readonly<Record<Action, { readonly words: string; readonly flags: readonly string[] }>> = {
+const actions: Readonly<
+  Record<Action, { readonly words: string; readonly flags: readonly string[] }>
+> = {
   show: { words: 'without a file', flags: [] },
   start: { words: 'with a file', flags: ['allow-downgrade', 'detach', 'monitor', 'node'] },
   resume: { words: 'with --resume or --skip', flags: ['resume', 'skip', 'detach', 'monitor'] },
@@ -75,7 +77,10 @@ async function upload(context: CommandContext, request: object): Promise<object>
       for (const warning of warnings) writeWarning(io, warning)
       if (flags.isOn('quiet') || flags.isSet('format')) continue
       const { version, commit, platform } = each.file
-      writeLine(io.stdout, `Uploaded version ${version} (commit ${commit}) for ${platform}, ${formatBytes(sentBytes)} sent.`)
+      writeLine(
+        io.stdout,
+        `Uploaded version ${version} (commit ${commit}) for ${platform}, ${formatBytes(sentBytes)} sent.`,
+      )
     }
     return body
   } finally {
@@ -100,8 +105,12 @@ async function supported<T>(response: Promise<T>): Promise<T> {
   try {
     return await response
   } catch (error) {
-    const isUnknown = hasCode(error, 'not-found', 'not-supported') && !/\bnode .* not found/.test(error.message)
+    const isUnknown =
+      hasCode(error, 'not-found', 'not-supported') && !/\bnode .* not found/.test(error.message)
     if (!isUnknown) throw error
-    throw exitError(`the agent that this command is connected to is too old for "agent upgrade"; upgrade the managers manually, one at a time: ${manualProcedure}`, 1)
+    throw exitError(
+      `the agent that this command is connected to is too old for "agent upgrade"; upgrade the managers manually, one at a time: ${manualProcedure}`,
+      1,
+    )
   }
 }

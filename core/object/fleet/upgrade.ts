@@ -92,6 +92,14 @@ export type NodeResult =
   | { readonly type: 'unable'; readonly reason: string }
   | { readonly type: 'postponed'; readonly retryAtMs: number }
 
+export interface Pause {
+  readonly nodeId: NodeId
+  readonly reason: string
+  readonly sinceMs: number
+  /** True if the node has returned from its trial to its old executable. */
+  readonly isRolledBack: boolean
+}
+
 /** Records that an upgrade has replaced a node's executable. */
 export interface Replacement {
   readonly serial: number
@@ -113,7 +121,7 @@ export interface Upgrade extends Meta<string> {
   /** The nodes that the user allows to get an older file. */
   readonly downgradeIds?: readonly NodeId[]
   readonly isCancelled?: true
-  readonly pause?: { readonly nodeId: NodeId; readonly reason: string; readonly sinceMs: number }
+  readonly pause?: Pause
   /** The unreachable managers that keep the next manager from restarting. */
   readonly blocked?: { readonly nodeIds: readonly NodeId[]; readonly sinceMs: number }
   readonly turn?: Turn
@@ -131,7 +139,9 @@ type Build = Pick<AgentFile, 'version' | 'commitSeconds'>
 
 /** Reports whether a build is newer than another, by version and then by the date of the commit. */
 export function isNewerBuild(build: Build, other: Build): boolean {
-  return (compareVersions(build.version, other.version) || build.commitSeconds - other.commitSeconds) > 0
+  return (
+    (compareVersions(build.version, other.version) || build.commitSeconds - other.commitSeconds) > 0
+  )
 }
 
 /** Compares versions by the precedence rules of Semantic Versioning 2.0.0, section 11. */

@@ -250,6 +250,9 @@ export function createMemoryBackend(): MemoryBackend {
     },
     recentLog: createRecentLog(),
     metrics: () => [],
+    agentFiles: () => {
+      throw new Error('this backend stores no executables')
+    },
     checkPaths: async (paths) => paths.map((path) => ({ path, kind: 'unchecked' })),
     portReports: async (_service, nodes) => nodes.map((id) => ({ nodeId: id, reports: [] })),
     kernelLacks: () => ['Network: no IPv6'],

@@ -63,6 +63,8 @@ export class SeveralManagers {
   isLinked: (from: string, to: string) => boolean = () => true
   /** Called when a leader ends a node's session. */
   onSessionEnded: (nodeId: NodeId) => void = () => {}
+  /** Called when a leader sends assignments to a node. */
+  onAssign: (effect: Extract<ManagerEffect, { type: 'assign' }>, from: string) => void = () => {}
   readonly #earliestMs: number
   readonly #random: Random = numberedRandom(7)
   readonly #managers = new Map<string, Manager>()
@@ -311,6 +313,9 @@ export class SeveralManagers {
       case 'readReady':
         manager.readers.get(effect.requestId)?.(manager.machine.view)
         manager.readers.delete(effect.requestId)
+        return
+      case 'assign':
+        this.onAssign(effect, manager.id)
         return
       case 'endSession':
         this.onSessionEnded(effect.nodeId)

@@ -1,0 +1,57 @@
+// Runs upgrades under seeded crashes, partitions, elections and commands. After every step, the fleet
+// checks that at most one reachable node is on trial and that every installed file works.
+
+import t from 'tap'
+import { below, numberedRandom } from '../../../core/base/random.ts'
+import { Fleet, fileOf } from './fleet.ts'
+
+const seeds = Number(process.env['UPGRADE_SEEDS'] ?? 12)
+const files = [
+  fileOf('2.0.0'),
+  fileOf('3.0.0'),
+  fileOf('3.0.0', { commit: 'crashes' }),
+  fileOf('3.0.0', { commit: 'hangs' }),
+]
+
+function runSeed(seed: number): Fleet {
+  const random = numberedRandom(seed)
+  const pick = <T>(list: readonly T[]): T => list[below(random, list.length)] as T
+  const names = [...['m1', 'm2', 'm3'].slice(0, 1 + (seed % 3)), 'w1', 'w2']
+  const fleet = new Fleet(names)
+  const start = (): void => fleet.start([pick(files)], { isDowngradeAllowed: true })
+  const resume = (): void => fleet.change({ type: 'resume', skipIds: [] })
+  const rollBack = (): void => {
+    if (fleet.progress.Rollback) start()
+    else fleet.change({ type: 'rollback' })
+  }
+  const partition = (): void => {
+    const name = pick(names)
+    fleet.cut(name, true)
+    fleet.run(pick([500, 5_000, 30_000, 200_000]))
+    fleet.cut(name, false)
+  }
+  const crash = (): void => fleet.crash(pick(names), pick([1_000, 20_000]))
+  const elect = (): void => {
+    const leader = fleet.leader()
+    if (leader !== undefined) fleet.managers.handOver(leader)
+  }
+  start()
+  for (let count = 0; count < 15; count++) {
+    fleet.run(100 * below(random, 60))
+    pick([start, resume, resume, rollBack, partition, crash, crash, elect])()
+  }
+  fleet.run(21_000)
+  fleet.start([fileOf('4.0.0')])
+  // A trial that the last fault has interrupted may pause the upgrade once.
+  fleet.until(() => ['completed', 'paused'].includes(fleet.finish()))
+  resume()
+  fleet.until(() => fleet.finish() === 'completed')
+  return fleet
+}
+
+t.test('a good file reaches every node after any faults', async (t) => {
+  for (let seed = 1; seed <= seeds; seed++) {
+    const versions = runSeed(seed).agents.map(({ installed }) => installed.version)
+    t.same([...new Set(versions)], ['4.0.0'], `seed ${seed}`)
+  }
+})
