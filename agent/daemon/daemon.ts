@@ -125,6 +125,7 @@ async function startParts(
   const api = Promise.withResolvers<LocalControlApi>()
   const local = new LocalNode({
     ...nodeOptions(options, { damages, embedded, files }),
+    ...defined({ installation: options.installation }),
     machine: machine.look,
     watchMachine: options.errors.watch,
     judgeCluster: async (workerId) => {

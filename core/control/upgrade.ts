@@ -45,7 +45,7 @@ const restartMsLimit = 10 * minuteMs
 /** Returns the next state of the upgrade. It equals `upgrade` if there is nothing to do. */
 export function advanceUpgrade(upgrade: Upgrade, context: UpgradeContext): Upgrade {
   const { blocked, ...rest } = upgrade
-  const current = { ...rest, results: currentResults(upgrade, context) }
+  const current: Upgrade = { ...rest, results: currentResults(upgrade, context) }
   const followed = current.turn === undefined ? current : followTurn(current, current.turn, context)
   const isFree = followed.turn === undefined && followed.pause === undefined
   const next = isFree ? beginTurn(followed, context) : followed
