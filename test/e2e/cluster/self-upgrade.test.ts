@@ -49,7 +49,7 @@ const firstTasks = await tasks()
 
 t.test('bad input is rejected before anything is uploaded', async (t) => {
   const cases: readonly (readonly [readonly string[], RegExp])[] = [
-    [['/bin/sh'], /not an executable of Skep/],
+    [['/bin/sh'], /is not Skep/],
     [['--node', 'n9', good], /node n9 not found/],
     [['--rollback', good], /--rollback cannot be used with a file/],
     [['--resume'], /has never been upgraded/],
