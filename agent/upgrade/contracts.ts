@@ -31,7 +31,7 @@ export interface Trial {
 
 /** This node's installed executable, and the means to replace it. */
 export interface Installation {
-  /** Why this node cannot replace its executable, with the remedy. */
+  /** Why this node cannot replace its executable, with the remedy. This may run systemctl. */
   readonly obstacle: () => string | undefined
   readonly installedPath: string
   /** The path to which the new file must be written before `begin`. */

@@ -23,7 +23,7 @@ import { type ExecutablePaths, executablePaths, trialMarkOf } from './executable
 import { guardianDelaySeconds, startGuardian } from './guardian.ts'
 import type { TrialHandover } from './handover.ts'
 import { installNewFile, isNewFileInstalled, prepareNewFile, tidyFiles } from './installed-files.ts'
-import { watchObstacle } from './obstacle.ts'
+import { factsOf, obstacleOf } from './obstacle.ts'
 import type { Successor } from './replace-process.ts'
 import {
   explainEnd,
@@ -65,7 +65,6 @@ export class LocalInstallation implements Installation {
   readonly oldPath: string
   readonly #options: InstallationOptions
   readonly #paths: ExecutablePaths
-  readonly #findObstacle: ReturnType<typeof watchObstacle>
   /** The attempt that `trial` reports. */
   #record: TrialRecord | undefined
   /** The attempt that this process has begun for its successor. */
@@ -84,7 +83,6 @@ export class LocalInstallation implements Installation {
     this.installedPath = this.#paths.installedPath
     this.newPath = this.#paths.newPath
     this.oldPath = this.#paths.oldPath
-    this.#findObstacle = watchObstacle(this.installedPath)
     this.#guardianFd = options.handover?.guardianFd
   }
 
@@ -123,7 +121,7 @@ export class LocalInstallation implements Installation {
   }
 
   obstacle(): string | undefined {
-    return this.#findObstacle()
+    return obstacleOf(factsOf(this.installedPath))
   }
 
   trial(): Trial | undefined {
@@ -216,7 +214,7 @@ export class LocalInstallation implements Installation {
   }: Parameters<Installation['begin']>[0]): Promise<Successor> {
     const { stateDirectory, stopSecondsMax, clock, log } = this.#options
     const { installedPath } = this
-    const obstacle = this.#findObstacle(true)
+    const obstacle = this.obstacle()
     if (obstacle !== undefined) throw new CodedError('failed-precondition', obstacle)
     await prepareNewFile(this.#paths, { file, timeoutMs: this.#reachSeconds * 1_000 })
     const seconds = this.#reachSeconds + alarmMarginSeconds

@@ -5,7 +5,7 @@ import { dirname } from 'node:path'
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { isExecutable } from '../../../net/base/assets.ts'
 import { mountPoints } from '../../../net/linux/mount-points.ts'
-import { isUnit, ownUnit, unitName } from '../service-unit.ts'
+import { ownUnit } from '../service-unit.ts'
 
 /** The facts about an installation that decide whether it can be upgraded. */
 export interface InstallationFacts {
@@ -50,30 +50,20 @@ export function obstacleOf(facts: InstallationFacts): string | undefined {
     return `the agent may not write to ${directory}; change the directory's permissions, or ${byHand}`
   }
   if (unit !== undefined && unit.restart !== 'always') {
-    return `${unit.name} has Restart=${unit.restart}, so systemd might not start the old agent if the new one fails; set Restart=always, run "systemctl daemon-reload" and restart the agent`
+    return `${unit.name} has Restart=${unit.restart}, so systemd might not start the old agent if the new one fails; set Restart=always and run "systemctl daemon-reload"`
   }
   return undefined
 }
 
-/**
- * Returns a function that finds the current obstacle. The node's description calls it regularly, so
- * the facts that are costly to find are kept until a caller passes `isThorough`.
- */
-export function watchObstacle(path: string): (isThorough?: boolean) => string | undefined {
-  let lasting: Omit<InstallationFacts, 'isMissing' | 'writeFault'> | undefined
-  return (isThorough = false) => {
-    if (lasting === undefined || isThorough) {
-      lasting = {
-        path,
-        kind: kindOf(path),
-        isFirstProcess: process.pid === 1,
-        isMountPoint: mountPoints('self').includes(path),
-        // Skep's own unit is known, which saves a call of systemctl at every start.
-        unit: !isThorough && isUnit('self') ? { name: unitName, restart: 'always' } : ownUnit(),
-      }
-    }
-    const writeFault = writeFaultOf(dirname(path))
-    return obstacleOf({ ...lasting, isMissing: !existsSync(path), writeFault })
+export function factsOf(path: string): InstallationFacts {
+  return {
+    path,
+    kind: kindOf(path),
+    isFirstProcess: process.pid === 1,
+    isMountPoint: mountPoints('self').includes(path),
+    isMissing: !existsSync(path),
+    writeFault: writeFaultOf(dirname(path)),
+    unit: ownUnit(),
   }
 }
 

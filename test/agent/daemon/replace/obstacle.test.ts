@@ -2,9 +2,9 @@
 
 import t from 'tap'
 import {
+  factsOf,
   type InstallationFacts,
   obstacleOf,
-  watchObstacle,
 } from '../../../../agent/daemon/replace/obstacle.ts'
 
 const plain: InstallationFacts = {
@@ -39,5 +39,5 @@ t.test('each obstacle names its remedy', async (t) => {
 })
 
 t.test('an agent that runs from source never replaces Node', async (t) => {
-  t.match(watchObstacle(process.execPath)(), /runs from source/)
+  t.match(obstacleOf(factsOf(process.execPath)), /runs from source/)
 })
