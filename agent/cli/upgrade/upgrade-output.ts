@@ -56,7 +56,7 @@ export async function followUpgrade(
   if (flags.isSet('format')) writeProgress(context, last)
   const has = (state: NodeProgress['State']): boolean =>
     last.Nodes.some(({ State }) => State === state)
-  const isFutile = has('unable') && !has('done')
+  const isFutile = (has('unable') || has('postponed')) && !has('done')
   if (isCancellation ? last.State === 'cancelled' : last.State === 'completed' && !isFutile) {
     write({ id: '', message: last.Message })
     return 0

@@ -56,8 +56,8 @@ function actionOf(args: readonly string[], flags: FlagValues): Action {
   const { words, flags: accepted } = actions[action]
   const stray = flags
     .given()
-    .filter(({ name, kind }) => kind !== 'bool' || flags.isOn(name))
-    .find(({ name }) => !['format', 'quiet', ...accepted].includes(name))
+    .filter(({ name }) => Object.values(actions).some((each) => each.flags.includes(name)))
+    .find(({ name, kind }) => !accepted.includes(name) && (kind !== 'bool' || flags.isOn(name)))
   if (stray === undefined) return action
   throw exitError(`--${stray.name} cannot be used ${words}; see "agent upgrade --help"`, 1)
 }

@@ -5,9 +5,11 @@ import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import type { UpgradeProgress } from '../../../core/status/upgrade-progress.ts'
+import { run } from '../../../scripts/process.ts'
 import { startInstalled, writeVariant } from '../../support/executables.ts'
 import { importImage, webImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
+import { hasSsh, prepareSsh } from '../../support/ssh.ts'
 import { Cluster } from '../support/cluster.ts'
 import { web1 } from '../support/one-node.ts'
 
@@ -59,8 +61,11 @@ t.test('bad input is rejected before anything is uploaded', async (t) => {
   t.match(await upgrade(), { code: 0, stdout: /No upgrade has been started/ })
 })
 
-t.test('a good file reaches every node, and the command outlasts its own agent', async (t) => {
-  const result = await upgrade('--monitor', '0s', good)
+t.test('a good file reaches every node, and a command over SSH outlasts its agent', async (t) => {
+  const { socket, url } = cluster.agent(0)
+  const host = hasSsh ? `${prepareSsh(t).url}${socket}` : url
+  const words = ['upgrade', '--host', host, '--monitor', '0s', good]
+  const result = await run(good, words, { timeoutMs: 300_000 })
   t.match(result, { code: 0, stdout: /The upgrade is complete: 3 of 3 nodes are done/ })
   t.ok(haveInstalled(readFileSync(good)))
   const { Nodes } = JSON.parse((await upgrade('--format', 'json')).stdout) as UpgradeProgress
