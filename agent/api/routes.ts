@@ -119,6 +119,16 @@ export const routes: readonly Route<Shared>[] = [
     handle: async (call) => (await import('./skep/overview.ts')).showOverview(call),
   },
   {
+    method: 'GET',
+    path: '/skep/upgrade',
+    handle: async (call) => (await import('./skep/upgrade.ts')).showUpgrade(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/upgrade/{action}',
+    handle: async (call) => (await import('./skep/upgrade.ts')).steerUpgrade(call),
+  },
+  {
     method: 'POST',
     path: '/skep/upgrade/files/{sha256}/begin',
     handle: async (call) => (await upgradeFiles()).beginUpload(call),
