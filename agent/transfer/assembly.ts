@@ -7,7 +7,7 @@
 // The partial file is its own record of progress, because each block can be checked against its
 // hash. Local blocks are added last, so that an interrupted transfer takes little space.
 
-import { constants } from 'node:fs'
+import { constants, existsSync } from 'node:fs'
 import { type FileHandle, stat, statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { CodedError, shortReasonOf } from '../../core/base/error.ts'
@@ -178,8 +178,10 @@ export class Assembly {
 
   async #space(): Promise<{ readonly neededBytes: number; readonly freeBytes: number }> {
     const { path, index, stateDirectory } = this.#options
-    const { bavail, bsize } = await statfs(dirname(path))
-    const isShared = (await stat(dirname(path))).dev === (await stat(stateDirectory)).dev
+    // A full disk may have had no room for the directory.
+    const directory = existsSync(dirname(path)) ? dirname(path) : dirname(dirname(path))
+    const { bavail, bsize } = await statfs(directory)
+    const isShared = (await stat(directory)).dev === (await stat(stateDirectory)).dev
     return {
       neededBytes: index.sizeBytes + (isShared ? reserveBytes : 0),
       freeBytes: bavail * bsize,
@@ -191,6 +193,10 @@ export class Assembly {
     const { path, nodeName } = this.#options
     const flags = constants.O_RDWR | constants.O_CREAT | constants.O_NOFOLLOW
     try {
+      if (!existsSync(dirname(path))) {
+        await realDisk.makeDirectory(dirname(path))
+        await realDisk.syncDirectory(dirname(dirname(path)))
+      }
       await withFile(`${path}${partialSuffix}`, flags, work)
     } catch (cause) {
       const code = codeOf(cause)

@@ -184,7 +184,7 @@ export class FileService {
         await this.#store.obtain(file)
         this.#store.noteUpload()
       } else {
-        const index = await this.#permitted(peer, readHash(stream.header))
+        const index = await this.#permitted(peer, stream)
         if (kind === 'hashes') await stream.write(index.hashes)
         else await this.#sendBlocks(peer, { stream, index })
       }
@@ -196,10 +196,20 @@ export class FileService {
     }
   }
 
-  #permitted({ role }: MemberPeer, sha256: string): Promise<FileIndex> {
-    const isNamed = this.#options.wanted()?.some((file) => file.sha256 === sha256) === true
-    if (isNamed || role === 'manager') return this.#store.index(sha256)
-    throw new CodedError('not-found', 'the file is not part of the upgrade')
+  /** Returns the block hashes of the file that a stream asks for, if the node may have it. */
+  async #permitted({ role }: MemberPeer, { header, signal }: MuxStream): Promise<FileIndex> {
+    const sha256 = readHash(header)
+    // Two managers that lack the file must not wait for each other's copies.
+    if (role === 'manager') return this.#store.index(sha256)
+    const wanted = this.#options.wanted()
+    if (wanted === undefined) {
+      throw new CodedError('unavailable', 'the manager cannot read the cluster state at the moment')
+    }
+    if (!wanted.some((file) => file.sha256 === sha256)) {
+      throw new CodedError('not-found', 'the file is not part of the upgrade')
+    }
+    await this.#store.settled(sha256, signal)
+    return this.#store.index(sha256)
   }
 
   async #sendBlocks(

@@ -105,8 +105,6 @@ export class FileStore {
     const run = async (): Promise<void> => {
       await earlier?.done.catch(() => undefined)
       controller.signal.throwIfAborted()
-      await realDisk.makeDirectory(this.#directory)
-      await realDisk.syncDirectory(this.#options.stateDirectory)
       await work(this.pathOf(sha256), controller.signal)
     }
     const done = run().finally(() => {

@@ -33,11 +33,19 @@ function makeCluster(t: Test, names: readonly string[]) {
   const state = { wanted: [] as readonly AgentFile[] | undefined }
   const roleOf = (name: string) => (name.startsWith('m') ? 'manager' : 'worker')
   const nodes = Object.fromEntries(names.map((name) => [name, makeNode(name)]))
+  const stallTimers = new Set<unknown>()
   // Pauses between rounds pass at once. The test controls the other timers.
   const after = (ms: number, callback: () => void) => {
-    if (ms !== roundPauseMs) return clock.after(ms, callback)
-    const timer = setTimeout(callback, 1)
-    return () => clearTimeout(timer)
+    if (ms === roundPauseMs) {
+      const timer = setTimeout(callback, 1)
+      return () => clearTimeout(timer)
+    }
+    const cancel = clock.after(ms, callback)
+    if (ms === stallMsMax) stallTimers.add(cancel)
+    return () => {
+      stallTimers.delete(cancel)
+      cancel()
+    }
   }
 
   async function openStream(from: string, to: string, kind: string, header: unknown) {
@@ -137,7 +145,7 @@ function makeCluster(t: Test, names: readonly string[]) {
     state.wanted = wanted
     for (const node of Object.values(nodes)) if (!node.isDown) node.files.refresh()
   }
-  return { ...nodes, clock, want, openStream }
+  return { ...nodes, clock, stallTimers, want, openStream }
 }
 
 t.test('a worker gets the new blocks although the manager of the upload is lost', async (t) => {
@@ -180,14 +188,15 @@ t.test('leftovers of another file do not end up in the download', async (t) => {
 })
 
 t.test('a stalled download continues with another manager, or can be aborted', async (t) => {
-  const { m1, w, want, clock } = makeCluster(t, ['m1', 'm2', 'w'])
+  const { m1, w, want, clock, stallTimers } = makeCluster(t, ['m1', 'm2', 'w'])
   await m1.upload()
   want([file])
   const stalledFetch = async (how = {}) => {
     Object.assign(m1, { sentBytes: 0, failure: { afterBytes: 200_000, isStall: true } })
     let received = 0
     const done = w.fetch({ ...how, onProgress: (count) => (received = count) })
-    await until('stall', () => received > 200_000 && received === m1.sentBytes)
+    const isDrained = () => received > 200_000 && received === m1.sentBytes
+    await until('stall', () => isDrained() && stallTimers.size === 1)
     return { done }
   }
   const controller = new AbortController()
@@ -197,11 +206,7 @@ t.test('a stalled download continues with another manager, or can be aborted', a
   await w.files.discard(w.path)
   t.same(readdirSync(w.directory), ['agent'])
   const { done } = await stalledFetch()
-  const failure = m1.sentBytes
-  await until('complete file', () => {
-    if (m1.sentBytes === failure && !existsSync(w.path)) clock.advance(stallMsMax / 100)
-    return existsSync(w.path)
-  })
+  clock.advance(stallMsMax)
   t.ok((await done).receivedBytes < newBytes + 6 * blockBytes)
 })
 
@@ -233,7 +238,7 @@ t.test('a manager refuses an invalid upload and keeps nothing', async (t) => {
 })
 
 t.test('a worker gets only the files that the state names', async (t) => {
-  const { m1, w, openStream } = makeCluster(t, ['m1', 'w'])
+  const { m1, w, want, openStream } = makeCluster(t, ['m1', 'w'])
   await m1.upload()
   await t.rejects(w.fetch(), { code: 'not-found', message: /no manager has the new executable/ })
   for (const [kind, header, code] of [
@@ -243,6 +248,8 @@ t.test('a worker gets only the files that the state names', async (t) => {
   ] as const) {
     await t.rejects((await openStream('w', 'm1', kind, header)).read(), { code })
   }
+  want(undefined)
+  await t.rejects(w.fetch(), { code: 'unavailable' }, 'during an election, the worker must retry')
 })
 
 t.test('an absent manager reports the missing file until it has copied it', async (t) => {
