@@ -77,14 +77,16 @@ export function createUpgradeParts(options: NodeOptions, node: UpgradeSurroundin
 
 function createFiles(
   { stateDirectory, clock, log }: NodeOptions,
-  { ownId, trust, peers, session, view, hasManagerKeys }: UpgradeSurroundings,
+  { ownId, trust, peers, session, worker, view, hasManagerKeys }: UpgradeSurroundings,
 ): AgentFiles {
   return createAgentFiles({
     ownId,
     stateDirectory,
     peers,
     managers: () => trust.managers().map(({ id }) => id),
-    nameOf: (id) => nodeName(view()?.get('node', id) ?? { id }),
+    nameOf: (id) =>
+      (id === ownId && worker.description.templateNode().hostname) ||
+      nodeName(view()?.get('node', id) ?? { id }),
     wanted: () => {
       if (!hasManagerKeys()) return []
       const state = view()

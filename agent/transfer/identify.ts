@@ -95,7 +95,7 @@ function stampIn(handle: FileHandle, notes: readonly Extent[], name: string): Fo
       )
     }
   }
-  throw refusal(`${name} is a program, but not an executable of Skep; ${passExecutable}`)
+  throw refusal(`${name} is a program, but it is not Skep; ${passExecutable}`)
 }
 
 async function openRegular(path: string): Promise<FileHandle> {

@@ -88,8 +88,8 @@ t.test('other files are refused with an explanation', async (t) => {
     [`${directory}/missing`, /cannot read .*missing: /],
     [directory, /is a directory/],
     [`${directory}/fifo`, /is not a regular file/],
-    ['/bin/sh', /is a program, but not an executable of Skep/],
-    [process.execPath, /is a program, but not an executable of Skep/],
+    ['/bin/sh', /is a program, but it is not Skep/],
+    [process.execPath, /is a program, but it is not Skep/],
   ] as const) {
     await t.rejects(identified(path), { code: 'invalid-argument', message })
   }
