@@ -37,6 +37,8 @@ export interface UpgradeContext {
 
 /** A transfer that makes no progress for this long pauses the upgrade. */
 const stallMsMax = 10 * minuteMs
+/** Less than this is no progress, so that a node cannot keep its turn by claiming single bytes. */
+const progressBytesMin = 64 * 1024
 /** The time that the old agent gets to start and to connect after the alarm has ended a trial. */
 const returnMs = 30_000
 /** The limit for the restart time that a node claims, because its tasks are kept for that long. */
@@ -151,7 +153,8 @@ function followFetch(
     const ready = { ...turn, receivedBytes, ...defined({ previous: attempt.installed }) }
     return { ...upgrade, turn: atStep(ready, 'restart', nowMs + restartMs + returnMs) }
   }
-  if (receivedBytes > turn.receivedBytes && receivedBytes <= turn.order.file.sizeBytes) {
+  const hasProgressed = receivedBytes >= turn.receivedBytes + progressBytesMin
+  if (hasProgressed && receivedBytes <= turn.order.file.sizeBytes) {
     return { ...upgrade, turn: { ...turn, receivedBytes, deadlineMs: nowMs + stallMsMax } }
   }
   if (nowMs < turn.deadlineMs) return upgrade

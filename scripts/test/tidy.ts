@@ -212,6 +212,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/outbound',
   ],
   'agent/transfer': ['core/*', 'net/*', 'agent/base', 'agent/storage', 'agent/upgrade'],
+  'agent/upgrade': ['core/*', 'agent/base', 'agent/transfer'],
   'agent/ui': ['core/*', 'agent/base'],
   'agent/cli': ['core/*', 'net/base', 'net/native', 'agent/base', 'agent/transfer', 'agent/ui'],
   'agent/doctor': [

@@ -2,7 +2,8 @@
 // transfer are replaced, and time passes only when the follower sleeps.
 
 import { createHash } from 'node:crypto'
-import { existsSync, readFileSync, writeFileSync } from 'node:fs'
+import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import { setImmediate as turn } from 'node:timers/promises'
 import t, { type Test } from 'tap'
@@ -26,7 +27,8 @@ const file = {
 const running: Trial = { id: 'a', file, receivedBytes: 5, state: 'running' }
 
 function open(t: Test, trial?: Trial) {
-  const directory = t.testdir()
+  const directory = mkdtempSync(join(tmpdir(), 'skep-follower-'))
+  t.teardown(() => rmSync(directory, { recursive: true }))
   const node = {
     trial,
     nowMs: 0,

@@ -181,6 +181,23 @@ t.test('a compromised worker can only pause the upgrade, and only in its turn', 
   }
 })
 
+t.test('a slow transfer continues, but a trickle pauses the upgrade', async (t) => {
+  for (const [bytesPerMinute, state] of [
+    [100_000, 'running'],
+    [1, 'paused'],
+  ] as const) {
+    const fleet = new Fleet(['m1', 'w1'])
+    const startMs = fleet.managers.nowMs
+    fleet.agent('w1').lie = (order) => {
+      const receivedBytes = Math.floor((fleet.managers.nowMs - startMs) / 60_000) * bytesPerMinute
+      return order && { id: order.id, state: 'fetching', receivedBytes }
+    }
+    fleet.start([good])
+    fleet.run(15 * 60_000)
+    t.equal(fleet.progress.State, state)
+  }
+})
+
 t.test('each rollback undoes one upgrade, including its --node run and its trial', async (t) => {
   const fleet = new Fleet(['m1', 'w1', 'w2'])
   t.throws(() => fleet.change({ type: 'rollback' }), /never been upgraded/)
