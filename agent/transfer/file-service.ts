@@ -145,15 +145,25 @@ export class FileService {
     return warnings.flat()
   }
 
+  /** Yields the body of an upload until it ends, stalls or is replaced by another upload. */
   async *#watched(
     body: AsyncIterable<Uint8Array>,
     signal: AbortSignal,
   ): AsyncGenerator<Uint8Array> {
     const chunks = body[Symbol.asyncIterator]()
-    for (;;) {
-      const next = await this.#unlessStalled(untilAborted(chunks.next(), signal))
-      if (next.done === true) return
-      yield next.value
+    try {
+      for (;;) {
+        const next = await this.#unlessStalled(untilAborted(chunks.next(), signal))
+        if (next.done === true) return
+        yield next.value
+      }
+    } catch (cause) {
+      if (cause instanceof CodedError) throw cause
+      const text = `the upload was interrupted: ${reasonOf(cause)}; repeat it to continue`
+      throw new CodedError('bad-request', text, { cause })
+    } finally {
+      // The API must be able to discard the rest of the body before it sends an error.
+      chunks.return?.().catch(() => undefined)
     }
   }
 

@@ -41,11 +41,11 @@ t.test('the stamp of the build agrees with what the executable prints', async (t
 t.test('a worker behind NAT gets the file after the loss of the first manager', async (t) => {
   const host = hasSsh ? first.url.replace('unix://', prepareSsh(t).url) : first.url
   const words = ['--host', host, 'upgrade', '--detach', '--monitor', '0s', '--node', 'n4', path]
-  lab.host(3).cut()
+  await worker.stop()
   const result = await run(first.installedPath, words, { timeoutMs: 240_000 })
   t.match(result, { code: 0, stdout: /Uploaded .*, \d+(\.\d+)? ?kB sent/, stderr: /^$/ })
   await lab.host(0).powerOff()
-  lab.host(3).repair()
+  await worker.start()
   await waitFor(
     {
       what: 'upgraded worker',
