@@ -145,15 +145,25 @@ export class FileService {
     return warnings.flat()
   }
 
+  /** Yields the body of an upload until it ends, stalls or is replaced by another upload. */
   async *#watched(
     body: AsyncIterable<Uint8Array>,
     signal: AbortSignal,
   ): AsyncGenerator<Uint8Array> {
     const chunks = body[Symbol.asyncIterator]()
-    for (;;) {
-      const next = await this.#unlessStalled(untilAborted(chunks.next(), signal))
-      if (next.done === true) return
-      yield next.value
+    try {
+      for (;;) {
+        const next = await this.#unlessStalled(untilAborted(chunks.next(), signal))
+        if (next.done === true) return
+        yield next.value
+      }
+    } catch (cause) {
+      if (cause instanceof CodedError) throw cause
+      const text = `the upload was interrupted: ${reasonOf(cause)}; repeat it to continue`
+      throw new CodedError('bad-request', text, { cause })
+    } finally {
+      // The API must be able to discard the rest of the body before it sends an error.
+      chunks.return?.().catch(() => undefined)
     }
   }
 
@@ -184,7 +194,7 @@ export class FileService {
         await this.#store.obtain(file)
         this.#store.noteUpload()
       } else {
-        const index = await this.#permitted(peer, readHash(stream.header))
+        const index = await this.#permitted(peer, stream)
         if (kind === 'hashes') await stream.write(index.hashes)
         else await this.#sendBlocks(peer, { stream, index })
       }
@@ -196,10 +206,20 @@ export class FileService {
     }
   }
 
-  #permitted({ role }: MemberPeer, sha256: string): Promise<FileIndex> {
-    const isNamed = this.#options.wanted()?.some((file) => file.sha256 === sha256) === true
-    if (isNamed || role === 'manager') return this.#store.index(sha256)
-    throw new CodedError('not-found', 'the file is not part of the upgrade')
+  /** Returns the block hashes of the file that a stream asks for, if the node may have it. */
+  async #permitted({ role }: MemberPeer, { header, signal }: MuxStream): Promise<FileIndex> {
+    const sha256 = readHash(header)
+    // Two managers that lack the file must not wait for each other's copies.
+    if (role === 'manager') return this.#store.index(sha256)
+    const wanted = this.#options.wanted()
+    if (wanted === undefined) {
+      throw new CodedError('unavailable', 'the manager cannot read the cluster state at the moment')
+    }
+    if (!wanted.some((file) => file.sha256 === sha256)) {
+      throw new CodedError('not-found', 'the file is not part of the upgrade')
+    }
+    await this.#store.settled(sha256, signal)
+    return this.#store.index(sha256)
   }
 
   async #sendBlocks(
