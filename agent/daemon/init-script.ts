@@ -163,10 +163,11 @@ export function scriptPid(): number {
   return existsSync(pidPath) ? Number(readFileSync(pidPath, 'utf8')) || 0 : 0
 }
 
-/** Returns the command that starts the service again after its process has ended. */
+/** Returns the command that starts the service again if its loop has ended. */
 export function scriptRestartCommand(init: ScriptInit): readonly string[] {
   // OpenRC still regards the service as started.
-  return init === 'OpenRC' ? ['rc-service', scriptName, 'restart'] : [scriptPath, 'start']
+  const start = init === 'OpenRC' ? `rc-service ${scriptName} restart` : `${scriptPath} start`
+  return ['/bin/sh', '-c', `[ -e ${pidPath} ] || ${start}`]
 }
 
 export function stopScript(init: ScriptInit): void {

@@ -86,6 +86,15 @@ t.test('apt installs the package, and removes it', { skip }, async (t) => {
   const page = await must(findPage, host)
   await must(install, host)
   t.equal(await must(findPage, host), page, 'containers keep running during a reinstallation')
+  // This script stands for an executable that `agent upgrade` has installed.
+  const upgrade = `cd /usr/bin; ln agent agent.old; ln agent agent.new; rm agent
+    printf '#!/bin/sh\\necho Skep agent version 99.0.0\\n' >agent; chmod +x agent`
+  await must(['sh', '-ec', upgrade], host)
+  const refused = await host.run(install, timeoutMs)
+  t.not(refused.code, 0, 'the package does not overwrite a newer executable')
+  t.match(refused.stdout + refused.stderr, 'has been upgraded to version 99.0.0')
+  await must(['rm', '/usr/bin/agent'], host)
+  await must(install, host)
   const about = ['skep.service', 'man1/agent-service-create.1.gz', 'completions/agent', 'copyright']
   const files = await must(['dpkg', '-L', 'skep'], host)
   for (const file of about) t.match(files, file)
@@ -104,6 +113,7 @@ t.test('apt installs the package, and removes it', { skip }, async (t) => {
   const findUnits = ['find', units, '-name', 'skep*']
   await must(['apt-get', 'remove', '--yes', 'skep'], host)
   t.not((await host.run(findPage)).code, 0, 'removing the package stops the containers')
+  t.equal(await must(['find', '/usr/bin', '-name', 'agent*'], host), '', 'no executable is left')
   t.equal(
     (await host.run(['test', '-e', '/var/lib/skep/node.state'])).code,
     0,

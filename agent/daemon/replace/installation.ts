@@ -181,7 +181,7 @@ export class LocalInstallation implements Installation {
       const record = this.#record
       if (record?.state !== 'running') throw new CodedError('conflict', 'no executable is on trial')
       await this.#fail(failed(record, reason))
-      return { path: this.installedPath }
+      return this.#installedFile()
     })
   }
 
@@ -194,7 +194,7 @@ export class LocalInstallation implements Installation {
         throw new CodedError('failed-precondition', text, { cause: error })
       }
       await this.#interrupt()
-      return { path: this.installedPath }
+      return this.#installedFile()
     })
   }
 
@@ -246,9 +246,15 @@ export class LocalInstallation implements Installation {
       },
       onRefused: async (reason) => {
         await this.#fail(failed(record, `the new executable could not be started: ${reason}`))
-        return { path: installedPath }
+        return this.#installedFile()
       },
     }
+  }
+
+  /** The guardian stays until the daemon has stopped, because that may hang too. */
+  #installedFile(): Successor {
+    const prepare = async (): Promise<undefined> => void this.#dismissGuardian()
+    return { path: this.installedPath, prepare }
   }
 
   async #continueTrial(): Promise<void> {

@@ -19,7 +19,7 @@ export interface Successor {
   /** Present if the executable is on trial. */
   readonly trial?: TrialHandover
   /** Is called directly before execve. Returns the seconds after which the kernel ends a trial. */
-  readonly prepare?: () => Promise<number>
+  readonly prepare?: () => Promise<number | undefined>
   /** Is called if the kernel refuses the file. Returns the executable to try instead. */
   readonly onRefused?: (reason: string) => Promise<Successor>
 }

@@ -70,11 +70,11 @@ t.test('a stop during a trial is final, and the file is not blamed', async (t) =
   t.same(files(), ['agent', 'agent.old'])
   await agent.start()
   await agent.cliWith(key, 'unlock')
-  const { State } = await until('result of the trial', async () => {
+  const { Nodes } = await until('result of the trial', async () => {
     const found = await progress()
-    return JSON.stringify(found).includes('stopped or restarted') && found
+    return found.State !== 'running' && found
   })
-  t.not(State, 'paused')
+  t.match(Nodes, [{ State: 'postponed' }])
 })
 
 t.test('uninstalling removes the previous executable', async (t) => {
