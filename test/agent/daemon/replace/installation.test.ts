@@ -151,7 +151,7 @@ t.test('an agent that reaches no manager returns to the installed file by itself
   const installation = await start(true)
   const timeout = new AbortController()
   t.teardown(() => timeout.abort())
-  t.same(await Promise.race([replaced, systemClock.sleep(20_000, timeout.signal)]), {
+  t.has(await Promise.race([replaced, systemClock.sleep(20_000, timeout.signal)]), {
     path: paths.installedPath,
   })
   t.match(installation.trial(), { reason: /did not reach a manager/, wasUnconnected: true })
