@@ -17,6 +17,7 @@
 //   controller-runner.ts   when the controllers process which services
 //   certificate-runner.ts  when the certificate controller runs
 //   clock-runner.ts        the time of day, and the clocks of the nodes
+//   upgrade-runner.ts      when the controller of an upgrade runs
 //   sessions.ts            node assignments and liveness
 //   members.ts             Raft membership
 //   node-remover.ts        the removal of workers that stay down
@@ -46,6 +47,7 @@ import { PendingReads } from './pending-reads.ts'
 import { Proposer } from './proposer.ts'
 import { Sessions } from './sessions.ts'
 import { Snapshots } from './snapshots.ts'
+import { UpgradeRunner } from './upgrade-runner.ts'
 
 export type { ManagerEffect, ManagerEvent } from './manager-events.ts'
 
@@ -86,6 +88,7 @@ export class ManagerMachine {
   readonly #members: Members
   readonly #remover: NodeRemover
   readonly #snapshots: Snapshots
+  readonly #upgrades: UpgradeRunner
   #alerts: AlertRunner | undefined
   /**
    * The index of the first log entry in this leader's term. The leader is ready once that entry is
@@ -135,6 +138,11 @@ export class ManagerMachine {
     })
     this.#sessions = new Sessions(context)
     this.#remover = new NodeRemover(context)
+    this.#upgrades = new UpgradeRunner(context, {
+      random,
+      propose: (changes, nowMs) => this.#proposer.propose(changes, nowMs),
+      isReachable: (id) => this.#members.isReachable(id),
+    })
     this.#snapshots = new Snapshots(context, snapshot)
   }
 
@@ -228,6 +236,7 @@ export class ManagerMachine {
     const atMs = Math.min(
       this.#controllers.wakeAtMs,
       this.#sessions.wakeAtMs,
+      this.#upgrades.wakeAtMs,
       this.#members.wakeAtMs,
       this.#remover.wakeAtMs,
       this.#clocks.wakeAtMs,
@@ -265,6 +274,7 @@ export class ManagerMachine {
       this.#remover.run(nowMs)
       this.#sessions.releaseVolumes(this.#controllers.due(nowMs), nowMs)
       this.#controllers.run(nowMs)
+      this.#upgrades.run(nowMs)
       this.#members.reconcile(nowMs)
       this.#members.forgetOverdueJoins(nowMs)
     }
@@ -392,6 +402,7 @@ export class ManagerMachine {
     this.#remover.begin(nowMs)
     this.#sessions.begin(nowMs)
     this.#controllers.begin(nowMs)
+    this.#upgrades.begin()
     this.#proposer.runQueued(nowMs)
   }
 
@@ -400,6 +411,7 @@ export class ManagerMachine {
     this.#store.dropProposed()
     this.#clocks.end()
     this.#controllers.end()
+    this.#upgrades.end()
     this.#sessions.end()
     this.#members.end()
     this.#remover.end()
@@ -438,6 +450,7 @@ export class ManagerMachine {
     this.#members.follow(applied)
     this.#remover.follow(applied, this.#clock.nowMs)
     this.#sessions.follow(applied)
+    this.#upgrades.follow(applied)
     this.#alerts?.follow(applied, this.#clock.nowMs)
   }
 }

@@ -9,6 +9,7 @@ import type { Attachment } from './attachment.ts'
 import type { Certificate } from './certificate.ts'
 import type { Cluster } from './cluster.ts'
 import type { Credential } from './fleet/credential.ts'
+import type { Upgrade } from './fleet/upgrade.ts'
 import type { Login } from './login.ts'
 import type { Network } from './network.ts'
 import type { Node } from './node.ts'
@@ -20,6 +21,7 @@ import type { Volume } from './volume.ts'
 export type ClusterObject =
   | Cluster
   | Node
+  | Upgrade
   | Service
   | Task
   | Network
@@ -45,6 +47,7 @@ export const levelOfKind: { readonly [Kind in ObjectKind]: number } = {
   cluster: 1,
   credential: 4,
   node: 1,
+  upgrade: 4,
   network: 1,
   attachment: 1,
   secret: 1,

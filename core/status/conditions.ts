@@ -23,6 +23,7 @@ import { findStorageConditions } from './storage-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
 import { findTokenConditions } from './token-conditions.ts'
 import { findTrustConditions } from './trust-conditions.ts'
+import { findUpgradeConditions } from './upgrade-conditions.ts'
 import { findVerdictConditions } from './verdict.ts'
 import { findVolumeConditions } from './volume-conditions.ts'
 import { asSentence } from './wording.ts'
@@ -43,6 +44,7 @@ const finders: readonly Finder[] = [
   findStorageConditions,
   findHostConditions,
   findAuthorityConditions,
+  findUpgradeConditions,
   findOldBackup,
   findTargetConditions,
 ]
