@@ -26,6 +26,7 @@ import type {
   HostRoot,
   JoinSecrets,
 } from '../object/cluster.ts'
+import type { UpgradeChange } from '../object/fleet/upgrade.ts'
 import type { NetworkSpec } from '../object/network.ts'
 import type {
   NodeDescription,
@@ -38,7 +39,6 @@ import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import type { TaskReport } from '../object/task.ts'
 import type { NodeVolumes } from '../object/volume.ts'
-import type { UpgradeChange } from './upgrade.ts'
 
 export type Command =
   | {

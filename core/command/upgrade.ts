@@ -6,7 +6,6 @@
 import { unreachable } from '../base/assert.ts'
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
-import type { NodeId } from '../base/id.ts'
 import { formatDuration, nsPerMs } from '../base/time.ts'
 import { dropTurn } from '../control/upgrade.ts'
 import { fileLevelFault, manualProcedure, planOf } from '../control/upgrade-plan.ts'
@@ -16,27 +15,14 @@ import {
   monitorMsDefault,
   monitorMsMax,
   type Upgrade,
+  type UpgradeChange,
+  type UpgradeStart,
   upgradeId,
 } from '../object/fleet/upgrade.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 import type { Command, CommandAnswer } from './command.ts'
-
-export interface UpgradeStart {
-  readonly type: 'start'
-  readonly files: readonly AgentFile[]
-  readonly nodeIds?: readonly NodeId[]
-  readonly monitorMs?: number
-  readonly isDowngradeAllowed: boolean
-}
-
-export type UpgradeChange =
-  | UpgradeStart
-  /** Ends a pause, and tries the postponed and unable nodes again. The nodes in `skipIds` keep their executables. */
-  | { readonly type: 'resume'; readonly skipIds: readonly NodeId[]; readonly monitorMs?: number }
-  | { readonly type: 'rollback'; readonly monitorMs?: number }
-  | { readonly type: 'cancel' }
 
 export function changeUpgrade(
   draft: Draft,

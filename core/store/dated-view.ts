@@ -5,7 +5,7 @@
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { Cluster } from '../object/cluster.ts'
-import { upgradeWithTimes } from '../object/fleet/upgrade.ts'
+import type { NodeResult, Upgrade } from '../object/fleet/upgrade.ts'
 import type { Node } from '../object/node.ts'
 import type { ClusterObject } from '../object/object.ts'
 import { nextRunDateMs } from '../object/schedule.ts'
@@ -97,6 +97,21 @@ function serviceWithTimes(service: Service, convert: Convert): Service {
 function jobWithTimes(job: JobStatus, convert: Convert): JobStatus {
   const { clockOffsetMs: _offset, ...rest } = converted(job, ['lastExecutionMs'], convert)
   return { ...rest, ...defined({ nextRunMs: nextRunDateMs(job) }) }
+}
+
+function upgradeWithTimes(upgrade: Upgrade, convert: Convert): Upgrade {
+  const { pause, blocked, turn } = upgrade
+  const results = Object.entries(upgrade.results).map(([id, result]): [string, NodeResult] => [
+    id,
+    result.type === 'postponed' ? { ...result, retryAtMs: convert(result.retryAtMs) } : result,
+  ])
+  return {
+    ...upgrade,
+    results: Object.fromEntries(results),
+    ...(pause && { pause: { ...pause, sinceMs: convert(pause.sinceMs) } }),
+    ...(blocked && { blocked: { ...blocked, sinceMs: convert(blocked.sinceMs) } }),
+    ...(turn && { turn: { ...turn, deadlineMs: convert(turn.deadlineMs) } }),
+  }
 }
 
 function nodeWithTimes(node: Node, convert: Convert): Node {

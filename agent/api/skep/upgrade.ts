@@ -18,8 +18,9 @@ import {
   uint32,
 } from '../../../core/base/schema.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
-import { changedUpgrade, type UpgradeChange } from '../../../core/command/upgrade.ts'
+import { changedUpgrade } from '../../../core/command/upgrade.ts'
 import { type AgentFile, agentFileBytesMax } from '../../../core/object/fleet/agent-file.ts'
+import type { UpgradeChange } from '../../../core/object/fleet/upgrade.ts'
 import { upgradeProgress } from '../../../core/status/upgrade-progress.ts'
 import { findNode } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'

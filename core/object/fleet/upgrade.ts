@@ -130,6 +130,22 @@ export interface Upgrade extends Meta<string> {
   readonly replacements: Readonly<Record<string, Replacement>>
 }
 
+export interface UpgradeStart {
+  readonly type: 'start'
+  readonly files: readonly AgentFile[]
+  readonly nodeIds?: readonly NodeId[]
+  readonly monitorMs?: number
+  readonly isDowngradeAllowed: boolean
+}
+
+/** A user's request to start or steer an upgrade. */
+export type UpgradeChange =
+  | UpgradeStart
+  /** Ends a pause, and tries the postponed and unable nodes again. The nodes in `skipIds` keep their executables. */
+  | { readonly type: 'resume'; readonly skipIds: readonly NodeId[]; readonly monitorMs?: number }
+  | { readonly type: 'rollback'; readonly monitorMs?: number }
+  | { readonly type: 'cancel' }
+
 /** Reports whether the node may have left its installed executable. */
 export function isOnTrial(turn: Turn): boolean {
   return turn.order.step !== 'fetch'
@@ -167,20 +183,4 @@ function compareParts(one: string, other: string): number {
     return Number(isRivalNumber) - Number(isNumber) || (part < rival ? -1 : 1)
   }
   return parts.length - others.length
-}
-
-/** Returns a copy of the upgrade in which `convert` has replaced every cluster time. */
-export function upgradeWithTimes(upgrade: Upgrade, convert: (atMs: number) => number): Upgrade {
-  const { pause, blocked, turn } = upgrade
-  const results = Object.entries(upgrade.results).map(([id, result]): [string, NodeResult] => [
-    id,
-    result.type === 'postponed' ? { ...result, retryAtMs: convert(result.retryAtMs) } : result,
-  ])
-  return {
-    ...upgrade,
-    results: Object.fromEntries(results),
-    ...(pause && { pause: { ...pause, sinceMs: convert(pause.sinceMs) } }),
-    ...(blocked && { blocked: { ...blocked, sinceMs: convert(blocked.sinceMs) } }),
-    ...(turn && { turn: { ...turn, deadlineMs: convert(turn.deadlineMs) } }),
-  }
 }

@@ -2,8 +2,7 @@
 // transfer are replaced, and time passes only when the follower sleeps.
 
 import { createHash } from 'node:crypto'
-import { existsSync, mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
-import { tmpdir } from 'node:os'
+import { existsSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setImmediate as turn } from 'node:timers/promises'
 import t, { type Test } from 'tap'
@@ -13,6 +12,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import type { Assignments } from '../../../core/dispatch/protocol.ts'
 import type { UpgradeOrder } from '../../../core/object/fleet/upgrade.ts'
 import type { NodeDescription } from '../../../core/object/node.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
 import { waitFor } from '../../support/wait.ts'
 
 const file = {
@@ -27,8 +27,7 @@ const file = {
 const running: Trial = { id: 'a', file, receivedBytes: 5, state: 'running' }
 
 function open(t: Test, trial?: Trial) {
-  const directory = mkdtempSync(join(tmpdir(), 'skep-follower-'))
-  t.teardown(() => rmSync(directory, { recursive: true }))
+  const directory = scratchDirectory(t)
   const node = {
     trial,
     nowMs: 0,

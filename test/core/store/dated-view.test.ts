@@ -12,7 +12,7 @@ const core = join(import.meta.dirname, '../../../core')
 /** The files and the fields that hold durations, times of day, or times that no user sees. */
 const otherFiles = ['certificate.ts', 'node-clock.ts', 'schedule.ts', 'timeline.ts']
 const otherFields = [
-  ...['turnMs', 'startsMs', 'goneAtMs', 'againAtMs'],
+  ...['monitorMs', 'turnMs', 'startsMs', 'goneAtMs', 'againAtMs'],
   ...['connectTimeoutMs', 'idleTimeoutMs', 'drainTimeoutMs', 'tickMs', 'fromMs', 'toMs'],
 ]
 
