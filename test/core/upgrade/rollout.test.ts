@@ -1,6 +1,7 @@
 // Tests the order of an upgrade, its commands, and what happens when a node or the leader fails.
 
 import t from 'tap'
+import { clusterMetrics } from '../../../agent/api/skep/cluster-metrics.ts'
 import { delayOf } from '../../../core/alert/rules.ts'
 import { hourMs } from '../../../core/base/time.ts'
 import { isNewerBuild } from '../../../core/object/fleet/upgrade.ts'
@@ -90,6 +91,21 @@ t.test('a full disk pauses the upgrade before anything stops, and --skip continu
   t.equal(fleet.finish(), 'completed')
   t.same(fleet.states(), { m1: 'done', w1: 'skipped' })
   t.match(statusOf(fleet).notes, [/has left out w1/])
+})
+
+t.test('the metrics count the nodes in each state', async (t) => {
+  const fleet = new Fleet(['m1', 'w1', 'w2'])
+  fleet.start([fileOf('2.0.0', { commit: 'crashes' })])
+  fleet.finish()
+  const conditions = { conditions: [], moreCount: 0 }
+  const counters = { nodes: [], slots: [], missed: [] }
+  const metrics = clusterMetrics(fleet.view, { conditions, counters, nowMs: 0 })
+  const { samples = [] } = metrics.find(({ name }) => name === 'skep_upgrade_nodes') ?? {}
+  const counts = samples.filter(({ value }) => value > 0)
+  t.same(
+    counts.map(({ labels, value }) => `${labels['state']} ${value}`),
+    ['waiting 2', 'failed 1'],
+  )
 })
 
 t.test('absent and new nodes catch up, unless they are newer or have the file', async (t) => {
