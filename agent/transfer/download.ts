@@ -4,9 +4,9 @@ import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import { untilAborted, withDeadline } from '../../net/base/abort.ts'
 import { readBytes } from '../../net/base/streams.ts'
-import { type AgentFilesOptions, fileKinds } from './agent-files.ts'
 import { Assembly } from './assembly.ts'
 import { blockCount, hashBytes, unpackBlocks } from './blocks.ts'
+import { type AgentFilesOptions, fileKinds } from './options.ts'
 
 export interface FileName {
   readonly sha256: string

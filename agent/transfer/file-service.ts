@@ -19,7 +19,6 @@ import { count, field, invalid, list, refine, struct, text } from '../../net/wir
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import { realDisk } from '../storage/disk.ts'
 import type { FetchAgentFile } from '../upgrade/contracts.ts'
-import { type AgentFilesOptions, fileKinds } from './agent-files.ts'
 import { Assembly } from './assembly.ts'
 import {
   blockCount,
@@ -34,6 +33,7 @@ import {
 import { type Download, download, type FileName, unlessStalled } from './download.ts'
 import { FileStore } from './file-store.ts'
 import { identify } from './identify.ts'
+import { type AgentFilesOptions, fileKinds } from './options.ts'
 import { ownPath } from './own-file.ts'
 
 /** Each transfer needs a compressor of a few megabytes. Further nodes wait. */

@@ -8,10 +8,10 @@ import { existsSync } from 'node:fs'
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import { untilAborted } from '../../net/base/abort.ts'
 import { realDisk } from '../storage/disk.ts'
-import { type AgentFilesOptions, filesDirectory } from './agent-files.ts'
 import { partialSuffix } from './assembly.ts'
 import { type FileIndex, indexFile, withFile } from './blocks.ts'
 import type { FileName } from './download.ts'
+import { type AgentFilesOptions, filesDirectory } from './options.ts'
 
 /** Writes a file to a path, and returns the number of bytes that it received from other nodes. */
 export type WriteFile = (file: FileName, path: string, signal: AbortSignal) => Promise<number>

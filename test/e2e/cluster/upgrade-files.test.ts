@@ -4,6 +4,7 @@
 import { appendFileSync, copyFileSync, readdirSync, readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
+import { ApiClient } from '../../../agent/cli/api.ts'
 import { openAgentFile } from '../../../agent/transfer/identify.ts'
 import { run } from '../../../scripts/process.ts'
 import { startInstalled } from '../../support/executables.ts'
@@ -36,6 +37,18 @@ t.test('the stamp of the build agrees with what the executable prints', async (t
   const printed = await cluster.must(0, 'version')
   t.match(printed, file.version)
   t.match(printed, file.commit)
+})
+
+t.test('a client that is still sending receives the error of its upload', async (t) => {
+  const api = new ApiClient(first.url)
+  t.teardown(() => api.close())
+  const route = `/skep/upgrade/files/${'0'.repeat(64)}`
+  const body = { Size: 1, Hashes: Buffer.alloc(16).toString('base64') }
+  await api.post(`${route}/begin`, { body })
+  async function* endless(): AsyncGenerator<Uint8Array> {
+    for (;;) yield Buffer.alloc(1_000_000, 1)
+  }
+  await t.rejects(api.post(`${route}/finish`, { stream: endless() }), /blocks are invalid/)
 })
 
 t.test('a worker behind NAT gets the file after the loss of the first manager', async (t) => {
