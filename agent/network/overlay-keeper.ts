@@ -2,7 +2,7 @@
 //
 //   OverlayState --> bridge + TAP + neighbours   (overlay-links.ts, immediately)
 //                --> data plane                  (endpoints and nodes)
-//                --> DNS and VIPs                (container-services.ts)
+//                --> DNS and VIPs                (container-services.ts, filtered by silent-endpoints.ts)
 //   preparing a task --> engine network          (executor, only when a task needs it)
 //
 // The keeper stores nothing on disk. Device names are deterministic, so a restarted agent finds and
@@ -30,6 +30,7 @@ import type { Clock } from '../base/clock.ts'
 import type { Executor } from '../containers/executor.ts'
 import type { ContainerServices } from './container-services.ts'
 import { bridgeName, type NetworkLinks, type OverlayLinks } from './overlay-links.ts'
+import { SilentEndpoints } from './silent-endpoints.ts'
 
 export interface OverlayKeeper {
   /** Applies the latest overlay state that this node has received. */
@@ -146,6 +147,7 @@ class Keeper {
   /** Serializes the engine requests for each network. */
   readonly #queues = new Map<NetworkId, Promise<unknown>>()
   readonly #closing = new AbortController()
+  readonly #silent = new SilentEndpoints()
   #state: OverlayState = emptyOverlay
   #plane: DataPlane | undefined
   #toldNodes: OverlayState['nodes'] | undefined
@@ -162,7 +164,7 @@ class Keeper {
 
   setState(state: OverlayState): void {
     this.#state = state
-    this.#options.services.setState(state)
+    this.#options.services.setState(this.#silent.filter(state))
     this.#follow()
     // A cleanup that is already scheduled is not postponed, because frequent updates could
     // otherwise delay it forever.
@@ -301,11 +303,20 @@ class Keeper {
     try {
       const { ownId, openPlane } = this.#options
       this.#plane = await openPlane(this.#state.nodes.get(ownId)?.port)
+      this.#plane.watchSilence((nodeId, isSilent) => this.#followSilence(nodeId, isSilent))
     } catch (error) {
       const why = reasonOf(error)
       for (const id of this.#state.networks.keys()) this.#faults.set(id, why)
       this.#options.log('error', 'overlay.no-data-plane', { error: why })
     }
+  }
+
+  #followSilence(nodeId: NodeId, isSilent: boolean): void {
+    if (this.#closing.signal.aborted) return
+    const { services, log } = this.#options
+    log('info', isSilent ? 'overlay.node-avoided' : 'overlay.node-restored', { node: nodeId })
+    this.#silent.set(nodeId, isSilent)
+    services.setState(this.#silent.filter(this.#state))
   }
 
   #keep(id: NetworkId, state: NetworkState, isAgain = false): void {

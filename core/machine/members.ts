@@ -7,6 +7,7 @@ import type { NodeId } from '../base/id.ts'
 import { nextMemberStep } from '../dispatch/members.ts'
 import { nextPendingJoins, pendingJoinMsMax } from '../dispatch/pending-joins.ts'
 import { type Node, nodeOfMember } from '../object/node.ts'
+import { isVoter } from '../raft/membership.ts'
 import type { Membership } from '../raft/types.ts'
 import type { Applied } from '../store/change.ts'
 import type { ManagerContext } from './manager-context.ts'
@@ -19,10 +20,17 @@ const retryMs = 200
  */
 const reachableTicks = 20
 /**
- * The delay before a drained leader tries again to hand over. It is long because the leader accepts
- * no writes during an attempt.
+ * A drained manager leads for at least this long. Its predecessor may have handed over because it is
+ * stopping, and still appears to be healthy during that time.
  */
-const handOverRetryMs = 30_000
+const drainedLeadMsMin = 3_000
+/**
+ * The limits of the pause between two attempts of a drained manager to hand over. The pause is long
+ * because the cluster accepts no writes during an attempt. It doubles while the attempts fail or
+ * leadership keeps coming back.
+ */
+const handOverPauseMsMin = 30_000
+const handOverPauseMsMax = 16 * 60_000
 
 export class Members {
   readonly #context: ManagerContext
@@ -41,7 +49,10 @@ export class Members {
   /** Raft's membership is not changed until the store has applied the log up to this index. */
   #fromIndex = 0
   /** The earliest time at which a drained leader may try to hand over. */
-  #handOverAtMs = 0
+  #handOverAtMs = -Infinity
+  #handOverPauseMs = handOverPauseMsMin
+  #handedOverAtMs = -Infinity
+  #handOverCount = 0
 
   /**
    * If `isRecoveryForced` is true, nodes can switch to a recovery's new epoch from any epoch, not
@@ -60,7 +71,8 @@ export class Members {
   begin(nowMs: number): void {
     this.#agreed = undefined
     this.#joinsAtMs = nowMs
-    this.#handOverAtMs = nowMs
+    // The pause outlasts the term, because a successor that loses its election deposes this leader.
+    this.#handOverAtMs = Math.max(this.#handOverAtMs, nowMs + drainedLeadMsMin)
     this.#recover(nowMs)
   }
 
@@ -129,13 +141,22 @@ export class Members {
     const { raft, store, stepRaft, follow } = this.#context
     const nodeOf = (id: string): Node | undefined => store.committed.get('node', nodeOfMember(id))
     if (nowMs < this.#handOverAtMs || nodeOf(raft.id)?.spec.availability !== 'drain') return
-    const successor = raft.membership.members.find(({ id, isVoter }) => {
+    const candidates = raft.followers.filter(({ id, state, match, heardTicksAgo }) => {
       const node = nodeOf(id)
       const isActive = node?.spec.availability === 'active' && node.status.state === 'ready'
-      return isVoter && isActive && this.isReachable(id)
+      const isCurrent = state === 'replicate' && match >= raft.commit
+      const isHeard = heardTicksAgo < raft.electionTicksMin
+      return isActive && isCurrent && isHeard && isVoter(raft.membership, id)
     })
+    // The candidates take turns, because one of them may be unable to reach a quorum.
+    const successor = candidates[this.#handOverCount % candidates.length]
     if (successor === undefined) return
-    this.#handOverAtMs = nowMs + handOverRetryMs
+    const isRepeated = nowMs < this.#handedOverAtMs + 2 * this.#handOverPauseMs
+    const pauseMs = isRepeated ? 2 * this.#handOverPauseMs : handOverPauseMsMin
+    this.#handOverPauseMs = Math.min(pauseMs, handOverPauseMsMax)
+    this.#handedOverAtMs = nowMs
+    this.#handOverAtMs = nowMs + this.#handOverPauseMs
+    this.#handOverCount += 1
     follow(stepRaft({ type: 'transferRequested', to: successor.id }))
   }
 
@@ -146,10 +167,10 @@ export class Members {
   forgetOverdueJoins(nowMs: number): void {
     if (nowMs < this.#joinsAtMs) return
     const { raft, store, runOwn, log } = this.#context
-    const { members } = raft.membership
-    const isVoter = (memberId: string): boolean =>
-      members.some((member) => member.id === memberId && member.isVoter)
-    const { overdue, nextAtMs } = nextPendingJoins(store.newest, { nowMs, isVoter })
+    const { overdue, nextAtMs } = nextPendingJoins(store.newest, {
+      nowMs,
+      isVoter: (memberId) => isVoter(raft.membership, memberId),
+    })
     this.#joinsAtMs = nextAtMs ?? Infinity
     for (const id of overdue) {
       log('warn', 'node.never-came', { node: id })

@@ -111,6 +111,15 @@ function managerUnreachable(view: View, node: Node, sinceMs: number): FoundCondi
   }
 }
 
+/** Returns a note for a working cluster with two managers, which tolerates no manager failure. */
+export function pairNotes(view: View, context: StatusContext): readonly string[] {
+  if (context.alone !== undefined || context.leaderlessSinceMs !== undefined) return []
+  if (view.all('node').filter(({ memberId }) => memberId !== undefined).length !== 2) return []
+  return [
+    'The cluster has two managers. If one of them fails, the other keeps running its own tasks, but no task moves and you cannot make changes. To tolerate a failure, add a third machine with "agent join --availability drain" and the manager token.',
+  ]
+}
+
 function quorumOf(managerCount: number): number {
   return Math.floor(managerCount / 2) + 1
 }
@@ -152,6 +161,11 @@ function noLeader(
   { sinceMs, ...circumstances }: StatusContext & { readonly sinceMs: number },
 ): FoundCondition {
   const { detail, remedy } = explainQuorum(managers, circumstances.silentManagers)
+  // Both managers of a pair show this advice when only the link between them has failed.
+  const recovery =
+    managers.length === 2
+      ? 'If the other manager is permanently lost, make sure that it is switched off, and continue with this manager alone. NEVER RECOVER ON BOTH MANAGERS, because that creates two clusters that cannot be merged. To preview the recovery safely, run:'
+      : 'If the other managers are permanently lost, you can continue with this manager alone, WITHOUT ANY CHANGES THAT IT HAS NOT RECEIVED. To preview that safely, run:'
   return {
     id: 'leader',
     kind: 'leader',
@@ -161,7 +175,7 @@ function noLeader(
     sinceMs,
     isUrgent: true,
     follows: [],
-    help: `${remedy} The cluster recovers automatically when ${quorumOf(managers.length)} of ${formatCount(managers.length, 'manager')} can reach each other. If their addresses have changed, run "agent reconnect ADDRESS..." on this node with the new addresses of the other managers. If the other managers are permanently lost, you can continue with this manager alone, WITHOUT ANY CHANGES THAT IT HAS NOT RECEIVED. To preview that safely, run:`,
+    help: `${remedy} The cluster recovers automatically when ${quorumOf(managers.length)} of ${formatCount(managers.length, 'manager')} can reach each other. If their addresses have changed, run "agent reconnect ADDRESS..." on this node with the new addresses of the other managers. ${recovery}`,
     command: 'agent recover --dry-run',
   }
 }

@@ -12,14 +12,20 @@ import type { Worker, WorkerOptions } from 'node:worker_threads'
 import { unreachable } from '../../core/base/assert.ts'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
-import type { NodeId } from '../../core/base/id.ts'
+import { asId, type NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { encodeText } from '../../core/base/text.ts'
 import type { OverlayNode } from '../../core/dispatch/overlay.ts'
 import { closeEventFd, openEventFd, signalEventFd } from '../linux/sockets/eventfd.ts'
 import { type KeyPair, sha256 } from '../secure/crypto.ts'
 import { Handshakes } from './handshakes.ts'
-import type { DataPlane, PlaneEndpoints, PlaneNetwork, PlaneStats } from './plane.ts'
+import type {
+  DataPlane,
+  PlaneEndpoints,
+  PlaneNetwork,
+  PlaneStats,
+  SilenceListener,
+} from './plane.ts'
 import type { PlaneCommand, PlaneReport, TaggedNode, WorkerSettings } from './plane-messages.ts'
 import { nodeTagBytes } from './wire.ts'
 
@@ -81,6 +87,7 @@ class WorkerDataPlane implements DataPlane {
   readonly #handshakes: Handshakes
   /** The callers that wait for statistics, keyed by request number. */
   readonly #statsWaiters = new Map<number, (stats: PlaneStats) => void>()
+  #onSilence: SilenceListener | undefined
   #lastStats = 0
   #isOpen = false
   #isClosing = false
@@ -146,6 +153,8 @@ class WorkerDataPlane implements DataPlane {
         return this.#handshakes.request(report.peer)
       case 'handshake':
         return this.#handshakes.receive(report.bytes, report.route)
+      case 'silence':
+        return this.#onSilence?.(asId<NodeId>(report.peer), report.isSilent)
       case 'stats':
         this.#statsWaiters.get(report.number)?.(report.stats)
         this.#statsWaiters.delete(report.number)
@@ -180,6 +189,10 @@ class WorkerDataPlane implements DataPlane {
       .map((node) => ({ ...node, tag: nodeTag(node.id) }))
     this.#handshakes.setNodes(tagged)
     this.#send({ type: 'nodes', nodes: tagged })
+  }
+
+  watchSilence(listener: SilenceListener): void {
+    this.#onSilence = listener
   }
 
   adoptTcp(fd: number, head: Uint8Array): void {

@@ -58,6 +58,11 @@ const rekeyBytes = 2 ** 36
 /** Keys older than this are never used, even if rekeying fails. */
 const keyMsMax = 600_000
 const handshakeRetryMs = 1_000
+/**
+ * A peer is reported as silent after it has had no path for this long. The delay leaves time for
+ * one handshake, which is all that a new peer or a change to another kind of path needs.
+ */
+const silenceMs = 1_000
 
 /** The state of all paths to one peer. */
 interface PeerState {
@@ -75,6 +80,9 @@ interface PeerState {
   extraPingMs: number
   sentAtPing: number
   receivedAtTick: number
+  /** The time at which the peer counts as silent. It is Infinity while the peer has a path. */
+  silentAtMs: number
+  isSilent: boolean
 }
 
 export interface PathManagerOptions {
@@ -379,7 +387,10 @@ export class PathManager {
   /** Runs the scheduled handshakes, pings and expirations. */
   tick(nowMs: number): void {
     this.wakeAtMs = nowMs + 60_000
-    for (const peer of this.#options.peers()) this.#tickPeer(peer, nowMs)
+    for (const peer of this.#options.peers()) {
+      this.#tickPeer(peer, nowMs)
+      this.#followSilence(peer, nowMs)
+    }
     this.links.expire(nowMs)
     this.#probes.expire(nowMs)
   }
@@ -401,6 +412,24 @@ export class PathManager {
     if (peer.path?.type !== 'udp') return
     const nextMs = this.#probes.probeMtu(peer, nowMs)
     if (nextMs !== undefined) this.#wake(nextMs)
+  }
+
+  /**
+   * Reports a peer that has lost all paths, and reports it again when it has one. The handshakes
+   * that `#requestHandshake` repeats are the probes that find the peer again.
+   */
+  #followSilence(peer: OverlayPeer, nowMs: number): void {
+    const state = this.#stateOf(peer)
+    const isMissed = peer.isNeighbor && (peer.current === undefined || peer.path === undefined)
+    state.silentAtMs = isMissed ? Math.min(state.silentAtMs, nowMs + silenceMs) : Infinity
+    if (state.silentAtMs > nowMs) this.#wake(state.silentAtMs)
+    this.#setSilent(peer, state, state.silentAtMs <= nowMs)
+  }
+
+  #setSilent(peer: OverlayPeer, state: PeerState, isSilent: boolean): void {
+    if (state.isSilent === isSilent) return
+    state.isSilent = isSilent
+    this.#options.report({ type: 'silence', peer: peer.id, isSilent })
   }
 
   #pingDue(peer: OverlayPeer, state: PeerState, nowMs: number): void {
@@ -528,6 +557,8 @@ export class PathManager {
       extraPingMs: 0,
       sentAtPing: 0,
       receivedAtTick: 0,
+      silentAtMs: Infinity,
+      isSilent: false,
     }
     this.#states.set(peer, state)
     return state
@@ -535,8 +566,9 @@ export class PathManager {
 
   /** Discards the path state of a peer that has left the cluster. */
   forget(peer: OverlayPeer): void {
-    const link = this.#states.get(peer)?.link
-    if (link !== undefined) this.links.end(link)
+    const own = this.#stateOf(peer)
+    this.#setSilent(peer, own, false)
+    if (own.link !== undefined) this.links.end(own.link)
     this.#states.delete(peer)
     for (const state of this.#states.values()) {
       if (state.relay !== peer) continue

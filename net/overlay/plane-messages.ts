@@ -57,6 +57,8 @@ export type PlaneReport =
   | { readonly type: 'handshake'; readonly bytes: Uint8Array; readonly route: HandshakeRoute }
   /** Requests a handshake, because the session with this peer is missing or due for renewal. */
   | { readonly type: 'handshake-wanted'; readonly peer: string }
+  /** A peer on one of this node's networks has stopped responding on all paths, or responds again. */
+  | { readonly type: 'silence'; readonly peer: string; readonly isSilent: boolean }
   | { readonly type: 'stats'; readonly number: number; readonly stats: PlaneStats }
   | { readonly type: 'log'; readonly record: Parameters<Log> }
   | { readonly type: 'closed' }

@@ -101,6 +101,13 @@ export interface DataPlane {
    * the greeting.
    */
   readonly adoptTcp: (fd: number, head: Uint8Array) => void
+  /**
+   * Sets the function that is called when a node on one of this node's networks stops responding on
+   * all paths, and again when that node responds or leaves those networks.
+   */
+  readonly watchSilence: (listener: SilenceListener) => void
   readonly stats: () => Promise<PlaneStats>
   readonly close: () => Promise<void>
 }
+
+export type SilenceListener = (nodeId: NodeId, isSilent: boolean) => void

@@ -6,7 +6,7 @@ import type { ContainerServices } from '../../../agent/network/container-service
 import { createOverlayKeeper, type OverlayKeeper } from '../../../agent/network/overlay-keeper.ts'
 import type { OverlayLinks } from '../../../agent/network/overlay-links.ts'
 import { CodedError } from '../../../core/base/error.ts'
-import { asId, type NetworkId, type NodeId } from '../../../core/base/id.ts'
+import { asId, type NetworkId, type NodeId, type ServiceId } from '../../../core/base/id.ts'
 import {
   emptyOverlay,
   type OverlayEndpoint,
@@ -14,7 +14,7 @@ import {
   type OverlayState,
 } from '../../../core/dispatch/overlay.ts'
 import { systemError } from '../../../net/native/ffi.ts'
-import type { DataPlane } from '../../../net/overlay/plane.ts'
+import type { DataPlane, SilenceListener } from '../../../net/overlay/plane.ts'
 
 const own = asId<NodeId>('own')
 const other = asId<NodeId>('other')
@@ -64,6 +64,10 @@ interface World {
   onEnsure: () => void
   /** Called when the engine is asked to remove a network. */
   onRemove: () => void
+  /** Reports a change of a node's silence, as the data plane does. */
+  setSilent: SilenceListener
+  /** The state from which DNS names and virtual IPs are served. */
+  served: OverlayState
 }
 
 function openWorld(): World {
@@ -100,6 +104,9 @@ function openWorld(): World {
       done.push(`plane ${isComplete ? 'all' : 'set'} ${set.map(({ mac }) => mac)} gone ${removed}`),
     setNodes: () => undefined,
     adoptTcp: () => undefined,
+    watchSilence: (listener) => {
+      world.setSilent = listener
+    },
     stats: async () => ({ peers: [], networks: [], dropped: {} }),
     close: async () => void done.push('plane closed'),
   }
@@ -107,7 +114,9 @@ function openWorld(): World {
     attach: async ({ taskId, netns, resolvers = [] }) =>
       void done.push(`attach ${taskId} ${netns} ${resolvers}`),
     detach: (taskId) => done.push(`detach ${taskId}`),
-    setState: () => undefined,
+    setState: (state) => {
+      world.served = state
+    },
     close: async () => undefined,
   }
   const world: World = {
@@ -116,6 +125,8 @@ function openWorld(): World {
     kernel: 'whole',
     onEnsure: () => undefined,
     onRemove: () => undefined,
+    setSilent: () => undefined,
+    served: emptyOverlay,
     timers: 0,
     fire: () => {
       const callback = timer
@@ -376,3 +387,33 @@ t.test(
     }
   },
 )
+
+t.test('tasks on silent nodes stop serving, unless their service has no other task', async (t) => {
+  const third = asId<NodeId>('third')
+  const task = (last: number, nodeId: NodeId, service: string): OverlayEndpoint => ({
+    ...endpoint(last, nodeId),
+    serviceId: asId<ServiceId>(service),
+  })
+  const world = openWorld()
+  const serving = (): string[] =>
+    [...(world.served.networks.get(id)?.endpoints.values() ?? [])]
+      .filter(({ isServing }) => isServing)
+      .map((each) => each.id)
+  const remote = [task(3, other, 'web'), task(4, other, 'db'), task(5, third, 'db')]
+  const whole = stateOf(task(2, own, 'web'), ...remote, endpoint(6, other))
+  world.keeper.setState(whole)
+  await world.keeper.ready([id], signal)
+  world.setSilent(other, true)
+  t.same(serving(), ['task2', 'task5', 'task6'])
+  const filtered = world.served.networks.get(id)
+  world.keeper.setState({ ...whole })
+  t.equal(world.served.networks.get(id), filtered, 'an unchanged network keeps its identity')
+  world.setSilent(third, true)
+  t.same(serving(), ['task2', 'task4', 'task5', 'task6'])
+  world.keeper.setState(stateOf({ ...task(2, own, 'web'), isServing: false }, ...remote))
+  t.same(serving(), ['task3', 'task4', 'task5'])
+  world.keeper.setState(whole)
+  world.setSilent(other, false)
+  world.setSilent(third, false)
+  t.equal(world.served, whole)
+})

@@ -14,10 +14,12 @@ const description: NodeDescription = {
   agentVersion: '1',
 }
 
-/** Starts three ready managers, and gives them these availabilities. The leader n1 is changed last. */
-function leaderAfter(availabilities: Readonly<Record<string, NodeAvailability>>): string {
-  const made = new SeveralManagers(['n1', 'n2', 'n3'])
-  for (const name of ['n3', 'n2', 'n1']) {
+type Availabilities = Readonly<Record<string, NodeAvailability>>
+
+/** Starts ready managers, and gives them these availabilities. The leader n1 is changed last. */
+function start(availabilities: Availabilities, names = ['n1', 'n2', 'n3']): SeveralManagers {
+  const made = new SeveralManagers(names)
+  for (const name of names.toReversed()) {
     const id = asId<NodeId>(name)
     made.submit('n1', { type: 'node.describe', id, description, address: '10.0.0.1' })
     const node = made.leader().machine.view.get('node', id)
@@ -25,8 +27,41 @@ function leaderAfter(availabilities: Readonly<Record<string, NodeAvailability>>)
     const spec = { ...node.spec, availability: availabilities[name] ?? 'active' }
     made.submit('n1', { type: 'node.update', id, version: node.version, spec })
   }
+  return made
+}
+
+function leaderAfter(availabilities: Availabilities): string {
+  const made = start(availabilities)
   made.advance(2_000)
   return made.leader().machine.raft.id
+}
+
+/**
+ * Advances time, and returns the leaders in order. Every connected node opens a session with each
+ * new leader and sends heartbeats.
+ */
+function leadersDuring(made: SeveralManagers, names: readonly string[], ms: number): string[] {
+  const leaders: string[] = []
+  let lastTerm = 0
+  for (let passedMs = 0; passedMs < ms; passedMs += 100) {
+    made.advance(100)
+    const connected = names.filter((name) => !made.manager(name).isCut)
+    const leader = connected.find((name) => made.manager(name).machine.isReady)
+    if (leader === undefined) continue
+    const { term } = made.manager(leader).machine.raft
+    const isNew = term > lastTerm
+    lastTerm = Math.max(term, lastTerm)
+    if (isNew) leaders.push(leader)
+    for (const nodeId of connected.map((name) => asId<NodeId>(name))) {
+      const session = { incarnation: '1', isLocal: false, description, address: '10.0.0.1' }
+      made.tell(leader, (nowMs) =>
+        isNew
+          ? { type: 'sessionOpened', nowMs, nodeId, ...session, reports: [] }
+          : { type: 'heard', nowMs, nodeId },
+      )
+    }
+  }
+  return leaders
 }
 
 t.test('a drained leader hands over to an active manager', async (t) => {
@@ -37,4 +72,25 @@ t.test('a drained leader hands over to an active manager', async (t) => {
 t.test('a leader stays if it is not drained, or if all managers are drained', async (t) => {
   t.equal(leaderAfter({ n1: 'pause' }), 'n1')
   t.equal(leaderAfter({ n1: 'drain', n2: 'drain', n3: 'drain' }), 'n1')
+})
+
+t.test('a drained manager does not return leadership to a manager that is stopping', async (t) => {
+  const names = ['n1', 'n2', 'n3']
+  const made = start({ n2: 'drain' })
+  t.same(leadersDuring(made, names, 1_000), ['n1'])
+  made.handOver('n1')
+  made.advance(50)
+  t.same(leadersDuring(made, names, 1_500), ['n2'])
+  made.manager('n1').isCut = true
+  t.same(leadersDuring(made, names, 5_000), ['n2', 'n3'])
+})
+
+t.test('attempts become rarer while the successor cannot win an election', async (t) => {
+  const names = ['n1', 'n2', 'n3', 'n4', 'n5']
+  const made = start({ n2: 'drain', n3: 'pause', n4: 'pause', n5: 'pause' }, names)
+  made.handOver('n1')
+  made.advance(50)
+  made.isLinked = (...ends) => ends.includes('n2')
+  // Each attempt costs n2 its term. The attempts begin after 3, 33 and 93 seconds.
+  t.same(leadersDuring(made, names, 180_000), ['n2', 'n2', 'n2', 'n2'])
 })

@@ -223,3 +223,27 @@ t.test('a handshake message reaches the main thread only if it is expected', asy
   await serveUntil([a], 'the answer', () => received(a).length > 0)
   t.equal(received(a).length, 1, 'a response to a hello that was never sent is dropped')
 })
+
+function silences({ reports }: Side): readonly boolean[] {
+  return reports.flatMap((report) => (report.type === 'silence' ? [report.isSilent] : []))
+}
+
+t.test('a peer is reported when all its paths fail, and when it responds again', async (t) => {
+  const [a, b] = await openPair(t)
+  await serveUntil([a, b], 'a path', () => a.peer.path !== undefined)
+  t.same(silences(a), [])
+  const session = a.peer.current
+  await serveUntil([a], 'the report of silence', () => silences(a).length === 1)
+  // A handshake would install a new session.
+  a.peer.current = session
+  await serveUntil([a, b], 'the end of the silence', () => silences(a).length === 2)
+  t.same(silences(a), [true, false])
+})
+
+t.test('a peer that has never responded is silent until it leaves', async (t) => {
+  const [a] = await openPair(t)
+  a.peer.current = undefined
+  await serveUntil([a], 'the report of silence', () => silences(a).length === 1)
+  a.paths.forget(a.peer)
+  t.same(silences(a), [true, false])
+})
