@@ -74,6 +74,8 @@ interface Lent {
 }
 
 const program = 'net/web/web.worker.ts'
+/** Slightly less than the interval of the web thread's reports, which trigger the check. */
+const silenceCheckMs = 900
 /**
  * The heap can be small, because HTTP bodies are stored outside the heap and headers have their
  * own, lower limit (net/web/web-server.ts).
@@ -90,6 +92,7 @@ export class WebThread {
   readonly #lists: TaskLists
   #isEnding = false
   #hasEnded = false
+  #silenceCheckAtMs = 0
 
   /** Throws if the thread cannot be started. */
   constructor(options: WebThreadOptions) {
@@ -150,6 +153,18 @@ export class WebThread {
     if (lent.joined?.backend.isChosen === false) this.#retire(id, lent)
   }
 
+  /** Stops new requests on connections to nodes that do not respond. It checks once a second. */
+  #retireSilent(): void {
+    const { clock, mesh } = this.#options
+    if (clock.nowMs() < this.#silenceCheckAtMs) return
+    this.#silenceCheckAtMs = clock.nowMs() + silenceCheckMs
+    for (const [id, lent] of this.#lent) {
+      const place = lent.joined?.backend.place
+      if (place === undefined || !('nodeId' in place)) continue
+      if (mesh.silentNodes?.has(place.nodeId) === true) this.#retire(id, lent)
+    }
+  }
+
   #retire(id: number, lent: Lent): void {
     if (lent.isRetired) return
     lent.isRetired = true
@@ -170,6 +185,7 @@ export class WebThread {
         // This report arrives every second while the service is in use. Tasks whose back-off period
         // has ended therefore return to the lists without a timer.
         this.#lists.refreshAll(report.serviceName)
+        this.#retireSilent()
         return this.#options.onAnswers(report.serviceName, report.counts)
       case 'full':
         return this.#options.onFull(report.scheme, report.overflow)
