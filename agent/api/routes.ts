@@ -69,6 +69,7 @@ const hostLabels = () => import('./skep/host-labels.ts')
  */
 const usage = () => import('./skep/usage.ts')
 const alerts = () => import('./skep/alerts.ts')
+const addresses = () => import('./skep/addresses.ts')
 
 /** The routes, in the order in which they are matched. */
 export const routes: readonly Route<Shared>[] = [
@@ -121,6 +122,31 @@ export const routes: readonly Route<Shared>[] = [
   { method: 'GET', path: '/skep/logins', handle: listLogins },
   { method: 'POST', path: '/skep/logins/create', handle: createLogin },
   { method: 'DELETE', path: '/skep/logins/{registry}', handle: removeLogin },
+  {
+    method: 'GET',
+    path: '/skep/addresses',
+    handle: async (call) => (await addresses()).listAddresses(call),
+  },
+  {
+    method: 'GET',
+    path: '/skep/addresses/local',
+    handle: async (call) => (await addresses()).listLocalAddresses(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/addresses/create',
+    handle: async (call) => (await addresses()).createAddress(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/addresses/check',
+    handle: async (call) => (await addresses()).checkAddressHere(call),
+  },
+  {
+    method: 'DELETE',
+    path: '/skep/addresses/{address}',
+    handle: async (call) => (await addresses()).removeAddress(call),
+  },
   { method: 'GET', path: '/skep/volumes', handle: listClusterVolumes },
   { method: 'POST', path: '/skep/volumes/create', handle: createClusterVolume },
   { method: 'POST', path: '/skep/volumes/prune', handle: pruneClusterVolumes },

@@ -2,8 +2,8 @@
 // default.
 
 import { readFileSync } from 'node:fs'
-import { networkInterfaces } from 'node:os'
-import type { HostPort } from '../../core/base/address.ts'
+import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os'
+import { containsIp, type HostPort, ipBits, parseCidr } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
 
 const defaultPort = 2377
@@ -75,8 +75,22 @@ function resolveInterface(name: string): string {
   if (/^[\d.]*$|:/.test(name)) return name
   const addresses = networkInterfaces()[name]
   if (addresses === undefined) return name
-  const first = addresses.find((each) => each.family === 'IPv4') ?? addresses[0]
+  const own = withoutGuests(addresses)
+  const first = own.find((each) => each.family === 'IPv4') ?? own[0]
   return first?.address ?? name
+}
+
+/**
+ * Omits the host addresses (/32 or /128) that lie in a subnet of the same interface. A floating
+ * address is such an address, and the kernel may list it before the interface's own address.
+ */
+function withoutGuests(all: readonly NetworkInterfaceInfo[]): readonly NetworkInterfaceInfo[] {
+  const subnets = all.flatMap(({ cidr }) => parseCidr(cidr ?? '') ?? [])
+  return all.filter(({ cidr: text }) => {
+    const cidr = parseCidr(text ?? '')
+    if (cidr === undefined || cidr.prefix < ipBits(cidr.ip.version)) return true
+    return !subnets.some((subnet) => subnet.prefix < cidr.prefix && containsIp(subnet, cidr.ip))
+  })
 }
 
 /**
@@ -87,7 +101,7 @@ function resolveInterface(name: string): string {
 function defaultAddress(): string {
   const outward = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) =>
     isExternalInterface(name)
-      ? addresses
+      ? withoutGuests(addresses)
           .filter((each) => !each.internal && !each.address.startsWith('fe80:'))
           .map((each) => ({ name, ...each }))
       : [],

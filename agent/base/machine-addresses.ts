@@ -12,7 +12,10 @@ export interface MachineAddress {
   readonly interfaceIndex: number
   /** Whether the interface is on a link with other machines, such as Ethernet or Wi-Fi. */
   readonly isOnSharedLink: boolean
-  /** False for an IPv6 address that is link-local, temporary, deprecated or still being verified. */
+  /**
+   * False for a floating address, and for an IPv6 address that is link-local, temporary, deprecated
+   * or still being verified.
+   */
   readonly isAdvertisable: boolean
 }
 
@@ -27,18 +30,23 @@ export function readMachineAddresses(): MachineAddresses {
   const netlink = new Netlink()
   try {
     const links = new Map(netlink.links().map((link) => [link.index, link]))
-    const all = netlink.addresses().flatMap(({ index, cidr: text, scope, isUnstable }) => {
-      const [cidr, link] = [parseCidr(text), links.get(index)]
-      if (cidr === undefined || link === undefined) return []
-      return {
-        host: text.slice(0, text.indexOf('/')),
-        cidr,
-        interfaceName: link.name,
-        interfaceIndex: index,
-        isOnSharedLink: link.mac !== undefined && isExternalInterface(link.name),
-        isAdvertisable: isUnstable !== true && (cidr.ip.version === 4 || scope !== 'link'),
-      }
-    })
+    const all = netlink
+      .addresses()
+      .flatMap(({ index, cidr: text, scope, isUnstable, isFloating }) => {
+        const [cidr, link] = [parseCidr(text), links.get(index)]
+        if (cidr === undefined || link === undefined) return []
+        return {
+          host: text.slice(0, text.indexOf('/')),
+          cidr,
+          interfaceName: link.name,
+          interfaceIndex: index,
+          isOnSharedLink: link.mac !== undefined && isExternalInterface(link.name),
+          isAdvertisable:
+            isUnstable !== true &&
+            isFloating !== true &&
+            (cidr.ip.version === 4 || scope !== 'link'),
+        }
+      })
     return { all, defaultRouteInterface: defaultRouteInterface() }
   } finally {
     netlink.close()

@@ -8,6 +8,12 @@ import type { AnyCommand, CommandGroup } from './command.ts'
 export const commandGroups: readonly CommandGroup[] = [
   {
     type: 'group',
+    name: 'address',
+    short: 'Manage floating IP addresses',
+    loadCommands: async () => (await import('./addresses/address-commands.ts')).addressCommands,
+  },
+  {
+    type: 'group',
     name: 'config',
     short: 'Manage Swarm configs',
     loadCommands: async () => (await import('./secrets/secret-commands.ts')).configCommands,

@@ -7,6 +7,12 @@ const image = 'nginx:1.27'
 
 /** Maps the name of each command to its examples. */
 const examples: Readonly<Record<string, readonly string[]>> = {
+  'address add': [
+    'address add 192.168.1.50',
+    'address add --constraint node.labels.site==berlin fd00:1::50',
+  ],
+  'address ls': ['address ls', "address ls --format '{{.Address}} {{.Holder}}'"],
+  'address rm': ['address rm 192.168.1.50'],
   backup: ['backup cluster.backup', 'backup --key-file backup.key cluster.backup'],
   ca: ['ca', 'ca --rotate', 'ca --rotate --compromised'],
   completion: ['completion bash', 'completion fish'],

@@ -20,6 +20,11 @@ const addressesMax = 8
  */
 const engineLinks = /^(docker\d+|br-[0-9a-f]{12}|docker_gwbridge|skep\d+)$/
 
+/** Reports whether an interface belongs to a container network. */
+export function isContainerLink(name: string): boolean {
+  return isOverlayLink(name) || engineLinks.test(name)
+}
+
 /**
  * Reads the node's current addresses and routes. Throws `unavailable` if the kernel does not
  * support netlink.
@@ -36,10 +41,8 @@ export function readNodeNetwork(
     const { advertised, ...rest } = facts
     const reachable = netlink
       .addresses()
-      .filter(({ scope, index }) => {
-        const name = names.get(index) ?? ''
-        return scope === 'global' && !isOverlayLink(name) && !engineLinks.test(name)
-      })
+      .filter(({ scope, isFloating }) => scope === 'global' && isFloating !== true)
+      .filter(({ index }) => !isContainerLink(names.get(index) ?? ''))
       .map(({ cidr }) => cidr.split('/', 1)[0] ?? '')
     const addresses = [...new Set([advertised, ...reachable])].slice(0, addressesMax)
     const routes = netlink

@@ -39,6 +39,8 @@ export interface DescriptionKeeperOptions {
   readonly watchMachine: (listener: () => void) => () => void
   /** Returns the report on the paths that services use. */
   readonly paths?: () => PathReport
+  /** Returns the state of this node's floating addresses. */
+  readonly floating?: () => NodeDescription['floating']
   /** Returns the port for peer connections, once the node is listening. */
   readonly listenPort: () => number | undefined
   /** Called when the description has changed. */
@@ -112,6 +114,7 @@ export class DescriptionKeeper {
       network: this.#network,
       ...defined({ paths: this.#options.paths?.() }),
       ...this.#ports,
+      ...defined({ floating: this.#options.floating?.() }),
     }
     return { description, fault: this.#fault }
   }
@@ -124,10 +127,15 @@ export class DescriptionKeeper {
     if (this.#engine === undefined) return undefined
     const description = {
       ...this.#engine,
-      ...defined({ network: this.#network }),
+      ...defined({ network: this.#network, floating: this.#options.floating?.() }),
       ...describePorts(this.#options.ports()),
     }
     return { description, fault: this.#fault }
+  }
+
+  /** The reason why this node currently cannot run tasks. */
+  get fault(): string | undefined {
+    return this.#fault
   }
 
   /** Returns the node fields that task templates can use, from the engine's last response. */

@@ -40,6 +40,7 @@ import { createLeaseKeeper, type LeaseKeeper } from '../worker/lease-keeper.ts'
 import { createTaskFiles, type HostedTaskFiles } from '../worker/task-files.ts'
 import { type UsagePort, WorkerHost } from '../worker/worker-host.ts'
 import { AccessLogs } from './access-logs.ts'
+import { FloatingAddresses } from './floating/floating-addresses.ts'
 import { DescriptionKeeper } from './node-description.ts'
 import type { NodeOptions } from './node-options.ts'
 import { createPathProbe, type PathProbe } from './path-probe.ts'
@@ -55,6 +56,8 @@ export interface NodeWorkerParts {
   readonly listenPort: () => number | undefined
   /** Reports whether this node is a manager with autolock enabled. */
   readonly isLocking: () => boolean
+  /** Returns the reason why clients should not be led to this node, if there is one. */
+  readonly obstacle: () => string | undefined
   /** Called when the node's description or other data in its session request has changed. */
   readonly onChange: () => void
   readonly onReport: (reports: readonly TaskReport[], volumes?: NodeVolumes) => void
@@ -80,6 +83,7 @@ export class NodeWorker {
   readonly #store: LockingStore
   readonly #accessLogs: AccessLogs
   readonly #authClient: AuthClient
+  readonly #floating: FloatingAddresses
   #overlay: OverlayState = emptyOverlay
   #hosts: HostTable = emptyHostTable
 
@@ -101,7 +105,15 @@ export class NodeWorker {
     })
     const { executor } = this
     this.paths = new PathWatch({ probe: this.#createProbe(), onChange: parts.onChange, clock })
+    this.#floating = new FloatingAddresses({
+      ...options,
+      nodeId: ownId,
+      clusterId: parts.identity().clusterId,
+      obstacle: () => parts.obstacle() ?? this.description.fault,
+      onChange: parts.onChange,
+    })
     this.description = new DescriptionKeeper({
+      floating: () => this.#floating.reports,
       executor,
       clock,
       log,
@@ -183,6 +195,7 @@ export class NodeWorker {
     this.host.start()
     this.executor.reclaimFrom?.(() => this.host.finished())
     this.description.start()
+    await this.#floating.open()
   }
 
   /** Adjusts what the worker stores on disk after autolock has been enabled or disabled. */
@@ -204,6 +217,7 @@ export class NodeWorker {
   /** Applies the leader's assignments. */
   assign(assignments: Assignments): void {
     this.paths.assign(assignments)
+    this.#floating.assign(assignments)
     this.host.assign(assignments)
     if (assignments.isComplete) this.#accessLogs.cleanUpSoon()
   }
@@ -236,12 +250,14 @@ export class NodeWorker {
       this.ingress.close().then(() => this.#accessLogs.close()),
       this.standalone.close().then(() => this.networks.close()),
       this.description.close(),
+      this.#floating.close(),
       this.#store.close(),
     ])
   }
 
   /** Stops all containers at machine shutdown, each with its own stop signal and grace period. */
   async stopAll(signal: AbortSignal): Promise<void> {
+    this.#floating.release()
     // Close the worker host first, because it would otherwise restart the stopped containers.
     this.host.close()
     await this.executor.stopAll(signal).catch((error: unknown) => {
@@ -253,6 +269,7 @@ export class NodeWorker {
    * Drains the published ports and removes the task containers when the node leaves the cluster.
    */
   async removeContainers(): Promise<void> {
+    this.#floating.release()
     this.host.close()
     await this.#drainPorts()
     const { signal } = new AbortController()
@@ -267,6 +284,7 @@ export class NodeWorker {
    */
   async erase(): Promise<void> {
     await this.#files.erase()
+    await this.#floating.erase()
     await this.#accessLogs.erase()
     this.lease.erase()
     this.#store.erase()

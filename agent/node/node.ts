@@ -180,6 +180,10 @@ export class ClusterNode {
       services: this.#services,
       listenPort: () => this.#ownAddresses.listenPort,
       isLocking: () => this.#lifecycle.isLocking,
+      obstacle: () => {
+        if (this.#clones.isCopy) return 'it is a copy of another node'
+        return this.isLocked ? 'it is locked' : undefined
+      },
       onChange: () => this.#session.renew(),
       onReport: (reports, volumes) => this.#session.report(reports, volumes),
       onMeshNodes: (nodes) => this.#addresses.setNodes(nodes),

@@ -72,8 +72,10 @@ function isTroubled({ tone, tasks }: NodeStatus): boolean {
   return tone !== 'well' || tasks.some((task) => task.tone === 'bad' || task.tone === 'wait')
 }
 
-function roleOf({ Availability, Role }: NodeRow): string {
-  return { drain: 'drained', pause: 'paused', active: Role }[Availability]
+function roleOf({ Availability, Role, FloatingAddresses: held = [] }: NodeRow): string {
+  const role = { drain: 'drained', pause: 'paused', active: Role }[Availability]
+  if (held.length === 0) return role
+  return `${role}, holds ${held.length === 1 ? held[0] : `${held.length} addresses`}`
 }
 
 function downFor({ clock }: View, { HasLeft, DownSinceMs }: NodeRow): string {

@@ -65,6 +65,8 @@ function facts({ clock }: View, { row, tone, isUnreachable }: NodeStatus): Tree 
     Availability !== 'active' && h('span', {}, Availability === 'drain' ? 'drained' : 'paused'),
     h('span', {}, row.Role),
     row.Address && h('span', { class: 'mono' }, row.Address),
+    row.FloatingAddresses &&
+      h('span', {}, 'holds ', h('span', { class: 'mono' }, row.FloatingAddresses.join(', '))),
     Architecture &&
       h('span', {}, `${Architecture}, ${formatCount(CPUs, 'CPU')}, ${formatBytes(MemoryBytes)}`),
     row.AgentVersion && h('span', {}, `agent ${row.AgentVersion}`),

@@ -67,6 +67,7 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
     over: 'is listening on its port again',
     was: 'could not listen on a port',
   },
+  address: { delayMs: minuteMs, over: 'is held by one node again', was: 'was not working' },
   backup: {
     delayMs: 0,
     sentenceSubject: 'The last backup',

@@ -26,6 +26,7 @@ import type {
   HostRoot,
   JoinSecrets,
 } from '../object/cluster.ts'
+import type { FloatingCommand } from '../object/fleet/floating-address.ts'
 import type { NetworkSpec } from '../object/network.ts'
 import type {
   NodeDescription,
@@ -239,6 +240,7 @@ export type Command =
       readonly auth: string
     }
   | { readonly type: 'login.remove'; readonly registry: string }
+  | FloatingCommand
   /**
    * Starts tracking volume locations, even if no service has volumes yet. The command has no effect
    * while any manager is too old to support volumes.

@@ -105,6 +105,7 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   fullDisk: own,
   findings: own,
   missingAddresses: own,
+  floating: own,
   deafPorts: (ports, draft) => {
     const published = ports.filter((port) => isPublished(draft, port))
     return published.length === 0 ? undefined : published

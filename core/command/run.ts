@@ -25,6 +25,7 @@ import {
 import { initCluster, noteBackup, recoverCluster, updateCluster } from './cluster.ts'
 import type { Command, CommandAnswer, CommandType } from './command.ts'
 import type { CommandContext } from './context.ts'
+import { addFloatingAddress, removeFloatingAddress } from './fleet/floating-address.ts'
 import { setHostLabels } from './host-labels.ts'
 import { rotateRoot } from './host-root.ts'
 import { removeLogin, setLogin } from './login.ts'
@@ -99,6 +100,8 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'volumes.report': reportVolumes,
   'tasks.report': reportTasks,
   'host-labels.set': setHostLabels,
+  'address.add': addFloatingAddress,
+  'address.remove': removeFloatingAddress,
   'acme.set': setAcme,
   'acme.update': updateAcme,
   'root.made': storeRoot,

@@ -8,6 +8,7 @@ import type { Task } from '../object/task.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 import { fileChanges, fileContents, neededFiles } from './files.ts'
+import { floatingChanges, offeredAddresses } from './floating.ts'
 import { tasksOfLogins, withLogin } from './logins.ts'
 import { completeMesh, type MeshChange, meshChanges, noMeshChange } from './mesh.ts'
 import { noOverlayChange, type OverlayChange } from './overlay.ts'
@@ -37,7 +38,14 @@ export function completeAssignments(
     .map((task) => withLogin(view, task))
   const files = fileContents(view, neededFiles(tasks))
   const common = { isComplete: true, tasks, removed: [], files, removedFiles: [] }
-  return { ...common, overlay, mesh, ...(sites && { sites }) }
+  const floating = offeredAddresses(view.cluster(), view.get('node', node))
+  return {
+    ...common,
+    overlay,
+    mesh,
+    ...(sites && { sites }),
+    ...(floating.length > 0 && { floating }),
+  }
 }
 
 /**
@@ -75,7 +83,8 @@ export function assignmentChanges(
   const mesh = meshChanges(view, applied)
   const all = mesh === noMeshChange ? [] : view.all('node').map(({ id }) => id)
   const concerned = [...tasks.keys(), ...files.keys(), ...overlay.keys(), ...sites.keys(), ...all]
-  const nodes = new Set(concerned.filter(isListening))
+  const floating = floatingChanges(view, applied)
+  const nodes = new Set([...concerned, ...floating.keys()].filter(isListening))
   return new Map(
     [...nodes].map((node) => {
       const list = [...(tasks.get(node) ?? [])]
@@ -88,7 +97,7 @@ export function assignmentChanges(
           ...(files.get(node) ?? { files: [], removedFiles: [] }),
           overlay: overlay.get(node) ?? noOverlayChange,
           mesh,
-          ...defined({ sites: sites.get(node) }),
+          ...defined({ sites: sites.get(node), floating: floating.get(node) }),
         },
       ]
     }),

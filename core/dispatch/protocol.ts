@@ -31,6 +31,8 @@ export interface Assignments {
    * are no host names. In an incremental message, it means that they are unchanged.
    */
   readonly sites?: SiteChange
+  /** The floating addresses that this node may hold. An absent field means the same as for `sites`. */
+  readonly floating?: readonly string[]
   /**
    * The paths that this node must check. In a complete message, an absent field means that there are
    * none. In an incremental message, it means that they are unchanged.

@@ -4,6 +4,7 @@
 import { equal } from '../base/equal.ts'
 import type { ClusterId, NodeId } from '../base/id.ts'
 import type { StoredAlertState } from './alert.ts'
+import type { FloatingAddress } from './fleet/floating-address.ts'
 import type { Annotations, Meta } from './meta.ts'
 import type { Timeline } from './timeline.ts'
 
@@ -238,6 +239,8 @@ export interface Cluster extends Meta<ClusterId> {
    * only Skep's own labels are read.
    */
   readonly hostLabels?: HostLabels
+  /** Absent if the cluster has no floating addresses. */
+  readonly floatingAddresses?: readonly FloatingAddress[]
   /**
    * The state of alert notifications. Absent if there are no targets. A leader from an older
    * release sends no alerts and leaves this field unchanged.

@@ -2,6 +2,7 @@
 // the `description`, and the managers maintain the `status`.
 
 import type { NodeId } from '../base/id.ts'
+import type { FloatingReport } from './fleet/floating-address.ts'
 import type { Labels, Meta } from './meta.ts'
 
 export type NodeRole = 'worker' | 'manager'
@@ -195,6 +196,8 @@ export interface NodeDescription {
    * if another node has the address.
    */
   readonly missingAddresses?: readonly string[]
+  /** The node's floating addresses. Absent if the agent is too old to hold such addresses. */
+  readonly floating?: readonly FloatingReport[]
   /** Absent if the disks have enough space, or if the agent is too old to report a full disk. */
   readonly fullDisk?: FullDisk
   /**

@@ -44,6 +44,8 @@ export type ConditionKind =
   | 'disk'
   /** A node cannot listen on a published port. */
   | 'port'
+  /** A floating address has no holder or several, or another machine uses it. */
+  | 'address'
   /** A task may have been moved away from its data before the cluster tracked volumes. */
   | 'volume'
   | 'backup'

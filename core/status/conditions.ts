@@ -14,6 +14,7 @@ import { findAgentConditions } from './agent-conditions.ts'
 import { findAuthorityConditions } from './authority-conditions.ts'
 import { findClockConditions } from './clock-conditions.ts'
 import type { Condition, Consequence, FoundCondition, Status, StatusContext } from './condition.ts'
+import { findFloatingConditions } from './fleet/floating-status.ts'
 import { findHostConditions } from './host-conditions.ts'
 import { findMachineConditions } from './machine-conditions.ts'
 import { findMemberConditions } from './member-conditions.ts'
@@ -35,6 +36,7 @@ const finders: readonly Finder[] = [
   findMemberConditions,
   findVerdictConditions,
   findMachineConditions,
+  findFloatingConditions,
   findClockConditions,
   findServiceConditions,
   findVolumeConditions,

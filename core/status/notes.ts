@@ -4,11 +4,12 @@
 import type { Service } from '../object/service.ts'
 import type { View } from '../store/view.ts'
 import type { StatusContext } from './condition.ts'
+import { floatingNotes } from './fleet/floating-status.ts'
 import { formatNames } from './wording.ts'
 
 export function notesOf(view: View, context: StatusContext): readonly string[] {
   const { alone, managerVerdict, leaderReport } = context
-  const notes: string[] = []
+  const notes = [...floatingNotes(view, context)]
   if (alone?.type === 'worker' && managerVerdict?.type === 'unsupported') {
     notes.push(
       'The other nodes and their tasks were not checked, because the manager of this node runs an older version. Run "agent status" on a manager.',

@@ -17,6 +17,7 @@ import { routesOfService } from '../store/hosts.ts'
 import { countTasks } from '../store/query.ts'
 import type { View } from '../store/view.ts'
 import type { Condition, Consequence, StatusContext } from './condition.ts'
+import { heldAddresses } from './fleet/floating-status.ts'
 import { displayName, downSinceMs } from './node-conditions.ts'
 import {
   type ConditionRow,
@@ -45,6 +46,7 @@ export function nodeRow(
       remedy: '',
     })),
   ].map(({ text, remedy }) => ({ Text: text, Remedy: remedy }))
+  const held = heldAddresses(node)
   return {
     ID: shortId(id),
     Name: displayName(node),
@@ -59,6 +61,7 @@ export function nodeRow(
     CPUs: (description?.resources.nanoCpus ?? 0) / 1e9,
     MemoryBytes: description?.resources.memoryBytes ?? 0,
     AgentVersion: description?.agentVersion ?? '',
+    ...(held.length === 0 ? {} : { FloatingAddresses: held }),
     ...(limitsFound.length === 0 ? {} : { Limits: limitsFound, Warnings: limitsFound }),
   }
 }

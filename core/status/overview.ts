@@ -88,6 +88,8 @@ export interface NodeRow {
   readonly CPUs: number
   readonly MemoryBytes: number
   readonly AgentVersion: string
+  /** The floating addresses that the node holds. Absent if there are none. */
+  readonly FloatingAddresses?: readonly string[]
   /**
    * The warnings of `agent doctor` for this node. More serious findings are listed in `Conditions`
    * instead.

@@ -42,6 +42,7 @@ const kindWords: ReadonlyMap<string, string> = new Map<ConditionKind, string>([
   ['update', 'an update is paused'],
   ['disk', 'a disk is almost full'],
   ['port', 'a published port is unavailable'],
+  ['address', 'a floating address is not working'],
   ['machine', 'a node has a system problem'],
   ['volume', 'a task may be separated from its data'],
   ['clock', 'a clock is wrong'],

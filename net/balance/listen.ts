@@ -67,6 +67,8 @@ export function openPortSocket(
     // machines. Binding to the loopback interface keeps those packets out.
     return open({
       host: hostAddress,
+      // The port must accept clients as soon as its address appears, as a floating address does.
+      isFreeBind: true,
       port,
       ...(isLoopbackText(hostAddress) ? { device: 'lo' } : {}),
     })

@@ -27,6 +27,11 @@ import { noOverlayChange } from '../../core/dispatch/overlay.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import type { FailedCheck } from '../../core/object/failed-check.ts'
 import {
+  type FloatingReport,
+  floatingAddressesMax,
+  floatingStates,
+} from '../../core/object/fleet/floating-address.ts'
+import {
   type EnginePlugin,
   type Finding,
   type FoundPath,
@@ -295,6 +300,13 @@ const finding = struct<Finding>('finding', {
   remedy: shown(sentenceMax),
 })
 
+const floatingReport = struct<FloatingReport>('floating', {
+  address: shown(nameMax),
+  // A state that only a newer worker knows does not exclude the worker from the cluster.
+  state: refine(text(nameMax), (word) => floatingStates.find((each) => each === word) ?? 'unable'),
+  detail: optional(shown(textMax)),
+})
+
 const route = struct<NodeRoute>('route', { destination: shown(nameMax), interface: shown(nameMax) })
 
 const nodeNetwork = struct<NetworkDescription>('network', {
@@ -338,6 +350,7 @@ const nodeDescription = struct<NodeDescription>('description', {
   listenPort: optional(portNumber),
   deafPorts: optional(list(unavailablePort, unavailablePortsMax)),
   missingAddresses: optional(ipAddresses(missingAddressesMax)),
+  floating: optional(list(floatingReport, floatingAddressesMax)),
   fullDisk: optional(struct<FullDisk>('fullDisk', { percent: count(0, 100), freeBytes: count() })),
   findings: optional(list(finding, limits.findingsMax)),
   network: optional(nodeNetwork),
@@ -539,6 +552,7 @@ const assignments = trusted<Omit<Assignments, 'overlay' | 'mesh'> & Partial<Assi
     ),
     mesh: optional(struct('mesh', { services: items, removedServices: items, nodes: items })),
     sites: optional(struct('sites', { sites: items, removedSites: items, blocks: items })),
+    floating: optional(ipAddresses(floatingAddressesMax)),
     paths: optional(struct('paths', { paths: items, isAwaited: flag })),
   }),
 )

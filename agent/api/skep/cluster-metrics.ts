@@ -19,6 +19,7 @@ import type { View } from '../../../core/store/view.ts'
 import type { ClusterCounters, NodeCounters, Totals } from '../../../core/usage/counters.ts'
 import { type Column, type Metric, single, tabulate } from '../../base/metrics.ts'
 import type { ControlApi } from '../backend.ts'
+import { addressMetrics } from './address-metrics.ts'
 import { createViewSource } from './overview-source.ts'
 
 /**
@@ -59,6 +60,7 @@ export function clusterMetrics(view: View, facts: ClusterFacts): readonly Metric
     ...conditionMetrics(facts.conditions),
     ...nodeMetrics(view, { counters: facts.counters, labelOf }),
     ...serviceMetrics(view, labelOf),
+    ...addressMetrics(view, labelOf),
     ...slotMetrics(facts.counters, labelOf),
     ...certificateMetrics(view, facts.nowMs),
   ].map((metric) => ({

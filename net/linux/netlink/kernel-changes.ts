@@ -31,8 +31,10 @@ const routeGroups = {
 const nftablesGroup = 7
 const route4Group = 7
 
-/** The subscribers of `watchAddressChanges`. They share one socket, which is never closed. */
-let addressListeners: Set<() => void> | undefined
+const addressGroups = [routeGroups.address4, routeGroups.address6, route4Group]
+const linkGroups = [routeGroups.link]
+/** The subscribers of each list of groups. They share one socket, which is never closed. */
+const subscribers = new Map<readonly number[], Set<() => void>>()
 
 /**
  * Calls `onChange` after each change, possibly many times, until the thread exits. Throws
@@ -48,12 +50,21 @@ export function watchKernelChanges(onChange: () => void): void {
  * unsubscribes. Throws like `watchKernelChanges`.
  */
 export function watchAddressChanges(onChange: () => void): () => void {
-  const listeners = addressListeners ?? new Set()
-  if (addressListeners === undefined) {
-    listen(NETLINK_ROUTE, [routeGroups.address4, routeGroups.address6, route4Group], () => {
+  return subscribe(addressGroups, onChange)
+}
+
+/** Works like `watchAddressChanges`, but for changes of an interface, such as a lost carrier. */
+export function watchLinkChanges(onChange: () => void): () => void {
+  return subscribe(linkGroups, onChange)
+}
+
+function subscribe(groups: readonly number[], onChange: () => void): () => void {
+  const listeners = subscribers.get(groups) ?? new Set()
+  if (!subscribers.has(groups)) {
+    listen(NETLINK_ROUTE, groups, () => {
       for (const listener of listeners) listener()
     })
-    addressListeners = listeners
+    subscribers.set(groups, listeners)
   }
   listeners.add(onChange)
   return () => void listeners.delete(onChange)

@@ -54,6 +54,7 @@ import {
   decodeRule,
   dumpHeader,
   encodeAddress,
+  encodeFloatingAddress,
   encodeNewRule,
   encodeRoute,
   encodeRule,
@@ -217,6 +218,12 @@ export class Netlink {
       if (hasErrno(error, 'EEXIST')) return false
       throw error
     }
+  }
+
+  /** Adds an address that expires, or renews its lifetime (see `encodeFloatingAddress`). */
+  holdFloatingAddress(address: Parameters<typeof encodeFloatingAddress>[0]): void {
+    const what = `add address ${address.cidr} to link ${address.index}`
+    this.#request(what, RTM_NEWADDR, createOrReplace, encodeFloatingAddress(address))
   }
 
   /** Removes an address. Returns false if the link did not have it. */

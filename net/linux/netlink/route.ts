@@ -36,6 +36,8 @@ export interface LinkAddress {
   readonly isPermanent: boolean
   /** Set for an IPv6 address that is temporary (RFC 8981), deprecated, tentative or a duplicate. */
   readonly isUnstable?: true
+  /** Set for an address in the form of `encodeFloatingAddress`, which moves between machines. */
+  readonly isFloating?: true
 }
 
 export type RouteType =
@@ -116,9 +118,14 @@ const routeHeaderBytes = 12
 
 const IFA_ADDRESS = 1
 const IFA_LOCAL = 2
+/** struct ifa_cacheinfo: u32 preferred lifetime, u32 valid lifetime, and two timestamps. */
+const IFA_CACHEINFO = 6
 const IFA_FLAGS = 8
 const IFA_F_NODAD = 0x02
 const IFA_F_PERMANENT = 0x80
+const IFA_F_NOPREFIXROUTE = 0x200
+/** No DHCP client configures a host address with such a short lifetime and none of it preferred. */
+const floatingSecondsMax = 30
 
 const RTA_DST = 1
 const RTA_OIF = 4
@@ -196,6 +203,26 @@ export function encodeAddress(address: {
 }
 
 /**
+ * Encodes a host address that expires and is deprecated from the start. The kernel accepts packets
+ * for it, but never chooses it as a source address. Duplicate address detection is skipped, because
+ * the caller has already probed the address.
+ */
+export function encodeFloatingAddress(address: {
+  readonly index: number
+  readonly cidr: string
+  readonly lifetimeSeconds: number
+}): Encoded {
+  const { header, attributes } = encodeAddress(address)
+  const lifetimes = Buffer.alloc(16)
+  lifetimes.writeUInt32LE(address.lifetimeSeconds, 4)
+  const flags = address.cidr.includes(':') ? IFA_F_NODAD | IFA_F_NOPREFIXROUTE : 0
+  return {
+    header,
+    attributes: [...attributes, bytesAttribute(IFA_CACHEINFO, lifetimes), u32(IFA_FLAGS, flags)],
+  }
+}
+
+/**
  * Decodes the body of RTM_NEWADDR. Returns undefined for a family other than IPv4 and IPv6. Throws
  * `damaged-data`.
  */
@@ -205,12 +232,19 @@ export function decodeAddress(body: Buffer): LinkAddress | undefined {
   const ip = decodeIp(attributes.get(IFA_LOCAL) ?? attributes.get(IFA_ADDRESS))
   if (ip === undefined || versionOf(header.readUInt8(0)) === undefined) return undefined
   const flags = readU32(attributes.get(IFA_FLAGS)) ?? header.readUInt8(2)
+  const lifetimes = attributes.get(IFA_CACHEINFO)
+  const isFloating =
+    header.readUInt8(1) === (ip.includes(':') ? 128 : 32) &&
+    lifetimes?.length === 16 &&
+    lifetimes.readUInt32LE(0) === 0 &&
+    lifetimes.readUInt32LE(4) <= floatingSecondsMax
   return {
     index: header.readInt32LE(4),
     cidr: `${ip}/${header.readUInt8(1)}`,
     scope: scopeOf(header.readUInt8(3)),
     isPermanent: (flags & IFA_F_PERMANENT) !== 0,
     ...(ip.includes(':') && (flags & unstableFlags) !== 0 ? { isUnstable: true } : {}),
+    ...(isFloating ? { isFloating: true } : {}),
   }
 }
 

@@ -1,0 +1,168 @@
+// Summarizes the nodes' reports on the floating addresses, and finds their problems.
+
+import { parseIp } from '../../base/address.ts'
+import type { FloatingAddress, FloatingReport } from '../../object/fleet/floating-address.ts'
+import { type Node, nodeName } from '../../object/node.ts'
+import {
+  hasRouteTo,
+  mayHold,
+  satisfies,
+  supportsFloating,
+} from '../../spec/fleet/floating-address.ts'
+import type { View } from '../../store/view.ts'
+import type { FoundCondition, StatusContext } from '../condition.ts'
+import { formatNames } from '../wording.ts'
+
+/** How long an election and its report normally take. A conflict is recognized within this time. */
+const electionMs = 15_000
+/** How long a holder that has lost its link may still count as ready. */
+const staleReportMs = 60_000
+
+export interface FloatingStatus extends FloatingAddress {
+  /** There are several holders if the candidates are not on one link. */
+  readonly holders: readonly Node[]
+  /** The nodes that can hold the address, including the holders. */
+  readonly candidates: readonly Node[]
+  /** The nodes in the subnet that satisfy the constraints but are not candidates. */
+  readonly excluded: readonly { readonly node: Node; readonly reason: string }[]
+  /** The MAC address of a machine outside the cluster that answers for the address. */
+  readonly conflictMac: string | undefined
+}
+
+/** Returns the status of each address. `nodes` may have newer reports than the view. */
+export function floatingStatuses(view: View, nodes?: readonly Node[]): readonly FloatingStatus[] {
+  return (view.cluster()?.floatingAddresses ?? []).map((entry) => {
+    const { address, constraints } = entry
+    const ip = parseIp(address)
+    const rows = (nodes ?? view.all('node'))
+      .filter((node) => satisfies(node, entry))
+      .map((node) => ({ node, report: reportOf(node, address) }))
+      .filter(({ node, report }) => report !== undefined || (ip && hasRouteTo(node, ip)))
+      .map(({ node, report }) => ({ node, report, reason: whyExcluded(node, entry, report) }))
+      .sort((a, b) => (nodeName(a.node) < nodeName(b.node) ? -1 : 1))
+    const able = rows.filter(({ reason, report }) => reason === undefined && report !== undefined)
+    return {
+      address,
+      constraints,
+      holders: able.filter(({ report }) => report?.state === 'holding').map(({ node }) => node),
+      candidates: able.map(({ node }) => node),
+      excluded: rows.flatMap(({ node, reason }) => (reason === undefined ? [] : { node, reason })),
+      conflictMac: able.find(({ report }) => report?.state === 'conflict')?.report?.detail,
+    }
+  })
+}
+
+/** Returns the addresses that a node holds according to its own report. */
+export function heldAddresses({ status, description }: Node): readonly string[] {
+  const reports = status.state === 'down' ? [] : (description?.floating ?? [])
+  return reports.filter(({ state }) => state === 'holding').map(({ address }) => address)
+}
+
+function reportOf({ description }: Node, address: string): FloatingReport | undefined {
+  return description?.floating?.find((each) => each.address === address)
+}
+
+function whyExcluded(
+  node: Node,
+  entry: FloatingAddress,
+  report: FloatingReport | undefined,
+): string | undefined {
+  if (!supportsFloating(node)) return 'its agent is too old and must be upgraded'
+  if (!mayHold(node, entry)) return 'it is drained'
+  if (report?.state === 'unable') return report.detail ?? 'it cannot serve clients'
+  return node.status.state === 'down' ? 'it is down' : undefined
+}
+
+/** Explains in one sentence for each reason why nodes are not candidates. */
+export function explainExclusions({ address, excluded }: FloatingStatus): readonly string[] {
+  return [...Map.groupBy(excluded, ({ reason }) => reason)].map(([reason, rows]) => {
+    const names = formatNames(rows.map(({ node }) => nodeName(node)))
+    return rows.length === 1
+      ? `${names} cannot hold ${address}, because ${reason}.`
+      : `${names} cannot hold ${address}, each because ${reason}.`
+  })
+}
+
+/** Without a leader, the reports are out of date, and the election continues regardless. */
+export function findFloatingConditions(
+  view: View,
+  { leaderlessSinceMs }: StatusContext,
+): readonly FoundCondition[] {
+  if (leaderlessSinceMs !== undefined) return []
+  return floatingStatuses(view).flatMap((status) => {
+    const problem = problemOf(status)
+    if (problem === undefined) return []
+    const { address, candidates, excluded } = status
+    const nodes = [...candidates, ...excluded.map(({ node }) => node)]
+    const times = (nodes.length === 0 ? view.all('node') : nodes).map((node) => node.updatedAtMs)
+    const sinceMs = Math.max(...times)
+    const { expectedMs, ...texts } = problem
+    return {
+      id: `address:${address}`,
+      kind: 'address',
+      subject: address,
+      sinceMs,
+      follows: [],
+      ...texts,
+      ...(expectedMs === undefined ? {} : { expectedUntilMs: sinceMs + expectedMs }),
+    }
+  })
+}
+
+type Problem = Pick<FoundCondition, 'title' | 'message' | 'help' | 'isUrgent'> & {
+  readonly expectedMs?: number
+}
+
+function problemOf(status: FloatingStatus): Problem | undefined {
+  const { address, holders, candidates, conflictMac } = status
+  const remove = `"agent address rm ${address}"`
+  if (conflictMac !== undefined) {
+    return {
+      title: `${address} is in use by another machine`,
+      message: `${address} is in use by a machine with the MAC address ${conflictMac}, so its clients do not reach the cluster.`,
+      help: `Give that machine another address, and exclude ${address} from the range of the DHCP server. A node takes the address as soon as it is free.`,
+      isUrgent: true,
+    }
+  }
+  if (candidates.length === 0) {
+    const reasons = explainExclusions(status).slice(0, 3)
+    const why = reasons.join(' ') || 'No node in its subnet satisfies its constraints.'
+    return {
+      title: `${address} has no candidate`,
+      message: `${address} is unreachable, because no node can hold this floating address. ${why}`,
+      help: `Make a node in the subnet available, or remove the address with ${remove}.`,
+      isUrgent: true,
+    }
+  }
+  if (holders.length === 0) {
+    return {
+      title: `${address} has no holder`,
+      message: `${address} is not held by any reachable node.`,
+      help: `A node that has lost its managers may still hold the address. Otherwise, run "agent node logs NODE" for ${formatNames(candidates.map(nodeName))} to see why no candidate takes it.`,
+      isUrgent: true,
+      expectedMs: electionMs,
+    }
+  }
+  if (holders.length === 1) return undefined
+  return {
+    title: `${address} has several holders`,
+    message: `${address} is held by ${formatNames(holders.map(nodeName))}, because these nodes do not receive each other's ARP or neighbor discovery packets.`,
+    help: `Repair the link between the nodes. If they are at different sites, run ${remove} and add the address again with a constraint that selects one site.`,
+    isUrgent: false,
+    expectedMs: staleReportMs,
+  }
+}
+
+/** Names the holder of each address, and the nodes whose agents are too old to be candidates. */
+export function floatingNotes(view: View, { leaderlessSinceMs }: StatusContext): readonly string[] {
+  return floatingStatuses(view).flatMap((status) => {
+    const { address, holders, excluded } = status
+    if (holders.length !== 1) return []
+    const verb = leaderlessSinceMs === undefined ? 'is' : 'was last'
+    const old = excluded.filter(({ node }) => !supportsFloating(node))
+    return [
+      `The floating address ${address} ${verb} held by ${formatNames(holders.map(nodeName))}.`,
+      ...explainExclusions({ ...status, excluded: old }),
+    ]
+  })
+}
