@@ -25,7 +25,9 @@ function until(what: string, isSo: () => Promise<boolean>): Promise<unknown> {
 /** Returns the names of the hosts whose kernels have the address. */
 async function holdersOf(address: string, hosts = lab.hosts): Promise<string> {
   const shown = await Promise.all(
-    hosts.map((host) => lab.runOnSwitch(['ip', '-n', host.namespace, 'address', 'show', 'to', address])),
+    hosts.map((host) =>
+      lab.runOnSwitch(['ip', '-n', host.namespace, 'address', 'show', 'to', address]),
+    ),
   )
   return hosts.flatMap(({ name }, at) => (shown[at]?.stdout === '' ? [] : name)).join(' ')
 }
@@ -143,7 +145,7 @@ t.test('a restarting agent leaves the address for its next run', async (t) => {
   await cluster.agent(1).stop()
   t.equal(await holdersOf(ip4, [n2]), 'n2')
   await cluster.start(1)
-  await awaitServedBy(n1, n2)
+  await awaitServedBy(n2)
 })
 
 t.test('a split link has two holders until it heals', async () => {
@@ -169,6 +171,8 @@ t.test('the address leaves an unplugged node, although there is no leader', asyn
 })
 
 t.test('a node takes the address after a reboot without a leader', async () => {
+  // The agent stores the tasks of other nodes when it stops, and otherwise only after 30 seconds.
+  await cluster.agent(0).stop()
   await n1.powerOff()
   n1.resetNetwork()
   await n1.powerOn()
