@@ -25,11 +25,13 @@ export interface Trial {
   readonly reason?: string
   /** True if the attempt failed before the new agent had a session with a manager. */
   readonly wasUnconnected?: boolean
+  /** True if the agent was stopped or restarted on purpose, which is not the file's fault. */
+  readonly wasInterrupted?: boolean
 }
 
 /** This node's installed executable, and the means to replace it. */
 export interface Installation {
-  /** Why this node cannot replace its executable, with the remedy. */
+  /** Why this node cannot replace its executable, with the remedy. This may run systemctl. */
   readonly obstacle: () => string | undefined
   readonly installedPath: string
   /** The path to which the new file must be written before `begin`. */
@@ -38,6 +40,8 @@ export interface Installation {
   readonly oldPath: string
   /** The current or last attempt. It is `running` only in the process of the new executable. */
   readonly trial: () => Trial | undefined
+  /** The state level to report. On trial, it does not exceed that of the installed executable. */
+  readonly stateLevel: () => number
   /** The time that the managers must allow for a restart into a new executable. */
   readonly restartMsMax: number
   /**
@@ -47,8 +51,16 @@ export interface Installation {
   readonly begin: (trial: Pick<Trial, 'id' | 'file' | 'receivedBytes'>) => Promise<never>
   /** Extends the time limit, because the agent on trial has reached a manager. */
   readonly noteSession: () => void
-  /** Installs the file that is on trial, and keeps the previous file. */
+  /**
+   * Installs the file that is on trial, and keeps the previous file. If this rejects, the old file is
+   * still installed and the trial continues.
+   */
   readonly confirm: () => Promise<void>
   /** Ends the trial, and returns to the installed file. */
   readonly abandon: (reason: string) => Promise<never>
+  /**
+   * Stops the agent and executes the installed file, which interrupts a trial. Rejects if the file
+   * is missing, in which case nothing has stopped.
+   */
+  readonly restart: () => Promise<never>
 }

@@ -27,6 +27,7 @@ import type {
   JoinSecrets,
 } from '../object/cluster.ts'
 import type { FloatingCommand } from '../object/fleet/floating-address.ts'
+import type { UpgradeChange } from '../object/fleet/upgrade.ts'
 import type { NetworkSpec } from '../object/network.ts'
 import type {
   NodeDescription,
@@ -78,6 +79,8 @@ export type Command =
        */
       readonly nextKey?: { readonly key: ClusterKey; readonly signature?: Uint8Array }
     }
+  /** Starts, resumes, cancels or rolls back an upgrade of the agents. */
+  | { readonly type: 'upgrade.change'; readonly change: UpgradeChange }
   /** Records that a manager is creating a backup. */
   | { readonly type: 'cluster.backedUp' }
   /**

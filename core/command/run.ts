@@ -56,6 +56,7 @@ import {
 } from './objects.ts'
 import { createService, rebalanceService, removeService, updateService } from './service.ts'
 import { reportTasks } from './task.ts'
+import { changeUpgrade } from './upgrade.ts'
 import { removeVolume, reportVolumes, startVolumeTracking } from './volume.ts'
 
 type Runner<Type extends CommandType> = (
@@ -99,6 +100,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'volumes.track': startVolumeTracking,
   'volumes.report': reportVolumes,
   'tasks.report': reportTasks,
+  'upgrade.change': changeUpgrade,
   'host-labels.set': setHostLabels,
   'address.add': addFloatingAddress,
   'address.remove': removeFloatingAddress,

@@ -3,6 +3,7 @@
 
 import type { NodeId } from '../base/id.ts'
 import type { FloatingReport } from './fleet/floating-address.ts'
+import type { ExecutableReport } from './fleet/upgrade.ts'
 import type { Labels, Meta } from './meta.ts'
 
 export type NodeRole = 'worker' | 'manager'
@@ -207,6 +208,8 @@ export interface NodeDescription {
   readonly findings?: readonly Finding[]
   /** Absent if the agent, or the manager that relays its session, is too old to report paths. */
   readonly paths?: PathReport
+  /** Absent if the agent is too old to upgrade itself. */
+  readonly executable?: ExecutableReport
 }
 
 export interface NodeStatus {
