@@ -3,6 +3,7 @@
 import t from 'tap'
 import { asId, type NodeId } from '../../../core/base/id.ts'
 import type { NodeAvailability, NodeDescription } from '../../../core/object/node.ts'
+import { Fleet, fileOf } from '../upgrade/fleet.ts'
 import { SeveralManagers } from './support/several-managers.ts'
 
 const description: NodeDescription = {
@@ -93,4 +94,17 @@ t.test('attempts become rarer while the successor cannot win an election', async
   made.isLinked = (...ends) => ends.includes('n2')
   // Each attempt costs n2 its term. The attempts begin after 3, 33 and 93 seconds.
   t.same(leadersDuring(made, names, 180_000), ['n2', 'n2', 'n2', 'n2'])
+})
+
+t.test('a drained manager keeps the leadership until its upgrade trial ends', async (t) => {
+  const fleet = new Fleet(['m1', 'm2', 'm3'])
+  const { id, version, spec } = fleet.view.get('node', 'm2') ?? t.fail('no node')
+  const drained = { ...spec, availability: 'drain' } as const
+  fleet.managers.post('m1', { type: 'node.update', id, version, spec: drained })
+  fleet.start([fileOf('2.0.0')], { nodeIds: [id], monitorMs: 60_000 })
+  fleet.until(() => fleet.leader() === 'm2')
+  fleet.until(() => fleet.leader() !== 'm2')
+  t.equal(fleet.agent('m2').installed.version, '2.0.0')
+  t.equal(fleet.finish(), 'completed')
+  t.match(fleet.leader(), /^m[13]$/)
 })

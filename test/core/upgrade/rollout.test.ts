@@ -18,7 +18,7 @@ function statusOf({ view, managers: { nowMs } }: Fleet) {
   return {
     problems: conditions.filter(own),
     changes: transitions.filter(own),
-    notes: notesOf(view, { nowMs }),
+    notes: notesOf(view, { nowMs }).filter((note) => !note.includes('has two managers')),
   }
 }
 
