@@ -156,8 +156,9 @@ export class WebThread {
   /** Stops new requests on connections to nodes that do not respond. It checks once a second. */
   #retireSilent(): void {
     const { clock, mesh } = this.#options
-    if (clock.nowMs() < this.#silenceCheckAtMs) return
-    this.#silenceCheckAtMs = clock.nowMs() + silenceCheckMs
+    const nowMs = clock.nowMs()
+    if (nowMs < this.#silenceCheckAtMs) return
+    this.#silenceCheckAtMs = nowMs + silenceCheckMs
     for (const [id, lent] of this.#lent) {
       const place = lent.joined?.backend.place
       if (place === undefined || !('nodeId' in place)) continue
