@@ -28,6 +28,7 @@ import type {
   JoinSecrets,
 } from '../object/cluster.ts'
 import type { JoinTokenCommand } from '../object/fleet/credential.ts'
+import type { FloatingCommand } from '../object/fleet/floating-address.ts'
 import type { UpgradeChange } from '../object/fleet/upgrade.ts'
 import type { NetworkSpec } from '../object/network.ts'
 import type {
@@ -247,6 +248,7 @@ export type Command =
     }
   | { readonly type: 'login.remove'; readonly registry: string }
   | JoinTokenCommand
+  | FloatingCommand
   /**
    * Starts tracking volume locations, even if no service has volumes yet. The command has no effect
    * while any manager is too old to support volumes.

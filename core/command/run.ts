@@ -25,6 +25,7 @@ import {
 import { initCluster, noteBackup, recoverCluster, updateCluster } from './cluster.ts'
 import type { Command, CommandAnswer, CommandType } from './command.ts'
 import type { CommandContext } from './context.ts'
+import { addFloatingAddress, removeFloatingAddress } from './fleet/floating-address.ts'
 import { setHostLabels } from './host-labels.ts'
 import { rotateRoot } from './host-root.ts'
 import { createToken, noteRejection, removeToken } from './join-token.ts'
@@ -105,6 +106,8 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'tasks.report': reportTasks,
   'upgrade.change': changeUpgrade,
   'host-labels.set': setHostLabels,
+  'address.add': addFloatingAddress,
+  'address.remove': removeFloatingAddress,
   'acme.set': setAcme,
   'acme.update': updateAcme,
   'root.made': storeRoot,

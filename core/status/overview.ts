@@ -90,6 +90,8 @@ export interface NodeRow {
   readonly AgentVersion: string
   /** The name of the token with which the node joined. Absent for the built-in tokens. */
   readonly JoinToken?: string
+  /** The floating addresses that the node holds. Absent if there are none. */
+  readonly FloatingAddresses?: readonly string[]
   /**
    * The warnings of `agent doctor` for this node. More serious findings are listed in `Conditions`
    * instead.

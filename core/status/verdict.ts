@@ -44,6 +44,7 @@ const kindWords: ReadonlyMap<string, string> = new Map<ConditionKind, string>([
   ['upgrade', 'an upgrade of the agents is paused or waiting'],
   ['disk', 'a disk is almost full'],
   ['port', 'a published port is unavailable'],
+  ['address', 'a floating address is not working'],
   ['machine', 'a node has a system problem'],
   ['volume', 'a task may be separated from its data'],
   ['clock', 'a clock is wrong'],
