@@ -170,9 +170,9 @@ t.test('the address leaves an unplugged node, although there is no leader', asyn
   t.equal(listed.stdout, 'n1/n1\nn1/n1\n')
 })
 
-t.test('a node takes the address after a reboot without a leader', async () => {
-  // The agent stores the tasks of other nodes when it stops, and otherwise only after 30 seconds.
-  await cluster.agent(0).stop()
+t.test('a stopped node gives the address up, and takes it after a reboot alone', async (t) => {
+  await cluster.must(0, 'stop', '--state-dir', cluster.agent(0).stateDirectory)
+  t.equal(await holdersOf(ip4), '')
   await n1.powerOff()
   n1.resetNetwork()
   await n1.powerOn()
