@@ -23,6 +23,7 @@ const tasks: Readonly<Record<string, readonly string[]>> = {
     'secret',
     'config',
     'network',
+    'address',
     'volume',
     'host',
     'image',

@@ -1,5 +1,5 @@
-// Tests floating IPv4 and IPv6 addresses on a link with two managers and a worker. The switch is the
-// client.
+// Tests floating IPv4 and IPv6 addresses on a link with three nodes. The first two are the
+// candidates, the third runs the tasks, and the switch is the client.
 
 import { existsSync } from 'node:fs'
 import { dirname } from 'node:path'
@@ -10,7 +10,7 @@ import { openBareCluster } from '../support/bare-cluster.ts'
 import { web1 } from '../support/one-node.ts'
 
 t.setTimeout(400_000)
-const cluster = await openBareCluster(t, { managers: 2, workers: 1 })
+const cluster = await openBareCluster(t, { managers: 1, workers: 2 })
 const { lab } = cluster
 const [n1, n2, n3] = [lab.host(0), lab.host(1), lab.host(2)]
 const [ip4, ip6] = ['10.99.0.200', 'fd99::200']
@@ -75,15 +75,15 @@ const lend = (path: string, target = path): readonly string[] => [
   `type=bind,source=${path},target=${target},readonly`,
 ]
 const create = ['service', 'create', '--detach', '--no-resolve-image']
-const onWorker = ['--constraint', 'node.role==worker']
+const onThird = ['--constraint', 'node.hostname==n3']
 await cluster.must(
   0,
-  ...[...create, ...onWorker, '--name', 'web', '-p', '8080:8080', '-p', `${ip4}:8081:8080`],
+  ...[...create, ...onThird, '--name', 'web', '-p', '8080:8080', '-p', `${ip4}:8081:8080`],
   ...['-p', `[${ip6}]:8081:8080`, '--label', `skep.host=shop.lan:8080,${ip4}:8080`, web1],
 )
 await cluster.must(
   0,
-  ...[...create, ...onWorker, '--name', 'echo', '-p', '5300:53/udp'],
+  ...[...create, ...onThird, '--name', 'echo', '-p', '5300:53/udp'],
   ...['/usr', '/lib', '/lib64'].filter((path) => existsSync(path)).flatMap((path) => lend(path)),
   ...[...lend(dirname(process.execPath), '/lent'), web1, '/lent/node', '-e', echoProgram],
 )
@@ -108,7 +108,7 @@ t.test('an address that cannot float is rejected with the reason', async (t) => 
 t.test('every kind of published port and host name is served on the address', async (t) => {
   await setAvailability(n2, 'drain')
   const add = (address: string): Promise<string> =>
-    cluster.must(0, 'address', 'add', '--constraint', 'node.role==manager', address)
+    cluster.must(0, 'address', 'add', '--constraint', 'node.hostname!=n3', address)
   await Promise.all([add(ip4), add('FD99:0::200')])
   await awaitServedBy(n1)
   for (const address of [ip4, ip6]) {
@@ -124,7 +124,7 @@ t.test('every kind of published port and host name is served on the address', as
   const holds = `The floating address ${ip4} is held by n1.`
   await until('the status', async () => (await cluster.cli(0, 'status')).stdout.includes(holds))
   t.match(await cluster.cli(0, 'address', 'ls'), {
-    stdout: /10\.99\.0\.200 +n1 +n1 +node\.role==manager/,
+    stdout: /10\.99\.0\.200 +n1 +n1 +node\.hostname!=n3/,
     stderr: `n2 cannot hold ${ip4}, because it is drained.`,
   })
 })
@@ -158,6 +158,12 @@ t.test('a split link has two holders until it heals', async () => {
 })
 
 t.test('the address leaves an unplugged node, although there is no leader', async (t) => {
+  await cluster.awaitAllReady()
+  await cluster.must(0, 'node', 'promote', n2.name)
+  await until('a second voter', async () => {
+    const [lines, status] = [await cluster.nodes(), await cluster.cli(0, 'status')]
+    return lines.some(({ manager }) => manager === 'Reachable') && status.code === 0
+  })
   for (const [from, to] of [
     [n1, n2],
     [n2, n1],
@@ -190,7 +196,7 @@ t.test('a removed address disappears, and a node that leaves gives up its addres
   await cluster.awaitAllReady()
   await cluster.must(0, 'address', 'rm', ip4, ip6)
   await until('no holder', async () => (await holdersOf(ip4)) + (await holdersOf(ip6)) === '')
-  await cluster.must(0, 'address', 'add', ...onWorker, ip4)
+  await cluster.must(0, 'address', 'add', ...onThird, ip4)
   await until('the worker', async () => (await holdersOf(ip4)) === 'n3')
   await cluster.must(2, 'swarm', 'leave')
   t.equal(await holdersOf(ip4), '')
