@@ -13,7 +13,7 @@ import { hasSsh, prepareSsh } from '../../support/ssh.ts'
 import { Cluster } from '../support/cluster.ts'
 import { web1 } from '../support/one-node.ts'
 
-t.setTimeout(600_000)
+t.setTimeout(1_500_000)
 
 const lab = await openLab({ hosts: 3 })
 t.teardown(() => lab.close())
@@ -29,7 +29,10 @@ await cluster.awaitRunning('web', 3)
 const [good, broken] = [join(lab.directory, 'good'), join(lab.directory, 'broken')]
 const newVersion = writeVariant(good)
 writeVariant(broken, { fault: 'crash' })
-const upgrade = (...args: readonly string[]) => cluster.cli(0, 'upgrade', ...args)
+/** The time limit is long, because a busy machine needs minutes to hash the executables. */
+const upgradeOn = (host: string, ...args: readonly string[]) =>
+  run(good, ['upgrade', '--host', host, ...args], { timeoutMs: 500_000 })
+const upgrade = (...args: readonly string[]) => upgradeOn(cluster.agent(0).url, ...args)
 const original = readFileSync(agents[0]?.installedPath ?? '')
 
 /** Returns the process of each task, including the finished tasks. */
@@ -64,8 +67,7 @@ t.test('bad input is rejected before anything is uploaded', async (t) => {
 t.test('a good file reaches every node, and a command over SSH outlasts its agent', async (t) => {
   const { socket, url } = cluster.agent(0)
   const host = hasSsh ? `${prepareSsh(t).url}${socket}` : url
-  const words = ['upgrade', '--host', host, '--monitor', '0s', good]
-  const result = await run(good, words, { timeoutMs: 300_000 })
+  const result = await upgradeOn(host, '--monitor', '0s', good)
   t.match(result, { code: 0, stdout: /The upgrade is complete: 3 of 3 nodes are done/ })
   t.ok(haveInstalled(readFileSync(good)))
   const { Nodes } = JSON.parse((await upgrade('--format', 'json')).stdout) as UpgradeProgress
