@@ -6,12 +6,12 @@
 //   update:  apply a batch of changes, then delete flows to removed tasks (two steps)
 //   detach:  remove everything
 //
-// Four descriptors stay open: the namespace, two DNS sockets and a netfilter socket. The netfilter
+// The namespace, two DNS sockets and a netfilter socket stay open. The netfilter
 // socket is kept because closing it makes the kernel wait until all CPUs have seen the last change
 // (about 10 ms). Without nf_tables there is no redirect and there are no maps. The sockets then
 // listen on port 53, and service names resolve to task addresses.
 
-import { existsSync } from 'node:fs'
+import { existsSync, fstatSync } from 'node:fs'
 import { parseIp } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NetworkId } from '../../core/base/id.ts'
@@ -27,7 +27,7 @@ import {
   removeRedirect,
 } from '../../net/dns/redirect.ts'
 import type { DnsResponder } from '../../net/dns/responder.ts'
-import { type DnsServer, serveDns } from '../../net/dns/server.ts'
+import { closeDnsSockets, type DnsServer, serveDns } from '../../net/dns/server.ts'
 import type { ZoneView } from '../../net/dns/zone.ts'
 import { closeNamespace, inNamespace, openNamespace } from '../../net/linux/namespace.ts'
 import {
@@ -38,6 +38,7 @@ import {
 } from '../../net/linux/netlink/conntrack.ts'
 import { NETLINK_NETFILTER, NetlinkSocket } from '../../net/linux/netlink/netlink-socket.ts'
 import { Nftables, type NftOperation } from '../../net/linux/netlink/nftables.ts'
+import { forgetSocket, keepSocket, servingPhase } from '../../net/linux/sockets/kept-sockets.ts'
 import { localAddress, openTcpListener, openUdpSocket } from '../../net/linux/sockets/socket.ts'
 import type { SocketAddress } from '../../net/linux/sockets/socket-address.ts'
 import { closeFd, hasErrno } from '../../net/native/ffi.ts'
@@ -221,12 +222,13 @@ export class ContainerDns {
    * kernel to finish the changes.
    */
   stop(): void {
-    this.#stop(removeRedirect)
+    // During a restart the sockets stay open, and the redirect must keep leading to them.
+    this.#stop(servingPhase() === 'stopping' ? [] : removeRedirect)
   }
 
   /** Stops serving DNS and closes the remaining descriptors. It is safe to call this twice. */
   leave(): void {
-    this.#stop(removeRedirect)
+    this.stop()
     this.#closeInside()
   }
 
@@ -250,13 +252,13 @@ export class ContainerDns {
   // virtual IPs. If the redirect cannot be installed, the sockets listen on port 53 instead.
 
   #enter(): DnsSockets {
+    const owner = `${this.place.taskId}/${fstatSync(this.#namespace).ino}`
     const open = (port: number): DnsSockets =>
-      inNamespace(this.#namespace, () => openDnsSockets({ host: dnsHost, port }))
+      inNamespace(this.#namespace, () => openDnsSockets({ host: dnsHost, port }, owner))
     const sockets = open(0)
     try {
       if (this.#redirect(sockets)) return sockets
-      closeFd(sockets.datagramFd)
-      closeFd(sockets.streamFd)
+      closeDnsSockets(sockets)
       return open(dnsPort)
     } finally {
       this.#setMaps()
@@ -371,14 +373,18 @@ function openNetfilter(): NetlinkSocket | undefined {
 
 /**
  * Opens the UDP and TCP sockets in the thread's current network namespace. The address does not
- * have to exist yet. On failure, throws an error with the errno and leaves no socket open.
+ * have to exist yet. Sockets from before a restart are reused if `owner` and the address are the
+ * same. On failure, throws an error with the errno and leaves no socket open.
  */
-export function openDnsSockets(at: SocketAddress): DnsSockets {
+export function openDnsSockets(at: SocketAddress, owner: string): DnsSockets {
   const address = { ...at, isFreeBind: true }
-  const datagramFd = openUdpSocket(address)
+  const place = `${at.host} ${at.port} ${owner}`
+  const datagramFd = keepSocket(`dns udp ${place}`, () => openUdpSocket(address))
   try {
-    return { datagramFd, streamFd: openTcpListener(address) }
+    const streamFd = keepSocket(`dns tcp ${place}`, () => openTcpListener(address))
+    return { datagramFd, streamFd }
   } catch (error) {
+    forgetSocket(datagramFd)
     closeFd(datagramFd)
     throw error
   }

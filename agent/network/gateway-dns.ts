@@ -62,7 +62,7 @@ export class GatewayDns {
       this.#respond(id, query, client)
     try {
       // The sockets can be bound even if the bridge does not have this address yet.
-      const sockets = openDnsSockets({ host: gateway, port: dnsPort })
+      const sockets = openDnsSockets({ host: gateway, port: dnsPort }, 'gateway')
       this.#servers.set(gateway, serveDns({ ...sockets, respond, log: this.#options.log }))
       this.#refused.delete(gateway)
     } catch (error) {

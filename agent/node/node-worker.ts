@@ -17,6 +17,7 @@ import type { NodeVolumes } from '../../core/object/volume.ts'
 import { createIngress, type Ingress } from '../../net/balance/ingress.ts'
 import { startWorker } from '../../net/base/assets.ts'
 import { linuxFeatures } from '../../net/linux/features.ts'
+import { servingPhase, startServing } from '../../net/linux/sockets/kept-sockets.ts'
 import { openDataPlane } from '../../net/overlay/data-plane.ts'
 import type { DataPlane } from '../../net/overlay/plane.ts'
 import { isAccessSelection } from '../../net/wire/log-messages.ts'
@@ -64,6 +65,8 @@ export interface NodeWorkerParts {
 
 /** How long a leaving node waits for active connections to its published ports. */
 const leaveDrainMs = 7_000
+/** How long clients that arrived during a restart wait for this node to reach a manager. */
+const sessionWaitMs = 1_500
 
 export class NodeWorker {
   readonly executor: Executor
@@ -82,6 +85,8 @@ export class NodeWorker {
   readonly #authClient: AuthClient
   #overlay: OverlayState = emptyOverlay
   #hosts: HostTable = emptyHostTable
+  #isListed = false
+  #isAssigned = false
 
   constructor(options: NodeOptions, parts: NodeWorkerParts) {
     const { stateDirectory, filesDirectory, markBit, damages, clock, log, onFatal } = options
@@ -205,7 +210,20 @@ export class NodeWorker {
   assign(assignments: Assignments): void {
     this.paths.assign(assignments)
     this.host.assign(assignments)
-    if (assignments.isComplete) this.#accessLogs.cleanUpSoon()
+    if (!assignments.isComplete) return
+    this.#accessLogs.cleanUpSoon()
+    this.#isAssigned = true
+    if (this.#isListed) startServing()
+  }
+
+  /**
+   * Lets in the clients that have waited during a restart. The tables from the disk are enough to
+   * serve them, but a session also brings current tables and a path to nodes behind NAT.
+   */
+  #noteListed(): void {
+    this.#isListed = true
+    if (this.#isAssigned) startServing()
+    else if (servingPhase() === 'waiting') this.#options.clock.after(sessionWaitMs, startServing)
   }
 
   /** Reads the log of a task's container, or the access log of a service. */
@@ -328,6 +346,7 @@ export class NodeWorker {
       node: () => description.templateNode(),
       leaseOverMs: () => this.lease.overMs(),
       onEngine: () => description.engineFound(),
+      onListed: () => this.#noteListed(),
       onEngineLost: (reason) => description.engineLost(reason),
     })
   }

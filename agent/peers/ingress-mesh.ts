@@ -11,12 +11,12 @@
 // Nothing is read from the client before the confirmation arrives, so another task can be tried
 // after a failure.
 
-import { CodedError } from '../../core/base/error.ts'
+import { CodedError, hasCode } from '../../core/base/error.ts'
 import { asId, type NodeId, type TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { RemoteBackend } from '../../net/balance/backend.ts'
 import type { Ingress } from '../../net/balance/ingress.ts'
-import type { DatagramPipe, MeshDialer } from '../../net/balance/mesh/mesh.ts'
+import type { DatagramEvents, DatagramPipe, MeshDialer } from '../../net/balance/mesh/mesh.ts'
 import {
   type ClientAddress,
   type MeshTarget,
@@ -25,6 +25,7 @@ import {
 import { withDeadline } from '../../net/base/abort.ts'
 import { FrameReader, withLength } from '../../net/base/length-prefix.ts'
 import type { StreamHandler } from '../../net/cluster/connection.ts'
+import { servingPhase } from '../../net/linux/sockets/kept-sockets.ts'
 import { count, refine, struct, text } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { Clock } from '../base/clock.ts'
@@ -108,7 +109,11 @@ export function meshHandlers(options: {
     streams: {
       [meshKinds.ping]: {
         from: ['manager', 'worker'],
-        handle: async (_peer, stream) => stream.end(),
+        handle: async (_peer, stream) => {
+          // The other node keeps its clients away until this agent can serve them.
+          if (servingPhase() === 'serving') return stream.end()
+          throw new CodedError('unavailable', 'the agent is restarting')
+        },
       },
       [meshKinds.connect]: {
         from: ['manager', 'worker'],
@@ -157,7 +162,7 @@ const readTarget = struct<MeshTarget>('header', {
 interface PipeOptions {
   readonly stopped: AbortController
   readonly onMessage: (data: Uint8Array) => void
-  readonly onFailed: () => void
+  readonly onFailed: DatagramEvents['onFailed']
 }
 
 /**
@@ -169,11 +174,11 @@ function datagramPipe(opening: Promise<MuxStream>, options: PipeOptions): Datagr
   let stream: MuxStream | undefined
   let waiting: Buffer[] = []
   let waitingBytes = 0
-  const fail = (): void => {
+  const fail = (error?: unknown): void => {
     if (stopped.signal.aborted) return
     stopped.abort()
     stream?.reset()
-    onFailed()
+    onFailed(hasCode(error, 'unavailable', 'timeout'))
   }
   const write = (data: Buffer): void => {
     waitingBytes += data.length

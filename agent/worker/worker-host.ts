@@ -69,6 +69,8 @@ export interface WorkerHostOptions {
   readonly leaseOverMs: () => number
   /** Called whenever the engine becomes reachable. Its version may have changed. */
   readonly onEngine: () => void
+  /** Called after the running containers have been adopted. */
+  readonly onListed?: () => void
   readonly onEngineLost: (reason: string) => void
   readonly onFatal: (error: unknown) => void
 }
@@ -347,6 +349,7 @@ export class WorkerHost {
         this.#follow(taskId, started)
       }
       this.#dispatch({ type: 'listed', nowMs: this.#nowMs(), containers })
+      this.#options.onListed?.()
       this.#options.usage?.started()
     } catch (error) {
       this.#options.log('warn', 'engine.list-failed', { error: reasonOf(error) })

@@ -7,12 +7,14 @@
 //
 // Each flow to a task on this node has its own connected socket. The kernel can therefore assign
 // each response to its flow, and can report a closed port. A flow to a task on another node uses
-// the tunnel (mesh/tunnel-datagrams.ts) or the multiplexer.
+// the tunnel (mesh/tunnel-datagrams.ts) or the multiplexer. While that node cannot take a flow,
+// its datagrams are held (restart/held-datagrams.ts).
 
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { EAGAIN } from '../linux/constants.ts'
 import { EPOLLIN } from '../linux/sockets/epoll.ts'
+import { addSocketUser, forgetSocket, servingPhase } from '../linux/sockets/kept-sockets.ts'
 import { localAddressKey, responseControl } from '../linux/sockets/packet-info.ts'
 import type { PolledDescriptor } from '../linux/sockets/poller.ts'
 import { openUdpSocket } from '../linux/sockets/socket.ts'
@@ -35,12 +37,16 @@ import type { ClientAddress } from './mesh/mesh-target.ts'
 import { TunnelDatagrams } from './mesh/tunnel-datagrams.ts'
 import type { PortOptions, PortState, ProtocolPort } from './published-port.ts'
 import { type RelayTools, relayTools } from './relay-tools.ts'
+import { workOffBacklog } from './restart/backlog.ts'
+import { type Datagram, HeldDatagrams, UnansweredDatagrams } from './restart/held-datagrams.ts'
 
 /**
  * The maximum number of datagram batches that are read from one socket before other sockets are
  * served.
  */
 const batchesPerTurn = 8
+/** Before a restart, the port waits until no datagram has passed for this long. */
+const quietMs = 200
 
 /** Identifies a client's address and port, and the local address. */
 type FlowKey = string
@@ -58,7 +64,8 @@ interface DatagramFlow extends ClientFlow {
    * datagrams go through the multiplexer.
    */
   readonly isPolled: boolean
-  readonly send: (data: Uint8Array) => void
+  /** `atMs` is the arrival time of a datagram that was held. */
+  readonly send: (data: Uint8Array, atMs?: number) => void
 }
 
 interface TaskPipe extends DatagramEvents {
@@ -75,15 +82,32 @@ export class UdpPort implements ProtocolPort {
   #socket: PolledDatagrams | undefined
   #state: PortState = { state: 'starting' }
   #refused = 0
+  readonly #held: HeldDatagrams<Client>
+  #removeUser: (() => void) | undefined
 
   constructor(options: PortOptions) {
     this.#options = options
     this.pool = new BackendPool(options.mesh.silentNodes)
+    this.#held = new HeldDatagrams({
+      clock: options.clock,
+      holdMs: options.limits.holdMs,
+      send: (datagram, from) => this.#deliver(datagram, from),
+      onDropped: () => {
+        this.#refused += 1
+      },
+    })
     listenWithRetries(options, {
       protocol: 'udp',
       signal: this.#closing.signal,
       listen: () => {
-        this.#socket = this.#openListener(relayTools())
+        const socket = this.#openListener(relayTools())
+        this.#socket = socket
+        this.#removeUser = addSocketUser({
+          start: (hasBacklog) => {
+            if (hasBacklog) socket.resume()
+          },
+          stop: () => socket.pause(),
+        })
       },
       onState: (state) => {
         this.#state = state
@@ -92,7 +116,16 @@ export class UdpPort implements ProtocolPort {
   }
 
   state(): PortState {
-    return { ...this.#state, connections: this.#flows.size, held: 0, refused: this.#refused }
+    const held = this.#held.size
+    return { ...this.#state, connections: this.#flows.size, held, refused: this.#refused }
+  }
+
+  /** Reports whether the responses to the datagrams that were read have probably been sent. */
+  finish(): boolean {
+    const sinceMs = this.#options.clock.nowMs() - quietMs
+    const isQuiet = ({ flows }: TaskBackend): boolean =>
+      [...flows].every((flow) => flow.activeAtMs() <= sinceMs)
+    return this.#held.size === 0 && this.pool.all().every(isQuiet)
   }
 
   /**
@@ -120,6 +153,8 @@ export class UdpPort implements ProtocolPort {
   close(): void {
     this.#closing.abort()
     for (const flow of this.pool.all().flatMap(({ flows }) => [...flows])) flow.destroy()
+    this.#held.close()
+    this.#removeUser?.()
     this.#socket?.close()
     this.#socket = undefined
   }
@@ -185,7 +220,8 @@ export class UdpPort implements ProtocolPort {
   #openListener(tools: RelayTools): PolledDatagrams {
     const socket = new PolledDatagrams({
       tools,
-      fd: openPortSocket(this.#options, (address) =>
+      isListener: true,
+      fd: openPortSocket(this.#options, 'udp', (address) =>
         // Free binding permits a source address that is local only through a route. It would
         // also let a port bind to an address that this node does not have.
         openUdpSocket({
@@ -217,27 +253,34 @@ export class UdpPort implements ProtocolPort {
 
   #receive(data: Uint8Array, from: Client): void {
     if (this.#closing.signal.aborted) return
-    const { key } = from
-    const flow = this.#flows.get(key) ?? this.#begin(from)
-    if (flow === undefined) {
-      this.#refused += 1
-      return
-    }
-    this.#pass(key, flow, data)
+    const datagram = { data, atMs: this.#options.clock.nowMs() }
+    if (!this.#deliver(datagram, from)) this.#held.add(datagram, from)
   }
 
-  #pass(key: FlowKey, flow: DatagramFlow, data: Uint8Array): void {
+  /** Sends or drops the datagram. Returns false if it must wait for another node instead. */
+  #deliver({ data, atMs }: Datagram, from: Client): boolean {
+    const flow = this.#flows.get(from.key) ?? this.#begin(from)
+    if (flow === 'wait') return false
+    if (flow === undefined) this.#refused += 1
+    else this.#pass(from.key, flow, data, atMs)
+    return true
+  }
+
+  #pass(key: FlowKey, flow: DatagramFlow, data: Uint8Array, atMs?: number): void {
     this.#flows.delete(key)
     this.#flows.set(key, flow)
-    flow.send(data)
+    flow.send(data, atMs)
   }
 
-  #begin(from: Client): DatagramFlow | undefined {
-    const { clock, limits } = this.#options
+  #begin(from: Client): DatagramFlow | 'wait' | undefined {
+    const { clock, limits, mesh } = this.#options
     const tried = new Set<TaskBackend>()
     for (;;) {
       const backend = this.pool.pick(clock.nowMs(), tried, from.address)
       if (backend === undefined) return undefined
+      const { place } = backend
+      // The pool chooses a silent node only if there is no other.
+      if ('nodeId' in place && mesh.silentNodes?.has(place.nodeId) === true) return 'wait'
       tried.add(backend)
       const [oldest] = this.#flows.values()
       if (this.#flows.size >= limits.udpFlowsPerPortMax) oldest?.destroy()
@@ -269,17 +312,20 @@ export class UdpPort implements ProtocolPort {
       this.pool.sweep()
     }
     const events: DatagramEvents = {
-      onFailed: () => {
+      onFailed: (isRefused = false) => {
         if ('nodeId' in place) this.#options.mesh.silentNodes?.add(place.nodeId)
         noteFailure(backend, clock.nowMs())
         destroy()
+        for (const datagram of unanswered?.toRepeat(isRefused) ?? []) this.#held.add(datagram, from)
       },
       onMessage: (data) => {
+        unanswered?.noteResponse()
         meter.noteBytes(data.length, false)
         if (this.#socket !== undefined) from.answer(data)
       },
     }
     const { place } = backend
+    const unanswered = 'nodeId' in place ? new UnansweredDatagrams() : undefined
     const client = { address: from.address, port: from.port }
     const upstream =
       'address' in place
@@ -291,9 +337,10 @@ export class UdpPort implements ProtocolPort {
       isAwaited: () => false,
       received: () => received,
       isPolled: upstream instanceof PolledDatagrams || upstream instanceof TunnelDatagrams,
-      send: (data) => {
+      send: (data, atMs) => {
         received += 1
         meter.noteBytes(data.length, true)
+        unanswered?.noteSent(data, atMs ?? meter.activeAtMs())
         upstream.send(data)
       },
       end: destroy,
@@ -331,6 +378,8 @@ export interface PolledDatagramsPlan {
   readonly tools: RelayTools
   /** The socket takes ownership of this descriptor. */
   readonly fd: number
+  /** True for the socket of a published port, which is kept during a restart. */
+  readonly isListener?: true
   /**
    * `index` locates the sender's address in `tools.datagrams`. The address and the data are valid
    * only during the call.
@@ -347,13 +396,14 @@ export interface PolledDatagramsPlan {
 export class PolledDatagrams implements PolledDescriptor {
   readonly #plan: PolledDatagramsPlan
   #isOpen = true
+  #isWatched = false
+  #cancelBacklog: (() => void) | undefined
 
   /** Closes the descriptor and throws `unavailable` if the poller cannot watch it. */
   constructor(plan: PolledDatagramsPlan) {
     this.#plan = plan
-    const { calls, poller } = plan.tools
-    if (poller.add(plan.fd, EPOLLIN, this)) return
-    calls.close(plan.fd)
+    if ((plan.isListener === true && servingPhase() !== 'serving') || this.#watch()) return
+    this.close()
     throw new CodedError('unavailable', 'the kernel cannot watch any more sockets')
   }
 
@@ -370,21 +420,57 @@ export class PolledDatagrams implements PolledDescriptor {
   close(): void {
     if (!this.#isOpen) return
     this.#isOpen = false
-    this.#plan.tools.poller.forget(this.#plan.fd)
-    this.#plan.tools.calls.close(this.#plan.fd)
+    const { fd, tools, isListener } = this.#plan
+    if (isListener === true) {
+      // Another process may hold the socket, so closing would not remove it from epoll.
+      this.pause()
+      forgetSocket(fd)
+    } else tools.poller.forget(fd)
+    tools.calls.close(fd)
+  }
+
+  /** Stops reading. Datagrams then wait in the kernel, and the socket can still send. */
+  pause(): void {
+    this.#cancelBacklog?.()
+    if (this.#isWatched) this.#plan.tools.poller.remove(this.#plan.fd)
+    this.#isWatched = false
+  }
+
+  /** Starts reading, beginning with the datagrams that have waited. */
+  resume(): void {
+    this.#cancelBacklog = workOffBacklog(
+      () => this.#read(1),
+      () => {
+        if (!this.#watch()) this.resume()
+      },
+    )
   }
 
   onReady(): void {
+    this.#read(batchesPerTurn)
+  }
+
+  #watch(): boolean {
+    this.#isWatched = this.#plan.tools.poller.add(this.#plan.fd, EPOLLIN, this)
+    return this.#isWatched
+  }
+
+  /** Reports whether the socket has no more datagrams. */
+  #read(batchesMax: number): boolean {
     const { fd, tools, onMessage } = this.#plan
     const { datagrams } = tools
-    for (let batch = 0; batch < batchesPerTurn && this.#isOpen; batch++) {
+    for (let batch = 0; batch < batchesMax && this.#isOpen; batch++) {
       const count = datagrams.receive(fd)
-      if (count < 0) return this.#check(count)
+      if (count < 0) {
+        this.#check(count)
+        return true
+      }
       for (let index = 0; index < count && this.#isOpen; index++) {
         onMessage(datagrams.bytesOf(index), index)
       }
-      if (datagrams.isDrained) return
+      if (datagrams.isDrained) return true
     }
+    return false
   }
 
   #check(result: number): void {

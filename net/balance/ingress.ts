@@ -21,6 +21,7 @@ import type { HostTable } from '../../core/dispatch/host-table.ts'
 import { defaultIngressPolicy, type IngressPolicy } from '../../core/object/ingress-policy.ts'
 import type { PortReport, PortTotals } from '../../core/object/port-report.ts'
 import { listenerKey, type PortProtocol } from '../../core/object/service.ts'
+import { addSocketUser, servingPhase } from '../linux/sockets/kept-sockets.ts'
 import {
   type BackendAddress,
   BackendPool,
@@ -194,6 +195,7 @@ class NodeIngress {
    */
   #carriers: Carriers | undefined
   #sweeping: Promise<void> | undefined
+  readonly #removeUser = addSocketUser({ finish: (elapsedMs) => this.#finish(elapsedMs) })
 
   constructor(options: HostsOptions) {
     this.#options = options
@@ -389,6 +391,8 @@ class NodeIngress {
     readonly streams: readonly TaskConnector[]
     readonly datagrams: readonly UdpPort[]
   } {
+    // The other node then chooses another task, or holds the client until this agent is back.
+    if (servingPhase() === 'stopping') return { streams: [], datagrams: [] }
     if (this.#carriers === undefined) {
       const entries = [...this.#entries.values()].filter(({ row }) => row.isHostMode !== true)
       const ports = [...entries.map(({ port }) => port), ...this.#leaving]
@@ -468,6 +472,11 @@ class NodeIngress {
     }
   }
 
+  #finish(elapsedMs: number): boolean {
+    const parts = [...this.#ports(), this.#hosts]
+    return parts.map((part) => part.finish?.(elapsedMs) ?? true).every((isDone) => isDone)
+  }
+
   #ports(): readonly ProtocolPort[] {
     return [...[...this.#entries.values()].map((entry) => entry.port), ...this.#leaving]
   }
@@ -495,6 +504,7 @@ class NodeIngress {
 
   async #close(): Promise<void> {
     this.#closing.abort()
+    this.#removeUser()
     for (const port of this.#ports()) port.close()
     for (const { pool } of this.#owners()) {
       for (const backend of pool.all()) for (const flow of [...backend.flows]) flow.destroy()

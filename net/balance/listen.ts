@@ -6,6 +6,7 @@ import { formatIp, isLoopback, parseIp } from '../../core/base/address.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { addressesOverlap, withAddress } from '../../core/object/service.ts'
+import { keepSocket } from '../linux/sockets/kept-sockets.ts'
 import { localAddress, type openTcpListener, openUdpSocket } from '../linux/sockets/socket.ts'
 import type { SocketAddress } from '../linux/sockets/socket-address.ts'
 import { closeFd } from '../native/ffi.ts'
@@ -55,10 +56,23 @@ export function listenWithRetries(
 export type ListenAddress = Pick<PortOptions, 'port' | 'hostAddress'>
 
 /**
+ * Returns the port's socket from before a restart, or opens a new one. Call `forgetSocket` before
+ * closing it. Throws like `bindPort`.
+ */
+export function openPortSocket(
+  address: ListenAddress,
+  protocol: 'tcp' | 'udp',
+  open: typeof openTcpListener,
+): number {
+  const name = `port ${protocol} ${address.hostAddress ?? '*'} ${address.port}`
+  return keepSocket(name, () => bindPort(address, open))
+}
+
+/**
  * Opens a socket on the port's address. Without an address, opens a dual-stack socket, or an IPv4
  * socket on a host without IPv6. On failure, throws an error that contains the errno.
  */
-export function openPortSocket(
+function bindPort(
   { port, hostAddress }: ListenAddress,
   open: typeof openTcpListener,
 ): number {

@@ -25,6 +25,7 @@ import { readProxyHeader } from './proxy-header.ts'
 import { encodeProxyHeader } from './proxy-protocol.ts'
 import type { PortOptions, PortState, ProtocolPort } from './published-port.ts'
 import { relayTools } from './relay-tools.ts'
+import { finishFlows } from './restart/finish-flows.ts'
 import { StreamRelay } from './stream-relay.ts'
 import { type ConnectRequest, TaskConnector, type Upstream } from './task-connector.ts'
 import { discardUpstream } from './web/upstream-descriptor.ts'
@@ -113,7 +114,15 @@ export class TcpPort implements ProtocolPort {
     this.connector.expire(nowMs)
     // The listening socket is offered to the web thread again. An earlier attempt may have failed
     // because no file descriptor was free.
-    if (this.#borrower !== undefined) this.lend(this.#borrower)
+    this.#offerSocket()
+  }
+
+  /** Closes the connections that may end before a restart, and reports whether all have ended. */
+  finish(elapsedMs: number): boolean {
+    const flows = this.pool.all().flatMap(({ flows }) => [...flows])
+    const isDone = finishFlows(flows, { nowMs: this.#options.clock.nowMs(), elapsedMs })
+    const isConnecting = this.pool.all().some(({ connecting }) => connecting > 0)
+    return isDone && !isConnecting && this.#admission.count === this.#relays.size
   }
 
   /**
@@ -170,7 +179,12 @@ export class TcpPort implements ProtocolPort {
         if (isExhausted) this.full.note(outOfDescriptors)
         this.#isExhausted = isExhausted
       },
+      onLendable: () => this.#offerSocket(),
     })
+    this.#offerSocket()
+  }
+
+  #offerSocket(): void {
     if (this.#borrower !== undefined) this.lend(this.#borrower)
   }
 

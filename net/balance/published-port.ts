@@ -71,6 +71,8 @@ export interface ProtocolPort {
   readonly state: () => PortState
   readonly wake: (isDraining: (backend: TaskBackend) => boolean) => void
   readonly close: () => void
+  /** Works like `SocketUser.finish`. */
+  readonly finish?: (elapsedMs: number) => boolean
   /** Closes the connections that have been idle for too long. */
   readonly expire: (nowMs: number) => void
 }

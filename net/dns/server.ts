@@ -13,14 +13,22 @@ import { FairShare } from '../../core/base/fair-share.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { FrameReader, withLength } from '../base/length-prefix.ts'
 import { DatagramSocket } from '../linux/sockets/datagram-socket.ts'
+import { MSG_DONTWAIT } from '../linux/constants.ts'
+import { addSocketUser, forgetSocket, servingPhase } from '../linux/sockets/kept-sockets.ts'
+import { copyDescriptor } from '../linux/sockets/socket.ts'
+import { encodeSocketAddress, type SocketAddress } from '../linux/sockets/socket-address.ts'
 import { makeTcpServer } from '../linux/sockets/tcp-socket.ts'
-import { closeFd } from '../native/ffi.ts'
+import { closeFd, fastLibc } from '../native/ffi.ts'
 import type { DnsTransport } from './message.ts'
 
 /** The maximum number of TCP connections per server. A resolver needs only one at a time. */
 const connectionsMax = 64
 /** RFC 7766 section 6.2.3 recommends an idle timeout of a few seconds. */
 const idleMs = 10_000
+/** The queue holds the connections that arrive during a restart of the agent. */
+const backlog = 4_096
+/** Before a restart, clients that are connected get this long to send their queries. */
+const connectionsMs = 500
 
 /** The source address and the transport of a query. */
 export interface DnsClient {
@@ -51,50 +59,78 @@ export interface DnsServerOptions {
 }
 
 /**
- * Serves DNS on the sockets until the server is closed. On failure, closes both sockets and throws
- * with the errno.
+ * Serves DNS on the sockets until the server is closed. Around a restart of the agent, queries wait
+ * in the kernel (kept-sockets.ts). On failure, closes both sockets and throws with the errno.
  */
 export function serveDns(options: DnsServerOptions): DnsServer {
-  const datagrams = serveDatagrams(options)
+  const { datagramFd, streamFd, log } = options
   const connections = new FairShare<Connection>(connectionsMax)
-  const server = serveConnections(options, connections)
+  let readers: { readonly close: () => void }[] = []
+  let pendingCount = 0
   let isClosed = false
-  return {
-    close: () => {
-      if (isClosed) return
-      isClosed = true
-      datagrams.close()
-      server.close()
-      for (const connection of connections.all()) connection.destroy()
-    },
+  const respond: Respond = (query, client) => {
+    const answer = options.respond(query, client)
+    if (!(answer instanceof Promise)) return answer
+    pendingCount += 1
+    return answer.finally(() => {
+      pendingCount -= 1
+    })
   }
+  const send = (answer: Uint8Array | undefined, to: SocketAddress): void => {
+    // A response that cannot be delivered affects only that client, so errors are ignored.
+    if (answer === undefined || isClosed) return
+    const name = encodeSocketAddress(to)
+    fastLibc().sendto(datagramFd, answer, answer.length, MSG_DONTWAIT, name, name.length)
+  }
+  const onMessage = (query: Uint8Array, from: SocketAddress): void => {
+    const answer = respond(query, { address: from.host, transport: 'udp' })
+    if (answer instanceof Promise) void answer.then((found) => send(found, from))
+    else send(answer, from)
+  }
+  const onError = (error: Error): void => log('debug', 'dns.datagram-failed', { reason: error.message })
+  // Node can stop reading only by closing a descriptor, so it receives duplicates.
+  const start = (): void => {
+    readers.push(new DatagramSocket({ fd: copyDescriptor(datagramFd), onMessage, onError }))
+    readers.push(serveConnections({ streamFd: copyDescriptor(streamFd), respond, log }, connections))
+  }
+  const stop = (): void => {
+    for (const reader of readers) reader.close()
+    readers = []
+  }
+  const finish = (elapsedMs: number): boolean =>
+    pendingCount === 0 && (elapsedMs >= connectionsMs || [...connections.all()].length === 0)
+  let removeUser: (() => void) | undefined
+  const close = (): void => {
+    if (isClosed) return
+    isClosed = true
+    removeUser?.()
+    stop()
+    closeDnsSockets(options)
+    for (const connection of connections.all()) connection.destroy()
+  }
+  try {
+    if (servingPhase() === 'serving') start()
+  } catch (error) {
+    close()
+    throw error
+  }
+  const startLate = (hasBacklog: boolean): void => {
+    if (hasBacklog) start()
+  }
+  removeUser = addSocketUser({ start: startLate, stop, finish })
+  return { close }
 }
 
-function serveDatagrams({ datagramFd, streamFd, respond, log }: DnsServerOptions): DatagramSocket {
-  try {
-    const socket: DatagramSocket = new DatagramSocket({
-      fd: datagramFd,
-      onMessage: (query, from) => {
-        const answered = (answer: Uint8Array | undefined): void => {
-          if (answer !== undefined) socket.send(answer, from)
-        }
-        const answer = respond(query, { address: from.host, transport: 'udp' })
-        if (answer instanceof Promise) void answer.then(answered)
-        else answered(answer)
-      },
-      // A response that cannot be delivered affects only that client, so the error is merely
-      // logged.
-      onError: (error) => log('debug', 'dns.datagram-failed', { reason: error.message }),
-    })
-    return socket
-  } catch (error) {
-    closeFd(streamFd)
-    throw error
+/** Closes sockets that no server owns. */
+export function closeDnsSockets(sockets: Pick<DnsServerOptions, 'datagramFd' | 'streamFd'>): void {
+  for (const fd of [sockets.datagramFd, sockets.streamFd]) {
+    forgetSocket(fd)
+    closeFd(fd)
   }
 }
 
 function serveConnections(
-  { streamFd, respond, log }: DnsServerOptions,
+  { streamFd, respond, log }: Omit<DnsServerOptions, 'datagramFd'>,
   connections: FairShare<Connection>,
 ): Server {
   const server = makeTcpServer({
@@ -111,7 +147,7 @@ function serveConnections(
     },
     onError: (error) => log('warn', 'dns.listen-failed', { reason: error.message }),
   })
-  return server.listen({ fd: streamFd })
+  return server.listen({ fd: streamFd }, backlog)
 }
 
 /**

@@ -10,6 +10,7 @@ import { openTmpfs } from './mount.ts'
 const MFD_CLOEXEC = 1
 /** Makes the memfd executable, even if vm.memfd_noexec sets a different default. */
 const MFD_EXEC = 16
+const F_DUPFD = 0
 const F_DUPFD_CLOEXEC = 1030
 /** These system call numbers are the same on all architectures. */
 const pidfdOpen = 434n
@@ -54,6 +55,20 @@ export function spawnProgram({ path, descriptors }: Spawned): number {
     return pid.readInt32LE()
   } finally {
     functions.posix_spawn_file_actions_destroy(actions)
+    for (const copy of copies) closeFd(copy)
+  }
+}
+
+/**
+ * Calls `spawn` with duplicates of the descriptors, which the programs that it starts inherit under
+ * the same numbers. Unlike `Spawned.descriptors`, there may be any number of them.
+ */
+export function withInheritable<T>(fds: readonly number[], spawn: (copies: readonly number[]) => T): T {
+  const copies: number[] = []
+  try {
+    for (const fd of fds) copies.push(copyOf(fd, F_DUPFD))
+    return spawn(copies)
+  } finally {
     for (const copy of copies) closeFd(copy)
   }
 }
@@ -103,8 +118,8 @@ function raise(fd: number): number {
   }
 }
 
-function copyOf(fd: number): number {
-  const copy = libc().fcntl(fd, F_DUPFD_CLOEXEC, BigInt(copiesFrom))
+function copyOf(fd: number, command = F_DUPFD_CLOEXEC): number {
+  const copy = libc().fcntl(fd, command, BigInt(copiesFrom))
   return checked(`copy of descriptor ${fd}`, copy)
 }
 

@@ -118,6 +118,8 @@ export class WebClient {
   /** The name of the website whose TLS certificate was presented to this client. */
   #shownName = ''
   #isHttp2 = false
+  #hasRequested = false
+  #isWindingDown = false
   #idleMsMax: number
   #linkCount = 0
   // The result of the last lookup is cached, because most clients repeatedly request the same host
@@ -160,6 +162,12 @@ export class WebClient {
     else this.#connection.retire()
   }
 
+  /** Closes the connection after the next response. A quiet connection gets no further request. */
+  windDown(isQuiet: boolean): void {
+    this.#isWindingDown = true
+    if (this.#hasRequested && isQuiet) this.retire()
+  }
+
   /** Enforces the timeouts. It is called once a second. */
   expire(nowMs: number): void {
     const { stream } = this
@@ -183,6 +191,8 @@ export class WebClient {
   }
 
   readonly #send: Send = (head, response) => {
+    this.#hasRequested = true
+    if (this.#isWindingDown) this.#host.soon(this.retire.bind(this))
     const found = this.#route(head)
     if ('status' in found || found.route.isLogged !== true)
       return this.#start(head, response, found)

@@ -74,6 +74,7 @@ export class Listener {
   #publishedOn: Publisher['hostAddresses']
   /** The connections that were lost since the last report to the main thread. */
   #overflow: Overflow | undefined
+  #isWindingDown = false
 
   constructor(options: ListenerOptions) {
     const { limits, host } = options
@@ -133,6 +134,14 @@ export class Listener {
     this.unlisten()
     for (const newcomer of this.#newcomers) this.#handOffOrClose(newcomer)
     for (const client of this.#clients) client.retire()
+  }
+
+  /** Stops accepting clients. Unlike `retire`, this lets a client send the request that it is about to send. */
+  windDown(idleMs: number): void {
+    this.unlisten()
+    this.#isWindingDown = true
+    const { nowMs } = this.#options.host.tools.loop
+    for (const client of this.#clients) client.windDown(nowMs - client.stream.activeAtMs >= idleMs)
   }
 
   close(): void {
@@ -254,6 +263,7 @@ export class Listener {
     const web = new WebClient(host, arrival, limits.tcpIdleMs)
     this.#newcomers.delete(newcomer)
     this.#clients.add(web)
+    if (this.#isWindingDown) web.windDown(false)
     seat.flow = new WebFlow(web)
     if (proxy?.pair !== undefined) this.#admission.attribute(seat, proxy.pair.source.address)
     host.tools.loop.pass(fd, web.stream)

@@ -184,12 +184,20 @@ export class WebServer {
         if (this.#state === 'serving') this.#state = 'finishing'
         for (const listener of Object.values(this.#listeners)) listener.retire()
         return
+      case 'wind-down':
+        return this.#windDown(command.idleMs)
       case 'close':
         this.#state = 'closed'
         return
       default:
         unreachable(command)
     }
+  }
+
+  #windDown(idleMs: number): void {
+    const listeners = Object.values(this.#listeners)
+    for (const listener of listeners) listener.windDown(idleMs)
+    if (listeners.every(({ clientCount }) => clientCount === 0)) this.#report({ type: 'wound-down' })
   }
 
   #sweep(nowMs: number): void {

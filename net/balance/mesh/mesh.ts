@@ -25,8 +25,11 @@ export interface DatagramPipe {
 
 export interface DatagramEvents {
   readonly onMessage: (data: Uint8Array) => void
-  /** Reports that the pipe has failed and is now closed. It is never called after `close`. */
-  readonly onFailed: () => void
+  /**
+   * Reports that the pipe has failed and is now closed. It is never called after `close`.
+   * `isRefused` is true if the task's node did not take the flow.
+   */
+  readonly onFailed: (isRefused?: boolean) => void
 }
 
 /** Opens connections to tasks on other nodes. */

@@ -52,7 +52,8 @@ export class TunnelDatagrams implements DatagramPipe, TunnelStreamUser {
   onFrame(type: number, at: number, length: number): void {
     if (type === frame.datagram) {
       this.#events.onMessage(this.#tunnel.input.bytes.subarray(at, at + length))
-    } else if (type === frame.reset || type === frame.refused) this.onLost()
+    } else if (type === frame.reset) this.onLost()
+    else if (type === frame.refused && this.#leave() !== 0) this.#events.onFailed(true)
   }
 
   onLost(): void {

@@ -16,6 +16,7 @@ import { isUnused } from '../backend.ts'
 import type { TcpPort } from '../proxy.ts'
 import type { PortOptions } from '../published-port.ts'
 import { tryRelayTools } from '../relay-tools.ts'
+import { finishFlows } from '../restart/finish-flows.ts'
 import { TaskConnector } from '../task-connector.ts'
 import type { AccessBatch } from './access-batch.ts'
 import type { AskOutside } from './outside-calls.ts'
@@ -176,6 +177,18 @@ export class Hosts {
     for (const connector of this.#leaving) {
       if (connector.pool.all().every(isUnused)) this.#leaving.delete(connector)
     }
+  }
+
+  /** Closes the connections that may end before a restart, and reports whether all have ended. */
+  finish(elapsedMs: number): boolean {
+    const threads = [...this.#threads]
+    for (const thread of threads) thread.windDown(elapsedMs)
+    const backends = this.connectors().flatMap(({ pool }) => pool.all())
+    // These flows include the connections that other nodes have forwarded to this node.
+    const flows = backends.flatMap(({ flows }) => [...flows])
+    const isDone = finishFlows(flows, { nowMs: this.#options.clock.nowMs(), elapsedMs })
+    const isConnecting = backends.some(({ connecting }) => connecting > 0)
+    return isDone && !isConnecting && threads.every(({ isWoundDown }) => isWoundDown)
   }
 
   /** Resets all connections of the web threads, and waits for the threads to exit. */

@@ -105,6 +105,11 @@ export type WebCommand =
    * configured any more.
    */
   | { readonly type: 'finish' }
+  /**
+   * Tells the web thread to stop accepting clients, because the agent is about to restart. Each
+   * connection closes after its next response, or now if it has been idle for `idleMs`.
+   */
+  | { readonly type: 'wind-down'; readonly idleMs: number }
   /** Tells the web thread to reset all connections and exit. */
   | { readonly type: 'close' }
 
@@ -156,4 +161,6 @@ export type WebReport =
   | { readonly type: 'answers'; readonly serviceName: string; readonly counts: readonly number[] }
   | { readonly type: 'full'; readonly scheme: Scheme; readonly overflow: Overflow }
   | { readonly type: 'access'; readonly batch: AccessBatch }
+  /** The response to `wind-down` if no client is left. */
+  | { readonly type: 'wound-down' }
   | { readonly type: 'log'; readonly record: Parameters<Log> }

@@ -16,6 +16,7 @@ import { type ClientFlow, noteBreak, noteResponse, type TaskBackend } from '../b
 import type { Overflow } from '../client-admission.ts'
 import type { Descriptors } from '../descriptors.ts'
 import type { RelayTools } from '../relay-tools.ts'
+import { patienceMs, quietMs } from '../restart/finish-flows.ts'
 import type {
   ConnectorOptions,
   PendingConnect,
@@ -82,6 +83,8 @@ const heapMegabytes = { maxYoungGenerationSizeMb: 3, maxOldGenerationSizeMb: 102
 
 export class WebThread {
   readonly ended: Promise<void>
+  /** True once the last client has gone after `windDown`. */
+  isWoundDown = false
   readonly #options: WebThreadOptions
   readonly #worker: Worker
   readonly #outside: OutsideCalls
@@ -132,6 +135,11 @@ export class WebThread {
 
   readonly close = (): void => this.send({ type: 'close' })
 
+  /** Makes the thread stop accepting clients, and close those that may end before a restart. */
+  windDown(elapsedMs: number): void {
+    this.send({ type: 'wind-down', idleMs: elapsedMs < patienceMs ? quietMs : 0 })
+  }
+
   /** Sends the task lists that the table's routes need. Call this before sending the routes. */
   sendTaskLists(table: HostTable): void {
     this.#lists.setTable(table)
@@ -175,6 +183,9 @@ export class WebThread {
         return this.#options.onFull(report.scheme, report.overflow)
       case 'access':
         return this.#options.onAccess?.(report.batch)
+      case 'wound-down':
+        this.isWoundDown = true
+        return
       case 'log':
         return this.#options.log(...report.record)
       default:
