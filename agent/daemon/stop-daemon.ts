@@ -21,6 +21,7 @@ import { writeVolatile } from '../base/volatile-file.ts'
 import { isAbsent } from '../storage/disk.ts'
 import { lockPathOf } from '../storage/lock.ts'
 import { bootService } from './boot-service.ts'
+import { freeHeldSockets } from './restart/socket-handover.ts'
 
 const stopMsMax = 30_000
 /** The stop timeout is longer than the time that daemon.ts allows for stopping containers. */
@@ -40,7 +41,10 @@ export interface StopOptions {
 export async function stopWithContainers(options: StopOptions): Promise<void> {
   const { stateDirectory, socketPath, clock, say } = options
   const pid = visiblePid(stateDirectory)
-  if (pid === undefined) return say('No agent is running on this machine.')
+  if (pid === undefined) {
+    await freeHeldSockets(socketPath)
+    return say('No agent is running on this machine.')
+  }
   const found = bootService()
   const service = found?.owns(pid) === true ? found : undefined
   const startLine = service?.startLine ?? startLineOf(pid)
@@ -51,6 +55,7 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
   } finally {
     rmSync(stopMarkOf(socketPath), { force: true })
   }
+  await freeHeldSockets(socketPath)
   say('Stopped the agent and its containers.')
   say(`To start the agent again, run: ${startLine}`)
 }

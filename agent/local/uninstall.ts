@@ -14,6 +14,7 @@ import { isListening } from '../base/sockets.ts'
 import { eraseRuntime, namedVolumes } from '../containers/runtime/erase.ts'
 import { removeSelinuxModule } from '../containers/runtime/security/selinux.ts'
 import { removeBootService } from '../daemon/boot-service.ts'
+import { freeHeldSockets } from '../daemon/restart/socket-handover.ts'
 import { stopDaemon } from '../daemon/stop-daemon.ts'
 import { Forwarding, forwardingFile } from '../firewall/forwarding.ts'
 import { loadIdentity } from '../keys/identity.ts'
@@ -45,6 +46,7 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   if (await isListening(socketPath)) await leave()
   if (removeBootService()) say('Removed the service.')
   if (await stopDaemon(stateDirectory, clock)) say('Stopped the agent.')
+  await freeHeldSockets(socketPath)
   const log = (): void => undefined
   const files = new DurableFiles({
     disk: realDisk,

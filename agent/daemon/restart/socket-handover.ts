@@ -38,8 +38,6 @@ export interface SocketHandoverOptions {
   readonly log: Log
 }
 
-/** How long the sockets wait for an agent that has no other time limit. */
-export const restartHoldSeconds = 60
 /** This covers the longest trial and the start of the old executable. */
 const trialHoldSeconds = 600
 const trialCheckMs = 250

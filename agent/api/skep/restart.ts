@@ -1,0 +1,28 @@
+// Implements the routes that restart this node's agent and report when it is back.
+
+import { servingPhase } from '../../../net/linux/sockets/kept-sockets.ts'
+import { version } from '../../base/version.ts'
+import type { ClusterRequestContext } from '../cluster-context.ts'
+import { sendJson } from '../http/request-context.ts'
+
+/** The process ID survives a restart, but the start time of Node does not. */
+const runId = `${process.pid}-${performance.timeOrigin}`
+
+/**
+ * GET /skep/restart identifies this run of the agent. It also reports whether the agent accepts
+ * clients on its ports, and whether it has rejoined its cluster.
+ */
+export async function inspectRun(call: ClusterRequestContext): Promise<void> {
+  sendJson(call, 200, {
+    RunID: runId,
+    Version: version,
+    Serving: servingPhase() === 'serving',
+    Connected: await call.api.backend.isConnected(),
+  })
+}
+
+/** POST /skep/restart responds with the ID of the run that ends, and then restarts the agent. */
+export async function restartAgent(call: ClusterRequestContext): Promise<void> {
+  await call.api.backend.restart()
+  sendJson(call, 202, { RunID: runId })
+}

@@ -1,0 +1,82 @@
+// Restarts the agent on request, and decides for every stop whether another agent will follow and
+// can take over the listening sockets. Otherwise the ports must close, so that clients go elsewhere.
+
+import { existsSync, statSync } from 'node:fs'
+import { CodedError, reasonOf } from '../../../core/base/error.ts'
+import type { Log } from '../../../core/base/log-record.ts'
+import { runProgram } from '../../base/child.ts'
+import type { Installation } from '../../upgrade/contracts.ts'
+import type { Successor } from '../replace/replace-process.ts'
+import { ownUnit } from '../service-unit.ts'
+import { stopMarkOf } from '../stop-daemon.ts'
+
+/** How long the sockets wait for the next agent. The managers wait equally long. */
+const holdSeconds = 60
+const runMsMax = 5_000
+
+/**
+ * Begins a restart into the installed executable. Throws `conflict` or `failed-precondition` before
+ * anything has stopped.
+ */
+export async function beginRestart(installation: Installation, log: Log): Promise<void> {
+  const { installedPath } = installation
+  if (installation.trial()?.state === 'running') {
+    const text = 'this node is testing a new executable, and a restart would roll it back; wait until "agent upgrade" shows that the node is done'
+    throw new CodedError('conflict', text)
+  }
+  if (!isRunningFile(installedPath)) {
+    const { failure } = await run(installedPath, '--version')
+    if (failure !== undefined) {
+      const text = `the agent was not restarted, because its executable ${installedPath} ${failure}; put a working executable there`
+      throw new CodedError('failed-precondition', text)
+    }
+  }
+  installation.restart().catch((error: unknown) => {
+    log('warn', 'agent.not-restarted', { reason: reasonOf(error) })
+  })
+}
+
+/**
+ * Returns how long the sockets must be kept after this stop, or undefined if they must close.
+ * `successor` is absent if the process will exit.
+ */
+export async function holdSecondsFor(stop: {
+  readonly successor: Successor | undefined
+  readonly installation: Pick<Installation, 'installedPath' | 'restartMsMax'>
+  readonly socketPath: string
+}): Promise<number | undefined> {
+  const { successor, installation, socketPath } = stop
+  if (successor?.trial !== undefined) return installation.restartMsMax / 1_000 + holdSeconds
+  if (successor === undefined && !(await isServiceRestarting(socketPath))) return undefined
+  return (await takesSockets(installation.installedPath)) ? holdSeconds : undefined
+}
+
+/** Reports whether the init system is stopping the agent in order to start it again. */
+async function isServiceRestarting(socketPath: string): Promise<boolean> {
+  // The init script creates this file (init-script.ts).
+  if (existsSync(`${stopMarkOf(socketPath)}.restart`)) return true
+  const unit = ownUnit()
+  if (unit === undefined) return false
+  const { output } = await run('systemctl', 'list-jobs', '--no-legend', '--full', unit.name)
+  return /\.service +(try-)?restart /.test(output)
+}
+
+/** An executable without the `restart` command would find its ports occupied by the holder. */
+async function takesSockets(path: string): Promise<boolean> {
+  if (isRunningFile(path)) return true
+  return /^Usage:\s+\S+ restart\b/m.test((await run(path, 'restart', '--help')).output)
+}
+
+function isRunningFile(path: string): boolean {
+  const [own, other] = ['/proc/self/exe', path].map((one) => statSync(one, { throwIfNoEntry: false }))
+  return other !== undefined && own?.ino === other.ino && own.dev === other.dev
+}
+
+async function run(program: string, ...args: readonly string[]): ReturnType<typeof runProgram> {
+  try {
+    return await runProgram([program, ...args], { input: '', timeoutMs: runMsMax, isQuiet: true })
+  } catch (error) {
+    // Node throws some errors of execve instead of emitting them.
+    return { output: '', failure: `cannot be started: ${reasonOf(error)}` }
+  }
+}
