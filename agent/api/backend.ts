@@ -73,6 +73,10 @@ export interface ControlApi {
    * `failed-precondition` if the cluster still has a leader.
    */
   readonly recover: (request: RecoverCall) => Promise<RecoveryPlan>
+  /** Implements POST /skep/restart. Resolves when the restart has begun. */
+  readonly restart: () => Promise<void>
+  /** Returns false while this node is in a cluster and is still trying to reach its leader. */
+  readonly isConnected: () => Promise<boolean>
   /** Implements POST /skep/reconnect. Each target is the address of a manager or a join token. */
   readonly reconnect: (targets: readonly string[]) => Promise<Reconnection>
   /**

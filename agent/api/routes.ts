@@ -40,6 +40,7 @@ import { nodeLog } from './skep/node-log.ts'
 import { checkPaths, checkServices, findPaths } from './skep/placement.ts'
 import { profileAgent } from './skep/profile.ts'
 import { reconnectNode } from './skep/reconnect.ts'
+import { inspectRun, restartAgent } from './skep/restart.ts'
 import {
   backupSwarm,
   initSwarm,
@@ -88,6 +89,8 @@ export const routes: readonly Route<Shared>[] = [
   { method: 'GET', path: '/swarm/unlockkey', handle: showUnlockKey },
 
   { method: 'POST', path: '/skep/reconnect', handle: reconnectNode },
+  { method: 'GET', path: '/skep/restart', handle: inspectRun },
+  { method: 'POST', path: '/skep/restart', handle: restartAgent },
   { method: 'POST', path: '/skep/recover', handle: recoverSwarm },
   { method: 'POST', path: '/skep/services/{id}/rebalance', handle: rebalanceService },
   { method: 'POST', path: '/skep/services/check', handle: checkServices },

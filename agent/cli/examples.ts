@@ -152,6 +152,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
     'status --test-alert alert_url',
     "status --format '{{.Kind}} {{.Subject}}'",
   ],
+  restart: ['restart'],
   stop: ['stop'],
   'swarm ca': ['swarm ca', 'swarm ca --rotate'],
   'swarm init': ['swarm init', 'swarm init --advertise-addr eth0'],

@@ -42,7 +42,7 @@ const tasks: Readonly<Record<string, readonly string[]>> = {
     'doctor',
   ],
   'Back up, recover and secure': ['backup', 'restore', 'reconnect', 'recover', 'unlock', 'ca'],
-  'Manage this machine': ['container', 'daemon', 'service-unit', 'stop', 'uninstall'],
+  'Manage this machine': ['container', 'daemon', 'restart', 'service-unit', 'stop', 'uninstall'],
 }
 
 /** Paragraphs are wrapped at this width even on a wider terminal, because long lines are hard to read. */

@@ -67,6 +67,7 @@ export interface LocalControlApiOptions {
   readonly damages: Pick<Damages, 'texts'>
   readonly machine: MachineWatch
   readonly recentLog: RecentLog
+  readonly restart: () => Promise<void>
 }
 
 export class LocalControlApi implements ControlApi {
@@ -177,6 +178,15 @@ export class LocalControlApi implements ControlApi {
 
   async reconnect(targets: readonly string[]): ReturnType<ControlApi['reconnect']> {
     return this.#local.reconnect(targets)
+  }
+
+  restart(): Promise<void> {
+    return this.#options.restart()
+  }
+
+  async isConnected(): Promise<boolean> {
+    const { node } = this.#local
+    return node === undefined || node.isLocked || (await node.ready(0))
   }
 
   async restore(request: RestoreCall): Promise<NodeId> {

@@ -34,6 +34,7 @@ import { loadKernelModules } from './kernel-modules.ts'
 import { LocalNode } from './local-node.ts'
 import { ownCpuMs, startTrimming } from './memory.ts'
 import { startRepairLoop } from './repair-loop.ts'
+import { openSocketHandover, type SocketHandover } from './restart/socket-handover.ts'
 import { chooseRuntime } from './runtime-choice.ts'
 import { createSocketMounts } from './socket-mounts.ts'
 
@@ -41,9 +42,13 @@ export interface Daemon {
   /**
    * Stops the daemon. It normally leaves containers running and announces a restart to the
    * managers. If the machine is shutting down, it stops the containers gracefully, and the managers
-   * replace the tasks immediately.
+   * replace the tasks immediately. With `holdSeconds`, the listening sockets wait that long for the
+   * next agent.
    */
-  readonly close: (why?: { readonly isMachineStopping: boolean }) => Promise<void>
+  readonly close: (why?: {
+    readonly isMachineStopping: boolean
+    readonly holdSeconds?: number | undefined
+  }) => Promise<void>
   /** Returns the unlock key of an unlocked manager with autolock. It also works after `close`. */
   readonly unlockKey: () => Uint8Array | undefined
 }
@@ -75,6 +80,12 @@ export async function startDaemon(given: DaemonOptions): Promise<Daemon> {
   const { config, log } = options
   const isLocked = given.installation !== undefined
   const directory = await openStateDirectory(realDisk, config.stateDirectory, log, { isLocked })
+  const sockets = await openSocketHandover({
+    socketPath: config.socketPath,
+    isOnTrial: () => given.installation?.trial()?.state === 'running',
+    clock: given.clock,
+    log,
+  })
   // Bind the metrics address first. If the address is unavailable, the agent then fails before it
   // has started anything.
   const metrics =
@@ -85,7 +96,7 @@ export async function startDaemon(given: DaemonOptions): Promise<Daemon> {
           log,
         )
   try {
-    return await startParts(options, { directory, metrics })
+    return await startParts(options, { directory, metrics, sockets })
   } catch (error) {
     // An open metrics server would keep the process alive.
     await metrics?.close()
@@ -98,7 +109,12 @@ async function startParts(
   {
     directory,
     metrics,
-  }: { readonly directory: StateDirectory; readonly metrics: MetricsServer | undefined },
+    sockets,
+  }: {
+    readonly directory: StateDirectory
+    readonly metrics: MetricsServer | undefined
+    readonly sockets: SocketHandover
+  },
 ): Promise<Daemon> {
   const { config, clock, log, recentLog } = options
   const { damages } = directory
@@ -133,6 +149,7 @@ async function startParts(
     },
   })
   await local.resume()
+  sockets.start({ hasWorker: local.node !== undefined })
   if (options.unlockKey !== undefined && local.node?.isLocked === true) {
     await local.node.unlock(options.unlockKey)
   }
@@ -144,6 +161,8 @@ async function startParts(
     damages,
     machine,
     recentLog,
+    restart: async () =>
+      (await import('./restart/plain-restart.ts')).beginRestart(options.installation, log),
   })
   api.resolve(backend)
   mkdirSync(dirname(config.socketPath), { recursive: true })
@@ -172,7 +191,7 @@ async function startParts(
   })
   return {
     unlockKey: () => local.node?.unlockKey,
-    close: async ({ isMachineStopping } = { isMachineStopping: false }) => {
+    close: async ({ isMachineStopping, holdSeconds } = { isMachineStopping: false }) => {
       stopTrimming()
       stopRepairLoop()
       socketMounts.close()
@@ -180,6 +199,7 @@ async function startParts(
       if (!isMachineStopping) await local.node?.announceRestart()
       await metrics?.close()
       await server.close()
+      await sockets.close(holdSeconds)
       if (isMachineStopping) {
         log('info', 'machine.stopping', {})
         const signal = AbortSignal.timeout(stopMsMax)

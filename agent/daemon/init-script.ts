@@ -61,6 +61,7 @@ depend() {
 }
 
 const verbs = `
+RC_CMD=\${1:-}
 case \${1:-} in
   start) start ;;
   stop) stop ;;
@@ -124,13 +125,15 @@ stop() {
   # When the machine goes down its containers end first, each by its own signal and grace.
   case \${RUNLEVEL:-}\${RC_GOINGDOWN:-} in 0* | 1* | 6* | S* | *YES) : >"$mark" ;; esac
   rm -f $pidfile "$trial"
+  # During a restart, the agent keeps its ports open for the next agent.
+  case \${RC_CMD:-} in *restart | force-reload) : >"$mark.restart" ;; esac
   kill "$pid"
   tries=${stopSecondsMax * 5}
   while kill -0 "$pid" 2>/dev/null && [ $tries -gt 0 ]; do
     sleep 0.2
     tries=$((tries - 1))
   done
-  rm -f "$mark"
+  rm -f "$mark" "$mark.restart"
   [ $tries -gt 0 ]
 }
 ${init === 'sysvinit' ? verbs : ''}`

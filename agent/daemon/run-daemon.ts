@@ -26,6 +26,7 @@ import { discountCpu, ownCpuMs } from './memory.ts'
 import { type Handover, takeHandover } from './replace/handover.ts'
 import { LocalInstallation } from './replace/installation.ts'
 import { type ReplacementHook, replaceProcess, type Successor } from './replace/replace-process.ts'
+import { freeHeldSockets } from './restart/socket-handover.ts'
 import { isMachineStopping, renewUnit } from './service-unit.ts'
 import { hasStopMark } from './stop-daemon.ts'
 import { extendStopTimeout, startWatchdog } from './watchdog.ts'
@@ -41,7 +42,7 @@ const pidFileName = 'agent.pid'
  * because the state on disk survives a crash at any moment. A machine shutdown also has to stop the
  * containers.
  */
-const closeSecondsMax = { restart: 8, shutdown: shutdownGraceSecondsMax + 14 } as const
+const closeSecondsMax = { restart: 10, shutdown: shutdownGraceSecondsMax + 14 } as const
 /** The kernel ends the process if it still has not exited this long after the time limit. */
 const exitSecondsMax = 4
 /** How long the process may keep running after the daemon has stopped. */
@@ -158,14 +159,23 @@ async function serve(
   else settle()
 
   const successor = await ending.promise
+  const findHoldSeconds = async (): Promise<number | undefined> => {
+    const { holdSecondsFor } = await import('./restart/plain-restart.ts')
+    return holdSecondsFor({ successor, installation, socketPath: config.socketPath })
+  }
   if (successor === undefined) {
     const isMachineEnding = hasStopMark(config.socketPath) || isMachineStopping()
-    const closing = closeInTime(daemon, { isMachineStopping: isMachineEnding, log })
+    const holdSeconds = isMachineEnding ? undefined : await findHoldSeconds()
+    const closing = closeInTime(daemon, { isMachineStopping: isMachineEnding, holdSeconds, log })
     await Promise.all([installation.close(), closing])
   } else {
     terminateAfter(closeSecondsMax.restart + exitSecondsMax)
     const collectors = await Promise.all(replacementHooks.map((hook) => hook()))
-    await closeInTime(daemon, { isMachineStopping: false, log })
+    await closeInTime(daemon, {
+      isMachineStopping: false,
+      holdSeconds: await findHoldSeconds(),
+      log,
+    })
     stopWatchdog()
     await replaceProcess(successor, {
       stateDirectory,
@@ -176,6 +186,7 @@ async function serve(
       log,
     })
     await installation.close()
+    await freeHeldSockets(config.socketPath)
   }
   rmSync(pidPath, { force: true })
   lock.release()
@@ -216,9 +227,9 @@ function exitSoon(code: number): number {
 /** Closes the daemon, but does not wait for it beyond the time limit. */
 async function closeInTime(
   daemon: Daemon,
-  { isMachineStopping, log }: { readonly isMachineStopping: boolean; readonly log: Log },
+  { log, ...why }: NonNullable<Parameters<Daemon['close']>[0]> & { readonly log: Log },
 ): Promise<void> {
-  const seconds = closeSecondsMax[isMachineStopping ? 'shutdown' : 'restart']
+  const seconds = closeSecondsMax[why.isMachineStopping ? 'shutdown' : 'restart']
   terminateAfter(seconds + exitSecondsMax)
   extendStopTimeout(process.env['NOTIFY_SOCKET'], { seconds: seconds + 2 * exitSecondsMax, log })
   const late = Promise.withResolvers<void>()
@@ -226,7 +237,7 @@ async function closeInTime(
     log('warn', 'agent.stop-timed-out', { seconds })
     late.resolve()
   })
-  await Promise.race([daemon.close({ isMachineStopping }), late.promise]).finally(cancel)
+  await Promise.race([daemon.close(why), late.promise]).finally(cancel)
 }
 
 /** Updates an outdated systemd unit. A failure is only logged, because the old unit still works. */

@@ -43,6 +43,7 @@ export const daemonEnvironment = { MALLOC_ARENA_MAX: '1' } as const
  */
 const formerDigests: readonly string[] = [
   '98512f8168ca0d175fcea7fa90bc9cb76ac76a934e09f713ff5091ac2ef86f1c',
+  'df31610317ab954cf252d7b29a24b4ea7fa744472086e7321ea54fd83782b09a',
 ]
 
 /** Returns the text of the unit. `command` is the daemon's complete command line. */
@@ -61,6 +62,16 @@ export function renewedUnit(text: string): string | undefined {
   return formerDigests.includes(digest) ? unitWith(start) : undefined
 }
 
+/** Derives the ExecReload line, which runs `agent restart` for the same executable and socket. */
+function reloadLine(start: string): string {
+  const words = start.slice('ExecStart='.length).match(/"(?:[^"\\]|\\.)*"|\S+/g) ?? []
+  const program = words.slice(0, Math.max(1, words.indexOf('daemon')))
+  const socket = words.filter(
+    (word, at) => /^"?--socket(=|$)/.test(word) || words[at - 1] === '--socket',
+  )
+  return `ExecReload=${[...program, 'restart', ...socket].join(' ')}`
+}
+
 function unitWith(start: string): string {
   const environment = Object.entries(daemonEnvironment).map(
     (pair) => `Environment=${pair.join('=')}`,
@@ -73,6 +84,7 @@ Wants=network-online.target
 
 [Service]
 ${start}
+${reloadLine(start)}
 ${environment.join('\n')}
 Restart=always
 RestartSec=1

@@ -195,6 +195,22 @@ const stopRow: CliCommand = {
   },
 }
 
+const restartRow: CliCommand = {
+  type: 'command',
+  name: 'restart',
+  usage: '[OPTIONS]',
+  short: 'Restart the agent while its containers keep running and its ports stay open',
+  arguments: none,
+  flags: stateFlagRows,
+  run: async (call) => {
+    const { restartAgent } = await import('./restart.ts')
+    const given = daemonValues(call.flags)
+    const flags = given['state-dir'] === undefined ? given : await selectedAgentFlags(call)
+    if (Object.keys(given).length === 0) return restartAgent(call, systemClock)
+    return withApi(call, flags, (own) => restartAgent(own, systemClock))
+  },
+}
+
 const doctorRow: CliCommand = {
   type: 'command',
   name: 'doctor',
@@ -342,6 +358,7 @@ export const localCommands: LocalCommands = [
   restoreCommandRow,
   serviceUnitRow,
   uninstallRow,
+  restartRow,
   stopRow,
   doctorRow,
   statusRow,

@@ -31,7 +31,10 @@ export async function restartAgent(
     const text = `the agent at ${api.host} is too old to restart itself, and keeps running; run "systemctl restart skep" or "service skep restart" instead`
     throw new CodedError('unimplemented', text, { cause: error })
   })
-  const poll = async (msMax: number, isDone: (run: RunJson) => boolean): Promise<RunJson | undefined> => {
+  const poll = async (
+    msMax: number,
+    isDone: (run: RunJson) => boolean,
+  ): Promise<RunJson | undefined> => {
     for (const endMs = clock.steadyMs() + msMax; clock.steadyMs() < endMs; ) {
       const run = await readRun(api)
       if (run !== undefined && run.RunID !== before.RunID && isDone(run)) return run
@@ -48,7 +51,10 @@ export async function restartAgent(
   const suffix = run.Version === undefined ? '' : ` with version ${run.Version}`
   writeLine(io.stdout, `The agent has restarted${suffix}.`)
   if (connected === undefined) {
-    writeLine(io.stderr, 'The node has not reached a leader yet. Check "agent status" before you restart another node.')
+    writeLine(
+      io.stderr,
+      'The node has not reached a leader yet. Check "agent status" before you restart another node.',
+    )
   }
   return undefined
 }

@@ -72,10 +72,7 @@ export function openPortSocket(
  * Opens a socket on the port's address. Without an address, opens a dual-stack socket, or an IPv4
  * socket on a host without IPv6. On failure, throws an error that contains the errno.
  */
-function bindPort(
-  { port, hostAddress }: ListenAddress,
-  open: typeof openTcpListener,
-): number {
+function bindPort({ port, hostAddress }: ListenAddress, open: typeof openTcpListener): number {
   if (hostAddress !== undefined) {
     // If route_localnet is set on an interface, the kernel accepts packets for 127.0.0.1 from other
     // machines. Binding to the loopback interface keeps those packets out.

@@ -12,8 +12,8 @@ import { pipeline } from 'node:stream/promises'
 import { FairShare } from '../../core/base/fair-share.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { FrameReader, withLength } from '../base/length-prefix.ts'
-import { DatagramSocket } from '../linux/sockets/datagram-socket.ts'
 import { MSG_DONTWAIT } from '../linux/constants.ts'
+import { DatagramSocket } from '../linux/sockets/datagram-socket.ts'
 import { addSocketUser, forgetSocket, servingPhase } from '../linux/sockets/kept-sockets.ts'
 import { copyDescriptor } from '../linux/sockets/socket.ts'
 import { encodeSocketAddress, type SocketAddress } from '../linux/sockets/socket-address.ts'
@@ -87,11 +87,14 @@ export function serveDns(options: DnsServerOptions): DnsServer {
     if (answer instanceof Promise) void answer.then((found) => send(found, from))
     else send(answer, from)
   }
-  const onError = (error: Error): void => log('debug', 'dns.datagram-failed', { reason: error.message })
+  const onError = (error: Error): void =>
+    log('debug', 'dns.datagram-failed', { reason: error.message })
   // Node can stop reading only by closing a descriptor, so it receives duplicates.
   const start = (): void => {
     readers.push(new DatagramSocket({ fd: copyDescriptor(datagramFd), onMessage, onError }))
-    readers.push(serveConnections({ streamFd: copyDescriptor(streamFd), respond, log }, connections))
+    readers.push(
+      serveConnections({ streamFd: copyDescriptor(streamFd), respond, log }, connections),
+    )
   }
   const stop = (): void => {
     for (const reader of readers) reader.close()

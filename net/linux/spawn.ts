@@ -63,7 +63,10 @@ export function spawnProgram({ path, descriptors }: Spawned): number {
  * Calls `spawn` with duplicates of the descriptors, which the programs that it starts inherit under
  * the same numbers. Unlike `Spawned.descriptors`, there may be any number of them.
  */
-export function withInheritable<T>(fds: readonly number[], spawn: (copies: readonly number[]) => T): T {
+export function withInheritable<T>(
+  fds: readonly number[],
+  spawn: (copies: readonly number[]) => T,
+): T {
   const copies: number[] = []
   try {
     for (const fd of fds) copies.push(copyOf(fd, F_DUPFD))

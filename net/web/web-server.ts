@@ -197,7 +197,8 @@ export class WebServer {
   #windDown(idleMs: number): void {
     const listeners = Object.values(this.#listeners)
     for (const listener of listeners) listener.windDown(idleMs)
-    if (listeners.every(({ clientCount }) => clientCount === 0)) this.#report({ type: 'wound-down' })
+    if (listeners.every(({ clientCount }) => clientCount === 0))
+      this.#report({ type: 'wound-down' })
   }
 
   #sweep(nowMs: number): void {

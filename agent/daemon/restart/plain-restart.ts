@@ -18,10 +18,20 @@ const runMsMax = 5_000
  * Begins a restart into the installed executable. Throws `conflict` or `failed-precondition` before
  * anything has stopped.
  */
-export async function beginRestart(installation: Installation, log: Log): Promise<void> {
+export async function beginRestart(
+  installation: Installation | undefined,
+  log: Log,
+): Promise<void> {
+  if (installation === undefined) {
+    throw new CodedError(
+      'failed-precondition',
+      'this agent is part of another program and cannot restart',
+    )
+  }
   const { installedPath } = installation
   if (installation.trial()?.state === 'running') {
-    const text = 'this node is testing a new executable, and a restart would roll it back; wait until "agent upgrade" shows that the node is done'
+    const text =
+      'this node is testing a new executable, and a restart would roll it back; wait until "agent upgrade" shows that the node is done'
     throw new CodedError('conflict', text)
   }
   if (!isRunningFile(installedPath)) {
@@ -68,7 +78,9 @@ async function takesSockets(path: string): Promise<boolean> {
 }
 
 function isRunningFile(path: string): boolean {
-  const [own, other] = ['/proc/self/exe', path].map((one) => statSync(one, { throwIfNoEntry: false }))
+  const [own, other] = ['/proc/self/exe', path].map((one) =>
+    statSync(one, { throwIfNoEntry: false }),
+  )
   return other !== undefined && own?.ino === other.ino && own.dev === other.dev
 }
 

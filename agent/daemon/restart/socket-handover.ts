@@ -116,7 +116,8 @@ export async function openSocketHandover(options: SocketHandoverOptions): Promis
         return closeUnclaimedSockets()
       }
       const { holdSockets } = await import('./socket-holder.ts')
-      if (attempt(() => holdSockets(path, keptSockets(), holdSeconds))) await finishRequests(options)
+      if (attempt(() => holdSockets(path, keptSockets(), holdSeconds)))
+        await finishRequests(options)
     },
   }
 }

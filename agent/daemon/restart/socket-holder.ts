@@ -37,7 +37,10 @@ const SIGKILL = 9
 
 const checkHolder = struct<Holder>('holder', {
   pid: count(),
-  sockets: list(struct<HeldSocket>('socket', { name: text(512), fd: count(), inode: count() }), 65_536),
+  sockets: list(
+    struct<HeldSocket>('socket', { name: text(512), fd: count(), inode: count() }),
+    65_536,
+  ),
 })
 
 /**
@@ -51,7 +54,11 @@ export function holdSockets(path: string, sockets: readonly NamedSocket[], secon
   for (const fd of fds) enlargeDatagramBuffer(fd, datagramBufferBytes)
   const holder = withInheritable(fds, (copies) => ({
     pid: startHolder(seconds),
-    sockets: sockets.map(({ name, fd }, at) => ({ name, fd: copies[at] ?? 0, inode: fstatSync(fd).ino })),
+    sockets: sockets.map(({ name, fd }, at) => ({
+      name,
+      fd: copies[at] ?? 0,
+      inode: fstatSync(fd).ino,
+    })),
   }))
   try {
     // A holder whose descriptors cannot be copied would keep the next agent from binding its ports.
@@ -128,7 +135,8 @@ function readHolder(path: string): Holder | undefined {
   try {
     return checkHolder(JSON.parse(readFileSync(path, 'utf8')))
   } catch (error) {
-    if (error instanceof SyntaxError || error instanceof CodedError || codeOf(error) !== '') return undefined
+    if (error instanceof SyntaxError || error instanceof CodedError || codeOf(error) !== '')
+      return undefined
     throw error
   }
 }
