@@ -64,7 +64,8 @@ export function renewedUnit(text: string): string | undefined {
 
 /** Derives the ExecReload line, which runs `agent restart` for the same executable and socket. */
 function reloadLine(start: string): string {
-  const words = start.slice('ExecStart='.length).match(/"(?:[^"\\]|\\.)*"|\S+/g) ?? []
+  const words: readonly string[] =
+    start.slice('ExecStart='.length).match(/"(?:[^"\\]|\\.)*"|\S+/g) ?? []
   const program = words.slice(0, Math.max(1, words.indexOf('daemon')))
   const socket = words.filter(
     (word, at) => /^"?--socket(=|$)/.test(word) || words[at - 1] === '--socket',

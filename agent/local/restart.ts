@@ -26,11 +26,12 @@ export async function restartAgent(
   { api, io }: CommandContext,
   clock: Pick<Clock, 'steadyMs' | 'sleep'>,
 ): Promise<undefined> {
-  const before = await api.post<RunJson>(path).catch((error: unknown) => {
-    if (!hasCode(error, 'not-found', 'unimplemented')) throw error
+  await api.get<RunJson>(path).catch((error: unknown) => {
+    if (!isUnknownRoute(error)) throw error
     const text = `the agent at ${api.host} is too old to restart itself, and keeps running; run "systemctl restart skep" or "service skep restart" instead`
     throw new CodedError('unimplemented', text, { cause: error })
   })
+  const before = await api.post<RunJson>(path)
   const poll = async (
     msMax: number,
     isDone: (run: RunJson) => boolean,
@@ -64,6 +65,11 @@ async function readRun(api: ApiClient): Promise<RunJson | undefined> {
   try {
     return await api.get<RunJson>(path, { signal: AbortSignal.timeout(requestMsMax) })
   } catch (error) {
-    return hasCode(error, 'not-found', 'unimplemented') ? {} : undefined
+    return isUnknownRoute(error) ? {} : undefined
   }
+}
+
+/** An older agent passes the request to its container engine, and the engines' errors differ. */
+function isUnknownRoute(error: unknown): boolean {
+  return hasCode(error, 'not-found', 'not-supported', 'bad-request')
 }

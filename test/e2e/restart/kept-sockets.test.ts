@@ -31,7 +31,7 @@ await cluster.start(1, [installed])
 const serverProgram = `
 const socket = require('node:dgram').createSocket('udp4')
 socket.on('message', (data, from) => socket.send(data, from.port, from.address)).bind(5000)
-require('node:http').createServer((_, response) => setTimeout(() => response.end('ok'), 30)).listen(8080)
+require('node:http').createServer((_, response) => setTimeout(() => response.end('version 1 on ok'), 30)).listen(8080)
 process.on('SIGTERM', () => process.exit(0))
 `
 const lent = [[dirname(process.execPath), '/lent'], ['/usr'], ['/lib'], ['/lib64']]
@@ -54,7 +54,7 @@ for (const { address } of [n1, n2]) {
   for (const name of ['everywhere', 'single']) {
     const curl = ['curl', '-fsk', '--resolve', `${name}.lan:443:${address}`, `https://${name}.lan`]
     await waitFor({ what: `${name} at ${address}`, ...patience }, async () => {
-      return (await n1.run(curl)).stdout === 'ok'
+      return (await n1.run(curl)).stdout.endsWith('ok')
     })
   }
 }
@@ -154,7 +154,7 @@ t.test('no client fails while the leader and the worker restart in turn', async 
 t.test('an executable that does not run is refused before anything stops', async (t) => {
   installScript('exit 3')
   const before = await cluster.agent(1).json({ path: '/skep/restart' })
-  t.match(await cluster.cli(1, 'restart'), { code: 1, stderr: `${installed} exited with code 3` })
+  await t.rejects(cluster.must(1, 'restart'), { message: `${installed} exited with code 3` })
   t.same(await cluster.agent(1).json({ path: '/skep/restart' }), before)
   renameSync(good, installed)
 })
@@ -167,12 +167,12 @@ t.test('clients wait for the next agent if the new executable crashes', async (t
   ]
   await expectNoFailure(t, clients, async () => {
     installScript(`[ "$1" = daemon ] || exec ${good} "$@"; echo crashing >&2; kill -KILL $$`)
-    const restarting = cluster.cli(1, 'restart')
+    const restarting = cluster.must(1, 'restart')
     await waitFor({ what: 'crash', ...patience }, () => cluster.agent(1).log().includes('crashing'))
     await cluster.agent(1).kill()
     renameSync(good, installed)
     await cluster.agent(1).start()
-    t.match(await restarting, { code: 0 })
+    t.match(await restarting, /^The agent has restarted/)
   })
   await awaitNoHolder(n2)
 })
