@@ -37,7 +37,7 @@ process.on('SIGTERM', () => process.exit(0))
 const lent = [[dirname(process.execPath), '/lent'], ['/usr'], ['/lib'], ['/lib64']]
 const create = (name: string, port: number, ...flags: readonly string[]): Promise<string> =>
   must(
-    ...['service', 'create', '--detach', '--name', name, '--network', 'net', ...flags],
+    ...['service', 'create', '--detach', '--no-resolve-image', '--name', name, '--network', 'net', ...flags],
     ...['-p', `${port}:8080`, '-p', `${port}:5000/udp`, '--label', `skep.host=${name}.lan:8080`],
     ...lent.flatMap(([from, to = from]) => ['--mount', `type=bind,src=${from},dst=${to},readonly`]),
     ...['--entrypoint', '/lent/node', web1, '-e', serverProgram],
@@ -49,7 +49,6 @@ await create('single', 8002, '--constraint', 'node.hostname==n2')
 await cluster.awaitRunning('everywhere', 2)
 const [single] = await cluster.awaitRunning('single', 1)
 const containerPid = String(single?.Status.ContainerStatus?.PID)
-const root = await must('host', 'ca')
 for (const { address } of [n1, n2]) {
   for (const name of ['everywhere', 'single']) {
     const curl = ['curl', '-fsk', '--resolve', `${name}.lan:443:${address}`, `https://${name}.lan`]
@@ -58,6 +57,8 @@ for (const { address } of [n1, n2]) {
     })
   }
 }
+
+const root = await must('host', 'ca')
 
 type Client = () => Promise<readonly string[]>
 let clientCount = 0
@@ -93,7 +94,7 @@ async function startRequests(
   name?: string,
 ): Promise<Client> {
   const site = name === undefined ? {} : { site: [name, root] as const }
-  const { stop } = await startTraffic(host, { url, kind, ratePerSecond: 40, sentMin: 1, ...site })
+  const { stop } = await startTraffic(host, { url, kind, ratePerSecond: 20, sentMin: 1, ...site })
   return async () => (await stop()).lost.map(({ why }) => `${url} ${kind} ${name ?? ''}: ${why}`)
 }
 

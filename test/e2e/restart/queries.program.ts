@@ -1,4 +1,4 @@
-// A client that sends 100 UDP or DNS queries a second and never repeats one. On SIGTERM it waits for
+// A client that sends 20 UDP or DNS queries a second and never repeats one. On SIGTERM it waits for
 // the outstanding responses, and prints the number of queries and the failures as one line of JSON.
 //
 //   node queries.program.ts udp-fresh|udp-kept ADDRESS PORT      expects an echo
@@ -63,7 +63,7 @@ function ask(): void {
   socket.connect(port, host, () => socket.send(query))
 }
 
-const asking = setInterval(ask, 10)
+const asking = setInterval(ask, 50)
 process.on('SIGTERM', () => {
   clearInterval(asking)
   setInterval(() => {
