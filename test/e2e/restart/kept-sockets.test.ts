@@ -37,7 +37,17 @@ process.on('SIGTERM', () => process.exit(0))
 const lent = [[dirname(process.execPath), '/lent'], ['/usr'], ['/lib'], ['/lib64']]
 const create = (name: string, port: number, ...flags: readonly string[]): Promise<string> =>
   must(
-    ...['service', 'create', '--detach', '--no-resolve-image', '--name', name, '--network', 'net', ...flags],
+    ...[
+      'service',
+      'create',
+      '--detach',
+      '--no-resolve-image',
+      '--name',
+      name,
+      '--network',
+      'net',
+      ...flags,
+    ],
     ...['-p', `${port}:8080`, '-p', `${port}:5000/udp`, '--label', `skep.host=${name}.lan:8080`],
     ...lent.flatMap(([from, to = from]) => ['--mount', `type=bind,src=${from},dst=${to},readonly`]),
     ...['--entrypoint', '/lent/node', web1, '-e', serverProgram],
@@ -102,10 +112,13 @@ const inContainer = ['nsenter', '--net', '--target', containerPid]
 
 async function expectNoFailure(
   t: Test,
-  starting: readonly Promise<Client>[],
+  starting: readonly (() => Promise<Client>)[],
   act: () => Promise<void>,
 ): Promise<void> {
-  const clients = await Promise.all(starting)
+  const clients: Client[] = []
+  t.teardown(() => Promise.allSettled(clients.map((stop) => stop())))
+  // On a slow machine, clients that start together would miss their time limit.
+  for (const start of starting) clients.push(await start())
   const tasks = await cluster.tasks()
   await act()
   t.same((await Promise.all(clients.map((stop) => stop()))).flat(), [], 'no client has failed')
@@ -133,16 +146,16 @@ async function isPortOpen(): Promise<boolean> {
 
 t.test('no client fails while the leader and the worker restart in turn', async (t) => {
   const clients = [
-    startRequests(n2, `http://${n1.address}:8002/`, 'fresh'),
-    startRequests(n1, `http://${n2.address}:8001/`, 'fresh'),
-    startRequests(n1, 'http://127.0.0.1:8003/', 'fresh'),
-    startRequests(n2, `https://${n1.address}/`, 'fresh', 'single.lan'),
-    startRequests(n1, `https://${n2.address}/`, 'kept', 'everywhere.lan'),
-    startQueries(n2, ['udp-fresh', n1.address, '8002']),
-    startQueries(n2, ['udp-kept', n1.address, '8002']),
-    startQueries(n1, ['udp-fresh', n2.address, '8001']),
-    startQueries(n2, ['dns-udp', '127.0.0.53', 'tasks.single'], inContainer),
-    startQueries(n2, ['dns-tcp', '127.0.0.53', 'everywhere'], inContainer),
+    () => startRequests(n2, `http://${n1.address}:8002/`, 'fresh'),
+    () => startRequests(n1, `http://${n2.address}:8001/`, 'fresh'),
+    () => startRequests(n1, 'http://127.0.0.1:8003/', 'fresh'),
+    () => startRequests(n2, `https://${n1.address}/`, 'fresh', 'single.lan'),
+    () => startRequests(n1, `https://${n2.address}/`, 'kept', 'everywhere.lan'),
+    () => startQueries(n2, ['udp-fresh', n1.address, '8002']),
+    () => startQueries(n2, ['udp-kept', n1.address, '8002']),
+    () => startQueries(n1, ['udp-fresh', n2.address, '8001']),
+    () => startQueries(n2, ['dns-udp', '127.0.0.53', 'tasks.single'], inContainer),
+    () => startQueries(n2, ['dns-tcp', '127.0.0.53', 'everywhere'], inContainer),
   ]
   await expectNoFailure(t, clients, async () => {
     for (const place of [0, 1]) {
@@ -162,9 +175,9 @@ t.test('an executable that does not run is refused before anything stops', async
 
 t.test('clients wait for the next agent if the new executable crashes', async (t) => {
   const clients = [
-    startRequests(n1, `https://${n2.address}/`, 'fresh', 'single.lan'),
-    startQueries(n1, ['udp-kept', n2.address, '8002']),
-    startQueries(n2, ['dns-udp', '127.0.0.53', 'single'], inContainer),
+    () => startRequests(n1, `https://${n2.address}/`, 'fresh', 'single.lan'),
+    () => startQueries(n1, ['udp-kept', n2.address, '8002']),
+    () => startQueries(n2, ['dns-udp', '127.0.0.53', 'single'], inContainer),
   ]
   await expectNoFailure(t, clients, async () => {
     installScript(`[ "$1" = daemon ] || exec ${good} "$@"; echo crashing >&2; kill -KILL $$`)
