@@ -74,7 +74,10 @@ async function isServiceRestarting(socketPath: string): Promise<boolean> {
 /** An executable without the `restart` command would find its ports occupied by the holder. */
 async function takesSockets(path: string): Promise<boolean> {
   if (isRunningFile(path)) return true
-  return /^Usage:\s+\S+ restart\b/m.test((await run(path, 'restart', '--help')).output)
+  const late = AbortSignal.timeout(runMsMax)
+  const { output } = await run(path, 'restart', '--help')
+  // On a machine that is too busy to tell, an upgrade is more likely than a downgrade.
+  return late.aborted || /^Usage:\s+\S+ restart\b/m.test(output)
 }
 
 function isRunningFile(path: string): boolean {

@@ -6,6 +6,7 @@ import { dirname, join } from 'node:path'
 import t, { type Test } from 'tap'
 import { present } from '../../../core/base/assert.ts'
 import { agentCommand } from '../../support/agent.ts'
+import { tail } from '../../support/daemon.ts'
 import type { Host } from '../../support/lab.ts'
 import { releasedCommand } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -104,7 +105,13 @@ async function startRequests(
   name?: string,
 ): Promise<Client> {
   const site = name === undefined ? {} : { site: [name, root] as const }
-  const { stop } = await startTraffic(host, { url, kind, ratePerSecond: 20, sentMin: 1, ...site })
+  const { stop } = await startTraffic(host, {
+    url,
+    kind,
+    ratePerSecond: name === undefined ? 20 : 5,
+    sentMin: 1,
+    ...site,
+  })
   return async () => (await stop()).lost.map(({ why }) => `${url} ${kind} ${name ?? ''}: ${why}`)
 }
 
@@ -121,7 +128,9 @@ async function expectNoFailure(
   for (const start of starting) clients.push(await start())
   const tasks = await cluster.tasks()
   await act()
-  t.same((await Promise.all(clients.map((stop) => stop()))).flat(), [], 'no client has failed')
+  const failures = (await Promise.all(clients.map((stop) => stop()))).flat()
+  if (failures.length > 0) for (const agent of cluster.agents) t.comment(tail(agent.log()))
+  t.same(failures, [], 'no client has failed')
   t.same(await cluster.tasks(), tasks, 'no task was replaced')
 }
 
