@@ -22,6 +22,7 @@ import { isAbsent } from '../storage/disk.ts'
 import { lockPathOf } from '../storage/lock.ts'
 import { bootService } from './boot-service.ts'
 import { trialMarkOf } from './replace/executable-paths.ts'
+import { freeHeldSockets } from './restart/socket-handover.ts'
 
 const stopMsMax = 30_000
 /** The stop timeout is longer than the time that daemon.ts allows for stopping containers. */
@@ -42,7 +43,10 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
   const { stateDirectory, socketPath, clock, say } = options
   const pid = visiblePid(stateDirectory)
   rmSync(trialMarkOf(stateDirectory), { force: true })
-  if (pid === undefined) return say('No agent is running on this machine.')
+  if (pid === undefined) {
+    await freeHeldSockets(socketPath)
+    return say('No agent is running on this machine.')
+  }
   const found = bootService()
   const service = found?.owns(pid) === true ? found : undefined
   const startLine = service?.startLine ?? startLineOf(pid)
@@ -53,6 +57,7 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
   } finally {
     rmSync(stopMarkOf(socketPath), { force: true })
   }
+  await freeHeldSockets(socketPath)
   say('Stopped the agent and its containers.')
   say(`To start the agent again, run: ${startLine}`)
 }

@@ -15,6 +15,7 @@ import { eraseRuntime, namedVolumes } from '../containers/runtime/erase.ts'
 import { removeSelinuxModule } from '../containers/runtime/security/selinux.ts'
 import { removeBootService } from '../daemon/boot-service.ts'
 import { removeLeftovers } from '../daemon/replace/leftovers.ts'
+import { freeHeldSockets } from '../daemon/restart/socket-handover.ts'
 import { stopDaemon } from '../daemon/stop-daemon.ts'
 import { Forwarding, forwardingFile } from '../firewall/forwarding.ts'
 import { loadIdentity } from '../keys/identity.ts'
@@ -47,6 +48,7 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   if (removeBootService()) say('Removed the service.')
   if (await stopDaemon(stateDirectory, clock)) say('Stopped the agent.')
   for (const path of await removeLeftovers(stateDirectory)) say(`Removed ${path}.`)
+  await freeHeldSockets(socketPath)
   const log = (): void => undefined
   const files = new DurableFiles({
     disk: realDisk,
