@@ -193,7 +193,16 @@ export function eventOf(applied: Applied, nowMs: number): ClusterEvent | undefin
 function nameOf(
   object: Exclude<
     ClusterObject,
-    { readonly kind: 'upgrade' | 'task' | 'attachment' | 'volume' | 'login' | 'certificate' | 'credential' }
+    {
+      readonly kind:
+        | 'upgrade'
+        | 'task'
+        | 'attachment'
+        | 'volume'
+        | 'login'
+        | 'certificate'
+        | 'credential'
+    }
   >,
 ): string {
   if (object.kind !== 'node') return object.spec.name

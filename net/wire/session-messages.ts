@@ -28,15 +28,15 @@ import type { Assignments } from '../../core/dispatch/protocol.ts'
 import type { FailedCheck } from '../../core/object/failed-check.ts'
 import type { AgentFile } from '../../core/object/fleet/agent-file.ts'
 import {
-  type AttemptReport,
-  attemptStates,
-  type ExecutableReport,
-} from '../../core/object/fleet/upgrade.ts'
-import {
   type FloatingReport,
   floatingAddressesMax,
   floatingStates,
 } from '../../core/object/fleet/floating-address.ts'
+import {
+  type AttemptReport,
+  attemptStates,
+  type ExecutableReport,
+} from '../../core/object/fleet/upgrade.ts'
 import {
   type EnginePlugin,
   type Finding,
