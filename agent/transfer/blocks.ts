@@ -2,7 +2,7 @@
 // builds with the same Node version differ only in a few blocks at the start and at the end.
 //
 // The block size, the hash and the compression are part of the protocol between releases. Each
-// step handles one block and then waits for I/O, so memory stays bounded and timers keep running.
+// step handles a few blocks and then waits for I/O, so memory stays bounded and timers keep running.
 
 import { createHash } from 'node:crypto'
 import { type FileHandle, open } from 'node:fs/promises'
@@ -13,6 +13,8 @@ import { CodedError } from '../../core/base/error.ts'
 export const blockBytes = 64 * 1024
 /** A block's hash is the start of its SHA-256. The hash of the whole file is the authority. */
 export const hashBytes = 16
+/** Each read waits for another thread, which takes long on a busy machine. */
+const blocksPerRead = 16
 
 /** A higher level would save another 10% of the bytes, but need several times the memory. */
 const compression = { params: { [constants.ZSTD_c_compressionLevel]: 6 } }
@@ -47,12 +49,14 @@ export async function indexFile(handle: FileHandle, scan: Scan = {}): Promise<Fi
 
 /** Yields the blocks of a file. Each block is overwritten by the next one. */
 export async function* allBlocks(handle: FileHandle, signal?: AbortSignal): AsyncGenerator<Buffer> {
-  const buffer = Buffer.allocUnsafe(blockBytes)
-  for (let index = 0; ; index += 1) {
-    signal?.throwIfAborted()
-    const block = await readBlock(handle, index, buffer)
-    if (block.length > 0) yield block
-    if (block.length < blockBytes) return
+  const buffer = Buffer.allocUnsafe(blocksPerRead * blockBytes)
+  for (let position = 0; ; position += buffer.length) {
+    const { bytesRead } = await handle.read(buffer, 0, buffer.length, position)
+    for (let at = 0; at < bytesRead; at += blockBytes) {
+      signal?.throwIfAborted()
+      yield buffer.subarray(at, Math.min(at + blockBytes, bytesRead))
+    }
+    if (bytesRead < buffer.length) return
   }
 }
 

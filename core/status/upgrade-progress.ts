@@ -108,7 +108,7 @@ function summaryOf(
     return `The ${noun} is waiting for ${names}, because a manager restarts only while all managers are reachable. It continues automatically.`
   }
   const doneCount = Nodes.filter((node) => node.State === 'done').length
-  const count = `${doneCount} of ${formatCount(Nodes.length, 'node')} ${doneCount === 1 ? 'is' : 'are'} done`
+  const count = `${doneCount} of ${formatCount(Nodes.length, 'node')} ${doneCount === 1 || Nodes.length === 1 ? 'is' : 'are'} done`
   if (State === 'running') return `The ${noun} is in progress: ${count}.`
   if (State === 'cancelled')
     return `The ${noun} was cancelled. Each node keeps the version that it has now.`
