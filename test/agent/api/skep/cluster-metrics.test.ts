@@ -107,13 +107,23 @@ t.test('only a leader that is confirmed by a quorum exports the cluster metrics'
 })
 
 /**
- * Returns a sample of every metric, including two nodes with the same name and two conditions with
- * the same subject.
+ * Returns a sample of every metric, including two nodes with the same name, two conditions with
+ * the same subject, a floating address and an upgrade.
  */
 function allMetrics(): string {
   const [node] = view().all('node')
-  const twins = [node, { ...node, id: 'twin'.padEnd(25, '0') }]
+  const address = '10.99.0.200'
+  const description = { ...node.description, floating: [{ address, state: 'holding' }] }
+  const twins = [node, { ...node, id: 'twin'.padEnd(25, '0'), description }]
+  const floatingAddresses = [{ address, constraints: [] }]
+  const upgrade = { serial: 1, files: [], results: {}, replacements: {} }
   const all = (kind) => (kind === 'node' ? twins : view().all(kind))
+  const extended = {
+    ...view(),
+    all,
+    get: (kind, id) => (kind === 'upgrade' ? upgrade : view().get(kind, id)),
+    cluster: () => ({ ...view().cluster(), floatingAddresses }),
+  }
   const port = { kind: 'port', subject: 'a "name"\n\\', follows: [] }
   const conditions = { conditions: [port, port], moreCount: 0 }
   const counts = { connections: 1, carried: 0, bytesIn: 1, bytesOut: 1, failures: 0 }
@@ -125,7 +135,7 @@ function allMetrics(): string {
       hosts: [{ serviceName: 'web', answers: [], totals: [sums] }],
       overflows: [{ port: 80, refused: 1, evicted: 1 }],
     }),
-    ...clusterMetrics({ ...view(), all }, { counters, conditions, nowMs: Date.now() }),
+    ...clusterMetrics(extended, { counters, conditions, nowMs: Date.now() }),
   ])
 }
 
