@@ -138,7 +138,7 @@ function notExecutable(name: string, start: string): CodedError {
   const archive = archives.find(({ magic }) => start.startsWith(magic))
   if (archive !== undefined) {
     return refusal(
-      `${name} is a compressed archive, not an executable of Skep; unpack it with "tar ${archive.option} -xf ${name}", and pass the executable, which is opt/skep/agent in the archive build`,
+      `${name} is a compressed archive, not an executable of Skep; unpack it with "tar ${archive.option} -xf ${name}", and pass the executable; nodes that were installed from agent.tar.zst must be upgraded manually`,
     )
   }
   const kind = start.startsWith('#!') ? 'a script, not' : 'not'

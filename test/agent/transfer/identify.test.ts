@@ -77,7 +77,7 @@ t.test('other files are refused with an explanation', async (t) => {
     ['', /file is empty/],
     ['#!/bin/sh\n', /file is a script, not an executable of Skep/],
     ['<html>Not Found</html>', /file is not an executable of Skep/],
-    [zstdCompressSync('tar'), /is a compressed archive.*tar --zstd -xf.*opt\/skep\/agent/],
+    [zstdCompressSync('tar'), /is a compressed archive.*tar --zstd -xf.*upgraded manually/],
     [smallExecutable({ note, isSealed: false }), /older release of Skep.*one node at a time/],
     ['!<arch>\ndebian-binary   ', /cannot unpack the Debian package.*ar p /],
   ] as const) {
