@@ -16,7 +16,7 @@ export interface Datagram {
   readonly atMs: number
 }
 
-/** A flow with more unanswered datagrams is a stream, whose datagrams are not worth copying. */
+/** After this many unanswered datagrams, a flow's datagrams are not copied until a response. */
 const unansweredMax = 64
 /** The limits hold 200 datagrams a second for longer than they may wait. */
 const heldMax = 4_096
@@ -36,7 +36,8 @@ export class UnansweredDatagrams {
 
   noteResponse(): void {
     this.#hasResponse = true
-    this.#datagrams?.shift()
+    this.#datagrams ??= []
+    this.#datagrams.shift()
   }
 
   /** Returns the datagrams that should be sent again now that the flow has failed. */

@@ -43,6 +43,9 @@ t.test('one-way datagrams are repeated only if the flow was refused', async (t) 
   t.same(repeated(false), [2], 'a task that responds gets the unanswered datagram again')
   for (let count = 0; count < 100; count++) unanswered.noteSent(buffer, 0)
   t.same(repeated(true), [], 'a stream is not repeated')
+  unanswered.noteResponse()
+  unanswered.noteSent(buffer, 0)
+  t.same(repeated(false), [2], 'a burst does not disable the repetition for good')
 })
 
 t.test('held datagrams keep their order, and are limited in number and in age', async (t) => {
