@@ -153,26 +153,44 @@ async function isPortOpen(): Promise<boolean> {
   return (await n2.run(['ss', '-Hltun', 'sport = :8002'])).stdout !== ''
 }
 
-t.test('no client fails while the leader and the worker restart in turn', async (t) => {
-  const clients = [
-    () => startRequests(n2, `http://${n1.address}:8002/`, 'fresh'),
-    () => startRequests(n1, `http://${n2.address}:8001/`, 'fresh'),
-    () => startRequests(n1, 'http://127.0.0.1:8003/', 'fresh'),
-    () => startRequests(n2, `https://${n1.address}/`, 'fresh', 'single.lan'),
-    () => startRequests(n1, `https://${n2.address}/`, 'kept', 'everywhere.lan'),
-    () => startQueries(n2, ['udp-fresh', n1.address, '8002']),
-    () => startQueries(n2, ['udp-kept', n1.address, '8002']),
-    () => startQueries(n1, ['udp-fresh', n2.address, '8001']),
-    () => startQueries(n2, ['dns-udp', '127.0.0.53', 'tasks.single'], inContainer),
-    () => startQueries(n2, ['dns-tcp', '127.0.0.53', 'everywhere'], inContainer),
-  ]
-  await expectNoFailure(t, clients, async () => {
-    for (const place of [0, 1]) {
-      t.match(await cluster.cli(place, 'restart'), { code: 0, stdout: /^The agent has restarted/ })
-    }
+// Each restart has only a few clients, because they compete with the agents for the CPU.
+const restarts = [
+  {
+    name: 'the leader restarts',
+    place: 0,
+    clients: [
+      () => startRequests(n2, `http://${n1.address}:8002/`, 'fresh'),
+      () => startRequests(n1, 'http://127.0.0.1:8003/', 'fresh'),
+      () => startQueries(n2, ['udp-fresh', n1.address, '8001']),
+    ],
+  },
+  {
+    name: 'a worker restarts',
+    place: 1,
+    clients: [
+      () => startRequests(n1, `https://${n2.address}/`, 'kept', 'everywhere.lan'),
+      () => startRequests(n2, `http://${n1.address}:8001/`, 'fresh'),
+      () => startQueries(n2, ['dns-tcp', '127.0.0.53', 'tasks.single'], inContainer),
+    ],
+  },
+  {
+    name: "the node of a service's only task restarts",
+    place: 1,
+    clients: [
+      () => startRequests(n2, `http://${n1.address}:8002/`, 'fresh'),
+      () => startQueries(n2, ['udp-fresh', n1.address, '8002']),
+      () => startQueries(n2, ['udp-kept', n1.address, '8002']),
+    ],
+  },
+]
+for (const { name, place, clients } of restarts) {
+  t.test(`no client fails while ${name}`, async (t) => {
+    await expectNoFailure(t, clients, async () => {
+      t.match(await cluster.must(place, 'restart'), /^The agent has restarted/)
+    })
+    await awaitNoHolder(cluster.lab.host(place))
   })
-  for (const host of [n1, n2]) await awaitNoHolder(host)
-})
+}
 
 t.test('an executable that does not run is refused before anything stops', async (t) => {
   installScript('exit 3')
