@@ -122,9 +122,9 @@ export class UdpPort implements ProtocolPort {
 
   /** Reports whether the responses to the datagrams that were read have probably been sent. */
   finish(): boolean {
-    const sinceMs = this.#options.clock.nowMs() - quietMs
+    const nowMs = this.#options.clock.nowMs()
     const isQuiet = ({ flows }: TaskBackend): boolean =>
-      [...flows].every((flow) => flow.activeAtMs() <= sinceMs)
+      [...flows].every((flow) => nowMs - flow.activeAtMs() >= quietMs)
     return this.#held.size === 0 && this.pool.all().every(isQuiet)
   }
 

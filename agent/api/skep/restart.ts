@@ -1,12 +1,18 @@
 // Implements the routes that restart this node's agent and report when it is back.
 
 import { servingPhase } from '../../../net/linux/sockets/kept-sockets.ts'
+import { systemClock } from '../../base/clock.ts'
 import { version } from '../../base/version.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { sendJson } from '../http/request-context.ts'
 
-/** The process ID survives a restart, but the start time of Node does not. */
-const runId = `${process.pid}-${performance.timeOrigin}`
+/** The process ID cannot identify a run, because it survives a restart. */
+let runId: string | undefined
+
+function ownRunId(): string {
+  runId ??= Buffer.from(systemClock.randomBytes(8)).toString('hex')
+  return runId
+}
 
 /**
  * GET /skep/restart identifies this run of the agent. It also reports whether the agent accepts
@@ -14,7 +20,7 @@ const runId = `${process.pid}-${performance.timeOrigin}`
  */
 export async function inspectRun(call: ClusterRequestContext): Promise<void> {
   sendJson(call, 200, {
-    RunID: runId,
+    RunID: ownRunId(),
     Version: version,
     Serving: servingPhase() === 'serving',
     Connected: await call.api.backend.isConnected(),
@@ -24,5 +30,5 @@ export async function inspectRun(call: ClusterRequestContext): Promise<void> {
 /** POST /skep/restart responds with the ID of the run that ends, and then restarts the agent. */
 export async function restartAgent(call: ClusterRequestContext): Promise<void> {
   await call.api.backend.restart()
-  sendJson(call, 202, { RunID: runId })
+  sendJson(call, 202, { RunID: ownRunId() })
 }

@@ -86,8 +86,9 @@ export class HeldDatagrams<Client> {
 
   #retry(): void {
     const { clock, holdMs, send, onDropped } = this.#options
+    const nowMs = clock.nowMs()
     for (const { datagram, from } of this.#queue.slice(0, sendsPerRetry)) {
-      if (clock.nowMs() - datagram.atMs >= holdMs) onDropped()
+      if (nowMs - datagram.atMs >= holdMs) onDropped()
       else if (!send(datagram, from)) return
       this.#queue.shift()
       this.#bytes -= datagram.data.length
