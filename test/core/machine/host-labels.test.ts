@@ -59,9 +59,9 @@ t.test('a route is served only while another service defines its middleware', as
 })
 
 t.test('the tasks of services that share a Traefik service form one upstream', async (t) => {
-  // The agent of n1 is older, so n1 uses only the tasks of the first service.
+  // The agent of n2 is older, so n2 uses only the tasks of the first service.
   const cluster = open()
-  cluster.stateLevel = middlewareLevel
+  cluster.stateLevel = middlewareLevel - 1
   cluster.startWorker('n2')
   set(cluster, 'traefik')
   const member = (name: string) => labelled(name, `${shop}\ncom.docker.stack.namespace=es`)
@@ -69,7 +69,7 @@ t.test('the tasks of services that share a Traefik service form one upstream', a
   cluster.advance(5_000)
   const id = create(cluster, member('second'))
   cluster.advance(5_000)
-  const counts = () => ['n1', 'n2'].map((node) => backendsOn(cluster, node, 'shop.lan').length)
+  const counts = () => ['n2', 'n1'].map((node) => backendsOn(cluster, node, 'shop.lan').length)
   t.same(counts(), [1, 2])
   update(cluster, id, { ...member('second'), mode: { type: 'replicated', replicas: 3 } })
   cluster.advance(5_000)
