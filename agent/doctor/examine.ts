@@ -59,17 +59,22 @@ const freeBytesLeast = 100 * MB
 const freeBytesSmall = 1024 * MB
 const freeFilesLeast = 10_000
 const kernelLeast = [4, 18] as const
+/** The first kernel with pidfd_getfd, with which a new agent takes over the listening sockets. */
+const kernelForRestarts = [5, 6] as const
 
 const fault = (text: string, remedy: string): Finding => ({ level: 'fault', text, remedy })
 const limit = (text: string, remedy: string): Finding => ({ level: 'limit', text, remedy })
+
+function isOlder(kernel: string, least: readonly [number, number]): boolean {
+  const [major = 0, minor = 0] = kernel.split('.').map((part) => Number.parseInt(part, 10))
+  return (major - least[0] || minor - least[1]) < 0
+}
 
 const rules: readonly Rule[] = [
   ({ isRoot }) =>
     isRoot ? undefined : limit('some checks require root privileges', 'sudo agent doctor'),
   ({ kernel }) => {
-    const [major = 0, minor = 0] = kernel.split('.').map((part) => Number.parseInt(part, 10))
-    const isOld = major < kernelLeast[0] || (major === kernelLeast[0] && minor < kernelLeast[1])
-    if (!isOld) return undefined
+    if (!isOlder(kernel, kernelLeast)) return undefined
     const text = `the kernel is ${kernel}, but containers and networks require ${kernelLeast.join('.')} or later`
     return fault(text, 'upgrade the distribution')
   },
@@ -135,6 +140,11 @@ const rules: readonly Rule[] = [
     const words = missingControllers.map((name) => `cgroup_enable=${name}`).join(' ')
     const file = isRaspberryPi ? '/boot/firmware/cmdline.txt' : "the kernel's command line"
     return limit(text, `add "${words}" to ${file}, and reboot`)
+  },
+  ({ kernel }) => {
+    if (isOlder(kernel, kernelLeast) || !isOlder(kernel, kernelForRestarts)) return undefined
+    const text = `the kernel is ${kernel}, so ports close while the agent restarts; keeping them open requires ${kernelForRestarts.join('.')} or later`
+    return limit(text, 'upgrade the distribution')
   },
   ({ isClockSynchronized, init }) => {
     if (isClockSynchronized !== false) return undefined
