@@ -23,7 +23,7 @@ import { type ExecutablePaths, executablePaths, trialMarkOf } from './executable
 import { guardianDelaySeconds, startGuardian } from './guardian.ts'
 import type { TrialHandover } from './handover.ts'
 import { installNewFile, isNewFileInstalled, prepareNewFile, tidyFiles } from './installed-files.ts'
-import { watchObstacle } from './obstacle.ts'
+import { factsOf, obstacleOf } from './obstacle.ts'
 import type { Successor } from './replace-process.ts'
 import {
   explainEnd,
@@ -65,7 +65,6 @@ export class LocalInstallation implements Installation {
   readonly oldPath: string
   readonly #options: InstallationOptions
   readonly #paths: ExecutablePaths
-  readonly #findObstacle: ReturnType<typeof watchObstacle>
   /** The attempt that `trial` reports. */
   #record: TrialRecord | undefined
   /** The attempt that this process has begun for its successor. */
@@ -84,7 +83,6 @@ export class LocalInstallation implements Installation {
     this.installedPath = this.#paths.installedPath
     this.newPath = this.#paths.newPath
     this.oldPath = this.#paths.oldPath
-    this.#findObstacle = watchObstacle(this.installedPath)
     this.#guardianFd = options.handover?.guardianFd
   }
 
@@ -123,7 +121,7 @@ export class LocalInstallation implements Installation {
   }
 
   obstacle(): string | undefined {
-    return this.#findObstacle()
+    return obstacleOf(factsOf(this.installedPath))
   }
 
   trial(): Trial | undefined {
@@ -142,7 +140,7 @@ export class LocalInstallation implements Installation {
         return await this.#prepareTrial(attempt)
       } catch (error) {
         this.#dismissGuardian()
-        await this.#tidy({ isInstalled: false })
+        await this.#tidy(this.#paths, { isInstalled: false })
         throw error
       }
     })
@@ -170,7 +168,7 @@ export class LocalInstallation implements Installation {
       await installNewFile(disk, this.#paths)
       terminateAfter(0)
       this.#cancelLimit?.()
-      await this.#tidy({ isInstalled: true })
+      await this.#tidy(this.#paths, { isInstalled: true })
       await this.#report({ ...record, state: 'confirmed', wasUnconnected: false })
       this.#dismissGuardian()
       this.#options.log('info', 'upgrade.installed', { version: record.file.version })
@@ -216,7 +214,7 @@ export class LocalInstallation implements Installation {
   }: Parameters<Installation['begin']>[0]): Promise<Successor> {
     const { stateDirectory, stopSecondsMax, clock, log } = this.#options
     const { installedPath } = this
-    const obstacle = this.#findObstacle(true)
+    const obstacle = this.obstacle()
     if (obstacle !== undefined) throw new CodedError('failed-precondition', obstacle)
     await prepareNewFile(this.#paths, { file, timeoutMs: this.#reachSeconds * 1_000 })
     const seconds = this.#reachSeconds + alarmMarginSeconds
@@ -282,8 +280,9 @@ export class LocalInstallation implements Installation {
     this.#record = record
     const wasStopped = !existsSync(trialMarkOf(stateDirectory))
     if (record?.state === 'running') {
-      if (await isNewFileInstalled(this.#paths, record.file)) {
-        await this.#tidy({ isInstalled: true })
+      const paths = executablePaths(record.installedPath)
+      if (await isNewFileInstalled(paths, record.file)) {
+        await this.#tidy(paths, { isInstalled: true })
         await this.#report({ ...record, state: 'confirmed', wasUnconnected: false })
       } else {
         const ended = explainEnd(record, {
@@ -309,7 +308,7 @@ export class LocalInstallation implements Installation {
     this.#options.log('warn', 'upgrade.rolled-back', { version: file.version, reason })
     this.#cancelLimit?.()
     this.#begun = undefined
-    await this.#tidy({ isInstalled: false })
+    await this.#tidy(executablePaths(record.installedPath), { isInstalled: false })
     await this.#report(record)
   }
 
@@ -326,8 +325,8 @@ export class LocalInstallation implements Installation {
     )
   }
 
-  async #tidy(result: { readonly isInstalled: boolean }): Promise<void> {
-    await tidyFiles(disk, this.#paths, result).catch((error: unknown) =>
+  async #tidy(paths: ExecutablePaths, result: { readonly isInstalled: boolean }): Promise<void> {
+    await tidyFiles(disk, paths, result).catch((error: unknown) =>
       this.#options.log('warn', 'upgrade.files-not-removed', { error: reasonOf(error) }),
     )
   }
