@@ -147,12 +147,13 @@ async function cutPower(
   { manager, machine, progress, start, describe }: UpgradeSite,
   { step, file }: { readonly step: string; readonly file: Executable },
 ): Promise<void> {
+  const from = machine.console().length
   await machine.must(`echo '${step}' >${stepPath}`)
   if ((await progress()).State === 'paused')
     await manager.mustCli('upgrade', '--resume', '--detach')
   else await start(file)
   await waitFor({ what: `step "${step}"`, timeoutMs: waitMs, everyMs: 20, describe }, async () => {
-    return machine.console().includes('frozen for the power cut')
+    return machine.console().slice(from).includes('frozen for the power cut')
   })
   await machine.powerOff()
 }

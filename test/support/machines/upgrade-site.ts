@@ -108,7 +108,9 @@ export async function openUpgradeSite(
   const machine = await startMachine(lab, { number: 1, parts })
   await machine.copy(first.path, installedPath)
   if (name === 'selinux') await machine.must('setsebool -P allow_execmem on', waitMs)
-  await machine.must(`agent join ${await manager.mustCli('token', 'worker', '--quiet')}`)
+  const token = await manager.mustCli('token', 'worker', '--quiet')
+  // The handshake may time out if the machine gets only a small share of a CPU.
+  await waitFor({ what: 'join', ...patience }, () => machine.must(`agent join ${token}`))
   await loadPageImage(lab, machine)
   await manager.mustCli(...createPage.split(' '))
   await awaitPage(lab, machine)
