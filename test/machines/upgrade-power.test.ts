@@ -24,7 +24,7 @@ const tripwire = `{
   const reach = (step) => {
     if (!fs.existsSync('${stepPath}')) return
     const wanted = fs.readFileSync('${stepPath}', 'utf8').trim()
-    if (!new RegExp(wanted).test(process.execPath + ' ' + step)) return
+    if (!new RegExp(wanted).test(fs.readlinkSync('/proc/self/exe') + ' ' + step)) return
     fs.writeFileSync('/dev/console', 'frozen for the power cut\\n')
     process.kill(process.pid, 'SIGSTOP')
   }
@@ -59,6 +59,12 @@ interface Cut {
 }
 
 const cuts: readonly Cut[] = [
+  {
+    // If the record is lost, the node starts its turn again.
+    when: 'while the attempt is being recorded',
+    step: `^${agent} after rename .*/upgrade.state$`,
+    results: ['done', 'failed'],
+  },
   {
     when: 'after the attempt is recorded',
     step: 'log .*upgrade.trial',

@@ -82,15 +82,16 @@ async function startConnections(cluster: Cluster, client: Host): Promise<readonl
     const what = `domain on ${host.name}`
     await waitFor({ what, ...patience }, async () => (await client.run(curl)).code === 0)
   }
-  return Promise.all(
-    plans.map(async (plan) => {
-      const { stop } = await startTraffic(client, { ...plan, ratePerSecond, kind: 'fresh' })
-      return async () => {
-        const { sent, lost, slowestMs } = await stop()
-        return { sent, slowestMs, lost: lost.map(({ why }) => `${plan.url}: ${why}`) }
-      }
-    }),
-  )
+  const stops: Stop[] = []
+  // Clients that start together would miss their time limit on a slow machine.
+  for (const plan of plans) {
+    const { stop } = await startTraffic(client, { ...plan, ratePerSecond, kind: 'fresh' })
+    stops.push(async () => {
+      const { sent, lost, slowestMs } = await stop()
+      return { sent, slowestMs, lost: lost.map(({ why }) => `${plan.url}: ${why}`) }
+    })
+  }
+  return stops
 }
 
 async function startQueries(cluster: Cluster, round: string): Promise<readonly Stop[]> {
