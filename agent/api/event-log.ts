@@ -174,7 +174,7 @@ export function eventOf(applied: Applied, nowMs: number): ClusterEvent | undefin
   if (object.kind === 'attachment' || object.kind === 'volume' || object.kind === 'login') {
     return undefined
   }
-  if (object.kind === 'certificate') return undefined
+  if (object.kind === 'certificate' || object.kind === 'credential') return undefined
   const action = before === undefined ? 'create' : after === undefined ? 'remove' : 'update'
   // An update of a network produces no event. Users cannot update a network, so every update is
   // internal bookkeeping by the managers.
@@ -193,7 +193,16 @@ export function eventOf(applied: Applied, nowMs: number): ClusterEvent | undefin
 function nameOf(
   object: Exclude<
     ClusterObject,
-    { readonly kind: 'upgrade' | 'task' | 'attachment' | 'volume' | 'login' | 'certificate' }
+    {
+      readonly kind:
+        | 'upgrade'
+        | 'task'
+        | 'attachment'
+        | 'volume'
+        | 'login'
+        | 'certificate'
+        | 'credential'
+    }
   >,
 ): string {
   if (object.kind !== 'node') return object.spec.name

@@ -40,6 +40,7 @@ import { nodeLog } from './skep/node-log.ts'
 import { checkPaths, checkServices, findPaths } from './skep/placement.ts'
 import { profileAgent } from './skep/profile.ts'
 import { reconnectNode } from './skep/reconnect.ts'
+import { inspectRun, restartAgent } from './skep/restart.ts'
 import {
   backupSwarm,
   initSwarm,
@@ -69,6 +70,8 @@ const hostLabels = () => import('./skep/host-labels.ts')
  */
 const usage = () => import('./skep/usage.ts')
 const alerts = () => import('./skep/alerts.ts')
+const tokens = () => import('./skep/tokens.ts')
+const addresses = () => import('./skep/addresses.ts')
 const upgradeFiles = () => import('./skep/upgrade-files.ts')
 
 /** The routes, in the order in which they are matched. */
@@ -88,6 +91,8 @@ export const routes: readonly Route<Shared>[] = [
   { method: 'GET', path: '/swarm/unlockkey', handle: showUnlockKey },
 
   { method: 'POST', path: '/skep/reconnect', handle: reconnectNode },
+  { method: 'GET', path: '/skep/restart', handle: inspectRun },
+  { method: 'POST', path: '/skep/restart', handle: restartAgent },
   { method: 'POST', path: '/skep/recover', handle: recoverSwarm },
   { method: 'POST', path: '/skep/services/{id}/rebalance', handle: rebalanceService },
   { method: 'POST', path: '/skep/services/check', handle: checkServices },
@@ -139,9 +144,59 @@ export const routes: readonly Route<Shared>[] = [
     handle: async (call) => (await upgradeFiles()).finishUpload(call),
   },
   { method: 'GET', path: '/skep/profile', handle: profileAgent },
+  {
+    method: 'GET',
+    path: '/skep/tokens',
+    handle: async (call) => (await tokens()).listTokens(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/tokens/create',
+    handle: async (call) => (await tokens()).createToken(call),
+  },
+  {
+    method: 'GET',
+    path: '/skep/tokens/{name}',
+    handle: async (call) => (await tokens()).inspectToken(call),
+  },
+  {
+    method: 'DELETE',
+    path: '/skep/tokens/{name}',
+    handle: async (call) => (await tokens()).removeToken(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/deferred-join',
+    handle: async (call) => (await tokens()).deferJoin(call),
+  },
   { method: 'GET', path: '/skep/logins', handle: listLogins },
   { method: 'POST', path: '/skep/logins/create', handle: createLogin },
   { method: 'DELETE', path: '/skep/logins/{registry}', handle: removeLogin },
+  {
+    method: 'GET',
+    path: '/skep/addresses',
+    handle: async (call) => (await addresses()).listAddresses(call),
+  },
+  {
+    method: 'GET',
+    path: '/skep/addresses/local',
+    handle: async (call) => (await addresses()).listLocalAddresses(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/addresses/create',
+    handle: async (call) => (await addresses()).createAddress(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/addresses/check',
+    handle: async (call) => (await addresses()).checkAddressHere(call),
+  },
+  {
+    method: 'DELETE',
+    path: '/skep/addresses/{address}',
+    handle: async (call) => (await addresses()).removeAddress(call),
+  },
   { method: 'GET', path: '/skep/volumes', handle: listClusterVolumes },
   { method: 'POST', path: '/skep/volumes/create', handle: createClusterVolume },
   { method: 'POST', path: '/skep/volumes/prune', handle: pruneClusterVolumes },

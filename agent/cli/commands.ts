@@ -8,6 +8,12 @@ import type { AnyCommand, CommandGroup } from './command.ts'
 export const commandGroups: readonly CommandGroup[] = [
   {
     type: 'group',
+    name: 'address',
+    short: 'Manage floating IP addresses',
+    loadCommands: async () => (await import('./addresses/address-commands.ts')).addressCommands,
+  },
+  {
+    type: 'group',
     name: 'config',
     short: 'Manage Swarm configs',
     loadCommands: async () => (await import('./secrets/secret-commands.ts')).configCommands,
@@ -66,6 +72,13 @@ export const commandGroups: readonly CommandGroup[] = [
     name: 'swarm',
     short: 'Manage Swarm',
     loadCommands: async () => (await import('./swarm/swarm-commands.ts')).swarmCommands,
+  },
+  {
+    type: 'group',
+    name: 'token',
+    short: 'Manage the tokens with which machines join the cluster',
+    loadCommands: async () => (await import('./swarm/token-commands.ts')).tokenCommands,
+    loadDefault: async () => (await import('./swarm/token-commands.ts')).builtInTokenCommand,
   },
   {
     type: 'group',

@@ -42,7 +42,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'image push':
     'Sends only the layers that the manager lacks. Other nodes fetch the image from the cluster when a task needs it. Unlike "docker push", this command uploads nothing to a registry.',
   init: `${init} ${startsAgent}`,
-  join: `${join} ${startsAgent}`,
+  join: `${join} ${startsAgent} With --defer, the command returns at once and the agent keeps trying, also after a reboot. In a chroot, --defer starts nothing and creates no key, so the disk can be cloned.`,
   leave,
   login:
     'Stores the credentials in the cluster, so that every node can pull private images from the registry. Run this command on a manager.',
@@ -85,6 +85,8 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Removes the services, networks, secrets and configs of the stacks, without asking for confirmation. Named volumes and their data are kept.',
   status:
     'Lists the current problems of the cluster with their causes and suggested fixes. Exits with status 0 only if all nodes, apart from drained ones, are reachable and all services run as specified. A problem or a change in progress gives status 1, so you can use the command in scripts and health checks.',
+  restart:
+    'New connections and DNS queries wait until the agent is back. Requests in progress get up to two seconds to finish, and connections through published ports are then closed. The agent runs the executable that is installed now, with the same flags. A manager with autolock stays unlocked. The command returns when the agent is back.',
   stop: 'The node stays a member of the cluster, and other nodes take over its tasks where they can. The agent starts again at the next boot, or with "systemctl start skep". To stop a single service, use "agent service scale SERVICE=0".',
   'swarm ca': ca,
   'swarm init': `${init} Unlike "agent init", this command requires a running agent.`,
@@ -92,7 +94,10 @@ export const descriptions: Readonly<Record<string, string>> = {
   'swarm join-token': token,
   'swarm leave': leave,
   'swarm unlock': unlock,
-  token,
+  'token create':
+    'The token is shown only once, because the cluster stores only its hash. Keep it secret, because anyone who has it can add a node. "agent ca --rotate" revokes all named tokens.',
+  'token manager': token,
+  'token worker': token,
   ui: 'Serves the web UI until you press Ctrl-C. Run this command on a manager, or on your own computer with --host ssh://USER@MANAGER.',
   uninstall:
     "Leaves the cluster, and deletes the system service, the agent's containers and its state directory. On the last manager, this DELETES ALL SERVICES, SECRETS AND CONFIGS. Named volumes are kept unless you pass --remove-volumes.",

@@ -7,6 +7,12 @@ const image = 'nginx:1.27'
 
 /** Maps the name of each command to its examples. */
 const examples: Readonly<Record<string, readonly string[]>> = {
+  'address add': [
+    'address add 192.168.1.50',
+    'address add --constraint node.labels.site==berlin fd00:1::50',
+  ],
+  'address ls': ['address ls', "address ls --format '{{.Address}} {{.Holder}}'"],
+  'address rm': ['address rm 192.168.1.50'],
   backup: ['backup cluster.backup', 'backup --key-file backup.key cluster.backup'],
   ca: ['ca', 'ca --rotate', 'ca --rotate --compromised'],
   completion: ['completion bash', 'completion fish'],
@@ -72,7 +78,12 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   info: ['info', "info --format '{{.Swarm.LocalNodeState}}'"],
   init: ['init', 'init --advertise-addr eth0', 'init --autolock --link metered'],
   inspect: ['inspect web', "inspect --type task --format '{{.Status.Err}}' jhplx593vdc0"],
-  join: [`join ${token}`, `join ${token} 192.0.2.10:2377`],
+  join: [
+    `join ${token}`,
+    `join ${token} 192.0.2.10:2377`,
+    `join --defer ${token}`,
+    'join --defer --token-file /boot/firmware/skep-token',
+  ],
   licenses: ['licenses'],
   leave: ['leave', 'leave --force'],
   login: [
@@ -152,6 +163,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
     'status --test-alert alert_url',
     "status --format '{{.Kind}} {{.Subject}}'",
   ],
+  restart: ['restart'],
   stop: ['stop'],
   'swarm ca': ['swarm ca', 'swarm ca --rotate'],
   'swarm init': ['swarm init', 'swarm init --advertise-addr eth0'],
@@ -165,7 +177,16 @@ const examples: Readonly<Record<string, readonly string[]>> = {
     'swarm update --task-history-limit 2',
     'swarm update --acme https://acme.example/directory',
   ],
-  token: ['token worker', 'token manager'],
+  token: ['token worker', 'token manager', 'token create berlin --label site=berlin'],
+  'token create': [
+    'token create berlin --label site=berlin --uses 20 --expires 30d',
+    'token create --quiet --remove-after 1h autoscaled',
+  ],
+  'token inspect': ['token inspect berlin'],
+  'token ls': ['token ls'],
+  'token manager': ['token manager', 'token manager --rotate'],
+  'token rm': ['token rm berlin'],
+  'token worker': ['token worker', 'token worker --quiet', 'token worker --rotate'],
   top: ['top', 'top web db', "top --no-stream --format '{{.Name}} {{.CPUPerc}} {{.MemUsage}}'"],
   ui: ['ui', 'ui --port 7378', 'ui --listen-addr 192.168.1.11'],
   uninstall: ['uninstall', 'uninstall --force --remove-volumes'],

@@ -61,6 +61,7 @@ depend() {
 }
 
 const verbs = `
+RC_CMD=\${1:-}
 case \${1:-} in
   start) start ;;
   stop) stop ;;
@@ -124,13 +125,15 @@ stop() {
   # When the machine goes down its containers end first, each by its own signal and grace.
   case \${RUNLEVEL:-}\${RC_GOINGDOWN:-} in 0* | 1* | 6* | S* | *YES) : >"$mark" ;; esac
   rm -f $pidfile "$trial"
+  # During a restart, the agent keeps its ports open for the next agent.
+  case \${RC_CMD:-} in *restart | force-reload) : >"$mark.restart" ;; esac
   kill "$pid"
   tries=${stopSecondsMax * 5}
   while kill -0 "$pid" 2>/dev/null && [ $tries -gt 0 ]; do
     sleep 0.2
     tries=$((tries - 1))
   done
-  rm -f "$mark"
+  rm -f "$mark" "$mark.restart"
   [ $tries -gt 0 ]
 }
 ${init === 'sysvinit' ? verbs : ''}`
@@ -150,12 +153,28 @@ export function scriptInit(): ScriptInit | undefined {
  * fails.
  */
 export function installScript(plan: InitScriptPlan): void {
+  writeAndEnable(plan)
+  callScript(plan.init, 'start')
+}
+
+/**
+ * Writes the script and enables it for the next boot. It works without a running init system, as in
+ * a chroot. Returns false if neither OpenRC nor sysvinit is installed.
+ */
+export function enableScript(plan: ServicePlan): boolean {
+  if (existsSync('/sbin/openrc-run')) writeAndEnable({ ...plan, init: 'OpenRC' })
+  else if (existsSync('/etc/init.d/rc') && existsSync(enabler)) {
+    writeAndEnable({ ...plan, init: 'sysvinit' })
+  } else return false
+  return true
+}
+
+function writeAndEnable(plan: InitScriptPlan): void {
   writeFileSync(newPath, scriptText(plan), { mode: 0o755, flush: true })
   renameSync(newPath, scriptPath)
   if (plan.init === 'OpenRC') run('rc-update', 'add', scriptName, 'default')
   else run(enabler, scriptName, 'defaults')
   run('sync')
-  callScript(plan.init, 'start')
 }
 
 /** Returns the service's process ID, or 0 if the service has no process yet. */
@@ -163,10 +182,11 @@ export function scriptPid(): number {
   return existsSync(pidPath) ? Number(readFileSync(pidPath, 'utf8')) || 0 : 0
 }
 
-/** Returns the command that starts the service again after its process has ended. */
+/** Returns the command that starts the service again if its loop has ended. */
 export function scriptRestartCommand(init: ScriptInit): readonly string[] {
   // OpenRC still regards the service as started.
-  return init === 'OpenRC' ? ['rc-service', scriptName, 'restart'] : [scriptPath, 'start']
+  const start = init === 'OpenRC' ? `rc-service ${scriptName} restart` : `${scriptPath} start`
+  return ['/bin/sh', '-c', `[ -e ${pidPath} ] || ${start}`]
 }
 
 export function stopScript(init: ScriptInit): void {

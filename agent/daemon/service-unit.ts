@@ -5,10 +5,12 @@ import {
   closeSync,
   existsSync,
   fsyncSync,
+  mkdirSync,
   openSync,
   readFileSync,
   renameSync,
   rmSync,
+  symlinkSync,
   writeFileSync,
 } from 'node:fs'
 import { dirname } from 'node:path'
@@ -43,6 +45,7 @@ export const daemonEnvironment = { MALLOC_ARENA_MAX: '1' } as const
  */
 const formerDigests: readonly string[] = [
   '98512f8168ca0d175fcea7fa90bc9cb76ac76a934e09f713ff5091ac2ef86f1c',
+  'df31610317ab954cf252d7b29a24b4ea7fa744472086e7321ea54fd83782b09a',
 ]
 
 /** Returns the text of the unit. `command` is the daemon's complete command line. */
@@ -61,6 +64,17 @@ export function renewedUnit(text: string): string | undefined {
   return formerDigests.includes(digest) ? unitWith(start) : undefined
 }
 
+/** Derives the ExecReload line, which runs `agent restart` for the same executable and socket. */
+function reloadLine(start: string): string {
+  const words: readonly string[] =
+    start.slice('ExecStart='.length).match(/"(?:[^"\\]|\\.)*"|\S+/g) ?? []
+  const program = words.slice(0, Math.max(1, words.indexOf('daemon')))
+  const socket = words.filter(
+    (word, at) => /^"?--socket(=|$)/.test(word) || words[at - 1] === '--socket',
+  )
+  return `ExecReload=${[...program, 'restart', ...socket].join(' ')}`
+}
+
 function unitWith(start: string): string {
   const environment = Object.entries(daemonEnvironment).map(
     (pair) => `Environment=${pair.join('=')}`,
@@ -73,6 +87,7 @@ Wants=network-online.target
 
 [Service]
 ${start}
+${reloadLine(start)}
 ${environment.join('\n')}
 Restart=always
 RestartSec=1
@@ -127,12 +142,37 @@ export function isMachineStopping(): boolean {
  * systemctl fails.
  */
 export function installUnit(command: readonly string[]): void {
-  const text = unitText(command)
-  const isPackaged = existsSync(packagedPath) && readFileSync(packagedPath, 'utf8') === text
-  if (!isPackaged || existsSync(unitPath)) writeUnit(text)
+  provideUnit(command)
   // `systemctl enable` also reloads all units. A separate `daemon-reload` is omitted, because each
   // reload takes a long time on a slow machine.
   systemctl('enable', '--now', unitName)
+  syncUnit()
+}
+
+/**
+ * Writes the unit and enables it for the next boot. It works without a running systemd, as in a
+ * chroot. Returns false if systemd is not the installed init system.
+ */
+export function enableUnit(command: readonly string[]): boolean {
+  if (!['/usr/lib', '/lib'].some((lib) => existsSync(`${lib}/systemd/systemd`))) return false
+  mkdirSync(wantsPath, { recursive: true })
+  const path = provideUnit(command)
+  rmSync(`${wantsPath}/${unitName}`, { force: true })
+  symlinkSync(path, `${wantsPath}/${unitName}`)
+  syncUnit()
+  return true
+}
+
+/** Writes the unit unless the packaged unit is the same, and returns the path of the unit in use. */
+function provideUnit(command: readonly string[]): string {
+  const text = unitText(command)
+  const isPackaged = existsSync(packagedPath) && readFileSync(packagedPath, 'utf8') === text
+  if (isPackaged && !existsSync(unitPath)) return packagedPath
+  writeUnit(text)
+  return unitPath
+}
+
+function syncUnit(): void {
   for (const directory of [dirname(unitPath), wantsPath]) {
     const fd = openSync(directory, 'r')
     fsyncSync(fd)

@@ -25,8 +25,10 @@ import {
 import { initCluster, noteBackup, recoverCluster, updateCluster } from './cluster.ts'
 import type { Command, CommandAnswer, CommandType } from './command.ts'
 import type { CommandContext } from './context.ts'
+import { addFloatingAddress, removeFloatingAddress } from './fleet/floating-address.ts'
 import { setHostLabels } from './host-labels.ts'
 import { rotateRoot } from './host-root.ts'
+import { createToken, noteRejection, removeToken } from './join-token.ts'
 import { removeLogin, setLogin } from './login.ts'
 import {
   createAttachment,
@@ -95,12 +97,17 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'attachment.remove': removeAttachment,
   'login.set': setLogin,
   'login.remove': removeLogin,
+  'token.create': createToken,
+  'token.remove': removeToken,
+  'token.rejected': noteRejection,
   'volume.remove': removeVolume,
   'volumes.track': startVolumeTracking,
   'volumes.report': reportVolumes,
   'tasks.report': reportTasks,
   'upgrade.change': changeUpgrade,
   'host-labels.set': setHostLabels,
+  'address.add': addFloatingAddress,
+  'address.remove': removeFloatingAddress,
   'acme.set': setAcme,
   'acme.update': updateAcme,
   'root.made': storeRoot,

@@ -20,6 +20,7 @@
 //   upgrade-runner.ts      when the controller of an upgrade runs
 //   sessions.ts            node assignments and liveness
 //   members.ts             Raft membership
+//   node-remover.ts        the removal of workers that stay down
 //   snapshots.ts           snapshots of the store
 //   alert-runner.ts        alert notifications
 
@@ -41,6 +42,7 @@ import { ControllerRunner } from './controller-runner.ts'
 import type { ManagerContext } from './manager-context.ts'
 import type { EntryData, ManagerEffect, ManagerEvent } from './manager-events.ts'
 import { Members } from './members.ts'
+import { NodeRemover } from './node-remover.ts'
 import { PendingReads } from './pending-reads.ts'
 import { Proposer } from './proposer.ts'
 import { Sessions } from './sessions.ts'
@@ -84,6 +86,7 @@ export class ManagerMachine {
   readonly #proposer: Proposer
   readonly #sessions: Sessions
   readonly #members: Members
+  readonly #remover: NodeRemover
   readonly #snapshots: Snapshots
   readonly #upgrades: UpgradeRunner
   #alerts: AlertRunner | undefined
@@ -134,6 +137,7 @@ export class ManagerMachine {
       wallMs: () => this.#clock.wallMs,
     })
     this.#sessions = new Sessions(context)
+    this.#remover = new NodeRemover(context)
     this.#upgrades = new UpgradeRunner(context, {
       random,
       propose: (changes, nowMs) => this.#proposer.propose(changes, nowMs),
@@ -234,6 +238,7 @@ export class ManagerMachine {
       this.#sessions.wakeAtMs,
       this.#upgrades.wakeAtMs,
       this.#members.wakeAtMs,
+      this.#remover.wakeAtMs,
       this.#clocks.wakeAtMs,
       this.#alerts?.wakeAtMs ?? Infinity,
     )
@@ -266,6 +271,7 @@ export class ManagerMachine {
     if (this.#isReady) {
       const { nowMs } = this.#clock
       this.#sessions.judge(nowMs)
+      this.#remover.run(nowMs)
       this.#sessions.releaseVolumes(this.#controllers.due(nowMs), nowMs)
       this.#controllers.run(nowMs)
       this.#upgrades.run(nowMs)
@@ -393,6 +399,7 @@ export class ManagerMachine {
     this.#clocks.begin()
     const { nowMs } = this.#clock
     this.#members.begin(nowMs)
+    this.#remover.begin(nowMs)
     this.#sessions.begin(nowMs)
     this.#controllers.begin(nowMs)
     this.#upgrades.begin()
@@ -407,6 +414,7 @@ export class ManagerMachine {
     this.#upgrades.end()
     this.#sessions.end()
     this.#members.end()
+    this.#remover.end()
     this.#alerts?.end()
   }
 
@@ -440,6 +448,7 @@ export class ManagerMachine {
     this.#effects.push({ type: 'applied', applied })
     this.#clocks.follow(applied)
     this.#members.follow(applied)
+    this.#remover.follow(applied, this.#clock.nowMs)
     this.#sessions.follow(applied)
     this.#upgrades.follow(applied)
     this.#alerts?.follow(applied, this.#clock.nowMs)

@@ -1,7 +1,8 @@
 // A Node is a machine in the cluster. The administrator sets the `spec`, the node itself reports
 // the `description`, and the managers maintain the `status`.
 
-import type { NodeId } from '../base/id.ts'
+import type { CredentialId, NodeId } from '../base/id.ts'
+import type { FloatingReport } from './fleet/floating-address.ts'
 import type { ExecutableReport } from './fleet/upgrade.ts'
 import type { Labels, Meta } from './meta.ts'
 
@@ -196,6 +197,8 @@ export interface NodeDescription {
    * if another node has the address.
    */
   readonly missingAddresses?: readonly string[]
+  /** The node's floating addresses. Absent if the agent is too old to hold such addresses. */
+  readonly floating?: readonly FloatingReport[]
   /** Absent if the disks have enough space, or if the agent is too old to report a full disk. */
   readonly fullDisk?: FullDisk
   /**
@@ -268,6 +271,13 @@ export interface Node extends Meta<NodeId> {
    * A certificate from an earlier epoch never replaces that key.
    */
   readonly keyEpoch?: number
+  /** The named token with which the node joined. The record outlives the token. */
+  readonly joinToken?: {
+    readonly id: CredentialId
+    readonly name: string
+    /** The duration after which the node is removed if it is a worker and is down. */
+    readonly removeAfterMs?: number
+  }
   readonly description?: NodeDescription
   readonly status: NodeStatus
   /**

@@ -8,6 +8,7 @@
 import type { Attachment } from './attachment.ts'
 import type { Certificate } from './certificate.ts'
 import type { Cluster } from './cluster.ts'
+import type { Credential } from './fleet/credential.ts'
 import type { Upgrade } from './fleet/upgrade.ts'
 import type { Login } from './login.ts'
 import type { Network } from './network.ts'
@@ -29,6 +30,7 @@ export type ClusterObject =
   | Config
   | Volume
   | Login
+  | Credential
   | Certificate
 export type ObjectKind = ClusterObject['kind']
 
@@ -43,6 +45,7 @@ export type ObjectOf<Kind extends ObjectKind> = Extract<ClusterObject, { readonl
  */
 export const levelOfKind: { readonly [Kind in ObjectKind]: number } = {
   cluster: 1,
+  credential: 4,
   node: 1,
   upgrade: 4,
   network: 1,

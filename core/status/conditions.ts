@@ -14,6 +14,7 @@ import { findAgentConditions } from './agent-conditions.ts'
 import { findAuthorityConditions } from './authority-conditions.ts'
 import { findClockConditions } from './clock-conditions.ts'
 import type { Condition, Consequence, FoundCondition, Status, StatusContext } from './condition.ts'
+import { findFloatingConditions } from './fleet/floating-status.ts'
 import { findHostConditions } from './host-conditions.ts'
 import { findMachineConditions } from './machine-conditions.ts'
 import { findMemberConditions } from './member-conditions.ts'
@@ -21,6 +22,7 @@ import { findNodeConditions } from './node-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
 import { findStorageConditions } from './storage-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
+import { findTokenConditions } from './token-conditions.ts'
 import { findTrustConditions } from './trust-conditions.ts'
 import { findUpgradeConditions } from './upgrade-conditions.ts'
 import { findVerdictConditions } from './verdict.ts'
@@ -34,8 +36,10 @@ const finders: readonly Finder[] = [
   findTrustConditions,
   findNodeConditions,
   findMemberConditions,
+  findTokenConditions,
   findVerdictConditions,
   findMachineConditions,
+  findFloatingConditions,
   findClockConditions,
   findServiceConditions,
   findVolumeConditions,

@@ -5,7 +5,8 @@
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { Cluster } from '../object/cluster.ts'
-import { upgradeWithTimes } from '../object/fleet/upgrade.ts'
+import type { Credential } from '../object/fleet/credential.ts'
+import type { NodeResult, Upgrade } from '../object/fleet/upgrade.ts'
 import type { Node } from '../object/node.ts'
 import type { ClusterObject } from '../object/object.ts'
 import { nextRunDateMs } from '../object/schedule.ts'
@@ -71,6 +72,7 @@ export function withTimes(original: ClusterObject, convert: Convert): ClusterObj
   if (object.kind === 'task') return taskWithTimes(object, convert)
   if (object.kind === 'service') return serviceWithTimes(object, convert)
   if (object.kind === 'node') return nodeWithTimes(object, convert)
+  if (object.kind === 'credential') return credentialWithTimes(object, convert)
   return object.kind === 'cluster' ? clusterWithTimes(object, convert) : object
 }
 
@@ -99,6 +101,21 @@ function jobWithTimes(job: JobStatus, convert: Convert): JobStatus {
   return { ...rest, ...defined({ nextRunMs: nextRunDateMs(job) }) }
 }
 
+function upgradeWithTimes(upgrade: Upgrade, convert: Convert): Upgrade {
+  const { pause, blocked, turn } = upgrade
+  const results = Object.entries(upgrade.results).map(([id, result]): [string, NodeResult] => [
+    id,
+    result.type === 'postponed' ? { ...result, retryAtMs: convert(result.retryAtMs) } : result,
+  ])
+  return {
+    ...upgrade,
+    results: Object.fromEntries(results),
+    ...(pause && { pause: { ...pause, sinceMs: convert(pause.sinceMs) } }),
+    ...(blocked && { blocked: { ...blocked, sinceMs: convert(blocked.sinceMs) } }),
+    ...(turn && { turn: { ...turn, deadlineMs: convert(turn.deadlineMs) } }),
+  }
+}
+
 function nodeWithTimes(node: Node, convert: Convert): Node {
   const since = node.troublesSinceMs
   return {
@@ -106,6 +123,11 @@ function nodeWithTimes(node: Node, convert: Convert): Node {
     status: converted(node.status, ['downAtMs'], convert),
     ...defined({ troublesSinceMs: since && converted(since, Object.keys(since), convert) }),
   }
+}
+
+function credentialWithTimes(credential: Credential, convert: Convert): Credential {
+  const rejected = credential.rejected && converted(credential.rejected, ['atMs'], convert)
+  return { ...converted(credential, ['expiresAtMs'], convert), ...defined({ rejected }) }
 }
 
 function clusterWithTimes(cluster: Cluster, convert: Convert): Cluster {

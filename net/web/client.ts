@@ -10,11 +10,11 @@ import type { ClientPair } from '../balance/listen.ts'
 import type { ProxiedPair } from '../balance/proxy-protocol.ts'
 import type { Scheme } from '../balance/web/web-messages.ts'
 import type { AccessLog } from './access-log.ts'
-import { withIdentity } from './guards/auth-server.ts'
 import type { ClientConnection } from './connection.ts'
 import { Exchange, type ExchangeHost } from './exchange.ts'
 import { fixResponseHeaders, withFixedHeaders } from './fixed-headers.ts'
 import { clientAddressOf, forwardedFields, isSecure, type Origin } from './forwarded.ts'
+import { withIdentity } from './guards/auth-server.ts'
 import { type GuardHost, guardRequest, redirectOf } from './guards/guards.ts'
 import { GzipResponse } from './gzip.ts'
 import { HeadBudget } from './head-budget.ts'
@@ -118,6 +118,8 @@ export class WebClient {
   /** The name of the website whose TLS certificate was presented to this client. */
   #shownName = ''
   #isHttp2 = false
+  #hasRequested = false
+  #isWindingDown = false
   #idleMsMax: number
   #linkCount = 0
   // The result of the last lookup is cached, because most clients repeatedly request the same host
@@ -160,6 +162,12 @@ export class WebClient {
     else this.#connection.retire()
   }
 
+  /** Closes the connection after the next response. A quiet connection gets no further request. */
+  windDown(isQuiet: boolean): void {
+    this.#isWindingDown = true
+    if (this.#hasRequested && isQuiet) this.retire()
+  }
+
   /** Enforces the timeouts. It is called once a second. */
   expire(nowMs: number): void {
     const { stream } = this
@@ -183,6 +191,8 @@ export class WebClient {
   }
 
   readonly #send: Send = (head, response) => {
+    this.#hasRequested = true
+    if (this.#isWindingDown) this.#host.soon(this.retire.bind(this))
     const found = this.#route(head)
     if ('status' in found || found.route.isLogged !== true)
       return this.#start(head, response, found)

@@ -15,10 +15,10 @@ import { EPOLLIN } from '../linux/sockets/epoll.ts'
 import { drainEventFd } from '../linux/sockets/eventfd.ts'
 import { collectGarbage } from '../native/garbage.ts'
 import { AccessLog } from './access-log.ts'
-import { OutsideRequests } from './guards/auth-calls.ts'
-import type { PasswordChecker, Verdict } from './guards/basic-auth.ts'
 import type { ClientHost } from './client.ts'
 import { FailureLog } from './failure-log.ts'
+import { OutsideRequests } from './guards/auth-calls.ts'
+import type { PasswordChecker, Verdict } from './guards/basic-auth.ts'
 import { ForwardAuthenticator } from './guards/forward-auth.ts'
 import { HeadBudget } from './head-budget.ts'
 import { Listener } from './listener.ts'
@@ -184,12 +184,21 @@ export class WebServer {
         if (this.#state === 'serving') this.#state = 'finishing'
         for (const listener of Object.values(this.#listeners)) listener.retire()
         return
+      case 'wind-down':
+        return this.#windDown(command.idleMs)
       case 'close':
         this.#state = 'closed'
         return
       default:
         unreachable(command)
     }
+  }
+
+  #windDown(idleMs: number): void {
+    const listeners = Object.values(this.#listeners)
+    for (const listener of listeners) listener.windDown(idleMs)
+    if (listeners.every(({ clientCount }) => clientCount === 0))
+      this.#report({ type: 'wound-down' })
   }
 
   #sweep(nowMs: number): void {

@@ -16,6 +16,7 @@ import { type ClientFlow, noteBreak, noteResponse, type TaskBackend } from '../b
 import type { Overflow } from '../client-admission.ts'
 import type { Descriptors } from '../descriptors.ts'
 import type { RelayTools } from '../relay-tools.ts'
+import { patienceMs, quietMs } from '../restart/finish-flows.ts'
 import type {
   ConnectorOptions,
   PendingConnect,
@@ -74,6 +75,8 @@ interface Lent {
 }
 
 const program = 'net/web/web.worker.ts'
+/** Slightly less than the interval of the web thread's reports, which trigger the check. */
+const silenceCheckMs = 900
 /**
  * The heap can be small, because HTTP bodies are stored outside the heap and headers have their
  * own, lower limit (net/web/web-server.ts).
@@ -82,6 +85,8 @@ const heapMegabytes = { maxYoungGenerationSizeMb: 3, maxOldGenerationSizeMb: 102
 
 export class WebThread {
   readonly ended: Promise<void>
+  /** True once the last client has gone after `windDown`. */
+  isWoundDown = false
   readonly #options: WebThreadOptions
   readonly #worker: Worker
   readonly #outside: OutsideCalls
@@ -90,6 +95,7 @@ export class WebThread {
   readonly #lists: TaskLists
   #isEnding = false
   #hasEnded = false
+  #silenceCheckAtMs = 0
 
   /** Throws if the thread cannot be started. */
   constructor(options: WebThreadOptions) {
@@ -132,6 +138,11 @@ export class WebThread {
 
   readonly close = (): void => this.send({ type: 'close' })
 
+  /** Makes the thread stop accepting clients, and close those that may end before a restart. */
+  windDown(elapsedMs: number): void {
+    this.send({ type: 'wind-down', idleMs: elapsedMs < patienceMs ? quietMs : 0 })
+  }
+
   /** Sends the task lists that the table's routes need. Call this before sending the routes. */
   sendTaskLists(table: HostTable): void {
     this.#lists.setTable(table)
@@ -148,6 +159,19 @@ export class WebThread {
 
   #retireIfLeaving(id: number, lent: Lent): void {
     if (lent.joined?.backend.isChosen === false) this.#retire(id, lent)
+  }
+
+  /** Stops new requests on connections to nodes that do not respond. It checks once a second. */
+  #retireSilent(): void {
+    const { clock, mesh } = this.#options
+    const nowMs = clock.nowMs()
+    if (nowMs < this.#silenceCheckAtMs) return
+    this.#silenceCheckAtMs = nowMs + silenceCheckMs
+    for (const [id, lent] of this.#lent) {
+      const place = lent.joined?.backend.place
+      if (place === undefined || !('nodeId' in place)) continue
+      if (mesh.silentNodes?.has(place.nodeId) === true) this.#retire(id, lent)
+    }
   }
 
   #retire(id: number, lent: Lent): void {
@@ -170,11 +194,15 @@ export class WebThread {
         // This report arrives every second while the service is in use. Tasks whose back-off period
         // has ended therefore return to the lists without a timer.
         this.#lists.refreshAll(report.serviceName)
+        this.#retireSilent()
         return this.#options.onAnswers(report.serviceName, report.counts)
       case 'full':
         return this.#options.onFull(report.scheme, report.overflow)
       case 'access':
         return this.#options.onAccess?.(report.batch)
+      case 'wound-down':
+        this.isWoundDown = true
+        return
       case 'log':
         return this.#options.log(...report.record)
       default:

@@ -12,8 +12,9 @@ const core = join(import.meta.dirname, '../../../core')
 /** The files and the fields that hold durations, times of day, or times that no user sees. */
 const otherFiles = ['certificate.ts', 'node-clock.ts', 'schedule.ts', 'timeline.ts']
 const otherFields = [
-  ...['turnMs', 'startsMs', 'goneAtMs', 'againAtMs'],
+  ...['monitorMs', 'turnMs', 'startsMs', 'goneAtMs', 'againAtMs'],
   ...['connectTimeoutMs', 'idleTimeoutMs', 'drainTimeoutMs', 'tickMs', 'fromMs', 'toMs'],
+  ...['lifetimeMs', 'removeAfterMs', 'retryAfterMs'],
 ]
 
 t.test('the dated view converts every time field of the stored objects', async (t) => {
