@@ -4,10 +4,10 @@
 // Nothing is ever retried.
 //
 // The good file is a second build with another version and a changed source file. Set MONITOR=5s
-// for a shorter run.
+// for a shorter run, and RATE=50 on a machine that cannot sustain the full load.
 
 import { appendFileSync, cpSync, readFileSync, symlinkSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { dirname, join } from 'node:path'
 import { present } from '../../../core/base/assert.ts'
 import type { UpgradeProgress } from '../../../core/status/upgrade-progress.ts'
 import { run } from '../../../scripts/process.ts'
@@ -22,10 +22,22 @@ import { printMeasurements } from '../support/measurements.ts'
 
 const root = join(import.meta.dirname, '../../..')
 const [nodeCount, managerCount] = [5, 3]
-const connectionsPerSecond = 200
+const connectionsPerSecond = Number(process.env['RATE'] || 200)
 const monitor = process.env['MONITOR'] || '30s'
 const patience = { timeoutMs: 15 * 60_000, everyMs: 500 } as const
 const none = { of: 'value', max: 0 } as const
+
+/**
+ * The replicas run the host's Node. BusyBox's server has a listen queue of 9 connections, which
+ * overflows when the connections that waited for a restart arrive together.
+ */
+const nodeServer = [
+  ...[[dirname(process.execPath), '/lent'], ['/usr'], ['/lib'], ['/lib64']].flatMap(
+    ([from, to = from]) => ['--mount', `type=bind,src=${from},dst=${to},readonly`],
+  ),
+  ...['--entrypoint', '/lent/node', web1, '-e'],
+  `require('node:http').createServer((_, reply) => reply.end('version 1.0 on node')).listen(8080)`,
+]
 
 /** Builds the next minor version from a copy of the sources, and returns the executable's path. */
 async function buildNextVersion(directory: string): Promise<string> {
@@ -55,7 +67,7 @@ async function formCluster(cluster: Cluster): Promise<void> {
   const create = ['service', 'create', '--detach', '--network', 'net']
   // Two nodes have no replica, so their connections cross to the other nodes.
   const page = ['--replicas', '3', '-p', '8000:8080', '--label', 'skep.host=web.lan:8080']
-  await cluster.must(0, ...create, '--name', 'web', ...page, web1)
+  await cluster.must(0, ...create, '--name', 'web', ...page, ...nodeServer)
   await cluster.must(0, ...create, '--name', 'asker', '--mode', 'global', web1)
   await cluster.awaitRunning('web', 3)
   await cluster.awaitRunning('asker', nodeCount)
