@@ -215,8 +215,9 @@ t.test(
     })
     t.equal(await inside(ids.here, 'nslookup', 'web'), vip)
     const [own = ''] = task.networks[0]?.addresses[0]?.split('/') ?? []
+    // The stolen worker has no data plane, so tasks.web omits its task after a few seconds.
     t.match(
-      await inside(ids.here, 'nslookup', 'tasks.web'),
+      await inside(ids.here, 'nslookup', `web.${nodeId}`),
       own,
       "the address of the worker's own task is resolved",
     )
