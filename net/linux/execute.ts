@@ -2,15 +2,7 @@
 // alarm and its fcntl locks, so a service manager notices nothing.
 
 import { readdirSync, statSync } from 'node:fs'
-import {
-  addressOf,
-  bindFunctions,
-  checked,
-  cString,
-  errno,
-  libc,
-  systemError,
-} from '../native/ffi.ts'
+import { addressOf, checked, cString, errno, libc, systemError } from '../native/ffi.ts'
 import { watchProcessExit } from './process-exit.ts'
 
 const F_SETFD = 2
@@ -20,11 +12,6 @@ const FD_CLOEXEC = 1n
 const WNOHANG = 1
 const SIGINT = 2
 const SIGTERM = 15
-
-const signatures = {
-  execve: { arguments: ['pointer', 'pointer', 'pointer'], return: 'int32' },
-  signal: { arguments: ['int32', 'pointer'], return: 'pointer' },
-} as const
 
 export interface Execution {
   readonly path: string
@@ -46,7 +33,7 @@ export function execute({ path, args, environment, descriptors }: Execution): ne
   const variables = Object.entries(environment).flatMap(([name, value]) =>
     value === undefined ? [] : [`${name}=${value}`],
   )
-  bindFunctions(signatures).execve(cString(path), stringArray(args), stringArray(variables))
+  libc().execve(cString(path), stringArray(args), stringArray(variables))
   throw systemError(`execution of ${path}`, errno())
 }
 
@@ -67,7 +54,7 @@ function stringArray(texts: readonly string[]): Buffer {
  * execve would be lost. Signals that were caught earlier still reach Node's listeners.
  */
 export function stopCatchingSignals(): void {
-  const { signal } = bindFunctions(signatures)
+  const { signal } = libc()
   for (const number of [SIGINT, SIGTERM]) signal(number, null)
 }
 

@@ -26,6 +26,8 @@ import { describeErrorCode } from '../../core/base/system-faults.ts'
 const signatures = {
   __errno_location: { arguments: [], return: 'pointer' },
   adjtimex: { arguments: ['pointer'], return: 'int32' },
+  execve: { arguments: ['pointer', 'pointer', 'pointer'], return: 'int32' },
+  signal: { arguments: ['int32', 'pointer'], return: 'pointer' },
   getpriority: { arguments: ['int32', 'uint32'], return: 'int32' },
   setpriority: { arguments: ['int32', 'uint32', 'int32'], return: 'int32' },
   sched_getscheduler: { arguments: ['int32'], return: 'int32' },
