@@ -54,7 +54,7 @@ export const mistakes: readonly (readonly [commands: readonly string[], hint: st
     'To add a node, run "agent token worker" on a manager, and run the command that it\nprints on the new machine.',
   ],
   [
-    ['restart', 'service restart', 'stack restart'],
+    ['service restart', 'stack restart'],
     'To restart the tasks of a service, use "agent service update --force SERVICE".',
   ],
   [
