@@ -225,7 +225,7 @@ export async function askUntilAnswered(
 ): Promise<CallReply> {
   const deadlineMs = clock.steadyMs() + joinMsMax
   for (;;) {
-    const timeoutMs = deadlineMs - clock.steadyMs()
+    const timeoutMs = Math.ceil(deadlineMs - clock.steadyMs())
     try {
       return await peers.call({ ...call, timeoutMs })
     } catch (error) {

@@ -63,7 +63,8 @@ export async function callAsNewcomer(call: CallOptions, context: CallContext): P
           dialStream(address, { type: 'guest', keys, token }, { timers: clock, signal }),
         dispose: ({ stream }) => stream.destroy(),
       })
-      const leftMs = (): number => Math.max(1, timeoutMs - (clock.steadyMs() - startedAtMs))
+      const leftMs = (): number =>
+        Math.max(1, Math.ceil(startedAtMs + timeoutMs - clock.steadyMs()))
       return await request(dialed, { ...call, signal }, { ...context, leftMs })
     } catch (error) {
       if (!deadline.aborted || !(error instanceof CodedError)) throw error
