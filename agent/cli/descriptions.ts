@@ -42,7 +42,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'image push':
     'Sends only the layers that the manager lacks. Other nodes fetch the image from the cluster when a task needs it. Unlike "docker push", this command uploads nothing to a registry.',
   init: `${init} ${startsAgent}`,
-  join: `${join} ${startsAgent} With --defer, the command returns at once and the agent keeps trying, also after a reboot. In a chroot, --defer starts nothing and creates no key, so the disk can be cloned.`,
+  join: `${join} ${startsAgent} With --defer, the command returns immediately and the agent keeps trying, also after a reboot. In a chroot, --defer starts nothing and creates no key, so the disk can be cloned.`,
   leave,
   login:
     'Stores the credentials in the cluster, so that every node can pull private images from the registry. Run this command on a manager.',

@@ -33,7 +33,7 @@ export interface JoinRetries {
   readonly close: () => void
 }
 
-/** Starts the first attempt at once. Every attempt reads the stored request and the token again. */
+/** Starts the first attempt immediately. Every attempt reads the stored request and the token again. */
 export function retryJoin({ stateDirectory, clock, log, join }: DeferredJoinOptions): JoinRetries {
   let reason = ''
   let isClosed = false

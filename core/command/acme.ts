@@ -86,7 +86,7 @@ function warningsOf(before: AcmeSettings, after: AcmeSettings, change: AcmeChang
   return warnings
 }
 
-/** Clears the failures that a changed setting may have fixed, so that they are retried at once. */
+/** Clears the failures that a changed setting may have fixed, so that they are retried immediately. */
 function forgetTroubles(draft: Draft, kind: TroubleKind): void {
   for (const { trouble, ...rest } of draft.all('certificate')) {
     if (trouble?.kind === kind) draft.put<Certificate>(rest)

@@ -28,7 +28,7 @@ import type { CommandContext } from './context.ts'
 export const tokensMax = 1_000
 /** The number of removed tokens that are remembered. An older one is reported as invalid. */
 export const removedTokensMax = 200
-/** A machine may retry for ever, so its rejection is written to the log only this often. */
+/** A machine may retry indefinitely, so its rejection is written to the log only this often. */
 export const rejectionIntervalMs = 5 * minuteMs
 const durationDaysMax = 36_500
 

@@ -67,7 +67,7 @@ export function adviceDelayMs(
 
 /**
  * Returns the minimum time between two certificates, which stops a loop of renewals if each new
- * certificate is due at once. The rest ends before expiry even if the certificate is backdated.
+ * certificate is due immediately. The rest ends before expiry even if the certificate is backdated.
  */
 export function restMs({ startMs, endMs }: Validity, nowMs: number): number {
   const usualMs = Math.min(hourMs, Math.ceil((endMs - startMs) / 3))

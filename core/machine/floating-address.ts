@@ -10,7 +10,7 @@
 // A candidate probes the address, and the holder's kernel answers, even while its agent restarts.
 // The holder sends a claim every second. A claim is a probe with the cluster's mark, so it reveals a
 // second holder, and tells the candidates that the answers come from a node of their cluster. A node
-// that gives the address up sends a release. The candidates then probe at once, and a remaining
+// that gives the address up sends a release. The candidates then probe immediately, and a remaining
 // holder announces the address again.
 //
 // Two holders that can hear each other overlap for at most 1.5 seconds, or for the lifetime of the

@@ -99,7 +99,7 @@ export class AccessEntry implements ResponseSink {
   readonly #response: ResponseSink
   readonly #upstream: string
   readonly #startMs: number
-  /** The request is formatted at once, so that a long response does not keep its head in memory. */
+  /** The request is formatted immediately, so that a long response does not keep its head in memory. */
   readonly #request: string
   readonly #agent: string
   #outcome: Outcome | undefined

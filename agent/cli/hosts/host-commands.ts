@@ -18,7 +18,7 @@ const rotationFlags = [
   {
     name: 'compromised',
     kind: 'bool',
-    help: 'With --rotate, switch to a new root at once. Devices reject the sites until they trust the new root',
+    help: 'With --rotate, switch to a new root immediately. Devices reject the sites until they trust the new root',
   },
 ] as const
 

@@ -86,7 +86,7 @@ export class Candidacy {
   }
 
   /**
-   * Ends the candidacy. A holder passes the address on at once, keeps it for the next run of the
+   * Ends the candidacy. A holder passes the address on immediately, keeps it for the next run of the
    * agent, or leaves the kernel's address as it is.
    */
   close(how: 'release' | 'keep' | 'leave'): void {

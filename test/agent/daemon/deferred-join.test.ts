@@ -29,7 +29,7 @@ t.test('a token file may come from any editor, and is never quoted', async (t) =
   await t.rejects(readTokenFile(directory), /not a regular file/)
 })
 
-t.test('a request that can never succeed is rejected at once', async (t) => {
+t.test('a request that can never succeed is rejected immediately', async (t) => {
   const check = (more: object) => checkDeferredJoin({ ...request, ...more })
   await t.rejects(check({ joinToken: bare.slice(0, -1) }), /invalid join token/)
   await t.rejects(check({ joinToken: bare }), /does not contain a manager address/)

@@ -360,7 +360,7 @@ t.test('the contact address is registered, changed and removed on one account', 
   manager.serve(name)
   t.match((await manager.status()).trouble, '--acme-email ADDRESS')
   setEmail('a@shop.example')
-  t.match((await manager.status()).summary, /^until /, 'the registration is repeated at once')
+  t.match((await manager.status()).summary, /^until /, 'the registration is repeated immediately')
   t.same(authority.contact, ['mailto:a@shop.example'])
   setEmail('bad@shop.example')
   await manager.until('rejection', () => problems().length > 0)

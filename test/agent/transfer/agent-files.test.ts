@@ -35,7 +35,7 @@ function makeCluster(t: Test, names: readonly string[]) {
   const roleOf = (name: string) => (name.startsWith('m') ? 'manager' : 'worker')
   const nodes = Object.fromEntries(names.map((name) => [name, makeNode(name)]))
   const stallTimers = new Set<unknown>()
-  // Pauses between rounds pass at once. The test controls the other timers.
+  // Pauses between rounds pass immediately. The test controls the other timers.
   const after = (ms: number, callback: () => void) => {
     if (ms === roundPauseMs) {
       const timer = setTimeout(callback, 1)

@@ -170,7 +170,7 @@ t.test('a trial is abandoned with its reason', async (t) => {
   }
 })
 
-t.test('the file is blamed only if the old agent reaches a manager at once', async (t) => {
+t.test('the file is blamed only if the old agent reaches a manager immediately', async (t) => {
   const stateAfter = (connectMs: number, { isLocked = false, wasInterrupted = false } = {}) => {
     const node = Object.assign(open(t, { ...running, state: 'failed', wasInterrupted }), {
       isLocked,

@@ -99,7 +99,7 @@ t.test('a manager keeps an order for as long as the record may need to propagate
   t.not(world.certificate(wildcard).manager?.id, manager?.id)
 })
 
-t.test("a provider's failure keeps the order, and a new secret is tried at once", async (t) => {
+t.test("a provider's failure keeps the order, and a new secret is tried immediately", async (t) => {
   const world = open()
   order(world)
   const url = jobOf(world)?.order.url

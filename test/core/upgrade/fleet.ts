@@ -22,7 +22,7 @@ const stepMs = 100
 const startMs = 1_000
 const alarmMs = { first: 25_000, session: 120_000 }
 
-/** The commit says how the file behaves: `crashes` at once, `hangs` in a session, or works. */
+/** The commit says how the file behaves: `crashes` immediately, `hangs` in a session, or works. */
 export function fileOf(version: string, more: Partial<AgentFile> = {}): AgentFile {
   const file = { version, commit: 'works', commitSeconds: 1, platform: 'amd64', ...more }
   return { sha256: Object.values(file).join(' '), sizeBytes: 1e8, stateLevel: 4, ...file }
