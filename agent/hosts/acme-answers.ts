@@ -4,6 +4,7 @@
 import { type JsonRecord, list, parseJson, record, text } from '../../core/base/loose-json.ts'
 import { parseTime } from '../../core/base/time.ts'
 import type { Validity } from '../../core/object/certificate.ts'
+import { retryAfterMsOf } from '../outbound/retry-after.ts'
 import type { AuthorityAnswer } from './authority-http.ts'
 import { makeProblem, OrderFailure, type Problem, unreachableFailure } from './order-failure.ts'
 
@@ -126,16 +127,10 @@ export function readRefusal(answer: AuthorityAnswer): OrderFailure {
   return new OrderFailure({ ...problem, ...wait }, { status })
 }
 
-/**
- * Returns the Retry-After delay (RFC 9110, 10.2.3). The header holds either seconds or a date. For
- * a date, the delay is computed from the server's current time, not from the local clock.
- */
-export function readRetryAfterMs(answer: AuthorityAnswer): number | undefined {
-  const value = answer.headers['retry-after'] ?? ''
-  const ms = /^\d+$/.test(value)
-    ? Number(value) * 1000
-    : Date.parse(value) - (readDateMs(answer) ?? Number.NaN)
-  return Number.isNaN(ms) ? undefined : Math.min(Math.max(0, ms), retryAfterMsMax)
+/** Returns the Retry-After delay, up to the accepted maximum. */
+export function readRetryAfterMs({ headers }: AuthorityAnswer): number | undefined {
+  const ms = retryAfterMsOf(headers)
+  return ms === undefined ? undefined : Math.min(ms, retryAfterMsMax)
 }
 
 /** Returns the ACME server's current time from the Date header. */

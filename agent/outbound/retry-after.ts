@@ -11,8 +11,7 @@ interface Headers {
  */
 export function retryAfterMsOf(headers: Headers): number | undefined {
   const value = headers['retry-after'] ?? ''
-  const ms = /^\d+$/.test(value)
-    ? Number(value) * 1000
-    : Date.parse(value) - Date.parse(headers.date ?? '')
+  const serverMs = headers.date?.endsWith(' GMT') === true ? Date.parse(headers.date) : Number.NaN
+  const ms = /^\d+$/.test(value) ? Number(value) * 1000 : Date.parse(value) - serverMs
   return Number.isNaN(ms) ? undefined : Math.max(0, ms)
 }
