@@ -519,7 +519,7 @@ export class SessionClient {
       heard = peers.heard(gateway)
       if (heard !== before) cancel = clock.after(ms, look)
       else {
-        const text = `no message from manager ${gateway} within ${ms / 1_000} s`
+        const text = `no message from manager ${gateway} within ${Math.round(ms) / 1_000} s`
         onSilence(new CodedError('timeout', text))
       }
     }

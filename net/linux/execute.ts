@@ -1,7 +1,7 @@
 // Replaces the program of this process with execve(2). The process keeps its ID, its children, its
 // alarm and its fcntl locks, so a service manager notices nothing.
 
-import { readdirSync, statSync } from 'node:fs'
+import { fstatSync, readdirSync, statSync } from 'node:fs'
 import { addressOf, checked, cString, errno, libc, systemError } from '../native/ffi.ts'
 import { watchProcessExit } from './process-exit.ts'
 
@@ -75,8 +75,13 @@ export function lockForWriting(fd: number): void {
 export function descriptorsOf(path: string): readonly number[] {
   const file = statSync(path, { throwIfNoEntry: false })
   return openDescriptors().filter((fd) => {
-    const open = statSync(`/proc/self/fd/${fd}`, { throwIfNoEntry: false })
-    return open !== undefined && open.ino === file?.ino && open.dev === file.dev
+    try {
+      const open = fstatSync(fd)
+      return open.ino === file?.ino && open.dev === file.dev
+    } catch {
+      // The descriptor is closed, or SELinux forbids inspecting it.
+      return false
+    }
   })
 }
 
