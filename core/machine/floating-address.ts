@@ -9,7 +9,7 @@
 //
 // A candidate probes the address, and the holder's kernel answers, even while its agent restarts.
 // The holder sends a claim every second. A claim is a probe with the cluster's mark, so it reveals a
-// second holder, and tells the candidates that the answers come from a node of their cluster. A node
+// second holder, and shows the candidates that the answers come from a node of their cluster. A node
 // that gives the address up sends a release. The candidates then probe immediately, and a remaining
 // holder announces the address again.
 //
@@ -50,7 +50,7 @@ export type ElectionEvent =
   | { readonly type: 'lost'; readonly nowMs: number }
 
 export type ElectionEffect =
-  /** Asks who has the address. Without `to`, the probe goes to all machines on the link. */
+  /** Asks which machine has the address. Without `to`, the probe goes to all machines on the link. */
   | { readonly type: 'probe'; readonly to?: string }
   | { readonly type: 'claim' | 'announce' | 'release' }
   /** Adds the address to the interface for `lifetimeMs`, or renews it. */

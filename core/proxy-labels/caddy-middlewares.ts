@@ -151,7 +151,7 @@ function readAuthServer(block: Block): Effect {
   return { settings: { forwardAuth: validated('forward_auth', read) } }
 }
 
-/** Request headers with placeholders that Skep fills in by itself. */
+/** Request headers with placeholders that Skep fills in automatically. */
 const automaticHeaders =
   /^(host|x-forwarded-host) \{(http\.request\.)?host(port)?\}$|^(x-real-ip|x-forwarded-for) \{(remote|remote_host|client_ip|http\.request\.remote(\.host)?)\}$|^x-forwarded-proto \{(http\.request\.)?scheme\}$/i
 

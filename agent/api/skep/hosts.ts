@@ -96,7 +96,7 @@ export async function rotateHostRoot(call: ClusterRequestContext): Promise<void>
   } else if (type === 'begin' || type === 'replace') {
     const cluster = clusterWithRoot((await backend.read()).cluster())
     const generation = nextRootGeneration(cluster)
-    // Each root has its own name, so that users can tell the roots apart on a device.
+    // Each root has its own name, so that users can distinguish the roots on a device.
     const name = `Skep cluster ${cluster.id} root ${generation}`
     const root = { ...(await backend.makeHostRoot(name)), generation }
     await backend.submit({ type: 'root.rotate', step: { type, root } })

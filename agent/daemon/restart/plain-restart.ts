@@ -76,7 +76,7 @@ async function takesSockets(path: string): Promise<boolean> {
   if (isRunningFile(path)) return true
   const late = AbortSignal.timeout(runMsMax)
   const { output } = await run(path, 'restart', '--help')
-  // On a machine that is too busy to tell, an upgrade is more likely than a downgrade.
+  // If the executable does not respond in time, an upgrade is more likely than a downgrade.
   return late.aborted || /^Usage:\s+\S+ restart\b/m.test(output)
 }
 

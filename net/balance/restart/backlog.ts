@@ -1,5 +1,5 @@
 // Works off the clients that have queued up during a restart at a limited rate. Passing on hundreds
-// of them at once would overflow the task's accept queue or receive buffer.
+// of them together would overflow the task's accept queue or receive buffer.
 
 const stepMs = 5
 /** After this many steps, clients are evidently arriving faster than the limited rate. */
