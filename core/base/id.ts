@@ -15,6 +15,7 @@ export type ConfigId = Branded<'config'>
 export type ClusterId = Branded<'cluster'>
 export type AttachmentId = Branded<'attachment'>
 export type VolumeId = Branded<'volume'>
+export type VolumeGroupId = Branded<'volume-group'>
 export type LoginId = Branded<'login'>
 export type CredentialId = Branded<'credential'>
 export type CertificateId = Branded<'certificate'>

@@ -114,6 +114,12 @@ export const testNeeds: readonly Need[] = [
   { program: 'prometheus', debianPackage: 'prometheus' },
   // sshd is the server for --host ssh://.
   { program: 'sshd', debianPackage: 'openssh-server' },
+  // restic checks and restores the backups, and writes backups that Skep must restore.
+  { program: 'restic', debianPackage: 'restic' },
+  // getfattr and setfattr compare the extended attributes of copied files.
+  { program: 'getfattr', debianPackage: 'attr' },
+  // sqlite3 writes to a volume while it is copied, and checks the copy.
+  { program: 'sqlite3', debianPackage: 'sqlite3' },
   // zsh and fish load the completions that the agent prints.
   { program: 'zsh', debianPackage: 'zsh' },
   { program: 'fish', debianPackage: 'fish' },

@@ -1,0 +1,74 @@
+// The interfaces between the parts of agent/volume. README.md describes how the parts work together.
+
+import type { PausePolicy } from '../../core/object/storage/storage-labels.ts'
+import type { Task } from '../../core/object/task.ts'
+
+/** This node's volumes and pinned directories, on either runtime. A path names a directory. */
+export interface VolumeAccess {
+  /**
+   * Runs `work` with the directory of each volume, in the order of `names`. Throws `not-found` if a
+   * volume is missing or its disk is not mounted.
+   */
+  readonly open: <T>(
+    names: readonly string[],
+    work: (directories: readonly string[]) => Promise<T>,
+    signal: AbortSignal,
+  ) => Promise<T>
+  /** Reports whether the volume is absent, or exists with or without files. */
+  readonly inspect: (name: string, signal: AbortSignal) => Promise<'absent' | 'empty' | 'filled'>
+  /** Creates an empty volume unless it exists, with the options of the tasks' mounts. */
+  readonly create: (name: string, tasks: readonly Task[], signal: AbortSignal) => Promise<void>
+  /** Deletes the volume and the stopped task containers that refer to it. Throws `conflict`. */
+  readonly remove: (name: string, signal: AbortSignal) => Promise<void>
+  /** Moves all files to the new volume NAME_SUFFIX, and returns its name. It can be repeated. */
+  readonly setAside: (name: string, suffix: string, signal: AbortSignal) => Promise<string>
+  /** Returns the names of the running containers that use any of the volumes. */
+  readonly users: (names: readonly string[], signal: AbortSignal) => Promise<readonly string[]>
+  /**
+   * Runs `work` while no container writes to the volumes, and after mapped files have been synced.
+   * The containers continue when `work` ends or the policy's limit is reached, and the result is a
+   * `timeout` error in the second case. Calls for the same volume run one after the other.
+   */
+  readonly paused: <T>(
+    request: { readonly names: readonly string[]; readonly policy: PausePolicy },
+    work: (signal: AbortSignal) => Promise<T>,
+    signal: AbortSignal,
+  ) => Promise<T>
+  /**
+   * Keeps tasks from starting with these volumes, also after a reboot, until the function is called
+   * without a reason. Waiting tasks show the reason. Resolves when no start is in progress.
+   */
+  readonly reserve: (names: readonly string[], reason: string | undefined) => Promise<void>
+  /** Pulls the images of the tasks, unless this node has them. */
+  readonly fetchImages: (tasks: readonly Task[], signal: AbortSignal) => Promise<void>
+}
+
+/** A flat store of named files, such as "config" or "data/3f/3f2a…". It holds one repository. */
+export interface Store {
+  /** Reads a file or a part of it. Throws `not-found`. */
+  readonly read: (name: string, range?: ByteRange) => Promise<Uint8Array>
+  /** Stores a file durably. The file appears completely or not at all. Throws `disk-full`. */
+  readonly write: (name: string, bytes: Uint8Array) => Promise<void>
+  /** Lists the files in a directory and its subdirectories, with their full names. */
+  readonly list: (directory: string) => Promise<readonly StoredFile[]>
+  /** Removes a file if it exists. Throws `permission-denied` if the store forbids deletions. */
+  readonly remove: (name: string) => Promise<void>
+  readonly close: () => Promise<void>
+}
+
+export interface ByteRange {
+  readonly offset: number
+  readonly sizeBytes: number
+}
+
+export interface StoredFile {
+  readonly name: string
+  readonly sizeBytes: number
+}
+
+/** How far a copy, a backup or a restore has come. */
+export interface Progress {
+  readonly readBytes: number
+  readonly totalBytes: number
+  readonly sentBytes: number
+}

@@ -1,0 +1,89 @@
+// The orders that tell a node what to do with its volume groups, and the node's reports about them.
+// An order describes a desired state, so a node can receive or carry out an order more than once.
+
+import type { NodeId, VolumeGroupId } from '../../base/id.ts'
+import type { Task } from '../task.ts'
+import type { BackupPolicy, PausePolicy } from './storage-labels.ts'
+
+export interface StorageOrders {
+  readonly groups: readonly GroupOrder[]
+  /** The backup directories on this node (SKEP_NODE), and the nodes that may use each of them. */
+  readonly directories: readonly { readonly path: string; readonly nodeIds: readonly NodeId[] }[]
+}
+
+export type GroupOrder = PrimaryOrder | CopyOrder | DropOrder
+
+interface GroupKey {
+  readonly id: VolumeGroupId
+  readonly epoch: number
+  readonly names: readonly string[]
+}
+
+/** The node's tasks may write to the volumes, and the node sends the changes to other nodes. */
+export interface PrimaryOrder extends GroupKey {
+  readonly type: 'primary'
+  readonly copyIds: readonly NodeId[]
+  readonly intervalMs: number
+  readonly pause: PausePolicy
+  /** The destination of a move. While `isFlushing` is true, no container may use the volumes. */
+  readonly move?: { readonly toNodeId: NodeId; readonly isFlushing: boolean }
+  readonly backups: readonly BackupOrder[]
+}
+
+/** The node accepts rounds from the primary, and starts no task with the volumes. */
+export interface CopyOrder extends GroupKey {
+  readonly type: 'copy'
+  readonly primaryId: NodeId
+  /** One task of each service that uses the volumes, for their images and volume options. */
+  readonly tasks: readonly Task[]
+  /** The node must refuse further rounds, finish a received round, and report `sealed`. */
+  readonly isPromoting: boolean
+}
+
+/** The node deletes its copy. It never deletes data that its own tasks have written since a round. */
+export interface DropOrder extends GroupKey {
+  readonly type: 'drop'
+}
+
+export interface BackupOrder {
+  readonly name: string
+  /** The name of the volume's repository below the target. */
+  readonly repository: string
+  readonly serviceName: string
+  readonly policy: BackupPolicy
+  /** The contents of the target's secret. Absent if the secret is missing or must be withheld. */
+  readonly target?: Uint8Array
+}
+
+/**
+ * One fact about a group. Reports contain ages instead of times, so that they do not depend on the
+ * node's clock. The leader ignores a report whose epoch or sender does not match the group.
+ */
+export type GroupReport = { readonly id: VolumeGroupId; readonly epoch: number } & (
+  | /** From the primary: a copy holds the state of `ageMs` ago. */
+  { readonly type: 'copied'; readonly nodeId: NodeId; readonly ageMs: number }
+  /** From the primary. `isRefused` means that another attempt on the same node cannot succeed. */
+  | {
+      readonly type: 'copy-failed'
+      readonly nodeId: NodeId
+      readonly error: string
+      readonly isRefused: boolean
+    }
+  /** From the primary: few changes are left for the move's destination, which has the images. */
+  | { readonly type: 'caught-up' }
+  /** From the primary: the move's destination has everything. */
+  | { readonly type: 'flushed' }
+  /** From the destination, in response to `isPromoting`. With `error`, the copy is unusable. */
+  | { readonly type: 'sealed'; readonly ageMs?: number; readonly error?: string }
+  | { readonly type: 'dropped' }
+  /** From a former primary: the data that it wrote alone is now in these volumes or directories. */
+  | { readonly type: 'set-aside'; readonly names: readonly string[] }
+  /** From the primary: a backup or a test restore has ended, and has failed if `error` is present. */
+  | {
+      readonly type: 'backed-up' | 'verified'
+      readonly name: string
+      readonly ageMs: number
+      readonly error?: string
+      readonly sizeBytes?: number
+    }
+)

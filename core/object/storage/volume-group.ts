@@ -1,0 +1,73 @@
+// A volume group is a set of volumes and pinned directories that the tasks of one node use together.
+// The members of a group are copied in one pause and move together, because a database may keep its
+// tables in one volume and its log in another. A group exists only while its volumes have copies,
+// scheduled backups or a move.
+//
+// The primary is the node on which tasks write to the volumes. The primary changes in these phases:
+//
+//   move      copying ---> stopping ---> flushing ---> promoting ---> new primary
+//   failover                                           promoting ---> new primary
+//
+//   copying     The primary updates the destination's copy while the tasks run.
+//   stopping    The tasks are stopped, and no task that uses the volumes is scheduled.
+//   flushing    The primary stops accepting tasks and sends the remaining changes.
+//   promoting   The epoch has increased. The destination confirms that its copy is complete.
+
+import type { NodeId, VolumeGroupId } from '../../base/id.ts'
+import type { Meta } from '../meta.ts'
+
+export interface VolumeGroup extends Meta<VolumeGroupId> {
+  readonly kind: 'volume-group'
+  /** The sorted names of the volumes and pinned directories. */
+  readonly names: readonly string[]
+  readonly primaryId: NodeId
+  /** Increases whenever the primary may change. Nodes refuse rounds and orders of an older epoch. */
+  readonly epoch: number
+  readonly copies: readonly VolumeCopy[]
+  readonly move?: VolumeMove
+  /** The result of the latest move or failover. */
+  readonly lastMove?: EndedMove
+  readonly backups: readonly BackupStatus[]
+  /** The data that former primaries wrote alone. An entry ends when the user removes its volume. */
+  readonly setAside: readonly { readonly nodeId: NodeId; readonly name: string }[]
+}
+
+export interface VolumeCopy {
+  readonly nodeId: NodeId
+  /** The cluster time of the state that the copy holds. Absent until the first round is complete. */
+  readonly cutAtMs?: number
+  /** Why the latest round failed. */
+  readonly error?: string
+}
+
+export interface VolumeMove {
+  readonly toNodeId: NodeId
+  readonly cause: 'user' | 'drain' | 'forced' | 'failover'
+  readonly phase: 'copying' | 'stopping' | 'flushing' | 'promoting'
+  readonly startedAtMs: number
+}
+
+export interface EndedMove extends Pick<VolumeMove, 'toNodeId' | 'cause'> {
+  readonly fromNodeId: NodeId
+  readonly atMs: number
+  /** Why the move was abandoned. The primary has not changed in that case. */
+  readonly error?: string
+  /** After a failover or a forced move, the age of the copy when the old primary was lost. */
+  readonly copyAgeMs?: number
+}
+
+/** The scheduled backups of one volume. The times are cluster times. */
+export interface BackupStatus {
+  readonly name: string
+  /** When the volume got its schedule. A first backup is overdue relative to this time. */
+  readonly sinceMs: number
+  readonly backup?: JobOutcome
+  readonly verify?: JobOutcome
+  readonly sizeBytes?: number
+}
+
+export interface JobOutcome {
+  readonly succeededAtMs?: number
+  /** Why the latest attempt failed. Absent if it succeeded. */
+  readonly error?: string
+}
