@@ -168,7 +168,7 @@ export function eventOf(applied: Applied, nowMs: number): ClusterEvent | undefin
   const { before, after } = applied
   const object = after ?? before
   if (object === undefined || object.kind === 'task' || object.kind === 'cluster') return undefined
-  if (object.kind === 'upgrade') return undefined
+  if (object.kind === 'upgrade' || object.kind === 'volume-group') return undefined
   // A change to the managers' record of a volume produces no cluster event. The node that stores
   // the volume already sends events when the volume is created or removed.
   if (object.kind === 'attachment' || object.kind === 'volume' || object.kind === 'login') {
@@ -199,6 +199,7 @@ function nameOf(
         | 'task'
         | 'attachment'
         | 'volume'
+        | 'volume-group'
         | 'login'
         | 'certificate'
         | 'credential'

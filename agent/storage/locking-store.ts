@@ -5,7 +5,7 @@
 // machine shuts down. An agent that restarts in the locked state can therefore run all tasks. After
 // a reboot, it can run only the tasks that need no confidential data. The TLS keys of host names
 // are stored neither on the disk nor on the tmpfs, so other nodes serve those names until this node
-// is unlocked.
+// is unlocked. Backup targets are not stored either, so scheduled backups wait until then.
 //
 //   autolock off   disk:  everything
 //   autolock on    disk:  redacted tasks, networks, ports, host names
@@ -15,6 +15,7 @@ import { reasonOf } from '../../core/base/error.ts'
 import { memoized } from '../../core/base/maps.ts'
 import { noMeshChange } from '../../core/dispatch/mesh.ts'
 import { emptyOverlay } from '../../core/dispatch/overlay.ts'
+import { redactOrders } from '../../core/dispatch/redact-storage.ts'
 import { redactTask, withKnownParts } from '../../core/dispatch/redact-task.ts'
 import {
   applySites,
@@ -64,8 +65,13 @@ export function createLockingStore(options: LockingStoreOptions): LockingStore {
       disk.store(memory)
       return
     }
-    const { sites, ...rest } = memory
-    const open = { ...rest, tasks: memory.tasks.map(redactTask), files: [] }
+    const { sites, storage, ...rest } = memory
+    const open = {
+      ...rest,
+      tasks: memory.tasks.map(redactTask),
+      files: [],
+      ...(storage && { storage: redactOrders(storage) }),
+    }
     disk.store(sites === undefined ? open : { ...open, sites: clearOnce(sites) })
     try {
       mountMemory(memoryDirectory)

@@ -8,6 +8,7 @@
 //   overlay       the overlay networks they are on      written when the networks change
 //   mesh          the tasks behind published ports      written on changes, at most twice a minute
 //   sites         host names and their certificates     written on changes; removed if there are none
+//   storage       the orders for volume groups          written on changes; removed if there are none
 //
 // The cluster can forbid storing secrets on a worker's disk. Such secrets are omitted, so after a
 // restart their tasks wait for a manager. An unreadable file is renamed, and the managers send its
@@ -34,6 +35,7 @@ import {
   type SiteState,
   sitesOf,
 } from '../../core/dispatch/sites.ts'
+import type { StorageOrders } from '../../core/object/storage/storage-order.ts'
 import type { Task } from '../../core/object/task.ts'
 import { deriveKey } from '../../net/secure/crypto.ts'
 import type { Clock } from '../base/clock.ts'
@@ -67,6 +69,8 @@ export interface StoredWorkerMemory {
    * object as long as the host names are unchanged.
    */
   readonly sites?: SiteState
+  /** The orders for volume groups, if there are any. */
+  readonly storage?: StorageOrders
 }
 
 interface StoredFile {
@@ -130,7 +134,7 @@ class DiskWorkerStore implements WorkerStore {
       files: (await files.load()) ?? [],
       overlay: (await overlay.load()) ?? applyOverlay(emptyOverlay, noOverlayChange, true),
       mesh: (await mesh.load()) ?? noMeshChange,
-      ...defined({ sites }),
+      ...defined({ sites, storage: await this.#parts.storage.load() }),
     }
   }
 
@@ -169,12 +173,13 @@ class DiskWorkerStore implements WorkerStore {
     return this.#last
   }
 
-  async #save({ tasks, files, overlay, sites }: StoredWorkerMemory): Promise<void> {
+  async #save({ tasks, files, overlay, sites, storage }: StoredWorkerMemory): Promise<void> {
     // Save the secrets and configs before the tasks, because a task cannot start while its secrets
     // or configs are missing.
     await this.#parts.files.save(files)
     await this.#parts.overlay.save(overlay)
     await this.#parts.tasks.save(tasks)
+    await (storage === undefined ? this.#parts.storage.remove() : this.#parts.storage.save(storage))
     // Save the host names and certificates last. They may be the largest part, and must not take
     // the disk space that the tasks need.
     await (sites === undefined ? this.#parts.sites.remove() : this.#parts.sites.save(sites))
@@ -229,6 +234,14 @@ function partsOf(options: WorkerStoreOptions) {
         return mesh
       },
       isSame: (one, other) => one === other,
+    }),
+    storage: part<StorageOrders>('storage', {
+      encode: (orders) => orders,
+      decode: (value) => ({
+        groups: listIn(value, 'groups'),
+        directories: listIn(value, 'directories'),
+      }),
+      isSame: equal,
     }),
     sites: part<SiteState>('sites', {
       encode: (sites) => ({ sites: sitesOf(sites) }),

@@ -20,6 +20,7 @@ import type {
 } from '../../core/machine/worker.ts'
 import type { LocalTask } from '../../core/object/host-access.ts'
 import { isLeased, stopGraceMsOf } from '../../core/object/lease.ts'
+import type { StorageOrders } from '../../core/object/storage/storage-order.ts'
 import type { FailureCause, Task, TaskReport } from '../../core/object/task.ts'
 import type { NodeVolumes } from '../../core/object/volume.ts'
 import { taskWithTimes } from '../../core/store/dated-view.ts'
@@ -63,6 +64,8 @@ export interface WorkerHostOptions {
   readonly report: (reports: readonly TaskReport[], volumes?: NodeVolumes) => void
   /** Saves the assignments, so that the node can restart without a manager. */
   readonly store: (memory: WorkerMemory) => void
+  /** Receives all orders for the node's volume groups (see the `storage` effect). */
+  readonly onStorage?: (orders: StorageOrders, from: { readonly isRestored: boolean }) => void
   /** Returns the node information that is available to templates. */
   readonly node: () => TemplateHost
   /** Returns the time since this node's lease expired, or 0 if the lease is still valid. */
@@ -281,6 +284,9 @@ export class WorkerHost {
         return
       case 'overlay':
         this.#options.overlay.setState(effect.state)
+        return
+      case 'storage':
+        this.#options.onStorage?.(effect.orders, { isRestored: effect.isRestored })
         return
       case 'store': {
         const { type: _type, ...memory } = effect

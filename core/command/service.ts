@@ -4,7 +4,7 @@
 import { allocateVips } from '../allocate/addresses.ts'
 import { checkFixedAddresses } from '../allocate/fixed-addresses.ts'
 import { allocatePorts } from '../allocate/ports.ts'
-import { zoneExamples } from '../base/cron.ts'
+import { parseCron, zoneExamples } from '../base/cron.ts'
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { makeId, type ServiceId } from '../base/id.ts'
@@ -16,8 +16,13 @@ import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
 import { namespacesLabel, networkOfLabel } from '../object/host-access.ts'
 import { addressLabel } from '../object/labels/fixed-address.ts'
 import { domainNameLabel, linksLabel } from '../object/name-scope.ts'
-import { nextRunDateMs, scheduleLabel, scheduleOf } from '../object/schedule.ts'
+import { nextRunDateMs, scheduleLabel } from '../object/schedule.ts'
 import type { JobStatus, Service, ServiceSpec } from '../object/service.ts'
+import {
+  backupScheduleLabel,
+  backupVerifyLabel,
+  storageLabels,
+} from '../object/storage/storage-labels.ts'
 import type { Task } from '../object/task.ts'
 import { pinLabel, staysWithData } from '../object/volume.ts'
 import { openingWarnings, portsLabel, portsOf } from '../spec/bound-ports.ts'
@@ -55,6 +60,7 @@ const levelOfLabel: Readonly<Record<string, number>> = {
   [deviceRulesLabel]: 4,
   [networkOfLabel]: 4,
   [namespacesLabel]: 4,
+  ...Object.fromEntries(storageLabels.map((label) => [label, 4])),
 }
 
 export function createService(
@@ -302,11 +308,13 @@ function checkLabelLevels(draft: Draft, { labels }: ServiceSpec): void {
 }
 
 function checkTimeZone(draft: Draft, { labels }: ServiceSpec): void {
-  const zone = scheduleOf(labels)?.zone
-  if (typeof zone !== 'string') return
-  if (draft.zoneOffset(zone, draft.nowMs) === undefined) {
-    const text = `label ${scheduleLabel}: unknown time zone "${zone}": ${zoneExamples}`
-    throw new CodedError('invalid-argument', text)
+  for (const label of [scheduleLabel, backupScheduleLabel, backupVerifyLabel]) {
+    const zone = labels[label] ? parseCron(labels[label]).zone : undefined
+    if (typeof zone !== 'string') continue
+    if (draft.zoneOffset(zone, draft.nowMs) === undefined) {
+      const text = `label ${label}: unknown time zone "${zone}": ${zoneExamples}`
+      throw new CodedError('invalid-argument', text)
+    }
+    requireLevel(draft, timeZonesLevel)
   }
-  requireLevel(draft, timeZonesLevel)
 }

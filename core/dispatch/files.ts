@@ -18,6 +18,7 @@ import { isEnded, type Task } from '../object/task.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 import type { Assignments, FileContent, FileId } from './protocol.ts'
+import { redactOrders } from './redact-storage.ts'
 import { isRedactedPart, redactTask } from './redact-task.ts'
 import { redactSites } from './sites.ts'
 
@@ -97,12 +98,13 @@ export function fileContents(view: View, ids: Iterable<FileId>): readonly FileCo
  * disk could use that key to receive the manager's assignments.
  */
 export function assignmentsWhenLocked(assignments: Assignments): Assignments {
-  const { tasks, sites } = assignments
+  const { tasks, sites, storage } = assignments
   return {
     ...assignments,
     tasks: tasks.map(redactTask),
     files: [],
     ...(sites && { sites: redactSites(sites) }),
+    ...(storage && { storage: redactOrders(storage) }),
   }
 }
 
@@ -110,7 +112,7 @@ export function assignmentsWhenLocked(assignments: Assignments): Assignments {
  * Reports whether a node may store this file on disk. For a secret, the cluster's settings or the
  * secret's label can forbid storing it.
  */
-function isOffline(view: View, object: Secret | Config): boolean {
+export function isOffline(view: View, object: Secret | Config): boolean {
   if (object.kind === 'config') return true
   const isForbidden = view.cluster()?.spec.labels[offlineSecretsLabel] === 'false'
   return !isForbidden && object.spec.labels[offlineLabel] !== 'false'

@@ -3,6 +3,7 @@
 
 import type { ConfigId, SecretId, TaskId } from '../base/id.ts'
 import type { UpgradeOrder } from '../object/fleet/upgrade.ts'
+import type { StorageOrders } from '../object/storage/storage-order.ts'
 import type { Task } from '../object/task.ts'
 import type { MeshChange } from './mesh.ts'
 import type { OverlayChange } from './overlay.ts'
@@ -34,6 +35,8 @@ export interface Assignments {
   readonly sites?: SiteChange
   /** The floating addresses that this node may hold. An absent field means the same as for `sites`. */
   readonly floating?: readonly string[]
+  /** All orders for this node's volume groups. An absent field means the same as for `sites`. */
+  readonly storage?: StorageOrders
   /**
    * The paths that this node must check. In a complete message, an absent field means that there are
    * none. In an incremental message, it means that they are unchanged.

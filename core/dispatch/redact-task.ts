@@ -18,8 +18,9 @@ import type { Task } from '../object/task.ts'
 
 /** Labels that Docker and the agent set and read themselves. */
 const ownLabels = /^(com\.docker|skep)\./
-/** The agent's service labels, except those whose header values or URL may hold a credential. */
-const ownServiceLabels = /^(com\.docker|skep)\.(?!host\.(request-headers|forward-auth)$)/
+/** The agent's service labels, except those whose header values, URL or command may hold a credential. */
+const ownServiceLabels =
+  /^(com\.docker|skep)\.(?!(host\.(request-headers|forward-auth)|backup\.command)$)/
 /** Log driver options that control how much log data is kept. */
 const logSizes = /^(max-size|max-file|max-buffer-size|compress|mode)$/
 

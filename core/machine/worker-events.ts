@@ -12,6 +12,7 @@ import type { FailedCheck } from '../object/failed-check.ts'
 import type { LocalTask } from '../object/host-access.ts'
 import type { IngressPolicy } from '../object/ingress-policy.ts'
 import type { PortProtocol } from '../object/service.ts'
+import type { StorageOrders } from '../object/storage/storage-order.ts'
 import type { Listening, Task, TaskReport } from '../object/task.ts'
 import type { NodeVolumes } from '../object/volume.ts'
 import type {
@@ -148,6 +149,11 @@ export type WorkerEffect =
    * needs the new state is prepared.
    */
   | { readonly type: 'overlay'; readonly state: OverlayState }
+  /**
+   * The orders for the node's volume groups have changed. Orders that were restored from disk may be
+   * outdated even within their epoch, so they must not release a reserved volume.
+   */
+  | { readonly type: 'storage'; readonly orders: StorageOrders; readonly isRestored: boolean }
   /** The assignments have changed and must be saved to disk. */
   | ({ readonly type: 'store' } & WorkerMemory)
   | { readonly type: 'log'; readonly record: LogRecord }
@@ -181,6 +187,8 @@ export interface WorkerMemory {
    * The field is absent if there are no sites.
    */
   readonly sites?: SiteState
+  /** The orders for volume groups. The field is absent if there are none. */
+  readonly storage?: StorageOrders
 }
 
 /** A task's running container, identified by its main process. */

@@ -10,10 +10,12 @@ import { limits } from '../base/limits.ts'
 import { decideRestart } from '../control/restart.ts'
 import { fileReferences } from '../dispatch/files.ts'
 import type { Assignments, FileContent, FileId } from '../dispatch/protocol.ts'
+import { storableOrders } from '../dispatch/redact-storage.ts'
 import { withKnownParts } from '../dispatch/redact-task.ts'
 import { noSites } from '../dispatch/sites.ts'
 import { joinKeyOf, networkOwnerOf } from '../object/host-access.ts'
 import { isLeased } from '../object/lease.ts'
+import { noOrders, type StorageOrders } from '../object/storage/storage-order.ts'
 import {
   type ContainerStatus,
   isEnded,
@@ -94,6 +96,7 @@ export class WorkerMachine {
   readonly #hosts = new ServedHosts()
   #volumes: ListedVolumes | undefined
   #areVolumesChanged = false
+  #storage: StorageOrders | undefined
   #isConnected = false
   /**
    * The time at which the node lost contact with the managers, or undefined while a manager is
@@ -205,6 +208,9 @@ export class WorkerMachine {
     switch (event.type) {
       case 'restored':
         this.#restore(event, event.nowMs)
+        this.#storage = event.storage
+        if (event.storage)
+          effects.push({ type: 'storage', orders: event.storage, isRestored: true })
         return
       case 'sessionOpened':
         this.#cutOffSinceMs = undefined
@@ -289,6 +295,7 @@ export class WorkerMachine {
     this.#overlay.assign(assignments.overlay, assignments.isComplete)
     this.#ports.assign(assignments.mesh, assignments.isComplete)
     this.#hosts.assign(assignments.sites, assignments.isComplete)
+    this.#takeStorage(assignments, effects)
     const named = new Set<TaskId>()
     for (const assigned of assignments.tasks) {
       named.add(assigned.id)
@@ -312,6 +319,13 @@ export class WorkerMachine {
       this.#isAssigned = true
       if (this.#isConnected) this.#removeStrays(effects)
     }
+  }
+
+  #takeStorage({ storage, isComplete }: Assignments, effects: WorkerEffect[]): void {
+    if (storage === undefined && (!isComplete || this.#storage === undefined)) return
+    const orders = storage ?? noOrders
+    this.#storage = equal(orders, noOrders) ? undefined : orders
+    effects.push({ type: 'storage', orders, isRestored: false })
   }
 
   #prepared(id: TaskId): void {
@@ -361,6 +375,7 @@ export class WorkerMachine {
       overlay: this.#overlay.memory,
       mesh: this.#ports.memory,
       ...(sites && { sites }),
+      ...(this.#storage && { storage: storableOrders(this.#storage) }),
     }
   }
 

@@ -15,6 +15,7 @@ import type { Network } from './network.ts'
 import type { Node } from './node.ts'
 import type { Config, Secret } from './secret.ts'
 import type { Service } from './service.ts'
+import type { VolumeGroup } from './storage/volume-group.ts'
 import type { Task } from './task.ts'
 import type { Volume } from './volume.ts'
 
@@ -29,6 +30,7 @@ export type ClusterObject =
   | Secret
   | Config
   | Volume
+  | VolumeGroup
   | Login
   | Credential
   | Certificate
@@ -53,6 +55,7 @@ export const levelOfKind: { readonly [Kind in ObjectKind]: number } = {
   secret: 1,
   config: 1,
   volume: 2,
+  'volume-group': 4,
   login: 2,
   certificate: 3,
   service: 1,

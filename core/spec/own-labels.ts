@@ -2,7 +2,6 @@
 // They are checked whenever an object is created or updated, so that a typo is rejected instead of
 // ignored.
 
-import { nextTime, parseCron } from '../base/cron.ts'
 import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { closestName } from '../base/similar.ts'
@@ -38,6 +37,7 @@ import { checkGuardLabels, hostRules } from './host-rules.ts'
 import { healthLabel, healthModes, restartLabel, restartModes } from './lifecycle-labels.ts'
 import { namespaceRules } from './namespace-rules.ts'
 import { invalid, type Problem } from './problem.ts'
+import { cronFault, storageRules } from './storage-rules.ts'
 
 /**
  * Returns an error message if the value is invalid, and otherwise undefined. The function can also
@@ -80,9 +80,7 @@ function serviceRules({ mode, name, task }: ServiceSpec): Readonly<Record<string
       if (!isJob(mode)) {
         return 'only jobs can have a schedule: create the service with --mode replicated-job or global-job'
       }
-      return nextTime({ ...parseCron(value), zone: 0 }, 0) === undefined
-        ? `"${value}" specifies a date that does not exist`
-        : undefined
+      return cronFault(value)
     },
     [devicesLabel]: readHostAccess(devicesLabel),
     [privilegedLabel]: readHostAccess(privilegedLabel),
@@ -131,6 +129,7 @@ export function* checkServiceLabels(spec: ServiceSpec): Problems {
     ...serviceRules(spec),
     ...hostRules(spec),
     ...hardwareRules,
+    ...storageRules(spec),
     ...namespaceRules(spec),
     ...Object.fromEntries(ingress),
   })

@@ -11,6 +11,7 @@ import type { Node } from '../object/node.ts'
 import type { ClusterObject } from '../object/object.ts'
 import { nextRunDateMs } from '../object/schedule.ts'
 import type { JobStatus, Service } from '../object/service.ts'
+import type { VolumeGroup } from '../object/storage/volume-group.ts'
 import type { Task } from '../object/task.ts'
 import { isPlain, type Timeline, timeOfDay } from '../object/timeline.ts'
 import type { View } from './view.ts'
@@ -72,6 +73,7 @@ export function withTimes(original: ClusterObject, convert: Convert): ClusterObj
   if (object.kind === 'task') return taskWithTimes(object, convert)
   if (object.kind === 'service') return serviceWithTimes(object, convert)
   if (object.kind === 'node') return nodeWithTimes(object, convert)
+  if (object.kind === 'volume-group') return groupWithTimes(object, convert)
   if (object.kind === 'credential') return credentialWithTimes(object, convert)
   return object.kind === 'cluster' ? clusterWithTimes(object, convert) : object
 }
@@ -122,6 +124,21 @@ function nodeWithTimes(node: Node, convert: Convert): Node {
     ...node,
     status: converted(node.status, ['downAtMs'], convert),
     ...defined({ troublesSinceMs: since && converted(since, Object.keys(since), convert) }),
+  }
+}
+
+function groupWithTimes(group: VolumeGroup, convert: Convert): VolumeGroup {
+  const { move, lastMove } = group
+  return {
+    ...group,
+    copies: group.copies.map((copy) => converted(copy, ['cutAtMs'], convert)),
+    ...(move && { move: converted(move, ['startedAtMs'], convert) }),
+    ...(lastMove && { lastMove: converted(lastMove, ['atMs'], convert) }),
+    backups: group.backups.map(({ backup, verify, ...status }) => ({
+      ...converted(status, ['sinceMs'], convert),
+      ...(backup && { backup: converted(backup, ['succeededAtMs'], convert) }),
+      ...(verify && { verify: converted(verify, ['succeededAtMs'], convert) }),
+    })),
   }
 }
 

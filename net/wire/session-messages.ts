@@ -592,6 +592,7 @@ const assignments = trusted<Omit<Assignments, 'overlay' | 'mesh'> & Partial<Assi
     mesh: optional(struct('mesh', { services: items, removedServices: items, nodes: items })),
     sites: optional(struct('sites', { sites: items, removedSites: items, blocks: items })),
     floating: optional(ipAddresses(floatingAddressesMax)),
+    storage: optional(struct('storage', { groups: items, directories: items })),
     paths: optional(struct('paths', { paths: items, isAwaited: flag })),
   }),
 )

@@ -11,6 +11,8 @@ export interface StorageOrders {
   readonly directories: readonly { readonly path: string; readonly nodeIds: readonly NodeId[] }[]
 }
 
+export const noOrders: StorageOrders = { groups: [], directories: [] }
+
 export type GroupOrder = PrimaryOrder | CopyOrder | DropOrder
 
 interface GroupKey {
@@ -53,6 +55,8 @@ export interface BackupOrder {
   readonly policy: BackupPolicy
   /** The contents of the target's secret. Absent if the secret is missing or must be withheld. */
   readonly target?: Uint8Array
+  /** True if the node must not store `target` on disk. */
+  readonly isMemoryOnly?: boolean
 }
 
 /**

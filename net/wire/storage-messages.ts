@@ -1,0 +1,43 @@
+// Validates the reports that a node sends about its volume groups.
+
+import { limits } from '../../core/base/limits.ts'
+import type { GroupReport } from '../../core/object/storage/storage-order.ts'
+import {
+  count,
+  field,
+  flag,
+  id,
+  list,
+  optional,
+  refine,
+  shown,
+  text,
+  timeMs,
+  union,
+} from './check.ts'
+
+const key = { id, epoch: count() }
+const error = shown(1_024)
+/** The name of a volume, or the path of a directory. */
+const name = text(4_096)
+const ageMs = refine(timeMs, (ms) => Math.max(0, Math.round(ms)))
+const job = { ...key, name, ageMs, error: optional(error), sizeBytes: optional(count()) }
+
+const report = union<GroupReport>('report', {
+  copied: { ...key, nodeId: id, ageMs },
+  'copy-failed': { ...key, nodeId: id, error, isRefused: flag },
+  'caught-up': key,
+  flushed: key,
+  sealed: { ...key, ageMs: optional(ageMs), error: optional(error) },
+  dropped: key,
+  'set-aside': { ...key, names: list(name, limits.volumesPerNodeMax) },
+  'backed-up': job,
+  verified: job,
+})
+
+/** Reads the message `{ reports }`. A group has at most one report for each copy and each job. */
+export const readGroupReports = field(
+  'storage.report',
+  'reports',
+  list(report, 8 * limits.volumesPerNodeMax),
+)
