@@ -1,11 +1,9 @@
 // Prints the progress of an upgrade, once or until the upgrade ends. The agent that answers is
 // upgraded too, so a failed request is repeated.
 
-import { CodedError } from '../../../core/base/error.ts'
-import { minuteMs } from '../../../core/base/time.ts'
 import type { NodeProgress, UpgradeProgress } from '../../../core/status/upgrade-progress.ts'
 import { type CommandContext, exitError } from '../command.ts'
-import { interruptible, pollEveryMs } from '../interruptible.ts'
+import { interruptible, pollPatiently } from '../interruptible.ts'
 import { writeLine } from '../messages.ts'
 import { type ListForm, listFormat, writeList } from '../output/list.ts'
 import { type ProgressWriter, progressWriter, writeContinuing } from '../output/progress-lines.ts'
@@ -24,10 +22,6 @@ const form: ListForm = {
   table: 'table {{.Hostname}}\t{{.From}}\t{{.To}}\t{{.State}}\t{{.Message}}',
 }
 
-const requestMsMax = 15_000
-/** A silent agent is mentioned after `noticeMs`. A failed trial ends well before `silentMsMax`. */
-const noticeMs = 10_000
-const silentMsMax = 5 * minuteMs
 /** A manager is briefly unreachable after each restart. After this time, the command stops waiting. */
 const blockedMsMax = 30_000
 
@@ -99,39 +93,16 @@ async function watch(
     if (progress.State !== 'blocked') unblockedAtMs = io.now()
     const isWaiting = progress.State === 'running' || progress.State === 'blocked'
     if (!isWaiting || io.now() - unblockedAtMs > blockedMsMax) return progress
-    progress = await poll(context, how)
+    progress = await pollPatiently<UpgradeProgress>(context, {
+      ...how,
+      path: '/skep/upgrade',
+      advice:
+        'The upgrade continues in the background. Run "agent upgrade" on a manager to see the progress.',
+    })
   }
   return undefined
 }
 
 function formatNode({ From, To, Message }: NodeProgress): string {
   return `${To === '' ? From : `${From} -> ${To}`}  ${Message}`
-}
-
-async function poll(
-  { api, io }: CommandContext,
-  { write, signal }: Watch,
-): Promise<UpgradeProgress | undefined> {
-  const startMs = io.now()
-  for (let isMentioned = false; ; ) {
-    await io.sleep(pollEveryMs, signal).catch(() => undefined)
-    if (signal.aborted) return undefined
-    const limit = AbortSignal.any([signal, AbortSignal.timeout(requestMsMax)])
-    try {
-      return await api.get('/skep/upgrade', { headers: { 'skep-read': 'strict' }, signal: limit })
-    } catch (error) {
-      if (!(error instanceof CodedError) && !limit.aborted) throw error
-      const reason = error instanceof CodedError ? error.message : 'the agent does not respond'
-      const silentMs = io.now() - startMs
-      if (silentMs > silentMsMax) {
-        throw exitError(
-          `${reason}\nThe upgrade continues in the background. Run "agent upgrade" on a manager to see the progress.`,
-          1,
-        )
-      }
-      if (isMentioned || silentMs < noticeMs) continue
-      isMentioned = true
-      write({ id: '', message: `Waiting for the manager to respond again: ${reason}` })
-    }
-  }
 }
