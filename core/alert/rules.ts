@@ -85,6 +85,23 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
     over: 'is up to date again',
     was: 'was out of date',
   },
+  'volume-copy': {
+    delayMs: 5 * minuteMs,
+    over: 'has its copies again',
+    was: 'lacked a current copy',
+  },
+  'volume-move': {
+    delayMs: minuteMs,
+    over: 'no longer has a stalled or recently failed move',
+    was: 'could not move',
+  },
+  'volume-failover': { delayMs: 0, over: 'has had no further failover', was: 'failed over' },
+  'volume-set-aside': { delayMs: 0, over: 'has been removed', was: 'held set-aside data' },
+  'volume-backup': {
+    delayMs: 0,
+    over: 'no longer has a backup problem',
+    was: 'had a backup problem',
+  },
   certificate: {
     delayMs: 0,
     over: 'has a current certificate again',

@@ -246,6 +246,7 @@ export class AlertRunner {
     const { conditions, moreCount } = conditionsOf(this.#datedView(timeline), {
       nowMs: wallMs,
       utcOffsetMs: this.#utcOffsetMs,
+      zoneOffset: this.#context.store.zoneOffset,
       ...defined({ leaderlessSinceMs: sinceMs && sinceMs + wallMs - hostMs }),
     })
     return {

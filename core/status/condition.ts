@@ -7,6 +7,7 @@
 //     It rejoins automatically when it has power and a network.   help
 
 import type { NodeId, ServiceId } from '../base/id.ts'
+import type { ZoneOffset } from '../base/time-zone.ts'
 import type { WrongClock } from '../object/node-clock.ts'
 
 export type ConditionKind =
@@ -52,6 +53,16 @@ export type ConditionKind =
   | 'address'
   /** A task may have been moved away from its data before the cluster tracked volumes. */
   | 'volume'
+  /** A volume has too few current copies, or cannot fail over. */
+  | 'volume-copy'
+  /** A move of a volume is in progress, has stalled or has recently failed. */
+  | 'volume-move'
+  /** A volume has recently failed over to a copy, so its latest changes may be lost. */
+  | 'volume-failover'
+  /** A volume holds data that a former primary wrote alone. */
+  | 'volume-set-aside'
+  /** A volume's backup or test restore has failed or is overdue, or its target is unusable. */
+  | 'volume-backup'
   | 'backup'
   /**
    * A certificate has expired, or a certificate that is not being renewed will expire within ten
@@ -144,6 +155,8 @@ export interface StatusContext {
    * to 0.
    */
   readonly utcOffsetMs?: number
+  /** Resolves the time zones of backup schedules. */
+  readonly zoneOffset?: ZoneOffset
   /**
    * The time since which this manager has not known of any leader. It is absent while there is a
    * leader.

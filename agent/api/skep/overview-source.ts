@@ -17,7 +17,7 @@ import type { OverviewInput } from '../../../core/status/overview-tracker.ts'
 import { ownView } from '../../../core/status/own-view.ts'
 import { verdictOf } from '../../../core/status/verdict.ts'
 import type { View } from '../../../core/store/view.ts'
-import { localOffsetMs } from '../../base/time-zones.ts'
+import { localOffsetMs, zoneOffset } from '../../base/time-zones.ts'
 import type { ControlApi, OwnNode } from '../backend.ts'
 import { withOwnClock } from './own-clock.ts'
 
@@ -189,6 +189,7 @@ function clusterOverviewInput(
     nowMs,
     wrongClocks: withOwnClock(wrongClocks, { nodeId: own?.id, dateMs: backend.nowMs(), nowMs }),
     utcOffsetMs: localOffsetMs(nowMs),
+    zoneOffset,
     ...(isLed ? {} : { leaderlessSinceMs: since('leaderless', nowMs - ageMs) }),
     ...(isLed && leaderId !== undefined ? { leaderId } : {}),
   }
