@@ -1,0 +1,260 @@
+// Decides what a node does with an order for a volume group. The decision depends on the node's own
+// durable record of each volume, so that no order can destroy data that exists only on this node.
+// The steps run in order, and can be planned again after an interruption at any point.
+//
+//   no record ---> partial ---> complete ---> sealed ---> writing <---> flushed
+//                     ^            ^                         |             |
+//                     |            '-------------------------|-------------'  the move succeeded
+//                     '--------------------------------------'  the data is set aside first
+
+import type { NodeId, VolumeGroupId } from '../../base/id.ts'
+import type {
+  CopyOrder,
+  GroupOrder,
+  GroupReport,
+  PrimaryOrder,
+} from '../../object/storage/storage-order.ts'
+
+export interface VolumeRecord {
+  readonly groupId: VolumeGroupId
+  readonly epoch: number
+  /**
+   * `writing` means that this node's tasks may have written data that no other node has. `flushed`
+   * means that `peerId` has received everything. The other states describe a copy of `peerId`.
+   */
+  readonly state: 'writing' | 'flushed' | 'partial' | 'complete' | 'sealed'
+  readonly peerId?: NodeId
+  /** Whether the volume had files after its latest round. A complete copy must still have them. */
+  readonly hadFiles?: boolean
+}
+
+export interface LocalVolume {
+  readonly name: string
+  readonly content: 'absent' | 'empty' | 'filled'
+  readonly record: VolumeRecord | undefined
+}
+
+export type StorageStep =
+  /** Keeps tasks from starting with the volumes, and waits until no container uses them. */
+  | { readonly type: 'reserve'; readonly names: readonly string[]; readonly reason: string }
+  | { readonly type: 'release'; readonly names: readonly string[] }
+  /** Reserves and creates volumes that have no record. The step fails if they are in use. */
+  | { readonly type: 'claim'; readonly names: readonly string[]; readonly reason: string }
+  /** Moves the files to new volumes, and waits until the leader has accepted a report of that. */
+  | { readonly type: 'set-aside'; readonly names: readonly string[]; readonly suffix: string }
+  | { readonly type: 'remove'; readonly names: readonly string[] }
+  /** Applies a round that was received completely. */
+  | { readonly type: 'finish-round' }
+  /** Discards the journal and the indexes of earlier rounds. */
+  | { readonly type: 'reset-rounds' }
+  /** Replaces or deletes the records of the volumes durably. */
+  | { readonly type: 'save'; readonly names: readonly string[]; readonly record?: VolumeRecord }
+  /** Sends the last round of a move. */
+  | { readonly type: 'flush'; readonly toNodeId: NodeId }
+  | { readonly type: 'report'; readonly report: GroupReport }
+  /** Sends rounds until the order changes. */
+  | { readonly type: 'send' }
+  /** Accepts rounds until the order changes. */
+  | { readonly type: 'receive' }
+  /** Answers every round with the error. */
+  | { readonly type: 'refuse'; readonly error: string }
+
+const copyReason = 'it is a copy of a volume on another node'
+const moveReason = 'it is being moved to another node'
+
+/** Returns the steps for an order. `volumes` has an entry for each of the order's names. */
+export function planOrder(
+  order: GroupOrder,
+  volumes: readonly LocalVolume[],
+): readonly StorageStep[] {
+  const newer = volumes.find(
+    ({ record }) => record?.groupId === order.id && record.epoch > order.epoch,
+  )
+  if (newer !== undefined) {
+    const error = `volume ${newer.name} has moved since the managers' state was saved, so this node leaves its data unchanged`
+    return refuse(order, error)
+  }
+  if (order.type === 'primary') return planPrimary(order, volumes)
+  if (order.type === 'drop') return planDrop(order, volumes)
+  return order.isPromoting ? planSeal(order, volumes) : planCopy(order, volumes)
+}
+
+/**
+ * Returns the steps for an order that was read from the disk and may be outdated. Such an order only
+ * resumes the rounds of the role that the records already show.
+ */
+export function planRestored(
+  order: GroupOrder,
+  volumes: readonly LocalVolume[],
+): readonly StorageStep[] {
+  const areAll = (...states: readonly VolumeRecord['state'][]): boolean =>
+    volumes.every(
+      ({ record }) =>
+        record?.groupId === order.id &&
+        record.epoch === order.epoch &&
+        states.includes(record.state),
+    )
+  if (order.type === 'primary') {
+    return order.move?.isFlushing !== true && areAll('writing') ? [{ type: 'send' }] : []
+  }
+  return order.type === 'copy' && areAll('partial', 'complete') ? planOrder(order, volumes) : []
+}
+
+/**
+ * Returns the steps for a recorded volume that the managers' orders no longer mention. The data is
+ * always kept. A copy also stays reserved, so that no task starts with outdated or partial data.
+ */
+export function planUnordered({ name, content, record }: LocalVolume): readonly StorageStep[] {
+  if (isCopy(record) && record?.state !== 'sealed' && content !== 'absent') return []
+  return [
+    { type: 'release', names: [name] },
+    { type: 'save', names: [name] },
+  ]
+}
+
+/** Returns a copy's record after a round that was read while no container was writing. */
+export function recordAfterRound(order: CopyOrder, content: LocalVolume['content']): VolumeRecord {
+  return { ...recordOf(order, 'complete'), hadFiles: content === 'filled' }
+}
+
+function planPrimary(order: PrimaryOrder, volumes: readonly LocalVolume[]): readonly StorageStep[] {
+  const { id, epoch, names, move } = order
+  const steps: StorageStep[] = []
+  if (volumes.some(({ record }) => record?.groupId !== id || isCopy(record))) {
+    steps.push({ type: 'reset-rounds' })
+  }
+  steps.push({ type: 'save', names, record: recordOf(order, 'writing') })
+  if (move?.isFlushing !== true) return [...steps, { type: 'release', names }, { type: 'send' }]
+  return [
+    ...steps,
+    { type: 'reserve', names, reason: moveReason },
+    { type: 'flush', toNodeId: move.toNodeId },
+    ...volumes.map(({ name, content }): StorageStep => {
+      const flushed = { ...recordOf(order, 'flushed'), peerId: move.toNodeId }
+      return { type: 'save', names: [name], record: { ...flushed, hadFiles: content === 'filled' } }
+    }),
+    { type: 'report', report: { type: 'flushed', id, epoch } },
+  ]
+}
+
+function planCopy(order: CopyOrder, volumes: readonly LocalVolume[]): readonly StorageStep[] {
+  const { names } = order
+  // Groups are merged when a service starts to use volumes of both, so a copy may change its group.
+  const isOurs = ({ record }: LocalVolume): boolean =>
+    record?.groupId === order.id || (isCopy(record) && record?.peerId === order.primaryId)
+  for (const volume of volumes) {
+    const { name, content } = volume
+    if (content === 'filled' && !isOurs(volume)) {
+      const error = `the destination already has other data in ${name}, which a copy would overwrite; move or remove that data first`
+      return refuse(order, error)
+    }
+    if (content === 'absent' && hasOwnWrites(order, volume)) {
+      return refuse(order, `volume ${name} is missing there; check that its disk is mounted`)
+    }
+  }
+  if (volumes.every((volume) => isWhole(order, volume) && !hasOwnWrites(order, volume))) {
+    const saves = volumes.map(({ name, content }): StorageStep => {
+      return { type: 'save', names: [name], record: recordAfterRound(order, content) }
+    })
+    return [{ type: 'reserve', names, reason: copyReason }, ...saves, { type: 'receive' }]
+  }
+  const isKept = (volume: LocalVolume): boolean => isOurs(volume) && volume.content !== 'absent'
+  const isResumed = volumes.every(
+    (volume) => isKept(volume) && isOf(order, volume) && volume.record?.state === 'partial',
+  )
+  return [
+    { type: 'claim', names: namesOf(volumes, (volume) => !isKept(volume)), reason: copyReason },
+    { type: 'reserve', names, reason: copyReason },
+    ...setAside(order, volumes),
+    { type: 'save', names, record: recordOf(order, 'partial') },
+    ...(isResumed ? [] : [{ type: 'reset-rounds' } as const]),
+    { type: 'receive' },
+  ]
+}
+
+function planSeal(order: CopyOrder, volumes: readonly LocalVolume[]): readonly StorageStep[] {
+  const { id, epoch, names } = order
+  const broken = volumes.find((volume) => !isWhole(order, volume))
+  if (broken !== undefined) {
+    return refuse(order, `the destination has no complete copy of ${broken.name}`)
+  }
+  // A former primary keeps its record, because its data must be set aside if the move is abandoned.
+  const saves = volumes.flatMap(({ name, record }): StorageStep[] =>
+    record !== undefined && isCopy(record)
+      ? [{ type: 'save', names: [name], record: { ...record, epoch, state: 'sealed' } }]
+      : [],
+  )
+  return [
+    { type: 'reserve', names, reason: copyReason },
+    { type: 'finish-round' },
+    ...saves,
+    { type: 'report', report: { type: 'sealed', id, epoch } },
+  ]
+}
+
+function planDrop(order: GroupOrder, volumes: readonly LocalVolume[]): readonly StorageStep[] {
+  const names = namesOf(volumes, (volume) => isOf(order, volume))
+  const present = volumes.filter((volume) => isOf(order, volume) && volume.content !== 'absent')
+  const unused = namesOf(volumes, ({ record, content }) => !record && content !== 'filled')
+  const copies = namesOf(present, (volume) => !hasOwnWrites(order, volume))
+  return [
+    { type: 'reserve', names, reason: copyReason },
+    ...setAside(order, present),
+    // A copy that is partly deleted must never count as complete.
+    { type: 'save', names: copies, record: recordOf(order, 'partial') },
+    { type: 'remove', names: present.map(({ name }) => name) },
+    { type: 'reset-rounds' },
+    { type: 'release', names: [...names, ...unused] },
+    { type: 'save', names },
+    { type: 'report', report: { type: 'dropped', id: order.id, epoch: order.epoch } },
+  ]
+}
+
+function setAside(order: GroupOrder, volumes: readonly LocalVolume[]): readonly StorageStep[] {
+  const written = volumes.filter((volume) => hasOwnWrites(order, volume))
+  const epoch = written[0]?.record?.epoch
+  if (epoch === undefined) return []
+  const suffix = `diverged-${order.id.slice(0, 4)}-${epoch}`
+  return [{ type: 'set-aside', names: written.map(({ name }) => name), suffix }]
+}
+
+function refuse(order: GroupOrder, error: string): readonly StorageStep[] {
+  if (order.type !== 'copy' || !order.isPromoting) return [{ type: 'refuse', error }]
+  return [{ type: 'report', report: { type: 'sealed', id: order.id, epoch: order.epoch, error } }]
+}
+
+/**
+ * Reports whether the volume may hold data that the new primary never received. A flush counts only
+ * if the next primary is the node that received it.
+ */
+function hasOwnWrites(order: GroupOrder, { record }: LocalVolume): boolean {
+  if (record?.groupId !== order.id || isCopy(record)) return false
+  if (record.state === 'writing' || order.epoch !== record.epoch + 1) return true
+  return order.type === 'copy' && order.primaryId !== record.peerId
+}
+
+/** Reports whether the volume holds a state of the group from which a task could start. */
+function isWhole(order: GroupOrder, { record, content }: LocalVolume): boolean {
+  if (record?.groupId !== order.id || record.state === 'partial') return false
+  return content === 'filled' || (content === 'empty' && record.hadFiles !== true)
+}
+
+function isCopy(record: VolumeRecord | undefined): boolean {
+  return record !== undefined && record.state !== 'writing' && record.state !== 'flushed'
+}
+
+function isOf(order: GroupOrder, { record }: LocalVolume): boolean {
+  return record?.groupId === order.id
+}
+
+function recordOf(order: GroupOrder, state: VolumeRecord['state']): VolumeRecord {
+  const peer = order.type === 'copy' ? { peerId: order.primaryId } : {}
+  return { groupId: order.id, epoch: order.epoch, state, ...peer }
+}
+
+function namesOf(
+  volumes: readonly LocalVolume[],
+  isIncluded: (volume: LocalVolume) => boolean,
+): readonly string[] {
+  return volumes.filter(isIncluded).map(({ name }) => name)
+}
