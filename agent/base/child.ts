@@ -6,17 +6,22 @@ import { once } from 'node:events'
 import { Duplex } from 'node:stream'
 
 /**
- * Starts a program and returns its stdin and stdout as one stream. Its stderr is inherited. If the
- * program cannot be started or exits with a non-zero code, the stream fails with the error that
- * `explain` returns.
+ * Starts a program and returns its stdin and stdout as one stream. Its stderr is inherited unless
+ * `onErrorOutput` is given. If the program cannot be started or exits with a non-zero code, the
+ * stream fails with the error that `explain` returns.
  */
 export function connectProgram(
   words: readonly [string, ...string[]],
   explain: (reason: number | null | Error) => Error = (reason) =>
     reason instanceof Error ? reason : new Error(`${words[0]} exited with code ${reason}`),
+  onErrorOutput?: (text: string) => void,
 ): Duplex {
   const [program, ...args] = words
-  const child = spawn(program, args, { stdio: ['pipe', 'pipe', 'inherit'] })
+  const child =
+    onErrorOutput === undefined
+      ? spawn(program, args, { stdio: ['pipe', 'pipe', 'inherit'] })
+      : spawn(program, args)
+  child.stderr?.on('data', (bytes: Buffer) => onErrorOutput?.(bytes.toString()))
   const stream = new Duplex({
     read: () => void child.stdout.resume(),
     write: (bytes, _, done) => {

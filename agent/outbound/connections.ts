@@ -50,9 +50,9 @@ export interface Connection extends RequestRoute {
 }
 
 export interface ConnectionRequest {
-  readonly method: 'GET' | 'HEAD' | 'POST' | 'DELETE'
+  readonly method: 'GET' | 'HEAD' | 'POST' | 'PUT' | 'DELETE'
   readonly headers: OutgoingHttpHeaders
-  readonly body?: string | undefined
+  readonly body?: string | Uint8Array | undefined
   /** The request fails if no byte arrives for this long, in the headers or in the body. */
   readonly silenceMsMax?: number
   readonly signal: AbortSignal

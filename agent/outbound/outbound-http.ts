@@ -95,7 +95,9 @@ export class OutboundHttp {
         this.#connections.forget(url)
         throw new CodedError(
           'unavailable',
-          deadline.aborted ? 'timeout' : this.#reasonOf(cause, url),
+          deadline.aborted
+            ? 'timeout'
+            : explainRequestFailure(cause, url, this.#options, 'manager'),
         )
       }
     })
@@ -104,30 +106,35 @@ export class OutboundHttp {
   close(): void {
     this.#connections.close()
   }
+}
 
-  /**
-   * Returns a short reason for a failed request. The reason does not name the server or this
-   * manager, because the caller's message already names both.
-   */
-  #reasonOf(error: unknown, url: URL): string {
-    if (error instanceof CodedError) return error.message
-    const code = codeOf(error)
-    if (isUnknownSigner(code)) {
-      const byFile = `copy its CA certificate to ${certificatesDirectory}/${url.host}/ca.crt`
-      return `its certificate is not trusted; ${this.#options.trustAdvice ?? byFile}`
-    }
-    if (code === 'CERT_HAS_EXPIRED' || code === 'CERT_NOT_YET_VALID') {
-      const today = formatTime(this.#options.clock.nowMs()).slice(0, 'YYYY-MM-DD'.length)
-      return `its certificate is not valid on ${today}, the current date on this manager`
-    }
-    if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
-      return 'its certificate is not valid for this host name'
-    if (code === 'EPROTO' || code.startsWith('ERR_SSL_')) return 'the TLS handshake failed'
-    const proxy = proxyFor(url, this.#options.proxies)
-    if (code === 'ERR_PROXY_TUNNEL') return `the proxy ${proxy?.host} did not connect to it`
-    const reason = code === 'ETIMEDOUT' ? 'timeout' : shortReasonOf(error)
-    return proxy === undefined ? reason : `proxy ${proxy.host}: ${reason}`
+/**
+ * Returns a short reason for a failed request. The reason does not name the server or this
+ * machine, because the caller's message already names both.
+ */
+export function explainRequestFailure(
+  error: unknown,
+  url: URL,
+  options: OutboundHttpOptions,
+  machine: 'manager' | 'node',
+): string {
+  if (error instanceof CodedError) return error.message
+  const code = codeOf(error)
+  if (isUnknownSigner(code)) {
+    const byFile = `copy its CA certificate to ${certificatesDirectory}/${url.host}/ca.crt`
+    return `its certificate is not trusted; ${options.trustAdvice ?? byFile}`
   }
+  if (code === 'CERT_HAS_EXPIRED' || code === 'CERT_NOT_YET_VALID') {
+    const today = formatTime(options.clock.nowMs()).slice(0, 'YYYY-MM-DD'.length)
+    return `its certificate is not valid on ${today}, the current date on this ${machine}`
+  }
+  if (code === 'ERR_TLS_CERT_ALTNAME_INVALID')
+    return 'its certificate is not valid for this host name'
+  if (code === 'EPROTO' || code.startsWith('ERR_SSL_')) return 'the TLS handshake failed'
+  const proxy = proxyFor(url, options.proxies)
+  if (code === 'ERR_PROXY_TUNNEL') return `the proxy ${proxy?.host} did not connect to it`
+  const reason = code === 'ETIMEDOUT' ? 'timeout' : shortReasonOf(error)
+  return proxy === undefined ? reason : `proxy ${proxy.host}: ${reason}`
 }
 
 async function readAnswer(

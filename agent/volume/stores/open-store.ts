@@ -1,0 +1,33 @@
+// Opens one repository of a backup target. A store connects when it is first used.
+
+import type { Duplex } from 'node:stream'
+import type { BackupTarget } from '../../../core/object/storage/backup-target.ts'
+import { type Clock, systemClock } from '../../base/clock.ts'
+import type { Store } from '../contracts.ts'
+import { openDirectoryStore } from './directory-store.ts'
+import { openRemoteStore } from './remote-store.ts'
+import { S3Store } from './s3-store.ts'
+import { SftpStore } from './sftp-store.ts'
+
+export interface StoreOptions {
+  /** The stream to the node that has the target's directory. Several stores may share a stream. */
+  readonly stream?: Duplex | undefined
+  readonly clock?: Clock
+}
+
+export function openStore(
+  { location }: Pick<BackupTarget, 'location'>,
+  repository: string,
+  { stream, clock = systemClock }: StoreOptions = {},
+): Store {
+  switch (location.type) {
+    case 'directory':
+      return stream === undefined
+        ? openDirectoryStore(location.path, repository)
+        : openRemoteStore(stream, repository, clock)
+    case 'sftp':
+      return new SftpStore(location, repository, clock)
+    case 's3':
+      return new S3Store(location, repository, clock)
+  }
+}

@@ -1,0 +1,103 @@
+// Uses a backup directory on another node (SKEP_NODE). This file has both sides of the protocol,
+// whose packets are those of request-channel.ts. A request's body is a MessagePack header, followed
+// by the file's contents in a write. A response's body is the result or an encoded error.
+
+import type { Duplex } from 'node:stream'
+import { CodedError, reasonOf } from '../../../core/base/error.ts'
+import { count, list, oneOf, optional, struct, text } from '../../../net/wire/check.ts'
+import { decode, encode } from '../../../net/wire/codec.ts'
+import { decodeError, encodeError } from '../../../net/wire/messages.ts'
+import type { MuxStream } from '../../../net/wire/mux-stream.ts'
+import type { Clock } from '../../base/clock.ts'
+import type { ByteRange, Store, StoredFile } from '../contracts.ts'
+import { openDirectoryStore } from './directory-store.ts'
+import {
+  BodyReader,
+  createPacketParser,
+  encodePacket,
+  encodeString,
+  RequestChannel,
+} from './request-channel.ts'
+import { fileBytesMax, filesMax } from './store-files.ts'
+
+interface Request {
+  readonly type: 'read' | 'write' | 'list' | 'remove'
+  readonly repository: string
+  readonly name: string
+  readonly range?: ByteRange | undefined
+}
+
+const types = { request: 0, result: 1, error: 2 } as const
+const bytesMax = fileBytesMax + 4096
+const listingLimits = { bytesMax, depthMax: 4, itemsMax: 8 * filesMax }
+const nothing = new Uint8Array(0)
+
+const readRequest = struct<Request>('request', {
+  type: oneOf('read', 'write', 'list', 'remove'),
+  repository: text(255),
+  name: text(255),
+  range: optional(struct<ByteRange>('range', { offset: count(), sizeBytes: count() })),
+})
+const readFiles = list(
+  struct<StoredFile>('file', { name: text(4096), sizeBytes: count() }),
+  filesMax,
+)
+
+const channels = new WeakMap<Duplex, RequestChannel>()
+
+/** Closing the store leaves the stream open, because other stores may share it. */
+export function openRemoteStore(stream: Duplex, repository: string, clock: Clock): Store {
+  const channel =
+    channels.get(stream) ?? new RequestChannel(stream, { bytesMax, firstId: 0, clock })
+  channels.set(stream, channel)
+  const call = async (request: Omit<Request, 'repository'>, contents: Uint8Array = nothing) => {
+    const header = encodeString(encode({ ...request, repository }))
+    const { type, body } = await channel.request(types.request, [header, contents])
+    if (type !== types.result) throw decodeError(body)
+    return body
+  }
+  return {
+    read: (name, range) => call({ type: 'read', name, range }),
+    write: async (name, bytes) => void (await call({ type: 'write', name }, bytes)),
+    list: async (name) =>
+      readFiles(decode(await call({ type: 'list', name }), listingLimits), 'files'),
+    remove: async (name) => void (await call({ type: 'remove', name })),
+    close: async () => undefined,
+  }
+}
+
+/**
+ * Serves the repositories below `root`, one request at a time, until the stream ends. `authorize`
+ * runs before each request, and ends the stream if it throws.
+ */
+export async function serveDirectory(
+  root: string,
+  stream: Pick<MuxStream, 'write' | 'end' | typeof Symbol.asyncIterator>,
+  authorize: () => void,
+): Promise<void> {
+  const parse = createPacketParser(bytesMax)
+  for await (const bytes of stream) {
+    for (const { id, body } of parse(bytes)) {
+      authorize()
+      const response = await answer(root, new BodyReader(body)).then(
+        (result) => encodePacket(types.result, id, [result]),
+        (cause: unknown) => {
+          const error =
+            cause instanceof CodedError ? cause : new CodedError('internal', reasonOf(cause))
+          return encodePacket(types.error, id, [encodeError(error)])
+        },
+      )
+      await stream.write(response)
+    }
+  }
+  stream.end()
+}
+
+async function answer(root: string, body: BodyReader): Promise<Uint8Array> {
+  const { type, repository, name, range } = readRequest(decode(body.string()))
+  const store = openDirectoryStore(root, repository)
+  if (type === 'read') return await store.read(name, range)
+  if (type === 'list') return encode(await store.list(name))
+  await (type === 'write' ? store.write(name, body.rest) : store.remove(name))
+  return nothing
+}

@@ -1,0 +1,222 @@
+// Stores a repository in an S3 bucket, with path-style requests. Proxies and CA certificates are
+// those of agent/outbound. The store never names an object's version, so in a bucket with object
+// lock a deletion only hides the object, and the bucket keeps the data.
+
+import type { IncomingHttpHeaders } from 'node:http'
+import { CodedError, type ErrorCode, hasCode } from '../../../core/base/error.ts'
+import { sanitizeText } from '../../../core/base/text.ts'
+import type { S3Location } from '../../../core/object/storage/backup-target.ts'
+import { readBytes } from '../../../net/base/streams.ts'
+import { legacyDigest } from '../../../net/secure/crypto.ts'
+import type { Clock } from '../../base/clock.ts'
+import { ConnectionPool, sendRequest } from '../../outbound/connections.ts'
+import { registryOptions } from '../../outbound/docker-settings.ts'
+import { explainRequestFailure } from '../../outbound/outbound-http.ts'
+import type { ProxySettings } from '../../outbound/proxy-rules.ts'
+import { retryAfterMsOf } from '../../outbound/retry-after.ts'
+import type { ByteRange, Store, StoredFile } from '../contracts.ts'
+import { encodeUri, signRequest } from './s3-signature.ts'
+import {
+  fileBytesMax,
+  filesMax,
+  pathBelow,
+  silenceMsMax,
+  tooLargeFile,
+  tooManyFiles,
+} from './store-files.ts'
+
+interface Request {
+  readonly method: 'GET' | 'PUT' | 'DELETE'
+  /** The key of the object, or the prefix of a listing. */
+  readonly key: string
+  /** The query of a listing, which is a request for the bucket. */
+  readonly query?: string
+  readonly headers?: Readonly<Record<string, string>>
+  readonly body?: Uint8Array
+}
+
+interface Response {
+  readonly status: number
+  readonly headers: IncomingHttpHeaders
+  readonly body: Buffer
+}
+
+/** The delays between the attempts of a request, which outlast the restart of a server. */
+const retryDelaysMs = [250, 1000, 2000, 4000, 8000, 15_000]
+const retryAfterMsMax = 60_000
+/** Maps the status and the code of an S3 error to an error code. The first match applies. */
+const errorCodes: readonly (readonly [RegExp, ErrorCode])[] = [
+  [/^507|Quota|StorageFull|CapExceeded/i, 'disk-full'],
+  [/NoSuchBucket/, 'failed-precondition'],
+  [/^404/, 'not-found'],
+  [/^401|InvalidAccessKeyId|SignatureDoesNotMatch|ExpiredToken|InvalidToken/, 'unauthenticated'],
+  [/^403|^405|Locked/, 'permission-denied'],
+  [/^5|^408|^429|RequestTimeout|BadDigest|OperationAborted/, 'unavailable'],
+]
+
+export class S3Store implements Store {
+  readonly #location: S3Location
+  readonly #root: string
+  readonly #clock: Clock
+  readonly #proxies: ProxySettings
+  readonly #connections: ConnectionPool
+  readonly #closing = new AbortController()
+  #region: string
+  /** The difference between the server's date and `steadyMs`, if this node's date was rejected. */
+  #dateOffsetMs: number | undefined
+
+  constructor(location: S3Location, repository: string, clock: Clock) {
+    this.#location = location
+    this.#root = pathBelow(location.path, repository)
+    this.#clock = clock
+    const around = { env: process.env, log: () => undefined }
+    this.#proxies = registryOptions({ insecure: [], mirrors: [] }, around).proxies
+    const policy = { isKeptAlive: true, idleMsMax: 30_000 }
+    this.#connections = new ConnectionPool({ proxies: this.#proxies }, policy)
+    const regionOfHost = /\/\/s3\.([a-z]+-[a-z\d-]+)\.\w+\./.exec(location.origin)?.[1]
+    this.#region = location.region ?? regionOfHost ?? 'us-east-1'
+  }
+
+  async read(name: string, range?: ByteRange): Promise<Uint8Array> {
+    const key = pathBelow(this.#root, name)
+    if (range === undefined) return (await this.#send({ method: 'GET', key })).body
+    const { offset, sizeBytes } = range
+    const headers = { range: `bytes=${offset}-${offset + Math.max(sizeBytes, 1) - 1}` }
+    const { status, body } = await this.#send({ method: 'GET', key, headers })
+    // A server may ignore the range, and responds with 416 if the range starts after the end.
+    const start = status === 206 ? 0 : offset
+    return body.subarray(start, status === 416 ? start : start + sizeBytes)
+  }
+
+  async write(name: string, body: Uint8Array): Promise<void> {
+    // A bucket with object lock requires Content-MD5.
+    const headers = { 'content-md5': legacyDigest('md5', [body]).toString('base64') }
+    await this.#send({ method: 'PUT', key: pathBelow(this.#root, name), headers, body })
+  }
+
+  async list(directory: string): Promise<readonly StoredFile[]> {
+    const key = `${directory === '' ? this.#root : pathBelow(this.#root, directory)}/`
+    const files: StoredFile[] = []
+    let continuation = ''
+    for (let pageCount = 0; Math.max(pageCount, files.length) <= filesMax; pageCount++) {
+      const query = `?${continuation}list-type=2&prefix=${encodeUri(key)}`
+      const page = (await this.#send({ method: 'GET', key, query })).body.toString()
+      const token = elementOf(page, 'NextContinuationToken')
+      const isTruncated = elementOf(page, 'IsTruncated') === 'true'
+      // Pruning would delete data that is in use if it took a partial listing for a complete one.
+      if (!page.includes('</ListBucketResult>') || (isTruncated && token === '')) {
+        throw new CodedError('unavailable', `${this.#location.origin} sent an incomplete listing`)
+      }
+      for (const entry of page.split('<Contents>').slice(1)) {
+        const found = elementOf(entry, 'Key')
+        if (!found.startsWith(key) || found.endsWith('/')) continue
+        const name = found.slice(this.#root.length + 1)
+        files.push({ name, sizeBytes: Number(elementOf(entry, 'Size')) })
+      }
+      if (!isTruncated) return files
+      continuation = `continuation-token=${encodeUri(token)}&`
+    }
+    throw tooManyFiles(key)
+  }
+
+  async remove(name: string): Promise<void> {
+    await this.#send({ method: 'DELETE', key: pathBelow(this.#root, name) }).catch((error) => {
+      if (!hasCode(error, 'not-found')) throw error
+    })
+  }
+
+  async close(): Promise<void> {
+    this.#closing.abort(new CodedError('failed-precondition', 'the store is closed'))
+    this.#connections.close()
+  }
+
+  /** Returns a successful response. Every request is idempotent, so any request can be repeated. */
+  async #send(request: Request): Promise<Response> {
+    for (let attempt = 0; ; attempt++) {
+      let delayMs = retryDelaysMs[attempt]
+      try {
+        const response = await this.#sendOnce(request)
+        if (response.status < 300 || response.status === 416) return response
+        if (delayMs !== undefined && this.#adaptTo(response, attempt)) continue
+        delayMs &&= Math.min(retryAfterMsOf(response.headers) ?? delayMs, retryAfterMsMax)
+        throw this.#errorOf(request, response)
+      } catch (error) {
+        if (delayMs === undefined || !hasCode(error, 'unavailable')) throw error
+        await this.#clock.sleep(delayMs, this.#closing.signal)
+      }
+    }
+  }
+
+  async #sendOnce(request: Request): Promise<Response> {
+    const { method, key, query, headers = {}, body = new Uint8Array(0) } = request
+    const { signal } = this.#closing
+    const [region, clock] = [this.#region, this.#clock]
+    // Amazon serves a bucket only at the endpoint of its region.
+    const origin = this.#location.origin.replace(
+      /\/\/s3(\.[a-z\d-]+)?\.amazonaws\.com$/,
+      `//s3.${region}.amazonaws.com`,
+    )
+    const path = query ?? `/${key.split('/').map(encodeUri).join('/')}`
+    const url = new URL(`${origin}/${this.#location.bucket}${path}`)
+    const atMs =
+      this.#dateOffsetMs === undefined ? clock.nowMs() : clock.steadyMs() + this.#dateOffsetMs
+    const signed = signRequest({ method, url, headers, body, region, atMs }, this.#location)
+    try {
+      const connection = await this.#connections.get(url, signal)
+      const options = { method, headers: signed, body: request.body, silenceMsMax, signal }
+      const response = await sendRequest(connection, url, options)
+      const bytes = await readBytes(response, {
+        sizeMax: fileBytesMax,
+        error: () => tooLargeFile(key),
+      })
+      return { status: response.statusCode ?? 0, headers: response.headers, body: bytes }
+    } catch (cause) {
+      signal.throwIfAborted()
+      if (cause instanceof CodedError) throw cause
+      const reason = explainRequestFailure(cause, url, { clock, proxies: this.#proxies }, 'node')
+      throw new CodedError('unavailable', `cannot reach ${url.host}: ${reason}`, { cause })
+    }
+  }
+
+  /** Adopts the server's date or the bucket's region, and reports whether that may help. */
+  #adaptTo({ headers, body }: Response, attempt: number): boolean {
+    const text = body.toString()
+    const dateMs = Date.parse(headers.date ?? '')
+    if (elementOf(text, 'Code') === 'RequestTimeTooSkewed' && !Number.isNaN(dateMs)) {
+      this.#dateOffsetMs = dateMs - this.#clock.steadyMs()
+      return true
+    }
+    const region = String(headers['x-amz-bucket-region'] ?? elementOf(text, 'Region'))
+    if (!/^[\w-]{1,64}$/.test(region)) return false
+    // A concurrent request may already have changed the region that the first attempt used.
+    const isNew = region !== this.#region || attempt === 0
+    this.#region = region
+    return isNew
+  }
+
+  #errorOf({ method, key }: Request, { status, body }: Response): CodedError {
+    const { origin, bucket } = this.#location
+    const text = body.toString()
+    const summary = sanitizeText(`${status} ${elementOf(text, 'Code')}`.trim(), 80)
+    const message = sanitizeText(elementOf(text, 'Message'), 200)
+    const code = errorCodes.find(([pattern]) => pattern.test(summary))?.[1] ?? 'bad-request'
+    const reason = message === '' ? summary : `${summary} (${message})`
+    return new CodedError(code, `${method} ${origin}/${bucket}/${key} failed with status ${reason}`)
+  }
+}
+
+const entities: Readonly<Record<string, string>> = {
+  amp: '&',
+  lt: '<',
+  gt: '>',
+  quot: '"',
+  apos: "'",
+}
+
+/** Returns the text of the first XML element with this name, or '' if there is none. */
+function elementOf(xml: string, name: string): string {
+  const text = new RegExp(`<${name}>([^<]*)<`).exec(xml)?.[1] ?? ''
+  return text.replace(/&(?:#(x[\da-f]{1,4}|\d{1,4})|(amp|lt|gt|quot|apos));/gi, (_, code, word) =>
+    code === undefined ? (entities[word] ?? '') : String.fromCharCode(Number(`0${code}`)),
+  )
+}
