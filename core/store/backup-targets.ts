@@ -1,0 +1,42 @@
+// Looks up backup targets in the cluster state.
+
+import { CodedError, reasonOf } from '../base/error.ts'
+import type { NodeId } from '../base/id.ts'
+import { hasLeft } from '../object/node.ts'
+import { type BackupTarget, parseTarget } from '../object/storage/backup-target.ts'
+import type { View } from './view.ts'
+
+/** Returns the target in the secret of this name. Throws `not-found` or `invalid-argument`. */
+export function targetOf(view: Pick<View, 'all'>, name: string): BackupTarget {
+  const secret = view.all('secret').find(({ spec }) => spec.name === name)
+  if (secret === undefined) {
+    const text = `the backup target "${name}" does not exist: create it with "agent secret create ${name} FILE", where FILE sets RESTIC_REPOSITORY and RESTIC_PASSWORD`
+    throw new CodedError('not-found', text)
+  }
+  try {
+    return parseTarget(secret.spec.data)
+  } catch (error) {
+    const text = `the secret "${name}" is not a valid backup target: ${reasonOf(error)}`
+    throw new CodedError('invalid-argument', text)
+  }
+}
+
+/**
+ * Returns the node that the target's SKEP_NODE names, if it has one. Throws `not-found` unless
+ * exactly one node has that ID or host name.
+ */
+export function directoryNodeOf(
+  view: Pick<View, 'all'>,
+  { location }: BackupTarget,
+): NodeId | undefined {
+  if (location.type !== 'directory' || location.node === undefined) return undefined
+  const [node, ...others] = view
+    .all('node')
+    .filter(
+      (each) => !hasLeft(each) && [each.id, each.description?.hostname].includes(location.node),
+    )
+  if (node !== undefined && others.length === 0) return node.id
+  const problem = node === undefined ? 'no node' : 'more than one node'
+  const text = `the backup target has SKEP_NODE=${location.node}, but ${problem} has that name: see "agent node ls"`
+  throw new CodedError('not-found', text)
+}
