@@ -363,6 +363,8 @@ const nameRestrictions: readonly NameRestriction[] = [
       // A directory is moved into a volume relative to an open directory, which is then synced.
       'agent/containers/nested-volumes.ts',
       'agent/daemon/log-file.ts',
+      // Copies and restores are synced before they count as complete.
+      ...['agent/volume/files/tree-writer.ts', 'agent/volume/sync/'],
       // These files write data at the user's request: output files, the definition of the system
       // service, and a copy of the agent executable. The copy is placed where the system service is
       // allowed to run it.

@@ -1,0 +1,63 @@
+// Describes the files of a volume. Paths, link targets and attribute names are latin1 strings, in
+// which each character is one byte, so that names in any encoding are preserved.
+
+import { constants } from 'node:fs'
+import type { Xattr } from '../../../net/linux/file-metadata.ts'
+
+/** The bits of st_mode for each type of file. */
+export const typeBits = {
+  file: constants.S_IFREG,
+  directory: constants.S_IFDIR,
+  symlink: constants.S_IFLNK,
+  fifo: constants.S_IFIFO,
+  socket: constants.S_IFSOCK,
+  character: constants.S_IFCHR,
+  block: constants.S_IFBLK,
+} as const
+
+export type EntryType = keyof typeof typeBits
+
+export const entryTypes = Object.keys(typeBits) as readonly EntryType[]
+
+/** Everything that a copy preserves about a file, except its content and its hard links. */
+export interface TreeEntry {
+  /** The path relative to the root, such as "base/1". The root's own path is empty. */
+  readonly path: string
+  readonly type: EntryType
+  /** The permissions, including the setuid, setgid and sticky bits. */
+  readonly mode: number
+  readonly uid: number
+  readonly gid: number
+  readonly mtimeNs: bigint
+  /** The size of a regular file in bytes, and 0 for other types. */
+  readonly size: number
+  /** The target of a symbolic link, and empty for other types. */
+  readonly target: string
+  /** The number of a device (st_rdev), and 0 for other types. */
+  readonly device: bigint
+  /** The extended attributes, which include ACLs and capabilities. */
+  readonly xattrs: readonly Xattr[]
+}
+
+export interface ScannedEntry extends TreeEntry {
+  readonly inode: bigint
+  readonly ctimeNs: bigint
+  readonly linkCount: number
+  /** Equal for all names of a file with hard links, and undefined for other files. */
+  readonly linkId: string | undefined
+  /**
+   * A file is unchanged if a later scan finds the same stamp. The stamp is undefined if the file
+   * changed so recently that another change might leave its times as they are.
+   */
+  readonly stamp: string | undefined
+}
+
+/** Reports whether an attribute belongs to the data, and not to the host or its file system. */
+export function isPortableXattr(name: string): boolean {
+  return /^(user\.|trusted\.|system\.posix_acl_|security\.(?!selinux$|ima$|evm$|SMACK))/.test(name)
+}
+
+/** Formats a path for a message. */
+export function showPath(path: string): string {
+  return JSON.stringify(Buffer.from(path, 'latin1').toString())
+}

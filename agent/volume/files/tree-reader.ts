@@ -1,0 +1,146 @@
+// Lists and reads the files of a tree while containers change it. The functions block, so they are
+// meant for a job's thread.
+
+import {
+  type BigIntStats,
+  closeSync,
+  constants,
+  fstatSync,
+  lstatSync,
+  readdirSync,
+  readlinkSync,
+  readSync,
+} from 'node:fs'
+import { CodedError } from '../../../core/base/error.ts'
+import { codeOf } from '../../../core/base/system-faults.ts'
+import { findData, readXattrs, startWriteback } from '../../../net/linux/file-metadata.ts'
+import { systemClock } from '../../base/clock.ts'
+import { openFile } from '../../containers/images/layer-directory.ts'
+import { TreeCursor, withDirectory } from './tree-cursor.ts'
+import { entryTypes, isPortableXattr, type ScannedEntry, typeBits } from './tree-entry.ts'
+
+/**
+ * A file that changed this recently gets no stamp (git's "racy" rule). Some file systems store whole
+ * seconds, and a write sets the times before it stores its data.
+ */
+const racyMs = 2_000
+
+/**
+ * Yields the root and everything below it. A directory precedes its entries, which are sorted by
+ * their bytes. Entries that disappear during the scan are left out. `isSkipped` is called for all
+ * entries except directories, and can save the cost of describing an unchanged file.
+ */
+export function* scanTree(
+  root: string,
+  isSkipped?: (path: string, stats: BigIntStats) => boolean,
+): Generator<ScannedEntry> {
+  const cursor = new TreeCursor(root)
+  const settledNs = BigInt(Math.floor(systemClock.nowMs()) - racyMs) * 1_000_000n
+  try {
+    const ahead = ['']
+    for (let path = ahead.pop(); path !== undefined; path = ahead.pop()) {
+      const place = cursor.locate(path)
+      const stats = place && lstatSync(place, { bigint: true, throwIfNoEntry: false })
+      if (place === undefined || stats === undefined) continue
+      const isDirectory = stats.isDirectory()
+      if (!isDirectory && isSkipped?.(path, stats)) continue
+      try {
+        const entry = describe(path, place, stats, settledNs)
+        const names = isDirectory ? withDirectory(place, (at) => readdirSync(at, 'latin1')) : []
+        for (const name of names.sort().reverse())
+          ahead.push(path === '' ? name : `${path}/${name}`)
+        yield entry
+      } catch (error) {
+        // The entry was removed, or replaced by an entry of another type.
+        if (!['ENOENT', 'ENOTDIR', 'ELOOP', 'EINVAL'].includes(codeOf(error))) throw error
+      }
+    }
+  } finally {
+    cursor.close()
+  }
+}
+
+/** Returns the stamp that a file has, or will have once it is no longer recent. */
+export function stampOf(stats: BigIntStats): string {
+  return `${stats.ino} ${stats.size} ${stats.mtimeNs} ${stats.ctimeNs}`
+}
+
+function describe(
+  path: string,
+  place: Buffer,
+  stats: BigIntStats,
+  settledNs: bigint,
+): ScannedEntry {
+  const mode = Number(stats.mode)
+  const type = entryTypes.find((each) => typeBits[each] === (mode & constants.S_IFMT))
+  if (type === undefined) throw new CodedError('internal', `the file mode ${mode} has no type`)
+  return {
+    path,
+    type,
+    mode: mode & 0o7777,
+    uid: Number(stats.uid),
+    gid: Number(stats.gid),
+    mtimeNs: stats.mtimeNs,
+    size: type === 'file' ? Number(stats.size) : 0,
+    target: type === 'symlink' ? readlinkSync(place, 'latin1') : '',
+    device: type === 'character' || type === 'block' ? stats.rdev : 0n,
+    xattrs: readXattrs(place, isPortableXattr),
+    inode: stats.ino,
+    ctimeNs: stats.ctimeNs,
+    linkCount: Number(stats.nlink),
+    linkId: type !== 'directory' && stats.nlink > 1n ? `${stats.dev} ${stats.ino}` : undefined,
+    stamp: stats.ctimeNs < settledNs ? stampOf(stats) : undefined,
+  }
+}
+
+export interface OpenFile {
+  /** The stamp to remember with the data. It is undefined if the file changed after the scan. */
+  readonly stamp: string | undefined
+  /** Fills `bytes` from the offset. Holes and the range after the file's end are read as zeros. */
+  readonly read: (bytes: Uint8Array, offset: number) => void
+  /** Returns the first offset from `offset` on that is not in a hole, or Infinity. */
+  readonly findData: (offset: number) => number
+  readonly close: () => void
+}
+
+/** Opens the regular files of a tree. Use a new reader for each scan. */
+export class TreeReader {
+  readonly #cursor: TreeCursor
+
+  constructor(root: string) {
+    this.#cursor = new TreeCursor(root)
+  }
+
+  /**
+   * Returns undefined if the path is no longer a regular file. Opening a file with a stamp starts
+   * writing its dirty pages to disk, so pass no stamp while containers are paused.
+   */
+  open({ path, stamp }: Pick<ScannedEntry, 'path' | 'stamp'>): OpenFile | undefined {
+    const place = this.#cursor.locate(path)
+    const fd = place && openFile(place)
+    if (fd === undefined) return undefined
+    const isSame = stamp !== undefined && stamp === stampOf(fstatSync(fd, { bigint: true }))
+    // A store to a mapped page changes the file's times only if the page is clean. Without this
+    // call, a later store to a dirty page would change the data and leave the stamp as it is.
+    if (isSame) startWriteback(fd)
+    return {
+      stamp: isSame ? stamp : undefined,
+      read: (bytes, offset) => readPadded(fd, bytes, offset),
+      findData: (offset) => findData(fd, offset),
+      close: () => closeSync(fd),
+    }
+  }
+
+  close(): void {
+    this.#cursor.close()
+  }
+}
+
+/** Fills `bytes` from a file, and with zeros after the file's end. */
+export function readPadded(fd: number, bytes: Uint8Array, offset: number): void {
+  for (let at = 0; at < bytes.length; ) {
+    const count = readSync(fd, bytes, at, bytes.length - at, offset + at)
+    if (count === 0) return void bytes.fill(0, at)
+    at += count
+  }
+}

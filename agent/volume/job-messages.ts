@@ -1,0 +1,42 @@
+// The messages between a job's thread (job-thread.ts) and the main thread (job.ts).
+
+import { CodedError, type ErrorCode, reasonOf } from '../../core/base/error.ts'
+import { codeOf } from '../../core/base/system-faults.ts'
+import type { Progress } from './contracts.ts'
+
+/** Each side stops sending stream data while this many bytes are not acknowledged. */
+export const windowBytes = 4 * 1024 * 1024
+
+export interface Failure {
+  readonly code: ErrorCode
+  readonly message: string
+}
+
+type StreamMessage =
+  | { readonly type: 'data'; readonly bytes: Uint8Array }
+  | { readonly type: 'acknowledged'; readonly sizeBytes: number }
+  | { readonly type: 'end' }
+
+export type ThreadMessage =
+  | StreamMessage
+  | { readonly type: 'progress'; readonly progress: Progress }
+  | { readonly type: 'pause' | 'resume' }
+  | { readonly type: 'done'; readonly result: unknown }
+  | { readonly type: 'failed'; readonly failure: Failure }
+
+export type MainMessage =
+  | StreamMessage
+  | { readonly type: 'broken'; readonly failure: Failure }
+  | { readonly type: 'paused' }
+  | { readonly type: 'resumed'; readonly failure?: Failure }
+
+/** Converts an error to plain data. A full disk gets the code `disk-full`. */
+export function failureOf(error: unknown, fallback: ErrorCode = 'internal'): Failure {
+  const message = reasonOf(error)
+  if (['ENOSPC', 'EDQUOT'].includes(codeOf(error))) return { code: 'disk-full', message }
+  return { code: error instanceof CodedError ? error.code : fallback, message }
+}
+
+export function errorOf({ code, message }: Failure): CodedError {
+  return new CodedError(code, message)
+}

@@ -1,0 +1,115 @@
+// Runs file work in a thread that exists only during the job, so that a large volume never delays
+// the node's heartbeats. The thread's program calls `serveJob` from job-thread.ts.
+
+import type { Duplex } from 'node:stream'
+import type { Worker } from 'node:worker_threads'
+import { CodedError } from '../../core/base/error.ts'
+import { untilAborted } from '../../net/base/abort.ts'
+import { startWorker } from '../../net/base/assets.ts'
+import type { Progress } from './contracts.ts'
+import {
+  errorOf,
+  failureOf,
+  type MainMessage,
+  type ThreadMessage,
+  windowBytes,
+} from './job-messages.ts'
+
+export interface JobOptions {
+  /** Terminates the thread wherever it is, as a crash would. */
+  readonly signal: AbortSignal
+  readonly onProgress?: ((progress: Progress) => void) | undefined
+  /** Runs `work` while the containers are paused. Without it, the thread's `paused` pauses nothing. */
+  readonly paused?: (<T>(work: (signal: AbortSignal) => Promise<T>) => Promise<T>) | undefined
+  /** Becomes the thread's stream. It ends if the thread ends it, and the caller must destroy it. */
+  readonly stream?: Duplex | undefined
+}
+
+/**
+ * Runs a program such as "agent/volume/sync/round.worker.ts". Settles after the thread has exited,
+ * the containers have continued, and the thread's output has been written to the stream.
+ */
+export async function runJob<Result>(
+  program: string,
+  input: unknown,
+  { signal, onProgress, paused, stream }: JobOptions,
+): Promise<Result> {
+  signal.throwIfAborted()
+  const resourceLimits = { maxYoungGenerationSizeMb: 8 }
+  const worker = startWorker(program, { workerData: input, resourceLimits })
+  const post = (message: MainMessage): void => worker.postMessage(message)
+  const outcome = Promise.withResolvers<Result>()
+  let resume = Promise.withResolvers<void>()
+  let pausing = Promise.resolve()
+
+  const pause = async (resumed: Promise<void>): Promise<void> => {
+    const work = (limit: AbortSignal): Promise<void> => {
+      post({ type: 'paused' })
+      return untilAborted(resumed, limit)
+    }
+    try {
+      await (paused === undefined ? work(signal) : paused(work))
+      post({ type: 'resumed' })
+    } catch (error) {
+      post({ type: 'resumed', failure: failureOf(error, 'timeout') })
+    }
+  }
+  worker.on('message', (message: ThreadMessage) => {
+    if (message.type === 'progress') onProgress?.(message.progress)
+    else if (message.type === 'done') outcome.resolve(message.result as Result)
+    else if (message.type === 'failed') outcome.reject(errorOf(message.failure))
+    else if (message.type === 'resume') resume.resolve()
+    else if (message.type === 'pause') {
+      resume = Promise.withResolvers()
+      pausing = pause(resume.promise)
+    }
+  })
+  worker.on('error', (error) => outcome.reject(errorOf(failureOf(error))))
+  worker.on('exit', () => {
+    outcome.reject(new CodedError('internal', `the thread of ${program} exited without a result`))
+  })
+  const disconnect = stream && connect(worker, stream)
+  try {
+    return await untilAborted(outcome.promise, signal)
+  } finally {
+    disconnect?.()
+    worker.removeAllListeners('message')
+    outcome.promise.catch(() => undefined)
+    await worker.terminate()
+    resume.resolve()
+    await pausing
+  }
+}
+
+/** Relays a stream to and from the thread. Returns a function that stops relaying. */
+function connect(worker: Worker, stream: Duplex): () => void {
+  const post = (message: MainMessage): void => worker.postMessage(message)
+  let pendingBytes = 0
+  const onData = (chunk: Uint8Array): void => {
+    const bytes = new Uint8Array(chunk)
+    pendingBytes += bytes.length
+    worker.postMessage({ type: 'data', bytes } satisfies MainMessage, [bytes.buffer])
+    if (pendingBytes >= windowBytes) stream.pause()
+  }
+  const onEnd = (): void => post({ type: 'end' })
+  const onClose = (): void => {
+    const error = stream.errored ?? new CodedError('unavailable', 'the connection was closed')
+    post({ type: 'broken', failure: failureOf(error, 'unavailable') })
+  }
+  worker.on('message', (message: ThreadMessage) => {
+    if (message.type === 'end') stream.end()
+    else if (message.type === 'data') {
+      const sizeBytes = message.bytes.length
+      stream.write(message.bytes, () => post({ type: 'acknowledged', sizeBytes }))
+    } else if (message.type === 'acknowledged') {
+      pendingBytes -= message.sizeBytes
+      if (pendingBytes < windowBytes) stream.resume()
+    }
+  })
+  // The error listener stays, because a write can still fail after the job has ended.
+  stream.on('error', () => undefined)
+  stream.on('data', onData).on('end', onEnd).on('close', onClose).resume()
+  if (stream.readableEnded) onEnd()
+  if (stream.destroyed) onClose()
+  return () => void stream.off('data', onData).off('end', onEnd).off('close', onClose).pause()
+}

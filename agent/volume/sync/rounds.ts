@@ -1,0 +1,91 @@
+// A round brings the copy of a volume group up to date. These functions run each side of a round in
+// a thread. README.md describes the protocol.
+
+import type { Duplex } from 'node:stream'
+import { type JobOptions, runJob } from '../job.ts'
+
+const program = 'agent/volume/sync/round.worker.ts'
+
+export interface RoundLocation {
+  /** The directories of the group's volumes, in the same order on both nodes. */
+  readonly directories: readonly string[]
+  /**
+   * A directory that only the rounds use, and that is created when needed. A primary has one for
+   * each copy. Delete the directory of a copy when the copy is promoted or dropped.
+   */
+  readonly stateDirectory: string
+}
+
+export interface SendOptions extends RoundLocation, Pick<JobOptions, 'signal' | 'onProgress'> {
+  /** The caller destroys the stream after the round. */
+  readonly stream: Duplex
+  /** Omit this only if no container can write to the volumes. The round then has a single pass. */
+  readonly paused?: JobOptions['paused']
+  /** Fills an incomplete copy without a pause, and leaves it incomplete. This prepares a move. */
+  readonly isPrecopy?: boolean
+}
+
+export interface RoundResult {
+  /** False only after a precopy. */
+  readonly isComplete: boolean
+  /** The age of the state that the copy holds. */
+  readonly ageMs: number
+  readonly sentBytes: number
+  /** The size of the last pass, which predicts the size of a round that follows immediately. */
+  readonly lastPassBytes: number
+}
+
+export interface ReceiveOptions extends RoundLocation, Pick<JobOptions, 'signal' | 'onProgress'> {
+  /** The caller ends the stream after the round, so that the sender gets the last message. */
+  readonly stream: Duplex
+  /** Called when a round has arrived completely. If it throws, the round does not take effect. */
+  readonly beforeApply?: () => Promise<void> | void
+}
+
+/**
+ * A `complete` copy holds exactly the state of one round. A `modified` copy has files that are not
+ * known to come from a round: another program changed them, or the state directory was lost.
+ */
+export type CopyState = 'complete' | 'incomplete' | 'modified'
+
+export type RoundJob = RoundLocation &
+  (
+    | { readonly type: 'send'; readonly isRunning: boolean; readonly isPrecopy: boolean }
+    | { readonly type: 'receive' | 'finish' }
+  )
+
+/**
+ * Sends a round, and resolves when the copy is on the other node's disk. Throws `timeout` if the
+ * changes do not fit into the pause, `resource-exhausted` if this node has no space for them,
+ * `disk-full` if the other node has none, and `unavailable` if the connection is lost.
+ */
+export function sendRound(options: SendOptions): Promise<RoundResult> {
+  const { directories, stateDirectory, paused, isPrecopy = false } = options
+  const isRunning = paused !== undefined
+  const job: RoundJob = { type: 'send', directories, stateDirectory, isRunning, isPrecopy }
+  return runJob(program, job, options)
+}
+
+/** Receives a round. The directories must exist, and their content is replaced. */
+export function receiveRound(options: ReceiveOptions): Promise<{ readonly isComplete: boolean }> {
+  const { directories, stateDirectory, stream, signal, onProgress, beforeApply } = options
+  const job: RoundJob = { type: 'receive', directories, stateDirectory }
+  // The thread asks for permission by requesting a pause, because no container uses a copy.
+  const paused: JobOptions['paused'] = async (work) => {
+    await beforeApply?.()
+    return await work(signal)
+  }
+  return runJob(program, job, { stream, signal, onProgress, paused })
+}
+
+/**
+ * Applies a round that had arrived completely when `receiveRound` was interrupted, and checks the
+ * copy. Call this before any task uses the copy.
+ */
+export function finishRound(
+  options: RoundLocation & Pick<JobOptions, 'signal'>,
+): Promise<CopyState> {
+  const { directories, stateDirectory, signal } = options
+  const job: RoundJob = { type: 'finish', directories, stateDirectory }
+  return runJob(program, job, { signal })
+}

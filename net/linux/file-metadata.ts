@@ -1,0 +1,120 @@
+// System calls that node:fs lacks and that an exact copy of a file needs: extended attributes,
+// times in nanoseconds, holes and special files. Paths are bytes, and attribute names are latin1
+// strings. Errors have an errno name as their `code`, as the errors of node:fs do.
+
+import { getSystemErrorName } from 'node:util'
+import { bindFunctions, errno } from '../native/ffi.ts'
+
+const signatures = {
+  llistxattr: { arguments: ['pointer', 'pointer', 'uint64'], return: 'int64' },
+  lgetxattr: { arguments: ['pointer', 'pointer', 'pointer', 'uint64'], return: 'int64' },
+  listxattr: { arguments: ['pointer', 'pointer', 'uint64'], return: 'int64' },
+  setxattr: { arguments: ['pointer', 'pointer', 'pointer', 'uint64', 'int32'], return: 'int32' },
+  removexattr: { arguments: ['pointer', 'pointer'], return: 'int32' },
+  utimensat: { arguments: ['int32', 'pointer', 'pointer', 'int32'], return: 'int32' },
+  lseek: { arguments: ['int32', 'int64', 'int32'], return: 'int64' },
+  fallocate: { arguments: ['int32', 'int32', 'int64', 'int64'], return: 'int32' },
+  sync_file_range: { arguments: ['int32', 'int64', 'int64', 'uint32'], return: 'int32' },
+  // Older versions of glibc do not export mknodat.
+  syscall: { arguments: ['int64', 'int64', 'pointer', 'uint64', 'uint64'], return: 'int64' },
+} as const
+
+const calls = bindFunctions(signatures)
+const mknodatNumber = process.arch === 'arm64' ? 33n : 259n
+const AT_FDCWD = -100
+const UTIME_OMIT = (1n << 30n) - 2n
+const SEEK_DATA = 3
+const FALLOC_FL_KEEP_SIZE_PUNCH_HOLE = 3
+const SYNC_FILE_RANGE_WAIT_BEFORE_WRITE = 3
+/** The kernel limits both a list of attribute names and a value to 64 KiB. */
+const scratch = Buffer.alloc(64 * 1024)
+
+export type Xattr = readonly [name: string, value: Uint8Array]
+
+/** Returns the extended attributes, sorted by name. A final symbolic link is not followed. */
+export function readXattrs(path: Uint8Array, isWanted: (name: string) => boolean): Xattr[] {
+  const file = terminated(path)
+  return listNames(calls.llistxattr, file)
+    .filter(isWanted)
+    .flatMap((name): Xattr[] => {
+      const size = calls.lgetxattr(file, nameOf(name), scratch, BigInt(scratch.length))
+      if (!succeeded(`reading the attribute ${name}`, size, 'ENODATA')) return []
+      return [[name, new Uint8Array(scratch.subarray(0, Number(size)))]]
+    })
+}
+
+/** Sets the given attributes, and removes all others for which `isWanted` returns true. */
+export function replaceXattrs(
+  path: Uint8Array,
+  xattrs: readonly Xattr[],
+  isWanted: (name: string) => boolean,
+): void {
+  const file = terminated(path)
+  for (const name of listNames(calls.listxattr, file).filter(isWanted)) {
+    succeeded(`removing the attribute ${name}`, calls.removexattr(file, nameOf(name)), 'ENODATA')
+  }
+  for (const [name, value] of xattrs.filter(([name]) => isWanted(name))) {
+    const result = calls.setxattr(file, nameOf(name), terminated(value), BigInt(value.length), 0)
+    succeeded(`setting the attribute ${name}`, result)
+  }
+}
+
+export function setModificationTime(path: Uint8Array, timeNs: bigint): void {
+  const nanoseconds = ((timeNs % 1_000_000_000n) + 1_000_000_000n) % 1_000_000_000n
+  const times = BigInt64Array.of(
+    0n,
+    UTIME_OMIT,
+    (timeNs - nanoseconds) / 1_000_000_000n,
+    nanoseconds,
+  )
+  succeeded('utimensat', calls.utimensat(AT_FDCWD, terminated(path), Buffer.from(times.buffer), 0))
+}
+
+/** Creates a FIFO, a socket or a device. `mode` includes the file type. */
+export function makeSpecialFile(path: Uint8Array, mode: number, device: bigint): void {
+  const here = BigInt(AT_FDCWD)
+  succeeded('mknod', calls.syscall(mknodatNumber, here, terminated(path), BigInt(mode), device))
+}
+
+/** Returns the first offset from `offset` on that is not in a hole, or Infinity if there is none. */
+export function findData(fd: number, offset: number): number {
+  const found = calls.lseek(fd, BigInt(offset), SEEK_DATA)
+  return succeeded('lseek', found, 'ENXIO') ? Number(found) : Infinity
+}
+
+/** Replaces a range with a hole. Returns false if the file system does not support holes. */
+export function punchHole(fd: number, offset: number, sizeBytes: number): boolean {
+  const mode = FALLOC_FL_KEEP_SIZE_PUNCH_HOLE
+  return succeeded(
+    'fallocate',
+    calls.fallocate(fd, mode, BigInt(offset), BigInt(sizeBytes)),
+    'ENOTSUP',
+  )
+}
+
+/** Starts writing the file's dirty pages to disk, without waiting for the writes to complete. */
+export function startWriteback(fd: number): void {
+  succeeded('sync_file_range', calls.sync_file_range(fd, 0n, 0n, SYNC_FILE_RANGE_WAIT_BEFORE_WRITE))
+}
+
+function listNames(list: typeof calls.listxattr, file: Buffer): string[] {
+  const size = list(file, scratch, BigInt(scratch.length))
+  if (!succeeded('listxattr', size, 'ENOTSUP')) return []
+  return scratch.toString('latin1', 0, Number(size)).split('\0').slice(0, -1).sort()
+}
+
+/** Returns false if the call failed with the errno `expected`, and throws for any other failure. */
+function succeeded(what: string, result: number | bigint, expected?: string): boolean {
+  if (result >= 0) return true
+  const code = getSystemErrorName(-errno())
+  if (code === expected) return false
+  throw Object.assign(new Error(`${what} failed`), { code, path: what })
+}
+
+function nameOf(name: string): Buffer {
+  return Buffer.from(`${name}\0`, 'latin1')
+}
+
+function terminated(bytes: Uint8Array): Buffer {
+  return Buffer.concat([bytes], bytes.length + 1)
+}
