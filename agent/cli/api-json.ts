@@ -2,6 +2,8 @@
 // Field names and their order follow the API. A daemon omits empty values, so almost every field is
 // optional.
 
+import type { StorageJson } from '../../core/status/storage/volume-json.ts'
+
 type Text = Readonly<Record<string, string>>
 
 export interface VersionJson {
@@ -448,7 +450,7 @@ export interface NetworkJson {
 }
 
 /** A volume on one node. */
-export interface VolumeJson {
+export interface VolumeJson extends StorageJson {
   readonly Name: string
   readonly Driver?: string
   readonly Scope?: string

@@ -98,7 +98,7 @@ function judgeDrain(node: NodeStatus, { nodes }: Statuses): Assessment {
   const held = moving.find(({ service }) => service.HasVolume)
   if (held !== undefined) {
     return refuse(
-      `Draining this node stops ${held.name}, because its volume is stored here. To drain the node anyway, ${useTerminal}`,
+      `Draining this node stops ${held.name}, because its volume is stored here. The task moves only if its volume has a copy on another node. To drain the node anyway, ${useTerminal}`,
     )
   }
   const hasOther = [...nodes.values()].some(

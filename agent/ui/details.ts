@@ -57,6 +57,10 @@ export interface Volume {
   readonly state: string
   /** The names of the tasks that use the volume or are waiting for it. */
   readonly tasks: readonly string[]
+  /** Present if the volume has copies, scheduled backups or a move. */
+  readonly role?: 'primary' | 'copy' | 'set-aside'
+  /** Phrases about the copies and backups, such as "backup 9 hours ago". */
+  readonly notes?: readonly { readonly text: string; readonly isProblem: boolean }[]
 }
 
 export interface DomainList {

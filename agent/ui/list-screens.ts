@@ -50,13 +50,16 @@ const volumeStates: Readonly<Record<string, readonly [Tone, string]>> = {
 }
 
 export function volumeList(view: View): Content {
-  const nameCell = ({ name, driver, state }: Volume): Content => [
+  const nameCell = ({ name, driver, state, role = 'primary', notes = [] }: Volume): Content => [
     h('b', {}, name),
     h(
       'span',
       { class: 'sub' },
-      status(...(volumeStates[state] ?? ['well', state])),
+      status(...(volumeStates[state] ?? ['well', role === 'primary' ? state : role])),
       driver !== 'local' && `, ${driver} driver`,
+    ),
+    notes.map(({ text, isProblem }) =>
+      h('span', { class: 'sub' }, status(isProblem ? 'warn' : 'well', text)),
     ),
   ]
   const nodeCell = ({ nodeId, node }: Volume): Content => {

@@ -22,6 +22,7 @@ import { type Column, type Metric, single, tabulate } from '../../base/metrics.t
 import type { ControlApi } from '../backend.ts'
 import { addressMetrics } from './address-metrics.ts'
 import { createViewSource } from './overview-source.ts'
+import { volumeMetrics } from './volume-metrics.ts'
 
 /**
  * The time limit for collecting usage counters. It is longer than the 5 s in which nodes must
@@ -62,6 +63,7 @@ export function clusterMetrics(view: View, facts: ClusterFacts): readonly Metric
     ...nodeMetrics(view, { counters: facts.counters, labelOf }),
     ...serviceMetrics(view, labelOf),
     ...addressMetrics(view, labelOf),
+    ...volumeMetrics(view, labelOf),
     ...slotMetrics(facts.counters, labelOf),
     ...certificateMetrics(view, facts.nowMs),
     ...upgradeMetrics(view),

@@ -18,6 +18,7 @@ import { type ClusterObject, levelOfKind } from '../../../core/object/object.ts'
 import { isEnded, slotName, type Task } from '../../../core/object/task.ts'
 import { cleanPath } from '../../../core/object/task-storage.ts'
 import { claimsOf, isDirectoryName, isRemoteVolume } from '../../../core/object/volume.ts'
+import { storageJson } from '../../../core/status/storage/volume-json.ts'
 import { levelInUse } from '../../../core/store/level.ts'
 import { checkFilters, parseFilters } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
@@ -186,7 +187,8 @@ export async function listClusterVolumes(call: ClusterRequestContext): Promise<v
   const rows = [...all, ...removed].flatMap((member) => {
     const found = answers.get(member) ?? []
     const used = found.map((volume) => ({ ...volume, ...factsOf(view, member, volume) }))
-    return [...used, ...lostVolumes(view, member, { found: answers.get(member), filters })]
+    const lost = lostVolumes(view, member, { found: answers.get(member), filters })
+    return [...used, ...lost].map((volume) => withStorage(call, { view, member }, volume))
   })
   sendJson(call, 200, { Volumes: rows, Missed: missed, UnavailableNodes: missed })
 }
@@ -207,6 +209,7 @@ export async function inspectClusterVolume(call: ClusterRequestContext): Promise
     return volumes
       .filter(({ Name }) => Name === name)
       .map((volume) => ({ ...volume, ...factsOf(view, member, volume) }))
+      .map((volume) => withStorage(call, { view, member }, volume))
   })
   if (found.length === 0) throw notFound(name, missed)
   sendJson(call, 200, found)
@@ -236,6 +239,18 @@ async function volumesOf(
 function factsOf(view: View | undefined, member: Member, volume: JsonRecord): JsonRecord {
   const Node = { ID: member.id ?? '', Hostname: member.name }
   return { Node, Tasks: tasksWith(view, member, text(volume['Name'])).map(slotName) }
+}
+
+/** Adds the volume's role on its node, and the state of its copies and backups. */
+function withStorage(
+  { api }: ClusterRequestContext,
+  { view, member }: { readonly view: View | undefined; readonly member: Member },
+  volume: JsonRecord,
+): JsonRecord {
+  if (view === undefined) return volume
+  const { nowMs } = api.backend.leaderTime()
+  const name = text(volume['Name'])
+  return { ...volume, ...storageJson(view, { name, nodeId: member.id, nowMs }) }
 }
 
 /** Returns the tasks on a node that use the volume or are waiting for it. */
@@ -274,12 +289,23 @@ function lostVolumes(
   const { name: names, ...others } = Object.fromEntries(parseFilters(filters))
   if (view === undefined || Object.keys(others).length > 0) return []
   const known = new Set(found?.map(({ Name }) => Name))
-  return view
+  const isHere = ({ nodeId }: { readonly nodeId: NodeId }): boolean => nodeId === member.id
+  const placed = view
     .all('volume')
-    .filter(({ places }) => places.some((each) => each.nodeId === member.id && each.isMade))
-    .filter(({ name }) => !known.has(name))
-    .filter(({ name }) => names === undefined || [...names].some((part) => name.includes(part)))
-    .map(({ name }) => recordedVolume(view, member, { name, isReached: found !== undefined }))
+    .filter(({ places }) => places.some((each) => isHere(each) && each.isMade))
+    .map(({ name }) => name)
+  const grouped = view
+    .all('volume-group')
+    .flatMap((group) => [
+      ...(group.copies.some((each) => isHere(each) && each.cutAtMs !== undefined)
+        ? group.names
+        : []),
+      ...group.setAside.filter(isHere).map(({ name }) => name),
+    ])
+  return [...new Set([...placed, ...grouped])]
+    .filter((name) => !known.has(name))
+    .filter((name) => names === undefined || [...names].some((part) => name.includes(part)))
+    .map((name) => recordedVolume(view, member, { name, isReached: found !== undefined }))
 }
 
 function recordedVolume(

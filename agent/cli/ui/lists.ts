@@ -6,6 +6,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { storedRules } from '../../../core/compose/rules.ts'
 import { namespaceLabel } from '../../../core/compose/stack-json.ts'
 import { scheduleLabel } from '../../../core/object/schedule.ts'
+import type { StorageJson } from '../../../core/status/storage/volume-json.ts'
 import type { DomainList, Schedule, Stack, VolumeList } from '../../ui/details.ts'
 import { formatFilters } from '../api.ts'
 import type { ServiceJson } from '../api-json.ts'
@@ -46,26 +47,30 @@ async function servicesWithLabel(
 }
 
 interface VolumeListJson {
-  readonly Volumes: readonly {
+  readonly Volumes: readonly (StorageJson & {
     readonly Name: string
     readonly Driver: string
     readonly State: string
     readonly Node: { readonly ID: string; readonly Hostname: string }
     readonly Tasks: readonly string[]
-  }[]
+  })[]
   readonly Missed: readonly { readonly Hostname: string; readonly Reason: string }[]
 }
 
 export async function readVolumes(get: Get): Promise<VolumeList> {
   const { Volumes, Missed } = await get<VolumeListJson>('/skep/volumes')
   return {
-    volumes: Volumes.map(({ Name, Driver, State, Node, Tasks }) => ({
+    volumes: Volumes.map(({ Name, Driver, State, Node, Tasks, Role, Notes }) => ({
       name: Name,
       driver: Driver,
       nodeId: Node.ID,
       node: Node.Hostname,
       state: State,
       tasks: Tasks,
+      ...defined({
+        role: Role,
+        notes: Notes?.map(({ Text, IsProblem }) => ({ text: Text, isProblem: IsProblem })),
+      }),
     })).sort((a, b) => byName(a, b) || a.node.localeCompare(b.node, 'en')),
     missed: Missed.map(({ Hostname, Reason }) => ({ node: Hostname, reason: Reason })),
   }

@@ -3,6 +3,7 @@
 
 import { hasCode } from '../../../core/base/error.ts'
 import { isId } from '../../../core/base/id.ts'
+import { sanitizeText } from '../../../core/base/text.ts'
 import { formatFilters, type Query } from '../api.ts'
 import type { NodeJson, VolumeJson } from '../api-json.ts'
 import { type CommandContext, exitError, forEachName } from '../command.ts'
@@ -41,13 +42,13 @@ const volumeForm: ListForm = {
 }
 const sizesTable = 'table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Size}}\t{{.Status}}'
 
-/** Resolves --node to a query parameter with the node's ID. */
-async function nodeQuery({ api, flags }: CommandContext): Promise<Query> {
-  const name = flags.text('node')
-  if (!flags.isSet('node')) return {}
+/** Resolves a flag that names a node to a query parameter with the node's ID. */
+export async function nodeQuery({ api, flags }: CommandContext, flag = 'node'): Promise<Query> {
+  const name = flags.text(flag)
+  if (!flags.isSet(flag)) return {}
   // An empty value is rejected, so that an unset shell variable cannot remove volumes from all
   // nodes.
-  if (name === '') throw exitError('--node is empty: specify a node, or omit the flag', 1)
+  if (name === '') throw exitError(`--${flag} is empty: specify a node, or omit the flag`, 1)
   const reference = await nodeReference(api, name)
   try {
     const node = await api.get<NodeJson>(`/nodes/${encodeURIComponent(reference)}`)
@@ -126,8 +127,15 @@ function rowOf(volume: VolumeJson): ListRow {
   }
 }
 
-/** Formats the STATUS column, such as "In use by shop_pg.1" or "Missing, shop_pg.1 waits". */
-function formatStatus({ State, Tasks = [] }: VolumeJson): string {
+/** Formats the STATUS column, such as "In use by shop_pg.1, backup 9 hours ago". */
+function formatStatus(volume: VolumeJson): string {
+  const notes = (volume.Notes ?? []).map(({ Text }) => sanitizeText(Text, Text.length))
+  const text = [formatUse(volume), ...notes].filter((part) => part !== '').join(', ')
+  return text.charAt(0).toUpperCase() + text.slice(1)
+}
+
+/** Returns a text such as "In use by shop_pg.1" or "Missing, shop_pg.1 waits". */
+function formatUse({ State, Tasks = [] }: VolumeJson): string {
   const others = Tasks.length - tasksShown
   const names = Tasks.slice(0, tasksShown).join(', ') + (others > 0 ? ` and ${others} others` : '')
   const waiting = names === '' ? '' : `, ${names} ${Tasks.length === 1 ? 'waits' : 'wait'}`

@@ -108,7 +108,7 @@ t.test('only a leader that is confirmed by a quorum exports the cluster metrics'
 
 /**
  * Returns a sample of every metric, including two nodes with the same name, two conditions with
- * the same subject, a floating address and an upgrade.
+ * the same subject, a floating address, an upgrade and a volume with a copy and a backup.
  */
 function allMetrics(): string {
   const [node] = view().all('node')
@@ -117,7 +117,11 @@ function allMetrics(): string {
   const twins = [node, { ...node, id: 'twin'.padEnd(25, '0'), description }]
   const floatingAddresses = [{ address, constraints: [] }]
   const upgrade = { serial: 1, files: [], results: {}, replacements: {} }
-  const all = (kind) => (kind === 'node' ? twins : view().all(kind))
+  const backup = { succeededAtMs: 5_000, error: 'the target is full' }
+  const backups = [{ name: 'data', backup, verify: { error: 'unhealthy' }, sizeBytes: 7 }]
+  const copies = [{ nodeId: twins[1].id, cutAtMs: 9_500 }]
+  const group = { names: ['data'], primaryId: node.id, copies, backups }
+  const all = (kind) => ({ node: twins, 'volume-group': [group] })[kind] ?? view().all(kind)
   const extended = {
     ...view(),
     all,
@@ -141,6 +145,17 @@ function allMetrics(): string {
 
 t.test('the manual lists every metric with its type and labels, and no other', async (t) => {
   t.strictSame(documentedMetrics(), servedMetrics(allMetrics()))
+})
+
+t.test('the metrics of a volume give the times of its copy and its backups', async (t) => {
+  const samples = [...allMetrics().matchAll(/^skep_volume_(\w+)\{.*volume="data".* (\d+)$/gm)]
+  t.strictSame(Object.fromEntries(samples.map(([, name, value]) => [name, Number(value)])), {
+    copy_timestamp_seconds: 9,
+    backup_timestamp_seconds: 5,
+    backup_failed: 1,
+    backup_size_bytes: 7,
+    verify_timestamp_seconds: 0,
+  })
 })
 
 t.test('no series is exported twice', async (t) => {

@@ -1,0 +1,59 @@
+// Produces the cluster-wide metrics of the copies and backups of volumes.
+
+import type { BackupStatus } from '../../../core/object/storage/volume-group.ts'
+import type { View } from '../../../core/store/view.ts'
+import type { Metric } from '../../base/metrics.ts'
+
+/** An absent time is 0, so that an alerting rule about its age also fires in that case. */
+function seconds(atMs = 0): number {
+  return Math.floor(atMs / 1000)
+}
+
+export function volumeMetrics(view: View, labelOf: (id: string) => string): readonly Metric[] {
+  const groups = view.all('volume-group')
+  const copies = groups.flatMap(({ names, copies }) =>
+    names.flatMap((volume) =>
+      copies.map(({ nodeId, cutAtMs }) => ({
+        labels: { volume, node: labelOf(nodeId) },
+        value: seconds(cutAtMs),
+      })),
+    ),
+  )
+  const backups = (value: (status: BackupStatus) => number | undefined) =>
+    groups.flatMap(({ primaryId, backups }) =>
+      backups.flatMap((status) => {
+        const found = value(status)
+        const labels = { volume: status.name, node: labelOf(primaryId) }
+        return found === undefined ? [] : { labels, value: found }
+      }),
+    )
+  const gauge = (name: string, help: string, samples: Metric['samples']): Metric[] =>
+    samples.length === 0 ? [] : [{ name: `skep_volume_${name}`, type: 'gauge', help, samples }]
+  return [
+    ...gauge(
+      'copy_timestamp_seconds',
+      'Unix time of the state that the copy on the node holds, or 0 if the copy is incomplete.',
+      copies,
+    ),
+    ...gauge(
+      'backup_timestamp_seconds',
+      'Unix time of the last successful backup of the volume, or 0 if there is none.',
+      backups(({ backup }) => seconds(backup?.succeededAtMs)),
+    ),
+    ...gauge(
+      'backup_failed',
+      '1 if the latest backup of the volume failed.',
+      backups(({ backup }) => Number(backup?.error !== undefined)),
+    ),
+    ...gauge(
+      'backup_size_bytes',
+      'Size of the data in the last successful backup of the volume.',
+      backups(({ sizeBytes }) => sizeBytes),
+    ),
+    ...gauge(
+      'verify_timestamp_seconds',
+      'Unix time of the last successful test restore of the volume, or 0 if all have failed.',
+      backups(({ verify }) => verify && seconds(verify.succeededAtMs)),
+    ),
+  ]
+}
