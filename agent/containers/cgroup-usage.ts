@@ -46,6 +46,23 @@ export function cgroupMountsIn(mounts: string): CgroupMounts {
 }
 
 /**
+ * Parses /proc/PID/cgroup, and maps each controller to the cgroup whose name contains the container
+ * ID. For cgroup v2, the controller name is the empty string. The process may be in a child of the
+ * container's cgroup. A controller is omitted if the container has no cgroup of its own for that
+ * controller.
+ */
+export function containerCgroups(text: string, id: string): ReadonlyMap<string, string> {
+  const paths = new Map<string, string>()
+  for (const [, controllers = '', path = ''] of text.matchAll(/^\d+:([^:]*):(.*)$/gm)) {
+    const names = path.split('/')
+    const own = names.findIndex((name) => name.includes(id))
+    if (id === '' || own < 0) continue
+    for (const name of controllers.split(',')) paths.set(name, names.slice(0, own + 1).join('/'))
+  }
+  return paths
+}
+
+/**
  * Reads the CPU time that a cgroup has used. With cgroup v1, pass the directory of the `cpuacct`
  * controller.
  */

@@ -12,9 +12,11 @@ import type { FailedCheck } from '../../core/object/failed-check.ts'
 import type { LocalTask } from '../../core/object/host-access.ts'
 import type { NodeDescription } from '../../core/object/node.ts'
 import type { PortConfig } from '../../core/object/service.ts'
+import type { Reservation } from '../../core/object/storage/reservation.ts'
 import type { ContainerStatus, FailureCause, Task, TaskEndpoint } from '../../core/object/task.ts'
 import type { TaskStorage } from '../../core/object/task-storage.ts'
 import type { NodeVolumes } from '../../core/object/volume.ts'
+import type { VolumeKeeper } from './volume-keeper.ts'
 
 export interface Executor {
   readonly kind: 'docker' | 'embedded'
@@ -103,6 +105,8 @@ export interface Executor {
   readonly standalone: StandaloneRuntime
   /** The named volumes on this node's disks. */
   readonly volumes: NamedVolumes
+  /** Returns what agent/volume needs to copy, back up and restore volumes. */
+  readonly volumeHost: () => VolumeHost
   /**
    * If `isHiding` is true, removes the commands and environment variables of tasks from the disk.
    * Otherwise, writes them back. The Docker executor lacks this method, because Docker stores that
@@ -138,11 +142,36 @@ export interface NamedVolumes {
    * create them again. Throws `disk-full`.
    */
   readonly forget: (names: readonly string[]) => Promise<void>
+  /** Returns the volumes and directories that containers must not use and users must not remove. */
+  readonly reservations: () => readonly Reservation[]
+  /** Reports whether a pause for a copy or backup may have just failed the task's health check. */
+  readonly wasFrozen: (id: TaskId) => boolean
+}
+
+export interface VolumeHost {
+  readonly keeper: VolumeKeeper
+  /** Lists all running and stopped containers, including standalone containers. */
+  readonly containers: (signal: AbortSignal) => Promise<readonly MountingContainer[]>
+  /** Returns the ID of the container's main process, or 0 if the container is not running. */
+  readonly pidOf: (containerId: string, signal: AbortSignal) => Promise<number>
+  /** Obtains the task's image as `prepare` does. Throws `not-found`. */
+  readonly fetchImage: (task: Task, signal: AbortSignal) => Promise<void>
+}
+
+export interface MountingContainer {
+  readonly id: string
+  readonly name: string
+  /** Undefined unless the container belongs to a task of this node. */
+  readonly taskId: TaskId | undefined
+  readonly isRunning: boolean
+  /** The source of a mount is a volume's name or a host path. */
+  readonly mounts: readonly { readonly source: string; readonly isReadOnly: boolean }[]
 }
 
 export interface ListedVolumes extends NodeVolumes {
   /** The volumes that tasks have used and that have since disappeared or lost their files. */
   readonly missing: readonly string[]
+  readonly reserved?: readonly Reservation[]
 }
 
 /** Manages standalone containers, which users start themselves and attach to overlay networks. */

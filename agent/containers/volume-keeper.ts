@@ -19,21 +19,25 @@
 // engines report is not used. That value is really the time of the last change, in whole seconds,
 // so it could be equal on two nodes.
 
-import { dirname } from 'node:path'
+import { dirname, join } from 'node:path'
 import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
 import { list, number, record, text } from '../../core/base/loose-json.ts'
+import type { Labels } from '../../core/object/meta.ts'
 import type { Mount } from '../../core/object/service.ts'
+import type { Reservation } from '../../core/object/storage/reservation.ts'
 import type { Task } from '../../core/object/task.ts'
+import { cleanPath } from '../../core/object/task-storage.ts'
 import type { TaskVolume } from '../../core/object/volume.ts'
 import { createAsyncQueue } from '../../net/base/async-queue.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
 import type { DurableFiles } from '../storage/durable-files.ts'
 import type { ListedVolumes, NamedVolumes } from './executor.ts'
+import { Freezer } from './freezer.ts'
 import {
   creationTimeOf,
   inspectDirectory,
@@ -42,6 +46,7 @@ import {
   type KnownVolume,
   updatedRecord,
 } from './volume-directory.ts'
+import { VolumeGate } from './volume-gate.ts'
 
 /** The volume operations of a runtime. */
 export interface VolumeSource {
@@ -72,6 +77,8 @@ export interface FoundVolume {
    * only while a container runs.
    */
   readonly directory?: string
+  /** The host directory to which the volume's options bind it. */
+  readonly device?: string
   /**
    * True if the volume's files are not on this node's disks. They are then on the network, in
    * memory, or managed by another volume driver.
@@ -98,6 +105,8 @@ export interface VolumeKeeperOptions {
 export interface VolumeMemory {
   readonly path: string
   readonly files: DurableFiles
+  /** The file on a tmpfs that lists the frozen containers. */
+  readonly frozenPath?: string
 }
 
 /** The volumes that a task's container mounts. */
@@ -126,6 +135,9 @@ const emptyLookMsMax = 10 * 60_000
 const tasksMax = 32
 
 export class VolumeKeeper implements NamedVolumes {
+  readonly gate: VolumeGate
+  readonly freezer: Freezer
+  readonly memory: VolumeMemory | undefined
   readonly #options: VolumeKeeperOptions
   readonly #known: Map<string, KnownVolume>
   /**
@@ -154,7 +166,14 @@ export class VolumeKeeper implements NamedVolumes {
   #cancelLook: (() => void) | undefined
 
   constructor(options: VolumeKeeperOptions) {
-    const { known, givenUp } = load(options.memory)
+    const { memory, clock } = options
+    const { known, givenUp } = load(memory)
+    this.memory = memory
+    this.freezer = new Freezer(memory?.frozenPath, clock)
+    this.gate = new VolumeGate({
+      memory: memory && { ...memory, path: join(dirname(memory.path), 'reserved-volumes.json') },
+      onChange: () => this.#wake(true),
+    })
     this.#options = options
     this.#known = new Map(known)
     this.#removedByUser = new Set(givenUp)
@@ -197,6 +216,44 @@ export class VolumeKeeper implements NamedVolumes {
       this.#removedByUser.delete(name)
     await this.#save()
     this.#wake(true)
+  }
+
+  reservations(): readonly Reservation[] {
+    return this.gate.reservations
+  }
+
+  wasFrozen(id: TaskId): boolean {
+    return this.freezer.wasFrozen(id)
+  }
+
+  /** Returns a volume, or undefined if the volume does not exist or its disk is missing. */
+  async find(name: string, signal: AbortSignal): Promise<FoundVolume | undefined> {
+    const { listed, there } = await this.#mutex.run(() => this.#survey(signal), signal)
+    return there.has(name) ? listed.get(name) : undefined
+  }
+
+  /** Creates a volume that no task has used yet, in place of any missing volume with that name. */
+  async create(volume: NewVolume, signal: AbortSignal): Promise<FoundVolume> {
+    return await this.#changing(volume.name, signal, async () => {
+      const found = await this.#options.source.make(volume, signal)
+      if (found.directory !== undefined) await this.#sync(found.directory)
+      return found
+    })
+  }
+
+  /** Removes a volume. Unlike `forget`, this method does not allow tasks to create it again. */
+  async discard(name: string, signal: AbortSignal): Promise<void> {
+    await this.#changing(name, signal, () => this.#options.source.remove(name, signal))
+  }
+
+  async #changing<T>(name: string, signal: AbortSignal, change: () => Promise<T>): Promise<T> {
+    return await this.#mutex.run(async () => {
+      const result = await change()
+      for (const all of [this.#known, this.#removedByUser, this.#foreign]) all.delete(name)
+      await this.#save()
+      this.#wake(true)
+      return result
+    }, signal)
   }
 
   /**
@@ -388,6 +445,7 @@ export class VolumeKeeper implements NamedVolumes {
         .slice(0, limits.volumesPerNodeMax)
         .sort()
     const names = cut(all.filter((name) => !isRemote(name)))
+    const reserved = this.reservations()
     return {
       names,
       present: names.flatMap((name) => {
@@ -397,6 +455,7 @@ export class VolumeKeeper implements NamedVolumes {
       }),
       remote: cut(all.filter(isRemote)),
       missing: missing.toSorted(),
+      ...(reserved.length === 0 ? {} : { reserved }),
     }
   }
 
@@ -452,7 +511,12 @@ export class VolumeKeeper implements NamedVolumes {
   }
 }
 
-function mountOf({ spec }: Task, name: string): Pick<NewVolume, 'volume'> {
+/** Returns the `device` field of a volume with these options. */
+export function boundDevice({ o = '', device }: Labels): Pick<FoundVolume, 'device'> {
+  return device !== undefined && /(^|,)r?bind(,|$)/.test(o) ? { device: cleanPath(device) } : {}
+}
+
+export function mountOf({ spec }: Task, name: string): Pick<NewVolume, 'volume'> {
   const mounts = spec.container.mounts ?? []
   const { volume } = mounts.find(({ type, source }) => type === 'volume' && source === name) ?? {}
   return volume === undefined ? {} : { volume }

@@ -258,7 +258,8 @@ function nodeOptions(
   },
 ): Omit<NodeOptions, 'onApplied' | 'machine' | 'watchMachine' | 'judgeCluster'> {
   const { stateDirectory, socketPath, engineSocket, markBit } = config
-  const volumeMemory = { path: join(stateDirectory, 'worker/volumes.json'), files }
+  const frozenPath = `${socketPath}.frozen`
+  const volumeMemory = { path: join(stateDirectory, 'worker/volumes.json'), files, frozenPath }
   return {
     stateDirectory,
     socketPath,

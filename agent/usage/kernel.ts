@@ -17,6 +17,7 @@ import {
   type CgroupDirectory,
   type CgroupMounts,
   cgroupMountsIn,
+  containerCgroups,
   readBlockUse,
   readCpuNs,
   readMemory,
@@ -154,23 +155,6 @@ export class Kernel {
       Written: disks.reduce((sum, { writtenBytes }) => sum + writtenBytes, 0),
     }
   }
-}
-
-/**
- * Parses /proc/PID/cgroup, and maps each controller to the cgroup whose name contains the container
- * ID. For cgroup v2, the controller name is the empty string. The process may be in a child of the
- * container's cgroup. A controller is omitted if the container has no cgroup of its own for that
- * controller.
- */
-function containerCgroups(text: string, id: string): ReadonlyMap<string, string> {
-  const paths = new Map<string, string>()
-  for (const [, controllers = '', path = ''] of text.matchAll(/^\d+:([^:]*):(.*)$/gm)) {
-    const names = path.split('/')
-    const own = names.findIndex((name) => name.includes(id))
-    if (id === '' || own < 0) continue
-    for (const name of controllers.split(',')) paths.set(name, names.slice(0, own + 1).join('/'))
-  }
-  return paths
 }
 
 /**

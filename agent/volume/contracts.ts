@@ -16,12 +16,20 @@ export interface VolumeAccess {
   ) => Promise<T>
   /** Reports whether the volume is absent, or exists with or without files. */
   readonly inspect: (name: string, signal: AbortSignal) => Promise<'absent' | 'empty' | 'filled'>
-  /** Creates an empty volume unless it exists, with the options of the tasks' mounts. */
+  /**
+   * Creates an empty volume unless it exists, with the options of the tasks' mounts. Reserve the
+   * volume first, because a task that waits for a missing volume would start with the empty one.
+   */
   readonly create: (name: string, tasks: readonly Task[], signal: AbortSignal) => Promise<void>
   /** Deletes the volume and the stopped task containers that refer to it. Throws `conflict`. */
   readonly remove: (name: string, signal: AbortSignal) => Promise<void>
   /** Moves all files to the new volume NAME_SUFFIX, and returns its name. It can be repeated. */
   readonly setAside: (name: string, suffix: string, signal: AbortSignal) => Promise<string>
+  /**
+   * Moves all files, and the owner, mode and attributes of the top directory, into another existing
+   * volume. It can be repeated after a crash. Throws `conflict` while a container writes to either.
+   */
+  readonly moveFiles: (from: string, to: string, signal: AbortSignal) => Promise<void>
   /** Returns the names of the running containers that use any of the volumes. */
   readonly users: (names: readonly string[], signal: AbortSignal) => Promise<readonly string[]>
   /**
@@ -36,9 +44,14 @@ export interface VolumeAccess {
   ) => Promise<T>
   /**
    * Keeps tasks from starting with these volumes, also after a reboot, until the function is called
-   * without a reason. Waiting tasks show the reason. Resolves when no start is in progress.
+   * without a reason. Waiting tasks show the reason. Resolves when no start is in progress. The
+   * reservations of different owners are independent.
    */
-  readonly reserve: (names: readonly string[], reason: string | undefined) => Promise<void>
+  readonly reserve: (
+    names: readonly string[],
+    reason: string | undefined,
+    owner?: string,
+  ) => Promise<void>
   /** Pulls the images of the tasks, unless this node has them. */
   readonly fetchImages: (tasks: readonly Task[], signal: AbortSignal) => Promise<void>
 }

@@ -29,7 +29,7 @@ import type { Clock } from '../base/clock.ts'
 import { hostTimeMs } from '../base/date-watch.ts'
 import { createTurnLimiter } from '../base/turn-limiter.ts'
 import { isDiskFull, nodeDiskFull } from '../containers/disk-reclaimer.ts'
-import type { Executor, ExecutorEvent, Started } from '../containers/executor.ts'
+import type { Executor, ExecutorEvent, ExistingContainer, Started } from '../containers/executor.ts'
 import { networksOf, type OverlayKeeper } from '../network/overlay-keeper.ts'
 import { ContainerExitWatcher } from './container-exit-watcher.ts'
 import { HealthWatch } from './health-watch.ts'
@@ -127,6 +127,12 @@ export class WorkerHost {
       signal: this.#closing.signal,
       onFailed: (taskId, check) =>
         this.#dispatch({ type: 'checkFailed', nowMs: this.#nowMs(), taskId, check }),
+      checkOf: (taskId) =>
+        options.machine.tasks().find(({ id }) => id === taskId)?.spec.container.health,
+      onUnhealthy: (taskId, failedCheck) => {
+        const health = 'unhealthy'
+        this.#dispatch({ type: 'healthChanged', nowMs: this.#nowMs(), taskId, health, failedCheck })
+      },
       onBug: options.onFatal,
     })
     this.#turn = createTurnLimiter(options.clock, 1)
@@ -337,6 +343,7 @@ export class WorkerHost {
         return
       case 'health': {
         const { taskId, health } = event
+        if (this.#health.excuse(taskId, health)) return
         const found = health === 'unhealthy' ? await this.#health.read(taskId) : undefined
         const failedCheck = found?.failedCheck
         this.#dispatch({ type: 'healthChanged', nowMs: this.#nowMs(), taskId, health, failedCheck })
@@ -352,7 +359,12 @@ export class WorkerHost {
     try {
       const volumes = await executor.volumes.look(this.#closing.signal)
       this.#dispatch({ type: 'volumesListed', nowMs: this.#nowMs(), ...volumes })
-      const found = await executor.list(this.#closing.signal)
+      const found = (await executor.list(this.#closing.signal)).map(
+        (each): ExistingContainer =>
+          each.state === 'running' && this.#health.excuse(each.taskId, each.health)
+            ? { ...each, health: 'starting' }
+            : each,
+      )
       const containers = new Map(found.map((container) => [container.taskId, container]))
       for (const { taskId, started, health } of found) {
         if (health === 'starting') this.#health.follow(taskId)

@@ -4,6 +4,7 @@
 import { formatDuration, nsPerMs, nsPerSecond } from '../base/time.ts'
 import { fullRestart } from '../object/defaults.ts'
 import type { Service } from '../object/service.ts'
+import { suspendedError } from '../object/storage/reservation.ts'
 import {
   isEnded,
   isExcused,
@@ -152,7 +153,8 @@ export interface RestartDecision {
  * A failure of the machine is treated like the loss of the node: it adds nothing to the history.
  * The restart condition `none` means that the program is started at most once, so it applies to
  * these failures too, unless it is certain that the program never started. It does not apply to a
- * task that was stopped only so that it can join the new network of another service.
+ * task that was stopped only so that it can join the new network of another service, or so that
+ * its volumes can be copied or restored.
  */
 export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const policy = fullRestart(task.spec.restart)
@@ -163,7 +165,11 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const isLost = task.status.state === 'orphaned' || task.status.state === 'shutdown'
   if (isLost || isExcused(task.status)) {
     return {
-      isAllowed: policy.condition !== 'none' || isPrevented(task.status) || hasLostOwner(task),
+      isAllowed:
+        policy.condition !== 'none' ||
+        isPrevented(task.status) ||
+        hasLostOwner(task) ||
+        task.status.error === suspendedError,
       delayMs: isLost ? 0 : excusedDelayMs(task),
       restarts: { ...before, failures, failingSinceMs },
     }

@@ -17,6 +17,7 @@ import type { TaskId } from '../base/id.ts'
 import { minuteMs } from '../base/time.ts'
 import type { FailedCheck } from '../object/failed-check.ts'
 import type { PortConfig } from '../object/service.ts'
+import { suspendedError } from '../object/storage/reservation.ts'
 import {
   type ContainerStatus,
   type FailureCause,
@@ -129,6 +130,8 @@ export interface TaskDriver {
   readonly joined?: string
   /** True if the container that `joined` identifies has exited while this task was running. */
   readonly isDetached?: boolean
+  /** True if the running task must stop, so that its volumes can be copied or restored. */
+  readonly isSuspended?: boolean
 }
 
 /**
@@ -206,7 +209,7 @@ export function mustEnd(driver: TaskDriver): boolean {
     driver.isUnassigned ||
     driver.isFenced === true ||
     driver.fault !== undefined ||
-    (driver.isDetached === true && isRunning(driver)) ||
+    ((driver.isDetached === true || driver.isSuspended === true) && isRunning(driver)) ||
     desiredState === 'shutdown' ||
     desiredState === 'remove'
   )
@@ -248,6 +251,7 @@ export function waitFor(driver: TaskDriver, text: string): TaskDriver {
 
 /** A task that has lost its network is replaced like a task that its machine has interrupted. */
 const detached: Failure = { error: detachedError, cause: 'machine' }
+const suspended: Failure = { error: suspendedError, cause: 'machine' }
 
 /** Handles the result of an operation. */
 export function end(driver: TaskDriver, result: OperationResult, nowMs: number): TaskDriver {
@@ -448,6 +452,7 @@ function finish(driver: TaskDriver, exit: ExitFacts, nowMs: number): TaskDriver 
   ) {
     return move(driver, 'shutdown', 'shutdown', nowMs)
   }
+  if (driver.isSuspended === true) return move(driver, 'failed', 'started', nowMs, suspended)
   if (driver.isDetached === true) return move(driver, 'failed', 'started', nowMs, detached)
   const cause = driver.fault === undefined ? exit.cause : undefined
   const error = driver.fault ?? exit.error ?? (cause && causeTexts[cause])

@@ -2,6 +2,7 @@
 // because only the node can see that a volume's disk is not mounted. Without this check, the node
 // would create an empty directory, and a database would start without its data.
 
+import { findReservation, type Reservation, sourcesOf } from '../object/storage/reservation.ts'
 import { isWanted, type Task, taskName } from '../object/task.ts'
 import {
   claimsOf,
@@ -31,6 +32,25 @@ export function missingVolume({ volumes = [] }: Task, listed: ListedVolumes): st
     }
   }
   return ''
+}
+
+/** Returns a status message if the task must wait for a reserved volume, or an empty string. */
+export function reservedVolume(task: Task, reserved: readonly Reservation[]): string {
+  const found = findReservation(reserved, sourcesOf(task))
+  return found === undefined ? '' : `waits for ${describeVolume(found.name)}: ${found.reason}`
+}
+
+/** Returns the changed drivers of the running tasks that must stop because of a reservation. */
+export function suspendUsers(
+  drivers: Iterable<TaskDriver>,
+  reserved: readonly Reservation[],
+): readonly TaskDriver[] {
+  const stops = reserved.filter(({ isStopping }) => isStopping === true)
+  if (stops.length === 0) return []
+  return [...drivers]
+    .filter((driver) => isRunning(driver) && driver.isSuspended !== true)
+    .filter(({ task }) => findReservation(stops, sourcesOf(task)) !== undefined)
+    .map((driver) => ({ ...driver, isSuspended: true }))
 }
 
 /**

@@ -12,6 +12,7 @@ import type { FailedCheck } from '../object/failed-check.ts'
 import type { LocalTask } from '../object/host-access.ts'
 import type { IngressPolicy } from '../object/ingress-policy.ts'
 import type { PortProtocol } from '../object/service.ts'
+import type { Reservation } from '../object/storage/reservation.ts'
 import type { StorageOrders } from '../object/storage/storage-order.ts'
 import type { Listening, Task, TaskReport } from '../object/task.ts'
 import type { NodeVolumes } from '../object/volume.ts'
@@ -171,6 +172,8 @@ export interface ListedVolumes extends NodeVolumes {
    * all volumes are missing, Skep assumes that the disk is not mounted, and creates no new volume.
    */
   readonly missing: readonly string[]
+  /** The volumes and directories with which no task may start. The managers are not told. */
+  readonly reserved?: readonly Reservation[]
 }
 
 /** The worker state that must survive a restart. */

@@ -15,6 +15,7 @@ import { withKnownParts } from '../dispatch/redact-task.ts'
 import { noSites } from '../dispatch/sites.ts'
 import { joinKeyOf, networkOwnerOf } from '../object/host-access.ts'
 import { isLeased } from '../object/lease.ts'
+import type { Reservation } from '../object/storage/reservation.ts'
 import { noOrders, type StorageOrders } from '../object/storage/storage-order.ts'
 import {
   type ContainerStatus,
@@ -51,7 +52,14 @@ import {
 } from './task-driver.ts'
 import { findOwner, followOwner, ownerWait } from './task-network.ts'
 import { findLocalWait } from './task-order.ts'
-import { lastWriter, missingVolume, reportedVolumes, withVolumesOf } from './task-volumes.ts'
+import {
+  lastWriter,
+  missingVolume,
+  reportedVolumes,
+  reservedVolume,
+  suspendUsers,
+  withVolumesOf,
+} from './task-volumes.ts'
 import type { ListedVolumes, WorkerEffect, WorkerEvent, WorkerMemory } from './worker-events.ts'
 
 export type {
@@ -95,6 +103,7 @@ export class WorkerMachine {
   readonly #ports = new PublishedPorts()
   readonly #hosts = new ServedHosts()
   #volumes: ListedVolumes | undefined
+  #reserved: readonly Reservation[] = []
   #areVolumesChanged = false
   #storage: StorageOrders | undefined
   #isConnected = false
@@ -189,6 +198,7 @@ export class WorkerMachine {
     const effects: WorkerEffect[] = []
     this.#take(event, effects)
     if (this.#isLeaseOver) this.#fence()
+    for (const driver of suspendUsers(this.#drivers.values(), this.#reserved)) this.#set(driver)
     if (this.#isConnected) this.#followOwners()
     if (this.#isDisconnected(event.nowMs)) this.#restartTasksLocally(event.nowMs, effects)
     this.#updateOverlay(effects)
@@ -244,6 +254,7 @@ export class WorkerMachine {
         this.#removeStrays(effects)
         return
       case 'volumesListed':
+        this.#reserved = event.reserved ?? []
         this.#listVolumes(event)
         return
       case 'engineLost':
@@ -487,6 +498,7 @@ export class WorkerMachine {
     }
     const text =
       this.#missingFiles(task) ||
+      reservedVolume(task, this.#reserved) ||
       (this.#volumes === undefined ? '' : missingVolume(task, this.#volumes)) ||
       (operation === 'prepare' ? ownerWait(task, this.#drivers.values()) : '') ||
       (operation === 'start' ? lastWriter(driver, this.#drivers.values()) : '') ||

@@ -344,6 +344,7 @@ const nameRestrictions: readonly NameRestriction[] = [
       // These files write to the kernel's interfaces: /proc, /sys and cgroups.
       ...['agent/daemon/run-daemon.ts', 'net/linux/sysctl.ts', 'net/linux/selinux.ts'],
       ...['agent/containers/runtime/cgroup.ts', 'agent/containers/runtime/network/network.ts'],
+      'agent/containers/freezer.ts',
       // This file writes data that is irrelevant after a reboot.
       'agent/base/volatile-file.ts',
       // These files write data that is recreated at each container start, and secrets, which stay
@@ -362,6 +363,7 @@ const nameRestrictions: readonly NameRestriction[] = [
       'agent/containers/runtime/volume-fill.ts',
       // A directory is moved into a volume relative to an open directory, which is then synced.
       'agent/containers/nested-volumes.ts',
+      'agent/volume/access/directory-moves.ts',
       'agent/daemon/log-file.ts',
       // Copies and restores are synced before they count as complete.
       ...['agent/volume/files/tree-writer.ts', 'agent/volume/sync/'],

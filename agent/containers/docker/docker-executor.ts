@@ -24,7 +24,7 @@ import { nodeLabel, taskLabel } from '../labels.ts'
 import type { Neighbors } from '../neighbor-images.ts'
 import { makeNestedDirectories, moveEarlierData } from '../nested-volumes.ts'
 import type { PullResult } from '../pull-source.ts'
-import { configOfTask, slotLabelsOf, type TaskFiles } from '../task-container.ts'
+import { configOfTask, imageOf, slotLabelsOf, type TaskFiles } from '../task-container.ts'
 import { explainUlimitError } from '../ulimits.ts'
 import { VolumeKeeper, type VolumeMemory } from '../volume-keeper.ts'
 import { ContainerRecord, identifyEngineRun } from './container-record.ts'
@@ -52,7 +52,7 @@ import {
   storageOf,
   subpathMount,
 } from './docker-storage.ts'
-import { dockerVolumes } from './docker-volumes.ts'
+import { dockerVolumes, listMounting } from './docker-volumes.ts'
 import { bypassResolvConf, hasResolverBug } from './resolver-bug.ts'
 import { awaitSwarmContainers } from './swarm-containers.ts'
 
@@ -146,7 +146,10 @@ class DockerExecutor {
         return parseDescription(info)
       },
       prepare: (task, signal) => this.#attempt(() => this.#prepare(task, signal), signal),
-      start: (task, signal) => this.#attempt(() => this.#start(task, signal), signal),
+      start: (task, signal) => {
+        const start = (): Promise<Started> => this.#start(task, signal)
+        return this.#volumes.gate.admit(task, () => this.#attempt(start, signal), signal)
+      },
       wait: (id, signal) => this.#wait(id, signal),
       stop: (task, graceNs, signal) => this.#stop(task, graceNs, signal),
       stopAll: (signal) => this.#stopAll(signal),
@@ -167,12 +170,19 @@ class DockerExecutor {
       repair: () => this.#networks.repair(),
       standalone: createDockerStandaloneRuntime(this.#client, this.#networks),
       volumes: this.#volumes,
+      volumeHost: () => ({
+        keeper: this.#volumes,
+        containers: (signal) => listMounting(this.#client, this.#options.nodeId, signal),
+        pidOf: async (id, signal) => (await this.#inspect(id, signal))?.started.container.pid ?? 0,
+        fetchImage: (task, signal) => this.#fetchImage(task, signal),
+      }),
       reclaimFrom: (finished) => {
         this.#finished = finished
         this.#reclaimer.watch()
       },
       erase: () => this.#record.erase(),
       close: async () => {
+        this.#volumes.freezer.close()
         this.#reclaimer.close()
         this.#closing.abort(new CodedError('unavailable', 'the executor is closed'))
         await this.#events.close()
@@ -228,7 +238,9 @@ class DockerExecutor {
     const complete =
       nested.length === 0 ? request : requestOf(extended, { engineVersion, endpoints })
     const named = pulled.name === undefined ? complete : withImage(complete, pulled.name)
-    const containerId = await this.#starts.run(() => this.#create(task, named, pulled), signal)
+    const create = (): Promise<string> =>
+      this.#starts.run(() => this.#create(task, named, pulled), signal)
+    const containerId = await this.#volumes.gate.admit(task, create, signal)
     this.#containerIds.set(task.id, containerId)
     try {
       await this.#volumes.confirm(volumes)
@@ -248,6 +260,13 @@ class DockerExecutor {
     }
     await this.#awaitSwarmContainers(task, signal)
     return { containerId }
+  }
+
+  async #fetchImage(task: Task, signal: AbortSignal): Promise<void> {
+    const pulled = await this.#images.ensure(task, signal)
+    const path = `/images/${encodeURIComponent(pulled.name ?? imageOf(task.spec.container))}/json`
+    const inspect = (): Promise<unknown> => this.#client.call({ method: 'GET', path }, signal)
+    if ((await this.#ignoring('not-found', inspect)) === undefined) throw missingImage(task, pulled)
   }
 
   /**

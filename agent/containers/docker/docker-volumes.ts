@@ -2,10 +2,13 @@
 
 import { dirname } from 'node:path'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
 import { list as array, record, text, texts } from '../../../core/base/loose-json.ts'
 import { isRemoteVolume, unnamedPattern } from '../../../core/object/volume.ts'
+import type { MountingContainer } from '../executor.ts'
 import { parseJsonLines } from '../json-lines.ts'
-import type { FoundVolume, VolumeSource } from '../volume-keeper.ts'
+import { nodeLabel, taskLabel } from '../labels.ts'
+import { boundDevice, type FoundVolume, type VolumeSource } from '../volume-keeper.ts'
 import type { DockerClient } from './docker-client.ts'
 
 export function dockerVolumes(client: DockerClient): VolumeSource {
@@ -51,6 +54,28 @@ export function dockerVolumes(client: DockerClient): VolumeSource {
   }
 }
 
+/** Lists all containers with their mounts. */
+export async function listMounting(
+  client: DockerClient,
+  nodeId: NodeId,
+  signal: AbortSignal,
+): Promise<readonly MountingContainer[]> {
+  const request = { method: 'GET', path: '/containers/json', query: { all: true } } as const
+  return array(await client.call(request, signal)).map((value) => {
+    const { Id, Names, State, Labels, Mounts } = record(value)
+    const labels = texts(Labels)
+    return {
+      id: text(Id),
+      name: text(array(Names)[0]).slice(1),
+      taskId: labels[nodeLabel] === nodeId ? asId<TaskId>(labels[taskLabel] ?? '') : undefined,
+      isRunning: ['running', 'paused', 'restarting'].includes(text(State)),
+      mounts: array(Mounts)
+        .map(record)
+        .map(({ Name, Source, RW }) => ({ source: text(Name) || text(Source), isReadOnly: !RW })),
+    }
+  })
+}
+
 function found(value: unknown): readonly FoundVolume[] {
   const volume = record(value)
   const [name, options] = [text(volume['Name']), texts(volume['Options'])]
@@ -64,7 +89,7 @@ function found(value: unknown): readonly FoundVolume[] {
     {
       name,
       home: directory === '' ? '' : dirname(directory),
-      ...(isDirectory ? { directory } : {}),
+      ...(isDirectory ? { directory } : boundDevice(options)),
     },
   ]
 }

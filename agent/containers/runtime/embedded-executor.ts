@@ -28,6 +28,7 @@ import type {
   Exit,
   LogEntry,
   LogOptions,
+  MountingContainer,
   NetworkPlan,
   Started,
 } from '../executor.ts'
@@ -95,7 +96,8 @@ class EmbeddedExecutor {
       kind: 'embedded',
       describe: async () => describeNode(traits),
       prepare: (task, signal) => this.#prepare(task, signal),
-      start: (task, signal) => this.#start(task, signal),
+      start: (task, signal) =>
+        this.#volumes.gate.admit(task, () => this.#start(task, signal), signal),
       wait: async (id, signal) => exitOf(await containers.wait(this.#mustFind(id), signal)),
       stop: async (task, graceNs, signal) => {
         const id = this.#find(task.id)?.config.id
@@ -128,10 +130,16 @@ class EmbeddedExecutor {
       networks: async () => networks.overlays(),
       standalone: createStandaloneRuntime(runtime, this.#options.log),
       volumes: this.#volumes,
+      volumeHost: () => ({
+        keeper: this.#volumes,
+        containers: async () => containers.list().map((each) => this.#mountingOf(each)),
+        pidOf: async (id) => containers.find(id)?.state.pid ?? 0,
+        fetchImage: async (task, signal) => void (await runtime.images.ensure(task, signal)),
+      }),
       hide: (isHiding) => containers.hide(isHiding),
       // Closing the executor does not close the runtime. The daemon owns the runtime and keeps it
       // open after the node leaves the cluster.
-      close: async () => undefined,
+      close: async () => this.#volumes.freezer.close(),
     }
   }
 
@@ -143,7 +151,8 @@ class EmbeddedExecutor {
     await runtime.checkVolumes(task.spec.container.mounts ?? [], signal)
     const create = (): Promise<{ readonly containerId: string }> =>
       this.#creations.run(() => this.#create(task, image, signal), signal)
-    return await (reclaimer?.withRoom(0, create) ?? create())
+    const { gate } = this.#volumes
+    return await gate.admit(task, () => reclaimer?.withRoom(0, create) ?? create(), signal)
   }
 
   async #create(
@@ -268,6 +277,21 @@ class EmbeddedExecutor {
       resolvers: config.dns.nameservers,
       ...defined({ storage: storageOf(config) }),
       hasHealthCheck: config.health !== undefined,
+    }
+  }
+
+  #mountingOf(container: Container): MountingContainer {
+    const { id, name, labels, mounts } = container.config
+    return {
+      id,
+      name,
+      taskId: labels[nodeLabel] === this.#options.nodeId ? taskOf(container) : undefined,
+      isRunning: container.state.status === 'running',
+      mounts: mounts.flatMap((mount) => {
+        if (mount.type === 'tmpfs') return []
+        const source = mount.type === 'bind' ? mount.source : mount.name
+        return { source, isReadOnly: mount.isReadOnly }
+      }),
     }
   }
 

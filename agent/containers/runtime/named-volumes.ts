@@ -4,7 +4,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { isRemoteVolume } from '../../../core/object/volume.ts'
 import { createAsyncQueue } from '../../../net/base/async-queue.ts'
 import type { Clock } from '../../base/clock.ts'
-import type { FoundVolume, VolumeSource } from '../volume-keeper.ts'
+import { boundDevice, type FoundVolume, type VolumeSource } from '../volume-keeper.ts'
 import { hasOptions } from './drivers/volume-options.ts'
 import type { Runtime } from './runtime.ts'
 
@@ -17,7 +17,7 @@ export function namedVolumesOf(
     if (isRemoteVolume({ driver: 'local', options })) return { name, isRemote: true }
     const home = volumes.homeOf(name)
     return hasOptions(options)
-      ? { name, home }
+      ? { name, home, ...boundDevice(options) }
       : { name, home, directory: volumes.directoryOf(name) }
   }
   return {

@@ -117,6 +117,11 @@ function makeExecutor(): Executor {
       look: async () => ({ names: [], missing: [] }),
       watch: async function* () {},
       forget: async () => {},
+      reservations: () => [],
+      wasFrozen: () => false,
+    },
+    volumeHost: () => {
+      throw new Error('a simulated worker has no volumes')
     },
     watch: async function* (signal): AsyncGenerator<ExecutorEvent> {
       yield { type: 'connected' }
