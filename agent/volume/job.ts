@@ -1,7 +1,7 @@
 // Runs file work in a thread that exists only during the job, so that a large volume never delays
 // the node's heartbeats. The thread's program calls `serveJob` from job-thread.ts.
 
-import type { Duplex } from 'node:stream'
+import type { Duplex, Readable } from 'node:stream'
 import type { Worker } from 'node:worker_threads'
 import { CodedError } from '../../core/base/error.ts'
 import { untilAborted } from '../../net/base/abort.ts'
@@ -23,6 +23,8 @@ export interface JobOptions {
   readonly paused?: (<T>(work: (signal: AbortSignal) => Promise<T>) => Promise<T>) | undefined
   /** Becomes the thread's stream. It ends if the thread ends it, and the caller must destroy it. */
   readonly stream?: Duplex | undefined
+  /** Consumes the thread's standard output, which ends when the thread exits. */
+  readonly readOutput?: ((output: Readable) => Promise<void>) | undefined
 }
 
 /**
@@ -32,11 +34,12 @@ export interface JobOptions {
 export async function runJob<Result>(
   program: string,
   input: unknown,
-  { signal, onProgress, paused, stream }: JobOptions,
+  { signal, onProgress, paused, stream, readOutput }: JobOptions,
 ): Promise<Result> {
   signal.throwIfAborted()
   const resourceLimits = { maxYoungGenerationSizeMb: 8 }
-  const worker = startWorker(program, { workerData: input, resourceLimits })
+  const stdout = readOutput !== undefined
+  const worker = startWorker(program, { workerData: input, resourceLimits, stdout })
   const post = (message: MainMessage): void => worker.postMessage(message)
   const outcome = Promise.withResolvers<Result>()
   let resume = Promise.withResolvers<void>()
@@ -68,6 +71,8 @@ export async function runJob<Result>(
   worker.on('exit', () => {
     outcome.reject(new CodedError('internal', `the thread of ${program} exited without a result`))
   })
+  const reading = readOutput?.(worker.stdout)
+  reading?.catch(outcome.reject)
   const disconnect = stream && connect(worker, stream)
   try {
     return await untilAborted(outcome.promise, signal)
@@ -78,6 +83,7 @@ export async function runJob<Result>(
     await worker.terminate()
     resume.resolve()
     await pausing
+    await reading
   }
 }
 
