@@ -40,6 +40,7 @@ import type {
 } from '../object/node.ts'
 import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
+import type { StateBackupCommand } from '../object/storage/state-backup.ts'
 import type { TaskReport } from '../object/task.ts'
 import type { NodeVolumes } from '../object/volume.ts'
 
@@ -249,6 +250,7 @@ export type Command =
   | { readonly type: 'login.remove'; readonly registry: string }
   | JoinTokenCommand
   | FloatingCommand
+  | StateBackupCommand
   /**
    * Starts tracking volume locations, even if no service has volumes yet. The command has no effect
    * while any manager is too old to support volumes.

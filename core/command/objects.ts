@@ -15,6 +15,7 @@ import type { CommandContext } from './context.ts'
 import { refuseDefaultDnsSecret } from './dns-secret.ts'
 import { checkAuthSecret } from './host-middleware.ts'
 import { hostSecretUsers } from './hosts.ts'
+import { refuseStateBackupTarget } from './storage/state-backup.ts'
 import { checkVersion } from './version.ts'
 
 type Kind = 'secret' | 'config'
@@ -116,6 +117,7 @@ function remove(draft: Draft, kind: Kind, id: string): CommandAnswer {
     ...(object.kind === 'secret' ? hostSecretUsers(draft, object) : []),
   ])
   if (object.kind === 'secret') refuseDefaultDnsSecret(draft, object)
+  if (object.kind === 'secret') refuseStateBackupTarget(draft, object)
   draft.remove(kind, id)
   return { id, warnings: [] }
 }

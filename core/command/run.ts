@@ -56,6 +56,7 @@ import {
   updateSecret,
 } from './objects.ts'
 import { createService, rebalanceService, removeService, updateService } from './service.ts'
+import { endStateBackup, setStateBackup } from './storage/state-backup.ts'
 import { reportTasks } from './task.ts'
 import { changeUpgrade } from './upgrade.ts'
 import { removeVolume, reportVolumes, startVolumeTracking } from './volume.ts'
@@ -71,6 +72,8 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'cluster.update': updateCluster,
   'cluster.recover': recoverCluster,
   'cluster.backedUp': noteBackup,
+  'state-backup.set': setStateBackup,
+  'state-backup.ended': endStateBackup,
   'cluster.told': storeAlertState,
   'node.join': joinNode,
   'node.update': updateNode,

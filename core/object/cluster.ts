@@ -6,6 +6,7 @@ import type { ClusterId, NodeId } from '../base/id.ts'
 import type { StoredAlertState } from './alert.ts'
 import type { FloatingAddress } from './fleet/floating-address.ts'
 import type { Annotations, Meta } from './meta.ts'
+import type { StateBackup } from './storage/state-backup.ts'
 import type { Timeline } from './timeline.ts'
 
 /** The cluster label that sets the name shown in titles and messages. */
@@ -220,6 +221,8 @@ export interface Cluster extends Meta<ClusterId> {
   readonly stateLevel?: number
   /** The time of the last backup. Absent if no backup has been recorded. */
   readonly lastBackupMs?: number
+  /** The schedule of the backups of the cluster state, and their last result. */
+  readonly stateBackup?: StateBackup
   /**
    * Converts the times in objects to times of day. Absent until a clock has been stepped. A leader
    * from an older release leaves this field unchanged.

@@ -8,7 +8,6 @@
 
 import { defined } from '../base/defined.ts'
 import { limits } from '../base/limits.ts'
-import { dayMs, formatDay } from '../base/time.ts'
 import type { View } from '../store/view.ts'
 import { findAgentConditions } from './agent-conditions.ts'
 import { findAuthorityConditions } from './authority-conditions.ts'
@@ -20,6 +19,7 @@ import { findMachineConditions } from './machine-conditions.ts'
 import { findMemberConditions } from './member-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
+import { findStateBackupConditions } from './storage/state-backup-conditions.ts'
 import { findStorageConditions } from './storage-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
 import { findTokenConditions } from './token-conditions.ts'
@@ -47,7 +47,7 @@ const finders: readonly Finder[] = [
   findHostConditions,
   findAuthorityConditions,
   findUpgradeConditions,
-  findOldBackup,
+  findStateBackupConditions,
   findTargetConditions,
 ]
 
@@ -172,30 +172,4 @@ function impactOf(condition: Condition): number {
   const serviceCount = new Set(all.flatMap(({ serviceId }) => serviceId ?? [])).size
   const isQuorumAtRisk = all.some(({ kind }) => kind === 'managers')
   return (isQuorumAtRisk ? 1_000 : 0) + 2 * serviceCount + (condition.kind === 'node' ? 1 : 0)
-}
-
-const backupDaysMax = 30
-
-/**
- * Reports a problem if the last backup is old. A cluster without any backup is not reported,
- * because its operator might make backups with another tool.
- */
-function findOldBackup(view: View, { nowMs }: StatusContext): readonly FoundCondition[] {
-  const atMs = view.cluster()?.lastBackupMs
-  if (atMs === undefined || nowMs - atMs < backupDaysMax * dayMs) return []
-  return [
-    {
-      id: 'backup',
-      kind: 'backup',
-      subject: 'the last backup',
-      title: 'The last backup is out of date',
-      message: `The last backup is ${Math.floor((nowMs - atMs) / dayMs)} days old.`,
-      sinceMs: atMs + backupDaysMax * dayMs,
-      isUrgent: false,
-      follows: [],
-      // The file name includes the date, so that the command does not overwrite the previous
-      // backup.
-      command: `agent backup cluster-${formatDay(nowMs)}.backup`,
-    },
-  ]
 }

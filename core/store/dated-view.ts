@@ -158,7 +158,9 @@ function clusterWithTimes(cluster: Cluster, convert: Convert): Cluster {
       }),
     })),
   }
-  return { ...converted(cluster, ['lastBackupMs'], convert), ...defined({ told }) }
+  const stateBackup =
+    cluster.stateBackup && converted(cluster.stateBackup, ['sinceMs', 'succeededAtMs'], convert)
+  return { ...converted(cluster, ['lastBackupMs'], convert), ...defined({ told, stateBackup }) }
 }
 
 function converted<T extends object>(object: T, keys: readonly (keyof T)[], convert: Convert): T {
