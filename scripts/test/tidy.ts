@@ -274,6 +274,7 @@ const moduleRestrictions: Readonly<Record<string, readonly string[]>> = {
   'node:crypto': [
     ...['agent/base/clock.ts', 'net/secure/crypto.ts', 'agent/transfer/blocks.ts'],
     ...['agent/cli/stacks/version-digest.ts', 'agent/cli/swarm/swarm-ca.ts'],
+    'agent/volume/restic/keys.ts',
   ],
   'node:timers': ['agent/base/clock.ts'],
   'node:timers/promises': ['agent/base/clock.ts'],

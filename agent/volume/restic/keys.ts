@@ -1,0 +1,89 @@
+// Implements restic's encryption and key files. All data is encrypted with AES-256-CTR and
+// authenticated with Poly1305-AES. A key file holds the master key, encrypted with a password.
+//
+//   +--------+------------+---------+
+//   | IV, 16 | ciphertext | MAC, 16 |
+//   +--------+------------+---------+
+
+import { createCipheriv, createMac, hash, randomBytes, scryptSync } from 'node:crypto'
+import { isEqual } from '../../../net/secure/crypto.ts'
+import { count, oneOf, refine, struct, text } from '../../../net/wire/check.ts'
+
+/** 32 bytes for AES-256, followed by the 16-byte keys "k" and "r" of Poly1305-AES. */
+export type Key = Buffer
+
+const ivBytes = 16
+const macBytes = 16
+/** These are restic's defaults. They need 32 MB of memory. */
+const scryptCost = { N: 32_768, r: 8, p: 1 }
+/** A key file is not authenticated, so its parameters must not exhaust the memory. */
+const scryptBytesMax = 272 * 1024 * 1024
+
+export const base64 = refine(text(1 << 20), (value) => Buffer.from(value, 'base64'))
+
+export const readKeyFile = struct<
+  typeof scryptCost & { kdf: 'scrypt'; salt: Buffer; data: Buffer }
+>('key', {
+  kdf: oneOf('scrypt'),
+  N: count(2, 1 << 20),
+  r: count(1, 32),
+  p: count(1, 256),
+  salt: base64,
+  data: base64,
+})
+
+const readMasterKey = struct<{ encrypt: Buffer; mac: { k: Buffer; r: Buffer } }>('master key', {
+  encrypt: base64,
+  mac: struct('mac', { k: base64, r: base64 }),
+})
+
+/** Returns the ID of a blob or file, which is its SHA-256 digest. */
+export function idOf(bytes: Uint8Array): string {
+  return hash('sha256', bytes, 'hex')
+}
+
+export function encrypt(key: Key, plain: Uint8Array): Buffer {
+  const iv = randomBytes(ivBytes)
+  const ciphertext = applyKeyStream(key, iv, plain)
+  return Buffer.concat([iv, ciphertext, macOf(key, iv, ciphertext)])
+}
+
+/** Returns undefined if the key is wrong or the data was modified. */
+export function decrypt(key: Key, sealed: Uint8Array): Buffer | undefined {
+  if (sealed.length < ivBytes + macBytes) return undefined
+  const iv = sealed.subarray(0, ivBytes)
+  const ciphertext = sealed.subarray(ivBytes, -macBytes)
+  if (!isEqual(macOf(key, iv, ciphertext), sealed.subarray(-macBytes))) return undefined
+  return applyKeyStream(key, iv, ciphertext)
+}
+
+/** Generates a master key and its key file. */
+export function createKey(password: string, created: string): { key: Key; file: Buffer } {
+  const [key, salt] = [randomBytes(64), randomBytes(64)]
+  const part = (from: number, to: number): string => key.toString('base64', from, to)
+  const master = JSON.stringify({ mac: { k: part(32, 48), r: part(48, 64) }, encrypt: part(0, 32) })
+  const userKey = scryptSync(password, salt, 64, { ...scryptCost, maxmem: scryptBytesMax })
+  const data = encrypt(userKey, Buffer.from(master)).toString('base64')
+  const file = { created, kdf: 'scrypt', ...scryptCost, salt: salt.toString('base64'), data }
+  return { key, file: Buffer.from(JSON.stringify(file)) }
+}
+
+/** Returns the master key, or undefined if the key file has another password. */
+export function openKey(file: ReturnType<typeof readKeyFile>, password: string): Key | undefined {
+  const { N, r, p, salt, data } = file
+  const plain = decrypt(scryptSync(password, salt, 64, { N, r, p, maxmem: scryptBytesMax }), data)
+  if (plain === undefined) return undefined
+  const master = readMasterKey(JSON.parse(plain.toString()))
+  return Buffer.concat([master.encrypt, master.mac.k, master.mac.r], 64)
+}
+
+function applyKeyStream(key: Key, iv: Uint8Array, bytes: Uint8Array): Buffer {
+  return createCipheriv('aes-256-ctr', key.subarray(0, 32), iv).update(bytes)
+}
+
+function macOf(key: Key, iv: Uint8Array, ciphertext: Uint8Array): Uint8Array {
+  const pad = createCipheriv('aes-128-ecb', key.subarray(32, 48), null).update(iv)
+  return createMac('poly1305', Buffer.concat([key.subarray(48), pad]))
+    .update(ciphertext)
+    .final()
+}

@@ -1,0 +1,118 @@
+// Reads a snapshot into a directory or a stream. Every blob is checked against its hash.
+
+import { readdirSync } from 'node:fs'
+import { CodedError } from '../../../core/base/error.ts'
+import { paddingOf } from '../../containers/images/tar/tar-reader.ts'
+import { tarEnd, tarHeader } from '../../containers/images/tar/tar-writer.ts'
+import type { Progress } from '../contracts.ts'
+import { TreeWriter } from '../files/tree-writer.ts'
+import { type Item, readContents } from './contents.ts'
+import { withLock } from './lock.ts'
+import { Packs } from './packs.ts'
+import { openRepository, type RepositoryAccess } from './repository.ts'
+import { findSnapshot, readSnapshots } from './snapshots.ts'
+
+interface ReadOptions {
+  readonly access: RepositoryAccess
+  readonly snapshotId: string
+  readonly onProgress?: (progress: Progress) => void
+}
+
+interface Member extends Item {
+  /** The path of an earlier member, if this member is a hard link to it. */
+  readonly linkedPath: string | undefined
+}
+
+/** Returns the next blob of the members' contents. */
+type NextBlob = () => Promise<Buffer>
+
+/** Restores a snapshot durably into an empty directory, which is incomplete after a failure. */
+export async function restore(
+  options: ReadOptions & { readonly directory: string },
+): Promise<void> {
+  if (readdirSync(options.directory).length > 0) {
+    throw new CodedError('conflict', `cannot restore into ${options.directory}: it is not empty`)
+  }
+  const writer = new TreeWriter(options.directory)
+  try {
+    await readSnapshot(options, async (members, nextBlob) => {
+      for (const { entry, rows, linkedPath } of members) {
+        if (linkedPath === undefined) writer.create(entry)
+        else writer.link(entry.path, linkedPath)
+        for (let offset = 0, left = rows.length; left > 0; left--) {
+          const bytes = await nextBlob()
+          writer.write(entry.path, offset, bytes)
+          offset += bytes.length
+        }
+        if (entry.type !== 'directory' && linkedPath === undefined) writer.setMetadata(entry)
+      }
+      for (const { entry } of members.toReversed()) {
+        if (entry.type === 'directory') writer.setMetadata(entry)
+      }
+    })
+    writer.sync()
+  } finally {
+    writer.close()
+  }
+}
+
+/**
+ * Writes the content of a snapshot that holds a single file, such as a command's output. Any other
+ * snapshot is written as a tar archive, without extended attributes and devices.
+ */
+export function dump(
+  options: ReadOptions & { readonly write: (bytes: Uint8Array) => Promise<void> | void },
+): Promise<void> {
+  const { write } = options
+  return readSnapshot(options, async (members, nextBlob, isFile) => {
+    for (const { entry, rows, linkedPath } of members) {
+      const { type, mode, uid, gid } = entry
+      if (type === 'socket' || type === 'block' || type === 'character') continue
+      const head = { path: `./${entry.path}`, mode, uid, gid, mtime: Number(entry.mtimeNs) / 1e9 }
+      if (linkedPath !== undefined) {
+        await write(tarHeader({ ...head, type: 'hard-link', target: `./${linkedPath}` }))
+        continue
+      }
+      if (!isFile) await write(tarHeader({ ...head, type, size: entry.size, target: entry.target }))
+      for (let left = rows.length; left > 0; left--) await write(await nextBlob())
+      if (!isFile && paddingOf(entry.size) > 0) await write(Buffer.alloc(paddingOf(entry.size)))
+    }
+    if (!isFile) await write(Buffer.from(tarEnd))
+  })
+}
+
+async function readSnapshot(
+  { access, snapshotId, onProgress }: ReadOptions,
+  work: (members: readonly Member[], nextBlob: NextBlob, isFile: boolean) => Promise<void>,
+): Promise<void> {
+  const repository = await openRepository(access)
+  await withLock(repository, 'read', async (lock) => {
+    const snapshot = findSnapshot(await readSnapshots(repository), snapshotId)
+    const packs = await Packs.open(lock)
+    const members = membersOf(packs, await readContents(packs, snapshot))
+    const totalBytes = members.reduce((sum, { entry }) => sum + entry.size, 0)
+    const blobs = packs.read(members.flatMap(({ rows }) => rows))
+    let readBytes = 0
+    const nextBlob = async (): Promise<Buffer> => {
+      const bytes = (await blobs.next()).value ?? Buffer.alloc(0)
+      readBytes += bytes.length
+      onProgress?.({ readBytes, totalBytes, sentBytes: 0 })
+      return bytes
+    }
+    await work(members, nextBlob, members.length === 1 && members[0]?.entry.type === 'file')
+  })
+}
+
+/** Resolves hard links, and takes each size from the blobs, as restic does. */
+function membersOf({ index }: Packs, items: readonly Item[]): Member[] {
+  const firstPaths = new Map<string, string>()
+  return items.map((item) => {
+    const { entry } = item
+    const link = entry.linkId && `${entry.type} ${entry.linkId}`
+    const linkedPath = link && firstPaths.get(link)
+    if (link && linkedPath === undefined) firstPaths.set(link, entry.path)
+    const rows = linkedPath === undefined ? item.rows : []
+    const size = rows.reduce((sum, row) => sum + index.positionOf(row).plainBytes, 0)
+    return { entry: size === entry.size ? entry : { ...entry, size }, rows, linkedPath }
+  })
+}
