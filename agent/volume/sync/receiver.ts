@@ -1,0 +1,128 @@
+// The copy's side of a round. An incomplete copy is written in place. Any other copy is changed only
+// from a journal that holds the whole round for all volumes. The stream is untrusted input.
+
+import { closeSync, fdatasyncSync, openSync, renameSync, rmSync } from 'node:fs'
+import { CodedError } from '../../../core/base/error.ts'
+import { formatBytes } from '../../../core/status/wording.ts'
+import { realDisk } from '../../storage/disk.ts'
+import { writeFully } from '../files/tree-writer.ts'
+import { failureOf } from '../job-messages.ts'
+import type { Job } from '../job-thread.ts'
+import { Copy } from './copy.ts'
+import { listInventory } from './inventory.ts'
+import {
+  type Change,
+  encodeRecord,
+  encodeRecords,
+  RecordReader,
+  unexpected,
+  writeBytes,
+} from './records.ts'
+import type { RoundLocation } from './rounds.ts'
+import { spaceOf } from './state-files.ts'
+
+interface Round extends RoundLocation {
+  readonly copy: Copy
+  readonly records: RecordReader
+  /** Throws unless the main thread allows the round to take effect. */
+  readonly askPermission: () => Promise<void>
+}
+
+export async function receive(location: RoundLocation, job: Job): Promise<{ isComplete: boolean }> {
+  const { stream } = job
+  const { directories } = location
+  const records = new RecordReader(stream)
+  let copy: Copy | undefined
+  try {
+    const hello = await records.expect('hello')
+    if (hello.volumeCount !== directories.length) {
+      const counts = `${hello.volumeCount} volumes, but the copy has ${directories.length}`
+      throw new CodedError('conflict', `the round has ${counts}`)
+    }
+    copy = new Copy(location)
+    // A journal that cannot be applied would block all rounds, so this round repairs the copy instead.
+    await copy.finish().catch(() => copy?.markIncomplete())
+    const { state, roundId } = copy.inspect()
+    const isMatching = roundId === hello.roundId
+    const isJournaled = state !== 'incomplete'
+    await writeBytes(stream, encodeRecord({ type: 'ready', isMatching, isJournaled }))
+    const inventory = isMatching ? [] : listInventory(directories, hello)
+    for (const batch of encodeRecords(inventory)) await writeBytes(stream, batch)
+    const round = { ...location, copy, records, askPermission: () => job.paused(() => undefined) }
+    const isComplete = await (isJournaled ? receiveJournal(round, roundId) : receiveInPlace(round))
+    // The round has taken effect, even if the sender does not learn of it.
+    await writeBytes(stream, encodeRecord({ type: 'done' })).catch(() => undefined)
+    return { isComplete }
+  } catch (error) {
+    stream.write(encodeRecord({ type: 'failed', ...failureOf(error) }))
+    throw error
+  } finally {
+    copy?.close()
+  }
+}
+
+async function receiveInPlace({
+  copy,
+  records,
+  directories,
+  askPermission,
+}: Round): Promise<boolean> {
+  await copy.markIncomplete()
+  const commit = await copy.readChanges(records, (change) => {
+    checkSpace(directories[change.volume], growthOf(change))
+    copy.apply(change)
+  })
+  await askPermission()
+  await copy.commit(commit)
+  return commit.isComplete
+}
+
+async function receiveJournal(round: Round, roundId: string | undefined): Promise<boolean> {
+  const { copy, records, directories, stateDirectory } = round
+  const path = `${stateDirectory}/journal.part`
+  let fd: number | undefined
+  const append = (record: Buffer): number => {
+    fd ??= openSync(path, 'w', 0o600)
+    writeFully(fd, record)
+    return fd
+  }
+  try {
+    const changed = new Set<string | undefined>()
+    let growthBytes = 0
+    const commit = await copy.readChanges(records, (change) => {
+      checkSpace(stateDirectory, growthOf(change))
+      growthBytes += growthOf(change)
+      changed.add(directories[change.volume])
+      append(encodeRecord(change))
+    })
+    if (!commit.isComplete) throw unexpected(commit)
+    // A disk that fills up while the journal is applied would leave the copy unusable.
+    for (const directory of changed) checkSpace(directory, growthBytes)
+    await round.askPermission()
+    if (changed.size === 0 && commit.roundId === roundId) return true
+    fdatasyncSync(append(encodeRecord(commit)))
+    renameSync(path, copy.journalPath)
+  } finally {
+    if (fd !== undefined) closeSync(fd)
+    rmSync(path, { force: true })
+  }
+  await realDisk.syncDirectory(stateDirectory)
+  await copy.finish()
+  return true
+}
+
+/** Returns the disk space that a change can take. Changes that only remove entries need none. */
+function growthOf(change: Change): number {
+  if (change.type === 'write') return change.data.length
+  return change.type === 'create' && change.entryType !== 'directory' ? 4096 : 0
+}
+
+function checkSpace(directory: string | undefined, neededBytes: number): void {
+  if (directory === undefined || neededBytes === 0) return
+  const { freeBytes, reserveBytes } = spaceOf(directory)
+  if (freeBytes >= neededBytes + reserveBytes) return
+  throw new CodedError(
+    'disk-full',
+    `the disk of ${directory} has ${formatBytes(freeBytes)} free and must keep ${formatBytes(reserveBytes)} free, so the copy cannot grow by ${formatBytes(neededBytes)}; free space on that disk`,
+  )
+}

@@ -1,0 +1,88 @@
+// Runs rounds on random trees, with cut connections, late pauses, lost indexes and crashes while a
+// journal is applied. A copy that calls itself complete must equal a state that was sent to it.
+
+import { deepStrictEqual, ok } from 'node:assert'
+import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import t from 'tap'
+import { systemClock } from '../../../../agent/base/clock.ts'
+import type { Job } from '../../../../agent/volume/job-thread.ts'
+import { Copy } from '../../../../agent/volume/sync/copy.ts'
+import { CodedError, hasCode } from '../../../../core/base/error.ts'
+import { below, numberedRandom } from '../../../../core/base/random.ts'
+import { chance, pick } from '../../../support/fuzz/corrupt.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
+import { finish, makePair, runRound } from './pair.ts'
+import { changeTree, describeTrees } from './trees.ts'
+
+const seeds = Number(process.env['SEEDS'] ?? 8)
+const { apply } = Copy.prototype
+const { nowMs } = systemClock
+
+/** Makes the receiver fail after it has applied `count` changes, which leaves what a crash would. */
+function crashAfter(count: number): void {
+  let left = count
+  Copy.prototype.apply = function (change) {
+    if (left-- <= 0) throw new CodedError('unavailable', 'the receiver crashed')
+    apply.call(this, change)
+  }
+}
+
+async function runStory(directory: string, seed: number): Promise<void> {
+  const random = numberedRandom(seed)
+  const pair = makePair(directory, 2)
+  const outside = `${directory}/outside`
+  mkdirSync(outside)
+  writeFileSync(`${outside}/a`, 'not part of a volume')
+  const outsideBefore = describeTrees([outside])
+  const change = (count: number): void => {
+    for (const root of pair.primary.directories) changeTree(random, root, count, outside)
+    // Stamps are trusted 15 ms after a change instead of 2 s, so half of the scans find settled files.
+    if (chance(random, 2)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 16)
+  }
+  let held: string[] | undefined
+  change(20)
+  for (let round = 0; round < 20; round++) {
+    change(below(random, 8))
+    let sent = describeTrees(pair.primary.directories)
+    const fault = pick(random, ['none', 'none', 'none', 'cut', 'crash', 'crash', 'index', 'late'])
+    const paused: Job['paused'] = async (work) => {
+      change(below(random, 8))
+      sent = describeTrees(pair.primary.directories)
+      const result = await work()
+      if (fault !== 'late' && !chance(random, 3)) return result
+      change(3)
+      throw new CodedError('timeout', 'the pause ended')
+    }
+    if (fault === 'index') rmSync(pair.primary.stateDirectory, { recursive: true, force: true })
+    if (fault === 'crash') crashAfter(below(random, 80))
+    const limitBytes = fault === 'cut' ? below(random, 2 ** below(random, 21)) : Infinity
+    const options = { paused: chance(random, 4) ? undefined : paused, limitBytes }
+    const isSent = await runRound(pair, options).then(
+      () => true,
+      (error: unknown) =>
+        hasCode(error, 'timeout', 'unavailable') ? false : Promise.reject(error),
+    )
+    Copy.prototype.apply = apply
+    const state = await finish(pair.copy)
+    const found = describeTrees(pair.copy.directories)
+    const where = `seed ${seed}, round ${round}, fault ${fault}`
+    if (isSent || held !== undefined) deepStrictEqual(state, 'complete', where)
+    if (state !== 'complete') continue
+    if (isSent || found.join() !== held?.join()) deepStrictEqual(found, sent, where)
+    held = found
+  }
+  ok(held !== undefined, `seed ${seed} completed a round`)
+  deepStrictEqual(describeTrees([outside]), outsideBefore)
+}
+
+t.test('a complete copy always equals the primary as it was in one pause', async (t) => {
+  t.setTimeout(seeds * 30_000)
+  Object.assign(systemClock, { nowMs: () => nowMs() + 1_985 })
+  t.teardown(() => Object.assign(systemClock, { nowMs }))
+  const directory = scratchDirectory(t)
+  for (let seed = 1; seed <= seeds; seed++) {
+    await runStory(`${directory}/${seed}`, seed)
+    rmSync(`${directory}/${seed}`, { recursive: true })
+    t.pass(`seed ${seed}`)
+  }
+})
