@@ -5,13 +5,16 @@
 // after `agent recover`, it is the only manager. core/dispatch/lost-history.ts decides which of the
 // other nodes it accepts.
 
-import { existsSync, readdirSync } from 'node:fs'
+import { existsSync, readdirSync, statSync } from 'node:fs'
 import { present } from '../../core/base/assert.ts'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { makeId, type NodeId } from '../../core/base/id.ts'
 import { seededRandom } from '../../core/base/random.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
 import type { ClusterObject } from '../../core/object/object.ts'
+import type { Task } from '../../core/object/task.ts'
+import { isDirectoryName } from '../../core/object/volume.ts'
 import { joinState, recoverState } from '../../core/raft/bootstrap.ts'
 import type { SnapshotHead } from '../../core/raft/types.ts'
 import { encodeCertificate, readUnverified } from '../../net/secure/certificate.ts'
@@ -82,8 +85,8 @@ export interface Restored {
 
 /**
  * Recreates the saved manager's state directory, from which the node can then start normally.
- * Throws `bad-request` for a wrong key, `damaged-data`, `not-supported` for a newer format, or `conflict`
- * if a Raft log exists.
+ * Throws `bad-request` for a wrong key, `damaged-data`, `not-supported` for a newer format,
+ * `conflict` if a Raft log exists, or `failed-precondition` if a pinned directory is empty.
  *
  * If this function throws, it leaves no files behind. If the process is killed, the next agent
  * erases the partial state.
@@ -105,6 +108,7 @@ export async function restoreBackup(
       `${log} already contains a Raft log: move that directory elsewhere, and restore again`,
     )
   }
+  checkDirectories(objects, head.identity.nodeId)
   try {
     await markUnfinished(directory)
     const restored = await writeManager(directory, { head, objects, addresses }, clock)
@@ -146,7 +150,9 @@ async function writeManager(
     const { term, index } = snapshot
     const base = { hardState: { ...hardState, term, commit: index }, entries: [] }
     await storage.begin({ ...base, snapshot: undefined })
-    const state = objects.map((object) => (object.kind === 'cluster' ? cluster : unheard(object)))
+    const state = objects.map((object) =>
+      object.kind === 'cluster' ? cluster : withoutNewVolumes(unheard(object), identity.nodeId),
+    )
     const stored = await storage.takeSnapshot(snapshot, state)
     await storage.save({ id: 1, commit: index, install: stored })
     const recovery = { id: memberId, address: addresses.managerAddress, epochId }
@@ -191,6 +197,44 @@ function restoredCluster(
 function unheard(object: ClusterObject): ClusterObject {
   if (object.kind !== 'node' || object.status.state !== 'ready') return object
   return { ...object, status: { ...object.status, state: 'unknown' } }
+}
+
+/**
+ * Withdraws the restored node's permissions to create volumes. Only the original machine has a record
+ * of the permissions that were used, so this machine would replace its data with empty volumes.
+ */
+function withoutNewVolumes(object: ClusterObject, nodeId: NodeId): ClusterObject {
+  if (object.kind === 'volume') {
+    const places = object.places.map((place) =>
+      place.nodeId === nodeId ? { ...place, isMade: true } : place,
+    )
+    return { ...object, places }
+  }
+  if (object.kind !== 'task' || object.nodeId !== nodeId) return object
+  const withdraw = (claims: Task['volumes']): Task['volumes'] =>
+    claims?.map((claim) => ({ ...claim, isNew: false }))
+  const { volumes, directories } = object
+  return {
+    ...object,
+    ...defined({ volumes: withdraw(volumes), directories: withdraw(directories) }),
+  }
+}
+
+/** A task waits while its pinned directory is missing, but it would start on an empty directory. */
+function checkDirectories(objects: readonly ClusterObject[], nodeId: NodeId): void {
+  const isEmpty = (path: string): boolean =>
+    statSync(path, { throwIfNoEntry: false })?.isDirectory() === true &&
+    readdirSync(path).every((name) => name === 'lost+found')
+  const paths = objects
+    .filter((object) => object.kind === 'volume')
+    .filter(({ places }) => places.some((place) => place.nodeId === nodeId))
+    .map(({ name }) => name)
+    .filter((name) => isDirectoryName(name) && isEmpty(name))
+  if (paths.length === 0) return
+  throw new CodedError(
+    'failed-precondition',
+    `tasks would start without their data, because these pinned directories are empty on this machine: ${paths.join(', ')}; remove each directory with rmdir so that its tasks wait for "agent volume restore", or put its files in place, and then restore again`,
+  )
 }
 
 /**
