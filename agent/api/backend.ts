@@ -2,7 +2,7 @@
 // this interface, they do not depend on Raft or on the executors that run containers.
 
 import type { Duplex } from 'node:stream'
-import type { ClusterId, NodeId, TaskId } from '../../core/base/id.ts'
+import type { ClusterId, NodeId, TaskId, VolumeGroupId } from '../../core/base/id.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { OverlayState } from '../../core/dispatch/overlay.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
@@ -26,6 +26,7 @@ import type {
 import type { InitRequest, Reconnection, RecoveryPlan } from '../node/requests.ts'
 import type { AgentFiles } from '../transfer/agent-files.ts'
 import type { ClusterUsage } from '../usage/cluster-usage.ts'
+import type { Progress } from '../volume/contracts.ts'
 
 export interface ControlApi {
   /**
@@ -132,6 +133,8 @@ export interface ControlApi {
    * allowed to create new, empty volumes. Throws `disk-full`.
    */
   readonly giveUpVolumes: (names: readonly string[]) => Promise<void>
+  /** Returns the progress of the round that this node is sending to another node, if any. */
+  readonly volumeProgress: (id: VolumeGroupId, toNodeId: NodeId) => Progress | undefined
   /**
    * Opens a connection to another node's API in order to reach that node's containers. Throws
    * `unavailable`.

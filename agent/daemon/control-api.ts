@@ -6,7 +6,7 @@ import type { Duplex } from 'node:stream'
 import { parseNodeAddress } from '../../core/base/address.ts'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
-import type { NodeId, TaskId } from '../../core/base/id.ts'
+import type { NodeId, TaskId, VolumeGroupId } from '../../core/base/id.ts'
 import { emptyOverlay, type OverlayState } from '../../core/dispatch/overlay.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
 import type { Applied } from '../../core/store/change.ts'
@@ -296,6 +296,10 @@ export class LocalControlApi implements ControlApi {
 
   async giveUpVolumes(names: readonly string[]): Promise<void> {
     await this.#local.node?.giveUpVolumes(names)
+  }
+
+  volumeProgress(id: VolumeGroupId, toNodeId: NodeId): ReturnType<ControlApi['volumeProgress']> {
+    return this.#local.node?.storage.progress(id, toNodeId)
   }
 
   async openApi(nodeId: NodeId, signal: AbortSignal): Promise<Duplex> {

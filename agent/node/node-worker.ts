@@ -12,6 +12,7 @@ import { emptyOverlay, noOverlayChange, type OverlayState } from '../../core/dis
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import { WorkerMachine } from '../../core/machine/worker.ts'
 import type { NetworkDescription } from '../../core/object/node.ts'
+import { noOrders } from '../../core/object/storage/storage-order.ts'
 import { isEnded, type TaskReport } from '../../core/object/task.ts'
 import type { NodeVolumes } from '../../core/object/volume.ts'
 import { createIngress, type Ingress } from '../../net/balance/ingress.ts'
@@ -44,6 +45,7 @@ import { AccessLogs } from './access-logs.ts'
 import { FloatingAddresses } from './floating/floating-addresses.ts'
 import { DescriptionKeeper } from './node-description.ts'
 import type { NodeOptions } from './node-options.ts'
+import { NodeStorage } from './node-storage.ts'
 import { createPathProbe, type PathProbe } from './path-probe.ts'
 import { PathWatch } from './path-watch.ts'
 import type { PeerServices } from './peer-services.ts'
@@ -51,7 +53,10 @@ import type { PeerServices } from './peer-services.ts'
 export interface NodeWorkerParts {
   readonly identity: () => NodeIdentity
   readonly nodeKeys: NodeKeys
-  readonly services: Pick<PeerServices, 'images' | 'attachments' | 'mesh'>
+  readonly services: Pick<
+    PeerServices,
+    'images' | 'attachments' | 'mesh' | 'streams' | 'storageReports'
+  >
   readonly usage: UsagePort
   /** Returns the port for peer connections, once the node is listening. */
   readonly listenPort: () => number | undefined
@@ -80,6 +85,7 @@ export class NodeWorker {
   readonly paths: PathWatch
   readonly lease: LeaseKeeper
   readonly host: WorkerHost
+  readonly storage: NodeStorage
   readonly #options: NodeOptions
   readonly #parts: NodeWorkerParts
   readonly #files: HostedTaskFiles
@@ -109,6 +115,7 @@ export class NodeWorker {
       bring: (image, signal) => services.images.bring(image, signal),
     })
     const { executor } = this
+    this.storage = new NodeStorage(options, { ownId, services, executor })
     this.paths = new PathWatch({ probe: this.#createProbe(), onChange: parts.onChange, clock })
     this.#floating = new FloatingAddresses({
       ...options,
@@ -225,6 +232,8 @@ export class NodeWorker {
     this.#floating.assign(assignments)
     this.host.assign(assignments)
     if (!assignments.isComplete) return
+    // The node may have records of volume groups even though it has no stored orders.
+    if (assignments.storage === undefined) this.storage.assign(noOrders, { isRestored: false })
     this.#accessLogs.cleanUpSoon()
     this.#isAssigned = true
     if (this.#isListed) startServing()
@@ -269,6 +278,7 @@ export class NodeWorker {
       this.standalone.close().then(() => this.networks.close()),
       this.description.close(),
       this.#floating.close(),
+      this.storage.close(),
       this.#store.close(),
     ])
   }
@@ -278,6 +288,7 @@ export class NodeWorker {
     this.#floating.release()
     // Close the worker host first, because it would otherwise restart the stopped containers.
     this.host.close()
+    await this.storage.close()
     await this.executor.stopAll(signal).catch((error: unknown) => {
       this.#options.log('warn', 'containers.not-stopped', { error: reasonOf(error) })
     })
@@ -289,6 +300,7 @@ export class NodeWorker {
   async removeContainers(): Promise<void> {
     this.#floating.release()
     this.host.close()
+    await this.storage.release()
     await this.#drainPorts()
     const { signal } = new AbortController()
     const containers = await this.executor.list(signal).catch(() => [])
@@ -353,6 +365,7 @@ export class NodeWorker {
         drain: (taskId, deadlineMs) => ingress.drain(taskId, deadlineMs),
       },
       store: (memory) => this.#store.store(memory),
+      onStorage: (orders, from) => this.storage.assign(orders, from),
       overlay: {
         ...networks,
         setState: (state) => {

@@ -56,6 +56,7 @@ import { Membership } from './membership.ts'
 import { newManagers } from './new-managers.ts'
 import type { Described } from './node-description.ts'
 import type { NodeOptions, NodeParts } from './node-options.ts'
+import type { NodeStorage } from './node-storage.ts'
 import { createUpgradeParts, type UpgradeParts } from './node-upgrade-parts.ts'
 import { NodeWorker } from './node-worker.ts'
 import { createPeerAddresses, type PeerAddresses } from './peer-addresses.ts'
@@ -239,6 +240,7 @@ export class ClusterNode {
       this.#epochs.handlers,
       this.#peers.handlers,
       { streams: this.usage.streams },
+      this.storage.handlers,
       ...this.#services.nodeHandlers(),
     ])
   }
@@ -250,6 +252,11 @@ export class ClusterNode {
   /** The store for the executables of an upgrade. */
   get agentFiles(): UpgradeParts['files'] {
     return this.#upgrades.files
+  }
+
+  /** Copies, moves and backs up this node's volumes. */
+  get storage(): NodeStorage {
+    return this.#worker.storage
   }
 
   get ingress(): Ingress {

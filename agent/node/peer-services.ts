@@ -18,6 +18,7 @@ import type { Trust } from '../keys/trust.ts'
 import type { Handlers } from '../manager/handler-table.ts'
 import { createImagePermits } from '../manager/image-permits.ts'
 import type { LeaderClient } from '../manager/leader-client.ts'
+import { createStorageReports, type StorageReports } from '../manager/storage-reports.ts'
 import { createVolumeRemovals, type VolumeRemovals } from '../manager/volume-removals.ts'
 import { type Attachments, createAttachments } from '../network/attachments.ts'
 import { createIngressConnections, type IngressConnections } from '../peers/ingress-connections.ts'
@@ -34,6 +35,7 @@ import { createNodeStreams, type NodeStreams, type RelayRow } from '../peers/nod
 import { createPortReports, type PortReports, portReportKind } from '../peers/port-reports.ts'
 import { openRemoteApi, remoteApiHandlers, remoteApiKind } from '../peers/remote-api.ts'
 import { usageKind } from '../usage/stream-kind.ts'
+import { checkRoundSender, roundKind } from '../volume/copies/round-header.ts'
 
 export interface PeerServicesOptions {
   readonly ownId: NodeId
@@ -63,6 +65,7 @@ export class PeerServices {
   readonly ports: PortReports
   /** Notifies the managers of volumes that the user has removed on this node. */
   readonly volumeRemovals: VolumeRemovals
+  readonly storageReports: StorageReports
   readonly #options: PeerServicesOptions
   readonly #permits: ImagePermits
   readonly #logs: NodeLogs
@@ -94,6 +97,7 @@ export class PeerServices {
       clock,
     })
     this.volumeRemovals = createVolumeRemovals({ ownId, peers, managers, leaderClient, clock })
+    this.storageReports = createStorageReports({ ownId, peers, managers, leaderClient, clock })
     this.ports = createPortReports({
       ownId,
       streams: this.streams,
@@ -169,6 +173,7 @@ export class PeerServices {
     return new Map<string, RelayRow>([
       ...Object.values(meshKinds).map((kind) => [kind, { from: anyNode }] as const),
       [imageKind, { from: anyNode, check: (...request) => this.images.check(...request) }],
+      [roundKind, { from: anyNode, check: checkRoundSender }],
       [portReportKind, { from: ['manager'] }],
       [usageKind, { from: ['manager'] }],
       [remoteApiKind, { from: ['manager'] }],

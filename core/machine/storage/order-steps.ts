@@ -26,6 +26,8 @@ export interface VolumeRecord {
   readonly peerId?: NodeId
   /** Whether the volume had files after its latest round. A complete copy must still have them. */
   readonly hadFiles?: boolean
+  /** True for the copy of a former primary, until that copy receives its first round. */
+  readonly isOriginal?: boolean
 }
 
 export interface LocalVolume {
@@ -43,8 +45,8 @@ export type StorageStep =
   /** Moves the files to new volumes, and waits until the leader has accepted a report of that. */
   | { readonly type: 'set-aside'; readonly names: readonly string[]; readonly suffix: string }
   | { readonly type: 'remove'; readonly names: readonly string[] }
-  /** Applies a round that was received completely. */
-  | { readonly type: 'finish-round' }
+  /** Applies a round that was received completely, and fails if the copy has been modified. */
+  | { readonly type: 'finish-round'; readonly isOriginal: boolean }
   /** Discards the journal and the indexes of earlier rounds. */
   | { readonly type: 'reset-rounds' }
   /** Replaces or deletes the records of the volumes durably. */
@@ -114,7 +116,7 @@ export function planUnordered({ name, content, record }: LocalVolume): readonly 
 
 /** Returns a copy's record after a round that was read while no container was writing. */
 export function recordAfterRound(order: CopyOrder, content: LocalVolume['content']): VolumeRecord {
-  return { ...recordOf(order, 'complete'), hadFiles: content === 'filled' }
+  return { ...recordOf(order, 'complete'), hadFiles: content === 'filled', isOriginal: false }
 }
 
 function planPrimary(order: PrimaryOrder, volumes: readonly LocalVolume[]): readonly StorageStep[] {
@@ -153,8 +155,9 @@ function planCopy(order: CopyOrder, volumes: readonly LocalVolume[]): readonly S
     }
   }
   if (volumes.every((volume) => isWhole(order, volume) && !hasOwnWrites(order, volume))) {
-    const saves = volumes.map(({ name, content }): StorageStep => {
-      return { type: 'save', names: [name], record: recordAfterRound(order, content) }
+    const saves = volumes.map(({ name, content, record }): StorageStep => {
+      const next = { ...recordAfterRound(order, content), isOriginal: isOriginal(record) }
+      return { type: 'save', names: [name], record: next }
     })
     return [{ type: 'reserve', names, reason: copyReason }, ...saves, { type: 'receive' }]
   }
@@ -186,7 +189,7 @@ function planSeal(order: CopyOrder, volumes: readonly LocalVolume[]): readonly S
   )
   return [
     { type: 'reserve', names, reason: copyReason },
-    { type: 'finish-round' },
+    { type: 'finish-round', isOriginal: volumes.every(({ record }) => isOriginal(record)) },
     ...saves,
     { type: 'report', report: { type: 'sealed', id, epoch } },
   ]
@@ -241,6 +244,10 @@ function isWhole(order: GroupOrder, { record, content }: LocalVolume): boolean {
 
 function isCopy(record: VolumeRecord | undefined): boolean {
   return record !== undefined && record.state !== 'writing' && record.state !== 'flushed'
+}
+
+function isOriginal(record: VolumeRecord | undefined): boolean {
+  return !isCopy(record) || record?.isOriginal === true
 }
 
 function isOf(order: GroupOrder, { record }: LocalVolume): boolean {

@@ -213,6 +213,7 @@ export function createMemoryBackend(): MemoryBackend {
     },
     backup: async () => ({ bytes: new Uint8Array(0) }),
     restore: async () => asId<NodeId>(''),
+    volumeProgress: () => undefined,
     giveUpVolumes: async (names) => void givenUp.push(...names),
     openApi: async () => {
       throw new CodedError('unavailable', 'there is no other node')

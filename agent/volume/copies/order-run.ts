@@ -1,0 +1,286 @@
+// Carries out one order with the steps that core/machine/storage/order-steps.ts plans, and plans
+// again after a failure. A copy also repeats its steps before each round, because its volumes may
+// have been removed or used without the agent's knowledge.
+
+import { rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { equal } from '../../../core/base/equal.ts'
+import { CodedError, reasonOf } from '../../../core/base/error.ts'
+import type { NodeId } from '../../../core/base/id.ts'
+import {
+  type LocalVolume,
+  planOrder,
+  planRestored,
+  recordAfterRound,
+  type StorageStep,
+} from '../../../core/machine/storage/order-steps.ts'
+import type { CopyOrder, GroupOrder } from '../../../core/object/storage/storage-order.ts'
+import { untilAborted } from '../../../net/base/abort.ts'
+import { createSemaphore } from '../../../net/base/semaphore.ts'
+import type { MuxStream } from '../../../net/wire/mux-stream.ts'
+import { asDuplex } from '../../peers/stream-duplex.ts'
+import type { Progress } from '../contracts.ts'
+import { type CopyState, finishRound, receiveRound } from '../sync/rounds.ts'
+import type { RoundHeader } from './round-header.ts'
+import { destinationsOf, isRefusal, RoundSender } from './round-sender.ts'
+import type { CopiesContext } from './volume-copies.ts'
+
+const retryMsMin = 500
+const retryMsMax = 30_000
+/** A promotion is given up when its retry delay reaches this value, because its tasks are down. */
+const promotionRetryMsMax = 4_000
+/** How long a step waits for containers to stop using the volumes before it reports them. */
+const usersWaitMs = 10_000
+const usersPollMs = 200
+
+export class OrderRun {
+  /** The progress of the rounds that are being sent, by destination. */
+  readonly progress = new Map<NodeId, Progress>()
+  readonly #context: CopiesContext
+  readonly #directory: string
+  readonly #closing = new AbortController()
+  readonly #mutex = createSemaphore(1)
+  readonly #ready: Promise<unknown>
+  readonly #ended: Promise<void>
+  readonly #isRestored: boolean
+  #order: GroupOrder
+
+  /** The run does nothing before `ready` has resolved. */
+  constructor(
+    context: CopiesContext,
+    order: GroupOrder,
+    isRestored: boolean,
+    ready: Promise<unknown>,
+  ) {
+    this.#context = context
+    this.#directory = join(context.directory, order.id)
+    this.#order = order
+    this.#isRestored = isRestored
+    this.#ready = ready
+    this.#ended = ready.then(() => this.#run(this.#closing.signal))
+  }
+
+  get order(): GroupOrder {
+    return this.#order
+  }
+
+  /** Adopts a newer order and returns true, unless the order needs other steps. */
+  update(order: GroupOrder, isRestored: boolean): boolean {
+    const ignored = { tasks: [], backups: [] }
+    const isSame = equal({ ...order, ...ignored }, { ...this.#order, ...ignored })
+    if (!isSame || isRestored !== this.#isRestored) return false
+    const hasNewImages = !equal(imagesOf(order), imagesOf(this.#order))
+    this.#order = order
+    if (hasNewImages) this.#prefetch()
+    return true
+  }
+
+  /** Answers a stream from the primary. The caller has compared the header with the order. */
+  async serve({ purpose }: RoundHeader, stream: MuxStream): Promise<void> {
+    const order = this.#order
+    if (order.type !== 'copy') return
+    const signal = AbortSignal.any([this.#closing.signal, stream.signal])
+    await untilAborted(this.#ready, signal)
+    if (purpose === 'images') await this.#context.access.fetchImages(order.tasks, signal)
+    await this.#mutex.run(async () => {
+      if (purpose === 'round') return await this.#receive(order, stream)
+      await stream.write(Uint8Array.of(this.#isComplete() ? 1 : 0))
+      stream.end()
+    }, signal)
+  }
+
+  /** Aborts the run, and resolves when it no longer touches the volumes. */
+  async close(): Promise<void> {
+    this.#closing.abort(new CodedError('unavailable', 'the orders of the destination have changed'))
+    await this.#ended
+    await this.#mutex.run(async () => undefined, new AbortController().signal)
+  }
+
+  async #run(signal: AbortSignal): Promise<void> {
+    const { clock, log, reports } = this.#context
+    for (let waitMs = retryMsMin; !signal.aborted; waitMs = Math.min(2 * waitMs, retryMsMax)) {
+      const order = this.#order
+      const { id, epoch } = order
+      try {
+        if ((await this.#mutex.run(() => this.#carryOut(signal), signal)) === 'receive') {
+          this.#prefetch()
+        }
+        return
+      } catch (cause) {
+        if (signal.aborted) return
+        const [error, isRefused] = [reasonOf(cause), isRefusal(cause)]
+        log('warn', 'volume.order-failed', { volumes: order.names.join(' '), reason: error })
+        for (const nodeId of order.type === 'primary' ? destinationsOf(order) : []) {
+          const isMoving = order.type === 'primary' && order.move?.toNodeId === nodeId
+          const report = { id, epoch, nodeId, error, isRefused: isRefused && isMoving }
+          reports.report({ type: 'copy-failed', ...report }, { isUrgent: isMoving })
+        }
+        if (
+          order.type === 'copy' &&
+          order.isPromoting &&
+          (isRefused || waitMs >= promotionRetryMsMax)
+        ) {
+          reports.report({ type: 'sealed', id, epoch, error }, { isUrgent: true })
+        }
+        // The primary's next round repeats the steps, and reports their failure to the managers.
+        if (order.type === 'copy' && isRefused && !order.isPromoting) return
+        await clock.sleep(waitMs, signal).catch(() => undefined)
+      }
+    }
+  }
+
+  /** Plans and performs the steps, and returns the type of the last step. */
+  async #carryOut(signal: AbortSignal): Promise<StorageStep['type'] | undefined> {
+    const plan = this.#isRestored ? planRestored : planOrder
+    const steps = plan(this.#order, await this.#inspect(signal))
+    for (const step of steps) {
+      signal.throwIfAborted()
+      if (!('names' in step) || step.names.length > 0) await this.#perform(step, signal)
+    }
+    return steps.at(-1)?.type
+  }
+
+  async #perform(step: StorageStep, signal: AbortSignal): Promise<void> {
+    const { access, records, reports, log } = this.#context
+    const order = this.#order
+    switch (step.type) {
+      case 'reserve':
+        await access.reserve(step.names, step.reason)
+        return await this.#waitForUsers(step.names, signal)
+      case 'release':
+        return await access.reserve(step.names, undefined)
+      case 'claim':
+        return await this.#claim(step, signal)
+      case 'set-aside': {
+        const names: string[] = []
+        for (const name of step.names) names.push(await access.setAside(name, step.suffix, signal))
+        log('warn', 'volume.set-aside', { volumes: names.join(' ') })
+        const { id, epoch } = order
+        return await reports.deliver({ type: 'set-aside', id, epoch, names }, signal)
+      }
+      case 'remove':
+        for (const name of step.names) await access.remove(name, signal)
+        return
+      case 'finish-round': {
+        const stateDirectory = join(this.#directory, 'received')
+        const finish = (directories: readonly string[]): Promise<CopyState> =>
+          finishRound({ directories, stateDirectory, signal })
+        const state = await access.open(order.names, finish, signal)
+        if (state === 'complete' || (state === 'modified' && step.isOriginal)) return
+        const problem = state === 'modified' ? 'was modified by another program' : 'is incomplete'
+        throw new CodedError('forbidden', `the copy of ${order.names.join(' and ')} ${problem}`)
+      }
+      case 'reset-rounds':
+        return await rm(this.#directory, { recursive: true, force: true })
+      case 'save':
+        return await records.save(step.names, step.record, signal)
+      case 'report':
+        return await reports.deliver(step.report, signal)
+      case 'flush':
+      case 'send': {
+        if (order.type !== 'primary') return
+        const run = { order, directory: this.#directory, progress: this.progress, signal }
+        const sender = new RoundSender(this.#context, run)
+        return await (step.type === 'flush' ? sender.flush(step.toNodeId) : sender.run())
+      }
+      case 'receive':
+        return
+      case 'refuse':
+        throw new CodedError('forbidden', step.error)
+      default:
+        return step satisfies never
+    }
+  }
+
+  async #claim(
+    { names, reason }: Extract<StorageStep, { type: 'claim' }>,
+    signal: AbortSignal,
+  ): Promise<void> {
+    const { access } = this.#context
+    const tasks = this.#order.type === 'copy' ? this.#order.tasks : []
+    await access.reserve(names, reason)
+    try {
+      await this.#waitForUsers(names, signal, 0)
+      for (const name of names) {
+        // A container may have written to the volume between the plan and the reservation.
+        if ((await access.inspect(name, signal)) === 'filled') {
+          throw new CodedError('forbidden', `the destination already has other data in ${name}`)
+        }
+        await access.create(name, tasks, signal)
+      }
+    } catch (error) {
+      await access.reserve(names, undefined)
+      throw error
+    }
+  }
+
+  async #waitForUsers(
+    names: readonly string[],
+    signal: AbortSignal,
+    limitMs = usersWaitMs,
+  ): Promise<void> {
+    const { access, clock } = this.#context
+    for (let waitedMs = 0; ; waitedMs += usersPollMs) {
+      const [user] = await access.users(names, signal)
+      if (user === undefined) return
+      if (waitedMs >= limitMs) {
+        const text = `container ${user} still uses ${names.join(' or ')}; stop that container`
+        throw new CodedError('conflict', text)
+      }
+      await clock.sleep(usersPollMs, signal)
+    }
+  }
+
+  /** The stream's signal is not used, because a received round is applied even if its sender is gone. */
+  async #receive(order: CopyOrder, mux: MuxStream): Promise<void> {
+    const { access, records } = this.#context
+    const { signal } = this.#closing
+    if ((await this.#carryOut(signal)) !== 'receive') {
+      throw new CodedError(
+        'unavailable',
+        'the destination has not reached a manager since its start',
+      )
+    }
+    const stateDirectory = join(this.#directory, 'received')
+    const receive = async (directories: readonly string[]): Promise<boolean> => {
+      const stream = asDuplex(mux, new Uint8Array(0))
+      // The round's protocol passes a failure to the primary, which logs and reports it.
+      const round = receiveRound({ directories, stateDirectory, stream, signal })
+      const result = await round.catch(() => undefined)
+      stream.end()
+      return result?.isComplete === true
+    }
+    if (!(await access.open(order.names, receive, signal))) return
+    for (const { name, content } of await this.#inspect(signal)) {
+      await records.save([name], recordAfterRound(order, content), signal)
+    }
+  }
+
+  #isComplete(): boolean {
+    const { id, names } = this.#order
+    const records = names.map((name) => this.#context.records.all.get(name))
+    return records.every((record) => record?.groupId === id && record.state === 'complete')
+  }
+
+  #inspect(signal: AbortSignal): Promise<readonly LocalVolume[]> {
+    const { access, records } = this.#context
+    const inspect = async (name: string): Promise<LocalVolume> => {
+      return { name, content: await access.inspect(name, signal), record: records.all.get(name) }
+    }
+    return Promise.all(this.#order.names.map(inspect))
+  }
+
+  /** Pulls the images in advance, so that a failover does not depend on a registry. */
+  #prefetch(): void {
+    const { access, log } = this.#context
+    const { signal } = this.#closing
+    if (this.#order.type !== 'copy') return
+    access.fetchImages(this.#order.tasks, signal).catch((error: unknown) => {
+      if (!signal.aborted) log('warn', 'volume.image-not-pulled', { reason: reasonOf(error) })
+    })
+  }
+}
+
+function imagesOf(order: GroupOrder): readonly string[] {
+  return order.type === 'copy' ? order.tasks.map(({ spec }) => spec.container.image) : []
+}

@@ -1,0 +1,36 @@
+// Defines the stream that a primary opens to a copy. This file is always loaded, because managers
+// relay these streams for nodes that cannot reach each other.
+
+import { CodedError } from '../../../core/base/error.ts'
+import type { NodeId, VolumeGroupId } from '../../../core/base/id.ts'
+import { limits } from '../../../core/base/limits.ts'
+import type { MemberPeer } from '../../../net/cluster/connection.ts'
+import { count, id, list, oneOf, struct, text } from '../../../net/wire/check.ts'
+
+export const roundKind = 'volume.round'
+
+export interface RoundHeader {
+  readonly id: VolumeGroupId
+  readonly epoch: number
+  readonly names: readonly string[]
+  readonly primaryId: NodeId
+  /**
+   * `round` carries a round. `state` asks for one byte, which is 1 if the copy is complete. `images`
+   * does the same after the copy's node has pulled the tasks' images.
+   */
+  readonly purpose: 'round' | 'state' | 'images'
+}
+
+export const readRoundHeader = struct<RoundHeader>('header', {
+  id,
+  epoch: count(),
+  names: list(text(4_096), limits.volumesPerNodeMax),
+  primaryId: id,
+  purpose: oneOf('round', 'state', 'images'),
+})
+
+/** Throws unless the peer is the primary that the header names. */
+export async function checkRoundSender(peer: MemberPeer, header: unknown): Promise<void> {
+  if (readRoundHeader(header).primaryId === peer.nodeId) return
+  throw new CodedError('permission-denied', 'a node can send only its own volumes')
+}

@@ -1,0 +1,216 @@
+// Decides when a primary sends rounds to its copies and to the destination of a move, and reports
+// the results. agent/volume/sync performs each round.
+
+import { readdir, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
+import type { NodeId } from '../../../core/base/id.ts'
+import type { PrimaryOrder } from '../../../core/object/storage/storage-order.ts'
+import { untilAborted } from '../../../net/base/abort.ts'
+import type { MuxStream } from '../../../net/wire/mux-stream.ts'
+import { asDuplex } from '../../peers/stream-duplex.ts'
+import type { Progress } from '../contracts.ts'
+import { type RoundResult, sendRound } from '../sync/rounds.ts'
+import { watchForChange } from './change-watch.ts'
+import { type RoundHeader, roundKind } from './round-header.ts'
+import type { CopiesContext } from './volume-copies.ts'
+
+interface SenderRun {
+  readonly order: PrimaryOrder
+  readonly directory: string
+  readonly progress: Map<NodeId, Progress>
+  readonly signal: AbortSignal
+}
+
+/** A volume is read this often even without events, because writes through mmap cause none. */
+const fullScanMs = 15 * 60_000
+/** The wait after a round is at least this many times its duration, which limits the load. */
+const restFactor = 10
+const retryMsMin = 1_000
+const moveRetryMsMax = 10_000
+/** A move stops its tasks after a round that is this short, or hardly shorter than the previous one. */
+const shortRoundMs = 1_500
+const convergence = 0.75
+/** While a move waits for its tasks to stop, further rounds keep the remaining changes small. */
+const stoppingRestMs = 1_000
+
+export function destinationsOf({ copyIds, move }: PrimaryOrder): readonly NodeId[] {
+  return [...new Set(move === undefined ? copyIds : [...copyIds, move.toNodeId])]
+}
+
+/** Reports whether the error means that the destination cannot hold the copy. */
+export function isRefusal(error: unknown): boolean {
+  return hasCode(error, 'forbidden', 'disk-full', 'not-supported')
+}
+
+export class RoundSender {
+  readonly #context: CopiesContext
+  readonly #run: SenderRun
+
+  constructor(context: CopiesContext, run: SenderRun) {
+    this.#context = context
+    this.#run = run
+  }
+
+  /** Sends rounds to all destinations until the signal aborts. */
+  async run(): Promise<void> {
+    const { order, directory, signal } = this.#run
+    const destinations = destinationsOf(order)
+    for (const name of await readdir(directory).catch(() => [])) {
+      if (destinations.some((id) => id === name)) continue
+      await rm(join(directory, name), { recursive: true, force: true })
+    }
+    const loops = destinations.map((id) =>
+      id === order.move?.toNodeId ? this.#keepMoving(id) : this.#keepCopying(id),
+    )
+    await Promise.allSettled(loops)
+    signal.throwIfAborted()
+  }
+
+  /** Sends the last round of a move. No container may be using the volumes. */
+  async flush(nodeId: NodeId): Promise<void> {
+    await this.#send(nodeId, 'last')
+  }
+
+  async #keepCopying(nodeId: NodeId): Promise<never> {
+    const { access, queues, clock } = this.#context
+    const { order, signal } = this.#run
+    for (let failures = 0, isUrgent = true; ; ) {
+      const changed = new AbortController()
+      let startedAtMs = clock.steadyMs()
+      const restMs = (): number => restFactor * (clock.steadyMs() - startedAtMs)
+      try {
+        const { ageMs } = await queues.copies.run(async () => {
+          startedAtMs = clock.steadyMs()
+          await access.open(order.names, (roots) => watchForChange(roots, changed), signal)
+          return await this.#send(nodeId, 'routine')
+        }, signal)
+        this.#reportCopy(nodeId, ageMs, isUrgent)
+        // The first round may copy everything, so its duration says nothing about the next one.
+        const waitMs = Math.max(order.intervalMs, isUrgent ? 0 : restMs())
+        failures = 0
+        isUrgent = false
+        await clock.sleep(waitMs, signal)
+        const awake = AbortSignal.any([changed.signal, signal])
+        await clock.sleep(Math.max(0, fullScanMs - waitMs), awake).catch(() => undefined)
+      } catch (error) {
+        this.#reportFailure(nodeId, error, failures === 0)
+        const backoffMs = Math.min(retryMsMin * 2 ** failures++, order.intervalMs)
+        // A pause that ran out has cost the containers its whole limit, so it is not retried early.
+        const slowMs = Math.max(order.intervalMs, Math.min(restMs(), fullScanMs))
+        isUrgent = true
+        await clock.sleep(hasCode(error, 'timeout') ? slowMs : backoffMs, signal)
+      } finally {
+        changed.abort()
+      }
+    }
+  }
+
+  async #keepMoving(nodeId: NodeId): Promise<never> {
+    const { queues, reports, clock } = this.#context
+    const { order, signal } = this.#run
+    for (let failures = 0, previousMs = Infinity; ; ) {
+      try {
+        const tookMs = await queues.moves.run(() => this.#precopy(nodeId), signal)
+        const isCaughtUp =
+          tookMs === undefined || tookMs < shortRoundMs || tookMs > convergence * previousMs
+        failures = 0
+        previousMs = tookMs ?? Infinity
+        if (!isCaughtUp) continue
+        const askedAtMs = clock.steadyMs()
+        await this.#ask(nodeId, 'images')
+        // Changes have accumulated during a long pull, so another round must precede the stop.
+        if (clock.steadyMs() - askedAtMs > Math.max(previousMs, shortRoundMs)) continue
+        await reports.deliver({ type: 'caught-up', id: order.id, epoch: order.epoch }, signal)
+        await clock.sleep(tookMs === undefined ? order.intervalMs : stoppingRestMs, signal)
+      } catch (error) {
+        this.#reportFailure(nodeId, error, failures === 0)
+        await clock.sleep(Math.min(retryMsMin * 2 ** failures++, moveRetryMsMax), signal)
+      }
+    }
+  }
+
+  /**
+   * Sends one round of a move, and returns its duration. Only a complete copy needs a pause, because
+   * it must stay usable. If no pause is possible, the result is undefined, and the remaining changes
+   * are left for the last round.
+   */
+  async #precopy(nodeId: NodeId): Promise<number | undefined> {
+    const { clock } = this.#context
+    if (this.#run.order.pause.type === 'stop' && (await this.#ask(nodeId, 'state')))
+      return undefined
+    const startedAtMs = clock.steadyMs()
+    try {
+      const { isComplete, ageMs } = await this.#send(nodeId, 'precopy')
+      if (isComplete) this.#reportCopy(nodeId, ageMs, false)
+    } catch (error) {
+      if (hasCode(error, 'timeout') && (await this.#ask(nodeId, 'state'))) return undefined
+      throw error
+    }
+    return clock.steadyMs() - startedAtMs
+  }
+
+  async #send(nodeId: NodeId, kind: 'routine' | 'precopy' | 'last'): Promise<RoundResult> {
+    const { access } = this.#context
+    const { order, directory, progress, signal } = this.#run
+    const paused = <T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> =>
+      access.paused({ names: order.names, policy: order.pause }, work, signal)
+    const send = async (directories: readonly string[]): Promise<RoundResult> => {
+      const stream = await this.#open(nodeId, 'round')
+      try {
+        return await sendRound({
+          directories,
+          stateDirectory: join(directory, nodeId),
+          stream: asDuplex(stream, new Uint8Array(0)),
+          paused: kind === 'last' ? undefined : paused,
+          isPrecopy: kind === 'precopy',
+          onProgress: (latest) => progress.set(nodeId, latest),
+          signal,
+        })
+      } finally {
+        progress.delete(nodeId)
+        stream.reset()
+      }
+    }
+    const result = await access.open(order.names, send, signal)
+    // The copy counts only after its node has recorded that it is complete.
+    if (result.isComplete && !(await this.#ask(nodeId, 'state'))) {
+      throw new CodedError('unavailable', 'the destination could not record the copy')
+    }
+    return result
+  }
+
+  /** Reports whether the node has a complete copy. */
+  async #ask(nodeId: NodeId, purpose: 'state' | 'images'): Promise<boolean> {
+    const stream = await this.#open(nodeId, purpose)
+    stream.end()
+    const answer = await untilAborted(stream.read(), this.#run.signal).finally(() => stream.reset())
+    return answer?.[0] === 1
+  }
+
+  #open(nodeId: NodeId, purpose: RoundHeader['purpose']): Promise<MuxStream> {
+    const { streams, ownId } = this.#context
+    const { order, signal } = this.#run
+    const { id, epoch, names } = order
+    const header: RoundHeader = { id, epoch, names, primaryId: ownId, purpose }
+    return streams.open(nodeId, { kind: roundKind, header, signal })
+  }
+
+  #reportCopy(nodeId: NodeId, ageMs: number, isUrgent: boolean): void {
+    const { id, epoch } = this.#run.order
+    this.#context.reports.report({ type: 'copied', id, epoch, nodeId, ageMs }, { isUrgent })
+  }
+
+  /** Throws instead if the run has been aborted. */
+  #reportFailure(nodeId: NodeId, cause: unknown, isFirst: boolean): void {
+    const { reports, log } = this.#context
+    const { order, signal } = this.#run
+    signal.throwIfAborted()
+    const { id, epoch, names } = order
+    const [error, isRefused] = [reasonOf(cause), isRefusal(cause)]
+    const fields = { volumes: names.join(' '), node: nodeId, reason: error }
+    if (isFirst) log('warn', 'volume.round-failed', fields)
+    const isUrgent = isFirst || isRefused
+    reports.report({ type: 'copy-failed', id, epoch, nodeId, error, isRefused }, { isUrgent })
+  }
+}

@@ -1,0 +1,141 @@
+// Keeps one run for each of this node's orders, replaces a run when its order changes, and passes
+// incoming rounds to the run of their group.
+
+import { readdir, rm } from 'node:fs/promises'
+import { join } from 'node:path'
+import { equal } from '../../../core/base/equal.ts'
+import { CodedError, reasonOf } from '../../../core/base/error.ts'
+import type { NodeId, VolumeGroupId } from '../../../core/base/id.ts'
+import type { Log } from '../../../core/base/log-record.ts'
+import { planUnordered } from '../../../core/machine/storage/order-steps.ts'
+import type { GroupOrder } from '../../../core/object/storage/storage-order.ts'
+import { createSemaphore, type Semaphore } from '../../../net/base/semaphore.ts'
+import type { MemberPeer } from '../../../net/cluster/connection.ts'
+import type { MuxStream } from '../../../net/wire/mux-stream.ts'
+import type { Clock } from '../../base/clock.ts'
+import type { NodeStreams } from '../../peers/node-streams.ts'
+import type { Damages } from '../../storage/damage.ts'
+import { realDisk } from '../../storage/disk.ts'
+import { DurableFiles } from '../../storage/durable-files.ts'
+import type { Progress, VolumeAccess } from '../contracts.ts'
+import type { ReportSender } from '../report-sender.ts'
+import { OrderRun } from './order-run.ts'
+import { checkRoundSender, readRoundHeader } from './round-header.ts'
+import { VolumeRecords } from './volume-records.ts'
+
+export interface CopiesOptions {
+  readonly ownId: NodeId
+  readonly recordsPath: string
+  /** Holds a subdirectory for each group, with the indexes and journals of its rounds. */
+  readonly directory: string
+  readonly access: VolumeAccess
+  readonly streams: Pick<NodeStreams, 'open'>
+  readonly reports: ReportSender
+  readonly damages: Damages
+  readonly clock: Clock
+  readonly log: Log
+}
+
+export interface CopiesContext extends CopiesOptions {
+  readonly records: VolumeRecords
+  /** Each queue sends one round at a time. Moves do not wait for routine rounds. */
+  readonly queues: { readonly copies: Semaphore; readonly moves: Semaphore }
+}
+
+/** A round may arrive before its order, because the two nodes get their orders independently. */
+const orderWaitMs = 5_000
+const orderPollMs = 50
+
+export class VolumeCopies {
+  readonly #context: CopiesContext
+  readonly #runs = new Map<VolumeGroupId, OrderRun>()
+  readonly #closing = new AbortController()
+  /** Settles when all replaced runs have ended. New runs wait for it, as they may share volumes. */
+  #settled: Promise<unknown> = Promise.resolve()
+
+  constructor(options: CopiesOptions) {
+    const { damages, log, recordsPath } = options
+    const files = new DurableFiles({ disk: realDisk, damages, log })
+    const queues = { copies: createSemaphore(1), moves: createSemaphore(1) }
+    this.#context = { ...options, queues, records: new VolumeRecords(files, recordsPath) }
+  }
+
+  assign(all: readonly GroupOrder[], { isRestored }: { readonly isRestored: boolean }): void {
+    if (this.#closing.signal.aborted) return
+    // A volume that has passed to another group must not be deleted together with its old group.
+    const kept = new Set(all.flatMap(({ type, names }) => (type === 'drop' ? [] : names)))
+    const orders = all.map((order) =>
+      order.type === 'drop'
+        ? { ...order, names: order.names.filter((name) => !kept.has(name)) }
+        : order,
+    )
+    const ending = [this.#settled]
+    for (const [id, run] of this.#runs) {
+      const order = orders.find((each) => each.id === id)
+      if (order !== undefined && run.update(order, isRestored)) continue
+      ending.push(run.close())
+      this.#runs.delete(id)
+    }
+    this.#settled = Promise.all(ending).then(async () => {
+      if (!isRestored) await this.#forgetUnordered(orders)
+    })
+    for (const order of orders.filter(({ id }) => !this.#runs.has(id))) {
+      this.#runs.set(order.id, new OrderRun(this.#context, order, isRestored, this.#settled))
+    }
+  }
+
+  async serve(peer: MemberPeer, stream: MuxStream): Promise<void> {
+    // A manager that relays the stream has already checked the sender.
+    if (peer.role !== 'manager') await checkRoundSender(peer, stream.header)
+    const header = readRoundHeader(stream.header)
+    for (let waitedMs = 0; waitedMs < orderWaitMs; waitedMs += orderPollMs) {
+      const run = this.#runs.get(header.id)
+      const order = run?.order
+      if (run !== undefined && order?.type === 'copy' && !order.isPromoting) {
+        const isSame = order.epoch === header.epoch && equal(order.names, header.names)
+        if (isSame && order.primaryId === header.primaryId) return await run.serve(header, stream)
+      }
+      await this.#context.clock.sleep(orderPollMs, stream.signal)
+    }
+    const text = 'the managers have not ordered the destination to accept this copy'
+    throw new CodedError('permission-denied', text)
+  }
+
+  progress(id: VolumeGroupId, toNodeId: NodeId): Progress | undefined {
+    return this.#runs.get(id)?.progress.get(toNodeId)
+  }
+
+  async close(): Promise<void> {
+    this.#closing.abort()
+    await Promise.all([this.#settled, ...[...this.#runs.values()].map((run) => run.close())])
+  }
+
+  /** Lifts the reservations of all recorded volumes. */
+  async release(): Promise<void> {
+    const { access, records } = this.#context
+    await access.reserve([...records.all.keys()], undefined)
+  }
+
+  async #forgetUnordered(orders: readonly GroupOrder[]): Promise<void> {
+    const { access, records, directory, log } = this.#context
+    const { signal } = this.#closing
+    const ordered = new Set(orders.flatMap(({ names }) => names))
+    try {
+      for (const [name, record] of records.all) {
+        if (ordered.has(name)) continue
+        const content = await access.inspect(name, signal)
+        for (const step of planUnordered({ name, content, record })) {
+          if (step.type === 'release') await access.reserve(step.names, undefined)
+          if (step.type === 'save') await records.save(step.names, step.record, signal)
+        }
+      }
+      const used = new Set<string>(orders.map(({ id }) => id))
+      for (const { groupId } of records.all.values()) used.add(groupId)
+      for (const id of await readdir(directory).catch(() => [])) {
+        if (!used.has(id)) await rm(join(directory, id), { recursive: true, force: true })
+      }
+    } catch (error) {
+      if (!signal.aborted) log('warn', 'volume.not-released', { reason: reasonOf(error) })
+    }
+  }
+}
