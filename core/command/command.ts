@@ -41,6 +41,7 @@ import type {
 import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import type { StateBackupCommand } from '../object/storage/state-backup.ts'
+import type { StorageCommand } from '../object/storage/volume-group.ts'
 import type { TaskReport } from '../object/task.ts'
 import type { NodeVolumes } from '../object/volume.ts'
 
@@ -250,6 +251,7 @@ export type Command =
   | { readonly type: 'login.remove'; readonly registry: string }
   | JoinTokenCommand
   | FloatingCommand
+  | StorageCommand
   | StateBackupCommand
   /**
    * Starts tracking volume locations, even if no service has volumes yet. The command has no effect

@@ -5,6 +5,7 @@ import { CodedError } from '../base/error.ts'
 import { type ConfigId, makeId, type SecretId } from '../base/id.ts'
 import { type Config, type Secret, versionLabel } from '../object/secret.ts'
 import { type ServiceSpec, specsInUse } from '../object/service.ts'
+import { backupPolicyOf } from '../object/storage/storage-labels.ts'
 import { validateConfig, validateSecret, validateSecretChange } from '../spec/validate.ts'
 import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
@@ -110,7 +111,11 @@ function remove(draft: Draft, kind: Kind, id: string): CommandAnswer {
   const object: Secret | Config = objectOf(draft, kind, id)
   const users = draft
     .all('service')
-    .filter((service) => specsInUse(service).some((spec) => refersTo(spec, kind, id)))
+    .filter(
+      (service) =>
+        specsInUse(service).some((spec) => refersTo(spec, kind, id)) ||
+        isBackupTarget(object, service.spec),
+    )
     .map((service) => service.spec.name)
   refuseInUse(object, [
     ...users,
@@ -130,6 +135,11 @@ function refuseInUse({ kind, spec }: Secret | Config, services: readonly string[
     'in-use',
     `${kind} '${spec.name}' is in use by the following ${word}: ${users.join(', ')}`,
   )
+}
+
+function isBackupTarget({ kind, spec }: Secret | Config, { labels }: ServiceSpec): boolean {
+  const { schedule, targetName } = backupPolicyOf(labels)
+  return kind === 'secret' && schedule !== undefined && targetName === spec.name
 }
 
 function refersTo(spec: ServiceSpec, kind: Kind, id: string): boolean {

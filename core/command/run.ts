@@ -56,6 +56,8 @@ import {
   updateSecret,
 } from './objects.ts'
 import { createService, rebalanceService, removeService, updateService } from './service.ts'
+import { adoptRestored, cancelMove, moveVolume } from './storage/move.ts'
+import { reportStorage } from './storage/report.ts'
 import { endStateBackup, setStateBackup } from './storage/state-backup.ts'
 import { reportTasks } from './task.ts'
 import { changeUpgrade } from './upgrade.ts'
@@ -104,6 +106,10 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'token.remove': removeToken,
   'token.rejected': noteRejection,
   'volume.remove': removeVolume,
+  'volume.move': moveVolume,
+  'volume.move-cancel': cancelMove,
+  'volume.restored': adoptRestored,
+  'storage.report': reportStorage,
   'volumes.track': startVolumeTracking,
   'volumes.report': reportVolumes,
   'tasks.report': reportTasks,

@@ -4,8 +4,10 @@
 import { CodedError } from '../base/error.ts'
 import { asId, type NodeId, type VolumeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
+import { retireGroup } from '../control/storage/groups.ts'
 import { mayMakeVolumes, putPlaces, trackVolumes } from '../control/volumes.ts'
 import { hasLeft, nodeName } from '../object/node.ts'
+import type { VolumeGroup } from '../object/storage/volume-group.ts'
 import { isEnded, isWanted, slotName, stateRank, type Task } from '../object/task.ts'
 import {
   claimsOf,
@@ -18,7 +20,9 @@ import {
 } from '../object/volume.ts'
 import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
+import { groupOn, holdsCopy } from '../store/volume-groups.ts'
 import type { Command, CommandAnswer } from './command.ts'
+import { checkRemoval } from './storage/move.ts'
 
 /** Starts recording the volumes that nodes report. */
 export function startVolumeTracking(draft: Draft): CommandAnswer {
@@ -79,6 +83,7 @@ function reviewPlaces(
     if (place.isMade === true && (isMade || place.isUnclaimed !== true)) continue
     awaited ??= new Set(draft.tasksOfNode(nodeId).filter(mayMakeVolumes).flatMap(volumeNames))
     if (!isMade && awaited.has(volume.name)) continue
+    if (!isMade) forgetSetAside(draft, volume.name, nodeId)
     const others = volume.places.filter((each) => each !== place)
     putPlaces(draft, volume, isMade ? [...others, { ...place, isMade }] : others)
   }
@@ -108,7 +113,7 @@ function putPresent(
     )
     return false
   }
-  if (!hasRoom) return false
+  if (!hasRoom || holdsCopy(draft, nodeId, name)) return false
   // A node that has left the cluster may have had a volume with the same name and creation time. In
   // that case, the machine has rejoined under a new ID or its disk was moved, so this is the same
   // volume. However, if a ready node has such a volume too, the machines are clones, and the volume
@@ -149,7 +154,9 @@ export function removeVolume(
   const volume = draft.get('volume', name)
   const gone = (volume?.places ?? []).filter((each) => (nodeId ?? each.nodeId) === each.nodeId)
   const isHere = gone.length > 0 || (volume?.isRemote === true && nodeId === undefined)
+  const wasSetAside = forgetSetAside(draft, name, nodeId)
   if (volume === undefined || !isHere) {
+    if (wasSetAside) return { id: name, warnings: [] }
     throw new CodedError('not-found', `get ${name}: no such volume`)
   }
   const tasks = gone
@@ -160,6 +167,14 @@ export function removeVolume(
     const where = draft.get('node', user.nodeId ?? '')
     const text = `remove ${name}: volume is in use by ${slotName(user)} on ${where === undefined ? user.nodeId : nodeName(where)}: first remove the service or scale it to 0`
     throw new CodedError('conflict', text)
+  }
+  checkRemoval(
+    draft,
+    name,
+    gone.map((place) => place.nodeId),
+  )
+  for (const group of gone.flatMap((place) => groupOn(draft, place.nodeId, [name]) ?? [])) {
+    retireGroup(draft, group, 'one of the volumes was removed')
   }
   // Allow the tasks that are waiting for the volume to create an empty volume, provided that their
   // node is reachable.
@@ -172,6 +187,17 @@ export function removeVolume(
   })
   putPlaces(draft, volume, places)
   return { id: name, warnings: [] }
+}
+
+/** Ends the warning about data that was set aside under this name. Returns true if there was one. */
+function forgetSetAside(draft: Draft, name: string, nodeId: NodeId | undefined): boolean {
+  const isIt = (each: VolumeGroup['setAside'][number]): boolean =>
+    each.name === name && each.nodeId === (nodeId ?? each.nodeId)
+  const groups = draft.all('volume-group').filter(({ setAside }) => setAside.some(isIt))
+  for (const group of groups) {
+    draft.put<VolumeGroup>({ ...group, setAside: group.setAside.filter((each) => !isIt(each)) })
+  }
+  return groups.length > 0
 }
 
 function allowCreation(task: Task, name: string): Task {

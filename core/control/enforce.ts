@@ -11,10 +11,12 @@ import { networkOwnerOf } from '../object/host-access.ts'
 import { isLeased, replaceableAtMs } from '../object/lease.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isHeldNewVersion, type Task } from '../object/task.ts'
+import { claimsOf } from '../object/volume.ts'
 import { hasBetterNodeForGuests } from '../schedule/guests.ts'
 import { networkFault } from '../schedule/networks.ts'
 import { isStranded } from '../schedule/shared-network.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { groupOn } from '../store/volume-groups.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 import { isUnschedulable, putShutdown, putTask, slotsOf, type TaskSlot } from './slots.ts'
 import { nextStateOf, retryAtMs, servingOf } from './update-settings.ts'
@@ -123,7 +125,11 @@ function hasPendingGuest(pass: ControlPass, { spec: { name } }: Service): boolea
 export function mayStayOnNode(pass: ControlPass, service: Service, task: Task): boolean {
   const node = task.nodeId === undefined ? undefined : pass.draft.get('node', task.nodeId)
   if (node === undefined) return true
-  if (node.spec.availability === 'drain') return false
+  if (node.spec.availability === 'drain') {
+    // A move stops the task itself, when the destination has nearly all of the data.
+    const names = claimsOf(task).map(({ name }) => name)
+    return groupOn(pass.draft, node.id, names)?.move !== undefined
+  }
   // Network problems do not cause a pending task to be evicted. The scheduler handles them and
   // reports why the task is waiting.
   const isPlaced = task.status.state !== 'pending'

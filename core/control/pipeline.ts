@@ -19,6 +19,7 @@ import { reapTasks } from './reap.ts'
 import { rebalanceTasks } from './rebalance.ts'
 import { scaleReplicas } from './replicated.ts'
 import { restartTasks } from './restart.ts'
+import { followFailoverLabel } from './storage/failover.ts'
 import { updateTasks } from './update.ts'
 import { followNetworks } from './vips.ts'
 import { endOtherWriters, followVolumes } from './volumes.ts'
@@ -26,6 +27,7 @@ import { endOtherWriters, followVolumes } from './volumes.ts'
 const controllers: readonly ((pass: ControlPass, service: Service) => void)[] = [
   followPins,
   followVolumes,
+  followFailoverLabel,
   evictTasks,
   restartTasks,
   scaleReplicas,

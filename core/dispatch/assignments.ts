@@ -4,6 +4,7 @@
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { NodeId, TaskId } from '../base/id.ts'
+import { isLeased } from '../object/lease.ts'
 import type { Task } from '../object/task.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
@@ -118,6 +119,7 @@ function mustBeSent(was: Task | undefined, is: Task): boolean {
     !isAssigned(was) ||
     was.nodeId !== is.nodeId ||
     was.desiredState !== is.desiredState ||
+    isLeased(was) !== isLeased(is) ||
     !equal(was.ports, is.ports) ||
     !equal(was.volumes, is.volumes) ||
     !equal(was.directories, is.directories)

@@ -139,6 +139,7 @@ const rules: Rules<Task> = {
   isHeldBack: clear,
   restarts: clear,
   hold: clear,
+  note: clear,
   jobIteration: clear,
   registryAuth: hidden('registry login'),
   imageId: clear,
@@ -185,7 +186,9 @@ export function isRedactedPart(id: string): boolean {
  */
 export function withKnownParts(assigned: Task, known: Task | undefined): Task {
   if (!isRedacted(assigned) || known === undefined || isRedacted(known)) return assigned
-  const { spec: whole, serviceLabels, registryAuth } = known
+  const { spec: whole, registryAuth } = known
+  // The managers change some of their own labels while a task runs.
+  const serviceLabels = { ...known.serviceLabels, ...assigned.serviceLabels }
   const login = registryAuth === undefined ? {} : { registryAuth }
   return { ...assigned, spec: whole, serviceLabels, ...login }
 }

@@ -12,6 +12,7 @@ import type { View } from '../store/view.ts'
 import type { CertificateRunner } from './certificate-runner.ts'
 import { dirtyServices } from './dirty.ts'
 import type { ManagerContext } from './manager-context.ts'
+import { GroupRunner } from './storage/group-runner.ts'
 
 export interface ControllerRunnerOptions {
   readonly random: Random
@@ -51,6 +52,7 @@ export class ControllerRunner {
   readonly #wakes = new Map<ServiceId, number>()
   /** The number of tasks that each service had when it was last processed. */
   readonly #sizes = new Map<ServiceId, number>()
+  readonly #groups = new GroupRunner()
   #leadingSinceMs = -Infinity
 
   constructor(context: ManagerContext, options: ControllerRunnerOptions) {
@@ -60,7 +62,7 @@ export class ControllerRunner {
 
   /** The next wake-up time, or Infinity if no timer is needed. */
   get wakeAtMs(): number {
-    const { wakeAtMs } = this.#options.certificates
+    const wakeAtMs = Math.min(this.#options.certificates.wakeAtMs, this.#groups.wakeAtMs)
     return this.#wakes.size === 0 ? wakeAtMs : Math.min(wakeAtMs, ...this.#wakes.values())
   }
 
@@ -74,6 +76,7 @@ export class ControllerRunner {
     for (const service of newest.all('service')) this.#wake(service.id, nowMs)
     // The tasks of removed services must still be cleaned up.
     for (const task of newest.all('task')) this.#wake(task.serviceId, nowMs)
+    this.#groups.begin(newest, nowMs)
     this.#options.certificates.begin()
   }
 
@@ -87,6 +90,7 @@ export class ControllerRunner {
 
   end(): void {
     this.#wakes.clear()
+    this.#groups.wakeAtMs = Infinity
     this.#options.certificates.end()
   }
 
@@ -100,6 +104,7 @@ export class ControllerRunner {
   ): void {
     this.#options.certificates.follow(changes)
     const { newest } = this.#context.store
+    this.#groups.follow(newest, changes, nowMs)
     const mayWait = isReport
       ? !changes.some(isOfEnded)
       : changes.every((change) => isOfJoining(newest, change))
@@ -122,9 +127,11 @@ export class ControllerRunner {
     const { store, raft, isReady } = this.#context
     const { certificates } = this.#options
     for (let pass = 0; pass < passesMax && isReady(); pass++) {
+      // The groups come first, so that a drain starts a move before it evicts the tasks.
+      if (this.#groups.wakeAtMs <= nowMs) this.#runGroups(nowMs)
       const due = this.due(nowMs)
       const areCertificatesDue = certificates.isDue()
-      if (due.length === 0 && !areCertificatesDue) return
+      if (due.length === 0 && !areCertificatesDue && this.#groups.wakeAtMs > nowMs) return
       for (const id of due) this.#wakes.delete(id)
       const draft = store.draft({ index: raft.lastIndex + 1, nowMs })
       const later = new Map<ServiceId, number>()
@@ -149,6 +156,16 @@ export class ControllerRunner {
       if (!isTaken && areCertificatesDue) certificates.retryAfter(refusedMs)
       for (const id of due) this.#measure(id)
     }
+  }
+
+  #runGroups(nowMs: number): void {
+    const { store, raft } = this.#context
+    const { random, isHeard } = this.#options
+    const draft = store.draft({ index: raft.lastIndex + 1, nowMs })
+    this.#groups.run({ draft, random, isHeard, leadingSinceMs: this.#leadingSinceMs })
+    const changes = draft.changes()
+    if (changes.length > 0 && !this.#propose(changes, nowMs))
+      this.#groups.wakeAtMs = nowMs + refusedMs
   }
 
   /** Proposes the changes. Returns false if Raft rejected any part of them. */

@@ -69,6 +69,13 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
     case 'attachment':
       markPending(view, dirty)
       return
+    case 'volume-group':
+      markPending(view, dirty)
+      // The tasks of a drained node are evicted if their move is abandoned.
+      if (view.get('volume-group', object.id)?.move !== undefined && object.move === undefined) {
+        for (const task of view.tasksOfNode(object.primaryId)) dirty.add(task.serviceId)
+      }
+      return
     case 'task':
       dirty.add(object.serviceId)
       // The task's resources are free now, and pending tasks may be waiting for them.

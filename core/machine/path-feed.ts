@@ -20,7 +20,7 @@ type Samples = ReadonlyMap<string, Task>
 
 const noQuestion: PathQuestion = { paths: [], isAwaited: false }
 
-const noChange: Assignments = {
+export const noChange: Assignments = {
   isComplete: false,
   tasks: [],
   removed: [],

@@ -32,7 +32,8 @@ import type { Applied } from '../store/change.ts'
 import { levelInUse } from '../store/level.ts'
 import type { ManagerContext } from './manager-context.ts'
 import type { ManagerEvent } from './manager-events.ts'
-import { PathFeed } from './path-feed.ts'
+import { noChange, PathFeed } from './path-feed.ts'
+import { OrderFeed } from './storage/order-feed.ts'
 
 type SessionOpened = Extract<ManagerEvent, { type: 'sessionOpened' }>
 type SessionClosed = Extract<ManagerEvent, { type: 'sessionClosed' }>
@@ -60,6 +61,8 @@ export class Sessions {
   #hosts: HostFeed | undefined
   /** The paths that the nodes were asked to check. This field is set only on the leader. */
   #paths: PathFeed | undefined
+  /** The storage orders that were sent to the nodes. This field is set only on the leader. */
+  #storage: OrderFeed | undefined
   /**
    * The complete mesh at one log index. The mesh is cached because every node requests it after a
    * change of leader.
@@ -100,6 +103,7 @@ export class Sessions {
     this.#overlay = new OverlayTable(store.committed)
     this.#hosts = new HostFeed(store.committed)
     this.#paths = new PathFeed(() => store.committed)
+    this.#storage = new OrderFeed(store.committed)
     const watched = store.newest
       .all('node')
       .filter((node) => node.status.state === 'ready' || node.status.state === 'unknown')
@@ -124,6 +128,7 @@ export class Sessions {
     this.#overlay = undefined
     this.#hosts = undefined
     this.#paths = undefined
+    this.#storage = undefined
     this.#mesh = undefined
     this.#judgeAtMs = Infinity
   }
@@ -286,6 +291,7 @@ export class Sessions {
     for (const [nodeId, change] of orderChanges(applied)) {
       if (this.#open.has(nodeId)) this.#assign(nodeId, change)
     }
+    const storage = this.#storage?.take(applied) ?? []
     if (changesOffline(applied)) {
       // The setting that decides which secrets may be stored on disk has changed. Incremental
       // assignments cannot express this change, so all assignments are sent again. Such a change is
@@ -298,6 +304,10 @@ export class Sessions {
     for (const [nodeId, changes] of assignmentChanges(committed, applied, isOpen, parts)) {
       this.#assign(nodeId, changes)
     }
+    // The orders follow the tasks, so a node that has an order also has the tasks' current labels.
+    for (const [nodeId, orders] of storage) {
+      if (isOpen(nodeId)) this.#assign(nodeId, { ...noChange, storage: orders })
+    }
   }
 
   #assignAll(nodeId: NodeId): void {
@@ -306,7 +316,11 @@ export class Sessions {
     if (this.#mesh?.index !== index) this.#mesh = { index, whole: completeMesh(committed) }
     const parts = { overlay, sites: this.#hosts?.complete(nodeId), mesh: this.#mesh.whole }
     const order = orderOf(committed.get('upgrade', upgradeId), nodeId)
-    const others = defined({ paths: this.#paths?.complete(nodeId), upgrade: order && { order } })
+    const others = defined({
+      paths: this.#paths?.complete(nodeId),
+      upgrade: order && { order },
+      storage: this.#storage?.complete(nodeId),
+    })
     this.#assign(nodeId, { ...completeAssignments(committed, nodeId, parts), ...others })
   }
 

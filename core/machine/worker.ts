@@ -337,6 +337,8 @@ export class WorkerMachine {
     const orders = storage ?? noOrders
     this.#storage = equal(orders, noOrders) ? undefined : orders
     effects.push({ type: 'storage', orders, isRestored: false })
+    // The managers ignored this node's report of a volume while that volume was a copy.
+    this.#areVolumesChanged = true
   }
 
   #prepared(id: TaskId): void {

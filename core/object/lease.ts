@@ -1,7 +1,7 @@
 // Leases ensure that a service with the label skep.on-disconnect=stop never runs two copies of a
 // task while a node is disconnected. Each acknowledged heartbeat renews the node's lease. When the
 // lease expires, the node stops these tasks itself, and only afterwards do the managers replace
-// them.
+// them. The label skep.volume.failover implies a lease.
 //
 //   worker    last acknowledged heartbeat          stops              kills
 //               |sent --------- grace ------------->|-- stop grace --->|
@@ -20,6 +20,7 @@
 import { nsPerMs } from '../base/time.ts'
 import { defaultStopGraceNs } from './defaults.ts'
 import type { Labels } from './meta.ts'
+import { failoverLabel } from './storage/storage-labels.ts'
 import type { Task } from './task.ts'
 
 /**
@@ -36,7 +37,7 @@ const slackMs = 1_000
 
 /** Reports whether the task or service may run only while its node holds a lease. */
 export function isLeased(of: { readonly serviceLabels: Labels }): boolean {
-  return of.serviceLabels[onDisconnectLabel] === 'stop'
+  return of.serviceLabels[onDisconnectLabel] === 'stop' || Boolean(of.serviceLabels[failoverLabel])
 }
 
 /** Returns how long the task's container may take to stop, in milliseconds. */

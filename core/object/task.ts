@@ -274,6 +274,8 @@ export interface Task extends Meta<TaskId> {
   readonly hold?: TaskHold
   /** The slot's restart history. Absent on the slot's first task. */
   readonly restarts?: RestartHistory
+  /** A remark that `service ps` shows while the task has no error, such as the age of its data. */
+  readonly note?: string
   /** The job iteration that the task belongs to. Absent if the service is not a job. */
   readonly jobIteration?: number
   readonly registryAuth?: string

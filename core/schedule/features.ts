@@ -11,9 +11,11 @@ import {
   boundPortsFeature,
   type EnginePlugin,
   featurePluginType,
+  type Node,
   type NodeDescription,
 } from '../object/node.ts'
 import type { Mount } from '../object/service.ts'
+import { wantsGroup } from '../object/storage/storage-labels.ts'
 import type { Task } from '../object/task.ts'
 import { hostPathsLabel } from '../object/volume.ts'
 import { cdiDevicesLabel, deviceRulesLabel } from '../spec/hardware.ts'
@@ -41,7 +43,17 @@ interface Feature {
 
 const both: readonly Runtime[] = ['docker', 'embedded']
 
+const storageFeature = 'volume-copies'
+
 const features: readonly Feature[] = [
+  {
+    name: storageFeature,
+    label: 'copies and backups of volumes',
+    key: 'volumes',
+    isUsed: ({ serviceLabels }) => wantsGroup(serviceLabels),
+    runtimes: both,
+    released: [],
+  },
   {
     name: 'volume-options',
     label: 'volume driver options',
@@ -244,6 +256,14 @@ export function reportedFeatures(runtime: Runtime): readonly EnginePlugin[] {
         runtimes.includes(runtime) && !released.includes(runtime),
     )
     .map(({ name }) => ({ type: featurePluginType, name }))
+}
+
+/** Reports whether the node's agent can copy, move and back up volumes. */
+export function supportsStorage({ description }: Pick<Node, 'description'>): boolean {
+  return (
+    description !== undefined &&
+    hasPlugin(description, { type: featurePluginType, name: storageFeature })
+  )
 }
 
 /** Reports whether the task uses a setting that some nodes do not support. */

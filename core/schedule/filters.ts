@@ -16,7 +16,7 @@ import { explainObstacles } from './obstacle.ts'
 import { certainObstaclesOn } from './requirements.ts'
 import { explainOwnerPlace, isWithOwner } from './shared-network.ts'
 import { nameVolumePlaces } from './volume-waits.ts'
-import { mayHaveVolumes } from './volumes.ts'
+import { findStoppingMove, mayHaveVolumes } from './volumes.ts'
 
 export interface Filter {
   readonly name: string
@@ -44,7 +44,8 @@ export const ownerFilter: Filter = {
 export const filters: readonly Filter[] = [
   {
     name: 'volume',
-    passes: ({ node }, task, view) => mayHaveVolumes(view, node, task),
+    passes: ({ node }, task, view) =>
+      mayHaveVolumes(view, node, task) && findStoppingMove(view, node, task) === undefined,
     explain: (count) => `required volumes missing on ${nodes(count)}`,
     advise: ([first], task, view) =>
       first === undefined ? '' : nameVolumePlaces(view, first.node, task),

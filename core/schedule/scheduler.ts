@@ -10,6 +10,7 @@ import { createAddressBook } from '../allocate/addresses.ts'
 import type { NodeId, ServiceId } from '../base/id.ts'
 import { networkOwnerOf } from '../object/host-access.ts'
 import type { Node } from '../object/node.ts'
+import type { VolumeGroup } from '../object/storage/volume-group.ts'
 import { isWanted, slotKey, type Task } from '../object/task.ts'
 import { staysWithData, type Volume } from '../object/volume.ts'
 import type { Draft } from '../store/draft.ts'
@@ -50,7 +51,7 @@ export function scheduleTasks(
   // volumes, the volume locations are added to the inputs, because the nodes' resource usage does
   // not include them.
   const withVolumes = waiting.some(staysWithData)
-    ? internInputs([...draft.all('volume'), ...nodes])
+    ? internInputs([...draft.all('volume'), ...draft.all('volume-group'), ...nodes])
     : nodes
   const worldFor = (task: Task): SchedulingInputs => (staysWithData(task) ? withVolumes : nodes)
   // The reason why a guest waits also depends on its owner's service, which is not among the inputs.
@@ -137,14 +138,14 @@ function explainUnanswered({ view, unanswered, task }: Ranking): string | undefi
  * The inputs of a scheduling decision: the volumes, if they are relevant, followed by the usage of
  * each node.
  */
-type SchedulingInputs = readonly (NodeUsage | Volume)[]
+type SchedulingInputs = readonly (NodeUsage | Volume | VolumeGroup)[]
 
 /**
  * Remembers the unschedulable tasks and the inputs with which they were tried. These tasks are
  * skipped until an input changes, because retrying thousands of pending tasks would be slow.
  */
 const unschedulable = new WeakMap<Task, SchedulingInputs>()
-const worlds = new WeakMap<NodeUsage | Volume, SchedulingInputs>()
+const worlds = new WeakMap<SchedulingInputs[number], SchedulingInputs>()
 
 /**
  * Returns the array from the previous call if none of its elements has changed. Callers can then

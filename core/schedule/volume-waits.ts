@@ -4,10 +4,13 @@ import type { NodeId } from '../base/id.ts'
 import { shellWord } from '../base/shell-word.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import { type Node, nodeName } from '../object/node.ts'
+import { failoverLabel } from '../object/storage/storage-labels.ts'
+import type { VolumeMove } from '../object/storage/volume-group.ts'
 import type { Task } from '../object/task.ts'
 import { describeVolume, isDirectoryName, type VolumePlace } from '../object/volume.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { View } from '../store/view.ts'
+import { groupOn, nameOfNode, usableCopies } from '../store/volume-groups.ts'
 import {
   choosePlaces,
   findAmbiguous,
@@ -17,7 +20,14 @@ import {
   volumesOn,
 } from './volumes.ts'
 
-type NodeLookup = Pick<View, 'get'>
+type NodeLookup = Pick<View, 'get' | 'all'>
+
+const phaseTexts: Readonly<Record<VolumeMove['phase'], string>> = {
+  copying: 'the data is being copied',
+  stopping: 'the old tasks are stopping',
+  flushing: 'the last changes are being sent',
+  promoting: 'the copy is being checked',
+}
 
 /**
  * Lists the nodes that store the task's volumes. `node` can be any candidate node. It is used only
@@ -31,7 +41,7 @@ export function nameVolumePlaces(view: NodeLookup, node: Node, task: Task): stri
   )
   const isApart = all.some(({ places }) => !places.some((place) => hasAll(all, place)))
   const help = isApart
-    ? '. Copy the data so that all of these volumes are on one node. If you no longer need one of them, you can start WITHOUT ITS EXISTING DATA by removing it with "agent volume rm -f"'
+    ? '. Use "agent volume mv" to bring all of these volumes to one node. If you no longer need one of them, you can start WITHOUT ITS EXISTING DATA by removing it with "agent volume rm -f"'
     : ''
   return `${text.join(', ')}${help}`
 }
@@ -48,6 +58,13 @@ export function explainVolumes(view: NodeLookup, node: Node, task: Task): string
   for (const { name, places } of all) {
     const allowed = placesFor(view, task, name) ?? []
     const [place] = allowed.length > 0 ? allowed : places
+    const { move } = groupOn(view, place?.nodeId, [name]) ?? {}
+    if (
+      move !== undefined &&
+      (move.phase !== 'copying' || !allowed.some((each) => isReady(view, each)))
+    ) {
+      return `waits for ${describeVolume(name)} to move to ${nameOfNode(view, move.toNodeId)}: ${phaseTexts[move.phase]}`
+    }
     if (place === undefined || allowed.some((each) => isReady(view, each))) continue
     const volumes = all.filter((each) => isAt(each, place))
     return explainPlace(view, task, { place, volumes, isAllowed: allowed.length > 0 })
@@ -60,7 +77,7 @@ function explainChoice(
   task: Task,
   { name, nodeIds }: { readonly name: string; readonly nodeIds: readonly NodeId[] },
 ): string {
-  const names = nodeIds.map((nodeId) => nameOf(view, nodeId))
+  const names = nodeIds.map((nodeId) => nameOfNode(view, nodeId))
   const shown = names.length > 3 ? [...names.slice(0, 3), `${names.length - 3} others`] : names
   const command = `agent service update --constraint-add node.hostname==${names[0]} ${task.serviceName}`
   return `waits for you to choose a node: ${shown.join(' and ')} each have a volume ${name} that no task has used. To use the volume on ${names[0]}, run "${command}".`
@@ -90,10 +107,11 @@ function explainPlace(
     return `waits for node ${place.nodeId} (removed), ${which}. ${explain(rejoin, 'If the machine is permanently lost')}`
   }
   const name = nodeName(node)
+  const move = `agent volume mv ${shellWord(names[0] ?? '')} NODE`
   if (!isAllowed) {
     const constraints = task.spec.placement?.constraints ?? []
     const by = constraints.filter((each) => !matchesNode(parseConstraints([each]), node))
-    const allow = `To keep the data, change the constraints to allow ${name}, or first copy the data from ${name} to a backup that you can restore on another node.`
+    const allow = `To keep the data, change the constraints to allow ${name}, or run "${move}".`
     return `waits for ${name}, ${which} but is excluded by ${by.join(', ')}. ${explain(allow, `If you no longer need the data on ${name}`)}`
   }
   if (isRestarting(node)) {
@@ -105,7 +123,7 @@ function explainPlace(
     return `waits for ${name} (${state}), ${which}. ${explain(wait, `If ${name} is permanently lost`)}`
   }
   const { availability } = node.spec
-  return `waits for ${name} (${availability}), ${which}. To start the task, run "agent node update --availability active ${name}".`
+  return `waits for ${name} (${availability}), ${which}. To start the task, run "agent node update --availability active ${name}", or move the data with "${move}".`
 }
 
 /**
@@ -128,8 +146,21 @@ function explainRemedies(
   const names = volumes.map(({ name }) => shellWord(name)).join(' ')
   const next = volumes.map((volume) => successorOf(view, volume, place)).find(Boolean)
   if (next !== undefined) {
-    const now = nameOf(view, next.nodeId)
+    const now = nameOfNode(view, next.nodeId)
     return `That machine has rejoined as ${now} with the same disk. To start the task there with its data, run "agent node rm ${place.nodeId}".`
+  }
+  const group = groupOn(
+    view,
+    place.nodeId,
+    volumes.map(({ name }) => name),
+  )
+  const [copy] = group === undefined ? [] : usableCopies(view, group)
+  if (copy !== undefined && view.get('node', place.nodeId)?.status.state !== 'ready') {
+    const holder = nameOfNode(view, copy.nodeId)
+    if (group?.failoverSinceMs !== undefined) {
+      return `${safeAdvice} Otherwise it starts from a copy after the time in the label ${failoverLabel}.`
+    }
+    return `${safeAdvice} ${precondition}, you can start the task from the copy on ${holder}, WITHOUT THE CHANGES since that copy was updated, by running "agent volume mv --force ${shellWord(volumes[0]?.name ?? '')} ${holder}".`
   }
   const [other] = volumes.flatMap(({ places }) => {
     const others = places.filter(({ nodeId }) => nodeId !== place.nodeId)
@@ -138,7 +169,7 @@ function explainRemedies(
   })
   const lead = `${safeAdvice} ${precondition}, you can start the task WITHOUT THE EXISTING DATA`
   if (other === undefined) return `${lead} by running "agent volume rm -f ${names}".`
-  const its = nameOf(view, other.nodeId)
+  const its = nameOfNode(view, other.nodeId)
   return `${lead}, using the separate ${volumes.every(({ name }) => isDirectoryName(name)) ? 'directory' : 'volume'} on ${its}, by running "agent volume rm -f --node ${place.nodeId} ${names}".`
 }
 
@@ -184,13 +215,8 @@ function hasAll(volumes: readonly PlacedVolume[], place: VolumePlace): boolean {
 }
 
 function placeNames(view: NodeLookup, places: readonly VolumePlace[]): string {
-  const names = places.slice(0, 3).map(({ nodeId }) => nameOf(view, nodeId))
+  const names = places.slice(0, 3).map(({ nodeId }) => nameOfNode(view, nodeId))
   return names.join(' and ')
-}
-
-function nameOf(view: NodeLookup, nodeId: NodeId): string {
-  const node = view.get('node', nodeId)
-  return node === undefined ? nodeId : nodeName(node)
 }
 
 function isReady(view: NodeLookup, { nodeId }: VolumePlace): boolean {

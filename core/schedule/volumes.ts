@@ -19,6 +19,7 @@ import { limits } from '../base/limits.ts'
 import type { Node } from '../object/node.ts'
 import { levelOfKind } from '../object/object.ts'
 import type { Mount, TaskSpec } from '../object/service.ts'
+import type { VolumeGroup } from '../object/storage/volume-group.ts'
 import { isEnded, slotKey, type Task } from '../object/task.ts'
 import { cleanPath } from '../object/task-storage.ts'
 import {
@@ -36,6 +37,7 @@ import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { Draft } from '../store/draft.ts'
 import { levelInUse } from '../store/level.ts'
 import type { View } from '../store/view.ts'
+import { groupOn } from '../store/volume-groups.ts'
 import { expandMounts } from '../template/expand.ts'
 
 type Claimed = Omit<TaskVolume, 'isNew'>
@@ -195,6 +197,17 @@ export function mayHaveVolumes(view: Pick<View, 'get'>, node: Node, task: Task):
     ({ name }) => placesFor(view, task, name)?.some(({ nodeId }) => nodeId === node.id) ?? true,
   )
   return isHere && findAmbiguous(view, node, task) === undefined
+}
+
+/** Returns the group whose move keeps the task from using its volumes on the node. */
+export function findStoppingMove(view: View, node: Node, task: Task): VolumeGroup | undefined {
+  if (!staysWithData(task)) return undefined
+  const group = groupOn(
+    view,
+    node.id,
+    volumesOn(node, task).map(({ name }) => name),
+  )
+  return (group?.move?.phase ?? 'copying') === 'copying' ? undefined : group
 }
 
 /**

@@ -4,7 +4,7 @@
 import type { NetworkId } from '../base/id.ts'
 import { formatTime } from '../base/time.ts'
 import type { Network } from '../object/network.ts'
-import { shownSlot, type Task, type TaskStatus } from '../object/task.ts'
+import { shownSlot, type Task } from '../object/task.ts'
 import {
   compact,
   formatMeta,
@@ -37,7 +37,7 @@ export function formatTask(
     ServiceID: task.serviceId,
     Slot: shownSlot(task) || undefined,
     NodeID: task.nodeId,
-    Status: formatStatus(task.status),
+    Status: formatStatus(task),
     DesiredState: task.desiredState,
     NetworksAttachments: attachments.length === 0 ? undefined : attachments,
     GenericResources: generic.length === 0 ? undefined : generic.map(genericResourceJson.format),
@@ -45,13 +45,13 @@ export function formatTask(
   })
 }
 
-function formatStatus(status: TaskStatus): unknown {
+function formatStatus({ status, note }: Task): unknown {
   const { container, ports, failedCheck } = status
   return compact({
     Timestamp: formatTime(status.atMs),
     State: status.state,
     Message: status.message === '' ? undefined : status.message,
-    Err: status.error === '' ? undefined : status.error,
+    Err: status.error || (status.state === 'running' ? note : undefined),
     // This field is Skep's own. `Err` keeps Swarm's text, because programs match that text.
     FailedHealthCheck: failedCheck && {
       ExitCode: failedCheck.exitCode,

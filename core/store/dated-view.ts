@@ -130,7 +130,7 @@ function nodeWithTimes(node: Node, convert: Convert): Node {
 function groupWithTimes(group: VolumeGroup, convert: Convert): VolumeGroup {
   const { move, lastMove } = group
   return {
-    ...group,
+    ...converted(group, ['failoverSinceMs'], convert),
     copies: group.copies.map((copy) => converted(copy, ['cutAtMs'], convert)),
     ...(move && { move: converted(move, ['startedAtMs'], convert) }),
     ...(lastMove && { lastMove: converted(lastMove, ['atMs'], convert) }),

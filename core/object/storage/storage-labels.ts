@@ -70,6 +70,11 @@ export interface Retention {
   readonly yearly: number
 }
 
+/** Reports whether the labels ask for copies or scheduled backups. */
+export function wantsGroup(labels: Labels): boolean {
+  return Number(labels[copiesLabel]) > 1 || Boolean(labels[backupScheduleLabel])
+}
+
 /** Reads the labels of a service, which core/spec/storage-rules.ts has validated. */
 export function storagePolicyOf(labels: Labels): StoragePolicy {
   const durationOf = (label: string): number | undefined =>

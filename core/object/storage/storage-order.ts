@@ -55,6 +55,8 @@ export interface BackupOrder {
   readonly policy: BackupPolicy
   /** The contents of the target's secret. Absent if the secret is missing or must be withheld. */
   readonly target?: Uint8Array
+  /** The node that has the target's directory (SKEP_NODE), if that node exists. */
+  readonly targetNodeId?: NodeId
   /** True if the node must not store `target` on disk. */
   readonly isMemoryOnly?: boolean
 }

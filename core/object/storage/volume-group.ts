@@ -15,6 +15,7 @@
 
 import type { NodeId, VolumeGroupId } from '../../base/id.ts'
 import type { Meta } from '../meta.ts'
+import type { GroupReport } from './storage-order.ts'
 
 export interface VolumeGroup extends Meta<VolumeGroupId> {
   readonly kind: 'volume-group'
@@ -24,6 +25,16 @@ export interface VolumeGroup extends Meta<VolumeGroupId> {
   /** Increases whenever the primary may change. Nodes refuse rounds and orders of an older epoch. */
   readonly epoch: number
   readonly copies: readonly VolumeCopy[]
+  /** The nodes that must still delete their copies. */
+  readonly dropIds?: readonly NodeId[]
+  /** The request for copies, which is kept after its service has been removed. */
+  readonly wanted?: { readonly serviceName: string; readonly copies: number }
+  /** Whether the primary knows that all writers need a lease. A failover requires `confirmed`. */
+  readonly lease?: 'requested' | 'confirmed'
+  /** Since when the primary has been lost while a copy could replace it. */
+  readonly failoverSinceMs?: number
+  /** True if the group remains only for `dropIds` and `setAside`, and has no primary any more. */
+  readonly isRetired?: boolean
   readonly move?: VolumeMove
   /** The result of the latest move or failover. */
   readonly lastMove?: EndedMove
@@ -38,6 +49,8 @@ export interface VolumeCopy {
   readonly cutAtMs?: number
   /** Why the latest round failed. */
   readonly error?: string
+  /** True if the node cannot take the copy, so that another node is chosen if there is one. */
+  readonly isRefused?: boolean
 }
 
 export interface VolumeMove {
@@ -52,6 +65,8 @@ export interface EndedMove extends Pick<VolumeMove, 'toNodeId' | 'cause'> {
   readonly atMs: number
   /** Why the move was abandoned. The primary has not changed in that case. */
   readonly error?: string
+  /** True if a user ended the move, so that `error` describes no problem. */
+  readonly isCancelled?: boolean
   /** After a failover or a forced move, the age of the copy when the old primary was lost. */
   readonly copyAgeMs?: number
 }
@@ -71,3 +86,22 @@ export interface JobOutcome {
   /** Why the latest attempt failed. Absent if it succeeded. */
   readonly error?: string
 }
+
+export type StorageCommand =
+  | {
+      readonly type: 'volume.move'
+      readonly name: string
+      readonly toNodeId: NodeId
+      /** Required only if several nodes have a separate volume of this name. */
+      readonly fromNodeId?: NodeId
+      /** Starts from the destination's copy, without the changes since its latest round. */
+      readonly isForced: boolean
+    }
+  | { readonly type: 'volume.move-cancel'; readonly name: string }
+  /** A backup of a volume whose node is lost, or has lost the volume, was restored on this node. */
+  | { readonly type: 'volume.restored'; readonly name: string; readonly nodeId: NodeId }
+  | {
+      readonly type: 'storage.report'
+      readonly nodeId: NodeId
+      readonly reports: readonly GroupReport[]
+    }

@@ -1,0 +1,51 @@
+// Answers questions about the stored volume groups (core/object/storage/volume-group.ts).
+
+import type { NodeId } from '../base/id.ts'
+import { nodeName } from '../object/node.ts'
+import type { VolumeCopy, VolumeGroup } from '../object/storage/volume-group.ts'
+import type { View } from './view.ts'
+
+/** Returns the groups that contain the volume. Each node that uses the volume has at most one. */
+export function groupsOf(view: Pick<View, 'all'>, name: string): readonly VolumeGroup[] {
+  return view.all('volume-group').filter((each) => !each.isRetired && each.names.includes(name))
+}
+
+/** Returns the group whose primary is the node and that contains any of the volumes. */
+export function groupOn(
+  view: Pick<View, 'all'>,
+  nodeId: NodeId | undefined,
+  names: readonly string[],
+): VolumeGroup | undefined {
+  return names.flatMap((name) => groupsOf(view, name)).find((each) => each.primaryId === nodeId)
+}
+
+/** Reports whether the node has a copy of the volume, which includes a copy that it must delete. */
+export function holdsCopy(view: Pick<View, 'all'>, nodeId: NodeId, name: string): boolean {
+  return view
+    .all('volume-group')
+    .some((group) => holdersOf(group).includes(nodeId) && group.names.includes(name))
+}
+
+/** Returns the nodes that have a copy, which includes those that must delete their copies. */
+export function holdersOf({ copies, dropIds = [] }: VolumeGroup): readonly NodeId[] {
+  return [...copies.map(({ nodeId }) => nodeId), ...dropIds]
+}
+
+/** Returns the complete copies on nodes that are ready, starting with the newest copy. */
+export function usableCopies(view: Pick<View, 'get'>, group: VolumeGroup): readonly VolumeCopy[] {
+  return group.copies
+    .filter(({ cutAtMs }) => cutAtMs !== undefined)
+    .filter(({ nodeId }) => view.get('node', nodeId)?.status.state === 'ready')
+    .sort((a, b) => (b.cutAtMs ?? 0) - (a.cutAtMs ?? 0))
+}
+
+/** Reports whether the node is down or was removed. A node whose agent restarts is not lost. */
+export function isNodeLost(view: Pick<View, 'get'>, nodeId: NodeId): boolean {
+  return (view.get('node', nodeId)?.status.state ?? 'down') === 'down'
+}
+
+/** Returns the name of a node for messages, or its ID if the node was removed. */
+export function nameOfNode(view: Pick<View, 'get'>, nodeId: NodeId): string {
+  const node = view.get('node', nodeId)
+  return node === undefined ? nodeId : nodeName(node)
+}
