@@ -16,6 +16,8 @@ export interface VolumeAccess {
   ) => Promise<T>
   /** Reports whether the volume is absent, or exists with or without files. */
   readonly inspect: (name: string, signal: AbortSignal) => Promise<'absent' | 'empty' | 'filled'>
+  /** Reports whether the name is a pinned directory, or a volume that is bound to a directory. */
+  readonly isHostDirectory: (name: string, signal: AbortSignal) => Promise<boolean>
   /**
    * Creates an empty volume unless it exists, with the options of the tasks' mounts. Reserve the
    * volume first, because a task that waits for a missing volume would start with the empty one.

@@ -51,6 +51,9 @@ class NodeVolumeAccess implements VolumeAccess {
     return (await readdir(directory)).some((entry) => entry !== 'lost+found') ? 'filled' : 'empty'
   }
 
+  readonly isHostDirectory: VolumeAccess['isHostDirectory'] = async (name, signal) =>
+    isDirectoryName(name) || (await this.#host.keeper.find(name, signal))?.device !== undefined
+
   readonly create: VolumeAccess['create'] = async (name, tasks, signal) => {
     if ((await this.#locations.find(name, signal)) !== undefined) return
     const { keeper } = this.#host

@@ -265,7 +265,9 @@ export class OrderRun {
   #inspect(signal: AbortSignal): Promise<readonly LocalVolume[]> {
     const { access, records } = this.#context
     const inspect = async (name: string): Promise<LocalVolume> => {
-      return { name, content: await access.inspect(name, signal), record: records.all.get(name) }
+      const content = await access.inspect(name, signal)
+      const isHostDirectory = await access.isHostDirectory(name, signal)
+      return { name, content, isHostDirectory, record: records.all.get(name) }
     }
     return Promise.all(this.#order.names.map(inspect))
   }

@@ -2,7 +2,7 @@
 
 import { equal } from '../../../core/base/equal.ts'
 import type { NodeId } from '../../../core/base/id.ts'
-import type { VolumeRecord } from '../../../core/machine/storage/order-steps.ts'
+import { nextRecord, type VolumeRecord } from '../../../core/machine/storage/order-steps.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import { count, flag, id, oneOf, optional, readFields, struct } from '../../../net/wire/check.ts'
 import type { DurableFiles } from '../../storage/durable-files.ts'
@@ -16,6 +16,7 @@ const readRecord = struct<VolumeRecord>('record', {
   peerId: optional(id<NodeId>),
   hadFiles: optional(flag),
   isOriginal: optional(flag),
+  wasPrimary: optional(flag),
 })
 
 export class VolumeRecords {
@@ -43,12 +44,12 @@ export class VolumeRecords {
     signal: AbortSignal,
   ): Promise<void> {
     return this.#mutex.run(async () => {
-      if (names.every((name) => equal(this.#records.get(name), record))) return
       const next = new Map(this.#records)
       for (const name of names) {
         if (record === undefined) next.delete(name)
-        else next.set(name, record)
+        else next.set(name, nextRecord(next.get(name), record))
       }
+      if (names.every((name) => equal(this.#records.get(name), next.get(name)))) return
       if (next.size === 0) await this.#files.remove(this.#path)
       else await this.#files.write(this.#path, JSON.stringify(Object.fromEntries(next)))
       this.#records = next

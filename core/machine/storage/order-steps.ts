@@ -28,11 +28,15 @@ export interface VolumeRecord {
   readonly hadFiles?: boolean
   /** True for the copy of a former primary, until that copy receives its first round. */
   readonly isOriginal?: boolean
+  /** True if this node has ever been the volume's primary. `nextRecord` maintains the field. */
+  readonly wasPrimary?: boolean
 }
 
 export interface LocalVolume {
   readonly name: string
   readonly content: 'absent' | 'empty' | 'filled'
+  /** True for a pinned directory, and for a volume that is bound to a directory. */
+  readonly isHostDirectory?: boolean
   readonly record: VolumeRecord | undefined
 }
 
@@ -103,15 +107,22 @@ export function planRestored(
 }
 
 /**
- * Returns the steps for a recorded volume that the managers' orders no longer mention. The data is
- * always kept. A copy also stays reserved, so that no task starts with outdated or partial data.
+ * Returns the steps for a recorded volume that the managers' orders do not mention. A copy stays
+ * reserved, so that no task starts with outdated or partial data. A former primary has no order
+ * while its successor is promoted, so it keeps its record and its reservation too. Only a sealed
+ * copy is released, because it has missed its order to become the primary.
  */
 export function planUnordered({ name, content, record }: LocalVolume): readonly StorageStep[] {
-  if (isCopy(record) && record?.state !== 'sealed' && content !== 'absent') return []
+  if (record?.state !== 'sealed' && content !== 'absent') return []
   return [
     { type: 'release', names: [name] },
     { type: 'save', names: [name] },
   ]
+}
+
+/** Returns the record that a `save` step stores in place of the previous record. */
+export function nextRecord(previous: VolumeRecord | undefined, record: VolumeRecord): VolumeRecord {
+  return !isCopy(record) || previous?.wasPrimary === true ? { ...record, wasPrimary: true } : record
 }
 
 /** Returns a copy's record after a round that was read while no container was writing. */
@@ -199,13 +210,17 @@ function planDrop(order: GroupOrder, volumes: readonly LocalVolume[]): readonly 
   const names = namesOf(volumes, (volume) => isOf(order, volume))
   const present = volumes.filter((volume) => isOf(order, volume) && volume.content !== 'absent')
   const unused = namesOf(volumes, ({ record, content }) => !record && content !== 'filled')
-  const copies = namesOf(present, (volume) => !hasOwnWrites(order, volume))
+  // A host directory in which tasks have run may be the user's own, such as a project's sources.
+  const doomed = present.filter(
+    ({ isHostDirectory, record }) => !isHostDirectory || (isCopy(record) && !record?.wasPrimary),
+  )
+  const copies = namesOf(doomed, (volume) => !hasOwnWrites(order, volume))
   return [
     { type: 'reserve', names, reason: copyReason },
     ...setAside(order, present),
     // A copy that is partly deleted must never count as complete.
     { type: 'save', names: copies, record: recordOf(order, 'partial') },
-    { type: 'remove', names: present.map(({ name }) => name) },
+    { type: 'remove', names: doomed.map(({ name }) => name) },
     { type: 'reset-rounds' },
     { type: 'release', names: [...names, ...unused] },
     { type: 'save', names },

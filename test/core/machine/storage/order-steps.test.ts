@@ -2,6 +2,7 @@ import t from 'tap'
 import type { NodeId, VolumeGroupId } from '../../../../core/base/id.ts'
 import {
   type LocalVolume,
+  nextRecord,
   planOrder,
   planRestored,
   planUnordered,
@@ -177,5 +178,22 @@ t.test('a copy without an order stays reserved until its volume is removed', asy
   t.equal(outline(planUnordered(volume({ state: 'partial' }))), '')
   t.equal(outline(planUnordered(volume({ state: 'complete' }))), '')
   t.equal(outline(planUnordered(volume({ state: 'complete' }, 'absent'))), 'release forget')
-  t.equal(outline(planUnordered(volume({ state: 'flushed' }))), 'release forget')
+  t.equal(outline(planUnordered(volume({ state: 'sealed' }))), 'release forget')
+})
+
+t.test('a former primary keeps its record while its successor is promoted', async (t) => {
+  t.equal(outline(planUnordered(volume({ state: 'flushed' }))), '')
+  t.equal(outline(planUnordered(volume({ state: 'writing' }))), '')
+})
+
+t.test('a host directory is deleted only if it has never been more than a copy', async (t) => {
+  const isDeleted = (...states: readonly VolumeRecord['state'][]): boolean => {
+    let record: VolumeRecord | undefined
+    for (const state of states) record = nextRecord(record, { groupId: id, epoch: 1, state })
+    const steps = planOrder(drop, [{ ...volume(undefined), record, isHostDirectory: true }])
+    return outline(steps).includes('remove')
+  }
+  t.ok(isDeleted('partial', 'complete'))
+  t.notOk(isDeleted('writing', 'flushed'))
+  t.notOk(isDeleted('writing', 'flushed', 'complete', 'partial', 'complete'))
 })
