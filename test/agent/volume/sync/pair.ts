@@ -6,7 +6,15 @@ import { Duplex } from 'node:stream'
 import type { Job } from '../../../../agent/volume/job-thread.ts'
 import { Copy } from '../../../../agent/volume/sync/copy.ts'
 import { receive } from '../../../../agent/volume/sync/receiver.ts'
-import type { CopyState, RoundLocation, RoundResult } from '../../../../agent/volume/sync/rounds.ts'
+import {
+  type CopyState,
+  type ReceiveOptions,
+  type RoundLocation,
+  type RoundResult,
+  receiveRound,
+  type SendOptions,
+  sendRound,
+} from '../../../../agent/volume/sync/rounds.ts'
 import { send } from '../../../../agent/volume/sync/sender.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 
@@ -74,6 +82,23 @@ export async function runRound(pair: Pair, options: RoundOptions = {}): Promise<
   const sending = send(input, jobOf(left, paused)).finally(() => left.destroy())
   const receiving = receive(pair.copy, jobOf(right, permit)).finally(() => right.destroy())
   await Promise.allSettled([sending, receiving])
+  return await sending
+}
+
+/** Works like `runRound`, but through the public functions, with a thread on each side. */
+export async function runThreads(
+  pair: Pair,
+  sender: Partial<SendOptions> = {},
+  receiver: Partial<ReceiveOptions> = {},
+): Promise<RoundResult> {
+  const { signal } = new AbortController()
+  const [left, right] = connect()
+  const sending = sendRound({ ...pair.primary, stream: left, signal, ...sender })
+  const receiving = receiveRound({ ...pair.copy, stream: right, signal, ...receiver })
+  await Promise.allSettled([
+    sending.finally(() => left.destroy()),
+    receiving.finally(() => right.destroy()),
+  ])
   return await sending
 }
 

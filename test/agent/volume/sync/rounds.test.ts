@@ -3,36 +3,14 @@
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import t from 'tap'
 import type { Progress } from '../../../../agent/volume/contracts.ts'
-import {
-  finishRound,
-  type ReceiveOptions,
-  type RoundResult,
-  receiveRound,
-  type SendOptions,
-  sendRound,
-} from '../../../../agent/volume/sync/rounds.ts'
+import { finishRound } from '../../../../agent/volume/sync/rounds.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { numberedRandom } from '../../../../core/base/random.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
-import { connect, makePair, type Pair } from './pair.ts'
+import { makePair, runThreads } from './pair.ts'
 import { changeTree, describeTrees } from './trees.ts'
 
 const { signal } = new AbortController()
-
-async function run(
-  pair: Pair,
-  sender: Partial<SendOptions> = {},
-  receiver: Partial<ReceiveOptions> = {},
-): Promise<RoundResult> {
-  const [left, right] = connect()
-  const sending = sendRound({ ...pair.primary, stream: left, signal, ...sender })
-  const receiving = receiveRound({ ...pair.copy, stream: right, signal, ...receiver })
-  await Promise.allSettled([
-    sending.finally(() => left.destroy()),
-    receiving.finally(() => right.destroy()),
-  ])
-  return await sending
-}
 
 t.test(
   'a round copies what the containers wrote until the pause, and reports progress',
@@ -42,7 +20,7 @@ t.test(
       changeTree(numberedRandom(1), root, 60, '/nonexistent')
     writeFileSync(`${pair.from}/large`, Buffer.alloc(20_000_000, 'data'))
     let progress: Progress | undefined
-    const result = await run(pair, {
+    const result = await runThreads(pair, {
       onProgress: (latest) => {
         progress = latest
       },
@@ -63,13 +41,13 @@ t.test(
   async (t) => {
     const pair = makePair(scratchDirectory(t))
     writeFileSync(`${pair.from}/file`, 'old')
-    await run(pair)
+    await runThreads(pair)
     writeFileSync(`${pair.from}/file`, 'new')
     const refusal = { code: 'conflict', message: 'the epoch has changed' } as const
     const beforeApply = (): never => {
       throw new CodedError(refusal.code, refusal.message)
     }
-    await t.rejects(run(pair, {}, { beforeApply }), refusal)
+    await t.rejects(runThreads(pair, {}, { beforeApply }), refusal)
     t.equal(await finishRound({ ...pair.copy, signal }), 'complete')
     t.equal(readFileSync(`${pair.to}/file`, 'utf8'), 'old')
   },
@@ -79,7 +57,7 @@ t.test('a receiver that is killed during a first copy leaves an incomplete copy'
   const pair = makePair(scratchDirectory(t))
   writeFileSync(`${pair.from}/file`, 'data')
   const killer = new AbortController()
-  const round = run(pair, {}, { signal: killer.signal, beforeApply: () => killer.abort() })
+  const round = runThreads(pair, {}, { signal: killer.signal, beforeApply: () => killer.abort() })
   await t.rejects(round, { code: 'unavailable' })
   t.ok(existsSync(`${pair.to}/file`))
   t.equal(await finishRound({ ...pair.copy, signal }), 'incomplete')
