@@ -42,6 +42,7 @@ export function prepareSsh(test: Pick<Test, 'teardown'>): {
   const server = `HostKey ${directory}/host-key
 AuthorizedKeysFile ${directory}/user-key.pub
 StrictModes no
+Subsystem sftp internal-sftp
 SetEnv PATH=${process.env['PATH']}`
   writeFileSync(join(directory, 'server'), server)
   const client = `LogLevel ERROR

@@ -68,7 +68,7 @@ export function openRemoteStore(stream: Duplex, repository: string, clock: Clock
 
 /**
  * Serves the repositories below `root`, one request at a time, until the stream ends. `authorize`
- * runs before each request, and ends the stream if it throws.
+ * runs before each request, and refuses the request if it throws.
  */
 export async function serveDirectory(
   root: string,
@@ -78,8 +78,7 @@ export async function serveDirectory(
   const parse = createPacketParser(bytesMax)
   for await (const bytes of stream) {
     for (const { id, body } of parse(bytes)) {
-      authorize()
-      const response = await answer(root, new BodyReader(body)).then(
+      const response = await answer(root, new BodyReader(body), authorize).then(
         (result) => encodePacket(types.result, id, [result]),
         (cause: unknown) => {
           const error =
@@ -93,7 +92,8 @@ export async function serveDirectory(
   stream.end()
 }
 
-async function answer(root: string, body: BodyReader): Promise<Uint8Array> {
+async function answer(root: string, body: BodyReader, authorize: () => void): Promise<Uint8Array> {
+  authorize()
   const { type, repository, name, range } = readRequest(decode(body.string()))
   const store = openDirectoryStore(root, repository)
   if (type === 'read') return await store.read(name, range)

@@ -1,0 +1,102 @@
+// Tests the S3 store against a server that checks signatures, and against the examples of AWS.
+
+import t, { type Test } from 'tap'
+import { systemClock } from '../../../../agent/base/clock.ts'
+import { openStore } from '../../../../agent/volume/stores/open-store.ts'
+import { encodeUri, signRequest } from '../../../../agent/volume/stores/s3-signature.ts'
+import { s3Credentials, s3Error, startS3Server } from '../../../support/s3-server.ts'
+import { checkStore, targetAt } from '../../../support/store-contract.ts'
+
+const bytes = Buffer.from('x')
+
+async function start(
+  t: Test,
+  { region = 'us-east-1', path = 'bucket', more = '', skewMs = 0 } = {},
+) {
+  const server = await startS3Server({ region })
+  const delaysMs: number[] = []
+  const clock = {
+    ...systemClock,
+    nowMs: () => Date.now() + skewMs,
+    sleep: async (ms: number) => void delaysMs.push(ms),
+  }
+  const target = targetAt(`s3:${server.origin}/${path}`, s3Credentials + more)
+  const store = openStore(target, 'db', { clock })
+  t.teardown(() => store.close().then(server.close))
+  return { server, target, store, delaysMs }
+}
+
+t.test("the signatures are those of the examples in Amazon's S3 API reference", async (t) => {
+  const sign = (method: string, path: string, headers = {}, body = '') => {
+    const url = new URL(`https://examplebucket.s3.amazonaws.com/${path}`)
+    const atMs = Date.parse('2013-05-24T00:00:00Z')
+    return signRequest(
+      { method, url, headers, body: Buffer.from(body), region: 'us-east-1', atMs },
+      { keyId: 'AKIAIOSFODNN7EXAMPLE', secretKey: 'wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY' },
+    ).authorization?.slice(-64)
+  }
+  t.equal(
+    sign('GET', 'test.txt', { range: 'bytes=0-9' }),
+    'f0e8bdb87c964420e857bd35b5d6ed310bd44f0170aba48dd91039c6036bdb41',
+  )
+  const headers = {
+    date: 'Fri, 24 May 2013 00:00:00 GMT',
+    'x-amz-storage-class': 'REDUCED_REDUNDANCY',
+  }
+  t.equal(
+    sign('PUT', encodeUri('test$file.text'), headers, 'Welcome to Amazon S3.'),
+    '98ad721746da40c64f1a55b78f14c238d841ea1380cd77a1b5971af0ece108bd',
+  )
+  t.equal(
+    sign('GET', '?max-keys=2&prefix=J'),
+    '34b48302e7b5fa45bde8084f4b7868a86f0a534bc59db6670ed5711ef69dc6f7',
+  )
+})
+
+t.test('a bucket stores a repository below a prefix with special characters', async (t) => {
+  const { target } = await start(t, { path: "bucket/Zoë's (a+b) & 100%" })
+  await checkStore(t, (name) => openStore(target, name))
+})
+
+t.test("the store adopts the bucket's region and the server's date", async (t) => {
+  const { store, server, delaysMs } = await start(t, { region: 'eu-west-3', skewMs: -3e10 })
+  await Promise.all(['a', 'b', 'c'].map((name) => store.write(name, bytes)))
+  t.same([...server.objects.keys()].sort(), ['db/a', 'db/b', 'db/c'])
+  t.same(delaysMs, [])
+})
+
+t.test('temporary failures are retried, but not forever', async (t) => {
+  const { store, server, delaysMs } = await start(t)
+  const slowDown = { ...s3Error(503, 'SlowDown'), headers: { 'retry-after': '7' } }
+  const faults = ['reset', slowDown, s3Error(500, 'InternalError')] as const
+  const pending = [...faults]
+  server.intercept = () => pending.shift()
+  await store.write('config', bytes)
+  t.same(delaysMs, [250, 7000, 2000])
+  server.intercept = () => faults[2]
+  await t.rejects(store.read('config'), { code: 'unavailable', message: /500 InternalError/ })
+  server.close()
+  await t.rejects(store.read('config'), { code: 'unavailable', message: /cannot reach 127/ })
+})
+
+t.test('permanent failures have their own codes and are not retried', async (t) => {
+  const { store, server, delaysMs } = await start(t)
+  server.intercept = () => s3Error(403, 'AccessDenied')
+  await t.rejects(store.remove('config'), { code: 'permission-denied' })
+  server.intercept = () => s3Error(507, 'XMinioStorageFull')
+  await t.rejects(store.write('config', bytes), { code: 'disk-full' })
+  t.same(delaysMs, [])
+  const wrongKey = await start(t, { more: 'AWS_SECRET_ACCESS_KEY=wrong' })
+  await t.rejects(wrongKey.store.read('config'), { code: 'unauthenticated' })
+  const noBucket = await start(t, { path: 'other' })
+  await t.rejects(noBucket.store.read('config'), { code: 'failed-precondition' })
+})
+
+t.test('an incomplete listing is an error', async (t) => {
+  const { store, server } = await start(t)
+  const truncated = '<ListBucketResult><IsTruncated>true</IsTruncated></ListBucketResult>'
+  for (const body of ['<html>Please log in</html>', truncated]) {
+    server.intercept = () => ({ status: 200, body })
+    await t.rejects(store.list('snapshots'), { message: /incomplete listing/ })
+  }
+})

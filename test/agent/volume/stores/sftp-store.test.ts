@@ -1,0 +1,35 @@
+// Tests the SFTP store against OpenSSH.
+
+import { statSync } from 'node:fs'
+import { userInfo } from 'node:os'
+import t from 'tap'
+import { openStore } from '../../../../agent/volume/stores/open-store.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
+import { prepareSsh } from '../../../support/ssh.ts'
+import { checkStore, targetAt } from '../../../support/store-contract.ts'
+
+const ssh = prepareSsh(t)
+const bytes = Buffer.from('x')
+
+t.test('an SFTP server stores a repository in files that only their owner can read', async (t) => {
+  const root = `${scratchDirectory(t)}/new $(directory)`
+  const target = targetAt(`sftp://${userInfo().username}@far:22/${root}`)
+  await checkStore(t, (name) => openStore(target, name))
+  t.equal(statSync(`${root}/db=2f=@n1/data/ff/g`).mode & 0o777, 0o600)
+  t.equal(ssh.servers().length, 2, 'each store has one connection')
+})
+
+t.test('a failed login is reported with the message of ssh', async (t) => {
+  const store = openStore(targetAt('sftp:no-such-user@far:/b'), 'db')
+  const message = /ssh to far failed \(.*Permission denied.*without a prompt/
+  await t.rejects(store.write('config', bytes), { code: 'unavailable', message })
+  await store.close()
+})
+
+t.test('a missing ssh is reported', async (t) => {
+  const path = process.env['PATH']
+  t.teardown(() => void (process.env['PATH'] = path))
+  process.env['PATH'] = scratchDirectory(t)
+  const store = openStore(targetAt('sftp:far:/b'), 'db')
+  await t.rejects(store.list('keys'), { message: /ssh is not installed/ })
+})
