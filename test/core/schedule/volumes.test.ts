@@ -205,7 +205,7 @@ t.test(
         nodes: [node('a'), node('b'), node('c', drained)],
         volumes: [volume('data', { c: ['pg.1'] })],
         task: task([named('data')]),
-        want: 'waits for c (drain), which stores its volume data. To start the task, run "agent node update --availability active c".',
+        want: 'waits for c (drain), which stores its volume data. To start the task, run "agent node update --availability active c", or move the data with "agent volume mv data NODE".',
       },
       {
         name: "the volume's node has left the cluster",
@@ -219,7 +219,7 @@ t.test(
         task: task([named('data')], {
           constraints: ['node.platform.os==linux', 'node.hostname==b'],
         }),
-        want: 'waits for c, which stores its volume data but is excluded by node.hostname==b. To keep the data, change the constraints to allow c, or first copy the data from c to a backup that you can restore on another node. If you no longer need the data on c, you can start the task WITHOUT THE EXISTING DATA by running "agent volume rm -f data".',
+        want: 'waits for c, which stores its volume data but is excluded by node.hostname==b. To keep the data, change the constraints to allow c, or run "agent volume mv data NODE". If you no longer need the data on c, you can start the task WITHOUT THE EXISTING DATA by running "agent volume rm -f data".',
       },
       {
         name: "the volume's node has too little memory",
@@ -231,7 +231,7 @@ t.test(
         name: "the task's volumes are on two different nodes",
         volumes: [volume('data', { b: ['pg.1'] }), volume('log', { c: ['pg.1'] })],
         task: task([named('data'), named('log')]),
-        want: 'no suitable node (required volumes missing on 3 nodes): b has volume data, c has volume log. Copy the data so that all of these volumes are on one node. If you no longer need one of them, you can start WITHOUT ITS EXISTING DATA by removing it with "agent volume rm -f"',
+        want: 'no suitable node (required volumes missing on 3 nodes): b has volume data, c has volume log. Use "agent volume mv" to bring all of these volumes to one node. If you no longer need one of them, you can start WITHOUT ITS EXISTING DATA by removing it with "agent volume rm -f"',
       },
       {
         name: 'a volume that the user created determines the node',

@@ -15,6 +15,7 @@ const otherFields = [
   ...['monitorMs', 'turnMs', 'startsMs', 'goneAtMs', 'againAtMs'],
   ...['connectTimeoutMs', 'idleTimeoutMs', 'drainTimeoutMs', 'tickMs', 'fromMs', 'toMs'],
   ...['lifetimeMs', 'removeAfterMs', 'retryAfterMs'],
+  ...['intervalMs', 'failoverMs', 'limitMs', 'ageMs', 'copyAgeMs'],
 ]
 
 t.test('the dated view converts every time field of the stored objects', async (t) => {
