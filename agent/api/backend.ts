@@ -14,6 +14,7 @@ import type { DeferredJoin } from '../../core/spec/cluster-json.ts'
 import type { LeaderReport, Verdict } from '../../core/status/condition.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { View } from '../../core/store/view.ts'
+import type { BackupClient, BackupRequest } from '../../net/wire/backup-messages.ts'
 import type { Metric } from '../base/metrics.ts'
 import type { RecentLog } from '../base/recent-log.ts'
 import type { LogEntry, LogOptions } from '../containers/executor.ts'
@@ -133,6 +134,12 @@ export interface ControlApi {
    * allowed to create new, empty volumes. Throws `disk-full`.
    */
   readonly giveUpVolumes: (names: readonly string[]) => Promise<void>
+  /** Lets a node carry out a request about a volume's backups, and passes its messages on. */
+  readonly runBackupRequest: (
+    nodeId: NodeId,
+    request: BackupRequest,
+    client: BackupClient,
+  ) => Promise<void>
   /** Returns the progress of the round that this node is sending to another node, if any. */
   readonly volumeProgress: (id: VolumeGroupId, toNodeId: NodeId) => Progress | undefined
   /**

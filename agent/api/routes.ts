@@ -72,6 +72,7 @@ const usage = () => import('./skep/usage.ts')
 const alerts = () => import('./skep/alerts.ts')
 const tokens = () => import('./skep/tokens.ts')
 const addresses = () => import('./skep/addresses.ts')
+const volumeBackups = () => import('./skep/volume-backups.ts')
 const upgradeFiles = () => import('./skep/upgrade-files.ts')
 
 /** The routes, in the order in which they are matched. */
@@ -202,6 +203,16 @@ export const routes: readonly Route<Shared>[] = [
   { method: 'POST', path: '/skep/volumes/prune', handle: pruneClusterVolumes },
   { method: 'GET', path: '/skep/volumes/{name}', handle: inspectClusterVolume },
   { method: 'DELETE', path: '/skep/volumes/{name}', handle: removeClusterVolume },
+  {
+    method: 'GET',
+    path: '/skep/volumes/{name}/backups',
+    handle: async (call) => (await volumeBackups()).listBackups(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/volumes/{name}/{job}',
+    handle: async (call) => (await volumeBackups()).runBackupJob(call),
+  },
   {
     method: 'POST',
     path: '/skep/alerts/{secret}/test',

@@ -104,8 +104,12 @@ export const descriptions: Readonly<Record<string, string>> = {
   unlock,
   upgrade:
     'Installs a new executable on all nodes, one node at a time and workers first. Run this command on a manager, with one executable or .deb package for each platform. Containers keep running. A node whose new agent fails returns to its old executable, and the upgrade pauses. Nodes that are down or join later are upgraded when they connect. Without a file, the command shows the progress.',
+  'volume backup':
+    "Stores a snapshot in a restic repository, together with snapshots of the task's other volumes. The containers are paused briefly, so that all files are from the same moment.",
   'volume prune':
     'DELETES THE DATA in unused anonymous volumes on all nodes. With --all, it also deletes unused named volumes, such as those of a removed stack.',
+  'volume restore':
+    'Restores the latest backup, or the backup with the given ID. The tasks that write to the volume are stopped only after the backup has been downloaded and checked. The previous files are kept in a new volume, VOLUME_before-DATE. If the node of the volume is lost, choose another node with --node.',
   'volume rm':
     'DELETES THE DATA in the volumes, on all nodes unless you pass --node. With --force, the cluster also gives up a volume on an unreachable node, and a task that was waiting for that volume starts with a new, empty one. The path of a pinned directory only releases its tasks, and deletes no files.',
 }

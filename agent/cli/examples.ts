@@ -198,10 +198,18 @@ const examples: Readonly<Record<string, readonly string[]>> = {
     'upgrade --rollback',
   ],
   version: ['version', "version --format '{{.Server.Version}}'"],
+  'volume backup': ['volume backup shop_pgdata', 'volume backup --target offsite /srv/photos'],
+  'volume backups': ['volume backups shop_pgdata'],
   'volume create': ['volume create --node n2 --label app=shop shop_pgdata'],
   'volume inspect': ['volume inspect shop_pgdata'],
   'volume ls': ['volume ls --size', 'volume ls --node n2 --quiet'],
   'volume prune': ['volume prune', 'volume prune --all --force'],
+  'volume restore': [
+    'volume restore shop_pgdata 4f2a9c1e',
+    'volume restore --verify shop_pgdata',
+    'volume restore --node n3 shop_pgdata',
+    'volume restore --output pgdata.tar shop_pgdata',
+  ],
   'volume rm': ['volume rm shop_pgdata', 'volume rm --force shop_pgdata'],
 }
 

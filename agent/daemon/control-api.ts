@@ -298,6 +298,10 @@ export class LocalControlApi implements ControlApi {
     await this.#local.node?.giveUpVolumes(names)
   }
 
+  async runBackupRequest(...request: Parameters<ControlApi['runBackupRequest']>): Promise<void> {
+    await this.#local.member().storage.runBackupRequest(...request)
+  }
+
   volumeProgress(id: VolumeGroupId, toNodeId: NodeId): ReturnType<ControlApi['volumeProgress']> {
     return this.#local.node?.storage.progress(id, toNodeId)
   }

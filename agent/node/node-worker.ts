@@ -55,7 +55,7 @@ export interface NodeWorkerParts {
   readonly nodeKeys: NodeKeys
   readonly services: Pick<
     PeerServices,
-    'images' | 'attachments' | 'mesh' | 'streams' | 'storageReports'
+    'images' | 'attachments' | 'mesh' | 'streams' | 'storageReports' | 'isManager'
   >
   readonly usage: UsagePort
   /** Returns the port for peer connections, once the node is listening. */

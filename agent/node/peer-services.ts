@@ -35,6 +35,7 @@ import { createNodeStreams, type NodeStreams, type RelayRow } from '../peers/nod
 import { createPortReports, type PortReports, portReportKind } from '../peers/port-reports.ts'
 import { openRemoteApi, remoteApiHandlers, remoteApiKind } from '../peers/remote-api.ts'
 import { usageKind } from '../usage/stream-kind.ts'
+import { backupKind, checkDirectoryUser, directoryKind } from '../volume/backups/stream-kinds.ts'
 import { checkRoundSender, roundKind } from '../volume/copies/round-header.ts'
 
 export interface PeerServicesOptions {
@@ -163,6 +164,10 @@ export class PeerServices {
     return openRemoteApi(this.streams, nodeId, signal)
   }
 
+  isManager(nodeId: NodeId): boolean {
+    return this.#options.trust.managers().some(({ id }) => id === nodeId)
+  }
+
   close(): void {
     this.connections.close()
   }
@@ -174,6 +179,8 @@ export class PeerServices {
       ...Object.values(meshKinds).map((kind) => [kind, { from: anyNode }] as const),
       [imageKind, { from: anyNode, check: (...request) => this.images.check(...request) }],
       [roundKind, { from: anyNode, check: checkRoundSender }],
+      [backupKind, { from: ['manager'] }],
+      [directoryKind, { from: anyNode, check: checkDirectoryUser }],
       [portReportKind, { from: ['manager'] }],
       [usageKind, { from: ['manager'] }],
       [remoteApiKind, { from: ['manager'] }],

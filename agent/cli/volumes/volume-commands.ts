@@ -1,6 +1,6 @@
 // The command table of `agent volume`. The commands match Docker's, but apply to all nodes.
 
-import { atLeast, between, type CliCommand, none } from '../command.ts'
+import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
 import { filterFlag, inspectFormatFlag, listFormatFlag } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
 
@@ -10,7 +10,38 @@ const nodeFlag: Flag = {
   help: 'Limit the command to this node (default: all nodes)',
 }
 
+const backupFlags: readonly Flag[] = [
+  { name: 'node', kind: 'string', help: "Node to use (default: the volume's node)" },
+  {
+    name: 'target',
+    kind: 'string',
+    help: 'Secret that names the backup target (default: the label skep.backup.target, or "backup")',
+  },
+]
+
 export const volumeCommands: readonly CliCommand[] = [
+  {
+    type: 'command',
+    name: 'backup',
+    usage: '[OPTIONS] VOLUME',
+    short: 'Back up a volume now',
+    arguments: exactly(1),
+    flags: backupFlags,
+    run: async (context) => (await import('./volume-backups.ts')).backUpVolume(context),
+  },
+  {
+    type: 'command',
+    name: 'backups',
+    usage: '[OPTIONS] VOLUME',
+    short: 'List the backups of a volume',
+    arguments: exactly(1),
+    flags: [
+      listFormatFlag,
+      { name: 'quiet', short: 'q', kind: 'bool', help: 'Only display backup IDs' },
+      ...backupFlags,
+    ],
+    run: async (context) => (await import('./volume-backups.ts')).listBackups(context),
+  },
   {
     type: 'command',
     name: 'create',
@@ -89,6 +120,24 @@ export const volumeCommands: readonly CliCommand[] = [
       nodeFlag,
     ],
     run: async (context) => (await import('./volumes.ts')).pruneVolumes(context),
+  },
+  {
+    type: 'command',
+    name: 'restore',
+    usage: '[OPTIONS] VOLUME [BACKUP]',
+    short: 'Restore, test or download a backup of a volume',
+    arguments: between(1, 2),
+    flags: [
+      {
+        name: 'output',
+        short: 'o',
+        kind: 'string',
+        help: 'Write the backup to a file ("-" for standard output) instead of restoring it',
+      },
+      { name: 'verify', kind: 'bool', help: 'Test the backup without changing the volume' },
+      ...backupFlags,
+    ],
+    run: async (context) => (await import('./volume-backups.ts')).restoreVolume(context),
   },
   {
     type: 'command',

@@ -12,6 +12,7 @@ import { id, optional, struct, text } from '../../../net/wire/check.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import type { NodeStreams } from '../../peers/node-streams.ts'
 import { asDuplex } from '../../peers/stream-duplex.ts'
+import { directoryKind } from '../backups/stream-kinds.ts'
 import { serveDirectory } from './remote-store.ts'
 
 export interface BackupDirectoriesOptions {
@@ -29,7 +30,6 @@ interface Header {
   readonly userId?: NodeId | undefined
 }
 
-const kind = 'volume.directory'
 const readHeader = struct<Header>('header', {
   path: text(4096),
   fromId: id<NodeId>,
@@ -111,7 +111,7 @@ export class BackupDirectories {
     const { ownId, streams } = this.#options
     const header: Header = { path: target.location.path, fromId: ownId, userId }
     try {
-      const stream = await streams.open(nodeId, { kind, header, signal })
+      const stream = await streams.open(nodeId, { kind: directoryKind, header, signal })
       await stream.read()
       return stream
     } catch (cause) {

@@ -1,0 +1,166 @@
+// Serves the routes for the backups of a volume. The manager looks up the volume's node, service and
+// target, and the node does the work. All routes accept `node` and `target`, and the last three
+// accept `backup`, which is a backup's ID.
+//
+//   GET  /skep/volumes/{name}/backups     a JSON array
+//   POST /skep/volumes/{name}/backup      lines of JSON (net/wire/backup-messages.ts); if the job
+//   POST /skep/volumes/{name}/download    fails after the first line, the last line is {"Error": ...}
+//   POST /skep/volumes/{name}/restore
+//   POST /skep/volumes/{name}/verify
+
+import { defined } from '../../../core/base/defined.ts'
+import { CodedError, reasonOf } from '../../../core/base/error.ts'
+import { asId, type NodeId } from '../../../core/base/id.ts'
+import { checkRestored } from '../../../core/command/storage/move.ts'
+import { pauseOf } from '../../../core/control/storage/group-policy.ts'
+import { volumeUses } from '../../../core/control/storage/volume-uses.ts'
+import { backupOrderOf } from '../../../core/machine/storage/order-feed.ts'
+import type { Labels } from '../../../core/object/meta.ts'
+import {
+  backupKeepLabel,
+  backupPolicyOf,
+  backupTargetLabel,
+} from '../../../core/object/storage/storage-labels.ts'
+import type { Task } from '../../../core/object/task.ts'
+import { cleanPath } from '../../../core/object/task-storage.ts'
+import { describeVolume, isDirectoryName } from '../../../core/object/volume.ts'
+import { supportsStorage } from '../../../core/schedule/features.ts'
+import { trialTask } from '../../../core/schedule/placement-check.ts'
+import { directoryNodeOf, targetOf } from '../../../core/store/backup-targets.ts'
+import type { View } from '../../../core/store/view.ts'
+import { nameOfNode } from '../../../core/store/volume-groups.ts'
+import type { BackupJson, BackupRequest } from '../../../net/wire/backup-messages.ts'
+import { drained } from '../../base/drained.ts'
+import type { ClusterRequestContext } from '../cluster-context.ts'
+import { param, sendJson } from '../http/request-context.ts'
+import { readView } from '../read-view.ts'
+
+const jobs = ['backup', 'download', 'restore', 'verify'] as const
+
+export async function listBackups(call: ClusterRequestContext): Promise<void> {
+  const { nodeId, request } = plan(call, await readView(call), 'list')
+  const backups: BackupJson[] = []
+  await call.api.backend.runBackupRequest(nodeId, request, {
+    send: async ({ Backup }) => void (Backup && backups.push(Backup)),
+    signal: call.signal,
+  })
+  sendJson(call, 200, backups)
+}
+
+export async function runBackupJob(call: ClusterRequestContext): Promise<void> {
+  const type = jobs.find((each) => each === param(call, 1))
+  if (type === undefined) throw new CodedError('not-found', 'page not found')
+  const { api, response, signal } = call
+  const view = type === 'restore' ? await api.backend.read() : await readView(call)
+  const { name, nodeId, request } = plan(call, view, type)
+  const restored = { type: 'volume.restored', name, nodeId } as const
+  if (type === 'restore') checkRestored(view, restored)
+  const send = async (message: object): Promise<void> => {
+    if (response.writableEnded) return
+    if (!response.headersSent) response.writeHead(200, { 'Content-Type': 'application/x-ndjson' })
+    if (!response.write(`${JSON.stringify(message)}\n`)) await drained(response)
+  }
+  try {
+    await api.backend.runBackupRequest(nodeId, request, { send, signal })
+    if (type === 'restore') await api.backend.submit(restored)
+  } catch (error) {
+    if (!response.headersSent) throw error
+    await send({ Error: reasonOf(error) })
+  }
+  response.end()
+}
+
+/** Chooses the node that does the work, and builds its request. */
+function plan(
+  call: ClusterRequestContext,
+  view: View,
+  type: BackupRequest['type'],
+): { readonly name: string; readonly nodeId: NodeId; readonly request: BackupRequest } {
+  const name = readName(param(call))
+  const [asked, backupId] = [call.query.get('node'), call.query.get('backup') ?? undefined]
+  const target = call.query.get('target') ?? undefined
+  if (target === '') throw new CodedError('invalid-argument', 'the name of the target is empty')
+  if (backupId !== undefined && !/^([0-9a-f]{4,64}|latest)$/.test(backupId)) {
+    const text = `"${backupId}" is not the ID of a backup; see "agent volume backups ${name}"`
+    throw new CodedError('invalid-argument', text)
+  }
+  const ownId = asId<NodeId>(call.api.backend.state().nodeId ?? '')
+  const holders = holdersOf(view, name)
+  if (asked === null && holders.length > 1) {
+    const names = holders.map((id) => nameOfNode(view, id)).sort()
+    const text = `${describeVolume(name)} exists on several nodes (${names.join(', ')}); select one with --node`
+    throw new CodedError('invalid-argument', text)
+  }
+  const nodeId = asked === null ? (holders[0] ?? ownId) : asId<NodeId>(asked)
+  if (type === 'backup' && !holders.includes(nodeId)) {
+    const where = asked === null ? 'in the cluster' : `on ${nameOfNode(view, nodeId)}`
+    const text = `${describeVolume(name)} is not in use ${where}; see "agent volume ls"`
+    throw new CodedError('not-found', text)
+  }
+  const all = volumeUses(view).filter(({ names }) => names.includes(name))
+  const uses = all.some((use) => use.nodeId === nodeId)
+    ? all.filter((use) => use.nodeId === nodeId)
+    : all
+  const user = withBackupLabels(
+    uses.length > 0 ? uses.map(({ task }) => task) : plannedTasks(view, name),
+  )
+  const labels: Labels = { ...user?.serviceLabels, ...defined({ [backupTargetLabel]: target }) }
+  const { targetName, schedule } = backupPolicyOf(labels)
+  directoryNodeOf(view, targetOf(view, targetName))
+  const task = { serviceName: '', slot: 1, ...user, serviceLabels: labels, nodeId }
+  // The volumes of one task are read in the same pause, so they are backed up and tested together.
+  const together = uses.find((use) => use.task === user)?.names ?? []
+  const names = new Set([name, ...(type === 'backup' || type === 'verify' ? together : [])])
+  const request: BackupRequest = {
+    type,
+    backups: [...names].map((each) => backupOrderOf(view, { name: each, task })),
+    pause: pauseOf(uses),
+    // A manual backup must not displace today's scheduled one, which the user may want to restore.
+    isPruning: schedule === undefined && (labels[backupKeepLabel] ?? '') !== '',
+    tasks: user === undefined ? [] : [user],
+    ...defined({ backupId }),
+  }
+  const refusal = refusalOf(view, nodeId)
+  if (refusal !== undefined && type !== 'list' && type !== 'download') throw refusal
+  return { name, nodeId: refusal === undefined ? nodeId : ownId, request }
+}
+
+function readName(name: string): string {
+  if (isDirectoryName(name) ? cleanPath(name) !== '/' : /^[a-zA-Z0-9][\w.-]+$/.test(name)) {
+    return isDirectoryName(name) ? cleanPath(name) : name
+  }
+  throw new CodedError('invalid-argument', `"${name}" is not the name of a volume or directory`)
+}
+
+/** Returns the nodes on which tasks have used the volume, or else all nodes that have it. */
+function holdersOf(view: View, name: string): readonly NodeId[] {
+  const all = view.get('volume', name)?.places.filter(({ isMade }) => isMade) ?? []
+  const used = all.filter(({ slots }) => slots.length > 0)
+  return (used.length > 0 ? used : all).map(({ nodeId }) => nodeId)
+}
+
+/** Returns a task of each service that mounts the volume, for a volume that does not exist yet. */
+function plannedTasks(view: View, name: string): readonly Task[] {
+  return view
+    .all('service')
+    .filter(({ spec }) => spec.task.container.mounts?.some(({ source }) => source === name))
+    .map(({ id, spec }) => trialTask(spec, id))
+}
+
+/** Returns the first task, but prefers a task whose service has labels for backups. */
+function withBackupLabels(tasks: readonly Task[]): Task | undefined {
+  const hasLabels = ({ serviceLabels }: Task): boolean =>
+    Object.keys(serviceLabels).some((key) => key.startsWith('skep.backup.'))
+  return tasks.find(hasLabels) ?? tasks[0]
+}
+
+function refusalOf(view: View, nodeId: NodeId): CodedError | undefined {
+  const [node, name] = [view.get('node', nodeId), nameOfNode(view, nodeId)]
+  if (node?.status.state !== 'ready') {
+    const text = `node ${name} is ${node?.status.state ?? 'not in the cluster'}; wait until it is ready, or restore the backup on another node with "agent volume restore --node NODE"`
+    return new CodedError('unavailable', text)
+  }
+  if (supportsStorage(node)) return undefined
+  const text = `node ${name} runs an older agent that cannot back up or restore volumes; run "agent upgrade"`
+  return new CodedError('failed-precondition', text)
+}

@@ -1,0 +1,116 @@
+// Implements `volume backup`, `volume backups` and `volume restore`.
+
+import { formatHumanDuration, parseTime } from '../../../core/base/time.ts'
+import type { Query } from '../api.ts'
+import { type CommandContext, exitError } from '../command.ts'
+import { readJsonLines } from '../json-lines.ts'
+import { type ListForm, type ListRow, listFormat, writeList } from '../output/list.ts'
+import { progressWriter } from '../output/progress-lines.ts'
+import { formatDecimalBytes } from '../output/units.ts'
+import { nodeQuery } from './volumes.ts'
+
+/** One line of a response (see net/wire/backup-messages.ts). */
+interface MessageJson {
+  readonly Status?: string
+  readonly Current?: number
+  readonly Total?: number
+  readonly Message?: string
+  readonly Data?: string
+  readonly Error?: string
+}
+
+interface BackupJson {
+  readonly ID: string
+  readonly CreatedAt: string
+  readonly Hostname: string
+  readonly Type: string
+  readonly Size?: number
+}
+
+const backupForm: ListForm = {
+  typeName: '*formatter.backupContext',
+  headings: {
+    ID: 'ID',
+    CreatedAt: 'CREATED AT',
+    CreatedSince: 'CREATED',
+    Node: 'NODE',
+    Type: 'TYPE',
+    Size: 'SIZE',
+  },
+  table: 'table {{.ID}}\t{{.CreatedAt}}\t{{.CreatedSince}}\t{{.Node}}\t{{.Type}}\t{{.Size}}',
+}
+
+export async function backUpVolume(context: CommandContext): Promise<undefined> {
+  for await (const _ of follow(context, 'backup'));
+  return undefined
+}
+
+export async function listBackups(context: CommandContext): Promise<undefined> {
+  const { api, flags, io } = context
+  const query = await queryOf(context)
+  const backups = await api.get<readonly BackupJson[]>(pathOf(context, 'backups'), { query })
+  const rowOf = ({ ID, CreatedAt, Hostname, Type, Size }: BackupJson): ListRow => ({
+    fields: {
+      ID: ID.slice(0, 8),
+      CreatedAt: `${CreatedAt.slice(0, 19).replace('T', ' ')} UTC`,
+      CreatedSince: `${formatHumanDuration(io.now() - (parseTime(CreatedAt) ?? 0))} ago`,
+      Node: Hostname,
+      Type,
+      Size: Size === undefined ? 'N/A' : formatDecimalBytes(Size),
+    },
+  })
+  const how = { format: flags.text('format'), isQuiet: flags.isOn('quiet') }
+  const rows = backups.map(rowOf).reverse()
+  writeList(io.stdout, { form: backupForm, format: listFormat(backupForm, how), rows })
+  return undefined
+}
+
+export async function restoreVolume(context: CommandContext): Promise<undefined> {
+  const { flags, io } = context
+  const file = flags.text('output')
+  if (!flags.isSet('output')) {
+    for await (const _ of follow(context, flags.isOn('verify') ? 'verify' : 'restore'));
+  } else if (flags.isOn('verify')) {
+    throw exitError('--verify and --output cannot be used together', 1)
+  } else if (file === '' || (file === '-' && io.stdout.isTty)) {
+    throw exitError('--output needs a file name, or "-" with a redirected standard output', 1)
+  } else if (file !== '-') await io.saveFile(file, follow(context, 'download'))
+  else {
+    for await (const bytes of follow(context, 'download')) {
+      io.stdout.write(bytes)
+      await io.stdout.drained()
+    }
+  }
+  return undefined
+}
+
+/** Starts a job, prints its messages, and yields its data. Progress is shown only on a terminal. */
+async function* follow(context: CommandContext, action: string): AsyncGenerator<Uint8Array> {
+  const { api, args, io } = context
+  const output = action === 'download' ? io.stderr : io.stdout
+  const write = progressWriter(output, { isQuiet: false })
+  const query = { ...(await queryOf(context)), backup: args[1] }
+  const { body } = await api.stream('POST', pathOf(context, action), { query })
+  for await (const { value } of readJsonLines<MessageJson>(body)) {
+    const { Status, Current = 0, Total = 0, Message, Data } = value
+    if (value.Error !== undefined) throw exitError(value.Error, 1)
+    if (Data !== undefined) yield Buffer.from(Data, 'base64')
+    if (Message !== undefined) write({ id: '', message: Message })
+    if (Status === undefined || !output.isTty) continue
+    const sizes = [Current, Total]
+      .filter((size) => size > 0)
+      .map((size) => formatDecimalBytes(size))
+    write({ id: args[0] ?? '', action: `${Status} ${sizes.join(' of ')}` })
+  }
+}
+
+function pathOf({ args: [name = ''] }: CommandContext, action: string): string {
+  if (name === '') throw exitError('the name of the volume is empty', 1)
+  return `/skep/volumes/${encodeURIComponent(name)}/${action}`
+}
+
+async function queryOf(context: CommandContext): Promise<Query> {
+  const { flags } = context
+  const target = flags.isSet('target') ? flags.text('target') : undefined
+  return { ...(await nodeQuery(context)), target }
+}

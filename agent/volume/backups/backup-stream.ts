@@ -1,0 +1,73 @@
+// Sends a backup request from a manager to another node, and serves it there.
+// net/wire/backup-messages.ts describes the messages.
+
+import { assert } from '../../../core/base/assert.ts'
+import { CodedError } from '../../../core/base/error.ts'
+import type { NodeId } from '../../../core/base/id.ts'
+import { parseJson } from '../../../core/base/loose-json.ts'
+import { untilAborted } from '../../../net/base/abort.ts'
+import { readBytes, readLines, type SizeLimit } from '../../../net/base/streams.ts'
+import {
+  type BackupClient,
+  type BackupRequest,
+  messageCharactersMax,
+  readBackupMessage,
+  readBackupRequest,
+  type SendMessage,
+} from '../../../net/wire/backup-messages.ts'
+import { decode, encode } from '../../../net/wire/codec.ts'
+import type { MuxStream } from '../../../net/wire/mux-stream.ts'
+import type { NodeStreams } from '../../peers/node-streams.ts'
+import type { BackupDirectories } from '../stores/directory-streams.ts'
+import type { NodeBackups } from './node-backups.ts'
+import { targetOf } from './operations.ts'
+import { backupKind } from './stream-kinds.ts'
+
+const requestBytesMax = 16 * 1024 * 1024
+
+/** Resolves when the node has carried out the request, and rejects with the node's error. */
+export async function askNode(
+  node: {
+    readonly id: NodeId
+    readonly streams: NodeStreams
+    readonly directories: BackupDirectories
+  },
+  request: BackupRequest,
+  { send, signal }: BackupClient,
+): Promise<void> {
+  const [first] = request.backups
+  assert(first !== undefined, 'a request names a volume')
+  const access = { target: targetOf(first), nodeId: first.targetNodeId, userId: node.id }
+  const ask = async (): Promise<void> => {
+    const stream = await node.streams.open(node.id, { kind: backupKind, header: {}, signal })
+    await untilAborted(exchange(stream, request, send), signal).finally(() => stream.reset())
+  }
+  await node.directories.withAccess(access, ask, signal)
+}
+
+async function exchange(
+  stream: MuxStream,
+  request: BackupRequest,
+  send: SendMessage,
+): Promise<void> {
+  await stream.write(encode(request))
+  stream.end()
+  for await (const line of readLines(stream, limitOf(messageCharactersMax))) {
+    await send(readBackupMessage(parseJson(line)))
+  }
+}
+
+export async function serveManager(
+  stream: MuxStream,
+  backups: Pick<NodeBackups, 'serve'>,
+): Promise<void> {
+  const request = readBackupRequest(decode(await readBytes(stream, limitOf(requestBytesMax))))
+  const send: SendMessage = (message) => stream.write(Buffer.from(`${JSON.stringify(message)}\n`))
+  await backups.serve(request, { send, signal: stream.signal })
+  stream.end()
+}
+
+function limitOf(sizeMax: number): SizeLimit {
+  const text = `a message of a backup job exceeds the limit of ${sizeMax} bytes`
+  return { sizeMax, error: () => new CodedError('too-large', text) }
+}

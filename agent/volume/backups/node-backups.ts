@@ -1,0 +1,186 @@
+// Runs this node's backup jobs one at a time, both on their schedule and at a manager's request, and
+// reports their results.
+
+import { rm } from 'node:fs/promises'
+import { defined } from '../../../core/base/defined.ts'
+import { CodedError, reasonOf } from '../../../core/base/error.ts'
+import type { Log } from '../../../core/base/log-record.ts'
+import { minuteMs } from '../../../core/base/time.ts'
+import type { GroupOrder } from '../../../core/object/storage/storage-order.ts'
+import { describeVolume } from '../../../core/object/volume.ts'
+import { createSemaphore } from '../../../net/base/semaphore.ts'
+import type { BackupClient, BackupRequest, SendMessage } from '../../../net/wire/backup-messages.ts'
+import { DockerClient } from '../../containers/docker/docker-client.ts'
+import type { Damages } from '../../storage/damage.ts'
+import { realDisk } from '../../storage/disk.ts'
+import { DurableFiles } from '../../storage/durable-files.ts'
+import type { ReportSender } from '../report-sender.ts'
+import type { Snapshot } from '../restic/snapshots.ts'
+import { Operation, type OperationParts } from './operations.ts'
+import { BackupSchedule } from './schedule.ts'
+import { Staging } from './staging.ts'
+import { removeTestContainer } from './test-container.ts'
+
+export interface NodeBackupsOptions
+  extends Pick<OperationParts, 'ownId' | 'access' | 'directories' | 'clock'> {
+  readonly schedulePath: string
+  readonly stagingPath: string
+  readonly spool: string
+  readonly socketPath: string
+  readonly reports: Pick<ReportSender, 'report'>
+  readonly damages: Damages
+  readonly log: Log
+}
+
+/** The schedule is checked at least this often, because the date can be stepped at any time. */
+const checkMsMax = minuteMs
+const settleRetryMs = 5_000
+
+export class NodeBackups {
+  readonly #options: NodeBackupsOptions
+  readonly #parts: OperationParts
+  readonly #schedule: BackupSchedule
+  readonly #turns = createSemaphore(1)
+  readonly #closing = new AbortController()
+  #groups: readonly GroupOrder[] = []
+  #running: { readonly request: BackupRequest; readonly abort: AbortController } | undefined
+  #isChecking = false
+  #cancelCheck: (() => void) | undefined
+
+  constructor(options: NodeBackupsOptions) {
+    const { ownId, access, directories, spool, clock, damages, log } = options
+    const files = new DurableFiles({ disk: realDisk, damages, log })
+    const client = new DockerClient(options.socketPath)
+    const testName = `skep-test-restore-${ownId}`
+    const staging = new Staging({
+      access,
+      files,
+      clock,
+      path: options.stagingPath,
+      removeUsers: (signal) => removeTestContainer(client, testName, signal),
+      closing: this.#closing.signal,
+    })
+    this.#options = options
+    this.#parts = { ownId, access, directories, staging, client, spool, testName, clock }
+    this.#schedule = new BackupSchedule(clock, files, options.schedulePath)
+    this.#checkAfter(0)
+  }
+
+  assign(groups: readonly GroupOrder[]): void {
+    this.#groups = groups
+    this.#schedule.setOrders(groups)
+    const refusal = this.#running && this.#refusalOf(this.#running.request)
+    if (refusal !== undefined) this.#running?.abort.abort(refusal)
+    this.#checkAfter(0)
+  }
+
+  /** Carries out a manager's request. A listing does not wait for other jobs. */
+  async serve(request: BackupRequest, { send, signal: caller }: BackupClient): Promise<void> {
+    const signal = AbortSignal.any([caller, this.#closing.signal])
+    if (request.type === 'list') {
+      await new Operation(this.#parts, request, { send, signal }).run()
+      return
+    }
+    if (this.#running !== undefined) await send({ Status: 'Waiting for another job on the node' })
+    const work = (): Promise<void> => this.#run(request, send, signal)
+    await this.#turns.run(work, signal).finally(() => this.#checkAfter(0))
+  }
+
+  /** Cancels the running job, and resolves when its containers have continued. */
+  async close(): Promise<void> {
+    this.#closing.abort(new CodedError('unavailable', 'the agent is stopping'))
+    this.#cancelCheck?.()
+    await this.#turns.run(() => this.#parts.client.close(), new AbortController().signal)
+  }
+
+  #checkAfter(ms: number): void {
+    this.#cancelCheck?.()
+    if (this.#closing.signal.aborted || this.#isChecking) return
+    this.#cancelCheck = this.#options.clock.after(ms, async () => {
+      this.#isChecking = true
+      const checking = this.#turns.run(() => this.#check(), this.#closing.signal)
+      const waitMs = await checking.catch(() => settleRetryMs)
+      this.#isChecking = false
+      if (waitMs !== undefined) this.#checkAfter(Math.min(waitMs, checkMsMax))
+    })
+  }
+
+  /** Runs a job that is due. Returns the time until the next check, if one is needed. */
+  async #check(): Promise<number | undefined> {
+    await this.#settle().catch(() => undefined)
+    const { job, waitMs } = this.#schedule.next() ?? {}
+    if (job === undefined || waitMs === undefined || waitMs > 0) {
+      return this.#parts.staging.isUnsettled ? settleRetryMs : waitMs
+    }
+    const { type, backups, pause } = job
+    const request = { type, backups, pause, isPruning: true, tasks: [] }
+    await this.#run(request, async () => undefined, this.#closing.signal)
+    return 0
+  }
+
+  async #run(request: BackupRequest, send: SendMessage, caller: AbortSignal): Promise<void> {
+    const refusal = this.#refusalOf(request)
+    if (refusal !== undefined) throw refusal
+    const abort = new AbortController()
+    const signal = AbortSignal.any([caller, abort.signal])
+    this.#running = { request, abort }
+    try {
+      await this.#settle()
+      this.#report(request, await new Operation(this.#parts, request, { send, signal }).run())
+    } catch (error) {
+      if (signal.aborted) throw signal.reason
+      this.#report(request, [], reasonOf(error))
+      throw error
+    } finally {
+      await this.#settle().catch(() => undefined)
+      this.#running = undefined
+    }
+  }
+
+  async #settle(): Promise<void> {
+    try {
+      await rm(this.#parts.spool, { recursive: true, force: true })
+      await this.#parts.staging.settle()
+    } catch (cause) {
+      const text = `an earlier restore could not be finished or cleaned up: ${reasonOf(cause)}`
+      this.#options.log('warn', 'backup.cleanup-failed', { reason: reasonOf(cause) })
+      throw new CodedError('unavailable', text, { cause })
+    }
+  }
+
+  /** Returns an error if a volume of the request is a copy, or is about to leave this node. */
+  #refusalOf({ type, backups }: BackupRequest): CodedError | undefined {
+    const taken = this.#groups
+      .filter((order) => order.type !== 'primary' || order.move?.isFlushing === true)
+      .flatMap(({ names }) => names)
+    const found = backups.find(({ name }) => taken.includes(name))
+    if (found === undefined || type === 'download') return undefined
+    const text = `${describeVolume(found.name)} is being moved or is a copy on this node; see "agent volume ls"`
+    return new CodedError('conflict', text)
+  }
+
+  /** Reports the result of a job that a schedule requires, even if a user has started it. */
+  #report(request: BackupRequest, snapshots: readonly Snapshot[], error?: string): void {
+    const { reports, log } = this.#options
+    const { type, backups, backupId } = request
+    const volumes = backups.map(({ name }) => name).join(',')
+    if (error === undefined) log('info', 'backup.job-done', { type, volumes })
+    else log('warn', 'backup.job-failed', { type, volumes, reason: error })
+    if ((type !== 'backup' && type !== 'verify') || backupId !== undefined) return
+    for (const order of this.#groups.filter((each) => each.type === 'primary')) {
+      const own = order.backups.filter(({ name, policy }) =>
+        backups.some((each) => each.name === name && each.policy.targetName === policy.targetName),
+      )
+      if (own.length > 0) this.#schedule.finish({ type, backups }, error === undefined)
+      for (const { name } of own) {
+        const sizeBytes = snapshots[backups.findIndex((each) => each.name === name)]?.sizeBytes
+        const result = { name, ageMs: 0, ...defined({ error, sizeBytes }) }
+        const kind = type === 'backup' ? 'backed-up' : 'verified'
+        reports.report(
+          { id: order.id, epoch: order.epoch, type: kind, ...result },
+          { isUrgent: true },
+        )
+      }
+    }
+  }
+}

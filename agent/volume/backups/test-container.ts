@@ -1,0 +1,128 @@
+// Starts a clone of a task's container on restored data, and waits until the clone is healthy. The
+// clone has no network, ports, devices or host namespaces. It can read the task's secrets and its
+// read-only bind mounts. Every other volume or directory is replaced by an empty volume.
+
+import { statSync } from 'node:fs'
+import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
+import { minuteMs } from '../../../core/base/time.ts'
+import { isSystemPath, isWithin } from '../../../core/object/task-storage.ts'
+import { readBytes } from '../../../net/base/streams.ts'
+import type { Clock } from '../../base/clock.ts'
+import { FrameDecoder } from '../../base/log-frames.ts'
+import type { DockerClient } from '../../containers/docker/docker-client.ts'
+import { excerptOf, sourceOf } from './task-containers.ts'
+
+export interface TestContainer {
+  readonly name: string
+  /** The ID of the container to clone. */
+  readonly originalId: string
+  /** Maps each volume or directory to the one that holds its restored data. */
+  readonly restored: ReadonlyMap<string, string>
+  readonly clock: Clock
+}
+
+/** A container without a health check passes if it runs for this long. */
+const survivalMs = 10_000
+const healthyMsMax = 60 * minuteMs
+const pollMs = 500
+
+const configFields = ['Hostname', 'User', 'Env', 'Cmd', 'Entrypoint', 'WorkingDir', 'Healthcheck']
+const hostFields = [
+  ...['CapAdd', 'CapDrop', 'GroupAdd', 'Init', 'ReadonlyRootfs', 'SecurityOpt', 'ShmSize'],
+  ...['Memory', 'MemorySwap', 'NanoCpus', 'PidsLimit', 'Ulimits'],
+]
+
+/** Resolves with a sentence that says what was tested. The caller removes the container. */
+export async function runTestContainer(
+  client: DockerClient,
+  { name, originalId, restored, clock }: TestContainer,
+  signal: AbortSignal,
+): Promise<string> {
+  const inspect = async (id: string): Promise<JsonRecord> =>
+    record(await client.call({ method: 'GET', path: `/containers/${id}/json` }, signal))
+  const body = cloneRequest(await inspect(originalId), restored)
+  // An aborted request could still create the container after the caller has tried to remove it.
+  const create = { method: 'POST', path: '/containers/create', query: { name }, body } as const
+  await client.slowCall(create, new AbortController().signal)
+  await client.slowCall({ method: 'POST', path: `/containers/${name}/start` }, signal)
+  const fail = async (problem: string): Promise<never> => {
+    const log = excerptOf(await lastLines(client, name, signal).catch(() => ''))
+    throw new CodedError('engine', `a container with the restored data ${problem}${log}`)
+  }
+  for (const startMs = clock.steadyMs(); ; await clock.sleep(pollMs, signal)) {
+    const { Running, ExitCode, Health } = record((await inspect(name))['State'])
+    const [health, elapsedMs] = [text(record(Health)['Status']), clock.steadyMs() - startMs]
+    if (Running !== true) await fail(`exited with code ${ExitCode}`)
+    if (health === 'healthy') return 'A container became healthy with the restored data.'
+    if (health === 'unhealthy') await fail('failed its health check')
+    if (elapsedMs > healthyMsMax) await fail('did not become healthy within one hour')
+    if (health === '' && elapsedMs >= survivalMs) {
+      return `A container without a health check ran for ${survivalMs / 1000} seconds with the restored data.`
+    }
+  }
+}
+
+/** Removes the container and its anonymous volumes, if it exists. */
+export async function removeTestContainer(
+  client: DockerClient,
+  name: string,
+  signal: AbortSignal,
+): Promise<void> {
+  const query = { force: true, v: true }
+  try {
+    await client.slowCall({ method: 'DELETE', path: `/containers/${name}`, query }, signal)
+  } catch (error) {
+    if (!hasCode(error, 'not-found')) throw error
+  }
+}
+
+/** Returns the body of POST /containers/create for the clone of an inspected container. */
+export function cloneRequest(original: JsonRecord, restored: TestContainer['restored']): object {
+  const pick = (from: JsonRecord, names: readonly string[]): JsonRecord =>
+    Object.fromEntries(names.map((name) => [name, from[name] ?? undefined]))
+  const host = record(original['HostConfig'])
+  const Mounts = list(host['Mounts']).flatMap((mount) => isolate(record(mount), restored))
+  return {
+    ...pick(record(original['Config']), configFields),
+    Image: original['Image'],
+    HostConfig: {
+      ...pick(host, hostFields),
+      NetworkMode: 'none',
+      LogConfig: { Type: 'json-file' },
+      Mounts,
+    },
+  }
+}
+
+function isolate(mount: JsonRecord, restored: TestContainer['restored']): readonly JsonRecord[] {
+  const { Type, Target, ReadOnly, VolumeOptions } = mount
+  if (Type !== 'bind' && Type !== 'volume') return [mount]
+  const source = sourceOf(mount)
+  const Source = restored.get(source)
+  if (Source !== undefined) {
+    const { Subpath } = record(VolumeOptions)
+    const options = Type === 'volume' ? { VolumeOptions: { NoCopy: true, Subpath } } : {}
+    return [{ Type, Source, Target, ReadOnly, ...options }]
+  }
+  const empty = [{ Type: 'volume', Target }]
+  if (Type === 'volume') return empty
+  const stats = statSync(source, { throwIfNoEntry: false })
+  const overlaps = (name: string): boolean => isWithin(name, source) || isWithin(source, name)
+  // A read-only mount does not prevent connections to a socket or writes to a device.
+  const isSafe =
+    stats?.isFile() === true ||
+    (stats?.isDirectory() === true && ReadOnly === true && !isSystemPath(source))
+  if (isSafe && ![...restored.keys()].some(overlaps)) return [{ ...mount, ReadOnly: true }]
+  return stats?.isDirectory() === true ? empty : []
+}
+
+async function lastLines(client: DockerClient, name: string, signal: AbortSignal): Promise<string> {
+  const query = { stdout: true, stderr: true, tail: 3 }
+  const log = await client.stream(
+    { method: 'GET', path: `/containers/${name}/logs`, query },
+    signal,
+  )
+  const frames = [...new FrameDecoder().push(await readBytes(log.body))]
+  return Buffer.concat(frames.map(({ bytes }) => bytes)).toString()
+}

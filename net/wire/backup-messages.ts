@@ -1,0 +1,92 @@
+// The messages of the stream on which a manager asks a node to work with the backups of a volume.
+// The manager sends one request and ends its direction. The node responds with lines of JSON, which
+// the API passes on to the client, and ends the stream after a success or resets it with an error.
+
+import { limits } from '../../core/base/limits.ts'
+import type { PausePolicy } from '../../core/object/storage/storage-labels.ts'
+import type { BackupOrder } from '../../core/object/storage/storage-order.ts'
+import type { Task } from '../../core/object/task.ts'
+import {
+  count,
+  flag,
+  list,
+  oneOf,
+  optional,
+  readFields,
+  shown,
+  struct,
+  text,
+  trusted,
+} from './check.ts'
+
+export interface BackupRequest {
+  readonly type: 'backup' | 'list' | 'download' | 'restore' | 'verify'
+  /** The requested volume, followed by the volumes that its service uses together with it. */
+  readonly backups: readonly BackupOrder[]
+  readonly pause: PausePolicy
+  /** The ID of a backup, or its beginning. The default is the latest backup. */
+  readonly backupId?: string
+  /** Whether the backups that the retention policy does not keep are removed. */
+  readonly isPruning: boolean
+  /** Tasks whose mounts have the options with which a restore creates a missing volume. */
+  readonly tasks: readonly Task[]
+}
+
+export interface BackupMessage {
+  /** The step that is in progress, and its progress in bytes. */
+  readonly Status?: string
+  readonly Current?: number
+  readonly Total?: number
+  /** A sentence about the result. */
+  readonly Message?: string
+  /** One entry of a list. */
+  readonly Backup?: BackupJson
+  /** A part of a download, in base64. */
+  readonly Data?: string
+}
+
+export interface BackupJson {
+  readonly ID: string
+  readonly CreatedAt: string
+  readonly Hostname: string
+  readonly Type: 'files' | 'command'
+  readonly Size?: number
+}
+
+export type SendMessage = (message: BackupMessage) => Promise<void>
+
+export interface BackupClient {
+  readonly send: SendMessage
+  /** Aborts when the client disconnects, which cancels the job. */
+  readonly signal: AbortSignal
+}
+
+export const dataBytesMax = 48 * 1024
+export const messageCharactersMax = 4 * dataBytesMax
+
+/** Only managers may send a request, so its orders and tasks are trusted like assignments. */
+export const readBackupRequest = struct<BackupRequest>('request', {
+  type: oneOf('backup', 'list', 'download', 'restore', 'verify'),
+  backups: list(trusted(readFields), limits.volumesPerNodeMax),
+  pause: trusted(readFields),
+  backupId: optional(text(64)),
+  isPruning: flag,
+  tasks: list(trusted(readFields), 1),
+})
+
+export const readBackupMessage = struct<BackupMessage>('message', {
+  Status: optional(shown(256)),
+  Current: optional(count()),
+  Total: optional(count()),
+  Message: optional(shown(16_384)),
+  Backup: optional(
+    struct<BackupJson>('backup', {
+      ID: shown(64),
+      CreatedAt: shown(64),
+      Hostname: shown(256),
+      Type: oneOf('files', 'command'),
+      Size: optional(count()),
+    }),
+  ),
+  Data: optional(text(messageCharactersMax)),
+})
