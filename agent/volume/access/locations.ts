@@ -4,12 +4,12 @@
 // same facts for pinned directories and for volumes that are bound to a directory. Otherwise an
 // empty mount point would be copied over the last good copy.
 
-import { realpath } from 'node:fs/promises'
+import { realpath, stat } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { CodedError } from '../../../core/base/error.ts'
 import { record, text } from '../../../core/base/loose-json.ts'
 import { cleanPath, isSystemPath } from '../../../core/object/task-storage.ts'
-import { describeVolume, isDirectoryName } from '../../../core/object/volume.ts'
+import { describeVolume, isDirectoryName, pinLabel } from '../../../core/object/volume.ts'
 import { inspectDirectory } from '../../containers/volume-directory.ts'
 import type { VolumeKeeper } from '../../containers/volume-keeper.ts'
 
@@ -59,6 +59,10 @@ export class VolumeLocations {
     if (isSystemPath(directory)) {
       const message = `${directory} is a system directory, so it cannot be copied, moved or restored; keep the data in a directory of its own`
       throw new CodedError('invalid-argument', message)
+    }
+    if ((await stat(directory).catch(() => undefined))?.isDirectory() === false) {
+      const message = `${path} is a file, and only directories can be copied, moved or restored; list only directories in the label ${pinLabel}, or replace the file with a config`
+      throw new CodedError('not-supported', message)
     }
     const observed = await inspectDirectory(directory)
     if (observed.type !== 'seen') return undefined
