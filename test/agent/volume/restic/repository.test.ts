@@ -1,0 +1,135 @@
+import { randomBytes } from 'node:crypto'
+import * as fs from 'node:fs'
+import t from 'tap'
+import { BlobIndex } from '../../../../agent/volume/restic/blob-index.ts'
+import { Lock, withLock } from '../../../../agent/volume/restic/lock.ts'
+import { Packs } from '../../../../agent/volume/restic/packs.ts'
+import { openOrCreateRepository } from '../../../../agent/volume/restic/repository.ts'
+import { restore } from '../../../../agent/volume/restic/restore.ts'
+import { listSnapshots, writeSnapshot } from '../../../../agent/volume/restic/snapshots.ts'
+import { CodedError } from '../../../../core/base/error.ts'
+import { minuteMs } from '../../../../core/base/time.ts'
+import { describeTree, openSite, writeAt } from './support.ts'
+
+t.test('a wrong password or a lost configuration never starts a new repository', async (t) => {
+  const site = openSite(t)
+  await site.backUp()
+  const keys = await site.access.store.list('keys')
+  const sources = [{ ...site.source, access: { ...site.access, password: 'wrong' } }]
+  await t.rejects(site.backUp({ sources }), { code: 'unauthenticated' })
+  await site.access.store.remove('config')
+  await t.rejects(site.backUp(), { code: 'damaged-data', message: /config is missing/ })
+  t.same(await site.access.store.list('keys'), keys)
+})
+
+t.test('a restore detects damage, and the next backup replaces a lost pack', async (t) => {
+  const site = openSite(t)
+  fs.writeFileSync(`${site.directory}/file`, randomBytes(100_000))
+  site.time.aheadMs = 60_000
+  await site.backUp()
+  const pack = (await site.access.store.list('data')).find((file) => file.sizeBytes > 100_000)
+  writeAt(`${site.repository}/${pack?.name}`, 5000, randomBytes(8))
+  await t.rejects(site.restore(), { code: 'damaged-data', message: /does not match/ })
+  fs.rmSync(`${site.repository}/${pack?.name}`)
+  await t.rejects(site.restore(), { code: 'damaged-data', message: /is missing/ })
+  await site.backUp()
+  t.same(describeTree(await site.restore()), describeTree(site.directory))
+})
+
+t.test('a damaged snapshot does not hide the others', async (t) => {
+  const site = openSite(t)
+  const [first, second] = [await site.backUp(), await site.backUp()]
+  fs.truncateSync(`${site.repository}/snapshots/${second.id}`, 10)
+  t.same(await listSnapshots(site.access), [first])
+})
+
+t.test('a restore needs an empty directory, but no writable store', async (t) => {
+  const site = openSite(t)
+  fs.writeFileSync(`${site.directory}/file`, 'data')
+  const { id: snapshotId } = await site.backUp()
+  const { access, directory } = site
+  await t.rejects(restore({ access, snapshotId, directory }), { code: 'conflict' })
+  const write = () => Promise.reject(new CodedError('permission-denied', 'read-only'))
+  t.same(
+    describeTree(await site.restore('latest', site.through({ write }))),
+    describeTree(directory),
+  )
+})
+
+t.test('an invalid tree is refused, and nothing is written outside the directory', async (t) => {
+  const site = openSite(t)
+  const repository = await openOrCreateRepository(site.access)
+  const file = (name: string) => ({ name, type: 'file', content: [] })
+  const addTree = async (packs: Packs, nodes: unknown) =>
+    packs.index.idOf(await packs.add('tree', Buffer.from(JSON.stringify({ nodes }))))
+  const subtree = await withLock(repository, 'append', async (lock) => {
+    const packs = await Packs.open(lock)
+    return addTree(packs, [file('escaped')]).finally(() => packs.flush())
+  })
+  const link = { name: 'link', type: 'symlink', linktarget: site.directory }
+  const cases = {
+    'a parent directory': [{ name: '..', type: 'dir', subtree }],
+    'an escaped slash': [file('..\\x2fvolume\\u002fescaped')],
+    'a path through a link': [link, file('link/escaped')],
+    'a link and a directory of one name': [link, { name: 'link', type: 'dir', subtree }],
+    'an unknown type': [{ name: 'x', type: 'door' }],
+    'a missing blob': [{ ...file('x'), content: ['0'.repeat(64)] }],
+    'no list': 7,
+  }
+  for (const [name, nodes] of Object.entries(cases)) {
+    const { id } = await withLock(repository, 'append', async (lock) => {
+      const packs = await Packs.open(lock)
+      const tree = await addTree(packs, nodes)
+      return writeSnapshot(packs, { timeMs: 0, path: '/data', tree, sizeBytes: 0, isStream: false })
+    })
+    await t.rejects(site.restore(id), { code: 'damaged-data' }, name)
+  }
+  t.same(fs.readdirSync(site.directory), [])
+})
+
+t.test('the index finds every blob after it has grown', async (t) => {
+  const index = new BlobIndex()
+  const ids = Array.from({ length: 5000 }, () => randomBytes(32).toString('hex'))
+  for (const [offset, id] of ids.entries()) index.put({ id, type: 'data', offset, length: 40 }, 0)
+  t.ok(ids.every((id, at) => index.positionOf(index.require('data', id)).offset === at))
+  t.ok(ids.every((id, row) => index.idOf(row) === id && index.find('tree', id) === undefined))
+})
+
+t.test('locks', async (t) => {
+  const open = async (t: Parameters<typeof openSite>[0]) => {
+    const site = openSite(t)
+    const ours = await openOrCreateRepository(site.access)
+    return { site, ours, theirs: { ...ours, nodeId: 'b', hostname: 'n2' } }
+  }
+  const nothing = async () => {}
+
+  await t.test('only an exclusive lock conflicts with other locks', async (t) => {
+    const { ours, theirs } = await open(t)
+    await withLock(theirs, 'append', async () => {
+      await t.resolves(withLock(ours, 'append', nothing))
+      await t.rejects(withLock(ours, 'exclusive', nothing), { code: 'conflict', message: /on n2/ })
+    })
+    await withLock(theirs, 'exclusive', () => t.rejects(withLock(ours, 'read', nothing), /locked/))
+    t.same(await ours.store.list('locks'), [])
+  })
+
+  await t.test('a lock that an earlier job of this node left is removed', async (t) => {
+    const { ours } = await open(t)
+    await new Lock(ours, 'exclusive').acquire()
+    await withLock(ours, 'exclusive', nothing)
+    t.same(await ours.store.list('locks'), [])
+  })
+
+  await t.test('a lock lasts while it is renewed, and its holder notices a loss', async (t) => {
+    const { site, ours, theirs } = await open(t)
+    await withLock(theirs, 'append', async (lock) => {
+      site.time.aheadMs += 20 * minuteMs
+      await lock.renew()
+      site.time.aheadMs += 20 * minuteMs
+      await t.rejects(withLock(ours, 'exclusive', nothing), { code: 'conflict' })
+      site.time.aheadMs += 20 * minuteMs
+      await withLock(ours, 'exclusive', nothing)
+      await t.rejects(lock.confirm(), { code: 'conflict', message: /removed this job's lock/ })
+    })
+  })
+})
