@@ -87,7 +87,7 @@ async function readSnapshot(
 ): Promise<void> {
   const repository = await openRepository(access)
   await withLock(repository, 'read', async (lock) => {
-    const snapshot = findSnapshot(await readSnapshots(repository), snapshotId)
+    const snapshot = findSnapshot(await readSnapshots(repository), snapshotId, access.clock.nowMs())
     const packs = await Packs.open(lock)
     const members = membersOf(packs, await readContents(packs, snapshot))
     const totalBytes = members.reduce((sum, { entry }) => sum + entry.size, 0)

@@ -2,8 +2,9 @@
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
-import { formatTime, parseTime } from '../../../core/base/time.ts'
+import { dayMs, formatTime, parseTime } from '../../../core/base/time.ts'
 import * as check from '../../../net/wire/check.ts'
+import { systemClock } from '../../base/clock.ts'
 import { version } from '../../base/version.ts'
 import type { Packs } from './packs.ts'
 import {
@@ -41,10 +42,20 @@ export async function listSnapshots(access: RepositoryAccess): Promise<Snapshot[
   return repository === undefined ? [] : readSnapshots(repository)
 }
 
-/** Selects a snapshot by a prefix of its ID. The default is the newest. Throws `not-found`. */
-export function findSnapshot(snapshots: readonly Snapshot[], prefix = 'latest'): Snapshot {
+/**
+ * Selects a snapshot by a prefix of its ID. Throws `not-found`. The default is the newest snapshot,
+ * but one that is dated more than a day ahead comes from a wrong clock, and is the last choice.
+ */
+export function findSnapshot(
+  snapshots: readonly Snapshot[],
+  prefix = 'latest',
+  nowMs: number = systemClock.nowMs(),
+): Snapshot {
+  const plausible = snapshots.filter(({ timeMs }) => timeMs <= nowMs + dayMs)
   const matches =
-    prefix === 'latest' ? snapshots.slice(-1) : snapshots.filter(({ id }) => id.startsWith(prefix))
+    prefix === 'latest'
+      ? (plausible.length > 0 ? plausible : snapshots).slice(-1)
+      : snapshots.filter(({ id }) => id.startsWith(prefix))
   const [match] = matches
   if (match === undefined) {
     const problem = snapshots.length === 0 ? 'there are no backups' : `no such backup: ${prefix}`

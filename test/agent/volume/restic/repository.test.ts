@@ -6,9 +6,13 @@ import { Lock, withLock } from '../../../../agent/volume/restic/lock.ts'
 import { Packs } from '../../../../agent/volume/restic/packs.ts'
 import { openOrCreateRepository } from '../../../../agent/volume/restic/repository.ts'
 import { restore } from '../../../../agent/volume/restic/restore.ts'
-import { listSnapshots, writeSnapshot } from '../../../../agent/volume/restic/snapshots.ts'
+import {
+  findSnapshot,
+  listSnapshots,
+  writeSnapshot,
+} from '../../../../agent/volume/restic/snapshots.ts'
 import { CodedError } from '../../../../core/base/error.ts'
-import { minuteMs } from '../../../../core/base/time.ts'
+import { dayMs, minuteMs } from '../../../../core/base/time.ts'
 import { describeTree, openSite, writeAt } from './support.ts'
 
 t.test('a wrong password or a lost configuration never starts a new repository', async (t) => {
@@ -41,6 +45,17 @@ t.test('a damaged snapshot does not hide the others', async (t) => {
   const [first, second] = [await site.backUp(), await site.backUp()]
   fs.truncateSync(`${site.repository}/snapshots/${second.id}`, 10)
   t.same(await listSnapshots(site.access), [first])
+})
+
+t.test('a snapshot from a clock that was far ahead is not the latest', async (t) => {
+  const site = openSite(t)
+  site.time.aheadMs = 1000 * dayMs
+  const future = await site.backUp()
+  site.time.aheadMs = 5 * minuteMs
+  const present = await site.backUp()
+  const snapshots = await listSnapshots(site.access)
+  t.same(findSnapshot(snapshots), present)
+  t.same(findSnapshot(snapshots, 'latest', 0), future, 'unless this machine has no date')
 })
 
 t.test('a restore needs an empty directory, but no writable store', async (t) => {
