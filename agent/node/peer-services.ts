@@ -143,6 +143,7 @@ export class PeerServices {
     const parts = [
       ...[this.#logs, this.streams, this.attachments, this.#permits],
       this.volumeRemovals,
+      this.storageReports,
     ]
     return parts.map(({ managerHandlers }) => managerHandlers)
   }

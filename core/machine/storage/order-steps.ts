@@ -108,9 +108,9 @@ export function planRestored(
 
 /**
  * Returns the steps for a recorded volume that the managers' orders do not mention. A copy stays
- * reserved, so that no task starts with outdated or partial data. A former primary has no order
- * while its successor is promoted, so it keeps its record and its reservation too. Only a sealed
- * copy is released, because it has missed its order to become the primary.
+ * reserved, so that no task starts with outdated or partial data. A former primary keeps its record
+ * and its reservation too, because a later order must know whether the data was flushed. Only a
+ * sealed copy is released, because it has missed its order to become the primary.
  */
 export function planUnordered({ name, content, record }: LocalVolume): readonly StorageStep[] {
   if (record?.state !== 'sealed' && content !== 'absent') return []
@@ -132,6 +132,11 @@ export function recordAfterRound(order: CopyOrder, content: LocalVolume['content
 
 function planPrimary(order: PrimaryOrder, volumes: readonly LocalVolume[]): readonly StorageStep[] {
   const { id, epoch, names, move } = order
+  const flushed = { type: 'report', report: { type: 'flushed', id, epoch } } as const
+  // An abandoned move raises the epoch, so a flush of this epoch still holds.
+  const isFlushed = ({ record }: LocalVolume): boolean =>
+    record?.groupId === id && record.epoch === epoch && record.state === 'flushed'
+  if (volumes.every(isFlushed)) return [flushed]
   const steps: StorageStep[] = []
   if (volumes.some(({ record }) => record?.groupId !== id || isCopy(record))) {
     steps.push({ type: 'reset-rounds' })
@@ -143,10 +148,10 @@ function planPrimary(order: PrimaryOrder, volumes: readonly LocalVolume[]): read
     { type: 'reserve', names, reason: moveReason },
     { type: 'flush', toNodeId: move.toNodeId },
     ...volumes.map(({ name, content }): StorageStep => {
-      const flushed = { ...recordOf(order, 'flushed'), peerId: move.toNodeId }
-      return { type: 'save', names: [name], record: { ...flushed, hadFiles: content === 'filled' } }
+      const record = { ...recordOf(order, 'flushed'), peerId: move.toNodeId }
+      return { type: 'save', names: [name], record: { ...record, hadFiles: content === 'filled' } }
     }),
-    { type: 'report', report: { type: 'flushed', id, epoch } },
+    flushed,
   ]
 }
 

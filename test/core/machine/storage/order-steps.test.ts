@@ -134,6 +134,7 @@ const cases: readonly (readonly [string, GroupOrder, LocalVolume, string])[] = [
     volume({ state: 'writing' }),
     'writing reserve flush flushed report-flushed',
   ],
+  ['a flush is not undone', flush, volume({ state: 'flushed', epoch: 2 }), 'report-flushed'],
   [
     'a copy is dropped',
     drop,
@@ -181,7 +182,7 @@ t.test('a copy without an order stays reserved until its volume is removed', asy
   t.equal(outline(planUnordered(volume({ state: 'sealed' }))), 'release forget')
 })
 
-t.test('a former primary keeps its record while its successor is promoted', async (t) => {
+t.test('a former primary without an order keeps its record', async (t) => {
   t.equal(outline(planUnordered(volume({ state: 'flushed' }))), '')
   t.equal(outline(planUnordered(volume({ state: 'writing' }))), '')
 })
