@@ -90,6 +90,8 @@ export interface ControlApi {
    * empty, the cluster's unlock key or a new key is used.
    */
   readonly backup: (unlockKey: string) => Promise<BackupAnswer>
+  /** Implements POST /skep/backup/run, and returns the ID of the stored backup. */
+  readonly storeBackup: () => Promise<string>
   /**
    * Implements POST /skep/restore. This node takes the identity of the manager that is saved in the
    * backup, and becomes the only manager. The cluster starts a new epoch, as it does after every

@@ -73,6 +73,7 @@ const alerts = () => import('./skep/alerts.ts')
 const tokens = () => import('./skep/tokens.ts')
 const addresses = () => import('./skep/addresses.ts')
 const volumeBackups = () => import('./skep/volume-backups.ts')
+const backupSchedule = () => import('./skep/backup-schedule.ts')
 const upgradeFiles = () => import('./skep/upgrade-files.ts')
 
 /** The routes, in the order in which they are matched. */
@@ -100,6 +101,26 @@ export const routes: readonly Route<Shared>[] = [
   { method: 'POST', path: '/skep/paths/check', handle: checkPaths },
   { method: 'POST', path: '/skep/paths/find', handle: findPaths },
   { method: 'POST', path: '/skep/backup', handle: backupSwarm },
+  {
+    method: 'GET',
+    path: '/skep/backup/schedule',
+    handle: async (call) => (await backupSchedule()).showSchedule(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/backup/schedule',
+    handle: async (call) => (await backupSchedule()).setSchedule(call),
+  },
+  {
+    method: 'DELETE',
+    path: '/skep/backup/schedule',
+    handle: async (call) => (await backupSchedule()).removeSchedule(call),
+  },
+  {
+    method: 'POST',
+    path: '/skep/backup/run',
+    handle: async (call) => (await backupSchedule()).runBackup(call),
+  },
   { method: 'POST', path: '/skep/restore', handle: restoreSwarm },
   { method: 'GET', path: '/skep/metrics', handle: showMetrics },
   {

@@ -22,7 +22,7 @@ const ca =
  */
 export const descriptions: Readonly<Record<string, string>> = {
   backup:
-    'Saves the cluster state, including services, secrets and configs. Run this command on a manager. The backup contains neither volume data nor images, so back up your volumes separately. It is encrypted with the key in --key-file, or else with the unlock key if autolock is enabled, or else with a new key that is printed once. Use "agent restore" to restore it.',
+    'Saves the cluster state, including services, secrets and configs. Run this command on a manager. The backup contains neither volume data nor images, so back up your volumes separately. It is encrypted with the key in --key-file, or else with the unlock key if autolock is enabled, or else with a new key that is printed once. With --schedule instead of FILE, the leader stores backups in a backup target, encrypted with the key in --key-file or with a new key. Use "agent restore" to restore a backup.',
   ca,
   'config create':
     'Stores a file in the cluster, so that services can mount it with --config. The content cannot be changed later. Use a secret for sensitive data.',
@@ -62,7 +62,7 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Use this command if a node cannot find its managers because their addresses have changed. Give the address of at least one manager as HOST or HOST:PORT, or a current join token. The node keeps its identity, tasks and volumes, and remembers the addresses after a restart. Nodes on the same local network normally find each other without this command.',
   recover:
     'Use this command only if half or more of the managers are permanently lost. Run it on one remaining manager, with --dry-run first. Changes that only the lost managers had received ARE LOST. Workers reconnect automatically. The other managers become workers if they return.',
-  restore: `Restores a file written by "agent backup". You need the key of the backup, and a machine that is not part of a cluster. Changes made after the backup are lost, and volume data and images are not restored. The machine on which the backup was made must not run again. ${startsAgent}`,
+  restore: `Restores a file written by "agent backup". With --target, which names a file with the contents of the target's secret, it restores the scheduled backup with the ID BACKUP, or else the newest one. You need the key of the backup, and a machine that is not part of a cluster. Changes made after the backup are lost, and volume data and images are not restored. The machine on which the backup was made must not run again. ${startsAgent}`,
   'secret create':
     'Stores sensitive data in the cluster. A service that is given the secret with --secret reads it from /run/secrets/NAME. The content cannot be displayed or changed later.',
   'secret rm':

@@ -221,6 +221,10 @@ export class LocalControlApi implements ControlApi {
     return { bytes: makeBackup(parts, key), ...(isNew ? { unlockKey: formatUnlockKey(key) } : {}) }
   }
 
+  async storeBackup(): Promise<string> {
+    return this.#local.member().stateBackups.run()
+  }
+
   async unlockKey(): Promise<string> {
     const { unlockKey } = (await this.read()).cluster() ?? {}
     return unlockKey === undefined ? '' : formatUnlockKey(unlockKey)

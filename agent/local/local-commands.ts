@@ -13,7 +13,7 @@ import {
 } from '../base/daemon-flags.ts'
 import { ApiClient } from '../cli/api.ts'
 import type { LocalCommands } from '../cli/cli.ts'
-import { type CliCommand, type CommandContext, exactly, exitError, none } from '../cli/command.ts'
+import { between, type CliCommand, type CommandContext, exitError, none } from '../cli/command.ts'
 import { hostDefault } from '../cli/daemon-host.ts'
 import { checkFlagVersions } from '../cli/flag-versions.ts'
 import { listFormatFlag } from '../cli/flags/common-flags.ts'
@@ -147,17 +147,29 @@ async function joinLater(call: CommandContext): Promise<undefined> {
 const restoreCommandRow: CliCommand = {
   type: 'command',
   name: 'restore',
-  usage: '[OPTIONS] FILE',
+  usage: '[OPTIONS] [FILE|BACKUP]',
   short: 'Restore a cluster from a backup, with this machine as its manager',
-  arguments: exactly(1),
-  flags: [keyFileFlag, ...daemonFlagRows, serviceFlag],
-  ...startingAgent(async () => {
-    const { restoreSwarm } = await import('../cli/swarm/backup.ts')
-    return {
-      run: restoreSwarm,
-      check: async ({ args, io }) => void (await io.readFile(args[0] ?? '')),
+  arguments: between(0, 1),
+  flags: [
+    keyFileFlag,
+    { name: 'list', kind: 'bool', help: 'List the backups in the target, and restore nothing' },
+    { name: 'target', kind: 'string', help: 'File that names the backup target to read from' },
+    ...daemonFlagRows,
+    serviceFlag,
+  ],
+  isAgentStarter: true,
+  run: async (call) => {
+    const { args, flags, io } = call
+    const source = flags.isSet('target') ? await import('./restore-source.ts') : undefined
+    if (source === undefined && (args.length === 0 || flags.isOn('list'))) {
+      throw exitError('give the FILE of a backup, or name a backup target with --target FILE', 1)
     }
-  }),
+    if (flags.isOn('list')) return await source?.listStoredBackups(call)
+    const bytes = await (source?.readStoredBackup(call) ?? io.readFile(args[0] ?? ''))
+    const { restoreSwarm } = await import('../cli/swarm/backup.ts')
+    const run: CliCommand['run'] = (started) => restoreSwarm(started, bytes)
+    return await startingAgent(async () => ({ run, check: async () => undefined })).run(call)
+  },
 }
 
 const serviceUnitRow: CliCommand = {

@@ -83,6 +83,8 @@ export interface ManagerLifecycleOptions
   /** Returns additional handlers that are active only while the manager is open. */
   readonly managerHandlers: () => readonly Handlers[]
   readonly onApplied: (applied: readonly Applied[]) => void
+  /** Called when the manager has loaded its snapshot, whose objects `onApplied` does not report. */
+  readonly onOpened: () => void
   /**
    * Called after autolock is enabled or disabled. That setting determines which data the worker is
    * allowed to store on disk.
@@ -207,6 +209,7 @@ export class ManagerLifecycle {
     this.#manager = manager
     addHandlers(parts.handlers, [manager.handlers, ...parts.managerHandlers()])
     manager.host.start()
+    parts.onOpened()
     void this.#catchUp(manager)
     return manager
   }

@@ -64,6 +64,7 @@ import { PeerServices } from './peer-services.ts'
 import { reconnect } from './reconnect.ts'
 import type { Reconnection, RecoveryPlan } from './requests.ts'
 import { createServiceImages, type ServiceImages } from './service-images.ts'
+import { createStateBackupHost, type StateBackupHost } from './state-backup-host.ts'
 import { swarmTexts } from './swarm-texts.ts'
 import { createTableCatchUp, type TableCatchUp } from './table-catch-up.ts'
 import { TrustRepair } from './trust-repair.ts'
@@ -76,6 +77,7 @@ const pollMs = 50
 const keyChangeMsMax = 5_000
 
 export class ClusterNode {
+  readonly stateBackups: StateBackupHost
   readonly trust: Trust
   /** The resource usage of this node, its tasks and the other nodes. */
   readonly usage: LazyUsage
@@ -205,6 +207,14 @@ export class ClusterNode {
       hasManagerKeys: () => this.#managerKeys !== undefined,
       isLocked: () => this.isLocked,
       trouble: () => this.trouble,
+    })
+    this.stateBackups = createStateBackupHost(options, {
+      nodeId: ownId,
+      manager: () => this.#manager,
+      openedManager: () => this.#openedManager(),
+      copyState: () => this.#copyState(),
+      directories: () => this.storage.directories(),
+      signal: this.#closing.signal,
     })
     this.#lifecycle = this.#createLifecycle()
     this.#rotation = this.#createRotation()
@@ -484,7 +494,7 @@ export class ClusterNode {
    * `not-a-manager` or `no-leader`.
    */
   async backup(): Promise<BackupParts> {
-    const { leaderClient, machine } = this.#openedManager()
+    const { leaderClient } = this.#openedManager()
     await leaderClient.read()
     // Record the backup in the cluster state before copying that state, so that a restored cluster
     // knows about the backup. The leader rejects this command if it runs an older version or its
@@ -492,7 +502,11 @@ export class ClusterNode {
     await leaderClient.submit({ type: 'cluster.backedUp' }).catch((error: unknown) => {
       this.#options.log('info', 'backup.not-noted', { reason: reasonOf(error) })
     })
-    const { head: snapshot, objects } = machine.copy()
+    return this.#copyState()
+  }
+
+  #copyState(): BackupParts {
+    const { head: snapshot, objects } = this.#openedManager().machine.copy()
     return {
       madeAtMs: this.#options.clock.nowMs(),
       identity: this.identity,
@@ -813,7 +827,9 @@ export class ClusterNode {
         this.#options.onApplied(applied)
         this.#memberTable.publishChanges(applied)
         this.#upgrades.follow(applied)
+        this.stateBackups.follow()
       },
+      onOpened: () => this.stateBackups.follow(),
       onStopped: (reason) => this.#membership.managerStopped(reason),
       onSealed: () => this.#followSealing(),
       isDoubted: () => this.#membership.isRejectedAsManager,

@@ -98,6 +98,7 @@ export const unitTestsWithPrograms: readonly string[] = [
   'test/agent/cli/ssh.test.ts', // sshd and a recent Docker client
   'test/agent/cli/ui/ui.test.ts', // sshd
   'test/agent/containers/runtime/launcher/syscall-program.test.ts', // qemu
+  'test/agent/volume/stores/sftp-store.test.ts', // sshd
   'test/net/web/http2/proxied.test.ts', // h2load
 ]
 

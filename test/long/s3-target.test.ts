@@ -3,7 +3,7 @@
 
 import { execFileSync, spawn, spawnSync } from 'node:child_process'
 import { once } from 'node:events'
-import { writeFileSync } from 'node:fs'
+import { rmSync, writeFileSync } from 'node:fs'
 import { type AddressInfo, createServer } from 'node:net'
 import t from 'tap'
 import { openStore } from '../../agent/volume/stores/open-store.ts'
@@ -89,7 +89,13 @@ async function startServer(): Promise<string> {
     ...flags.map((flag, at) => `-${flag}=${ports[at]}`),
   ]
   const server = spawn(weed, args, { cwd: directory, stdio: 'ignore' })
-  process.once('exit', () => server.kill('SIGKILL'))
+  process.once('exit', () => {
+    server.kill('SIGKILL')
+    // These sockets have no flag that would move them into the test's directory.
+    for (const [at, flag] of flags.entries()) {
+      rmSync(`/tmp/seaweedfs-${flag.replace('.port.', '-')}-${ports[at]}.sock`, { force: true })
+    }
+  })
   t.teardown(() => void server.kill('SIGKILL'))
   return `http://127.0.0.1:${ports[0]}`
 }

@@ -75,13 +75,13 @@ export async function checkWithRestic(t: Test, repository: string, more = ''): P
     await restic(['backup', '--stdin'], 'from restic')
     t.match(await restic(['check', '--read-data']), 'no errors were found')
     const theirs = (await listSnapshots(access)).find(({ id }) => id !== ours.id)
-    let read = ''
+    const chunks: Buffer[] = []
     await dump({
       access,
       snapshotId: theirs?.id ?? '',
-      write: (bytes) => void (read += Buffer.from(bytes)),
+      write: (bytes) => void chunks.push(Buffer.from(bytes)),
     })
-    t.match(read, 'from restic')
+    t.match(chunks.join(''), 'from restic')
   } finally {
     await store.close()
   }

@@ -1,4 +1,5 @@
-// Produces the cluster-wide metrics of the copies and backups of volumes.
+// Produces the cluster-wide metrics of the copies and backups of volumes, and of the scheduled
+// backups of the cluster state.
 
 import type { BackupStatus } from '../../../core/object/storage/volume-group.ts'
 import type { View } from '../../../core/store/view.ts'
@@ -30,6 +31,7 @@ export function volumeMetrics(view: View, labelOf: (id: string) => string): read
   const gauge = (name: string, help: string, samples: Metric['samples']): Metric[] =>
     samples.length === 0 ? [] : [{ name: `skep_volume_${name}`, type: 'gauge', help, samples }]
   return [
+    ...stateBackupMetrics(view),
     ...gauge(
       'copy_timestamp_seconds',
       'Unix time of the state that the copy on the node holds, or 0 if the copy is incomplete.',
@@ -54,6 +56,26 @@ export function volumeMetrics(view: View, labelOf: (id: string) => string): read
       'verify_timestamp_seconds',
       'Unix time of the last successful test restore of the volume, or 0 if all have failed.',
       backups(({ verify }) => verify && seconds(verify.succeededAtMs)),
+    ),
+  ]
+}
+
+function stateBackupMetrics(view: View): readonly Metric[] {
+  const backup = view.cluster()?.stateBackup
+  if (backup === undefined) return []
+  const gauge = (name: string, help: string, value: number): Metric => ({
+    name: `skep_cluster_backup_${name}`,
+    type: 'gauge',
+    help,
+    samples: [{ labels: {}, value }],
+  })
+  const help = 'Unix time of the last stored backup of the cluster state, or 0 if there is none.'
+  return [
+    gauge('timestamp_seconds', help, seconds(backup.succeededAtMs)),
+    gauge(
+      'failed',
+      '1 if the latest backup of the cluster state failed.',
+      Number(backup.error !== undefined),
     ),
   ]
 }

@@ -13,7 +13,9 @@ import { askForKey } from './unlock-key.ts'
 const keyHeader = 'skep-key'
 
 export async function backupSwarm({ api, args, flags, io }: CommandContext): Promise<undefined> {
-  const [path = ''] = args
+  const [path] = args
+  if (path === undefined)
+    throw invalid('give a FILE to write, or one of --schedule, --now and --show')
   const keyFile = flags.text('key-file')
   const key = keyFile === '' ? '' : await readKeyFile(io, keyFile)
   let size = 0
@@ -38,9 +40,12 @@ export async function backupSwarm({ api, args, flags, io }: CommandContext): Pro
   return undefined
 }
 
-export async function restoreSwarm({ api, args, flags, io }: CommandContext): Promise<undefined> {
-  const [path = ''] = args
-  const bytes = await io.readFile(path)
+/** `stored` is a backup that was read from a backup target. Without it, the argument is a file. */
+export async function restoreSwarm(
+  { api, args, flags, io }: CommandContext,
+  stored?: Uint8Array,
+): Promise<undefined> {
+  const bytes = stored ?? (await io.readFile(args[0] ?? ''))
   await checkEmpty(api)
   const keyFile = flags.text('key-file')
   const key =
@@ -79,7 +84,7 @@ function keyHeaders(key: string): Readonly<Record<string, string>> {
   return key === '' ? {} : { [keyHeader]: key }
 }
 
-async function readKeyFile(io: CliIo, path: string): Promise<string> {
+export async function readKeyFile(io: CliIo, path: string): Promise<string> {
   const key = decodeTextFile(await io.readFile(path, 1_024)).trim()
   if (/^SWMKEY-1-\S+$/.test(key)) return key
   throw invalid(

@@ -2,7 +2,7 @@
 // top-level `init` and `join` also start the agent, so they are defined in
 // agent/local/local-commands.ts.
 
-import { atLeast, type CliCommand, exactly, none } from '../command.ts'
+import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
 import { quietProgressFlag } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
 import {
@@ -194,10 +194,24 @@ export const clusterCommands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'backup',
-    usage: '[OPTIONS] FILE',
-    short: 'Save the cluster state (not volume data) to an encrypted file',
-    arguments: exactly(1),
-    flags: [keyFileFlag],
-    run: async (context) => (await import('./backup.ts')).backupSwarm(context),
+    usage: '[OPTIONS] [FILE]',
+    short: 'Save the cluster state (not volume data) to a file or a backup target',
+    arguments: between(0, 1),
+    flags: [
+      { name: 'keep', kind: 'string', help: 'Scheduled backups to keep (initially "7d 4w 6m")' },
+      keyFileFlag,
+      { name: 'now', kind: 'bool', help: 'Make a scheduled backup now' },
+      { name: 'schedule', kind: 'string', help: 'Cron expression for automatic backups, or "off"' },
+      { name: 'show', kind: 'bool', help: 'Show the schedule and its last result' },
+      {
+        name: 'target',
+        kind: 'string',
+        help: 'Secret that names the target of scheduled backups (initially "backup")',
+      },
+    ],
+    run: async (context) =>
+      context.flags.isSet('keep', 'now', 'schedule', 'show', 'target')
+        ? (await import('./backup-schedule.ts')).scheduleBackups(context)
+        : (await import('./backup.ts')).backupSwarm(context),
   },
 ]

@@ -133,6 +133,7 @@ async function openStage(
     identity: () => certificates.identity,
     managerHandlers: () => [],
     onApplied: () => undefined,
+    onOpened: () => undefined,
     onStopped: (reason) => membership.managerStopped(reason),
     onSealed: async () => undefined,
     isRejectedAsManager: () => membership.isRejectedAsManager,

@@ -232,6 +232,19 @@ const table: readonly {
     want: ['- The last backup is 34 days old.', '  $ agent backup cluster-2026-11-12.backup'],
   },
   {
+    name: 'a scheduled backup is not reported in the hour after its time',
+    given: [cluster({ stateBackup: { schedule: '* * * * *', sinceMs: minutesAgo(55) } })],
+    want: [],
+  },
+  {
+    name: 'a scheduled backup that is an hour late is reported',
+    given: [cluster({ stateBackup: { schedule: '* * * * *', succeededAtMs: minutesAgo(65) } })],
+    want: [
+      '- The last backup of the cluster state was due at 02:08. The newest stored backup is 65 min old.',
+      '  $ agent backup --now',
+    ],
+  },
+  {
     name: 'a locked agent suggests agent unlock',
     given: [manager('n1')],
     circumstances: { alone: { type: 'locked', sinceMs: nowMs } },

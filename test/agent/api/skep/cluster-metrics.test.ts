@@ -126,7 +126,7 @@ function allMetrics(): string {
     ...view(),
     all,
     get: (kind, id) => (kind === 'upgrade' ? upgrade : view().get(kind, id)),
-    cluster: () => ({ ...view().cluster(), floatingAddresses }),
+    cluster: () => ({ ...view().cluster(), floatingAddresses, stateBackup: backup }),
   }
   const port = { kind: 'port', subject: 'a "name"\n\\', follows: [] }
   const conditions = { conditions: [port, port], moreCount: 0 }

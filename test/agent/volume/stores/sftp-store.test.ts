@@ -28,7 +28,9 @@ t.test('a failed login is reported with the message of ssh', async (t) => {
 
 t.test('a missing ssh is reported', async (t) => {
   const path = process.env['PATH']
-  t.teardown(() => void (process.env['PATH'] = path))
+  t.teardown(() => {
+    process.env['PATH'] = path
+  })
   process.env['PATH'] = scratchDirectory(t)
   const store = openStore(targetAt('sftp:far:/b'), 'db')
   await t.rejects(store.list('keys'), { message: /ssh is not installed/ })

@@ -1,0 +1,61 @@
+// Manages the scheduled backups of the cluster state: GET, POST and DELETE /skep/backup/schedule,
+// and POST /skep/backup/run. The encryption key is returned only by the request that generates it.
+
+import { defined } from '../../../core/base/defined.ts'
+import { CodedError } from '../../../core/base/error.ts'
+import { record, text } from '../../../core/base/loose-json.ts'
+import { formatTime } from '../../../core/base/time.ts'
+import { stateBackupDueMs } from '../../../core/object/storage/state-backup.ts'
+import { defaultRetention, defaultTargetName } from '../../../core/object/storage/storage-labels.ts'
+import { zoneOffset } from '../../base/time-zones.ts'
+import { formatUnlockKey, parseUnlockKey } from '../../storage/keystore.ts'
+import type { ClusterRequestContext } from '../cluster-context.ts'
+import { readJson, sendJson, sendNothing } from '../http/request-context.ts'
+import { readView } from '../read-view.ts'
+
+export async function showSchedule(call: ClusterRequestContext): Promise<void> {
+  const backup = (await readView(call)).cluster()?.stateBackup
+  if (backup === undefined) return sendJson(call, 200, {})
+  const timeOf = (ms: number | undefined): string | undefined =>
+    ms === undefined ? undefined : formatTime(ms)
+  sendJson(call, 200, {
+    Schedule: backup.schedule,
+    Target: backup.targetName,
+    Keep: backup.keep,
+    ...defined({
+      SucceededAt: timeOf(backup.succeededAtMs),
+      DueAt: timeOf(stateBackupDueMs(backup, zoneOffset)),
+      Error: backup.error,
+    }),
+  })
+}
+
+/** A field that the request omits keeps its value. */
+export async function setSchedule(call: ClusterRequestContext): Promise<void> {
+  const { backend } = call.api
+  const { Schedule, Target, Keep, Key } = record(await readJson(call))
+  const before = (await backend.read()).cluster()?.stateBackup
+  const schedule = text(Schedule) || before?.schedule
+  if (schedule === undefined) {
+    const message = 'the cluster state has no backup schedule yet: add --schedule CRON'
+    throw new CodedError('failed-precondition', message)
+  }
+  const known = text(Key) === '' ? before?.key : parseUnlockKey(text(Key))
+  const settings = {
+    schedule,
+    targetName: text(Target) || (before?.targetName ?? defaultTargetName),
+    keep: text(Keep) || (before?.keep ?? defaultRetention),
+    key: known ?? backend.makeUnlockKey(),
+  }
+  await backend.submit({ type: 'state-backup.set', settings })
+  sendJson(call, 200, known === undefined ? { Key: formatUnlockKey(settings.key) } : {})
+}
+
+export async function removeSchedule(call: ClusterRequestContext): Promise<void> {
+  await call.api.backend.submit({ type: 'state-backup.set' })
+  sendNothing(call, 204)
+}
+
+export async function runBackup(call: ClusterRequestContext): Promise<void> {
+  sendJson(call, 200, { ID: await call.api.backend.storeBackup() })
+}

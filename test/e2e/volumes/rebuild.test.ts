@@ -1,0 +1,99 @@
+// Follows docs/rebuild.md: backs up a site of two machines to S3, destroys both machines, and rebuilds
+// the site on two other machines. The page is the test's input (see support/manual-page.ts).
+
+import { copyFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { freshAgent } from '../../../scripts/build/fresh-agent.ts'
+import { Stage } from '../../../scripts/demo/stage.ts'
+import { savedImage } from '../../support/images/image-store.ts'
+import { imageArchive } from '../../support/images/images.ts'
+import { openLab } from '../../support/lab.ts'
+import { s3Credentials } from '../../support/s3-server.ts'
+import { waitFor } from '../../support/wait.ts'
+import { parseSteps, runCommand } from '../support/manual-page.ts'
+
+const page = readFileSync(join(import.meta.dirname, '../../../docs/rebuild.md'), 'utf8')
+const [preparation = '', rebuilding = ''] = page.split(/^## Rebuild the site$/m)
+const repeatable = /^(curl |agent (status|\w+ (ls|ps))\b)/
+/** Serves /data and the secrets. A task that starts without data writes a file that differs each time. */
+const script = `#!/bin/sh
+[ -e /data/id ] || cat /proc/sys/kernel/random/uuid > /data/id
+trap 'exit 0' TERM
+httpd -f -p 80 -h / & wait
+`
+
+t.setTimeout(600_000)
+const agentPath = await freshAgent()
+const lab = await openLab({ hosts: 4 })
+t.teardown(() => lab.close())
+const stage = new Stage(lab, agentPath)
+const fileOn = (machine: number, name: string) => join(stage.host(machine).directory, 'home', name)
+const run = (machine: number, text: string, ...shown: string[]) =>
+  runCommand(stage, { type: 'command', machine, text, shown }, repeatable)
+
+/** Reads the data and the secret through the proxy, trusting only the original internal CA. */
+async function readSite(machine: number): Promise<readonly string[]> {
+  const curl =
+    'curl -fsS --noproxy "*" --cacert root.crt --connect-to ::127.0.0.1: -w "\\n%{certs}"'
+  const urls = ['notes.lan/data/id', 'photos.lan/data/id', 'notes.lan/run/secrets/recipe']
+  return await Promise.all(urls.map((url) => run(machine, `${curl} https://${url}`)))
+}
+
+async function follow(section: string, after = async (_text: string) => {}): Promise<void> {
+  let token = ''
+  for (const step of parseSteps(section).filter((step) => step.type === 'command')) {
+    const output = await run(step.machine, step.text.replace('TOKEN', token), ...step.shown)
+    t.pass(`n${step.machine}$ ${step.text}`)
+    token = /SWMTKN-\S+/.exec(output)?.[0] ?? token
+    await after(step.text)
+  }
+}
+
+for (const host of lab.hosts) {
+  for (const path of ['/var/lib', '/srv']) {
+    mkdirSync(join(host.directory, path), { recursive: true })
+    await run(host.number, `mount --bind ${join(host.directory, path)} ${path}`)
+  }
+}
+const program = join(import.meta.dirname, '../../support/programs/s3-server.program.ts')
+const server = lab.startOnSwitch('s3', [process.execPath, program, '10.99.0.1'])
+const origin = await waitFor({ what: 'S3 server' }, () => /http:\S+/.exec(server.log())?.[0])
+const target = `RESTIC_REPOSITORY=s3:${origin}/bucket/site\nRESTIC_PASSWORD=pw\n${s3Credentials}`
+writeFileSync(fileOn(1, 'target.env'), target)
+const files = [{ path: 'site', mode: 0o755, content: script }]
+const layers = [imageArchive({ name: 'site', tag: '', command: [], files })]
+const image = savedImage({ layers, names: ['localhost/site:1'], config: { Cmd: ['/site'] } })
+writeFileSync(fileOn(1, 'site.tar'), image)
+
+await run(
+  1,
+  'agent init && agent image load -i site.tar && echo honey | agent secret create recipe -',
+)
+await run(2, `mkdir /srv/photos && agent join ${await run(1, 'agent token worker -q')}`)
+const create = (name: string, role: string, flags: string) =>
+  run(
+    1,
+    `agent service create -q --name ${name} --constraint node.role==${role} --label skep.host=${name}.lan:80 ${flags} localhost/site:1`,
+  )
+await create('notes', 'manager', '--secret recipe --mount src=notes-data,dst=/data')
+await create(
+  'photos',
+  'worker',
+  '--label skep.volume.pin=true --mount type=bind,src=/srv/photos,dst=/data',
+)
+await run(1, 'agent host ca > root.crt')
+const before = await readSite(1)
+await follow(preparation)
+
+for (const name of ['target.env', 'backup.key', 'images.tar', 'root.crt']) {
+  copyFileSync(fileOn(1, name), fileOn(3, name))
+}
+await Promise.all([1, 2].map((machine) => stage.host(machine).powerOff()))
+await follow(rebuilding, async (text) => {
+  if (!text.startsWith('agent node ls')) return
+  await run(3, 'agent service ps --no-trunc notes', '...notes-data...')
+  const replicas = await run(3, 'agent service ls --format {{.Replicas}}')
+  t.equal(replicas, '0/1\n0/1\n', 'no task starts without its data')
+})
+t.same(await readSite(3), before, 'the data, the secret and the certificates are the original ones')
