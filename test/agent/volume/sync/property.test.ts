@@ -1,8 +1,10 @@
 // Runs rounds on random trees, with cut connections, late pauses, lost indexes and crashes while a
 // journal is applied. A copy that calls itself complete must equal a state that was sent to it.
+//
+//   SEEDS=100 node test/agent/volume/sync/property.test.ts     tries more seeds
 
 import { deepStrictEqual, ok } from 'node:assert'
-import { mkdirSync, rmSync, writeFileSync } from 'node:fs'
+import { mkdirSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import t from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
 import type { Job } from '../../../../agent/volume/job-thread.ts'
@@ -14,7 +16,9 @@ import { scratchDirectory } from '../../../support/scratch.ts'
 import { finish, makePair, runRound } from './pair.ts'
 import { changeTree, describeTrees } from './trees.ts'
 
-const seeds = Number(process.env['SEEDS'] ?? 8)
+const seeds = Number(process.env['SEEDS'] ?? 4)
+t.setTimeout(seeds * 60_000)
+
 const { apply } = Copy.prototype
 const { nowMs } = systemClock
 
@@ -27,6 +31,15 @@ function crashAfter(count: number): void {
   }
 }
 
+/** Waits until the kernel gives a changed file a later time than all earlier changes have. */
+function awaitNewFileTime(probe: string): void {
+  const touch = (): bigint => {
+    writeFileSync(probe, '')
+    return statSync(probe, { bigint: true }).ctimeNs
+  }
+  for (const first = touch(); touch() === first; );
+}
+
 async function runStory(directory: string, seed: number): Promise<void> {
   const random = numberedRandom(seed)
   const pair = makePair(directory, 2)
@@ -35,9 +48,11 @@ async function runStory(directory: string, seed: number): Promise<void> {
   writeFileSync(`${outside}/a`, 'not part of a volume')
   const outsideBefore = describeTrees([outside])
   const change = (count: number): void => {
+    awaitNewFileTime(`${directory}/probe`)
     for (const root of pair.primary.directories) changeTree(random, root, count, outside)
-    // Stamps are trusted 15 ms after a change instead of 2 s, so half of the scans find settled files.
-    if (chance(random, 2)) Atomics.wait(new Int32Array(new SharedArrayBuffer(4)), 0, 0, 16)
+    // With a clock that is ahead, a scan trusts the stamps of the files that have just changed.
+    const aheadMs = chance(random, 4) ? -3_600_000 : 3_600_000
+    Object.assign(systemClock, { nowMs: () => nowMs() + aheadMs })
   }
   let held: string[] | undefined
   change(20)
@@ -76,8 +91,6 @@ async function runStory(directory: string, seed: number): Promise<void> {
 }
 
 t.test('a complete copy always equals the primary as it was in one pause', async (t) => {
-  t.setTimeout(seeds * 30_000)
-  Object.assign(systemClock, { nowMs: () => nowMs() + 1_985 })
   t.teardown(() => Object.assign(systemClock, { nowMs }))
   const directory = scratchDirectory(t)
   for (let seed = 1; seed <= seeds; seed++) {

@@ -12,7 +12,7 @@ import { pick } from '../../../support/fuzz/corrupt.ts'
 const isRoot = process.getuid?.() === 0
 /** Few names, so that a path often changes its type. They include bytes that are not UTF-8. */
 const names = ['a', 'b', 'c', '\xff\xfe', ' \n-', 'n'.repeat(255)]
-const sizes = [0, 1, 4096, 16_383, 16_384, 16_385, 50_000, 600_000]
+const sizes = [0, 1, 4096, 16_383, 16_384, 16_385, 50_000, 100_000, 600_000]
 
 const bytesOf = (path: string): Buffer => Buffer.from(path, 'latin1')
 
@@ -60,7 +60,9 @@ export function changeTree(random: Random, root: string, count: number, outside:
     const some = bytesOf(pick(random, paths))
     const plain = pick(random, [...files, ...directories.map(bytesOf)])
     const fresh = (): Buffer => {
-      const path = bytesOf(`${pick(random, directories.slice(0, 6))}/${pick(random, names)}`)
+      const path = bytesOf(`${pick(random, directories.slice(0, 4))}/${pick(random, names)}`)
+      // Most attempts spare a directory, so that the tree can grow.
+      if (directories.includes(path.toString('latin1')) && below(random, 3) > 0) return fresh()
       fs.rmSync(path, { recursive: true, force: true })
       return path
     }
@@ -81,7 +83,7 @@ export function changeTree(random: Random, root: string, count: number, outside:
       () => overwrite(data()),
       () => overwrite(data()),
       () => overwrite(Buffer.alloc(pick(random, sizes))),
-      () => fs.truncateSync(pick(random, files), pick(random, [...sizes, 2_000_000])),
+      () => fs.truncateSync(pick(random, files), pick(random, [...sizes, 1_200_000])),
       () => fs.linkSync(pick(random, files), fresh()),
     ]
     const change = pick(random, [
