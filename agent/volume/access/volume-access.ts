@@ -160,8 +160,8 @@ class NodeVolumeAccess implements VolumeAccess {
 function optionsOf(task: Task, name: string): ReturnType<typeof mountOf> {
   const { mounts = [] } = task.spec.container
   const matches = (source: string): boolean => {
-    const parts = source.split(/\{\{.*?\}\}/).map((part) => part.replace(/\W/g, '\\$&'))
-    return new RegExp(`^${parts.join('.*')}$`).test(name)
+    const [from, to] = [source.indexOf('{{'), source.lastIndexOf('}}') + 2]
+    return from >= 0 && name.startsWith(source.slice(0, from)) && name.endsWith(source.slice(to))
   }
   const exact = mounts.find(({ source }) => source === name)
   return mountOf(task, (exact ?? mounts.find(({ source = '' }) => matches(source)))?.source ?? name)
