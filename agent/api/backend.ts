@@ -17,7 +17,7 @@ import type { View } from '../../core/store/view.ts'
 import type { BackupClient, BackupRequest } from '../../net/wire/backup-messages.ts'
 import type { Metric } from '../base/metrics.ts'
 import type { RecentLog } from '../base/recent-log.ts'
-import type { LogEntry, LogOptions } from '../containers/executor.ts'
+import type { LogEntry, LogOptions, NamedVolumes } from '../containers/executor.ts'
 import type {
   ConnectedEndpoint,
   ConnectRequest,
@@ -136,6 +136,8 @@ export interface ControlApi {
    * allowed to create new, empty volumes. Throws `disk-full`.
    */
   readonly giveUpVolumes: (names: readonly string[]) => Promise<void>
+  /** Returns this node's reserved volumes, or undefined outside a cluster. */
+  readonly localVolumes: () => Pick<NamedVolumes, 'reservations' | 'unreserve'> | undefined
   /** Lets a node carry out a request about a volume's backups, and passes its messages on. */
   readonly runBackupRequest: (
     nodeId: NodeId,

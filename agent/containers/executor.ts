@@ -144,6 +144,8 @@ export interface NamedVolumes {
   readonly forget: (names: readonly string[]) => Promise<void>
   /** Returns the volumes and directories that containers must not use and users must not remove. */
   readonly reservations: () => readonly Reservation[]
+  /** Ends the reservation of a copy that the user has abandoned. Throws `disk-full`. */
+  readonly unreserve: (name: string) => Promise<void>
   /** Reports whether a pause for a copy or backup may have just failed the task's health check. */
   readonly wasFrozen: (id: TaskId) => boolean
 }

@@ -101,7 +101,7 @@ export class VolumeGate {
   async reserve(
     names: readonly string[],
     reason: string | undefined,
-    owner: string,
+    owner = 'group',
   ): Promise<void> {
     const { memory, onChange } = this.#options
     await this.#saves.run(async () => {

@@ -222,6 +222,10 @@ export class VolumeKeeper implements NamedVolumes {
     return this.gate.reservations
   }
 
+  async unreserve(name: string): Promise<void> {
+    await this.gate.reserve([name], undefined)
+  }
+
   wasFrozen(id: TaskId): boolean {
     return this.freezer.wasFrozen(id)
   }

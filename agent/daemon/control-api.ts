@@ -298,6 +298,10 @@ export class LocalControlApi implements ControlApi {
     return this.#local.member().readLogs(tasks, { log, ...reader })
   }
 
+  localVolumes(): ReturnType<ControlApi['localVolumes']> {
+    return this.#local.node?.volumes
+  }
+
   async giveUpVolumes(names: readonly string[]): Promise<void> {
     await this.#local.node?.giveUpVolumes(names)
   }

@@ -26,6 +26,7 @@ import type { CertificateRole } from '../../net/secure/certificate.ts'
 import type { Identity } from '../../net/secure/handshake.ts'
 import type { SessionOpen } from '../../net/wire/session-messages.ts'
 import { levelFeatures, version } from '../base/version.ts'
+import type { NamedVolumes } from '../containers/executor.ts'
 import { eraseState, type NodeIdentity } from '../keys/identity.ts'
 import { KeyRotation } from '../keys/key-rotation.ts'
 import type { ManagerKeys } from '../keys/manager-keys.ts'
@@ -265,6 +266,10 @@ export class ClusterNode {
   }
 
   /** Copies, moves and backs up this node's volumes. */
+  get volumes(): NamedVolumes {
+    return this.#worker.executor.volumes
+  }
+
   get storage(): NodeStorage {
     return this.#worker.storage
   }

@@ -18,6 +18,7 @@ import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readBody, sendJson, sendJsonText } from '../http/request-context.ts'
 import { engineErrorOf, parseObject } from './engine.ts'
 import { passBody, passThrough, type RelayedResponse } from './pass-through.ts'
+import { refuseReserved } from './volumes.ts'
 
 type Json = Readonly<Record<string, unknown>>
 
@@ -91,6 +92,10 @@ function readIsTask(values: readonly string[]): boolean {
 export async function createContainer(call: ClusterRequestContext): Promise<void> {
   const body = await readBody(call)
   const spec = parseObject(body.toString('utf8')) ?? {}
+  const { Binds, Mounts } = record(spec['HostConfig'])
+  const binds = list(Binds).map((bind) => text(bind).replace(/:.*/s, ''))
+  const mounts = list(Mounts).map((mount) => text(record(mount)['Source']))
+  refuseReserved(call, [...binds, ...mounts], 'mounted')
   const given: AllocatedEndpoint[] = []
   try {
     for (const name of networkNames(spec)) {

@@ -14,7 +14,8 @@
 import { CodedError } from '../../../core/base/error.ts'
 import { list, number, record, text, texts } from '../../../core/base/loose-json.ts'
 import type { Labels } from '../../../core/object/meta.ts'
-import { unnamedPattern } from '../../../core/object/volume.ts'
+import { findReservation } from '../../../core/object/storage/reservation.ts'
+import { describeVolume, isDirectoryName, unnamedPattern } from '../../../core/object/volume.ts'
 import {
   checkFilters,
   matchesLabels,
@@ -23,7 +24,7 @@ import {
 } from '../../../core/store/query.ts'
 import { isOlder } from '../../base/api-version.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { param, sendJson, sendJsonText, sendNothing } from '../http/request-context.ts'
+import { isOn, param, sendJson, sendJsonText, sendNothing } from '../http/request-context.ts'
 import { type EngineAnswer, type EngineJsonRequest, engineTimeoutMs, isObject } from './engine.ts'
 import { passThrough } from './pass-through.ts'
 
@@ -74,23 +75,46 @@ function readBoolean(word: string): boolean {
 
 /**
  * DELETE /volumes/{name}. With `force`, the request succeeds even if the volume or its disk no
- * longer exists.
+ * longer exists. A manager sets `abandon` to remove a copy that belongs to no volume group.
  */
 export async function removeVolume(call: ClusterRequestContext): Promise<void> {
-  const { engine } = call.api
+  const { engine, backend } = call.api
+  const name = param(call)
+  const isAbandoned = isOn(call, 'abandon')
+  if (isAbandoned && isDirectoryName(name)) {
+    await backend.localVolumes()?.unreserve(name)
+    return sendNothing(call, 204)
+  }
+  if (!isAbandoned) refuseReserved(call, [name], 'removed')
   const facts = await engine.facts()
   // The engine is unreachable. Forward the request anyway, so that `passThrough` reports the usual
   // error for an unreachable engine.
   if (facts === undefined) return passThrough(engine, call.request, call.response)
-  const name = param(call)
   const path = `/volumes/${encodeURIComponent(name)}?${call.query}`
   const answer = await engine.json(call, { method: 'DELETE', path, timeoutMs: volumeTimeoutMs })
   if (answer.status !== 204) return relay(call, answer)
   await releaseVolumes(call, [name])
+  if (isAbandoned) await backend.localVolumes()?.unreserve(name)
   sendNothing(call, 204)
 }
 
-/** POST /volumes/prune */
+/** Throws `conflict` if a reservation covers one of the volume names or host paths. */
+export function refuseReserved(
+  call: Pick<ClusterRequestContext, 'api'>,
+  sources: readonly string[],
+  action: 'removed' | 'mounted',
+): void {
+  const found = findReservation(call.api.backend.localVolumes()?.reservations() ?? [], sources)
+  if (found === undefined) return
+  const message = `${describeVolume(found.name)} cannot be ${action} on this node: ${found.reason}; run "agent volume ls" on a manager to see where it is used`
+  throw new CodedError('conflict', message)
+}
+
+export function isReserved({ api }: Pick<ClusterRequestContext, 'api'>, name: string): boolean {
+  return findReservation(api.backend.localVolumes()?.reservations() ?? [], [name]) !== undefined
+}
+
+/** POST /volumes/prune. An engine does not know reservations, so the agent prunes around them. */
 export async function pruneVolumes(call: ClusterRequestContext): Promise<void> {
   const { engine } = call.api
   const facts = await engine.facts()
@@ -99,6 +123,18 @@ export async function pruneVolumes(call: ClusterRequestContext): Promise<void> {
   if (facts === undefined) return passThrough(engine, call.request, call.response)
   const ask: Ask = (request) => engine.json(call, { timeoutMs: volumeTimeoutMs, ...request })
   const given = call.query.get('filters') ?? ''
+  if ((call.api.backend.localVolumes()?.reservations().length ?? 0) > 0) {
+    const { isAll, isMeant } = readVolumePrune(parseFilters(given), call.version)
+    const pruned = await pruneEach(
+      ask,
+      (volume) =>
+        (isAll || isAnonymousVolume(volume)) &&
+        isMeant(volume.labels) &&
+        !isReserved(call, volume.name),
+    )
+    await releaseVolumes(call, pruned.VolumesDeleted)
+    return sendJson(call, 200, pruned)
+  }
   if (!isOlder(facts.apiVersion, sparingVersion) || isOlder(call.version, sparingVersion)) {
     // The request always carries an API version. Without a version, different engines would remove
     // different sets of volumes.
@@ -181,10 +217,12 @@ export async function pruneEach(
     .filter((volume) => Object.keys(record(volume['Options'])).length === 0)
     .map((volume) => ({ name: text(volume['Name']), labels: texts(volume['Labels']) }))
     .filter(isGoing)
-    .map(({ name }) => name)
   const sizes = going.length === 0 ? new Map<string, number>() : await sizesOf(ask)
   const deleted: string[] = []
-  for (const name of going) {
+  for (const volume of going) {
+    // The volume may have been reserved while the sizes were measured.
+    if (!isGoing(volume)) continue
+    const { name } = volume
     const { status } = await ask({ method: 'DELETE', path: `/volumes/${name}` })
     if (status === 204) deleted.push(name)
   }

@@ -12,9 +12,11 @@ import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { type JsonRecord, list, record, text, texts } from '../../../core/base/loose-json.ts'
+import { checkRemoval } from '../../../core/command/storage/move.ts'
 import { mayTrackVolumes } from '../../../core/control/volumes.ts'
 import { nodeName } from '../../../core/object/node.ts'
 import { type ClusterObject, levelOfKind } from '../../../core/object/object.ts'
+import { copiesLabel } from '../../../core/object/storage/storage-labels.ts'
 import { isEnded, slotName, type Task } from '../../../core/object/task.ts'
 import { cleanPath } from '../../../core/object/task-storage.ts'
 import { claimsOf, isDirectoryName, isRemoteVolume } from '../../../core/object/volume.ts'
@@ -22,6 +24,7 @@ import { storageJson } from '../../../core/status/storage/volume-json.ts'
 import { levelInUse } from '../../../core/store/level.ts'
 import { checkFilters, parseFilters } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
+import { holdsCopy } from '../../../core/store/volume-groups.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { isOn, param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
@@ -34,9 +37,11 @@ import {
 } from '../proxy/engine.ts'
 import {
   isAnonymousVolume,
+  isReserved,
   type PrunedVolume,
   pruneEach,
   readVolumePrune,
+  refuseReserved,
   releaseVolumes,
   sizesOf,
   volumeTimeoutMs,
@@ -405,7 +410,7 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
   const name = param(call)
   if (isDirectoryName(name)) return await releaseDirectory(call, cleanPath(name))
   const isForced = isOn(call, 'force')
-  const { all, removed, view } = await membersOf(call)
+  const { all, removed, view } = withoutCopies(await membersOf(call), name)
   const path = `/volumes/${encodeURIComponent(name)}`
   const places = view?.get('volume', name)?.places ?? []
   const isKnownOn = ({ id }: Member): boolean => places.some(({ nodeId }) => nodeId === id)
@@ -428,10 +433,15 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
     .filter((member) => isForced || !isOnlyPlanned(member))
   if (!isForced) rejectIfUnavailable(name, { here, lost, removed, missed })
   for (const member of [...here, ...lost.filter((each) => answers.has(each))]) {
-    const question = { method: 'DELETE', path: `${path}?force=${isForced ? 1 : 0}` } as const
+    const question = {
+      method: 'DELETE',
+      path: `${path}?${isForced ? abandoning : 'force=0'}`,
+    } as const
     try {
+      if (member.isOwn && !isForced) refuseReserved(call, [name], 'removed')
       await ask(call, member, question)
       if (member.isOwn) await releaseVolumes(call, [name])
+      if (member.isOwn && isForced) await call.api.backend.localVolumes()?.unreserve(name)
     } catch (error) {
       if (!(error instanceof CodedError) || all.length === 1) throw error
       throw new CodedError(error.code, `${error.message} (node ${member.name})`, { cause: error })
@@ -453,14 +463,42 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
   sendNothing(call, 204)
 }
 
+/** A forced removal also ends the reservation of a copy that belongs to no group. */
+const abandoning = 'force=1&abandon=1'
+
+/**
+ * Leaves out the nodes with a copy, which delete it when the volume is removed from its primary.
+ * Throws `conflict` if only copies are selected, or if the volume's group forbids the removal.
+ */
+function withoutCopies({ all, removed, view }: Members, name: string): Members {
+  if (view === undefined) return { all, removed, view }
+  const others = all.filter(({ id }) => id === undefined || !holdsCopy(view, id, name))
+  const ids = [...others, ...removed].flatMap(({ id }) => id ?? [])
+  if (ids.length === 0) {
+    const text = `remove ${name}: node ${all[0]?.name} has only a copy, which Skep manages; lower the service's label ${copiesLabel} to delete the copy`
+    throw new CodedError('conflict', text)
+  }
+  checkRemoval(view, name, ids)
+  return { all: others, removed, view }
+}
+
 /**
  * Makes the managers forget which nodes have a pinned directory. No files are deleted. Without
  * `force`, throws `conflict` if a service would then start without the directory's data.
  */
 async function releaseDirectory(call: ClusterRequestContext, name: string): Promise<void> {
-  const { all, removed, view } = await membersOf(call)
+  const { all, removed, view } = withoutCopies(await membersOf(call), name)
+  const [only] = all
+  const isAbandoned = only !== undefined && Boolean(call.query.get('node')) && isOn(call, 'force')
+  if (isAbandoned) {
+    const path = `/volumes/${encodeURIComponent(name)}?${abandoning}`
+    if (only.isOwn) await call.api.backend.localVolumes()?.unreserve(name)
+    // An unreachable node must not prevent the release of the directory.
+    else await askAll({ call, members: all }, () => ask(call, only, { method: 'DELETE', path }))
+  }
   const ids = new Set([...all, ...removed].map(({ id }) => id))
   const places = view?.get('volume', name)?.places.filter(({ nodeId }) => ids.has(nodeId)) ?? []
+  if (isAbandoned && places.length === 0) return sendNothing(call, 204)
   if (view === undefined || places.length === 0) throw notFound(name, [])
   const user = places
     .flatMap(({ slots }) => slots)
@@ -521,7 +559,9 @@ export async function pruneClusterVolumes(call: ClusterRequestContext): Promise<
   const { answers, missed } = await askAll({ call, members: all }, async (member) => {
     const kept = keptVolumes(view, member)
     const isGoing = (volume: PrunedVolume): boolean =>
-      isMeant(volume.labels) && (isAll ? !kept.has(volume.name) : isAnonymousVolume(volume))
+      !(member.isOwn && isReserved(call, volume.name)) &&
+      isMeant(volume.labels) &&
+      (isAll ? !kept.has(volume.name) : isAnonymousVolume(volume))
     const pruned = await pruneEach((question) => askAny(call, member, question), isGoing)
     if (member.isOwn) await releaseVolumes(call, pruned.VolumesDeleted)
     return pruned

@@ -126,7 +126,7 @@ class NodeVolumeAccess implements VolumeAccess {
     return this.#host.keeper.gate.pause(names, run, signal)
   }
 
-  readonly reserve: VolumeAccess['reserve'] = (names, reason, owner = 'group') =>
+  readonly reserve: VolumeAccess['reserve'] = (names, reason, owner) =>
     this.#host.keeper.gate.reserve(names, reason, owner)
 
   readonly fetchImages: VolumeAccess['fetchImages'] = async (tasks, signal) => {

@@ -30,6 +30,8 @@ export interface MemoryBackend extends ControlApi {
   readonly written: TaskLogEntry[]
   /** The volumes that the user has removed from this node. */
   readonly givenUp: string[]
+  /** The reasons of the reserved volumes, by name. */
+  readonly reserved: Map<string, string>
   /** The network connections of standalone containers, as "NETWORK CONTAINER". */
   readonly connected: Set<string>
   /** Whether each task logs the line `started` when it starts. */
@@ -43,6 +45,7 @@ export function createMemoryBackend(): MemoryBackend {
   const listeners = new Set<(applied: readonly Applied[]) => void>()
   const written: TaskLogEntry[] = []
   const givenUp: string[] = []
+  const reserved = new Map<string, string>()
   const connected = new Set<string>()
   let store = new Store()
   let nodeId: NodeId | undefined
@@ -148,6 +151,7 @@ export function createMemoryBackend(): MemoryBackend {
   const backend: MemoryBackend = {
     written,
     givenUp,
+    reserved,
     connected,
     isTalkative: false,
     failure: undefined,
@@ -214,6 +218,10 @@ export function createMemoryBackend(): MemoryBackend {
     backup: async () => ({ bytes: new Uint8Array(0) }),
     restore: async () => asId<NodeId>(''),
     volumeProgress: () => undefined,
+    localVolumes: () => ({
+      reservations: () => [...reserved].map(([name, reason]) => ({ name, reason })),
+      unreserve: async (name) => void reserved.delete(name),
+    }),
     giveUpVolumes: async (names) => void givenUp.push(...names),
     openApi: async () => {
       throw new CodedError('unavailable', 'there is no other node')

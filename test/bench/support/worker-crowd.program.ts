@@ -118,6 +118,7 @@ function makeExecutor(): Executor {
       watch: async function* () {},
       forget: async () => {},
       reservations: () => [],
+      unreserve: async () => {},
       wasFrozen: () => false,
     },
     volumeHost: () => {

@@ -150,3 +150,48 @@ t.test('a volume that its first task has not created yet is not reported as lost
   t.match(refused, { status: 404, body: /no such volume/ })
   t.same(places(), before)
 })
+
+t.test('a reserved volume is not removed, pruned or mounted', async (t) => {
+  const { api, engine } = await startVolumes(t)
+  api.backend.reserved.set('copy', 'it is a copy').set('/srv/db', 'it is a copy')
+  for (const path of ['/volumes/copy', '/volumes/copy?force=1', '/skep/volumes/copy']) {
+    await engine.ask('POST', '/volumes/create', { Name: 'copy' })
+    const body = /volume copy cannot be removed on this node: it is a copy/
+    t.match(await api.ask('DELETE', path), { status: 409, body }, path)
+  }
+  const all = '?filters={"all":["true"]}'
+  for (const path of [
+    '/v1.41/volumes/prune',
+    `/volumes/prune${all}`,
+    `/skep/volumes/prune${all}`,
+  ]) {
+    await engine.ask('POST', '/volumes/create', { Name: 'other' })
+    t.same((await api.json('POST', path)).VolumesDeleted, ['other'], path)
+  }
+  for (const HostConfig of [
+    { Binds: ['copy:/data:ro'] },
+    { Binds: ['/srv/./db/base:/data'] },
+    { Mounts: [{ Type: 'volume', Source: 'copy', Target: '/data' }] },
+  ]) {
+    const answer = await api.ask('POST', '/containers/create', { Image: 'db:1', HostConfig })
+    t.match(answer, { status: 409, body: /cannot be mounted on this node: it is a copy/ })
+  }
+  const neighbor = { Image: 'db:1', HostConfig: { Binds: ['/srv/db2:/data'] } }
+  t.match(await api.ask('POST', '/containers/create', neighbor), { body: /No such image/ })
+})
+
+t.test('a forced removal ends the reservation of a copy that belongs to no group', async (t) => {
+  const { api, engine, id } = await startVolumes(t)
+  for (const path of [
+    '/skep/volumes/copy?force=1',
+    '/volumes/copy?abandon=1',
+    `/skep/volumes/%2Fsrv%2Fdb?force=1&node=${id}`,
+    '/volumes/%2Fsrv%2Fdb?abandon=1',
+  ]) {
+    const name = path.includes('copy') ? 'copy' : '/srv/db'
+    if (name === 'copy') await engine.ask('POST', '/volumes/create', { Name: name })
+    api.backend.reserved.set(name, 'it is a copy')
+    t.match(await api.ask('DELETE', path), { status: 204 }, path)
+    t.same([api.backend.reserved.size, engine.volumes.find('copy')], [0, undefined])
+  }
+})
