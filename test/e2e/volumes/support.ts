@@ -201,6 +201,12 @@ export class Database {
     return output.trim()
   }
 
+  /** Returns the command that runs pgbench against a PostgreSQL database. */
+  pgbench(...args: readonly string[]): readonly string[] {
+    const prefix = this.#client.slice(0, this.#client.indexOf('psql'))
+    return [...prefix, 'pgbench', ...args, ...this.#client.slice(-1)]
+  }
+
   /** Starts a client whose numbers differ from those of all earlier clients. */
   async startLoad(): Promise<void> {
     const loop = `id=${this.#loads.length * 1_000_000}; while :; do id=$((id + 1))
