@@ -38,6 +38,8 @@ export type JobStep =
 export interface JobInput {
   readonly step: JobStep
   readonly target: BackupTarget
+  /** Whether the job's stream leads to the node that has the target's directory. */
+  readonly isRemote: boolean
   readonly nodeId: string
   readonly volumes: readonly { readonly name: string; readonly repository: string }[]
 }
@@ -50,9 +52,10 @@ interface Source {
 /** The name of the file that holds a command's output in a snapshot. */
 const outputName = 'output'
 
-serveJob(async ({ step, target, nodeId, volumes }: JobInput, job): Promise<readonly Snapshot[]> => {
+serveJob(async (input: JobInput, job): Promise<readonly Snapshot[]> => {
+  const { step, target, isRemote, nodeId, volumes } = input
   const sources = volumes.map(({ name, repository }): Source => {
-    const store = openStore(target, repository, { stream: job.stream })
+    const store = openStore(target, repository, { stream: isRemote ? job.stream : undefined })
     const access = { store, password: target.password, nodeId, hostname: hostname(), clock }
     return { name, access }
   })

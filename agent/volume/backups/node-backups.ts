@@ -34,7 +34,7 @@ export interface NodeBackupsOptions
 
 /** The schedule is checked at least this often, because the date can be stepped at any time. */
 const checkMsMax = minuteMs
-const settleRetryMs = 5_000
+const settleRetryMs = 10_000
 
 export class NodeBackups {
   readonly #options: NodeBackupsOptions

@@ -142,8 +142,7 @@ export class Operation {
     }
     const { snapshot } = await this.#fetch('restore')
     await this.#send({ Status: 'Replacing the files' })
-    const check = (): void => this.#signal.throwIfAborted()
-    const aside = await staging.swap(name, { tasks: this.#request.tasks, check })
+    const aside = await staging.swap(name, { tasks: this.#request.tasks, signal: this.#signal })
     await this.#send({ Message: `Restored ${describe(snapshot)} into ${describeVolume(name)}.` })
     if (aside === undefined) return
     await this.#send({ Message: `The previous files are now in ${describeVolume(aside)}.` })
@@ -205,10 +204,10 @@ export class Operation {
     const { ownId: nodeId, access, directories } = this.#parts
     const [target, signal] = [this.#target, this.#signal]
     const volumes = this.#request.backups.map(({ name, repository }) => ({ name, repository }))
-    const input: JobInput = { step, target, nodeId, volumes }
     const pause = { names: this.#names, policy: this.#request.pause }
     await this.#send({ Status })
     const stream = await directories.connect(target, this.#first.targetNodeId, signal)
+    const input: JobInput = { step, target, isRemote: stream !== undefined, nodeId, volumes }
     try {
       return await runJob('agent/volume/backups/backup.worker.ts', input, {
         signal,

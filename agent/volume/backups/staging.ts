@@ -6,6 +6,7 @@
 //   + swap                    The volume is reserved, so no task starts. Its old files are set aside,
 //   + swap.isSetAside         and the restored files are moved in.
 
+import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { list, record, text } from '../../../core/base/loose-json.ts'
 import { formatTime } from '../../../core/base/time.ts'
 import type { Task } from '../../../core/object/task.ts'
@@ -14,7 +15,7 @@ import type { DurableFiles } from '../../storage/durable-files.ts'
 import type { VolumeAccess } from '../contracts.ts'
 
 export interface StagingOptions {
-  readonly access: VolumeAccess
+  readonly access: Omit<VolumeAccess, 'open' | 'users' | 'fetchImages'>
   readonly files: DurableFiles
   readonly path: string
   readonly clock: Pick<Clock, 'nowMs' | 'randomBytes'>
@@ -35,6 +36,7 @@ interface Swap {
   readonly isSetAside: boolean
 }
 
+const owner = 'restore'
 const stop = { type: 'stop' } as const
 
 export class Staging {
@@ -65,17 +67,30 @@ export class Staging {
 
   /**
    * Replaces the files of a volume with those of the temporary volume. Returns the name of the volume
-   * that holds the old files, if there were any. `check` runs before anything is changed.
+   * that holds the old files, if there were any. The signal has no effect once the swap has begun.
    */
   async swap(
     name: string,
-    { tasks, check }: { readonly tasks: readonly Task[]; readonly check: () => void },
+    { tasks, signal }: { readonly tasks: readonly Task[]; readonly signal: AbortSignal },
   ): Promise<string | undefined> {
     const { access, clock, closing } = this.#options
     const date = formatTime(clock.nowMs()).slice(0, 19).replace(/[-:]/g, '').replace('T', '-')
     const work = async (): Promise<string | undefined> => {
-      check()
-      return await this.#exchange({ name, suffix: `before-${date}`, isSetAside: false }, tasks)
+      if ((await access.inspect(`${name}_before-${date}`, closing)) !== 'absent') {
+        throw new CodedError('conflict', `${name}_before-${date} already exists; try again`)
+      }
+      signal.throwIfAborted()
+      const swap = { name, suffix: `before-${date}`, isSetAside: false }
+      try {
+        return await this.#exchange(swap, tasks)
+      } catch (error) {
+        // With these codes, no file has left the volume, so its tasks can continue.
+        const isRefused = hasCode(error, 'conflict', 'failed-precondition')
+        if (!isRefused || this.#record?.swap?.isSetAside !== false) throw error
+        await access.reserve([name], undefined, owner)
+        await this.#save({ names: [...this.#record.names, `${name}_${swap.suffix}`] })
+        throw error
+      }
     }
     return await access.paused({ names: [name], policy: stop }, work, closing)
   }
@@ -100,13 +115,13 @@ export class Staging {
     const { name, suffix } = swap
     const names = this.#record?.names ?? []
     await this.#save({ names, swap })
-    await access.reserve([name], 'a backup is being restored into it', 'restore')
+    await access.reserve([name], 'a backup is being restored into it', owner)
     await access.create(name, tasks, closing)
     const hasOld = !swap.isSetAside && (await access.inspect(name, closing)) === 'filled'
     const aside = hasOld ? await access.setAside(name, suffix, closing) : undefined
     await this.#save({ names, swap: { ...swap, isSetAside: true } })
     for (const staged of names) await access.moveFiles(staged, name, closing)
-    await access.reserve([name], undefined, 'restore')
+    await access.reserve([name], undefined, owner)
     await this.#save({ names })
     return aside
   }

@@ -5,12 +5,16 @@
 import { statSync } from 'node:fs'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
+import { array, parseAs } from '../../../core/base/schema.ts'
 import { minuteMs } from '../../../core/base/time.ts'
-import { isSystemPath, isWithin } from '../../../core/object/task-storage.ts'
+import { cleanPath, isSystemPath, isWithin } from '../../../core/object/task-storage.ts'
+import { mountJson } from '../../../core/spec/container-json.ts'
 import { readBytes } from '../../../net/base/streams.ts'
 import type { Clock } from '../../base/clock.ts'
 import { FrameDecoder } from '../../base/log-frames.ts'
 import type { DockerClient } from '../../containers/docker/docker-client.ts'
+import { subpathMount } from '../../containers/docker/docker-storage.ts'
+import { findNestedVolumes } from '../../containers/nested-volumes.ts'
 import { excerptOf, sourceOf } from './task-containers.ts'
 
 export interface TestContainer {
@@ -41,7 +45,10 @@ export async function runTestContainer(
 ): Promise<string> {
   const inspect = async (id: string): Promise<JsonRecord> =>
     record(await client.call({ method: 'GET', path: `/containers/${id}/json` }, signal))
-  const body = cloneRequest(await inspect(originalId), restored)
+  const original = await inspect(originalId)
+  const path = `/images/${text(original['Image'])}/json`
+  const image = record(record(await client.call({ method: 'GET', path }, signal))['Config'])
+  const body = cloneRequest(original, restored, Object.keys(record(image['Volumes'])))
   // An aborted request could still create the container after the caller has tried to remove it.
   const create = { method: 'POST', path: '/containers/create', query: { name }, body } as const
   await client.slowCall(create, new AbortController().signal)
@@ -78,11 +85,22 @@ export async function removeTestContainer(
 }
 
 /** Returns the body of POST /containers/create for the clone of an inspected container. */
-export function cloneRequest(original: JsonRecord, restored: TestContainer['restored']): object {
+export function cloneRequest(
+  original: JsonRecord,
+  restored: TestContainer['restored'],
+  imageVolumes: readonly string[],
+): object {
   const pick = (from: JsonRecord, names: readonly string[]): JsonRecord =>
     Object.fromEntries(names.map((name) => [name, from[name] ?? undefined]))
   const host = record(original['HostConfig'])
-  const Mounts = list(host['Mounts']).flatMap((mount) => isolate(record(mount), restored))
+  const mounts = list(host['Mounts'])
+  // The built-in runtime ignores a VOLUME below a task's named volume, but not for other containers.
+  const mounted = list(original['Mounts']).map((mount) => record(mount)['Destination'])
+  const nested = findNestedVolumes(
+    parseAs(array(mountJson), mounts, { name: 'Mounts' }),
+    imageVolumes.filter((path) => !mounted.includes(cleanPath(path))),
+  ).map((volume) => mountJson.format(subpathMount(volume)))
+  const Mounts = [...mounts, ...nested].flatMap((mount) => isolate(record(mount), restored))
   return {
     ...pick(record(original['Config']), configFields),
     Image: original['Image'],

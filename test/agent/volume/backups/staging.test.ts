@@ -1,0 +1,106 @@
+// Interrupts a restore before each of its steps, on real directories.
+
+import { existsSync, mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t, { type Test } from 'tap'
+import { systemClock } from '../../../../agent/base/clock.ts'
+import { Damages } from '../../../../agent/storage/damage.ts'
+import { realDisk as disk } from '../../../../agent/storage/disk.ts'
+import { DurableFiles } from '../../../../agent/storage/durable-files.ts'
+import { moveEntries } from '../../../../agent/volume/access/directory-moves.ts'
+import { Staging, type StagingOptions } from '../../../../agent/volume/backups/staging.ts'
+import { CodedError } from '../../../../core/base/error.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
+
+const { signal } = new AbortController()
+const [oldFiles, newFiles] = [
+  { both: 'old', old: 'old' },
+  { both: 'new', new: 'new' },
+]
+
+function fill(directory: string, files: Readonly<Record<string, string>>): void {
+  mkdirSync(directory, { recursive: true })
+  for (const [name, text] of Object.entries(files)) writeFileSync(join(directory, name), text)
+}
+
+function read(directory: string): Readonly<Record<string, string>> {
+  const names = readdirSync(directory)
+  return Object.fromEntries(
+    names.map((name) => [name, readFileSync(join(directory, name), 'utf8')]),
+  )
+}
+
+function setUp(t: Test) {
+  const [root, path] = [scratchDirectory(t), join(scratchDirectory(t), 'record')]
+  const volume = join(root, 'data')
+  const reserved = new Set<string>()
+  fill(volume, oldFiles)
+  /** Starts an agent. `onStep` runs before and after each change, and may throw. */
+  const start = (onStep: (name: string) => void = () => undefined): Staging => {
+    const step = async <T>(name: string, work: () => T | Promise<T>): Promise<T> => {
+      onStep(name)
+      const result = await work()
+      onStep(name)
+      return result
+    }
+    const access: StagingOptions['access'] = {
+      create: (name) => step('create', () => fill(name, {})),
+      inspect: async (name) =>
+        !existsSync(name) ? 'absent' : readdirSync(name).length === 0 ? 'empty' : 'filled',
+      moveFiles: (from, to) => step('moveFiles', () => moveEntries(from, to)),
+      paused: (_, work) => step('paused', () => work(signal)),
+      remove: (name) => step('remove', () => rmSync(name, { recursive: true, force: true })),
+      reserve: ([name = ''], reason) =>
+        step('reserve', () => void (reason ? reserved.add(name) : reserved.delete(name))),
+      setAside: async (name, suffix) => {
+        fill(`${name}_${suffix}`, {})
+        await step('setAside', () => moveEntries(name, `${name}_${suffix}`))
+        return `${name}_${suffix}`
+      },
+    }
+    const log = (): void => undefined
+    const files = new DurableFiles({ disk, damages: new Damages({ disk, log }), log })
+    const removeUsers = async (): Promise<void> => undefined
+    return new Staging({ access, files, path, clock: systemClock, removeUsers, closing: signal })
+  }
+  const restore = async (staging: Staging): Promise<void> => {
+    const [staged = ''] = await staging.create([volume], signal)
+    fill(staged, newFiles)
+    await staging.swap(volume, { tasks: [], signal })
+    await staging.settle()
+  }
+  const all = (): readonly object[] => readdirSync(root).map((name) => read(join(root, name)))
+  return { volume, reserved, start, restore, all }
+}
+
+t.test('after a crash at any step, a task sees only the old or the restored files', async (t) => {
+  const outcomes = new Set<number>()
+  for (let crashAt = 0, isDone = false; !isDone; crashAt++) {
+    const { volume, reserved, start, restore, all } = setUp(t)
+    let steps = 0
+    const crash = (): void => {
+      if (steps++ >= crashAt) throw new Error('crash')
+    }
+    isDone = await restore(start(crash)).then(
+      () => true,
+      () => false,
+    )
+    const visible = reserved.has(volume) ? undefined : read(volume)
+    if (visible) t.same(visible, 'new' in visible ? newFiles : oldFiles, `before step ${crashAt}`)
+    await start().settle()
+    t.same(all(), all().length === 1 ? [oldFiles] : [newFiles, oldFiles], `after step ${crashAt}`)
+    t.same([...reserved], [])
+    outcomes.add(all().length)
+  }
+  t.same([...outcomes], [1, 2])
+})
+
+t.test('if the old files cannot be set aside, the tasks continue with them', async (t) => {
+  const { reserved, start, restore, all } = setUp(t)
+  const staging = start((name) => {
+    if (name === 'setAside') throw new CodedError('failed-precondition', 'the disk is full')
+  })
+  await t.rejects(restore(staging), /the disk is full/)
+  await staging.settle()
+  t.same({ all: all(), reserved: [...reserved] }, { all: [oldFiles], reserved: [] })
+})
