@@ -6,6 +6,7 @@ import { record } from '../../core/base/loose-json.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { Node } from '../../core/object/node.ts'
 import { formatNode, parseNodeSpec } from '../../core/spec/node-json.ts'
+import { drainNotices } from '../../core/status/storage/drain-notices.ts'
 import { findNode, nodesOf, parseFilters } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
@@ -66,10 +67,13 @@ export async function updateNode(call: ClusterRequestContext): Promise<void> {
   const version = readObjectVersion(call, 'node')
   const view = await backend.read()
   const spec = parseNodeSpec(body)
-  const { id } = findNode(view, param(call))
+  const node = findNode(view, param(call))
+  const { id } = node
+  const isDrain = spec.availability === 'drain' && node.spec.availability !== 'drain'
+  const notices = isDrain ? drainNotices(view, node) : []
   const { warnings } = await submitNodeUpdate(call, { type: 'node.update', id, version, spec })
   for (const warning of warnings) call.api.log('warn', 'node.warning', { node: id, warning })
-  sendWarnings(call, warnings)
+  sendWarnings(call, [...warnings, ...notices])
 }
 
 /**

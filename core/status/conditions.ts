@@ -19,6 +19,7 @@ import { findMachineConditions } from './machine-conditions.ts'
 import { findMemberConditions } from './member-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
+import { findGroupConditions } from './storage/group-conditions.ts'
 import { findStateBackupConditions } from './storage/state-backup-conditions.ts'
 import { findStorageConditions } from './storage-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
@@ -44,6 +45,7 @@ const finders: readonly Finder[] = [
   findServiceConditions,
   findVolumeConditions,
   findStorageConditions,
+  findGroupConditions,
   findHostConditions,
   findAuthorityConditions,
   findUpgradeConditions,

@@ -10,6 +10,7 @@ import { compareInSlot, isEnded, isWanted, type Task } from '../../object/task.t
 import { isAllowedOn } from '../../schedule/placement-check.ts'
 import { volumesOn } from '../../schedule/volumes.ts'
 import type { Draft } from '../../store/draft.ts'
+import type { View } from '../../store/view.ts'
 import { isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
 import type { ControlPass } from '../controller.ts'
 import { isActive, putShutdown, putTask } from '../slots.ts'
@@ -64,13 +65,16 @@ export function followDrain(pass: ControlPass, used: UsedGroup): VolumeGroup {
     lastMove?.cause === 'drain' && lastMove.error !== undefined && !lastMove.isCancelled
   if (group.move !== undefined || (hasFailed && !hasWaited(pass, lastMove.atMs, retryMs)))
     return group
-  const copy = [...usableCopies(draft, group), ...group.copies].find(
+  const toNodeId = drainDestination(draft, used)
+  return toNodeId === undefined ? group : startMove(draft, group, { toNodeId, cause: 'drain' })
+}
+
+/** Returns the node to which a drain of the primary moves the group, if there is one. */
+export function drainDestination(view: View, used: UsedGroup): NodeId | undefined {
+  return [...usableCopies(view, used.group), ...used.group.copies].find(
     ({ nodeId, isRefused }) =>
-      !isRefused && !isNodeLost(draft, nodeId) && moveObstacle(draft, used, nodeId) === undefined,
-  )
-  return copy === undefined
-    ? group
-    : startMove(draft, group, { toNodeId: copy.nodeId, cause: 'drain' })
+      !isRefused && !isNodeLost(view, nodeId) && moveObstacle(view, used, nodeId) === undefined,
+  )?.nodeId
 }
 
 /** Takes the steps of a move that need no report from a node. */

@@ -1,22 +1,21 @@
 // Provides the facts about a volume group that its conditions and its descriptions have in common.
 
 import type { NodeId } from '../../base/id.ts'
-import { nodeName } from '../../object/node.ts'
+import type { GroupPolicy } from '../../control/storage/group-policy.ts'
 import type { VolumeGroup, VolumeMove } from '../../object/storage/volume-group.ts'
-import type { View } from '../../store/view.ts'
 import type { FoundCondition } from '../condition.ts'
 import { formatNames } from '../wording.ts'
+
+export interface GroupFacts {
+  readonly group: VolumeGroup
+  readonly policy: GroupPolicy
+}
 
 export const phaseWords: Readonly<Record<VolumeMove['phase'], string>> = {
   copying: 'copying the files',
   stopping: 'stopping the tasks',
   flushing: 'copying the last changes',
   promoting: 'switching to the new node',
-}
-
-export function nameOfNode(view: View, nodeId: NodeId): string {
-  const node = view.get('node', nodeId)
-  return node === undefined ? `node ${nodeId} (removed)` : nodeName(node)
 }
 
 /** Returns the conditions that explain why these nodes do nothing, for `causeIds`. */

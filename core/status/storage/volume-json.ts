@@ -11,10 +11,11 @@ import type {
   VolumeGroup,
 } from '../../object/storage/volume-group.ts'
 import { isUp, isWanted, slotName } from '../../object/task.ts'
-import { describeVolume } from '../../object/volume.ts'
+import { describeVolume, isDirectoryName } from '../../object/volume.ts'
 import type { View } from '../../store/view.ts'
+import { groupsOf, nameOfNode } from '../../store/volume-groups.ts'
 import { formatAge, formatNames } from '../wording.ts'
-import { nameOfNode, phaseWords } from './group-facts.ts'
+import { phaseWords } from './group-facts.ts'
 
 interface NodeJson {
   readonly ID: string
@@ -63,7 +64,7 @@ export function storageJson(
       const Text = `set aside from ${formatNames(group.names)}`
       return { Role: 'set-aside', Notes: [{ Text, IsProblem: true }] }
     }
-    if (!group.names.includes(name)) continue
+    if (group.isRetired === true || !group.names.includes(name)) continue
     const { primaryId, copies, move } = group
     const status = group.backups.find((each) => each.name === name)
     const own = copies.find((each) => each.nodeId === nodeId)
@@ -127,9 +128,7 @@ function nodeJson(view: View, id: NodeId): NodeJson {
 
 /** Returns the group that is moving the volume to the node. */
 export function movingGroup(view: View, name: string, toNodeId: NodeId): VolumeGroup | undefined {
-  return view
-    .all('volume-group')
-    .find(({ names, move }) => names.includes(name) && move?.toNodeId === toNodeId)
+  return groupsOf(view, name).find(({ move }) => move?.toNodeId === toNodeId)
 }
 
 /**
@@ -145,22 +144,27 @@ export function moveJson(view: View, name: string, toNodeId: NodeId): MoveJson {
     const Message = `The ${describeVolume(name)} is moving to ${To.Hostname}.`
     return { State: 'moving', To, Phase, Message }
   }
-  const group = view
-    .all('volume-group')
-    .find(({ names, lastMove }) => names.includes(name) && lastMove?.toNodeId === toNodeId)
+  const group = groupsOf(view, name).find(({ lastMove }) => lastMove?.toNodeId === toNodeId)
   const place = view.get('volume', name)?.places.find(({ nodeId }) => nodeId === toNodeId)
   const hasArrived = group ? group.primaryId === toNodeId : place !== undefined
   if (!hasArrived) {
-    const reason = group?.lastMove?.error ?? 'the move was cancelled'
+    const reason = group?.lastMove?.error ?? 'the move has ended'
     const Message = `${describeVolume(name)} was not moved to ${To.Hostname}: ${reason}`
     return { State: 'failed', To, Phase: '', Message }
   }
+  const { copyAgeMs, fromNodeId } = group?.lastMove ?? {}
   const others = (group?.names ?? []).filter((each) => each !== name)
-  const ageMs = group?.lastMove?.copyAgeMs
+  const isLeft =
+    copyAgeMs === undefined && group?.wanted === undefined && group?.names.some(isDirectoryName)
   const arrived = [
     `The ${describeVolume(name)} is now on ${To.Hostname}`,
     others.length === 0 ? '.' : `, together with ${formatNames(others)}.`,
-    ageMs === undefined ? '' : ` It was started from a copy that was ${formatAge(ageMs)} old.`,
+    copyAgeMs === undefined
+      ? ''
+      : ` It was started from a copy that was ${formatAge(copyAgeMs)} old.`,
+    isLeft && fromNodeId
+      ? ` Skep does not delete your own directories, so old files may remain on ${nameOfNode(view, fromNodeId)}.`
+      : '',
   ].join('')
   const waiting = (place?.slots ?? []).filter((slot) => isStarting(view, slot))
   if (waiting.length === 0) return { State: 'done', To, Phase: '', Message: arrived }

@@ -1,0 +1,32 @@
+// Tells the user who drains a node which volumes move, and which tasks will wait for the node.
+
+import { shellWord } from '../../base/shell-word.ts'
+import { isActive } from '../../control/slots.ts'
+import { groupPolicyOf } from '../../control/storage/group-policy.ts'
+import { drainDestination } from '../../control/storage/moves.ts'
+import { type VolumeUse, volumeUses } from '../../control/storage/volume-uses.ts'
+import { type Node, nodeName } from '../../object/node.ts'
+import { slotName } from '../../object/task.ts'
+import type { View } from '../../store/view.ts'
+import { groupOn, nameOfNode } from '../../store/volume-groups.ts'
+import { formatNames } from '../wording.ts'
+
+export function drainNotices(view: View, node: Node): readonly string[] {
+  const all = volumeUses(view)
+  const active = new Set(view.tasksOfNode(node.id).filter(isActive).map(slotName))
+  const describe = ({ task, names }: VolumeUse): string => {
+    const [slot, data] = [slotName(task), formatNames(names)]
+    const group = groupOn(view, node.id, names)
+    const policy = group && groupPolicyOf(view, group, all)
+    const toNodeId =
+      group?.move?.toNodeId ??
+      (group && policy && policy.copies > 1
+        ? drainDestination(view, { group, uses: policy.uses })
+        : undefined)
+    return toNodeId === undefined
+      ? `${slot} stops and waits for ${nodeName(node)}, because no other node can take over ${data}. To move the data, run "agent volume mv ${shellWord(names[0] ?? '')} NODE".`
+      : `${slot} stops briefly and moves to ${nameOfNode(view, toNodeId)} with ${data}.`
+  }
+  // A global service does not move, because it has its own data on each node.
+  return all.filter(({ task }) => task.slot !== 0 && active.has(slotName(task))).map(describe)
+}
