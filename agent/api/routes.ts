@@ -72,6 +72,7 @@ const usage = () => import('./skep/usage.ts')
 const alerts = () => import('./skep/alerts.ts')
 const tokens = () => import('./skep/tokens.ts')
 const addresses = () => import('./skep/addresses.ts')
+const volumeMoves = () => import('./skep/volume-moves.ts')
 const volumeBackups = () => import('./skep/volume-backups.ts')
 const backupSchedule = () => import('./skep/backup-schedule.ts')
 const upgradeFiles = () => import('./skep/upgrade-files.ts')
@@ -224,6 +225,26 @@ export const routes: readonly Route<Shared>[] = [
   { method: 'POST', path: '/skep/volumes/prune', handle: pruneClusterVolumes },
   { method: 'GET', path: '/skep/volumes/{name}', handle: inspectClusterVolume },
   { method: 'DELETE', path: '/skep/volumes/{name}', handle: removeClusterVolume },
+  {
+    method: 'POST',
+    path: '/skep/volumes/{name}/move',
+    handle: async (call) => (await volumeMoves()).startMove(call),
+  },
+  {
+    method: 'GET',
+    path: '/skep/volumes/{name}/move',
+    handle: async (call) => (await volumeMoves()).showMove(call),
+  },
+  {
+    method: 'DELETE',
+    path: '/skep/volumes/{name}/move',
+    handle: async (call) => (await volumeMoves()).cancelMove(call),
+  },
+  {
+    method: 'GET',
+    path: '/skep/volume-rounds/{group}',
+    handle: async (call) => (await volumeMoves()).showRound(call),
+  },
   {
     method: 'GET',
     path: '/skep/volumes/{name}/backups',

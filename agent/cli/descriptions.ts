@@ -57,7 +57,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'node rm':
     'Removes a node that is down. Run "agent leave" on the node first, and demote a manager before that. --force also removes a worker that is still running. Volume data on the node is not moved to another node.',
   'node update':
-    'Changes the labels, role or availability of a node. "drain" moves its tasks to other nodes, "pause" keeps them but assigns no new tasks, and "active" returns the node to service. A task whose named volume is on a drained node stops, and waits until the node is active again.',
+    'Changes the labels, role or availability of a node. "drain" moves its tasks to other nodes, "pause" keeps them but assigns no new tasks, and "active" returns the node to service. A task with a named volume moves only if the volume has a copy on another node. Otherwise it stops, and waits until the node is active again.',
   reconnect:
     'Use this command if a node cannot find its managers because their addresses have changed. Give the address of at least one manager as HOST or HOST:PORT, or a current join token. The node keeps its identity, tasks and volumes, and remembers the addresses after a restart. Nodes on the same local network normally find each other without this command.',
   recover:
@@ -106,6 +106,8 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Installs a new executable on all nodes, one node at a time and workers first. Run this command on a manager, with one executable or .deb package for each platform. Containers keep running. A node whose new agent fails returns to its old executable, and the upgrade pauses. Nodes that are down or join later are upgraded when they connect. Without a file, the command shows the progress.',
   'volume backup':
     "Stores a snapshot in a restic repository, together with snapshots of the task's other volumes. The containers are paused briefly, so that all files are from the same moment.",
+  'volume mv':
+    'Copies a volume or a pinned directory while its tasks run, stops the tasks briefly, and starts them on NODE. Volumes that the same tasks use move too. The move continues after Ctrl-C; repeat the command to see its progress. Use --force only if the old node is lost.',
   'volume prune':
     'DELETES THE DATA in unused anonymous volumes on all nodes. With --all, it also deletes unused named volumes, such as those of a removed stack.',
   'volume restore':

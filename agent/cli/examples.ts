@@ -207,6 +207,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'volume create': ['volume create --node n2 --label app=shop shop_pgdata'],
   'volume inspect': ['volume inspect shop_pgdata'],
   'volume ls': ['volume ls --size', 'volume ls --node n2 --quiet'],
+  'volume mv': ['volume mv shop_pgdata n3', 'volume mv --cancel shop_pgdata'],
   'volume prune': ['volume prune', 'volume prune --all --force'],
   'volume restore': [
     'volume restore shop_pgdata 4f2a9c1e',

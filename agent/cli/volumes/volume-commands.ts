@@ -104,6 +104,26 @@ export const volumeCommands: readonly CliCommand[] = [
   },
   {
     type: 'command',
+    name: 'mv',
+    aliases: ['move'],
+    usage: '[OPTIONS] VOLUME [NODE]',
+    short: 'Move a volume and its tasks to another node',
+    arguments: between(1, 2),
+    flags: [
+      { name: 'cancel', kind: 'bool', help: 'Abandon the move that is in progress' },
+      { name: 'detach', short: 'd', kind: 'bool', help: 'Exit without waiting for the move' },
+      {
+        name: 'force',
+        short: 'f',
+        kind: 'bool',
+        help: 'Start from the copy on NODE, and LOSE THE CHANGES since its last update',
+      },
+      { name: 'from', kind: 'string', help: 'Source node, if several nodes have such a volume' },
+    ],
+    run: async (context) => (await import('./volume-move.ts')).moveVolume(context),
+  },
+  {
+    type: 'command',
     name: 'prune',
     usage: '[OPTIONS]',
     short: 'Remove unused local volumes',
