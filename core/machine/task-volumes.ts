@@ -8,6 +8,7 @@ import {
   claimsOf,
   describeVolume,
   isSoleWriter,
+  missingVolumeError,
   type NodeVolumes,
   sharedVolumesLabel,
 } from '../object/volume.ts'
@@ -24,9 +25,7 @@ export function missingVolume({ volumes = [] }: Task, listed: ListedVolumes): st
   const isDiskGone = listed.names.length === 0 && missing.size > 0
   for (const { name, isNew } of volumes) {
     if (there.has(name)) continue
-    if (missing.has(name) || !isNew) {
-      return `waits for volume ${name}: the volume is missing from its node; check whether a disk is not mounted`
-    }
+    if (missing.has(name) || !isNew) return missingVolumeError(name)
     if (isDiskGone) {
       return `waits for volume ${name}: all volumes of its node are missing; check whether a disk is not mounted`
     }

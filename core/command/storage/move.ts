@@ -22,7 +22,12 @@ import { putPlaces } from '../../control/volumes.ts'
 import { levelOfKind } from '../../object/object.ts'
 import type { StorageCommand, VolumeGroup } from '../../object/storage/volume-group.ts'
 import { isEnded } from '../../object/task.ts'
-import { describeVolume, type Volume, type VolumePlace } from '../../object/volume.ts'
+import {
+  describeVolume,
+  missingVolumeError,
+  type Volume,
+  type VolumePlace,
+} from '../../object/volume.ts'
 import type { Draft } from '../../store/draft.ts'
 import { requireLevel } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
@@ -235,16 +240,15 @@ export function checkRemoval(view: View, name: string, nodeIds: readonly NodeId[
   }
 }
 
-/** Reports whether the node is lost, or says that a task waits because the volume is missing. */
+/** Reports whether the node is lost, or has reported that the volume or directory is missing. */
 function isVolumeLost(view: View, nodeId: NodeId, name: string): boolean {
+  const { found = [] } = view.get('node', nodeId)?.description?.paths ?? {}
   return (
     isNodeLost(view, nodeId) ||
-    tasksOfGroup(view, { primaryId: nodeId, names: [name] }).some(
-      ({ status: { state, error = '' } }) =>
-        !isEnded(state) &&
-        error.startsWith(`waits for ${describeVolume(name)}:`) &&
-        error.includes('missing'),
-    )
+    found.some(({ path, kind }) => path === name && kind === 'missing') ||
+    view
+      .tasksOfNode(nodeId)
+      .some(({ status }) => !isEnded(status.state) && status.error === missingVolumeError(name))
   )
 }
 
