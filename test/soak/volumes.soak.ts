@@ -2,6 +2,7 @@
 //
 //   node test/soak/volumes.soak.ts SEED
 
+import { copyFault } from '../core/machine/support/copy-story.ts'
 import { volumeFault } from '../core/machine/support/volume-story.ts'
 
 const [only] = process.argv.slice(2)
@@ -11,7 +12,7 @@ const first = only === undefined ? Math.floor(Date.now() % 2 ** 31) : Number(onl
 
 let seed = first
 do {
-  const fault = volumeFault(seed)
+  const fault = volumeFault(seed) ?? copyFault(seed)
   if (fault !== undefined) {
     console.error(`${fault}\nrepeat: node test/soak/volumes.soak.ts ${seed}`)
     process.exit(1)

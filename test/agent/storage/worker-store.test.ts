@@ -171,3 +171,15 @@ t.test(
     t.same((await storeOn(disk, () => undefined).load()).sites, sites)
   },
 )
+
+t.test('storage orders survive a restart, and their file ends with the last order', async (t) => {
+  const disk = createPowerDisk()
+  const store = storeOn(disk, () => undefined)
+  const storage = { groups: [], directories: [{ path: '/backups', nodeIds: [] }] }
+  store.store({ ...withoutSites, storage })
+  await store.flush()
+  t.same((await storeOn(disk, () => undefined).load()).storage, storage)
+  store.store(withoutSites)
+  await store.close()
+  t.notOk(disk.files().has(`${directory}/storage`))
+})

@@ -102,6 +102,8 @@ interface Worker {
   rows: readonly ClusterIngressRow[]
   hosts: HostTable
   watched: readonly WatchedContainer[]
+  /** The latest storage orders, which storage-nodes.ts carries out. */
+  storage: Extract<WorkerEffect, { type: 'storage' }> | undefined
   /**
    * `memory` is the latest stored state. `olderMemory` is restored instead if the latest write had
    * not finished.
@@ -147,6 +149,8 @@ export class SmallCluster {
   stateLevel: number = Math.max(...Object.values(levelOfKind))
   /** Whether agents report in new sessions that they keep the addresses of slots. */
   hasSlotAddresses = true
+  /** Makes disconnected nodes keep their leases, which a correct agent never does. */
+  isLeaseIgnored = false
   /** The plugins and features that agents report in new sessions. */
   plugins: readonly EnginePlugin[] = []
 
@@ -232,6 +236,13 @@ export class SmallCluster {
     return answer
   }
 
+  /** Runs a command after a delay, and ignores its answer. */
+  submitLater(delayMs: number, command: Command): void {
+    this.#at(this.nowMs + delayMs, () => {
+      this.#step({ type: 'submitted', nowMs: this.nowMs, requestId: ++this.#requestId, command })
+    })
+  }
+
   /** Runs all commands before any of them is committed. */
   submitAtOnce(commands: readonly Command[]): readonly (CommandAnswer | CodedError | undefined)[] {
     const ids = commands.map((command) => {
@@ -257,6 +268,7 @@ export class SmallCluster {
       rows: [],
       hosts: emptyHostTable,
       watched: [],
+      storage: undefined,
       memory: emptyMemory,
       olderMemory: emptyMemory,
       storedAtMs: this.nowMs,
@@ -321,6 +333,7 @@ export class SmallCluster {
       incarnation: `${++this.#incarnation}`,
       hosts: emptyHostTable,
       watched: [],
+      storage: undefined,
     }
     if (this.nowMs - before.storedAtMs < storeMs) worker.memory = before.olderMemory
     this.#workers.set(worker.id, worker)
@@ -345,7 +358,7 @@ export class SmallCluster {
     this.#work(worker, { type: 'sessionLost', nowMs: this.nowMs })
     // The lease can last another 3 s, because a heartbeat may have just been acknowledged.
     this.#at(this.nowMs + 3_000, () => {
-      if (worker.isCut && worker.cuts === cut) {
+      if (worker.isCut && worker.cuts === cut && !this.isLeaseIgnored) {
         this.#work(worker, { type: 'leaseEnded', nowMs: this.nowMs })
       }
     })
@@ -589,7 +602,11 @@ export class SmallCluster {
           overlay: effect.overlay,
           mesh: effect.mesh,
           ...(effect.sites && { sites: effect.sites }),
+          ...(effect.storage && { storage: effect.storage }),
         }
+        return
+      case 'storage':
+        worker.storage = effect
         return
       case 'overlay':
         worker.overlay = effect.state
@@ -683,6 +700,9 @@ export class SmallCluster {
     const container = worker.containers.get(task.id)
     if (container === undefined) {
       return { type: 'failed', message: 'No such container', isEngineLost: false }
+    }
+    if (container.volumes.some((name) => worker.disk.reserved.has(name))) {
+      return { type: 'failed', message: 'a volume is reserved', isEngineLost: false }
     }
     worker.disk.make(container.volumes)
     container.state = 'running'

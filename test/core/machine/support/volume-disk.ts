@@ -13,6 +13,8 @@ let births = 0
 export class VolumeDisk {
   /** The volumes on this node that are backed by a network server. */
   readonly remote = new Set<string>()
+  /** The volumes with which no task may start. */
+  readonly reserved = new Set<string>()
   readonly #mounted = new Map<string, VolumeContent>()
   /** The volumes that were created in the empty mount point of an unmounted disk. */
   readonly #below = new Map<string, VolumeContent>()
@@ -64,6 +66,7 @@ export class VolumeDisk {
     const present = names.map((name) => {
       return { name, createdAtMs: this.#births.get(this.content(name) ?? new Map()) ?? 0 }
     })
-    return { names, present, missing, remote: [...this.remote] }
+    const reserved = [...this.reserved].map((name) => ({ name, reason: 'it is reserved' }))
+    return { names, present, missing, remote: [...this.remote], reserved }
   }
 }
