@@ -2,6 +2,7 @@
 
 import { CodedError, type ErrorCode, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
+import { hasErrno } from '../../net/native/ffi.ts'
 import type { Progress } from './contracts.ts'
 
 /** Each side stops sending stream data while this many bytes are not acknowledged. */
@@ -33,7 +34,9 @@ export type MainMessage =
 /** Converts an error to plain data. A full disk gets the code `disk-full`. */
 export function failureOf(error: unknown, fallback: ErrorCode = 'internal'): Failure {
   const message = reasonOf(error)
-  if (['ENOSPC', 'EDQUOT'].includes(codeOf(error))) return { code: 'disk-full', message }
+  const full = ['ENOSPC', 'EDQUOT']
+  if (full.includes(codeOf(error)) || hasErrno(error, ...full))
+    return { code: 'disk-full', message }
   return { code: error instanceof CodedError ? error.code : fallback, message }
 }
 

@@ -1,5 +1,5 @@
 // System calls that node:fs lacks and that an exact copy of a file needs: extended attributes,
-// times in nanoseconds, holes and special files. Paths are bytes, and attribute names are latin1
+// times in nanoseconds and holes. Paths are bytes, and attribute names are latin1
 // strings. Errors have an errno name as their `code`, as the errors of node:fs do.
 
 import { getSystemErrorName } from 'node:util'
@@ -15,12 +15,9 @@ const signatures = {
   lseek: { arguments: ['int32', 'int64', 'int32'], return: 'int64' },
   fallocate: { arguments: ['int32', 'int32', 'int64', 'int64'], return: 'int32' },
   sync_file_range: { arguments: ['int32', 'int64', 'int64', 'uint32'], return: 'int32' },
-  // Older versions of glibc do not export mknodat.
-  syscall: { arguments: ['int64', 'int64', 'pointer', 'uint64', 'uint64'], return: 'int64' },
 } as const
 
 const calls = bindFunctions(signatures)
-const mknodatNumber = process.arch === 'arm64' ? 33n : 259n
 const AT_FDCWD = -100
 const UTIME_OMIT = (1n << 30n) - 2n
 const SEEK_DATA = 3
@@ -68,12 +65,6 @@ export function setModificationTime(path: Uint8Array, timeNs: bigint): void {
     nanoseconds,
   )
   succeeded('utimensat', calls.utimensat(AT_FDCWD, terminated(path), Buffer.from(times.buffer), 0))
-}
-
-/** Creates a FIFO, a socket or a device. `mode` includes the file type. */
-export function makeSpecialFile(path: Uint8Array, mode: number, device: bigint): void {
-  const here = BigInt(AT_FDCWD)
-  succeeded('mknod', calls.syscall(mknodatNumber, here, terminated(path), BigInt(mode), device))
 }
 
 /** Returns the first offset from `offset` on that is not in a hole, or Infinity if there is none. */

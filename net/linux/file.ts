@@ -60,14 +60,15 @@ export function makeFifo(path: Uint8Array): void {
   makeNode(path, S_IFIFO | 0o600)
 }
 
-function makeNode(path: Uint8Array, mode: number): void {
+/** Creates a FIFO, a socket or a device. `mode` includes the file type. Throws with the errno. */
+export function makeNode(path: Uint8Array, mode: number, device = 0n): void {
   const name = Buffer.concat([path, Buffer.alloc(1)])
   const result = libc().syscall(
     mknodatNumber,
     BigInt.asUintN(64, AT_FDCWD),
     addressOf(name),
     BigInt(mode),
-    ...([0n, 0n, 0n] as const),
+    ...([device, 0n, 0n] as const),
   )
   checkedSize(`mknod of ${Buffer.from(path).toString('utf8')}`, result)
 }

@@ -19,13 +19,8 @@ import {
 } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
 import { O_PATH } from '../../../net/linux/constants.ts'
-import { syncFileSystem } from '../../../net/linux/file.ts'
-import {
-  makeSpecialFile,
-  punchHole,
-  replaceXattrs,
-  setModificationTime,
-} from '../../../net/linux/file-metadata.ts'
+import { makeNode, syncFileSystem } from '../../../net/linux/file.ts'
+import { punchHole, replaceXattrs, setModificationTime } from '../../../net/linux/file-metadata.ts'
 import { removeTree } from '../../containers/images/layer-directory.ts'
 import { TreeCursor, withDirectory } from './tree-cursor.ts'
 import { isPortableXattr, showPath, type TreeEntry, typeBits } from './tree-entry.ts'
@@ -57,7 +52,7 @@ export class TreeWriter {
     const place = this.#locate(path)
     if (type === 'directory') mkdirSync(place, 0o700)
     else if (type === 'symlink') symlinkSync(Buffer.from(entry.target, 'latin1'), place)
-    else if (type !== 'file') makeSpecialFile(place, typeBits[type] | 0o600, entry.device)
+    else if (type !== 'file') makeNode(place, typeBits[type] | 0o600, entry.device)
     else {
       this.#file = { path, fd: openSync(place, newFileFlags, 0o600) }
       ftruncateSync(this.#file.fd, entry.size)

@@ -8,7 +8,8 @@ import { systemClock } from '../../../agent/base/clock.ts'
 import { Copy } from '../../../agent/volume/sync/copy.ts'
 import type { RoundLocation } from '../../../agent/volume/sync/rounds.ts'
 import { numberedRandom } from '../../../core/base/random.ts'
-import { makeSpecialFile, replaceXattrs } from '../../../net/linux/file-metadata.ts'
+import { makeNode } from '../../../net/linux/file.ts'
+import { replaceXattrs } from '../../../net/linux/file-metadata.ts'
 import { fastLibc, nativeMemory } from '../../../net/native/ffi.ts'
 import { finish, makePair, type Pair, runRound } from '../../agent/volume/sync/pair.ts'
 import { changeTree, describeTrees } from '../../agent/volume/sync/trees.ts'
@@ -169,8 +170,8 @@ t.test('a second store to a mapped page is copied', async (t) => {
 t.test('devices, sockets, capabilities and the setuid bit are preserved', async (t) => {
   const pair = makePair(scratchDirectory(t))
   const at = (name: string): Buffer => Buffer.from(`${pair.from}/${name}`)
-  makeSpecialFile(at('null'), fs.constants.S_IFCHR | 0o666, 259n)
-  makeSpecialFile(at('socket'), fs.constants.S_IFSOCK | 0o777, 0n)
+  makeNode(at('null'), fs.constants.S_IFCHR | 0o666, 259n)
+  makeNode(at('socket'), fs.constants.S_IFSOCK | 0o777, 0n)
   // The capability CAP_NET_RAW, permitted and effective. A write removes it and the setuid bit.
   const capability = Buffer.from(Uint32Array.of(0x0200_0001, 1 << 13, 0, 0, 0).buffer)
   for (const content of ['old', 'new']) {

@@ -23,6 +23,11 @@ const late: Job['paused'] = async (work) => {
   throw new CodedError('timeout', 'the pause ended')
 }
 
+/** Makes files count as settled, although they have just been written. */
+function trustStamps(t: Test): void {
+  t.capture(systemClock, 'nowMs', () => Date.now() + 60_000)
+}
+
 function withFile(t: Test): Pair {
   const pair = makePair(scratchDirectory(t))
   fs.writeFileSync(`${pair.from}/file`, randomBytes(fileBytes))
@@ -54,9 +59,7 @@ t.test('a round sends only the changed blocks, and the tags file stays small', a
 })
 
 t.test('a round without changes pauses nothing and writes nothing', async (t) => {
-  const { nowMs } = systemClock
-  Object.assign(systemClock, { nowMs: () => nowMs() + 60_000 })
-  t.teardown(() => Object.assign(systemClock, { nowMs }))
+  trustStamps(t)
   const pair = withFile(t)
   await runRound(pair)
   const states = [pair.primary.stateDirectory, pair.copy.stateDirectory]
@@ -133,6 +136,43 @@ t.test('a file of the copy that has a name outside the volume is replaced', asyn
   await checkRound(t, pair, fileBytes)
   t.ok(fs.readFileSync(`${pair.to}.outside`).equals(before))
 })
+
+t.test(
+  'a journal whose passes reuse paths can be applied again after a crash at any change',
+  async (t) => {
+    const { apply } = Copy.prototype
+    let left = Infinity
+    t.capture(Copy.prototype, 'apply', function (this: Copy, change: Parameters<typeof apply>[0]) {
+      apply.call(this, change)
+      if (--left === 0) throw new CodedError('unavailable', 'the receiver crashed')
+    })
+    trustStamps(t)
+    for (let count = 1, hasCrashed = true; hasCrashed; count++) {
+      const pair = makePair(scratchDirectory(t))
+      const at = (path: string): string => `${pair.from}/${path}`
+      fs.mkdirSync(at('d/e'), { recursive: true })
+      for (const path of ['a', 'b', 'c', 'd/e/f']) fs.writeFileSync(at(path), path)
+      await runRound(pair)
+      for (const path of ['a', 'd/e/f']) fs.appendFileSync(at(path), ' has changed')
+      fs.linkSync(at('c'), at('link'))
+      const paused: Job['paused'] = async (work) => {
+        for (const path of ['a', 'c', 'd']) fs.rmSync(at(path), { recursive: true })
+        fs.linkSync(at('b'), at('a'))
+        for (const path of ['c', 'd']) fs.writeFileSync(at(path), 'a new file')
+        return await work()
+      }
+      left = count
+      hasCrashed = await runRound(pair, { paused }).then(
+        () => false,
+        () => true,
+      )
+      t.equal(hasCrashed, left === 0)
+      left = Infinity
+      t.equal(await finish(pair.copy), 'complete')
+      t.same(describeTrees([pair.to]), describeTrees([pair.from]), `after ${count} changes`)
+    }
+  },
+)
 
 t.test('a journal that cannot be applied', async (t) => {
   const withJournal = async (t: Test): Promise<{ pair: Pair; journal: string }> => {
