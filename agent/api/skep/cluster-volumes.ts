@@ -19,7 +19,12 @@ import { type ClusterObject, levelOfKind } from '../../../core/object/object.ts'
 import { copiesLabel } from '../../../core/object/storage/storage-labels.ts'
 import { isEnded, slotName, type Task } from '../../../core/object/task.ts'
 import { cleanPath } from '../../../core/object/task-storage.ts'
-import { claimsOf, isDirectoryName, isRemoteVolume } from '../../../core/object/volume.ts'
+import {
+  claimsOf,
+  isDirectoryName,
+  isRemoteVolume,
+  type VolumePlace,
+} from '../../../core/object/volume.ts'
 import { storageJson } from '../../../core/status/storage/volume-json.ts'
 import { levelInUse } from '../../../core/store/level.ts'
 import { checkFilters, parseFilters } from '../../../core/store/query.ts'
@@ -412,7 +417,7 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
   const isForced = isOn(call, 'force')
   const { all, removed, view } = withoutCopies(await membersOf(call), name)
   const path = `/volumes/${encodeURIComponent(name)}`
-  const places = view?.get('volume', name)?.places ?? []
+  const places = recordedPlaces(view, name)
   const isKnownOn = ({ id }: Member): boolean => places.some(({ nodeId }) => nodeId === id)
   const { answers, missed } = await askAll({ call, members: all }, async (member) => {
     const { status } = await askAny(call, member, {
@@ -463,6 +468,14 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
   sendNothing(call, 204)
 }
 
+/** Returns the locations of a volume, including those where it holds data that was set aside. */
+function recordedPlaces(view: View | undefined, name: string): readonly VolumePlace[] {
+  const aside = (view?.all('volume-group') ?? [])
+    .flatMap(({ setAside }) => setAside.filter((each) => each.name === name))
+    .map(({ nodeId }) => ({ nodeId, slots: [], isMade: true }))
+  return [...(view?.get('volume', name)?.places ?? []), ...aside]
+}
+
 /** A forced removal also ends the reservation of a copy that belongs to no group. */
 const abandoning = 'force=1&abandon=1'
 
@@ -497,7 +510,7 @@ async function releaseDirectory(call: ClusterRequestContext, name: string): Prom
     else await askAll({ call, members: all }, () => ask(call, only, { method: 'DELETE', path }))
   }
   const ids = new Set([...all, ...removed].map(({ id }) => id))
-  const places = view?.get('volume', name)?.places.filter(({ nodeId }) => ids.has(nodeId)) ?? []
+  const places = recordedPlaces(view, name).filter(({ nodeId }) => ids.has(nodeId))
   if (isAbandoned && places.length === 0) return sendNothing(call, 204)
   if (view === undefined || places.length === 0) throw notFound(name, [])
   const user = places

@@ -7,6 +7,7 @@ import { drainDestination } from '../../control/storage/moves.ts'
 import { type VolumeUse, volumeUses } from '../../control/storage/volume-uses.ts'
 import { type Node, nodeName } from '../../object/node.ts'
 import { slotName } from '../../object/task.ts'
+import { describeVolume } from '../../object/volume.ts'
 import type { View } from '../../store/view.ts'
 import { groupOn, nameOfNode } from '../../store/volume-groups.ts'
 import { formatNames } from '../wording.ts'
@@ -15,7 +16,7 @@ export function drainNotices(view: View, node: Node): readonly string[] {
   const all = volumeUses(view)
   const active = new Set(view.tasksOfNode(node.id).filter(isActive).map(slotName))
   const describe = ({ task, names }: VolumeUse): string => {
-    const [slot, data] = [slotName(task), formatNames(names)]
+    const [slot, data] = [slotName(task), formatNames(names.map(describeVolume))]
     const group = groupOn(view, node.id, names)
     const policy = group && groupPolicyOf(view, group, all)
     const toNodeId =

@@ -7,11 +7,11 @@ import { planFailover } from '../../control/storage/failover.ts'
 import { groupPolicyOf } from '../../control/storage/group-policy.ts'
 import { volumeUses } from '../../control/storage/volume-uses.ts'
 import type { VolumeCopy, VolumeGroup } from '../../object/storage/volume-group.ts'
-import { isDirectoryName } from '../../object/volume.ts'
+import { describeVolume, isDirectoryName } from '../../object/volume.ts'
 import type { View } from '../../store/view.ts'
 import { isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
-import { asSentence, formatAge, formatClock } from '../wording.ts'
+import { asSentence, formatAge, formatClock, formatNames } from '../wording.ts'
 import { findBackupConditions } from './backup-conditions.ts'
 import { aboutGroup, type GroupFacts, nodeCauses, phaseWords } from './group-facts.ts'
 
@@ -169,7 +169,6 @@ function endedMove(view: View, group: VolumeGroup, context: StatusContext): Foun
 }
 
 function setAsideData(view: View, group: VolumeGroup): FoundCondition[] {
-  const about = aboutGroup(group)
   return group.setAside.map(({ nodeId, name }) => {
     const node = nameOfNode(view, nodeId)
     const remove = `"agent volume rm --node ${nodeId} ${shellWord(name)}"`
@@ -177,12 +176,12 @@ function setAsideData(view: View, group: VolumeGroup): FoundCondition[] {
       ? `DELETE the directory on ${node}, and end this report with ${remove}`
       : `DELETE it by running ${remove}`
     return {
-      ...about,
+      ...aboutGroup(group),
       id: `volume-set-aside:${nodeId}:${name}`,
       kind: 'volume-set-aside',
       subject: name,
       title: `${name} holds data that was set aside`,
-      message: `${name} on ${node} holds the data of ${about.subject} from before a failover or a forced move. It may contain changes that exist nowhere else.`,
+      message: `${name} on ${node} holds the contents of ${formatNames(group.names.map(describeVolume))} from before a failover or a forced move. It may contain changes that exist nowhere else.`,
       sinceMs: group.lastMove?.atMs ?? group.updatedAtMs,
       help: `Copy the data that you need from ${name}. If you no longer need the rest, ${discard}.`,
     }
