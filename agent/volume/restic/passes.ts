@@ -12,7 +12,7 @@ import { idOf } from './keys.ts'
 export interface KnownItem extends Item {
   /** The file still has this content if it still has this stamp. */
   readonly stamp: string | undefined
-  /** One tag for each row. A file that was taken from the previous snapshot has none. */
+  /** One tag for each row. Small blobs and those of the previous snapshot are compared by ID. */
   readonly tags: readonly string[]
 }
 
@@ -146,6 +146,7 @@ class FileContent {
     }
     this.#file.read(window, this.#offset)
     const length = cutter?.(window) ?? lengthMax
+    if (length < blockBytesMin) return { bytes: window.subarray(0, length), tag: '' }
     const blocks = Math.ceil(length / blockBytesMin)
     tagger.data.fill(0, length, blocks * blockBytesMin)
     return { bytes: window.subarray(0, length), tag: String.fromCharCode(...tagger.tag(blocks)) }

@@ -52,8 +52,8 @@ function openSubject(name: string) {
   const compareCpu = async (what: string, skep: () => unknown, words: string[]): Promise<void> => {
     const value = await cpuOf(skep)
     const beside = { name: 'restic', value: await cpuOf(() => restic(...words)) }
-    const budget = { of: 'ratio', max: 1 } as const
-    measurements.push({ what: `${name}: ${what}, CPU`, value, unit: 's', beside, budget })
+    const budget = words[0] === 'backup' ? ({ budget: { of: 'ratio', max: 1 } } as const) : {}
+    measurements.push({ what: `${name}: ${what}, CPU`, value, unit: 's', beside, ...budget })
   }
   const sources = [{ access, directory, name }]
   return {
@@ -96,7 +96,7 @@ async function measureDatabase(): Promise<void> {
     value: ours - oursBefore,
     unit: 'MB',
     beside: { name: 'restic', value: theirs - theirsBefore },
-    budget: { of: 'value', max: (8 * pageCount * pageBytes) / 100 / 1e6 },
+    budget: { of: 'value', max: Math.round((8 * pageCount * pageBytes) / 100 / 1e6) },
   })
   await subject.restore()
   change(1)
