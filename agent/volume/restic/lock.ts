@@ -1,7 +1,7 @@
 // Implements restic's locks. Backups and restores share a repository, and pruning needs it alone.
 //
 // A lock is stale if it has not been renewed for 30 minutes, or if an earlier job of this node left
-// it. A process removes a stale lock before it proceeds, as "restic unlock" does. A holder that was
+// it. A writer removes a stale lock before it proceeds, as "restic unlock" does. A holder that was
 // merely slow therefore notices the loss by checking that its file still exists.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
@@ -103,6 +103,7 @@ export class Lock {
       // Restic also ignores empty files, which some stores leave after a failed upload.
       if (name === this.#name || sizeBytes === 0) continue
       const lock = await readJsonFile(this.repository, name, readLock).catch((error: unknown) => {
+        if (hasCode(error, 'damaged-data')) throw lockedBy(`the damaged file ${name}`)
         if (!hasCode(error, 'not-found')) throw error
       })
       // The holder may have renewed its lock under a name that is not in this listing.
@@ -113,12 +114,9 @@ export class Lock {
       if (lock.username === this.#username || nowMs - (parseTime(lock.time) ?? 0) > staleMs) {
         // An exclusive lock that cannot be removed would block restic permanently.
         if (this.#mode === 'exclusive') await store.remove(name)
-        else await removeIfAllowed(store, name)
+        if (this.#mode === 'append') await removeIfAllowed(store, name)
       } else if (lock.exclusive || this.#mode === 'exclusive') {
-        throw new CodedError(
-          'conflict',
-          `the repository is locked by a process on ${lock.hostname}; try again later, or run "restic unlock --remove-all" if that process has ended`,
-        )
+        throw lockedBy(`a process on ${lock.hostname}`)
       }
     }
   }
@@ -136,4 +134,9 @@ export async function withLock<T>(
   } finally {
     await lock.close()
   }
+}
+
+function lockedBy(holder: string): CodedError {
+  const remedy = 'try again later, or run "restic unlock --remove-all" if no process is using it'
+  return new CodedError('conflict', `the repository is locked by ${holder}; ${remedy}`)
 }

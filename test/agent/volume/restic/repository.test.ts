@@ -135,6 +135,12 @@ t.test('locks', async (t) => {
     t.same(await ours.store.list('locks'), [])
   })
 
+  await t.test('a damaged lock counts as held, and the error says how to remove it', async (t) => {
+    const { ours } = await open(t)
+    await ours.store.write(`locks/${'0'.repeat(64)}`, Buffer.from('damaged'))
+    await t.rejects(withLock(ours, 'append', nothing), { code: 'conflict', message: /unlock/ })
+  })
+
   await t.test('a lock lasts while it is renewed, and its holder notices a loss', async (t) => {
     const { site, ours, theirs } = await open(t)
     await withLock(theirs, 'append', async (lock) => {
