@@ -1,3 +1,5 @@
+// Tests backups of directories and streams by restoring them.
+
 import { execFileSync } from 'node:child_process'
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'

@@ -1,3 +1,5 @@
+// Tests the retention rules, and that pruning never loses data.
+
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import t, { type Test } from 'tap'

@@ -1,3 +1,5 @@
+// Tests locks, and the handling of damaged or invalid repositories.
+
 import { randomBytes } from 'node:crypto'
 import * as fs from 'node:fs'
 import t from 'tap'
