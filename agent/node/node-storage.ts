@@ -23,6 +23,7 @@ export interface NodeStorageParts {
   readonly ownId: NodeId
   readonly services: Pick<PeerServices, 'streams' | 'storageReports' | 'isManager'>
   readonly executor: Executor
+  readonly isLeaseOver: () => boolean
 }
 
 /** The components that copies and backups share. */
@@ -161,6 +162,7 @@ export class NodeStorage {
       const backups = new NodeBackups({
         ownId: this.#parts.ownId,
         schedulePath: join(stateDirectory, 'worker', 'volume-backups.json'),
+        isLeaseOver: this.#parts.isLeaseOver,
         stagingPath: this.#stagingPath,
         spool: join(stateDirectory, 'worker', 'volume-spool'),
         access,

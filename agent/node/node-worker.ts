@@ -115,7 +115,12 @@ export class NodeWorker {
       bring: (image, signal) => services.images.bring(image, signal),
     })
     const { executor } = this
-    this.storage = new NodeStorage(options, { ownId, services, executor })
+    this.storage = new NodeStorage(options, {
+      isLeaseOver: () => this.lease.overMs() > 0,
+      ownId,
+      services,
+      executor,
+    })
     this.paths = new PathWatch({ probe: this.#createProbe(), onChange: parts.onChange, clock })
     this.#floating = new FloatingAddresses({
       ...options,

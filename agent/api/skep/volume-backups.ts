@@ -11,7 +11,7 @@
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { asId, type NodeId } from '../../../core/base/id.ts'
-import { checkRestored } from '../../../core/command/storage/move.ts'
+import { checkRestored, isVolumeLost } from '../../../core/command/storage/move.ts'
 import { pauseOf } from '../../../core/control/storage/group-policy.ts'
 import { volumeUses } from '../../../core/control/storage/volume-uses.ts'
 import { backupOrderOf } from '../../../core/machine/storage/order-feed.ts'
@@ -21,9 +21,9 @@ import {
   backupPolicyOf,
   backupTargetLabel,
 } from '../../../core/object/storage/storage-labels.ts'
-import type { Task } from '../../../core/object/task.ts'
+import { isWanted, type Task } from '../../../core/object/task.ts'
 import { cleanPath } from '../../../core/object/task-storage.ts'
-import { describeVolume, isDirectoryName } from '../../../core/object/volume.ts'
+import { claimsOf, describeVolume, isDirectoryName } from '../../../core/object/volume.ts'
 import { supportsStorage } from '../../../core/schedule/features.ts'
 import { trialTask } from '../../../core/schedule/placement-check.ts'
 import { directoryNodeOf, targetOf } from '../../../core/store/backup-targets.ts'
@@ -54,7 +54,10 @@ export async function runBackupJob(call: ClusterRequestContext): Promise<void> {
   const view = type === 'restore' ? await api.backend.read() : await readView(call)
   const { name, nodeId, request } = plan(call, view, type)
   const restored = { type: 'volume.restored', name, nodeId } as const
-  if (type === 'restore') checkRestored(view, restored)
+  if (type === 'restore') {
+    checkRestored(view, restored)
+    checkSoleVolume(view, restored)
+  }
   const send = async (message: object): Promise<void> => {
     if (response.writableEnded) return
     if (!response.headersSent) response.writeHead(200, { 'Content-Type': 'application/x-ndjson' })
@@ -123,6 +126,25 @@ function plan(
   const refusal = refusalOf(view, nodeId)
   if (refusal !== undefined && type !== 'list' && type !== 'download') throw refusal
   return { name, nodeId: refusal === undefined ? nodeId : ownId, request }
+}
+
+/** Throws if a task would start with the restored volume and the newer data of its other volumes. */
+function checkSoleVolume(
+  view: View,
+  { name, nodeId }: { readonly name: string; readonly nodeId: NodeId },
+): void {
+  for (const task of view.tasksOfNode(nodeId).filter(isWanted)) {
+    const names = claimsOf(task).flatMap((each) => (each.isReadOnly === true ? [] : each.name))
+    const other = names.find((each) => each !== name)
+    const isWaiting = names.some((each) => isVolumeLost(view, nodeId, each))
+    if (other === undefined || !names.includes(name) || isWaiting) continue
+    const stop =
+      task.slot === 0
+        ? `drain ${nameOfNode(view, nodeId)}`
+        : `run "agent service scale ${task.serviceName}=0"`
+    const text = `${task.serviceName} also writes to ${describeVolume(other)}, so it would start with data from two different times; ${stop}, restore each volume from the same time, and then start the service again`
+    throw new CodedError('failed-precondition', text)
+  }
 }
 
 function readName(name: string): string {

@@ -28,6 +28,7 @@ export interface NodeBackupsOptions
   readonly spool: string
   readonly socketPath: string
   readonly reports: Pick<ReportSender, 'report'>
+  readonly isLeaseOver: () => boolean
   readonly damages: Damages
   readonly log: Log
 }
@@ -108,7 +109,7 @@ export class NodeBackups {
   /** Runs a job that is due. Returns the time until the next check, if one is needed. */
   async #check(): Promise<number | undefined> {
     await this.#settle().catch(() => undefined)
-    const { job, waitMs } = this.#schedule.next() ?? {}
+    const { job, waitMs } = this.#schedule.next(this.#options.isLeaseOver()) ?? {}
     if (job === undefined || waitMs === undefined || waitMs > 0) {
       return this.#parts.staging.isUnsettled ? settleRetryMs : waitMs
     }

@@ -22,6 +22,7 @@ export interface ScheduledJob {
   readonly cron: string
   readonly backups: readonly BackupOrder[]
   readonly pause: PausePolicy
+  readonly hasFailover: boolean
 }
 
 interface Mark {
@@ -61,8 +62,11 @@ export class BackupSchedule {
     this.#jobs = groups.flatMap(jobsOf)
   }
 
-  /** Returns the job that is due first. `waitMs` is zero or negative if the job is due now. */
-  next(): { readonly job: ScheduledJob; readonly waitMs: number } | undefined {
+  /**
+   * Returns the job that is due first. `waitMs` is zero or negative if the job is due now. A node
+   * whose lease is over may have been replaced by a failover, and must not back up its outdated data.
+   */
+  next(isLeaseOver = false): { readonly job: ScheduledJob; readonly waitMs: number } | undefined {
     const [job] = this.#jobs
     const dateMs = this.#clock.nowMs()
     if (job === undefined || dateMs < earliestDateMs) return job && { job, waitMs: Infinity }
@@ -72,7 +76,10 @@ export class BackupSchedule {
     })
     this.#save(new Map(marks))
     return this.#jobs
-      .map((each) => ({ job: each, waitMs: this.#waitMs(each, dateMs) }))
+      .map((each) => ({
+        job: each,
+        waitMs: isLeaseOver && each.hasFailover ? Infinity : this.#waitMs(each, dateMs),
+      }))
       .sort((one, other) => one.waitMs - other.waitMs)[0]
   }
 
@@ -110,11 +117,12 @@ export class BackupSchedule {
 
 function jobsOf(order: GroupOrder): readonly ScheduledJob[] {
   if (order.type !== 'primary') return []
+  const { pause, hasFailover = false } = order
   const services = Map.groupBy(order.backups, ({ serviceName }) => serviceName)
   return [...services.values()].flatMap((backups) =>
     (['backup', 'verify'] as const).flatMap((type) => {
       const cron = backups[0]?.policy[type === 'backup' ? 'schedule' : 'verify']
-      return cron === undefined ? [] : { type, cron, backups, pause: order.pause }
+      return cron === undefined ? [] : { type, cron, backups, pause, hasFailover }
     }),
   )
 }

@@ -98,7 +98,7 @@ function ordersOf(
   all: readonly VolumeUse[],
 ): readonly (readonly [NodeId, GroupOrder])[] {
   const { id, epoch, names, primaryId, move, dropIds = [] } = group
-  const { uses, intervalMs, pause, backups } = groupPolicyOf(view, group, all)
+  const { uses, intervalMs, failoverMs, pause, backups } = groupPolicyOf(view, group, all)
   const copyIds = group.copies.map(({ nodeId }) => nodeId)
   const isPromoting = move?.phase === 'promoting'
   const tasks = [
@@ -130,6 +130,7 @@ function ordersOf(
     copyIds,
     intervalMs,
     pause,
+    ...(failoverMs !== undefined && { hasFailover: true }),
     ...(move &&
       !isLossy(move) && {
         move: { toNodeId: move.toNodeId, isFlushing: isPromoting || move.phase === 'flushing' },

@@ -29,6 +29,8 @@ export interface PrimaryOrder extends GroupKey {
   readonly pause: PausePolicy
   /** The destination of a move. While `isFlushing` is true, no container may use the volumes. */
   readonly move?: { readonly toNodeId: NodeId; readonly isFlushing: boolean }
+  /** True if a copy may replace this node once its lease has ended. */
+  readonly hasFailover?: boolean
   readonly backups: readonly BackupOrder[]
 }
 

@@ -96,3 +96,10 @@ t.test('a test restore waits for the first backup', async (t) => {
   schedule.finish(backup, true)
   t.match(schedule.next(), { waitMs: -2 * hourMs, job: { type: 'verify' } })
 })
+
+t.test('a node that a failover may have replaced makes no backups', async (t) => {
+  t.equal(setUp(t).schedule.next(true)?.waitMs, 3 * hourMs)
+  const { schedule } = setUp(t, { ...orderOf(), hasFailover: true })
+  t.equal(schedule.next(true)?.waitMs, Infinity)
+  t.equal(schedule.next(false)?.waitMs, 3 * hourMs)
+})
