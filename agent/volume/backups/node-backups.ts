@@ -35,6 +35,8 @@ export interface NodeBackupsOptions
 
 /** The schedule is checked at least this often, because the date can be stepped at any time. */
 const checkMsMax = minuteMs
+/** Keeps a job that is refused during a move from being tried in a busy loop. */
+const failurePauseMs = 1_000
 const settleRetryMs = 10_000
 
 export class NodeBackups {
@@ -100,7 +102,7 @@ export class NodeBackups {
     this.#cancelCheck = this.#options.clock.after(ms, async () => {
       this.#isChecking = true
       const checking = this.#turns.run(() => this.#check(), this.#closing.signal)
-      const waitMs = await checking.catch(() => settleRetryMs)
+      const waitMs = await checking.catch(() => failurePauseMs)
       this.#isChecking = false
       if (waitMs !== undefined) this.#checkAfter(Math.min(waitMs, checkMsMax))
     })

@@ -241,7 +241,7 @@ export function checkRemoval(view: View, name: string, nodeIds: readonly NodeId[
 }
 
 /** Reports whether the node is lost, or has reported that the volume or directory is missing. */
-function isVolumeLost(view: View, nodeId: NodeId, name: string): boolean {
+export function isVolumeLost(view: View, nodeId: NodeId, name: string): boolean {
   const { found = [] } = view.get('node', nodeId)?.description?.paths ?? {}
   return (
     isNodeLost(view, nodeId) ||
