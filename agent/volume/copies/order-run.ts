@@ -141,7 +141,7 @@ export class OrderRun {
   }
 
   async #perform(step: StorageStep, signal: AbortSignal): Promise<void> {
-    const { access, records, reports, log } = this.#context
+    const { access, records, reports, roundsAtMs, clock, log } = this.#context
     const order = this.#order
     switch (step.type) {
       case 'reserve':
@@ -174,8 +174,11 @@ export class OrderRun {
         return await rm(this.#directory, { recursive: true, force: true })
       case 'save':
         return await records.save(step.names, step.record, signal)
-      case 'report':
-        return await reports.deliver(step.report, signal)
+      case 'report': {
+        const atMs = step.report.type === 'sealed' ? roundsAtMs.get(order.id) : undefined
+        const age = atMs === undefined ? {} : { ageMs: clock.bootMs() - atMs }
+        return await reports.deliver({ ...step.report, ...age }, signal)
+      }
       case 'flush':
       case 'send': {
         if (order.type !== 'primary') return
@@ -233,8 +236,9 @@ export class OrderRun {
 
   /** The stream's signal is not used, because a received round is applied even if its sender is gone. */
   async #receive(order: CopyOrder, mux: MuxStream): Promise<void> {
-    const { access, records } = this.#context
+    const { access, records, roundsAtMs, clock } = this.#context
     const { signal } = this.#closing
+    const startedAtMs = clock.bootMs()
     if ((await this.#carryOut(signal)) !== 'receive') {
       throw new CodedError(
         'unavailable',
@@ -251,6 +255,8 @@ export class OrderRun {
       return result?.isComplete === true
     }
     if (!(await access.open(order.names, receive, signal))) return
+    // A first copy can take hours, so its start says little about its age.
+    if (this.#isComplete()) roundsAtMs.set(order.id, startedAtMs)
     for (const { name, content } of await this.#inspect(signal)) {
       await records.save([name], recordAfterRound(order, content), signal)
     }

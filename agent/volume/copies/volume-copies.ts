@@ -38,6 +38,8 @@ export interface CopiesOptions {
 
 export interface CopiesContext extends CopiesOptions {
   readonly records: VolumeRecords
+  /** When the latest round of each copy began. The managers learn of rounds up to a minute late. */
+  readonly roundsAtMs: Map<VolumeGroupId, number>
   /** Each queue sends one round at a time. Moves do not wait for routine rounds. */
   readonly queues: { readonly copies: Semaphore; readonly moves: Semaphore }
 }
@@ -57,7 +59,8 @@ export class VolumeCopies {
     const { damages, log, recordsPath } = options
     const files = new DurableFiles({ disk: realDisk, damages, log })
     const queues = { copies: createSemaphore(1), moves: createSemaphore(1) }
-    this.#context = { ...options, queues, records: new VolumeRecords(files, recordsPath) }
+    const records = new VolumeRecords(files, recordsPath)
+    this.#context = { ...options, queues, records, roundsAtMs: new Map() }
   }
 
   assign(all: readonly GroupOrder[], { isRestored }: { readonly isRestored: boolean }): void {
@@ -73,6 +76,7 @@ export class VolumeCopies {
     for (const [id, run] of this.#runs) {
       const order = orders.find((each) => each.id === id)
       if (order !== undefined && run.update(order, isRestored)) continue
+      if (order?.type !== 'copy') this.#context.roundsAtMs.delete(id)
       ending.push(run.close())
       this.#runs.delete(id)
     }

@@ -157,12 +157,9 @@ function planPrimary(order: PrimaryOrder, volumes: readonly LocalVolume[]): read
 
 function planCopy(order: CopyOrder, volumes: readonly LocalVolume[]): readonly StorageStep[] {
   const { names } = order
-  // Groups are merged when a service starts to use volumes of both, so a copy may change its group.
-  const isOurs = ({ record }: LocalVolume): boolean =>
-    record?.groupId === order.id || (isCopy(record) && record?.peerId === order.primaryId)
   for (const volume of volumes) {
     const { name, content } = volume
-    if (content === 'filled' && !isOurs(volume)) {
+    if (content === 'filled' && !isOf(order, volume)) {
       const error = `the destination already has other data in ${name}, which a copy would overwrite; move or remove that data first`
       return refuse(order, error)
     }
@@ -177,10 +174,9 @@ function planCopy(order: CopyOrder, volumes: readonly LocalVolume[]): readonly S
     })
     return [{ type: 'reserve', names, reason: copyReason }, ...saves, { type: 'receive' }]
   }
-  const isKept = (volume: LocalVolume): boolean => isOurs(volume) && volume.content !== 'absent'
-  const isResumed = volumes.every(
-    (volume) => isKept(volume) && isOf(order, volume) && volume.record?.state === 'partial',
-  )
+  const isKept = (volume: LocalVolume): boolean =>
+    isOf(order, volume) && volume.content !== 'absent'
+  const isResumed = volumes.every((volume) => isKept(volume) && volume.record?.state === 'partial')
   return [
     { type: 'claim', names: namesOf(volumes, (volume) => !isKept(volume)), reason: copyReason },
     { type: 'reserve', names, reason: copyReason },

@@ -66,16 +66,10 @@ const cases: readonly (readonly [string, GroupOrder, LocalVolume, string])[] = [
     'refuse',
   ],
   [
-    'a copy of another primary is not overwritten',
-    copy,
-    volume({ state: 'complete', groupId: otherId, peerId: n2 }),
-    'refuse',
-  ],
-  [
-    'a copy joins a merged group',
+    'a copy of another group is not overwritten',
     copy,
     volume({ state: 'complete', groupId: otherId }),
-    'reserve partial reset-rounds receive',
+    'refuse',
   ],
   [
     'an emptied copy is no longer complete',
