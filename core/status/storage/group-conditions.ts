@@ -3,13 +3,15 @@
 
 import { shellWord } from '../../base/shell-word.ts'
 import { dayMs, hourMs, minuteMs } from '../../base/time.ts'
+import { copyObstacle } from '../../control/storage/destinations.ts'
 import { planFailover } from '../../control/storage/failover.ts'
 import { groupPolicyOf } from '../../control/storage/group-policy.ts'
 import { volumeUses } from '../../control/storage/volume-uses.ts'
+import { nodeName } from '../../object/node.ts'
 import type { VolumeCopy, VolumeGroup } from '../../object/storage/volume-group.ts'
 import { describeVolume, isDirectoryName } from '../../object/volume.ts'
 import type { View } from '../../store/view.ts'
-import { isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
+import { holdersOf, isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
 import { asSentence, formatAge, formatClock, formatNames } from '../wording.ts'
 import { findBackupConditions } from './backup-conditions.ts'
@@ -77,14 +79,19 @@ function copyConditions(
   }
   const found = group.copies.flatMap(check)
   if (group.copies.length + 1 >= wanted) return found
+  const reasons = view
+    .all('node')
+    .filter(({ id }) => id !== group.primaryId && !holdersOf(group).includes(id))
+    .map((node) => copyObstacle(view, { group, uses }, node) ?? `${nodeName(node)} is unavailable`)
+  const why = reasons.length === 0 ? '' : `: ${[...new Set(reasons)].sort().slice(0, 3).join('; ')}`
   const missing = {
     ...about,
     id: `volume-copy:${group.id}`,
     title: `${subject} has too few copies`,
-    message: `${subject} is stored on ${group.copies.length + 1} of the ${wanted} requested nodes, because no other node can take a copy.`,
+    message: `${subject} is stored on ${group.copies.length + 1} of the ${wanted} requested nodes, because no other node can take a copy${why}`,
     sinceMs: group.updatedAtMs,
     causeIds: nodeCauses(group.primaryId),
-    help: 'A copy needs an active node that has a current agent, satisfies the constraints of the service, and has no other volume of that name. Add such a node, or lower the label skep.volume.copies.',
+    help: 'Provide another node that can run the service, or lower the label skep.volume.copies.',
   }
   return [...found, missing]
 }

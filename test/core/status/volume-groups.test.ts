@@ -4,7 +4,6 @@ import t from 'tap'
 import { encodeText } from '../../../core/base/text.ts'
 import { dayMs, hourMs } from '../../../core/base/time.ts'
 import type { VolumeGroup } from '../../../core/object/storage/volume-group.ts'
-import { featurePluginType, storageFeature } from '../../../core/schedule/features.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { drainNotices } from '../../../core/status/storage/drain-notices.ts'
 import { moveJson, storageJson } from '../../../core/status/storage/volume-json.ts'
@@ -39,7 +38,7 @@ function site({ labels = {}, group, n2, n3, target = validTarget }: Plan) {
   const db = { ...plain, spec: { ...plain.spec, labels } }
   const places = [{ nodeId: 'n2', slots: ['db.1'], isMade: true }]
   const base = { names: ['data'], primaryId: 'n2', epoch: 1, copies: [], backups: [], setAside: [] }
-  const plugins = [{ type: featurePluginType, name: storageFeature }]
+  const plugins = [{ type: 'Feature', name: 'volume-copies' }]
   const says = { engine: { version: '1', labels: {}, plugins } }
   const spec = { name: 'backup', labels: {}, data: encodeText(target) }
   return viewOf([
@@ -92,7 +91,11 @@ const problems: readonly (readonly [string, Plan, ...(string | RegExp)[]])[] = [
     /n3 has been down/,
     /^ {2}data has a copy on n3 that is 3 min old/,
   ],
-  ['a missing copy is a problem', { labels: two }, /data is stored on 1 of the 2 requested nodes/],
+  [
+    'a missing copy is a problem',
+    { labels: two, n3: { spec: { availability: 'pause' } } },
+    /stored on 1 of the 2 requested nodes.*: n3 is unavailable; the agent of n1 is too old/,
+  ],
   [
     'a confirmed failover is no problem',
     { labels: failover, group: { ...copy(1), lease: 'confirmed' } },

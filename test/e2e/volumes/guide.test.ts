@@ -26,7 +26,9 @@ t.test('the commands of the guide print what the guide shows', async (t) => {
   // The guide assumes that the volume starts on n1.
   await cluster.must(0, 'volume', 'create', 'data')
   const [create, ...steps] = parseSteps(page).filter((step) => step.type === 'command')
-  await runCommand(terminal, create, /^$/)
+  // The nodes already have the image, so neither the client nor the nodes contact a registry.
+  const offline = 'create --no-resolve-image --label skep.pull=never'
+  await runCommand(terminal, { ...create, text: create.text.replace('create', offline) }, /^$/)
   await cluster.must(0, 'exec', 'db.1', 'sh', '-c', 'echo kept > /data/file')
   for (const step of steps) {
     t.comment(await runCommand(terminal, step, /^agent (volume ls|status)/))
