@@ -96,7 +96,7 @@ export class BlobIndex {
   }
 
   /** Works like `find`, but throws `damaged-data` if the blob is missing. */
-  require(type: BlobType, id: string): number {
+  rowOf(type: BlobType, id: string): number {
     const row = this.find(type, id)
     if (row === undefined) throw damaged(`${type} blob ${id} is missing`)
     return row

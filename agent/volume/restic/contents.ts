@@ -86,13 +86,13 @@ export async function readContents(packs: Packs, snapshot: Snapshot): Promise<It
   const items: Item[] = []
   let directories: { readonly prefix: string; readonly row: number }[] = []
   const add = ({ entry, content, subtree }: TreeNode, path: string): void => {
-    const rows = content.map((id) => index.require('data', id))
+    const rows = content.map((id) => index.rowOf('data', id))
     if (items.push({ entry: { ...entry, path }, rows }) > itemsMax) throw tooManyItems()
     if (subtree === undefined) return
-    directories.push({ prefix: path === '' ? '' : `${path}/`, row: index.require('tree', subtree) })
+    directories.push({ prefix: path === '' ? '' : `${path}/`, row: index.rowOf('tree', subtree) })
   }
   const top = await findTop(packs, snapshot)
-  if (top === undefined) directories.push({ prefix: '', row: index.require('tree', snapshot.tree) })
+  if (top === undefined) directories.push({ prefix: '', row: index.rowOf('tree', snapshot.tree) })
   else add(top, top.subtree === undefined ? top.entry.path : '')
   // Reading level by level needs few requests.
   while (directories.length > 0) {
@@ -119,7 +119,7 @@ async function findTop(packs: Packs, { paths, tree }: Snapshot): Promise<TreeNod
   const parts = partsOf(bytesOf(paths[0] ?? ''))
   const chain: TreeNode[] = []
   for (let id: string | undefined = tree; id !== undefined && chain.length < parts.length; ) {
-    const { value } = await packs.read([packs.index.require('tree', id)]).next()
+    const { value } = await packs.read([packs.index.rowOf('tree', id)]).next()
     const nodes: readonly TreeNode[] = value ? parseTree(value) : []
     if (nodes.length !== 1) break
     chain.push(...nodes)

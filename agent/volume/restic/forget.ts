@@ -110,7 +110,7 @@ async function usedRows(packs: Packs, snapshots: readonly Snapshot[]): Promise<n
   const rows: number[] = []
   let trees: number[] = []
   const use = (type: 'data' | 'tree', id: string): void => {
-    const row = index.require(type, id)
+    const row = index.rowOf(type, id)
     if (isUsed[row] === 1) return
     isUsed[row] = 1
     rows.push(row)

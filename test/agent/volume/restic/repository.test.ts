@@ -108,7 +108,7 @@ t.test('the index finds every blob after it has grown', async (t) => {
   const index = new BlobIndex()
   const ids = Array.from({ length: 5000 }, () => randomBytes(32).toString('hex'))
   for (const [offset, id] of ids.entries()) index.put({ id, type: 'data', offset, length: 40 }, 0)
-  t.ok(ids.every((id, at) => index.positionOf(index.require('data', id)).offset === at))
+  t.ok(ids.every((id, at) => index.positionOf(index.rowOf('data', id)).offset === at))
   t.ok(ids.every((id, row) => index.idOf(row) === id && index.find('tree', id) === undefined))
 })
 
