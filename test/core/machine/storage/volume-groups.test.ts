@@ -625,3 +625,16 @@ t.test('the volumes of tasks that share a network move together', async (t) => {
     ['n4'],
   )
 })
+
+t.test('a late report of a cancelled move does not complete the next move', async (t) => {
+  const site = new Site({ labels: copies })
+  site.move('n3')
+  site.until(() => site.group.move?.phase === 'flushing')
+  const late = { type: 'flushed', id: site.group.id, epoch: site.group.epoch } as const
+  site.cluster.submit({ type: 'volume.move-cancel', name: 'data' })
+  site.advance(3_000)
+  site.move('n3')
+  site.until(() => site.group.move?.phase === 'flushing')
+  site.cluster.submit({ type: 'storage.report', nodeId: node('n2'), reports: [late] })
+  t.equal(site.group.move?.phase, 'flushing')
+})
