@@ -109,7 +109,7 @@ export class RoundSender {
   async #keepMoving(nodeId: NodeId): Promise<never> {
     const { queues, reports, clock } = this.#context
     const { order, signal } = this.#run
-    for (let failures = 0, previousMs = Infinity; ; ) {
+    for (let failures = 0, previousMs = Infinity, hasImages = false; ; ) {
       try {
         const tookMs = await queues.moves.run(() => this.#precopy(nodeId), signal)
         const isCaughtUp =
@@ -118,7 +118,9 @@ export class RoundSender {
         previousMs = tookMs ?? Infinity
         if (!isCaughtUp) continue
         const askedAtMs = clock.steadyMs()
-        await this.#ask(nodeId, 'images')
+        // An unreachable registry delays every request, so repeating it would prevent the move.
+        if (!hasImages) await this.#ask(nodeId, 'images')
+        hasImages = true
         // Changes have accumulated during a long pull, so another round must precede the stop.
         if (clock.steadyMs() - askedAtMs > Math.max(previousMs, shortRoundMs)) continue
         await reports.deliver({ type: 'caught-up', id: order.id, epoch: order.epoch }, signal)
