@@ -7,21 +7,22 @@ import { Duplex } from 'node:stream'
 
 /**
  * Starts a program and returns its stdin and stdout as one stream. Its stderr is inherited unless
- * `onErrorOutput` is given. If the program cannot be started or exits with a non-zero code, the
+ * an `observer` is given. If the program cannot be started or exits with a non-zero code, the
  * stream fails with the error that `explain` returns.
  */
 export function connectProgram(
   words: readonly [string, ...string[]],
   explain: (reason: number | null | Error) => Error = (reason) =>
     reason instanceof Error ? reason : new Error(`${words[0]} exited with code ${reason}`),
-  onErrorOutput?: (text: string) => void,
+  observer?: { readonly onErrorOutput: (text: string) => void; readonly onExit: () => void },
 ): Duplex {
   const [program, ...args] = words
   const child =
-    onErrorOutput === undefined
+    observer === undefined
       ? spawn(program, args, { stdio: ['pipe', 'pipe', 'inherit'] })
       : spawn(program, args)
-  child.stderr?.on('data', (bytes: Buffer) => onErrorOutput?.(bytes.toString()))
+  child.stderr?.on('data', (bytes: Buffer) => observer?.onErrorOutput(bytes.toString()))
+  if (observer !== undefined) child.once('exit', observer.onExit).once('error', observer.onExit)
   const stream = new Duplex({
     read: () => void child.stdout.resume(),
     write: (bytes, _, done) => {

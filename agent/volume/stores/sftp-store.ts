@@ -42,6 +42,7 @@ export class SftpStore implements Store {
   readonly #host: string
   readonly #root: string
   readonly #connect: () => RequestChannel
+  readonly #exit = Promise.withResolvers<void>()
   #channel: RequestChannel | undefined
   #extensions: Promise<ReadonlySet<string>> | undefined
 
@@ -50,7 +51,11 @@ export class SftpStore implements Store {
     this.#root = pathBelow(location.path, repository)
     // INIT and VERSION have the protocol version in the position of the request ID.
     const options = { bytesMax: 256 * 1024, firstId: version, clock }
-    this.#connect = () => new RequestChannel(startSsh(location), options)
+    this.#connect = () =>
+      new RequestChannel(
+        startSsh(location, () => this.#exit.resolve()),
+        options,
+      )
   }
 
   async read(name: string, range?: ByteRange): Promise<Uint8Array> {
@@ -127,7 +132,10 @@ export class SftpStore implements Store {
   }
 
   async close(): Promise<void> {
-    this.#channel?.close()
+    if (this.#channel === undefined) return
+    this.#channel.close()
+    // If the job's thread ended before ssh, the process would remain as a zombie.
+    await this.#exit.promise
   }
 
   async #upload(path: string, bytes: Uint8Array): Promise<void> {
@@ -204,7 +212,10 @@ export class SftpStore implements Store {
   }
 }
 
-function startSsh({ user, host, port }: SftpLocation): ReturnType<typeof connectProgram> {
+function startSsh(
+  { user, host, port }: SftpLocation,
+  onExit: () => void,
+): ReturnType<typeof connectProgram> {
   const options = ['BatchMode=yes', 'ConnectTimeout=30', 'ServerAliveInterval=20']
   const words = [
     ...options.flatMap((option) => ['-o', option]),
@@ -219,8 +230,12 @@ function startSsh({ user, host, port }: SftpLocation): ReturnType<typeof connect
         : `ssh to ${host} failed (${sanitizeText(output.trim(), 300) || 'no message'}): check that root on this node can run sftp to that host without a prompt`
     return new CodedError('unavailable', text)
   }
-  return connectProgram(['ssh', ...words, '-s', '--', host, 'sftp'], explain, (text) => {
+  const onErrorOutput = (text: string): void => {
     output = (output + text).slice(-300)
+  }
+  return connectProgram(['ssh', ...words, '-s', '--', host, 'sftp'], explain, {
+    onErrorOutput,
+    onExit,
   })
 }
 

@@ -94,3 +94,18 @@ t.test('recover reports its plan with --dry-run, and its result otherwise', asyn
     ],
   )
 })
+
+t.test('a new key of a schedule is printed even if the first backup fails', async (t) => {
+  const server = await startApiServer({
+    'POST /skep/backup/schedule': () => ({ body: { Key: key } }),
+    'POST /skep/backup/run': () => ({ status: 503, body: { message: 'the target is full' } }),
+  })
+  t.teardown(server.close)
+  const backup = (...args: string[]) => run(['-H', server.host, 'backup', ...args])
+  t.match(await backup('--schedule', '@daily'), { exitCode: 1, out: key, err: /target is full/ })
+  const count = server.requests.length
+  for (const args of [[], ['--now', 'file'], ['--now', '--show'], ['--schedule=off', '--keep=3']]) {
+    t.match(await backup(...args), { exitCode: 1, err: /FILE/ }, args.join(' '))
+  }
+  t.equal(server.requests.length, count, 'invalid combinations send no request')
+})

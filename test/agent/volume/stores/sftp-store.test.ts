@@ -1,6 +1,6 @@
 // Tests the SFTP store against OpenSSH.
 
-import { statSync } from 'node:fs'
+import { readFileSync, statSync } from 'node:fs'
 import { userInfo } from 'node:os'
 import t from 'tap'
 import { openStore } from '../../../../agent/volume/stores/open-store.ts'
@@ -17,6 +17,9 @@ t.test('an SFTP server stores a repository in files that only their owner can re
   await checkStore(t, (name) => openStore(target, name))
   t.equal(statSync(`${root}/db=2f=@n1/data/ff/g`).mode & 0o777, 0o600)
   t.equal(ssh.servers().length, 2, 'each store has one connection')
+  const children = readFileSync(`/proc/self/task/${process.pid}/children`, 'utf8').split(' ')
+  const names = children.filter(Boolean).map((pid) => readFileSync(`/proc/${pid}/comm`, 'utf8'))
+  t.notOk(names.includes('ssh\n'), 'closing a store waits for ssh to exit')
 })
 
 t.test('a failed login is reported with the message of ssh', async (t) => {
@@ -34,4 +37,5 @@ t.test('a missing ssh is reported', async (t) => {
   process.env['PATH'] = scratchDirectory(t)
   const store = openStore(targetAt('sftp:far:/b'), 'db')
   await t.rejects(store.list('keys'), { message: /ssh is not installed/ })
+  await store.close()
 })
