@@ -34,7 +34,7 @@ export function parseSteps(page: string): readonly Step[] {
     ([block, kind = '', content = '']): readonly Step[] => {
       const name = /^(?:#|<\?php \/\/) ([\w.-]+)\n/.exec(content)?.[1]
       if (fileKinds.includes(kind) && name !== undefined) return [{ type: 'file', name, content }]
-      if (kind === 'console') return content.split(/^(?=n\d\$ )/m).map(parseCommand)
+      if (kind === 'console') return content.split(/^(?= *n\d\$ )/m).map(parseCommand)
       if (kind !== 'sh') throw new Error(`the test cannot run this block:\n${block}`)
       return linesOf(content).map((line) => parseCommand(`n1$ ${line}`))
     },

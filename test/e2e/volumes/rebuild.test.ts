@@ -3,7 +3,7 @@
 
 import { copyFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
-import t from 'tap'
+import t, { type Test } from 'tap'
 import { freshAgent } from '../../../scripts/build/fresh-agent.ts'
 import { Stage } from '../../../scripts/demo/stage.ts'
 import { savedImage } from '../../support/images/image-store.ts'
@@ -40,7 +40,11 @@ async function readSite(machine: number): Promise<readonly string[]> {
   return await Promise.all(urls.map((url) => run(machine, `${curl} https://${url}`)))
 }
 
-async function follow(section: string, after = async (_text: string) => {}): Promise<void> {
+async function follow(
+  t: Test,
+  section: string,
+  after = async (_text: string) => {},
+): Promise<void> {
   let token = ''
   for (const step of parseSteps(section).filter((step) => step.type === 'command')) {
     const output = await run(step.machine, step.text.replace('TOKEN', token), ...step.shown)
@@ -50,50 +54,62 @@ async function follow(section: string, after = async (_text: string) => {}): Pro
   }
 }
 
-for (const host of lab.hosts) {
-  for (const path of ['/var/lib', '/srv']) {
-    mkdirSync(join(host.directory, path), { recursive: true })
-    await run(host.number, `mount --bind ${join(host.directory, path)} ${path}`)
+/** Deploys the site that the page describes, and writes the target's file. */
+async function deploySite(): Promise<void> {
+  for (const [index, host] of lab.hosts.entries()) {
+    for (const path of ['/var/lib', '/srv']) {
+      mkdirSync(join(host.directory, path), { recursive: true })
+      await run(index + 1, `mount --bind ${join(host.directory, path)} ${path}`)
+    }
   }
-}
-const program = join(import.meta.dirname, '../../support/programs/s3-server.program.ts')
-const server = lab.startOnSwitch('s3', [process.execPath, program, '10.99.0.1'])
-const origin = await waitFor({ what: 'S3 server' }, () => /http:\S+/.exec(server.log())?.[0])
-const target = `RESTIC_REPOSITORY=s3:${origin}/bucket/site\nRESTIC_PASSWORD=pw\n${s3Credentials}`
-writeFileSync(fileOn(1, 'target.env'), target)
-const files = [{ path: 'site', mode: 0o755, content: script }]
-const layers = [imageArchive({ name: 'site', tag: '', command: [], files })]
-const image = savedImage({ layers, names: ['localhost/site:1'], config: { Cmd: ['/site'] } })
-writeFileSync(fileOn(1, 'site.tar'), image)
+  const program = join(import.meta.dirname, '../../support/programs/s3-server.program.ts')
+  const server = lab.startOnSwitch('s3', [process.execPath, program, '10.99.0.1'])
+  const origin = await waitFor({ what: 'S3 server' }, () => /http:\S+/.exec(server.log())?.[0])
+  const target = `RESTIC_REPOSITORY=s3:${origin}/bucket/site\nRESTIC_PASSWORD=pw\n${s3Credentials}`
+  writeFileSync(fileOn(1, 'target.env'), target)
+  const files = [{ path: 'site', mode: 0o755, content: script }]
+  const layers = [imageArchive({ name: 'site', tag: '', command: [], files })]
+  const image = savedImage({ layers, names: ['localhost/site:1'], config: { Cmd: ['/site'] } })
+  writeFileSync(fileOn(1, 'site.tar'), image)
 
-await run(
-  1,
-  'agent init && agent image load -i site.tar && echo honey | agent secret create recipe -',
-)
-await run(2, `mkdir /srv/photos && agent join ${await run(1, 'agent token worker -q')}`)
-const create = (name: string, role: string, flags: string) =>
-  run(
+  await run(
     1,
-    `agent service create -q --name ${name} --constraint node.role==${role} --label skep.host=${name}.lan:80 ${flags} localhost/site:1`,
+    'agent init && agent image load -i site.tar && echo honey | agent secret create recipe -',
   )
-await create('notes', 'manager', '--secret recipe --mount src=notes-data,dst=/data')
-await create(
-  'photos',
-  'worker',
-  '--label skep.volume.pin=true --mount type=bind,src=/srv/photos,dst=/data',
-)
-await run(1, 'agent host ca > root.crt')
-const before = await readSite(1)
-await follow(preparation)
-
-for (const name of ['target.env', 'backup.key', 'images.tar', 'root.crt']) {
-  copyFileSync(fileOn(1, name), fileOn(3, name))
+  await run(2, `mkdir /srv/photos && agent join ${await run(1, 'agent token worker -q')}`)
+  const create = (name: string, role: string, flags: string) =>
+    run(
+      1,
+      `agent service create -q --name ${name} --constraint node.role==${role} --label skep.host=${name}.lan:80 ${flags} localhost/site:1`,
+    )
+  await create('notes', 'manager', '--secret recipe --mount src=notes-data,dst=/data')
+  await create(
+    'photos',
+    'worker',
+    '--label skep.volume.pin=true --mount type=bind,src=/srv/photos,dst=/data',
+  )
+  await run(1, 'agent host ca > root.crt')
 }
-await Promise.all([1, 2].map((machine) => stage.host(machine).powerOff()))
-await follow(rebuilding, async (text) => {
-  if (!text.startsWith('agent node ls')) return
-  await run(3, 'agent service ps --no-trunc notes', '...notes-data...')
-  const replicas = await run(3, 'agent service ls --format {{.Replicas}}')
-  t.equal(replicas, '0/1\n0/1\n', 'no task starts without its data')
+
+t.test('a destroyed site is rebuilt from its backup target and its keys', async (t) => {
+  t.setTimeout(600_000)
+  await deploySite()
+  const before = await readSite(1)
+  await follow(t, preparation)
+
+  for (const name of ['target.env', 'backup.key', 'images.tar', 'root.crt']) {
+    copyFileSync(fileOn(1, name), fileOn(3, name))
+  }
+  await Promise.all([1, 2].map((machine) => stage.host(machine).powerOff()))
+  await follow(t, rebuilding, async (text) => {
+    if (!text.startsWith('agent node ls')) return
+    await run(3, 'agent service ps --no-trunc notes', '...notes-data...')
+    const replicas = await run(3, 'agent service ls --format {{.Replicas}}')
+    t.equal(replicas, '0/1\n0/1\n', 'no task starts without its data')
+  })
+  t.same(
+    await readSite(3),
+    before,
+    'the data, the secret and the certificates are the original ones',
+  )
 })
-t.same(await readSite(3), before, 'the data, the secret and the certificates are the original ones')
