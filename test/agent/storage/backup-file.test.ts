@@ -1,7 +1,7 @@
 // Tests that a backup file returns the values that were saved, and that any modification is
 // detected.
 
-import { mkdtempSync, rmSync } from 'node:fs'
+import { mkdirSync, mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import t from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
@@ -18,6 +18,7 @@ import {
 import { asId, type ClusterId, type NodeId } from '../../../core/base/id.ts'
 import type { ClusterObject } from '../../../core/object/object.ts'
 import { makeClusterKeys } from '../../support/cluster-keys.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
 import { snapshotAt } from './wal-model.ts'
 
 const key = new Uint8Array(32).fill(7)
@@ -82,4 +83,23 @@ t.test('with autolock, a restored manager never stores its keys unencrypted', as
     const found = await loadManagerKeys(place, unlockKey)
     t.same(found.type === 'open' && found.keys.managerKey, managerKeys.managerKey)
   }
+})
+
+t.test('a restore is refused while a pinned directory of the manager is empty', async (t) => {
+  const root = scratchDirectory(t)
+  const pin = (name: string, nodeId: string) => {
+    mkdirSync(`${root}/${name}`, { recursive: true })
+    return { kind: 'volume', name: `${root}/${name.split('/')[0]}`, places: [{ nodeId }] }
+  }
+  const objects = [
+    pin('empty', 'own'),
+    pin('disk/lost+found', 'own'),
+    pin('filled/data', 'own'),
+    pin('foreign', 'other'),
+  ]
+  const bytes = encodeBackup(key, [{ format: 1, identity: { nodeId: 'own' } }, ...objects])
+  await t.rejects(restoreBackup(`${root}/state`, { bytes, key }, systemClock), {
+    code: 'failed-precondition',
+    message: /on this machine: [^,]*\/empty, [^,]*\/disk; remove/,
+  })
 })
