@@ -8,9 +8,9 @@ import { type AddressInfo, createServer } from 'node:net'
 import t from 'tap'
 import { openStore } from '../../agent/volume/stores/open-store.ts'
 import { signRequest } from '../../agent/volume/stores/s3-signature.ts'
-import { s3Credentials } from '../support/s3-server.ts'
+import { s3Credentials } from '../support/backups/s3-server.ts'
+import { checkStore, checkWithRestic, targetAt } from '../support/backups/store-contract.ts'
 import { scratchDirectory } from '../support/scratch.ts'
-import { checkStore, checkWithRestic, targetAt } from '../support/store-contract.ts'
 import { waitFor } from '../support/wait.ts'
 
 t.setTimeout(900_000)

@@ -7,10 +7,10 @@ import { mkdtempSync, readdirSync, rmdirSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import t from 'tap'
 import { openStore } from '../../../agent/volume/stores/open-store.ts'
-import { s3Credentials, startS3Server } from '../../support/s3-server.ts'
+import { s3Credentials, startS3Server } from '../../support/backups/s3-server.ts'
+import { checkWithRestic, targetAt } from '../../support/backups/store-contract.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
 import { prepareSsh } from '../../support/ssh.ts'
-import { checkWithRestic, targetAt } from '../../support/store-contract.ts'
 
 t.setTimeout(300_000)
 prepareSsh(t)

@@ -9,8 +9,8 @@ import { BackupDirectories } from '../../../../agent/volume/stores/directory-str
 import { openStore } from '../../../../agent/volume/stores/open-store.ts'
 import { open } from '../../../core/machine/support/one-service.ts'
 import { linesOf } from '../../../core/status/objects.ts'
+import { targetAt } from '../../../support/backups/store-contract.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
-import { targetAt } from '../../../support/store-contract.ts'
 
 const settings = {
   schedule: '*/20 * * * *',

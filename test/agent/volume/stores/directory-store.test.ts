@@ -4,8 +4,8 @@ import { existsSync, readdirSync, utimesSync, writeFileSync } from 'node:fs'
 import { PassThrough } from 'node:stream'
 import t from 'tap'
 import { openStore } from '../../../../agent/volume/stores/open-store.ts'
+import { checkStore, targetAt } from '../../../support/backups/store-contract.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
-import { checkStore, targetAt } from '../../../support/store-contract.ts'
 
 const bytes = Buffer.from('x')
 

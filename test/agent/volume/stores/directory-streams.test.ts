@@ -3,8 +3,8 @@
 import t, { type Test } from 'tap'
 import { BackupDirectories } from '../../../../agent/volume/stores/directory-streams.ts'
 import { openStore } from '../../../../agent/volume/stores/open-store.ts'
+import { checkStore, targetAt } from '../../../support/backups/store-contract.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
-import { checkStore, targetAt } from '../../../support/store-contract.ts'
 import { waitFor } from '../../../support/wait.ts'
 import { connectNodes, type MemoryNode, makeMemoryNode } from '../../peers/memory-cluster.ts'
 

@@ -4,8 +4,8 @@ import t, { type Test } from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
 import { openStore } from '../../../../agent/volume/stores/open-store.ts'
 import { encodeUri, signRequest } from '../../../../agent/volume/stores/s3-signature.ts'
-import { s3Credentials, s3Error, startS3Server } from '../../../support/s3-server.ts'
-import { checkStore, targetAt } from '../../../support/store-contract.ts'
+import { s3Credentials, s3Error, startS3Server } from '../../../support/backups/s3-server.ts'
+import { checkStore, targetAt } from '../../../support/backups/store-contract.ts'
 
 const bytes = Buffer.from('x')
 

@@ -4,9 +4,9 @@ import { readFileSync, statSync } from 'node:fs'
 import { userInfo } from 'node:os'
 import t from 'tap'
 import { openStore } from '../../../../agent/volume/stores/open-store.ts'
+import { checkStore, targetAt } from '../../../support/backups/store-contract.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { prepareSsh } from '../../../support/ssh.ts'
-import { checkStore, targetAt } from '../../../support/store-contract.ts'
 
 const ssh = prepareSsh(t)
 const bytes = Buffer.from('x')
