@@ -14,7 +14,6 @@ import type { DeferredJoin } from '../../core/spec/cluster-json.ts'
 import type { LeaderReport, Verdict } from '../../core/status/condition.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { View } from '../../core/store/view.ts'
-import type { BackupClient, BackupRequest } from '../../net/wire/backup-messages.ts'
 import type { Metric } from '../base/metrics.ts'
 import type { RecentLog } from '../base/recent-log.ts'
 import type { LogEntry, LogOptions, NamedVolumes } from '../containers/executor.ts'
@@ -27,6 +26,7 @@ import type {
 import type { InitRequest, Reconnection, RecoveryPlan } from '../node/requests.ts'
 import type { AgentFiles } from '../transfer/agent-files.ts'
 import type { ClusterUsage } from '../usage/cluster-usage.ts'
+import type { BackupClient, BackupRequest } from '../volume/backups/messages.ts'
 import type { Progress } from '../volume/contracts.ts'
 
 export interface ControlApi {

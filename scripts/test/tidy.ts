@@ -210,6 +210,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/transfer',
     'agent/usage',
     'agent/node',
+    'agent/volume',
     'agent/outbound',
   ],
   'agent/transfer': ['core/*', 'net/*', 'agent/base', 'agent/storage', 'agent/upgrade'],

@@ -3,7 +3,7 @@
 // accept `backup`, which is a backup's ID.
 //
 //   GET  /skep/volumes/{name}/backups     a JSON array
-//   POST /skep/volumes/{name}/backup      lines of JSON (net/wire/backup-messages.ts); if the job
+//   POST /skep/volumes/{name}/backup      lines of JSON (BackupMessage); if the job
 //   POST /skep/volumes/{name}/download    fails after the first line, the last line is {"Error": ...}
 //   POST /skep/volumes/{name}/restore
 //   POST /skep/volumes/{name}/verify
@@ -29,8 +29,8 @@ import { trialTask } from '../../../core/schedule/placement-check.ts'
 import { directoryNodeOf, targetOf } from '../../../core/store/backup-targets.ts'
 import type { View } from '../../../core/store/view.ts'
 import { nameOfNode } from '../../../core/store/volume-groups.ts'
-import type { BackupJson, BackupRequest } from '../../../net/wire/backup-messages.ts'
 import { drained } from '../../base/drained.ts'
+import type { BackupJson, BackupRequest } from '../../volume/backups/messages.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { param, sendJson } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'

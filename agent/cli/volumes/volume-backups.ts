@@ -9,7 +9,7 @@ import { progressWriter } from '../output/progress-lines.ts'
 import { formatDecimalBytes } from '../output/units.ts'
 import { nodeQuery } from './volumes.ts'
 
-/** One line of a response (see net/wire/backup-messages.ts). */
+/** One line of a response (see agent/volume/backups/messages.ts). */
 interface MessageJson {
   readonly Status?: string
   readonly Current?: number

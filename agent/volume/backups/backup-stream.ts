@@ -1,5 +1,5 @@
 // Sends a backup request from a manager to another node, and serves it there.
-// net/wire/backup-messages.ts describes the messages.
+// messages.ts describes the messages.
 
 import { assert } from '../../../core/base/assert.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -7,6 +7,10 @@ import type { NodeId } from '../../../core/base/id.ts'
 import { parseJson } from '../../../core/base/loose-json.ts'
 import { untilAborted } from '../../../net/base/abort.ts'
 import { readBytes, readLines, type SizeLimit } from '../../../net/base/streams.ts'
+import { decode, encode } from '../../../net/wire/codec.ts'
+import type { MuxStream } from '../../../net/wire/mux-stream.ts'
+import type { NodeStreams } from '../../peers/node-streams.ts'
+import type { BackupDirectories } from '../stores/directory-streams.ts'
 import {
   type BackupClient,
   type BackupRequest,
@@ -14,11 +18,7 @@ import {
   readBackupMessage,
   readBackupRequest,
   type SendMessage,
-} from '../../../net/wire/backup-messages.ts'
-import { decode, encode } from '../../../net/wire/codec.ts'
-import type { MuxStream } from '../../../net/wire/mux-stream.ts'
-import type { NodeStreams } from '../../peers/node-streams.ts'
-import type { BackupDirectories } from '../stores/directory-streams.ts'
+} from './messages.ts'
 import type { NodeBackups } from './node-backups.ts'
 import { targetOf } from './operations.ts'
 import { backupKind } from './stream-kinds.ts'

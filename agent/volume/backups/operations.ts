@@ -10,12 +10,6 @@ import { type BackupTarget, parseTarget } from '../../../core/object/storage/bac
 import type { BackupOrder } from '../../../core/object/storage/storage-order.ts'
 import { isWithin } from '../../../core/object/task-storage.ts'
 import { describeVolume } from '../../../core/object/volume.ts'
-import {
-  type BackupClient,
-  type BackupRequest,
-  dataBytesMax,
-  type SendMessage,
-} from '../../../net/wire/backup-messages.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { DockerClient } from '../../containers/docker/docker-client.ts'
 import type { VolumeAccess } from '../contracts.ts'
@@ -23,6 +17,12 @@ import { type JobOptions, runJob } from '../job.ts'
 import type { Snapshot } from '../restic/snapshots.ts'
 import type { BackupDirectories } from '../stores/directory-streams.ts'
 import type { JobInput, JobStep } from './backup.worker.ts'
+import {
+  type BackupClient,
+  type BackupRequest,
+  dataBytesMax,
+  type SendMessage,
+} from './messages.ts'
 import type { Staging } from './staging.ts'
 import { findContainer } from './task-containers.ts'
 import { runTestContainer } from './test-container.ts'

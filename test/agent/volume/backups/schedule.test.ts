@@ -1,3 +1,5 @@
+// Tests when backups are due, with a clock that the test sets.
+
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'

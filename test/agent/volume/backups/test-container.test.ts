@@ -1,3 +1,5 @@
+// Tests the request that creates the container of a test restore.
+
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'

@@ -2,10 +2,10 @@
 // The manager sends one request and ends its direction. The node responds with lines of JSON, which
 // the API passes on to the client, and ends the stream after a success or resets it with an error.
 
-import { limits } from '../../core/base/limits.ts'
-import type { PausePolicy } from '../../core/object/storage/storage-labels.ts'
-import type { BackupOrder } from '../../core/object/storage/storage-order.ts'
-import type { Task } from '../../core/object/task.ts'
+import { limits } from '../../../core/base/limits.ts'
+import type { PausePolicy } from '../../../core/object/storage/storage-labels.ts'
+import type { BackupOrder } from '../../../core/object/storage/storage-order.ts'
+import type { Task } from '../../../core/object/task.ts'
 import {
   count,
   flag,
@@ -17,7 +17,7 @@ import {
   struct,
   text,
   trusted,
-} from './check.ts'
+} from '../../../net/wire/check.ts'
 
 export interface BackupRequest {
   readonly type: 'backup' | 'list' | 'download' | 'restore' | 'verify'
