@@ -11,6 +11,7 @@ import { tmpdir } from 'node:os'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { BlockTagger, makeTagKey } from '../../../agent/volume/files/block-tags.ts'
 import type { SendOptions } from '../../../agent/volume/sync/rounds.ts'
+import { installMissing } from '../../../scripts/lab/packages.ts'
 import { makePair, type Pair, runThreads } from '../../agent/volume/sync/pair.ts'
 import { type Measurement, median, printMeasurements } from '../support/measurements.ts'
 
@@ -165,6 +166,7 @@ async function database(pair: Pair, idleWall: number): Promise<Measurement[]> {
   ]
 }
 
+await installMissing(console.log, [{ program: 'rsync', debianPackage: 'rsync' }])
 const directory = fs.mkdtempSync(`${tmpdir()}/skep-bench-`)
 try {
   const empty = makePair(`${directory}/empty`)
