@@ -10,6 +10,9 @@ import { findSnapshot, listSnapshots } from '../../../../agent/volume/restic/sna
 import { CodedError } from '../../../../core/base/error.ts'
 import { describeTree, fillTree, openSite, writeAt } from './support.ts'
 
+// Each opening of a repository runs scrypt, which is slow on a loaded machine.
+t.setTimeout(300_000)
+
 const mebibyte = 1024 * 1024
 
 t.test('a restore reproduces names, modes, times, links and holes', async (t) => {

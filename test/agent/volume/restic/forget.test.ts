@@ -8,6 +8,9 @@ import { listSnapshots, type Snapshot } from '../../../../agent/volume/restic/sn
 import { CodedError } from '../../../../core/base/error.ts'
 import { describeTree, keepNothing, openSite, writeAt } from './support.ts'
 
+// Each opening of a repository runs scrypt, which is slow on a loaded machine.
+t.setTimeout(300_000)
+
 const keep = { ...keepNothing, last: 1 }
 
 function snapshotAt(time: string, fields: Partial<Snapshot> = {}): Snapshot {
