@@ -55,7 +55,9 @@ export function volumeList(view: View): Content {
     h(
       'span',
       { class: 'sub' },
-      status(...(volumeStates[state] ?? ['well', role === 'primary' ? state : role])),
+      role === 'primary' || volumeStates[state]?.[0] === 'bad'
+        ? status(...(volumeStates[state] ?? ['well', state]))
+        : role,
       driver !== 'local' && `, ${driver} driver`,
     ),
     notes.map(({ text, isProblem }) =>

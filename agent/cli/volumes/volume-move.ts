@@ -87,7 +87,7 @@ function progressDescriber(isTty: boolean): (move: MoveJson, nowMs: number) => s
   return ({ Phase, Progress }, nowMs) => {
     const isNewPhase = Phase !== lastPhase
     lastPhase = Phase
-    if (Progress === undefined) return isNewPhase ? Phase : undefined
+    if (Progress === undefined || Progress.TotalBytes === 0) return isNewPhase ? Phase : undefined
     const { ReadBytes, TotalBytes, SentBytes } = Progress
     // Each round counts from zero.
     if (sample === undefined || SentBytes < sample.sentBytes) {

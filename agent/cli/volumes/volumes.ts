@@ -135,7 +135,9 @@ function formatStatus(volume: VolumeJson): string {
 }
 
 /** Returns a text such as "In use by shop_pg.1" or "Missing, shop_pg.1 waits". */
-function formatUse({ State, Tasks = [] }: VolumeJson): string {
+function formatUse({ State, Role, Tasks = [] }: VolumeJson): string {
+  // The engine counts a copy as used while the containers of finished tasks refer to it.
+  if (State === 'used' && Role === 'copy' && Tasks.length === 0) return ''
   const others = Tasks.length - tasksShown
   const names = Tasks.slice(0, tasksShown).join(', ') + (others > 0 ? ` and ${others} others` : '')
   const waiting = names === '' ? '' : `, ${names} ${Tasks.length === 1 ? 'waits' : 'wait'}`

@@ -9,13 +9,20 @@ import { groupPolicyOf } from '../../control/storage/group-policy.ts'
 import { volumeUses } from '../../control/storage/volume-uses.ts'
 import { nodeName } from '../../object/node.ts'
 import type { VolumeCopy, VolumeGroup } from '../../object/storage/volume-group.ts'
-import { describeVolume, isDirectoryName } from '../../object/volume.ts'
+import { isDirectoryName } from '../../object/volume.ts'
 import type { View } from '../../store/view.ts'
 import { holdersOf, isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
-import { asSentence, formatAge, formatClock, formatNames } from '../wording.ts'
+import { asSentence, formatAge, formatClock } from '../wording.ts'
 import { findBackupConditions } from './backup-conditions.ts'
-import { aboutGroup, type GroupFacts, nodeCauses, phaseWords } from './group-facts.ts'
+import {
+  aboutGroup,
+  type GroupFacts,
+  groupName,
+  nodeCauses,
+  phaseWords,
+  withNodeNames,
+} from './group-facts.ts'
 
 /** How long a failover or a failed move is reported. Neither has a natural end. */
 const recentMs = hourMs
@@ -52,7 +59,7 @@ function copyConditions(
   const { copies: wanted, intervalMs, uses } = policy
   if (wanted < 2 || uses.length === 0 || group.move !== undefined) return []
   const about = { ...aboutGroup(group), kind: 'volume-copy' } as const
-  const { subject } = about
+  const subject = groupName(group)
   const primary = nameOfNode(view, group.primaryId)
   const check = ({ nodeId, cutAtMs, error }: VolumeCopy): FoundCondition | [] => {
     const node = nameOfNode(view, nodeId)
@@ -65,7 +72,7 @@ function copyConditions(
     }
     const age = cutAtMs === undefined ? 'incomplete' : `${formatAge(nowMs - cutAtMs)} old`
     if (error !== undefined) {
-      const message = `${subject} cannot be copied from ${primary} to ${node}: ${asSentence(error)} The copy is ${age}.`
+      const message = `${subject} cannot be copied from ${primary} to ${node}: ${asSentence(withNodeNames(view, group, error))} The copy is ${age}.`
       return { ...common, message, help: 'Correct the cause. Skep retries automatically.' }
     }
     const help = `Run "agent node logs ${shellWord(primary)}" to see the attempts to update the copy.`
@@ -109,8 +116,8 @@ function blockedFailover(view: View, { group, policy }: GroupFacts): FoundCondit
       ...about,
       id: `volume-copy:${group.id}:failover`,
       kind: 'volume-copy',
-      title: `${about.subject} cannot fail over`,
-      message: `${about.subject} cannot fail over automatically, because ${reason}`,
+      title: `${groupName(group)} cannot fail over`,
+      message: `${groupName(group)} cannot fail over automatically, because ${reason}`,
       sinceMs: group.updatedAtMs,
       causeIds: nodeCauses(group.primaryId),
     },
@@ -118,17 +125,17 @@ function blockedFailover(view: View, { group, policy }: GroupFacts): FoundCondit
 }
 
 function runningMove(view: View, group: VolumeGroup): FoundCondition[] {
-  const { move, names, primaryId, updatedAtMs } = group
+  const { move, primaryId, updatedAtMs } = group
   if (move === undefined) return []
   const { toNodeId, cause, phase, startedAtMs } = move
   const about = aboutGroup(group)
   const { error } = group.copies.find(({ nodeId }) => nodeId === toNodeId) ?? {}
-  const moving = `${about.subject} is moving from ${nameOfNode(view, primaryId)} to ${nameOfNode(view, toNodeId)}`
+  const moving = `${groupName(group)} is moving from ${nameOfNode(view, primaryId)} to ${nameOfNode(view, toNodeId)}`
   const isCopying = phase === 'copying'
   const cancel =
     cause === 'drain'
       ? `node update --availability active ${shellWord(nameOfNode(view, primaryId))}`
-      : `volume mv --cancel ${shellWord(names[0] ?? '')}`
+      : `volume mv --cancel ${shellWord(about.subject)}`
   const untilMs = isCopying ? startedAtMs + firstCopyMsMax : updatedAtMs + phaseMsMax
   return [
     {
@@ -136,7 +143,7 @@ function runningMove(view: View, group: VolumeGroup): FoundCondition[] {
       id: `volume-move:${group.id}`,
       kind: 'volume-move',
       title: moving,
-      message: `${moving} (${phaseWords[phase]})${error === undefined ? '' : `, but the last attempt failed: ${error}`}`,
+      message: `${moving} (${phaseWords[phase]})${error === undefined ? '' : `, but the last attempt failed: ${withNodeNames(view, group, error)}`}`,
       sinceMs: startedAtMs,
       isUrgent: !isCopying,
       help: `Skep retries automatically, and the data on the old node is intact. To abandon the move, run "agent ${cancel}".`,
@@ -152,7 +159,7 @@ function endedMove(view: View, group: VolumeGroup, context: StatusContext): Foun
   if (context.nowMs - lastMove.atMs >= recentMs) return []
   const { atMs, cause, error, copyAgeMs = 0 } = lastMove
   const about = { ...aboutGroup(group), sinceMs: atMs }
-  const { subject } = about
+  const subject = groupName(group)
   const [from, to] = [nameOfNode(view, lastMove.fromNodeId), nameOfNode(view, lastMove.toNodeId)]
   const route = `from ${from} to ${to} at ${formatClock(atMs, context)}`
   const ends = 'This report ends one hour after the event.'
@@ -188,7 +195,7 @@ function setAsideData(view: View, group: VolumeGroup): FoundCondition[] {
       kind: 'volume-set-aside',
       subject: name,
       title: `${name} holds data that was set aside`,
-      message: `${name} on ${node} holds the contents of ${formatNames(group.names.map(describeVolume))} from before a failover or a forced move. It may contain changes that exist nowhere else.`,
+      message: `${name} on ${node} was set aside after a failover or a forced move of ${groupName(group)}. It may contain changes that exist nowhere else.`,
       sinceMs: group.lastMove?.atMs ?? group.updatedAtMs,
       help: `Copy the data that you need from ${name}. If you no longer need the rest, ${discard}.`,
     }

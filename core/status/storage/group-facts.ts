@@ -3,6 +3,9 @@
 import type { NodeId } from '../../base/id.ts'
 import type { GroupPolicy } from '../../control/storage/group-policy.ts'
 import type { VolumeGroup, VolumeMove } from '../../object/storage/volume-group.ts'
+import { isDirectoryName } from '../../object/volume.ts'
+import type { View } from '../../store/view.ts'
+import { nameOfNode } from '../../store/volume-groups.ts'
 import type { FoundCondition } from '../condition.ts'
 import { formatNames } from '../wording.ts'
 
@@ -27,5 +30,28 @@ export function nodeCauses(...nodeIds: readonly NodeId[]): readonly string[] {
 export function aboutGroup({
   names,
 }: VolumeGroup): Pick<FoundCondition, 'subject' | 'isUrgent' | 'follows'> {
-  return { subject: formatNames(names), isUrgent: false, follows: [] }
+  return { subject: leadName(names), isUrgent: false, follows: [] }
+}
+
+/** Returns a singular name for a group, such as "data" or "data (with /srv/log)". */
+export function groupName({ names }: VolumeGroup): string {
+  const lead = leadName(names)
+  const others = names.filter((name) => name !== lead)
+  return others.length === 0 ? lead : `${lead} (with ${formatNames(others)})`
+}
+
+function leadName(names: readonly string[]): string {
+  return names.find((name) => !isDirectoryName(name)) ?? names[0] ?? ''
+}
+
+/** Replaces the node IDs in an error from a group's node, which does not know the names. */
+export function withNodeNames(
+  view: View,
+  { primaryId, copies }: VolumeGroup,
+  error: string,
+): string {
+  return [primaryId, ...copies.map(({ nodeId }) => nodeId)].reduce(
+    (text, id) => text.replaceAll(id, () => nameOfNode(view, id)),
+    error,
+  )
 }

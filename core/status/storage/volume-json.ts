@@ -15,7 +15,7 @@ import { describeVolume, isDirectoryName } from '../../object/volume.ts'
 import type { View } from '../../store/view.ts'
 import { groupsOf, nameOfNode } from '../../store/volume-groups.ts'
 import { formatAge, formatNames } from '../wording.ts'
-import { phaseWords } from './group-facts.ts'
+import { groupName, phaseWords, withNodeNames } from './group-facts.ts'
 
 interface NodeJson {
   readonly ID: string
@@ -61,7 +61,7 @@ export function storageJson(
   ]
   for (const group of view.all('volume-group')) {
     if (group.setAside.some((each) => each.name === name && each.nodeId === nodeId)) {
-      const Text = `set aside from ${formatNames(group.names)}`
+      const Text = `set aside from ${groupName(group)}`
       return { Role: 'set-aside', Notes: [{ Text, IsProblem: true }] }
     }
     if (group.isRetired === true || !group.names.includes(name)) continue
@@ -140,7 +140,7 @@ export function moveJson(view: View, name: string, toNodeId: NodeId): MoveJson {
   const moving = movingGroup(view, name, toNodeId)
   if (moving?.move !== undefined) {
     const { error } = moving.copies.find(({ nodeId }) => nodeId === toNodeId) ?? {}
-    const Phase = `${phaseWords[moving.move.phase]}${error === undefined ? '' : `, retrying after an error: ${error}`}`
+    const Phase = `${phaseWords[moving.move.phase]}${error === undefined ? '' : `, retrying after an error: ${withNodeNames(view, moving, error)}`}`
     const Message = `The ${describeVolume(name)} is moving to ${To.Hostname}.`
     return { State: 'moving', To, Phase, Message }
   }

@@ -86,6 +86,11 @@ const problems: readonly (readonly [string, Plan, ...(string | RegExp)[]])[] = [
     '- data cannot be copied from n2 to n3: the disk is full. The copy is 3 min old.',
   ],
   [
+    'several volumes are named after one of them',
+    { labels: two, group: { ...copy(3, { error: 'no space' }), names: ['/log', 'data'] } },
+    /^- data \(with \/log\) cannot be copied/,
+  ],
+  [
     'a copy on a node that is down is a consequence of that node',
     { labels: two, group: copy(3), n3: downFor(2) },
     /n3 has been down/,
@@ -132,7 +137,7 @@ const problems: readonly (readonly [string, Plan, ...(string | RegExp)[]])[] = [
   [
     'set-aside data is reported even after its group has ended',
     { group: { isRetired: true, setAside: [{ nodeId: 'n3', name: 'data_diverged' }] } },
-    /^- data_diverged on n3 holds the contents of volume data from before a failover/,
+    /^- data_diverged on n3 was set aside after a failover or a forced move of data\./,
   ],
   [
     'a backup that is just running is no problem',
