@@ -71,11 +71,15 @@ function copyConditions(
       causeIds: nodeCauses(group.primaryId, nodeId),
     }
     const age = cutAtMs === undefined ? 'incomplete' : `${formatAge(nowMs - cutAtMs)} old`
-    if (error !== undefined) {
+    if (error !== undefined && !isNodeLost(view, nodeId)) {
       const message = `${subject} cannot be copied from ${primary} to ${node}: ${asSentence(withNodeNames(view, group, error))} The copy is ${age}.`
       return { ...common, message, help: 'Correct the cause. Skep retries automatically.' }
     }
     const help = `Run "agent node logs ${shellWord(primary)}" to see the attempts to update the copy.`
+    if (cutAtMs === undefined && isNodeLost(view, nodeId)) {
+      const message = `${subject} has no copy on ${node}, because that node is down.`
+      return { ...common, message, help: 'Skep makes the copy when a suitable node is available.' }
+    }
     if (cutAtMs === undefined) {
       const message = `${subject} is being copied from ${primary} to ${node} for the first time.`
       return { ...common, message, help, expectedUntilMs: group.updatedAtMs + firstCopyMsMax }

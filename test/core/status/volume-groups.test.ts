@@ -91,6 +91,12 @@ const problems: readonly (readonly [string, Plan, ...(string | RegExp)[]])[] = [
     /^- data \(with \/log\) cannot be copied/,
   ],
   [
+    'an incomplete copy on a node that is down is not in progress',
+    { labels: two, group: { copies: [{ nodeId: 'n3' }] }, n3: downFor(2) },
+    /n3 has been down/,
+    '  data has no copy on n3, because that node is down.',
+  ],
+  [
     'a copy on a node that is down is a consequence of that node',
     { labels: two, group: copy(3), n3: downFor(2) },
     /n3 has been down/,
