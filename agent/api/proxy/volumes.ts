@@ -114,7 +114,20 @@ export function isReserved({ api }: Pick<ClusterRequestContext, 'api'>, name: st
   return findReservation(api.backend.localVolumes()?.reservations() ?? [], [name]) !== undefined
 }
 
-/** POST /volumes/prune. An engine does not know reservations, so the agent prunes around them. */
+/**
+ * Reports whether the volume holds data that a failover or a restore has set aside. The name decides,
+ * because a worker has no record of these volumes.
+ */
+function isSetAside(name: string): boolean {
+  return /_(diverged-[a-z0-9]{4}-\d+|before-\d{8}-\d{6})$/.test(name)
+}
+
+async function hasSetAside(ask: Ask): Promise<boolean> {
+  const { json } = await ask({ method: 'GET', path: '/volumes' })
+  return list(record(json)['Volumes']).some((volume) => isSetAside(text(record(volume)['Name'])))
+}
+
+/** POST /volumes/prune. The agent prunes around reserved and set-aside volumes, unlike an engine. */
 export async function pruneVolumes(call: ClusterRequestContext): Promise<void> {
   const { engine } = call.api
   const facts = await engine.facts()
@@ -123,7 +136,8 @@ export async function pruneVolumes(call: ClusterRequestContext): Promise<void> {
   if (facts === undefined) return passThrough(engine, call.request, call.response)
   const ask: Ask = (request) => engine.json(call, { timeoutMs: volumeTimeoutMs, ...request })
   const given = call.query.get('filters') ?? ''
-  if ((call.api.backend.localVolumes()?.reservations().length ?? 0) > 0) {
+  const hasReserved = (call.api.backend.localVolumes()?.reservations().length ?? 0) > 0
+  if (hasReserved || (await hasSetAside(ask))) {
     const { isAll, isMeant } = readVolumePrune(parseFilters(given), call.version)
     const pruned = await pruneEach(
       ask,
@@ -195,7 +209,7 @@ export function isAnonymousVolume({ name, labels }: PrunedVolume): boolean {
 
 /**
  * Removes the unused volumes that satisfy `isGoing`, one by one. A volume that has come into use or
- * disappeared in the meantime is skipped.
+ * disappeared in the meantime is skipped, and so is a set-aside volume.
  */
 export async function pruneEach(
   ask: Ask,
@@ -216,7 +230,7 @@ export async function pruneEach(
     // Like Docker, skip volumes with driver options, because their data is mounted from elsewhere.
     .filter((volume) => Object.keys(record(volume['Options'])).length === 0)
     .map((volume) => ({ name: text(volume['Name']), labels: texts(volume['Labels']) }))
-    .filter(isGoing)
+    .filter((volume) => !isSetAside(volume.name) && isGoing(volume))
   const sizes = going.length === 0 ? new Map<string, number>() : await sizesOf(ask)
   const deleted: string[] = []
   for (const volume of going) {

@@ -93,6 +93,17 @@ t.test('prune keeps the volumes of existing services', async (t) => {
   )
 })
 
+t.test('no prune deletes data that was set aside', async (t) => {
+  const { api, engine } = await startVolumes(t)
+  const kept = ['data_before-20261226-232505', 'data_diverged-k3x9-1']
+  const all = encodeURIComponent('{"all":["true"]}')
+  for (const path of ['/skep/volumes/prune', '/volumes/prune']) {
+    for (const Name of [...kept, 'left']) await engine.ask('POST', '/volumes/create', { Name })
+    const { VolumesDeleted } = await api.json('POST', `${path}?filters=${all}`)
+    t.strictSame(VolumesDeleted, ['left'], path)
+  }
+})
+
 t.test('removing a volume also removes its record from the cluster', async (t) => {
   const { api, engine, id } = await startVolumes(t)
   await engine.ask('POST', '/volumes/create', { Name: 'db-data' })
