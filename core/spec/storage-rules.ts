@@ -1,6 +1,7 @@
 // Validates the service labels for copies and backups of volumes (core/object/storage).
 
 import { nextTime, parseCron } from '../base/cron.ts'
+import { CodedError } from '../base/error.ts'
 import { nsPerMs, parseDuration } from '../base/time.ts'
 import { isJob, type ServiceSpec } from '../object/service.ts'
 import {
@@ -44,7 +45,10 @@ export function storageRules({
     },
     [intervalLabel]: (value) => durationFault(value, '1s', '24h'),
     [failoverLabel]: (value) => durationFault(value, '1s', '720h') ?? noCopies,
-    [pauseLabel]: (value) => (value === 'stop' ? undefined : durationFault(value, '10ms', '10m')),
+    [pauseLabel]: (value) => {
+      const fault = value === 'stop' ? undefined : durationFault(value, '10ms', '10m')
+      return fault && `${fault}, or the word stop`
+    },
     [backupScheduleLabel]: (value) => cronFault(value) ?? noData,
     [backupTargetLabel]: (value) =>
       /^[a-zA-Z0-9][\w.-]*$/.test(value)
@@ -66,8 +70,12 @@ export function cronFault(value: string): string | undefined {
 }
 
 function durationFault(value: string, least: string, most: string): string | undefined {
-  const ns = parseDuration(value)
-  return ns >= parseDuration(least) && ns <= parseDuration(most) && ns % nsPerMs === 0
-    ? undefined
-    : `"${value}" must be a duration from ${least} to ${most}, in whole milliseconds`
+  try {
+    const ns = parseDuration(value)
+    if (ns >= parseDuration(least) && ns <= parseDuration(most) && ns % nsPerMs === 0)
+      return undefined
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+  }
+  return `"${value}" must be a duration from ${least} to ${most}, written with a unit as in 30s or 5m`
 }
