@@ -13,7 +13,7 @@ import { copyObstacle, type UsedGroup } from './destinations.ts'
 import type { GroupPolicy } from './group-policy.ts'
 import { hasWaited } from './moves.ts'
 
-/** A node that is down keeps its copy for this long, so that a reboot causes no full transfer. */
+/** A node that is down keeps a complete copy for this long, so that a reboot causes no full transfer. */
 const downMsMax = 10 * minuteMs
 
 export function placeCopies(
@@ -54,6 +54,8 @@ export function placeCopies(
 function isSuitable(pass: ControlPass, used: UsedGroup, copy: VolumeCopy): boolean {
   const node = pass.draft.get('node', copy.nodeId)
   if (node === undefined || copy.isRefused === true) return false
+  // An incomplete copy is not worth a wait. A primary that was lost has such a copy.
+  if (node.status.state === 'down' && copy.cutAtMs === undefined) return false
   if (
     node.status.state === 'down' &&
     hasWaited(pass, node.status.downAtMs ?? node.updatedAtMs, downMsMax)

@@ -638,3 +638,21 @@ t.test('a late report of a cancelled move does not complete the next move', asyn
   site.cluster.submit({ type: 'storage.report', nodeId: node('n2'), reports: [late] })
   t.equal(site.group.move?.phase, 'flushing')
 })
+
+t.test(
+  'after a failover, another node gets a copy without waiting for the lost primary',
+  async (t) => {
+    const site = new Site({ labels: failover })
+    site.cluster.worker('n2').disk.content('data')?.set('pg.1', 2)
+    site.cluster.cut('n2')
+    site.advance(45_000)
+    t.same([site.state, site.complete], ['n3 running', ['n4']])
+    site.cluster.repair('n2')
+    site.advance(5_000)
+    const name = site.group.setAside[0]?.name ?? ''
+    t.same(
+      [site.holders(), site.cluster.worker('n2').disk.content(name)?.get('pg.1')],
+      [['n3', 'n4'], 2],
+    )
+  },
+)

@@ -67,6 +67,12 @@ export class VolumeDisk {
       return { name, createdAtMs: this.#births.get(this.content(name) ?? new Map()) ?? 0 }
     })
     const reserved = [...this.reserved].map((name) => ({ name, reason: 'it is reserved' }))
-    return { names, present, missing, remote: [...this.remote], reserved }
+    return {
+      names,
+      present,
+      missing,
+      remote: [...this.remote],
+      ...(reserved.length > 0 && { reserved }),
+    }
   }
 }
