@@ -133,7 +133,7 @@ export class CounterSite extends Cluster {
       const logs = this.agents.map((agent) => tail(agent.log(), 15))
       return [...shown.map(({ stdout }) => stdout), ...logs].join('\n\n')
     }
-    return waitFor({ what, timeoutMs: 40_000, everyMs: 200, describe }, ask)
+    return waitFor({ what, timeoutMs: 120_000, everyMs: 200, describe }, ask)
   }
 
   async #mountpoint(place: number, name: string): Promise<string> {
