@@ -12,11 +12,12 @@ import type { FailedCheck } from '../../core/object/failed-check.ts'
 import type { LocalTask } from '../../core/object/host-access.ts'
 import type { NodeDescription } from '../../core/object/node.ts'
 import type { PortConfig } from '../../core/object/service.ts'
-import type { Reservation } from '../../core/object/storage/reservation.ts'
 import type { ContainerStatus, FailureCause, Task, TaskEndpoint } from '../../core/object/task.ts'
 import type { TaskStorage } from '../../core/object/task-storage.ts'
-import type { NodeVolumes } from '../../core/object/volume.ts'
 import type { VolumeKeeper } from './volume-keeper.ts'
+import type { NamedVolumes } from './volume-list.ts'
+
+export type { ListedVolumes, NamedVolumes } from './volume-list.ts'
 
 export interface Executor {
   readonly kind: 'docker' | 'embedded'
@@ -128,28 +129,6 @@ export interface Executor {
   readonly close: () => Promise<void>
 }
 
-/**
- * The named volumes on this node's disks. volume-keeper.ts describes how `prepare` and `start` use
- * them.
- */
-export interface NamedVolumes {
-  /** Lists the current volumes. Throws `unavailable` while the engine is unreachable. */
-  readonly look: (signal: AbortSignal) => Promise<ListedVolumes>
-  /** Yields the list of volumes after each change, until the signal aborts. */
-  readonly watch: (signal: AbortSignal) => AsyncIterable<ListedVolumes>
-  /**
-   * Records that the user has removed these volumes on this node, so that tasks are allowed to
-   * create them again. Throws `disk-full`.
-   */
-  readonly forget: (names: readonly string[]) => Promise<void>
-  /** Returns the volumes and directories that containers must not use and users must not remove. */
-  readonly reservations: () => readonly Reservation[]
-  /** Ends the reservation of a copy that the user has abandoned. Throws `disk-full`. */
-  readonly unreserve: (name: string) => Promise<void>
-  /** Reports whether a pause for a copy or backup may have just failed the task's health check. */
-  readonly wasFrozen: (id: TaskId) => boolean
-}
-
 export interface VolumeHost {
   readonly keeper: VolumeKeeper
   /** Lists all running and stopped containers, including standalone containers. */
@@ -168,12 +147,6 @@ export interface MountingContainer {
   readonly isRunning: boolean
   /** The source of a mount is a volume's name or a host path. */
   readonly mounts: readonly { readonly source: string; readonly isReadOnly: boolean }[]
-}
-
-export interface ListedVolumes extends NodeVolumes {
-  /** The volumes that tasks have used and that have since disappeared or lost their files. */
-  readonly missing: readonly string[]
-  readonly reserved?: readonly Reservation[]
 }
 
 /** Manages standalone containers, which users start themselves and attach to overlay networks. */

@@ -36,7 +36,6 @@ import { createAsyncQueue } from '../../net/base/async-queue.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
 import type { DurableFiles } from '../storage/durable-files.ts'
-import type { ListedVolumes, NamedVolumes } from './executor.ts'
 import { Freezer } from './freezer.ts'
 import {
   creationTimeOf,
@@ -47,6 +46,7 @@ import {
   updatedRecord,
 } from './volume-directory.ts'
 import { VolumeGate } from './volume-gate.ts'
+import type { ListedVolumes, NamedVolumes } from './volume-list.ts'
 
 /** The volume operations of a runtime. */
 export interface VolumeSource {

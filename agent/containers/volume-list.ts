@@ -1,0 +1,33 @@
+// Defines how a worker sees the volumes of its node. volume-keeper.ts implements the interface.
+
+import type { TaskId } from '../../core/base/id.ts'
+import type { Reservation } from '../../core/object/storage/reservation.ts'
+import type { NodeVolumes } from '../../core/object/volume.ts'
+
+/**
+ * The named volumes on this node's disks. volume-keeper.ts describes how `prepare` and `start` use
+ * them.
+ */
+export interface NamedVolumes {
+  /** Lists the current volumes. Throws `unavailable` while the engine is unreachable. */
+  readonly look: (signal: AbortSignal) => Promise<ListedVolumes>
+  /** Yields the list of volumes after each change, until the signal aborts. */
+  readonly watch: (signal: AbortSignal) => AsyncIterable<ListedVolumes>
+  /**
+   * Records that the user has removed these volumes on this node, so that tasks are allowed to
+   * create them again. Throws `disk-full`.
+   */
+  readonly forget: (names: readonly string[]) => Promise<void>
+  /** Returns the volumes and directories that containers must not use and users must not remove. */
+  readonly reservations: () => readonly Reservation[]
+  /** Ends the reservation of a copy that the user has abandoned. Throws `disk-full`. */
+  readonly unreserve: (name: string) => Promise<void>
+  /** Reports whether a pause for a copy or backup may have just failed the task's health check. */
+  readonly wasFrozen: (id: TaskId) => boolean
+}
+
+export interface ListedVolumes extends NodeVolumes {
+  /** The volumes that tasks have used and that have since disappeared or lost their files. */
+  readonly missing: readonly string[]
+  readonly reserved?: readonly Reservation[]
+}
