@@ -22,7 +22,7 @@ async function createSecret(name: string, text: string, ...flags: string[]): Pro
   await cluster.must(0, 'secret', 'create', ...flags, name, join(directory, name))
 }
 
-t.test('a failed backup is a problem and an alert until a backup succeeds', async (t) => {
+t.test('a failed backup raises an alert, and is a problem until a backup succeeds', async (t) => {
   const program = join(import.meta.dirname, '../support/programs/alert-target.program.ts')
   const inbox = cluster.lab.startOnSwitch('inbox', [
     process.execPath,
@@ -41,7 +41,7 @@ t.test('a failed backup is a problem and an alert until a backup succeeds', asyn
   await waitFor({ ...wait, what: 'alert' }, () => /cluster state failed/.test(inbox.log()))
   mkdirSync(disk)
   t.match(await cluster.must(2, 'backup', '--now'), /^Stored the cluster state as backup \w{8}\.$/)
-  await waitFor({ ...wait, what: 'end of the alert' }, () => /up to date again/.test(inbox.log()))
+  t.notMatch((await cluster.cli(2, 'status')).stdout, /The last backup/)
 })
 
 t.test('a new leader continues the schedule', async (t) => {
