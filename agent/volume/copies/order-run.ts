@@ -15,15 +15,15 @@ import {
   type StorageStep,
 } from '../../../core/machine/storage/order-steps.ts'
 import type { CopyOrder, GroupOrder } from '../../../core/object/storage/storage-order.ts'
-import { untilAborted } from '../../../net/base/abort.ts'
+import { untilAborted, withDeadline } from '../../../net/base/abort.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import { asDuplex } from '../../peers/stream-duplex.ts'
 import type { Progress } from '../contracts.ts'
 import { type CopyState, finishRound, receiveRound } from '../sync/rounds.ts'
+import type { CopiesContext } from './copies-context.ts'
 import type { RoundHeader } from './round-header.ts'
 import { destinationsOf, isRefusal, RoundSender } from './round-sender.ts'
-import type { CopiesContext } from './volume-copies.ts'
 
 const retryMsMin = 500
 const retryMsMax = 30_000
@@ -32,6 +32,7 @@ const promotionRetryMsMax = 4_000
 /** How long a step waits for containers to stop using the volumes before it reports them. */
 const usersWaitMs = 10_000
 const usersPollMs = 200
+const createMsMax = 30_000
 
 export class OrderRun {
   /** The progress of the rounds that are being sent, by destination. */
@@ -196,10 +197,10 @@ export class OrderRun {
   }
 
   async #claim(
-    { names, reason }: Extract<StorageStep, { type: 'claim' }>,
+    { names, reason, record }: Extract<StorageStep, { type: 'claim' }>,
     signal: AbortSignal,
   ): Promise<void> {
-    const { access } = this.#context
+    const { access, records, clock } = this.#context
     const tasks = this.#order.type === 'copy' ? this.#order.tasks : []
     await access.reserve(names, reason)
     try {
@@ -209,12 +210,16 @@ export class OrderRun {
         if ((await access.inspect(name, signal)) === 'filled') {
           throw new CodedError('forbidden', `the destination already has other data in ${name}`)
         }
-        await access.create(name, tasks, signal)
       }
+      await records.save(names, record, signal)
     } catch (error) {
       await access.reserve(names, undefined)
       throw error
     }
+    // An engine completes an aborted request, so the volume could appear after a drop has missed it.
+    await withDeadline({ clock, timeoutMs: createMsMax }, async (deadline) => {
+      for (const name of names) await access.create(name, tasks, deadline)
+    })
   }
 
   async #waitForUsers(

@@ -12,8 +12,8 @@ import { asDuplex } from '../../peers/stream-duplex.ts'
 import type { Progress } from '../contracts.ts'
 import { type RoundResult, sendRound } from '../sync/rounds.ts'
 import { watchForChange } from './change-watch.ts'
+import type { CopiesContext } from './copies-context.ts'
 import { type RoundHeader, roundKind } from './round-header.ts'
-import type { CopiesContext } from './volume-copies.ts'
 
 interface SenderRun {
   readonly order: PrimaryOrder

@@ -6,43 +6,18 @@ import { join } from 'node:path'
 import { equal } from '../../../core/base/equal.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId, VolumeGroupId } from '../../../core/base/id.ts'
-import type { Log } from '../../../core/base/log-record.ts'
 import { planUnordered } from '../../../core/machine/storage/order-steps.ts'
 import type { GroupOrder } from '../../../core/object/storage/storage-order.ts'
-import { createSemaphore, type Semaphore } from '../../../net/base/semaphore.ts'
+import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { MemberPeer } from '../../../net/cluster/connection.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
-import type { Clock } from '../../base/clock.ts'
-import type { NodeStreams } from '../../peers/node-streams.ts'
-import type { Damages } from '../../storage/damage.ts'
 import { realDisk } from '../../storage/disk.ts'
 import { DurableFiles } from '../../storage/durable-files.ts'
-import type { Progress, VolumeAccess } from '../contracts.ts'
-import type { ReportSender } from '../report-sender.ts'
+import type { Progress } from '../contracts.ts'
+import type { CopiesContext, CopiesOptions } from './copies-context.ts'
 import { OrderRun } from './order-run.ts'
 import { checkRoundSender, readRoundHeader } from './round-header.ts'
 import { VolumeRecords } from './volume-records.ts'
-
-export interface CopiesOptions {
-  readonly ownId: NodeId
-  readonly recordsPath: string
-  /** Holds a subdirectory for each group, with the indexes and journals of its rounds. */
-  readonly directory: string
-  readonly access: VolumeAccess
-  readonly streams: Pick<NodeStreams, 'open'>
-  readonly reports: ReportSender
-  readonly damages: Damages
-  readonly clock: Clock
-  readonly log: Log
-}
-
-export interface CopiesContext extends CopiesOptions {
-  readonly records: VolumeRecords
-  /** When the latest round of each copy began. The managers learn of rounds up to a minute late. */
-  readonly roundsAtMs: Map<VolumeGroupId, number>
-  /** Each queue sends one round at a time. Moves do not wait for routine rounds. */
-  readonly queues: { readonly copies: Semaphore; readonly moves: Semaphore }
-}
 
 /** A round may arrive before its order, because the two nodes get their orders independently. */
 const orderWaitMs = 5_000

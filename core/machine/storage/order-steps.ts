@@ -44,8 +44,16 @@ export type StorageStep =
   /** Keeps tasks from starting with the volumes, and waits until no container uses them. */
   | { readonly type: 'reserve'; readonly names: readonly string[]; readonly reason: string }
   | { readonly type: 'release'; readonly names: readonly string[] }
-  /** Reserves and creates volumes that have no record. The step fails if they are in use. */
-  | { readonly type: 'claim'; readonly names: readonly string[]; readonly reason: string }
+  /**
+   * Reserves and creates new volumes, and fails if they are in use. The record is saved before the
+   * volumes are created, so that a drop removes them even after an interruption.
+   */
+  | {
+      readonly type: 'claim'
+      readonly names: readonly string[]
+      readonly reason: string
+      readonly record: VolumeRecord
+    }
   /** Moves the files to new volumes, and waits until the leader has accepted a report of that. */
   | { readonly type: 'set-aside'; readonly names: readonly string[]; readonly suffix: string }
   | { readonly type: 'remove'; readonly names: readonly string[] }
@@ -178,7 +186,12 @@ function planCopy(order: CopyOrder, volumes: readonly LocalVolume[]): readonly S
     isOf(order, volume) && volume.content !== 'absent'
   const isResumed = volumes.every((volume) => isKept(volume) && volume.record?.state === 'partial')
   return [
-    { type: 'claim', names: namesOf(volumes, (volume) => !isKept(volume)), reason: copyReason },
+    {
+      type: 'claim',
+      names: namesOf(volumes, (volume) => !isKept(volume)),
+      reason: copyReason,
+      record: recordOf(order, 'partial'),
+    },
     { type: 'reserve', names, reason: copyReason },
     ...setAside(order, volumes),
     { type: 'save', names, record: recordOf(order, 'partial') },

@@ -1,3 +1,5 @@
+// Tests the batching and the retries of a node's reports about its volume groups.
+
 import { setImmediate } from 'node:timers/promises'
 import t from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'

@@ -1,3 +1,5 @@
+// Tests the detection of the first change in a tree of directories.
+
 import { appendFileSync, mkdirSync, readFileSync, rmdirSync, writeFileSync } from 'node:fs'
 import t from 'tap'
 import { watchForChange } from '../../../../agent/volume/copies/change-watch.ts'

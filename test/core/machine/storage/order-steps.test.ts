@@ -1,3 +1,5 @@
+// Tests which steps a node takes for each combination of order, record and content.
+
 import t from 'tap'
 import type { NodeId, VolumeGroupId } from '../../../../core/base/id.ts'
 import {
