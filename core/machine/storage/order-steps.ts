@@ -81,16 +81,29 @@ export function planOrder(
   order: GroupOrder,
   volumes: readonly LocalVolume[],
 ): readonly StorageStep[] {
-  const newer = volumes.find(
-    ({ record }) => record?.groupId === order.id && record.epoch > order.epoch,
-  )
-  if (newer !== undefined) {
-    const error = `volume ${newer.name} has moved since the managers' state was saved, so this node leaves its data unchanged`
+  const moved = volumes.find(({ record }) => isContradicted(order, record))
+  if (moved !== undefined) {
+    const { id, epoch } = order
+    // The data stays, but the managers must be able to end the group.
+    if (order.type === 'drop') return [{ type: 'report', report: { type: 'dropped', id, epoch } }]
+    const error = `${moved.name} has moved since the cluster state was backed up, so its data is left unchanged; run "agent volume mv --force" with the node that used it last`
     return refuse(order, error)
   }
   if (order.type === 'primary') return planPrimary(order, volumes)
   if (order.type === 'drop') return planDrop(order, volumes)
   return order.isPromoting ? planSeal(order, volumes) : planCopy(order, volumes)
+}
+
+/**
+ * Reports whether the record is newer than the order and shows another role, which happens after the
+ * cluster state was restored from a backup. If the roles agree, the node adopts the older epoch.
+ */
+function isContradicted(order: GroupOrder, record: VolumeRecord | undefined): boolean {
+  if (record?.groupId !== order.id || record.epoch <= order.epoch) return false
+  if (order.type === 'drop') return true
+  if (order.type === 'primary') return record.state !== 'writing' || order.move?.isFlushing === true
+  if (order.isPromoting) return record.state !== 'writing'
+  return !isCopy(record) || record.peerId !== order.primaryId
 }
 
 /**

@@ -152,13 +152,19 @@ t.test('the steps of an order depend on the record and the content', async (t) =
   }
 })
 
-t.test('an order of an older epoch changes nothing', async (t) => {
-  for (const order of [copy, promote, drop, primary, flush]) {
-    t.match(
-      outline(planOrder(order, [volume({ state: 'complete', epoch: 3 })])),
-      /^(refuse|report-error)$/,
+t.test('an order of an older epoch is followed only if it keeps the role', async (t) => {
+  const plans = (record: Parameters<typeof volume>[0]): readonly string[] =>
+    [copy, promote, drop, primary, flush].map((order) =>
+      outline(planOrder(order, [volume(record && { ...record, epoch: 7 })])),
     )
-  }
+  const refused = ['refuse', 'report-error', 'report-dropped', 'refuse', 'refuse']
+  t.same(plans({ state: 'complete', peerId: n2 }), refused)
+  t.same(plans({ state: 'flushed' }), refused)
+  t.same(plans({ state: 'complete' }), refused.with(0, 'reserve complete receive'))
+  t.same(
+    plans({ state: 'writing' }),
+    refused.with(1, 'reserve finish-round report-sealed').with(3, 'writing release send'),
+  )
 })
 
 t.test('a stored order only resumes the rounds of the recorded role', async (t) => {
