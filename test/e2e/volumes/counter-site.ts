@@ -14,7 +14,9 @@ import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 import { Cluster } from '../support/cluster.ts'
 
-export const [n1, n2, n3] = [0, 1, 2]
+export const n1 = 0
+export const n2 = 1
+export const n3 = 2
 
 /** Each line holds a number and the node's name. The last line of a task ends with "stopped". */
 const counter = `

@@ -1,8 +1,8 @@
 // Moves PostgreSQL and SQLite under write load, and starts them from their copies after a power cut.
 
 import t from 'tap'
+import { openVolumeCluster, startDatabase } from '../../e2e/volumes/support.ts'
 import { waitFor } from '../../support/wait.ts'
-import { openVolumeCluster, startDatabase } from './support.ts'
 
 const cluster = await openVolumeCluster(t, ['embedded', 'docker', 'embedded'])
 await cluster.must(0, 'swarm', 'update', '--dispatcher-heartbeat', '2s')
