@@ -94,6 +94,8 @@ export class NodeWorker {
   readonly #authClient: AuthClient
   readonly #floating: FloatingAddresses
   #overlay: OverlayState = emptyOverlay
+  /** The nodes that this node dials for published ports, and for copies of volumes. */
+  readonly #dialed: Record<'mesh' | 'storage', readonly MeshNode[]> = { mesh: [], storage: [] }
   #hosts: HostTable = emptyHostTable
   #isListed = false
   #isAssigned = false
@@ -341,7 +343,7 @@ export class NodeWorker {
 
   #createHost(machine: WorkerMachine): WorkerHost {
     const { clock, log, onFatal } = this.#options
-    const { usage, onReport, onMeshNodes } = this.#parts
+    const { usage, onReport } = this.#parts
     const { executor, ingress, networks, description } = this
     return new WorkerHost({
       machine,
@@ -357,7 +359,7 @@ export class NodeWorker {
       },
       ingress: {
         setTable: (rows, nodes) => {
-          onMeshNodes(nodes)
+          this.#setDialed('mesh', nodes)
           ingress.setTable(rows.filter(isServable))
           description.watchPorts()
         },
@@ -370,7 +372,10 @@ export class NodeWorker {
         drain: (taskId, deadlineMs) => ingress.drain(taskId, deadlineMs),
       },
       store: (memory) => this.#store.store(memory),
-      onStorage: (orders, from) => this.storage.assign(orders, from),
+      onStorage: (orders, from) => {
+        this.#setDialed('storage', orders.peers ?? [])
+        this.storage.assign(orders, from)
+      },
       overlay: {
         ...networks,
         setState: (state) => {
@@ -385,6 +390,11 @@ export class NodeWorker {
       onListed: () => this.#noteListed(),
       onEngineLost: (reason) => description.engineLost(reason),
     })
+  }
+
+  #setDialed(purpose: 'mesh' | 'storage', nodes: readonly MeshNode[]): void {
+    this.#dialed[purpose] = nodes
+    this.#parts.onMeshNodes([...this.#dialed.mesh, ...this.#dialed.storage])
   }
 
   async #drainPorts(): Promise<void> {

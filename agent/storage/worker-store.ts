@@ -240,6 +240,7 @@ function partsOf(options: WorkerStoreOptions) {
       decode: (value) => ({
         groups: listIn(value, 'groups'),
         directories: listIn(value, 'directories'),
+        ...(Object.hasOwn(Object(value), 'peers') && { peers: listIn(value, 'peers') }),
       }),
       isSame: equal,
     }),

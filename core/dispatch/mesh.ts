@@ -299,7 +299,7 @@ function nodeOf(object: Applied['before']): Node | undefined {
   return object?.kind === 'node' ? object : undefined
 }
 
-function meshNode(node: Node): MeshNode {
+export function meshNode(node: Node): MeshNode {
   const listenPort = node.description?.listenPort
   const hosts = listenPort === undefined ? [] : hostsOf(node)
   return {

@@ -9,6 +9,7 @@ import { isLossy } from '../../control/storage/moves.ts'
 import { type VolumeUse, volumeUses } from '../../control/storage/volume-uses.ts'
 import { isOffline } from '../../dispatch/files.ts'
 import { withLogin } from '../../dispatch/logins.ts'
+import { meshNode } from '../../dispatch/mesh.ts'
 import type { ClusterObject } from '../../object/object.ts'
 import { parseTarget } from '../../object/storage/backup-target.ts'
 import { backupPolicyOf, repositoryName } from '../../object/storage/storage-labels.ts'
@@ -80,7 +81,12 @@ function storageOrders(view: View): ReadonlyMap<NodeId, StorageOrders> {
       clients.filter(({ nodeId }) => nodeId === id),
       ({ path }) => path,
     )
+    const copies = groups.flatMap((group) => (group.primaryId === id ? group.copies : []))
+    const peers = [...new Set(copies.map(({ nodeId }) => nodeId))]
+      .flatMap((nodeId) => view.get('node', nodeId) ?? [])
+      .map(meshNode)
     const own = {
+      ...(peers.length > 0 && { peers }),
       groups: orders.filter(([nodeId]) => nodeId === id).map(([, order]) => order),
       directories: [...paths].map(([path, all]) => ({
         path,

@@ -9,6 +9,8 @@ export interface StorageOrders {
   readonly groups: readonly GroupOrder[]
   /** The backup directories on this node (SKEP_NODE), and the nodes that may use each of them. */
   readonly directories: readonly { readonly path: string; readonly nodeIds: readonly NodeId[] }[]
+  /** The addresses of the nodes that hold this node's copies, so that rounds need no manager. */
+  readonly peers?: readonly { readonly id: NodeId; readonly addresses: readonly string[] }[]
 }
 
 export const noOrders: StorageOrders = { groups: [], directories: [] }
