@@ -36,7 +36,8 @@ export function missingVolume({ volumes = [] }: Task, listed: ListedVolumes): st
 /** Returns a status message if the task must wait for a reserved volume, or an empty string. */
 export function reservedVolume(task: Task, reserved: readonly Reservation[]): string {
   const found = findReservation(reserved, sourcesOf(task))
-  return found === undefined ? '' : `waits for ${describeVolume(found.name)}: ${found.reason}`
+  // A colon after the name would mark the volume as missing (core/status/task-messages.ts).
+  return found ? `waits for ${describeVolume(found.name)}, because ${found.reason}` : ''
 }
 
 /** Returns the changed drivers of the running tasks that must stop because of a reservation. */

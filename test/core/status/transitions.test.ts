@@ -2,6 +2,7 @@
 
 import t from 'tap'
 import { delayOf } from '../../../core/alert/rules.ts'
+import { reservedVolume } from '../../../core/machine/task-volumes.ts'
 import type { ClusterObject } from '../../../core/object/object.ts'
 import type { Service } from '../../../core/object/service.ts'
 import type { Task, TaskStatus } from '../../../core/object/task.ts'
@@ -135,6 +136,16 @@ t.test('a volume that is missing from its node is a problem at once', async (t) 
   ])
   const [condition] = conditionsOf(view, { nowMs }).conditions
   t.match(condition?.help, `EXISTING DATA by running "agent volume rm -f --node ${n1.id} data".`)
+})
+
+t.test('a reserved volume is a problem only if the wait lasts, and is not abandoned', async (t) => {
+  const user = { ...on(db, {}), volumes: [{ name: 'data', isNew: false }] }
+  const error = reservedVolume(user, [{ name: 'data', reason: 'it is a copy' }])
+  const view = viewOf([n1, db, on(db, { state: 'accepted', error, atMs: nowMs })])
+  t.same(linesOf(view, { nowMs }), [])
+  const later = conditionsOf(view, { nowMs: nowMs + 30 * 60_000 }).conditions
+  t.match(later[0]?.message, /volume data, because it is a copy/)
+  t.notMatch(JSON.stringify(later), /volume rm/)
 })
 
 t.test('an unknown node is a problem, and its tasks are listed under it', async (t) => {

@@ -261,7 +261,7 @@ for (const runtime of ['embedded', 'docker'] as const) {
       t.match(decision, { isAllowed: true, restarts: { count: 0, failures: 0 } })
       return await node.awaitStatus(
         node.assignWriter(),
-        /^waits for volume data\d+: a copy, backup/,
+        /^waits for volume data\d+, because a copy, backup/,
       )
     }
     const request = { names: [node.name], policy: { type: 'stop' } } as const
@@ -276,7 +276,7 @@ for (const runtime of ['embedded', 'docker'] as const) {
     await node.access.create(node.name, [], soon())
     node.restart()
     const task = node.assignWriter()
-    await node.awaitStatus(task, /^waits for volume data\d+: it is a copy$/)
+    await node.awaitStatus(task, /^waits for volume data\d+, because it is a copy$/)
     await t.rejects(node.executor.prepare(task, soon()), { code: 'unavailable' })
     await node.access.reserve(names, undefined)
     await node.awaitStatus(task, /it is being restored$/)
