@@ -16,7 +16,7 @@ async function awaitRound(primary: number, copy: number): Promise<number> {
 }
 
 async function awaitSetAside(place: number): Promise<string> {
-  const pattern = new RegExp(`(db_diverged\\S+) on ${site.lab.host(place).name} holds`)
+  const pattern = new RegExp(`(db_diverged\\S+) on ${site.lab.host(place).name} was set aside`)
   return (await site.awaitStatus(pattern))[1] ?? ''
 }
 
