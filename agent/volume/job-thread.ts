@@ -5,6 +5,7 @@ import { finished } from 'node:stream/promises'
 import { type MessagePort, parentPort, workerData } from 'node:worker_threads'
 import { assert } from '../../core/base/assert.ts'
 import { steadyMs } from '../../net/linux/clock.ts'
+import { noteBuffer } from '../../net/native/gc-pressure.ts'
 import type { Progress } from './contracts.ts'
 import {
   errorOf,
@@ -97,6 +98,7 @@ function openStream(port: MessagePort): Duplex {
       if (failure !== undefined) return callback(failure)
       const bytes = new Uint8Array(chunk)
       pendingBytes += bytes.length
+      noteBuffer(bytes.length)
       if (bytes.length > 0) port.postMessage({ type: 'data', bytes }, [bytes.buffer])
       if (pendingBytes < windowBytes) callback()
       else onWritable = callback
@@ -115,6 +117,7 @@ function openStream(port: MessagePort): Duplex {
   port.on('message', (message: MainMessage) => {
     if (message.type === 'data') {
       receivedBytes += message.bytes.length
+      noteBuffer(2 * message.bytes.length)
       stream.push(message.bytes)
     } else if (message.type === 'acknowledged') {
       pendingBytes -= message.sizeBytes

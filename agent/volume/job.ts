@@ -6,6 +6,7 @@ import type { Worker } from 'node:worker_threads'
 import { CodedError } from '../../core/base/error.ts'
 import { untilAborted } from '../../net/base/abort.ts'
 import { startWorker } from '../../net/base/assets.ts'
+import { noteBuffer } from '../../net/native/gc-pressure.ts'
 import type { Progress } from './contracts.ts'
 import {
   errorOf,
@@ -94,6 +95,7 @@ function connect(worker: Worker, stream: Duplex): () => void {
   const onData = (chunk: Uint8Array): void => {
     const bytes = new Uint8Array(chunk)
     pendingBytes += bytes.length
+    noteBuffer(bytes.length)
     worker.postMessage({ type: 'data', bytes } satisfies MainMessage, [bytes.buffer])
     if (pendingBytes >= windowBytes) stream.pause()
   }
@@ -106,6 +108,7 @@ function connect(worker: Worker, stream: Duplex): () => void {
     if (message.type === 'end') stream.end()
     else if (message.type === 'data') {
       const sizeBytes = message.bytes.length
+      noteBuffer(sizeBytes)
       stream.write(message.bytes, () => post({ type: 'acknowledged', sizeBytes }))
     } else if (message.type === 'acknowledged') {
       pendingBytes -= message.sizeBytes

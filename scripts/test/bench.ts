@@ -14,6 +14,8 @@ import { run, stopGroupsOnSignal } from '../process.ts'
 const root = join(import.meta.dirname, '../..')
 const directory = 'test/bench'
 const timeoutMs = 30 * 60_000
+/** The programs beside which the copies and backups of volumes are measured. */
+const rivals = ['rsync', 'restic'].map((program) => ({ program, debianPackage: program }))
 
 function benchFiles(): string[] {
   if (!existsSync(join(root, directory))) return []
@@ -30,7 +32,7 @@ async function main(named: readonly string[]): Promise<void> {
     )
   }
   stopGroupsOnSignal()
-  await installMissing((line) => console.log(`bench: ${line}`), engineNeeds)
+  await installMissing((line) => console.log(`bench: ${line}`), [...engineNeeds, ...rivals])
   const env = { ...process.env, AGENT_BIN: process.env['AGENT_BIN'] || (await freshAgent()) }
   const failed: string[] = []
   const over: string[] = []

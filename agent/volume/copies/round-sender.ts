@@ -31,8 +31,11 @@ const moveRetryMsMax = 10_000
 /** A move stops its tasks after a round that is this short, or hardly shorter than the previous one. */
 const shortRoundMs = 1_500
 const convergence = 0.75
-/** While a move waits for its tasks to stop, further rounds keep the remaining changes small. */
-const stoppingRestMs = 1_000
+/**
+ * The time that a move's tasks get to stop before another round begins. The flush interrupts such a
+ * round, and both nodes must then read all files again while the tasks are down.
+ */
+const stoppingRestMs = 5 * 60_000
 
 export function destinationsOf({ copyIds, move }: PrimaryOrder): readonly NodeId[] {
   return [...new Set(move === undefined ? copyIds : [...copyIds, move.toNodeId])]
@@ -124,7 +127,7 @@ export class RoundSender {
         // Changes have accumulated during a long pull, so another round must precede the stop.
         if (clock.steadyMs() - askedAtMs > Math.max(previousMs, shortRoundMs)) continue
         await reports.deliver({ type: 'caught-up', id: order.id, epoch: order.epoch }, signal)
-        await clock.sleep(tookMs === undefined ? order.intervalMs : stoppingRestMs, signal)
+        await clock.sleep(stoppingRestMs, signal)
       } catch (error) {
         this.#reportFailure(nodeId, error, failures === 0)
         await clock.sleep(Math.min(retryMsMin * 2 ** failures++, moveRetryMsMax), signal)

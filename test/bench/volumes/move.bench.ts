@@ -4,6 +4,7 @@
 // commits of the second client. The baseline is the downtime of a restart on the same node.
 //
 // MOVE_MEGABYTES sets the size of the database. The default of 5,000 needs 15 GB of free space.
+// MOVE_ROUNDS sets the number of moves.
 
 import { formVolumeCluster, startDatabase } from '../../e2e/volumes/support.ts'
 import { openLab } from '../../support/lab.ts'
@@ -13,7 +14,7 @@ import { median, printMeasurements } from '../support/measurements.ts'
 const megabytes = Number(process.env['MOVE_MEGABYTES'] ?? 5_000)
 /** One unit of pgbench's scale is 100,000 rows with their index. */
 const megabytesPerScale = 15.7
-const rounds = 3
+const rounds = Number(process.env['MOVE_ROUNDS'] ?? 3)
 const timeoutMs = 3_600_000
 
 process.env['AGENT_BIN'] ??= builtAgent()
