@@ -2,7 +2,8 @@
 //
 //   | header size: 4 | data size: 4 | header: MessagePack | data |
 
-import type { Duplex } from 'node:stream'
+import { type Duplex, Readable } from 'node:stream'
+import { constants, zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import { CodedError, type ErrorCode, errorCodes } from '../../../core/base/error.ts'
 import type { CipherName } from '../../../net/native/aead.ts'
 import {
@@ -76,6 +77,8 @@ export type RoundRecord =
   /** The tags of the latest `present` file, starting at a block. Tags of holes are left out. */
   | { readonly type: 'tags'; readonly block: number; readonly data: Uint8Array }
   | { readonly type: 'commit'; readonly roundId: string; readonly isComplete: boolean }
+  /** Whole records, compressed with zstd. `RecordReader` returns those records instead. */
+  | { readonly type: 'compressed'; readonly data: Uint8Array }
   | { readonly type: 'done' }
   | { readonly type: 'failed'; readonly code: ErrorCode; readonly message: string }
 
@@ -124,6 +127,7 @@ const readRecord = union<RoundRecord>('record', {
   present: { ...location, entryType, size: count(), links: text(64) },
   tags: { block: count(), data },
   commit: { roundId: text(64), isComplete: flag },
+  compressed: { data },
   done: {},
   failed: { code: oneOf(...(Object.keys(errorCodes) as ErrorCode[])), message: shown(1024) },
 })
@@ -155,10 +159,27 @@ export function* encodeRecords(records: Iterable<RoundRecord>): Generator<Buffer
   if (sizeBytes > 0) yield Buffer.concat(batch)
 }
 
+/** Returns encoded records as one compressed record, unless that saves less than a tenth. */
+export function compressRecords(batch: Buffer): Buffer {
+  if (batch.length > recordBytesMax) return batch
+  const data = zstdCompressSync(batch, { params: { [constants.ZSTD_c_compressionLevel]: 1 } })
+  return data.length < 0.9 * batch.length ? encodeRecord({ type: 'compressed', data }) : batch
+}
+
+function decompress(data: Uint8Array): Buffer {
+  try {
+    return zstdDecompressSync(data, { maxOutputLength: recordBytesMax, chunkSize: batchBytes })
+  } catch {
+    throw invalid('record', `is not zstd data of at most ${recordBytesMax} bytes`)
+  }
+}
+
 /** Reads and validates the records of a connection or a file. */
 export class RecordReader {
   readonly #chunks: AsyncIterator<Buffer>
   #held: Buffer = Buffer.alloc(0)
+  /** Reads the content of the latest compressed record. */
+  #inner: RecordReader | undefined
 
   constructor(chunks: AsyncIterable<Buffer>) {
     this.#chunks = chunks[Symbol.asyncIterator]()
@@ -166,6 +187,16 @@ export class RecordReader {
 
   /** Throws the other side's error, `bad-request`, or `unavailable` at the end of the input. */
   async next(): Promise<RoundRecord> {
+    if (this.#inner !== undefined && this.#inner.#held.length > 0) return await this.#inner.#read()
+    const record = await this.#read()
+    if (record.type !== 'compressed') return record
+    // The inner reader returns a nested compressed record as it is, which no caller accepts.
+    this.#inner = new RecordReader(Readable.from([]))
+    this.#inner.#held = decompress(record.data)
+    return await this.#inner.#read()
+  }
+
+  async #read(): Promise<RoundRecord> {
     const prefix = await this.#take(prefixBytes)
     const headerBytes = prefix.readUInt32BE(0)
     const sizeBytes = headerBytes + prefix.readUInt32BE(4)

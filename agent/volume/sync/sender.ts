@@ -1,20 +1,27 @@
 // The primary's side of a round. Passes run beside the containers until few changes are left. The
 // last pass runs in a pause and writes to a local spool, so the pause never waits for the network.
 
-import { closeSync, createReadStream, openSync, unlinkSync } from 'node:fs'
+import { closeSync, openSync, unlinkSync } from 'node:fs'
 import { CodedError, hasCode, shortReasonOf } from '../../../core/base/error.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
 import { steadyMs } from '../../../net/linux/clock.ts'
 import { makeRandomBytes } from '../../../net/secure/crypto.ts'
 import { isNoSpace } from '../../storage/disk.ts'
 import type { BlockTagger } from '../files/block-tags.ts'
+import { readPadded } from '../files/tree-reader.ts'
 import { writeFully } from '../files/tree-writer.ts'
 import type { Job } from '../job-thread.ts'
 import { openTagger } from './blocks.ts'
 import { CopyIndex } from './copy-index.ts'
 import { readInventory } from './inventory.ts'
 import { readPass } from './pass.ts'
-import { encodeRecord, encodeRecords, RecordReader, writeBytes } from './records.ts'
+import {
+  compressRecords,
+  encodeRecord,
+  encodeRecords,
+  RecordReader,
+  writeBytes,
+} from './records.ts'
 import type { RoundJob, RoundResult } from './rounds.ts'
 import { spaceOf } from './state-files.ts'
 
@@ -25,6 +32,7 @@ const shortPassMs = 100
 /** Passes are repeated while each takes at most this fraction of the time of the one before. */
 const convergence = 0.7
 const pausesMax = 3
+const spoolReadBytes = 1024 * 1024
 
 export async function send(input: SendJob, job: Job): Promise<RoundResult> {
   let sender: Sender | undefined
@@ -95,7 +103,7 @@ class Sender {
 
   async #sendPasses(): Promise<void> {
     for (let previousMs = Infinity; ; ) {
-      for (const batch of this.#pass(false)) await this.#write(batch)
+      for (const batch of this.#pass(false)) await this.#write(compressRecords(batch))
       const passMs = steadyMs() - this.#lastPass.startedAtMs
       const isSmall = this.#lastPass.sizeBytes === 0 || passMs < shortPassMs
       if (!this.#input.isRunning || isSmall || passMs > previousMs * convergence) return
@@ -118,14 +126,7 @@ class Sender {
             throw error
           })
         if (timeout === undefined) {
-          const spool = createReadStream('', {
-            fd,
-            start: 0,
-            autoClose: false,
-            highWaterMark: 1 << 20,
-          })
-          for await (const chunk of spool.iterator({ destroyOnReturn: false }))
-            await this.#write(chunk)
+          await this.#sendSpool(fd)
           return undefined
         }
         this.#index.volumes = before
@@ -134,6 +135,16 @@ class Sender {
         closeSync(fd)
       }
       await this.#sendPasses()
+    }
+  }
+
+  /** A read stream would read ahead, and could still use the descriptor after it has been closed. */
+  async #sendSpool(fd: number): Promise<void> {
+    const { sizeBytes } = this.#lastPass
+    for (let offset = 0; offset < sizeBytes; offset += spoolReadBytes) {
+      const chunk = Buffer.allocUnsafe(Math.min(spoolReadBytes, sizeBytes - offset))
+      readPadded(fd, chunk, offset)
+      await this.#write(chunk)
     }
   }
 

@@ -2,12 +2,17 @@
 
 import { randomBytes } from 'node:crypto'
 import fs from 'node:fs'
+import { zstdCompressSync } from 'node:zlib'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
 import type { Job } from '../../../../agent/volume/job-thread.ts'
 import { Copy } from '../../../../agent/volume/sync/copy.ts'
 import { receive } from '../../../../agent/volume/sync/receiver.ts'
-import { encodeRecord, type RoundRecord } from '../../../../agent/volume/sync/records.ts'
+import {
+  compressRecords,
+  encodeRecord,
+  type RoundRecord,
+} from '../../../../agent/volume/sync/records.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { connect, finish, jobOf, makePair, type Pair, runRound } from './pair.ts'
@@ -202,6 +207,14 @@ t.test('a journal that cannot be applied', async (t) => {
   })
 })
 
+t.test('compressible data is sent compressed', async (t) => {
+  const pair = makePair(scratchDirectory(t))
+  const [from, to] = [pair.primary.directories, pair.copy.directories]
+  fs.writeFileSync(`${from[0]}/text`, 'a line of a log\n'.repeat(fileBytes / 16))
+  t.ok((await runRound(pair)).sentBytes < fileBytes / 100)
+  t.same(describeTrees(to), describeTrees(from))
+})
+
 t.test('invalid records are refused, and change nothing outside the volume', async (t) => {
   const directory = scratchDirectory(t)
   const outside = `${directory}/outside`
@@ -225,6 +238,13 @@ t.test('invalid records are refused, and change nothing outside the volume', asy
     'a path with ..': [{ type: 'remove', ...at('../../../outside/file') }],
     'an absolute path': [{ type: 'truncate', ...at(`${outside}/file`), size: 0 }],
     'characters whose low bytes are dots': [{ type: 'remove', ...at('\u012e\u012e') }],
+    'damaged compressed data': [{ type: 'compressed', data }],
+    'compressed data that expands beyond the limit': [
+      { type: 'compressed', data: zstdCompressSync(Buffer.alloc(5_000_000)) },
+    ],
+    'nested compression': [
+      compressRecords(encodeRecord({ type: 'compressed', data: Buffer.alloc(1_000) })),
+    ],
     'a removal of the root': [{ type: 'remove', ...at('') }],
     'an unknown volume': [{ type: 'remove', volume: 1, path: 'file' }],
     'a file below a link': [link(outside), { type: 'truncate', ...at('link/file'), size: 0 }],

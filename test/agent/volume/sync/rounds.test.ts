@@ -1,5 +1,6 @@
 // Tests rounds through their public functions, with a real thread on each side.
 
+import { randomBytes } from 'node:crypto'
 import { existsSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import t from 'tap'
 import type { Progress } from '../../../../agent/volume/contracts.ts'
@@ -20,7 +21,7 @@ t.test(
     const pair = makePair(scratchDirectory(t), 2)
     for (const root of pair.primary.directories)
       changeTree(numberedRandom(1), root, 60, '/nonexistent')
-    writeFileSync(`${pair.from}/large`, Buffer.alloc(20_000_000, 'data'))
+    writeFileSync(`${pair.from}/large`, randomBytes(20_000_000))
     let progress: Progress | undefined
     const result = await runThreads(pair, {
       onProgress: (latest) => {
