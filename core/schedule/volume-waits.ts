@@ -41,7 +41,7 @@ export function nameVolumePlaces(view: NodeLookup, node: Node, task: Task): stri
   )
   const isApart = all.some(({ places }) => !places.some((place) => hasAll(all, place)))
   const help = isApart
-    ? '. Use "agent volume mv" to bring all of these volumes to one node. If you no longer need one of them, you can start WITHOUT ITS EXISTING DATA by removing it with "agent volume rm -f"'
+    ? '. To keep the data, use "agent volume mv" to bring all of these volumes to one node. If you no longer need one of them, you can start WITHOUT ITS EXISTING DATA by removing it with "agent volume rm -f"'
     : ''
   return `${text.join(', ')}${help}`
 }

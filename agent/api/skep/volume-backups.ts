@@ -68,7 +68,7 @@ export async function runBackupJob(call: ClusterRequestContext): Promise<void> {
     if (type === 'restore') await api.backend.submit(restored)
   } catch (error) {
     if (!response.headersSent) throw error
-    await send({ Error: reasonOf(error) })
+    await send({ Error: `the job on ${nameOfNode(view, nodeId)} failed: ${reasonOf(error)}` })
   }
   response.end()
 }

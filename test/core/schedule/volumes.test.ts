@@ -231,7 +231,7 @@ t.test(
         name: "the task's volumes are on two different nodes",
         volumes: [volume('data', { b: ['pg.1'] }), volume('log', { c: ['pg.1'] })],
         task: task([named('data'), named('log')]),
-        want: 'no suitable node (required volumes missing on 3 nodes): b has volume data, c has volume log. Use "agent volume mv" to bring all of these volumes to one node. If you no longer need one of them, you can start WITHOUT ITS EXISTING DATA by removing it with "agent volume rm -f"',
+        want: 'no suitable node (required volumes missing on 3 nodes): b has volume data, c has volume log. To keep the data, use "agent volume mv" to bring all of these volumes to one node. If you no longer need one of them, you can start WITHOUT ITS EXISTING DATA by removing it with "agent volume rm -f"',
       },
       {
         name: 'a volume that the user created determines the node',

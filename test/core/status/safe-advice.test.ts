@@ -16,7 +16,7 @@ import { cluster, downFor, manager, nowMs, service, task, viewOf, worker } from 
 
 /** The commands that may be suggested without a warning. A new suggestion must be added here. */
 const safeCommand =
-  /^agent (--host \S+ )?(info|status|unlock|image ls|reconnect|recover --dry-run|backup cluster-[\d-]+\.backup|service (logs|ps|rollback|update)|node update)( |$)/
+  /^agent (--host \S+ )?(info|status|unlock|image ls|reconnect|recover --dry-run|backup cluster-[\d-]+\.backup|service (logs|ps|rollback|update)|node update|volume mv(?! --force))( |$)/
 
 /** Requires safe advice, then a precondition, then the loss in capitals, before any other command. */
 function checkText(text: string): number {
