@@ -172,7 +172,7 @@ export interface ListedVolumes extends NodeVolumes {
    * all volumes are missing, Skep assumes that the disk is not mounted, and creates no new volume.
    */
   readonly missing: readonly string[]
-  /** The volumes and directories with which no task may start. The managers are not told. */
+  /** The volumes and directories with which no task may start. The managers do not receive this list. */
   readonly reserved?: readonly Reservation[]
 }
 

@@ -1,4 +1,4 @@
-// The orders that tell a node what to do with its volume groups, and the node's reports about them.
+// The orders that specify what a node does with its volume groups, and the reports about them.
 // An order describes a desired state, so a node can receive or carry out an order more than once.
 
 import type { NodeId, VolumeGroupId } from '../../base/id.ts'

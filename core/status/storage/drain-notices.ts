@@ -1,4 +1,4 @@
-// Tells the user who drains a node which volumes move, and which tasks will wait for the node.
+// Lists the volumes that move when a node is drained, and the tasks that will wait for the node.
 
 import { shellWord } from '../../base/shell-word.ts'
 import { isActive } from '../../control/slots.ts'
