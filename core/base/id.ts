@@ -16,6 +16,7 @@ export type ClusterId = Branded<'cluster'>
 export type AttachmentId = Branded<'attachment'>
 export type VolumeId = Branded<'volume'>
 export type VolumeGroupId = Branded<'volume-group'>
+export type StackId = Branded<'stack'>
 export type LoginId = Branded<'login'>
 export type CredentialId = Branded<'credential'>
 export type CertificateId = Branded<'certificate'>

@@ -171,8 +171,10 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/keys',
     'agent/peers',
     'agent/hosts',
+    'agent/delivery',
     'agent/outbound',
   ],
+  'agent/delivery': ['core/*', 'net/*', 'agent/base', 'agent/outbound'],
   'agent/network': ['core/*', 'net/*', 'agent/base', 'agent/containers', 'agent/peers'],
   'agent/worker': [
     'core/*',
@@ -246,6 +248,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
  * listed.
  */
 const moduleRestrictions: Readonly<Record<string, readonly string[]>> = {
+  'age-encryption': ['agent/delivery/age.worker.ts'],
   bcryptjs: ['net/web/password-match.ts'],
   msgpackr: ['net/wire/codec.ts'],
   tweetnacl: ['net/secure/crypto.ts'],
