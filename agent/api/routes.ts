@@ -2,6 +2,7 @@
 // container engine. Requests for cluster paths, such as /services, are never forwarded. The engine
 // may be in a Docker swarm, and would then respond for that swarm instead of the Skep cluster.
 
+import type { AccessRole } from '../../core/object/delivery/author.ts'
 import type { ApiContext } from './cluster-context.ts'
 import { streamEvents } from './events.ts'
 import { createRouter, type Route, type Router } from './http/router.ts'
@@ -59,15 +60,22 @@ import { inspectTask, listTasks } from './tasks.ts'
 type Shared = { readonly api: ApiContext }
 
 /**
- * The modules for HTTP host names (`agent host`) are loaded on demand. An agent never loads these
- * modules if its cluster does not use host names.
+ * The lowest role that may use a route. An administrator may use every route. Neither `read` nor
+ * `deploy` includes the other, because `read` sees the whole cluster and `deploy` sees one stack.
+ * Both may use a route that is marked `any`, so its handler must take all objects from the view of
+ * `call.api.backend`, which contains only what the role may see.
  */
+export type RouteRole = AccessRole | 'any'
+
+export interface ClusterRoute extends Route<Shared> {
+  readonly role: RouteRole
+}
+
+// These modules are loaded at the first request for one of their routes, so that an unused feature
+// takes no memory.
 const hosts = () => import('./skep/hosts.ts')
 const acme = () => import('./skep/acme.ts')
 const hostLabels = () => import('./skep/host-labels.ts')
-/**
- * The module with the resource usage routes is loaded on the first request for one of these routes.
- */
 const usage = () => import('./skep/usage.ts')
 const alerts = () => import('./skep/alerts.ts')
 const tokens = () => import('./skep/tokens.ts')
@@ -75,274 +83,152 @@ const addresses = () => import('./skep/addresses.ts')
 const volumeMoves = () => import('./skep/volume-moves.ts')
 const volumeBackups = () => import('./skep/volume-backups.ts')
 const backupSchedule = () => import('./skep/backup-schedule.ts')
+const accessLog = () => import('./skep/access-log.ts')
+const overview = () => import('./skep/overview.ts')
+const upgrade = () => import('./skep/upgrade.ts')
 const upgradeFiles = () => import('./skep/upgrade-files.ts')
 
 /** The routes, in the order in which they are matched. */
-export const routes: readonly Route<Shared>[] = [
-  { method: 'GET', path: '/_ping', handle: ping },
-  { method: 'HEAD', path: '/_ping', handle: ping },
-  { method: 'GET', path: '/version', handle: version },
-  { method: 'GET', path: '/info', handle: info },
-  { method: 'GET', path: '/events', handle: streamEvents },
+export const routes: readonly ClusterRoute[] = [
+  route('any', 'GET /_ping', ping),
+  route('any', 'HEAD /_ping', ping),
+  route('any', 'GET /version', version),
+  route('any', 'GET /info', info),
+  route('read', 'GET /events', streamEvents),
 
-  { method: 'GET', path: '/swarm', handle: inspectSwarm },
-  { method: 'POST', path: '/swarm/init', handle: initSwarm },
-  { method: 'POST', path: '/swarm/update', handle: updateSwarm },
-  { method: 'POST', path: '/swarm/leave', handle: leaveSwarm },
-  { method: 'POST', path: '/swarm/join', handle: joinSwarm },
-  { method: 'POST', path: '/swarm/unlock', handle: unlockSwarm },
-  { method: 'GET', path: '/swarm/unlockkey', handle: showUnlockKey },
+  route('admin', 'GET /swarm', inspectSwarm),
+  route('admin', 'POST /swarm/init', initSwarm),
+  route('admin', 'POST /swarm/update', updateSwarm),
+  route('admin', 'POST /swarm/leave', leaveSwarm),
+  route('admin', 'POST /swarm/join', joinSwarm),
+  route('admin', 'POST /swarm/unlock', unlockSwarm),
+  route('admin', 'GET /swarm/unlockkey', showUnlockKey),
 
-  { method: 'POST', path: '/skep/reconnect', handle: reconnectNode },
-  { method: 'GET', path: '/skep/restart', handle: inspectRun },
-  { method: 'POST', path: '/skep/restart', handle: restartAgent },
-  { method: 'POST', path: '/skep/recover', handle: recoverSwarm },
-  { method: 'POST', path: '/skep/services/{id}/rebalance', handle: rebalanceService },
-  { method: 'POST', path: '/skep/services/check', handle: checkServices },
-  { method: 'POST', path: '/skep/paths/check', handle: checkPaths },
-  { method: 'POST', path: '/skep/paths/find', handle: findPaths },
-  { method: 'POST', path: '/skep/backup', handle: backupSwarm },
-  {
-    method: 'GET',
-    path: '/skep/backup/schedule',
-    handle: async (call) => (await backupSchedule()).showSchedule(call),
-  },
-  {
-    method: 'POST',
-    path: '/skep/backup/schedule',
-    handle: async (call) => (await backupSchedule()).setSchedule(call),
-  },
-  {
-    method: 'DELETE',
-    path: '/skep/backup/schedule',
-    handle: async (call) => (await backupSchedule()).removeSchedule(call),
-  },
-  {
-    method: 'POST',
-    path: '/skep/backup/run',
-    handle: async (call) => (await backupSchedule()).runBackup(call),
-  },
-  { method: 'POST', path: '/skep/restore', handle: restoreSwarm },
-  { method: 'GET', path: '/skep/metrics', handle: showMetrics },
-  {
-    method: 'GET',
-    path: '/skep/usage',
-    handle: async (call) => (await usage()).showUsage(call),
-  },
+  route('admin', 'POST /skep/reconnect', reconnectNode),
+  route('admin', 'GET /skep/restart', inspectRun),
+  route('admin', 'POST /skep/restart', restartAgent),
+  route('admin', 'POST /skep/recover', recoverSwarm),
+  route('deploy', 'POST /skep/services/{id}/rebalance', rebalanceService),
+  route('deploy', 'POST /skep/services/check', checkServices),
+  route('admin', 'POST /skep/paths/check', checkPaths),
+  route('deploy', 'POST /skep/paths/find', findPaths),
+  route('admin', 'POST /skep/backup', backupSwarm),
+  route('admin', 'GET /skep/backup/schedule', lazy(backupSchedule, 'showSchedule')),
+  route('admin', 'POST /skep/backup/schedule', lazy(backupSchedule, 'setSchedule')),
+  route('admin', 'DELETE /skep/backup/schedule', lazy(backupSchedule, 'removeSchedule')),
+  route('admin', 'POST /skep/backup/run', lazy(backupSchedule, 'runBackup')),
+  route('admin', 'POST /skep/restore', restoreSwarm),
+  route('read', 'GET /skep/metrics', showMetrics),
+  route('read', 'GET /skep/usage', lazy(usage, 'showUsage')),
   // This is the former path of the route above. Clients from earlier releases still use this path.
-  {
-    method: 'GET',
-    path: '/skep/figures',
-    handle: async (call) => (await usage()).showUsage(call),
-  },
-  { method: 'GET', path: '/skep/nodes/{id}/logs', handle: nodeLog },
-  {
-    method: 'GET',
-    path: '/skep/services/{id}/access-log',
-    handle: async (call) => (await import('./skep/access-log.ts')).accessLog(call),
-  },
-  {
-    method: 'GET',
-    path: '/skep/overview',
-    handle: async (call) => (await import('./skep/overview.ts')).showOverview(call),
-  },
-  {
-    method: 'GET',
-    path: '/skep/upgrade',
-    handle: async (call) => (await import('./skep/upgrade.ts')).showUpgrade(call),
-  },
-  {
-    method: 'POST',
-    path: '/skep/upgrade/{action}',
-    handle: async (call) => (await import('./skep/upgrade.ts')).steerUpgrade(call),
-  },
-  {
-    method: 'POST',
-    path: '/skep/upgrade/files/{sha256}/begin',
-    handle: async (call) => (await upgradeFiles()).beginUpload(call),
-  },
-  {
-    method: 'POST',
-    path: '/skep/upgrade/files/{sha256}/finish',
-    handle: async (call) => (await upgradeFiles()).finishUpload(call),
-  },
-  { method: 'GET', path: '/skep/profile', handle: profileAgent },
-  {
-    method: 'GET',
-    path: '/skep/tokens',
-    handle: async (call) => (await tokens()).listTokens(call),
-  },
-  {
-    method: 'POST',
-    path: '/skep/tokens/create',
-    handle: async (call) => (await tokens()).createToken(call),
-  },
-  {
-    method: 'GET',
-    path: '/skep/tokens/{name}',
-    handle: async (call) => (await tokens()).inspectToken(call),
-  },
-  {
-    method: 'DELETE',
-    path: '/skep/tokens/{name}',
-    handle: async (call) => (await tokens()).removeToken(call),
-  },
-  {
-    method: 'POST',
-    path: '/skep/deferred-join',
-    handle: async (call) => (await tokens()).deferJoin(call),
-  },
-  { method: 'GET', path: '/skep/logins', handle: listLogins },
-  { method: 'POST', path: '/skep/logins/create', handle: createLogin },
-  { method: 'DELETE', path: '/skep/logins/{registry}', handle: removeLogin },
-  {
-    method: 'GET',
-    path: '/skep/addresses',
-    handle: async (call) => (await addresses()).listAddresses(call),
-  },
-  {
-    method: 'GET',
-    path: '/skep/addresses/local',
-    handle: async (call) => (await addresses()).listLocalAddresses(call),
-  },
-  {
-    method: 'POST',
-    path: '/skep/addresses/create',
-    handle: async (call) => (await addresses()).createAddress(call),
-  },
-  {
-    method: 'POST',
-    path: '/skep/addresses/check',
-    handle: async (call) => (await addresses()).checkAddressHere(call),
-  },
-  {
-    method: 'DELETE',
-    path: '/skep/addresses/{address}',
-    handle: async (call) => (await addresses()).removeAddress(call),
-  },
-  { method: 'GET', path: '/skep/volumes', handle: listClusterVolumes },
-  { method: 'POST', path: '/skep/volumes/create', handle: createClusterVolume },
-  { method: 'POST', path: '/skep/volumes/prune', handle: pruneClusterVolumes },
-  { method: 'GET', path: '/skep/volumes/{name}', handle: inspectClusterVolume },
-  { method: 'DELETE', path: '/skep/volumes/{name}', handle: removeClusterVolume },
-  {
-    method: 'POST',
-    path: '/skep/volumes/{name}/move',
-    handle: async (call) => (await volumeMoves()).startMove(call),
-  },
-  {
-    method: 'GET',
-    path: '/skep/volumes/{name}/move',
-    handle: async (call) => (await volumeMoves()).showMove(call),
-  },
-  {
-    method: 'DELETE',
-    path: '/skep/volumes/{name}/move',
-    handle: async (call) => (await volumeMoves()).cancelMove(call),
-  },
-  {
-    method: 'GET',
-    path: '/skep/volume-rounds/{group}',
-    handle: async (call) => (await volumeMoves()).showRound(call),
-  },
-  {
-    method: 'GET',
-    path: '/skep/volumes/{name}/backups',
-    handle: async (call) => (await volumeBackups()).listBackups(call),
-  },
-  {
-    method: 'POST',
-    path: '/skep/volumes/{name}/{job}',
-    handle: async (call) => (await volumeBackups()).runBackupJob(call),
-  },
-  {
-    method: 'POST',
-    path: '/skep/alerts/{secret}/test',
-    handle: async (call) => (await alerts()).sendTestAlert(call),
-  },
+  route('read', 'GET /skep/figures', lazy(usage, 'showUsage')),
+  route('admin', 'GET /skep/nodes/{id}/logs', nodeLog),
+  route('any', 'GET /skep/services/{id}/access-log', lazy(accessLog, 'accessLog')),
+  route('read', 'GET /skep/overview', lazy(overview, 'showOverview')),
+  route('read', 'GET /skep/upgrade', lazy(upgrade, 'showUpgrade')),
+  route('admin', 'POST /skep/upgrade/{action}', lazy(upgrade, 'steerUpgrade')),
+  route('admin', 'POST /skep/upgrade/files/{sha256}/begin', lazy(upgradeFiles, 'beginUpload')),
+  route('admin', 'POST /skep/upgrade/files/{sha256}/finish', lazy(upgradeFiles, 'finishUpload')),
+  route('admin', 'GET /skep/profile', profileAgent),
+  route('admin', 'GET /skep/tokens', lazy(tokens, 'listTokens')),
+  route('admin', 'POST /skep/tokens/create', lazy(tokens, 'createToken')),
+  route('admin', 'GET /skep/tokens/{name}', lazy(tokens, 'inspectToken')),
+  route('admin', 'DELETE /skep/tokens/{name}', lazy(tokens, 'removeToken')),
+  route('admin', 'POST /skep/deferred-join', lazy(tokens, 'deferJoin')),
+  route('admin', 'GET /skep/logins', listLogins),
+  route('admin', 'POST /skep/logins/create', createLogin),
+  route('admin', 'DELETE /skep/logins/{registry}', removeLogin),
+  route('read', 'GET /skep/addresses', lazy(addresses, 'listAddresses')),
+  route('admin', 'GET /skep/addresses/local', lazy(addresses, 'listLocalAddresses')),
+  route('admin', 'POST /skep/addresses/create', lazy(addresses, 'createAddress')),
+  route('admin', 'POST /skep/addresses/check', lazy(addresses, 'checkAddressHere')),
+  route('admin', 'DELETE /skep/addresses/{address}', lazy(addresses, 'removeAddress')),
+  route('any', 'GET /skep/volumes', listClusterVolumes),
+  route('admin', 'POST /skep/volumes/create', createClusterVolume),
+  route('admin', 'POST /skep/volumes/prune', pruneClusterVolumes),
+  route('admin', 'GET /skep/volumes/{name}', inspectClusterVolume),
+  route('admin', 'DELETE /skep/volumes/{name}', removeClusterVolume),
+  route('admin', 'POST /skep/volumes/{name}/move', lazy(volumeMoves, 'startMove')),
+  route('admin', 'GET /skep/volumes/{name}/move', lazy(volumeMoves, 'showMove')),
+  route('admin', 'DELETE /skep/volumes/{name}/move', lazy(volumeMoves, 'cancelMove')),
+  route('admin', 'GET /skep/volume-rounds/{group}', lazy(volumeMoves, 'showRound')),
+  route('admin', 'GET /skep/volumes/{name}/backups', lazy(volumeBackups, 'listBackups')),
+  route('admin', 'POST /skep/volumes/{name}/{job}', lazy(volumeBackups, 'runBackupJob')),
+  route('admin', 'POST /skep/alerts/{secret}/test', lazy(alerts, 'sendTestAlert')),
   // This is the former path of the route above. Clients from earlier releases still use the former
   // path.
-  {
-    method: 'POST',
-    path: '/skep/alerts/{secret}/tell',
-    handle: async (call) => (await alerts()).sendTestAlert(call),
-  },
-  { method: 'GET', path: '/skep/hosts', handle: async (call) => (await hosts()).listHosts(call) },
-  {
-    method: 'GET',
-    path: '/skep/hosts/{name}',
-    handle: async (call) => (await hosts()).inspectHost(call),
-  },
-  {
-    method: 'POST',
-    path: '/skep/hosts/{name}/retry',
-    handle: async (call) => (await hosts()).retryHost(call),
-  },
-  {
-    method: 'GET',
-    path: '/skep/host-ca',
-    handle: async (call) => (await hosts()).showHostRoot(call),
-  },
-  {
-    method: 'POST',
-    path: '/skep/host-ca/rotate',
-    handle: async (call) => (await hosts()).rotateHostRoot(call),
-  },
-  { method: 'GET', path: '/skep/acme', handle: async (call) => (await acme()).inspectAcme(call) },
-  { method: 'POST', path: '/skep/acme', handle: async (call) => (await acme()).updateAcme(call) },
-  {
-    method: 'GET',
-    path: '/skep/host-labels',
-    handle: async (call) => (await hostLabels()).showHostLabels(call),
-  },
-  {
-    method: 'POST',
-    path: '/skep/host-labels',
-    handle: async (call) => (await hostLabels()).updateHostLabels(call),
-  },
+  route('admin', 'POST /skep/alerts/{secret}/tell', lazy(alerts, 'sendTestAlert')),
+  route('read', 'GET /skep/hosts', lazy(hosts, 'listHosts')),
+  route('read', 'GET /skep/hosts/{name}', lazy(hosts, 'inspectHost')),
+  route('admin', 'POST /skep/hosts/{name}/retry', lazy(hosts, 'retryHost')),
+  route('read', 'GET /skep/host-ca', lazy(hosts, 'showHostRoot')),
+  route('admin', 'POST /skep/host-ca/rotate', lazy(hosts, 'rotateHostRoot')),
+  route('admin', 'GET /skep/acme', lazy(acme, 'inspectAcme')),
+  route('admin', 'POST /skep/acme', lazy(acme, 'updateAcme')),
+  route('admin', 'GET /skep/host-labels', lazy(hostLabels, 'showHostLabels')),
+  route('admin', 'POST /skep/host-labels', lazy(hostLabels, 'updateHostLabels')),
 
-  { method: 'GET', path: '/nodes', handle: listNodes },
-  { method: 'GET', path: '/nodes/{id}', handle: inspectNode },
-  { method: 'POST', path: '/nodes/{id}/update', handle: updateNode },
-  { method: 'DELETE', path: '/nodes/{id}', handle: removeNode },
+  route('any', 'GET /nodes', listNodes),
+  route('any', 'GET /nodes/{id}', inspectNode),
+  route('admin', 'POST /nodes/{id}/update', updateNode),
+  route('admin', 'DELETE /nodes/{id}', removeNode),
 
-  { method: 'GET', path: '/services', handle: listServices },
-  { method: 'POST', path: '/services/create', handle: createService },
-  { method: 'GET', path: '/services/{id}', handle: inspectService },
-  { method: 'POST', path: '/services/{id}/update', handle: updateService },
-  { method: 'DELETE', path: '/services/{id}', handle: removeService },
-  { method: 'GET', path: '/services/{id}/logs', handle: serviceLogs },
+  route('any', 'GET /services', listServices),
+  route('deploy', 'POST /services/create', createService),
+  route('any', 'GET /services/{id}', inspectService),
+  route('deploy', 'POST /services/{id}/update', updateService),
+  route('deploy', 'DELETE /services/{id}', removeService),
+  route('any', 'GET /services/{id}/logs', serviceLogs),
 
-  { method: 'GET', path: '/tasks', handle: listTasks },
-  { method: 'GET', path: '/tasks/{id}', handle: inspectTask },
-  { method: 'GET', path: '/tasks/{id}/logs', handle: taskLogs },
+  route('any', 'GET /tasks', listTasks),
+  route('any', 'GET /tasks/{id}', inspectTask),
+  route('any', 'GET /tasks/{id}/logs', taskLogs),
 
-  { method: 'GET', path: '/secrets', handle: secrets.list },
-  { method: 'POST', path: '/secrets/create', handle: secrets.create },
-  { method: 'GET', path: '/secrets/{id}', handle: secrets.inspect },
-  { method: 'POST', path: '/secrets/{id}/update', handle: secrets.update },
-  { method: 'DELETE', path: '/secrets/{id}', handle: secrets.remove },
+  route('any', 'GET /secrets', secrets.list),
+  route('deploy', 'POST /secrets/create', secrets.create),
+  route('any', 'GET /secrets/{id}', secrets.inspect),
+  route('deploy', 'POST /secrets/{id}/update', secrets.update),
+  route('deploy', 'DELETE /secrets/{id}', secrets.remove),
 
-  { method: 'GET', path: '/containers/json', handle: listContainers },
-  { method: 'POST', path: '/containers/create', handle: createContainer },
-  { method: 'POST', path: '/containers/{id}/exec', handle: createExec },
-  { method: 'GET', path: '/networks', handle: listNetworks },
-  { method: 'POST', path: '/networks/create', handle: createNetwork },
-  { method: 'POST', path: '/networks/prune', handle: pruneNetworks },
-  { method: 'GET', path: '/networks/{id}', handle: inspectNetwork },
-  { method: 'DELETE', path: '/networks/{id}', handle: removeNetwork },
-  { method: 'POST', path: '/networks/{id}/connect', handle: connectNetwork },
-  { method: 'POST', path: '/networks/{id}/disconnect', handle: disconnectNetwork },
+  route('admin', 'GET /containers/json', listContainers),
+  route('admin', 'POST /containers/create', createContainer),
+  route('admin', 'POST /containers/{id}/exec', createExec),
+  route('any', 'GET /networks', listNetworks),
+  route('deploy', 'POST /networks/create', createNetwork),
+  route('admin', 'POST /networks/prune', pruneNetworks),
+  route('any', 'GET /networks/{id}', inspectNetwork),
+  route('deploy', 'DELETE /networks/{id}', removeNetwork),
+  route('admin', 'POST /networks/{id}/connect', connectNetwork),
+  route('admin', 'POST /networks/{id}/disconnect', disconnectNetwork),
 
-  { method: 'POST', path: '/volumes/prune', handle: pruneVolumes },
-  { method: 'DELETE', path: '/volumes/{name}', handle: removeVolume },
+  route('admin', 'POST /volumes/prune', pruneVolumes),
+  route('admin', 'DELETE /volumes/{name}', removeVolume),
 
-  { method: 'GET', path: '/configs', handle: configs.list },
-  { method: 'POST', path: '/configs/create', handle: configs.create },
-  { method: 'GET', path: '/configs/{id}', handle: configs.inspect },
-  { method: 'POST', path: '/configs/{id}/update', handle: configs.update },
-  { method: 'DELETE', path: '/configs/{id}', handle: configs.remove },
+  route('any', 'GET /configs', configs.list),
+  route('deploy', 'POST /configs/create', configs.create),
+  route('any', 'GET /configs/{id}', configs.inspect),
+  route('deploy', 'POST /configs/{id}/update', configs.update),
+  route('deploy', 'DELETE /configs/{id}', configs.remove),
 ]
+
+type Handler = ClusterRoute['handle']
+
+function route(
+  role: RouteRole,
+  request: `${'GET' | 'HEAD' | 'POST' | 'DELETE'} /${string}`,
+  handle: Handler,
+): ClusterRoute {
+  const [method = '', path = ''] = request.split(' ')
+  return { role, method, path, handle }
+}
+
+/** Returns a handler that loads a module and calls the module's export with the given name. */
+function lazy<Name extends string>(
+  load: () => Promise<Readonly<Record<NoInfer<Name>, Handler>>>,
+  name: Name,
+): Handler {
+  return async (call) => (await load())[name](call)
+}
 
 const clusterWords = new Set(['swarm', 'nodes', 'services', 'tasks', 'secrets', 'configs'])
 

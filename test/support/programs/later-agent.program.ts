@@ -22,8 +22,8 @@ const changes: Readonly<Record<string, readonly (readonly [string, string])[]>> 
   ],
   '/agent/api/routes.ts': [
     [
-      'const routes: readonly Route<Shared>[] = [',
-      `const routes: readonly Route<Shared>[] = [
+      'const routes: readonly ClusterRoute[] = [',
+      `const routes: readonly ClusterRoute[] = [
        { method: 'GET', path: '/skep/parcels', handle: async ({ api, response }) => {
          const view = await api.backend.read()
          response.end(JSON.stringify(view.all('parcel').map(({ id }) => id).sort()))
