@@ -41,6 +41,7 @@ export interface RawResponse<T> {
 /** A connection to one daemon. Call `close` when the command finishes. */
 export class ApiClient {
   readonly host: string
+  readonly target: HttpTarget
   readonly #client: HttpClient
   #version: string | undefined
   #nodeId: string | undefined
@@ -49,6 +50,7 @@ export class ApiClient {
   /** Throws `invalid-argument` unless the host starts with unix://, tcp:// or ssh://. */
   constructor(host: string, target: HttpTarget = parseHost(host)) {
     this.host = host
+    this.target = target
     this.#client = new HttpClient(target)
   }
 
@@ -96,10 +98,9 @@ export class ApiClient {
    * upgrade.
    */
   async upgrade(path: string, body?: unknown): Promise<UpgradedConnection> {
-    const target = parseHost(this.host)
     const request = { path: `/v${await this.version()}${path}`, body }
     const { openUpgradedConnection: openConversation } = await import('./client/http-upgrade.ts')
-    const answer = await openConversation(target, request)
+    const answer = await openConversation(this.target, request)
     if ('socket' in answer) return answer
     throw await responseError(answer.status, answer.text.trim())
   }

@@ -20,7 +20,7 @@ import {
   usageLine,
 } from './command.ts'
 import { commandGroups, loadApiCommands } from './commands.ts'
-import { hostDefault } from './daemon-host.ts'
+import { chooseHost, hostDefault } from './daemon-host.ts'
 import { checkFlagVersions } from './flag-versions.ts'
 import { type Flag, flagValues, parseFlags } from './flags/flags.ts'
 import { writeLine, writeWarning } from './messages.ts'
@@ -64,7 +64,8 @@ export function runCli(
   loadLocal: () => Promise<LocalCommands> = async () => [],
 ): Promise<number> {
   const loadCommands = async () => [...(await loadApiCommands()), ...(await loadLocal())]
-  return invoke({ argv, io, loadCommands, connect: (host) => new ApiClient(host) })
+  const connect = (flag: string | undefined) => new ApiClient(...chooseHost(flag, io.env))
+  return invoke({ argv, io, loadCommands, connect })
 }
 
 /**
@@ -93,7 +94,8 @@ interface Invocation {
   readonly argv: readonly string[]
   readonly io: CliIo
   readonly loadCommands: () => Promise<readonly AnyCommand[]>
-  readonly connect: (host: string) => ApiClient
+  /** Receives the value of --host. */
+  readonly connect: (flag: string | undefined) => ApiClient
 }
 
 type Values = ReadonlyMap<string, readonly string[]>
@@ -207,10 +209,8 @@ async function runCommand(
   command.checkArguments?.(parsed.rest, resolved)
   if (isBare) return showHelp(invocation.io, resolved)
   const host =
-    (own.has('host') ? undefined : parsed.values.get('host')?.at(-1)) ??
-    given.get('host')?.at(-1) ??
-    invocation.io.env['AGENT_HOST']
-  const api = invocation.connect(host === undefined || host === '' ? hostDefault : host)
+    (own.has('host') ? undefined : parsed.values.get('host')?.at(-1)) ?? given.get('host')?.at(-1)
+  const api = invocation.connect(host)
   try {
     const values = flagValues(flags, parsed.values)
     if (command.isAgentStarter !== true) await checkFlagVersions(api, values)

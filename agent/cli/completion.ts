@@ -18,7 +18,7 @@ import type {
 } from './api-json.ts'
 import type { CliIo } from './cli-io.ts'
 import { type AnyCommand, type CliCommand, type CommandContext, exitError } from './command.ts'
-import { hostDefault } from './daemon-host.ts'
+import { chooseHost } from './daemon-host.ts'
 import type { Flag } from './flags/flags.ts'
 import type { HostListJson } from './hosts/host-api.ts'
 import { writeLine } from './messages.ts'
@@ -107,7 +107,7 @@ const files: readonly Candidate[] = [{ value: ':files' }]
 export async function completeWords(io: CliIo, request: CompletionRequest): Promise<void> {
   const cursor = await readCursor(request)
   const names = async (kind: string): Promise<readonly Candidate[]> => {
-    const api = new ApiClient(cursor.host ?? (io.env['AGENT_HOST'] || hostDefault))
+    const api = new ApiClient(...chooseHost(cursor.host, io.env))
     try {
       return ((await lists[kind]?.(api)) ?? []).map((value) => ({ value }))
     } finally {

@@ -1,8 +1,10 @@
-// Parses the daemon's address (--host with unix://, tcp:// or ssh://), and builds the error for an
-// unreachable daemon.
+// Chooses and parses the daemon's address (--host with unix://, tcp:// or ssh://, or an access key),
+// and builds the error for an unreachable daemon.
 
+import type { Duplex } from 'node:stream'
 import { CodedError } from '../../core/base/error.ts'
 import { defaultSocket } from '../base/daemon-flags.ts'
+import type { CliIo } from './cli-io.ts'
 import type { HttpTarget } from './client/unix-http.ts'
 import { invalid } from './flags/invalid.ts'
 import { parseUint } from './flags/number.ts'
@@ -10,9 +12,32 @@ import { parseUint } from './flags/number.ts'
 /** The address on which the agent listens by default. */
 export const hostDefault = `unix://${defaultSocket}`
 
+/** The address that messages show instead of an access key. */
+export const keyHost = '$AGENT_KEY'
+
+/**
+ * Returns the arguments for an ApiClient. The flag --host takes precedence over AGENT_KEY, which
+ * takes precedence over AGENT_HOST, so that a job with a key never gets more rights by accident.
+ */
+export function chooseHost(flag: string | undefined, env: CliIo['env']): [string, HttpTarget] {
+  const key = env['AGENT_KEY']
+  if (flag || !key) {
+    const host = (flag ?? env['AGENT_HOST']) || hostDefault
+    return [host, parseHost(host)]
+  }
+  let client: (() => Promise<Duplex>) | undefined
+  const open = async (): Promise<Duplex> => {
+    const { createKeyClient } = await import('../access/key-client.ts')
+    client ??= createKeyClient(key)
+    return client()
+  }
+  return [keyHost, { type: 'stream', open }]
+}
+
 /** Parses `unix:///path`, `tcp://host:port` or `ssh://user@host:port`. */
 export function parseHost(host: string): HttpTarget {
   if (host.startsWith('unix://')) return { type: 'unix', path: host.slice('unix://'.length) }
+  if (host.includes('SKEPKEY-')) throw invalid('an access key is not a host: put it in AGENT_KEY')
   if (host.startsWith('ssh://')) return parseSshHost(host)
   const tcp = /^tcp:\/\/(\[[^\]]+\]|[^:/]+)(?::(\d+))?\/?$/.exec(host)
   if (tcp?.[1] !== undefined) {

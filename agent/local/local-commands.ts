@@ -14,7 +14,7 @@ import {
 import { ApiClient } from '../cli/api.ts'
 import type { LocalCommands } from '../cli/cli.ts'
 import { between, type CliCommand, type CommandContext, exitError, none } from '../cli/command.ts'
-import { hostDefault } from '../cli/daemon-host.ts'
+import { hostDefault, keyHost } from '../cli/daemon-host.ts'
 import { checkFlagVersions } from '../cli/flag-versions.ts'
 import { listFormatFlag } from '../cli/flags/common-flags.ts'
 import type { Flag, FlagValues } from '../cli/flags/flags.ts'
@@ -390,7 +390,7 @@ const dialStdioRow: CliCommand = {
   arguments: none,
   flags: [],
   isHidden: true,
-  run: async ({ api }) => (await import('./dial-stdio.ts')).dialStdio(api.host),
+  run: async ({ api }) => (await import('./dial-stdio.ts')).dialStdio(api),
 }
 
 /** The table of local commands that is passed to `runCli`. */
@@ -541,6 +541,12 @@ function socketValues(call: CommandContext): DaemonFlagValues {
   const values = daemonValues(call.flags)
   if (values.socket !== undefined) return values
   const { host } = call.api
+  if (host === keyHost) {
+    throw new CodedError(
+      'invalid-argument',
+      'this command acts on this machine and cannot use an access key: unset AGENT_KEY',
+    )
+  }
   if (!host.startsWith('unix://')) {
     throw new CodedError(
       'invalid-argument',

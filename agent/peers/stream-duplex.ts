@@ -2,6 +2,7 @@
 // socket.
 
 import { Duplex } from 'node:stream'
+import type { CodedError } from '../../core/base/error.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import { limitDelivery } from '../../net/wire/stream-failure.ts'
 
@@ -12,8 +13,13 @@ import { limitDelivery } from '../../net/wire/stream-failure.ts'
  *
  * The Duplex reports a failure only after the data that preceded it has been consumed, and discards
  * writes in the meantime. An empty write or `end` completes when all earlier data has been sent.
+ * If the Duplex is destroyed early, the peer receives the error that `explain` returns.
  */
-export function asDuplex(stream: MuxStream, head: Uint8Array): Duplex {
+export function asDuplex(
+  stream: MuxStream,
+  head: Uint8Array,
+  explain?: () => CodedError | undefined,
+): Duplex {
   let rest: Uint8Array | undefined = head.length > 0 ? head : undefined
   let [isEnded, isPeerEnded] = [false, false]
   const duplex = new Duplex({
@@ -49,7 +55,7 @@ export function asDuplex(stream: MuxStream, head: Uint8Array): Duplex {
       cancel()
       // Node also destroys a Duplex after both directions have ended normally. Do not reset the
       // stream in that case, because its last bytes may still be waiting to be sent.
-      if (error !== null || !isEnded || !isPeerEnded) stream.reset()
+      if (error !== null || !isEnded || !isPeerEnded) stream.reset(explain?.())
       done(error)
     },
   })

@@ -4,7 +4,7 @@
 
 import type { Socket } from 'node:net'
 import { CodedError } from '../../core/base/error.ts'
-import type { NodeId } from '../../core/base/id.ts'
+import type { CredentialId, NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { SteadyClock } from '../base/clock.ts'
 import type { Certificate, CertificateRole } from '../secure/certificate.ts'
@@ -66,6 +66,18 @@ export interface StreamHandler {
   readonly handle: (peer: MemberPeer, stream: MuxStream) => Promise<void>
 }
 
+/** The kind of stream that carries HTTP for the holder of an access key. */
+export const keyStreamKind = 'key.api'
+
+/** Serves the holders of access keys, who can open streams of `keyStreamKind` and nothing else. */
+export interface KeyHandlers {
+  /** Returns the ID of the key. Throws `unauthenticated` if the secret is invalid. */
+  readonly admit: (secret: string) => Promise<CredentialId>
+  /** Returns the reason why an admitted key no longer works on this node, if there is one. */
+  readonly refusalOf: (id: CredentialId) => CodedError | undefined
+  readonly serve: (stream: MuxStream, id: CredentialId, host: string) => Promise<void>
+}
+
 /** The handlers for incoming traffic, keyed by the kind of message. */
 export interface PeerHandlers {
   readonly messages: Readonly<Record<string, MessageHandler>>
@@ -75,6 +87,7 @@ export interface PeerHandlers {
   readonly guests: Readonly<
     Record<string, (newcomer: Newcomer, body: unknown, served: RequestContext) => Promise<unknown>>
   >
+  readonly keys?: KeyHandlers
 }
 
 export interface ConnectionOptions {
@@ -162,7 +175,7 @@ export function createConnection(options: ConnectionOptions): Connection {
  * member table, so it gets the largest size.
  */
 function recordBytesOf(proof: PeerProof): number {
-  if (proof.type === 'guest') return recordBytesMax
+  if (proof.type !== 'member') return recordBytesMax
   return proof.lane === 'bulk' ? bulkRecordBytes : recordTargetBytes
 }
 
@@ -207,6 +220,10 @@ function streamDispatcher(options: ConnectionOptions, peer: FindPeer): MuxHandle
   return (muxStream) => {
     const { kind } = muxStream
     const run = async (): Promise<void> => {
+      const { peer: proof } = options.stream
+      if (proof.type === 'key' && kind === keyStreamKind) {
+        return options.handlers.keys?.serve(muxStream, proof.id, options.host)
+      }
       const handler = own(options.handlers.streams, kind)
       const member = permitted(handler, kind, peer())
       await handler?.handle(member, muxStream)
@@ -241,9 +258,9 @@ function permitted(
   )
 }
 
-/** Returns the node ID for logging, or "guest" for a node that is still joining. */
+/** Returns the node ID for logging, or the type of a peer that is not a member. */
 function nodeIdOf(proof: PeerProof): string {
-  return proof.type === 'member' ? proof.certificate.nodeId : 'guest'
+  return proof.type === 'member' ? proof.certificate.nodeId : proof.type
 }
 
 /** Looks up a handler and ignores inherited properties, because the peer chooses the key. */

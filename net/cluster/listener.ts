@@ -1,9 +1,10 @@
 // Listens on the cluster port. Each connection goes through admission control and the handshake,
-// and is passed on once the peer is authenticated. Invalid join tokens are counted and rejected
-// after a delay.
+// and is passed on once the peer is authenticated. Invalid join tokens and access keys are counted
+// and rejected after a delay.
 
 import type { Server, Socket } from 'node:net'
 import { CodedError, hasCode, reasonOf, shortReasonOf } from '../../core/base/error.ts'
+import type { CredentialId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { SteadyClock } from '../base/clock.ts'
 import { findPortHolder } from '../linux/port-holder.ts'
@@ -25,6 +26,7 @@ export interface ListenerOptions {
    * checked now. Any other error means that the secret is invalid.
    */
   readonly admitGuest: (secret: string, host: string) => CertificateRole | Promise<CertificateRole>
+  readonly admitKey?: (secret: string) => Promise<CredentialId>
   readonly clock: SteadyClock
   readonly log: Log
   readonly limits?: AdmissionLimits
@@ -59,10 +61,10 @@ const backlog = 1_024
  * the address.
  */
 export async function openListener(options: ListenerOptions): Promise<Listener> {
-  const { clock, log } = options
+  const { clock, log, admitGuest, admitKey } = options
   const admission = createAdmission(clock, options.limits)
   const sockets = new Set<Socket>()
-  const tokens = countWrongTokens(options.admitGuest)
+  let wrongTokens = 0
   const mayLog = createLogBudget(clock)
 
   const accept = async (socket: Socket): Promise<void> => {
@@ -76,16 +78,29 @@ export async function openListener(options: ListenerOptions): Promise<Listener> 
     if (options.others !== undefined && (await isTakenByOther(socket, options.others, clock)))
       return
     tune(socket)
-    const token = tokens.checkFrom(host)
+    let event: 'peer.refused' | 'join.refused' | 'key.rejected' = 'peer.refused'
+    const counted =
+      <T>(admit: (secret: string, host: string) => T | Promise<T>, ifWrong: typeof event) =>
+      async (secret: string): Promise<T> => {
+        try {
+          return await admit(secret, host)
+        } catch (error) {
+          if (hasCode(error, 'no-leader')) throw error
+          event = ifWrong
+          wrongTokens++
+          throw error
+        }
+      }
     const refuse = async ({ code, message: reason }: CodedError): Promise<void> => {
-      const event = token.isWrong() ? 'join.refused' : 'peer.refused'
-      if (mayLog()) log('warn', event, { host, code, reason, wrongTokens: tokens.wrongCount() })
-      if (token.isWrong()) await new Promise<void>((done) => clock.after(wrongTokenDelayMs, done))
+      if (mayLog()) log('warn', event, { host, code, reason, wrongTokens })
+      if (event !== 'peer.refused')
+        await new Promise<void>((done) => clock.after(wrongTokenDelayMs, done))
     }
     const responder = {
       identity: options.identity(),
       trust: options.trust,
-      admitGuest: token.check,
+      admitGuest: counted(admitGuest, 'join.refused'),
+      ...(admitKey && { admitKey: counted(admitKey, 'key.rejected') }),
     }
     const how = { timers: clock, admit: pending.turn, refuse }
     const stream = await acceptSecure(socket, responder, how)
@@ -115,7 +130,7 @@ export async function openListener(options: ListenerOptions): Promise<Listener> 
     counts: () => ({
       halfOpen: halfOpen(),
       evicted: evicted(),
-      wrongTokens: tokens.wrongCount(),
+      wrongTokens,
     }),
     close: () =>
       new Promise((resolve) => {
@@ -137,30 +152,6 @@ export async function checkListening(address: Address): Promise<void> {
   })
   await listen(server, address)
   await new Promise((resolve) => server.close(resolve))
-}
-
-/**
- * Wraps `admitGuest` to count invalid tokens and to record which connections presented an invalid
- * token.
- */
-function countWrongTokens(admitGuest: ListenerOptions['admitGuest']) {
-  let wrongCount = 0
-  return {
-    wrongCount: () => wrongCount,
-    checkFrom: (host: string) => {
-      let isWrong = false
-      const check = async (secret: string): Promise<CertificateRole> => {
-        try {
-          return await admitGuest(secret, host)
-        } catch (error) {
-          isWrong = !hasCode(error, 'no-leader')
-          if (isWrong) wrongCount++
-          throw error
-        }
-      }
-      return { check, isWrong: () => isWrong }
-    },
-  }
 }
 
 function portOf(server: Server): number | undefined {

@@ -1,19 +1,19 @@
-// Tracks all open connections of this node, both to cluster members and to joining nodes. After the
-// handshake, the peer has 5 s to send its hello message. keepalive.ts then monitors the connection
-// until it closes.
+// Tracks all open connections of this node: to cluster members, to joining nodes and to the holders
+// of access keys. After the handshake, the peer has 5 s to send its hello message. keepalive.ts then
+// monitors the connection until it closes.
 
 import type { Socket } from 'node:net'
 import { CodedError } from '../../core/base/error.ts'
-import type { NodeId } from '../../core/base/id.ts'
+import type { CredentialId, NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { SteadyClock } from '../base/clock.ts'
 import { hasAes } from '../linux/features.ts'
-import type { TrustPolicy } from '../secure/handshake.ts'
+import type { PeerProof, TrustPolicy } from '../secure/handshake.ts'
 import type { SecureStream } from '../secure/secure-stream.ts'
 import { deltaFeature } from '../wire/delta-encoding.ts'
 import { entryBytesFeature } from '../wire/entry-bytes.ts'
 import { aesFeature, type Hello, protocolVersions } from '../wire/messages.ts'
-import { muxLimits, newcomerLimits } from '../wire/mux.ts'
+import { keyHolderLimits, muxLimits, newcomerLimits } from '../wire/mux.ts'
 import { type Connection, closeGraceMs, createConnection, type PeerHandlers } from './connection.ts'
 import { Keepalive } from './keepalive.ts'
 
@@ -65,6 +65,10 @@ export function addressGone(): CodedError {
 const helloTimeoutMs = 5_000
 const newcomersMax = 64
 const newcomerMs = 60_000
+const keyConnectionsMax = 32
+/** The interval at which the key of each open connection is checked for revocation and expiry. */
+const keyCheckMs = 1_000
+const limitsByPeer = { member: muxLimits, guest: newcomerLimits, key: keyHolderLimits }
 
 export class OpenConnections {
   readonly #options: OpenConnectionsOptions
@@ -104,7 +108,7 @@ export class OpenConnections {
       clock,
       log,
       onFault,
-      hello: this.#hello(stream.peer.type === 'guest'),
+      hello: this.#hello(stream.peer.type),
       onOpen: () => {
         if (options.isSingleUse !== true) onOpen(connection)
       },
@@ -152,6 +156,41 @@ export class OpenConnections {
   }
 
   /**
+   * Accepts the connection of a key's holder, and closes it when the key stops working. Returns the
+   * reason, without using the stream, if there is no room for the connection.
+   */
+  openForKey(stream: SecureStream, id: CredentialId, options: OpenOptions): CodedError | undefined {
+    const refusal = this.#makeRoomFor(id)
+    if (refusal !== undefined) return refusal
+    const { connection } = this.open(stream, options)
+    const check = (): void => {
+      if (!this.#all.has(connection)) return
+      const reason = options.handlers.keys?.refusalOf(id)
+      // The grace period lets a key that has revoked itself receive the response.
+      if (reason === undefined) this.#options.clock.after(keyCheckMs, check)
+      else void connection.mux.close(closeGraceMs)
+    }
+    check()
+    return undefined
+  }
+
+  /**
+   * At the limit, the key with the most connections loses its newest one. One key therefore cannot
+   * lock out the administrator who wants to revoke it.
+   */
+  #makeRoomFor(id: CredentialId): CodedError | undefined {
+    const all = [...this.#all].filter(({ proof }) => proof.type === 'key')
+    if (all.length < keyConnectionsMax) return undefined
+    const byKey = Map.groupBy(all, ({ proof }) => proof.type === 'key' && proof.id)
+    const [most = []] = [...byKey.values()].sort((one, other) => other.length - one.length)
+    const text = `the manager has reached its limit of ${keyConnectionsMax} connections with access keys: try again when other commands have finished`
+    const refusal = new CodedError('resource-exhausted', text)
+    if (most.length <= (byKey.get(id)?.length ?? 0) + 1) return refusal
+    most.at(-1)?.mux.destroy(refusal)
+    return undefined
+  }
+
+  /**
    * Applies a change of the member table by updating roles and closing the connections of removed
    * nodes.
    */
@@ -195,7 +234,7 @@ export class OpenConnections {
     mux.destroy(new CodedError('not-a-member', text))
   }
 
-  #hello(isNewcomer: boolean): Hello {
+  #hello(type: PeerProof['type']): Hello {
     const { agentVersion, features } = this.#options
     return {
       versionMin: protocolVersions.min,
@@ -207,7 +246,7 @@ export class OpenConnections {
         ...(this.#isAesQuick ? [aesFeature] : []),
         ...features,
       ],
-      ...(isNewcomer ? newcomerLimits : muxLimits),
+      ...limitsByPeer[type],
     }
   }
 }

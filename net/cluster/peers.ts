@@ -296,7 +296,7 @@ class PeerTable implements Peers {
       clock,
       log,
       onStream: (stream, from) => void this.#accepted(stream, from).catch(this.#options.onFault),
-      ...defined({ limits: admissionLimits, others }),
+      ...defined({ limits: admissionLimits, others, admitKey: this.#options.handlers.keys?.admit }),
     })
     return this.#listener.address
   }
@@ -584,6 +584,10 @@ class PeerTable implements Peers {
     const how = { ...from, isDialer: false, handlers }
     if (this.#closing.signal.aborted) return stream.destroy()
     if (proof.type === 'guest') return this.#connections.openForNewcomer(stream, how)
+    if (proof.type === 'key') {
+      const refusal = this.#connections.openForKey(stream, proof.id, how)
+      return refusal && sendRefusal(stream, refusal)
+    }
     if ((await this.#refuseClone(stream, how)) !== undefined) return
     if (proof.lane !== 'ports') this.#connections.open(stream, how)
     else if (onPortsConnection === undefined) stream.destroy()
@@ -604,11 +608,7 @@ class PeerTable implements Peers {
     const refusal = this.#closing.signal.aborted ? dialAborted() : checked
     if (refusal === undefined) return undefined
     if (proof.lane === 'ports' || this.#closing.signal.aborted) stream.destroy()
-    else {
-      stream.send(encodeFrame(makeFrame('leave', 0, encodeError(refusal))), () => {})
-      stream.close()
-      stream.listen({ onRecord: () => {}, onClose: () => {} })
-    }
+    else sendRefusal(stream, refusal)
     return refusal
   }
 
@@ -662,6 +662,13 @@ class PeerTable implements Peers {
     mux.detachQueue()
     sendQueue.wake = () => dialer.dialForMessages()
   }
+}
+
+/** Sends the reason instead of a hello message, and closes the stream. */
+function sendRefusal(stream: SecureStream, refusal: CodedError): void {
+  stream.send(encodeFrame(makeFrame('leave', 0, encodeError(refusal))), () => {})
+  stream.close()
+  stream.listen({ onRecord: () => {}, onClose: () => {} })
 }
 
 /** Waits for the promise, but rejects if the timeout expires or the signal aborts first. */

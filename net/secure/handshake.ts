@@ -1,6 +1,7 @@
 // Defines the payloads of the three Noise handshake messages, and the checks that each side makes
 // before it continues. The responder authenticates first. Only then does the initiator send its
-// certificate. An initiator that is joining the cluster sends the secret of its join token instead.
+// certificate. An initiator that is joining the cluster sends the secret of its join token instead,
+// and a remote client of the API sends the secret of its access key.
 //
 //   initiator                                    responder
 //     | -- 1: hint of the known cluster key ---> |
@@ -14,7 +15,7 @@
 
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, type ErrorCode } from '../../core/base/error.ts'
-import type { ClusterId, NodeId } from '../../core/base/id.ts'
+import type { ClusterId, CredentialId, NodeId } from '../../core/base/id.ts'
 import { limits as coreLimits } from '../../core/base/limits.ts'
 import { encodeText } from '../../core/base/text.ts'
 import {
@@ -107,6 +108,8 @@ export type PeerProof =
       readonly role: CertificateRole
       readonly secret: string
     }
+  /** A client that has presented the access key with this ID. */
+  | { readonly type: 'key'; readonly id: CredentialId }
 
 /** Decides which peers a member trusts. */
 export interface TrustPolicy {
@@ -161,7 +164,14 @@ export type InitiatorOptions =
       /** Without `nodeId`, accepts any member instead of only a manager. */
       readonly isAnyMember?: boolean
     }
-  | { readonly type: 'guest'; readonly keys: KeyPair; readonly token: JoinToken }
+  | GuestOptions
+
+/** An initiator that is not a member. It has a join token, or an access key for the type `key`. */
+interface GuestOptions {
+  readonly type: 'guest' | 'key'
+  readonly keys: KeyPair
+  readonly token: JoinToken
+}
 
 export interface HandshakeResponderOptions {
   readonly identity: Identity
@@ -170,6 +180,8 @@ export interface HandshakeResponderOptions {
    * Returns the role that a token's secret grants. Throws a CodedError if the secret is invalid.
    */
   readonly admitGuest: (secret: string) => CertificateRole | Promise<CertificateRole>
+  /** Returns the ID of an access key. Throws a CodedError if the secret is invalid. */
+  readonly admitKey?: (secret: string) => Promise<CredentialId>
 }
 
 /**
@@ -266,7 +278,7 @@ export function createInitiator(options: InitiatorOptions): HandshakeInitiator {
       }
     },
     checkVerdict: (record) =>
-      checkVerdict(record, () => {
+      checkVerdict(record, options.type, () => {
         if (certificate !== undefined) trust?.history?.untrusted(certificate, true)
       }),
   }
@@ -332,7 +344,7 @@ function thirdPayload(
   const hint = keyHintOf(responder.clusterKey)
   return options.type === 'member'
     ? encode({ type: 'member', lane: options.lane, isRefusal, ...introductionOf(options, hint) })
-    : encode({ type: 'guest', secret: options.token.secret })
+    : encode({ type: options.type, secret: options.token.secret })
 }
 
 const introductionShape: Shape<Introduction> = {
@@ -352,6 +364,7 @@ type InitiatorIntroduction =
       readonly isRefusal: boolean
     } & Introduction)
   | { readonly type: 'guest'; readonly secret: string }
+  | { readonly type: 'key'; readonly secret: string }
 
 const readResponder = struct<Introduction>('introduction', introductionShape)
 const readInitiator = union<InitiatorIntroduction>('introduction', {
@@ -361,6 +374,7 @@ const readInitiator = union<InitiatorIntroduction>('introduction', {
     ...introductionShape,
   },
   guest: { secret: text(64) },
+  key: { secret: text(64) },
 })
 
 function readIntroduction(payload: Uint8Array): Introduction {
@@ -401,10 +415,7 @@ function checkResponder(
  * Verifies the responder's certificate on a joining node. The check uses the digest of the cluster
  * key, which is part of the join token.
  */
-function checkByToken(
-  responder: Introduction,
-  options: InitiatorOptions & { readonly type: 'guest' },
-): CheckedPeer {
+function checkByToken(responder: Introduction, options: GuestOptions): CheckedPeer {
   const { clusterKey, successions } = responder
   checkFingerprint(options.token, clusterKey)
   const certificate = decodeCertificate(responder.certificate, [clusterKey])
@@ -427,6 +438,10 @@ async function checkInitiator(
   if (introduction.type === 'guest') {
     const { secret } = introduction
     return { type: 'guest', key, role: await options.admitGuest(secret), secret }
+  }
+  if (introduction.type === 'key') {
+    if (options.admitKey === undefined) throw new CodedError('unavailable', 'the node is joining')
+    return { type: 'key', id: await options.admitKey(introduction.secret) }
   }
   const { incarnation, tenure, lane } = introduction
   const peer = checkMember(introduction, key, { ...options, refusal: 'not-a-member' })
@@ -557,10 +572,18 @@ const readRefusal = struct('verdict', {
  * Returns normally if the responder accepted the connection, and throws the responder's error
  * otherwise.
  */
-function checkVerdict(record: Uint8Array, onUntrusted: () => void): void {
+function checkVerdict(
+  record: Uint8Array,
+  type: InitiatorOptions['type'],
+  onUntrusted: () => void,
+): void {
   const verdict = decode(record, { ...limits, bytesMax: verdictBytesMax })
   if (readIsAccepted(verdict)) return
   const { code, message, ...refusal } = readRefusal(verdict)
+  // An older agent takes the introduction of an access key for a malformed message.
+  if (type === 'key' && code === 'bad-request') {
+    throw new CodedError('not-supported', 'the manager is too old for access keys: upgrade it')
+  }
   if (!refusal.isUntrusted) throw new CodedError(code, message)
   onUntrusted()
   throw untrustedError(code, message)

@@ -7,6 +7,8 @@
 // cluster, and only then sends the secret, which authenticates the node. An address is `host` or
 // `host:port`. IPv6 addresses are written as `fd00::1` or `fd00::1@2399`, because a shell would
 // treat brackets as a pattern. The default port 2377 is omitted.
+//
+// An access key has the same format with the prefix SKEPKEY, and always contains addresses.
 
 import { formatIp, parseIp } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -38,27 +40,34 @@ const digestCharacters = 50
 const secretCharacters = 25
 const tokenCharactersMax = 2048
 
+type Prefix = 'SWMTKN' | 'SKEPKEY'
+
 /** Formats a token as text. */
-export function formatJoinToken(token: JoinToken): string {
+export function formatJoinToken(token: JoinToken, prefix: Prefix = 'SWMTKN'): string {
   const digest = formatBase36(token.digest).padStart(digestCharacters, '0')
   const addresses = token.addresses.map(formatAddress).join(',')
-  return `SWMTKN-1-${digest}-${token.secret}${addresses === '' ? '' : `-${addresses}`}`
+  return `${prefix}-1-${digest}-${token.secret}${addresses === '' ? '' : `-${addresses}`}`
 }
 
 /** Parses a token. Throws `bad-request` with Swarm's message if the text is invalid. */
 export function parseJoinToken(text: string): JoinToken {
-  const parts = /^SWMTKN-1-([0-9a-z]{50})-([0-9a-z]{25})(?:-(.+))?$/.exec(text.trim())
-  const [, digestText = '', secret = '', addressText] = parts ?? []
-  const digest = parts === null ? undefined : parseBase36(digestText)
+  const token = readToken(text, 'SWMTKN')
+  if (token !== undefined) return token
+  throw new CodedError(
+    'bad-request',
+    'invalid join token: a token begins with SWMTKN-1-; run "agent token worker" on a manager to print the complete token',
+  )
+}
+
+/** Parses a join token or an access key. Returns undefined if the text is invalid. */
+export function readToken(text: string, prefix: Prefix): JoinToken | undefined {
+  const parts = /^([A-Z]+)-1-([0-9a-z]{50})-([0-9a-z]{25})(?:-(.+))?$/.exec(text.trim())
+  const [, found, digestText = '', secret = '', addressText] = parts ?? []
+  const digest = found === prefix ? parseBase36(digestText) : undefined
   const addresses = addressText === undefined ? [] : addressText.split(',').map(parseAddress)
   const isKnown = addresses.every((address) => address !== undefined)
   const isLong = text.length > tokenCharactersMax || addresses.length > joinAddressesMax
-  if (digest === undefined || !isKnown || isLong) {
-    const text =
-      'invalid join token: a token begins with SWMTKN-1-; run "agent token worker" on a manager to print the complete token'
-    throw new CodedError('bad-request', text)
-  }
-  return { digest, secret, addresses }
+  return digest === undefined || !isKnown || isLong ? undefined : { digest, secret, addresses }
 }
 
 /** Returns the digest that identifies a cluster's public key in tokens. */

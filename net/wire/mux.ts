@@ -131,6 +131,14 @@ export const newcomerLimits = {
   messageBytesMax: 64 * 1024,
 } as const
 
+/** The limits for the holder of an access key, who opens one stream for each HTTP connection. */
+export const keyHolderLimits = {
+  requestsMax: 1,
+  streamsMax: 256,
+  streamWindowBytes: 32 * 1024,
+  messageBytesMax: 1024,
+} as const
+
 export class Mux {
   readonly #link: RecordLink
   readonly #options: MuxOptions

@@ -22,6 +22,8 @@ export type HttpTarget =
   | { readonly type: 'tcp'; readonly host: string; readonly port: number }
   /** A program, such as ssh, whose standard input and output are connected to the server. */
   | { readonly type: 'program'; readonly words: readonly [string, ...string[]] }
+  /** A function that opens a connection, such as a stream to a manager with an access key. */
+  | { readonly type: 'stream'; readonly open: () => Promise<Duplex> }
 
 /**
  * An HTTP request. The `body` is sent unchanged. Content-Length is set automatically, except for a
@@ -69,16 +71,19 @@ export class HttpClient {
    * `invalid-argument` if the request body cannot be read.
    */
   async send(request: HttpRequest): Promise<HttpResponse> {
+    let connection: Connection | undefined
     try {
       request.signal?.throwIfAborted()
-      let connection = this.#idle.pop()
+      connection = this.#idle.pop()
       // A closed connection may still be in the idle list, because its close event arrives in a
       // later event loop iteration.
       while (connection?.isClosed === true) connection = this.#idle.pop()
       connection ??= await this.#connect()
       return await connection.exchange(request, hostOf(this.#target))
     } catch (error) {
-      throw requestError(error, request)
+      // The function of a `stream` target explains its own failure to connect.
+      const isExplained = this.#target.type === 'stream' && connection === undefined
+      throw isExplained && error instanceof CodedError ? error : requestError(error, request)
     }
   }
 
@@ -109,6 +114,7 @@ export async function openTarget(
   target: HttpTarget,
   { allowHalfOpen = false }: { readonly allowHalfOpen?: boolean } = {},
 ): Promise<Duplex> {
+  if (target.type === 'stream') return target.open()
   if (target.type === 'program')
     return (await import('../../base/child.ts')).connectProgram(target.words)
   const { dial } = await import('../../base/sockets.ts')

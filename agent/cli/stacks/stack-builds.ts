@@ -8,7 +8,7 @@ import { buildCommand, builtImageName } from '../../../core/compose/service/buil
 import { imageLabel } from '../../../core/compose/stack-json.ts'
 import type { ApiClient } from '../api.ts'
 import { type CommandContext, exitError } from '../command.ts'
-import { hostDefault } from '../daemon-host.ts'
+import { hostDefault, keyHost } from '../daemon-host.ts'
 import { withDefaultTag } from '../images/image-names.ts'
 import { writeWarning } from '../messages.ts'
 import { resolveImage } from '../services/image-digest.ts'
@@ -101,7 +101,9 @@ async function buildAdvice(
     message: `services.${key}.build: the image ${file.services[key]?.image} was not found, and Skep does not build images`,
   }))
   const around = { file, directory, ...defined({ platform: await remotePlatform(api) }) }
-  const agent = api.host === hostDefault ? 'agent' : `agent --host ${shellWord(api.host)}`
+  const agent = [hostDefault, keyHost].includes(api.host)
+    ? 'agent'
+    : `agent --host ${shellWord(api.host)}`
   const commands = keys.flatMap((key) => {
     const service = file.services[key] ?? {}
     return [buildCommand(service, around), `${agent} image push ${shellWord(service.image ?? '')}`]

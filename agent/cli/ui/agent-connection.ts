@@ -10,7 +10,6 @@ import { limits } from '../../../core/base/limits.ts'
 import { readText } from '../../../net/base/streams.ts'
 import { runProgram } from '../../base/child.ts'
 import { ApiClient, daemonPrefix } from '../api.ts'
-import { parseHost } from '../daemon-host.ts'
 
 export interface AgentConnection {
   /** The client for short requests, which reuses its connections. */
@@ -26,11 +25,8 @@ export interface AgentConnection {
   readonly close: () => Promise<void>
 }
 
-/**
- * Prepares connections to the agent at `host`. Throws `invalid-argument` for an invalid --host value.
- */
-export function openAgentConnection(host: string): AgentConnection {
-  const target = parseHost(host)
+/** Prepares more connections to the agent of the given client. */
+export function openAgentConnection({ host, target }: ApiClient): AgentConnection {
   const login = target.type === 'program' ? sharedLogin(target.words) : undefined
   const connect = (): ApiClient =>
     new ApiClient(host, login === undefined ? target : { type: 'program', words: login.words })

@@ -34,7 +34,7 @@ export interface UiTools {
 /** Runs `agent ui`. */
 export async function runUi(context: CommandContext, tools: UiTools): Promise<undefined> {
   const address = readAddress(context.flags)
-  const line = openAgentConnection(context.api.host)
+  const line = openAgentConnection(context.api)
   const ending = new AbortController()
   const release = context.io.onSignal(() => ending.abort())
   try {
