@@ -23,6 +23,7 @@ import type {
   DisconnectRequest,
   EndpointRequest,
 } from '../containers/standalone-endpoint.ts'
+import type { StackIdentity } from '../delivery/age.ts'
 import type { InitRequest, Reconnection, RecoveryPlan } from '../node/requests.ts'
 import type { AgentFiles } from '../transfer/agent-files.ts'
 import type { ClusterUsage } from '../usage/cluster-usage.ts'
@@ -157,6 +158,11 @@ export interface ControlApi {
   readonly makeNamedToken: () => { readonly secretHash: string; readonly format: () => string }
   /** Generates a new 32-byte unlock key for autolock. */
   readonly makeUnlockKey: () => Uint8Array
+  /**
+   * Returns the identity that decrypts a stack's secrets, or undefined if the cluster has no age
+   * seed. Throws the same errors as `read`.
+   */
+  readonly stackIdentity: (stack: string) => Promise<StackIdentity | undefined>
   /** Generates a root of the internal CA. Its certificate and key are in PEM format. */
   readonly makeHostRoot: (name: string) => Promise<{ certificate: string; key: string }>
   /**

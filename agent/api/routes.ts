@@ -83,6 +83,7 @@ const addresses = () => import('./skep/addresses.ts')
 const volumeMoves = () => import('./skep/volume-moves.ts')
 const volumeBackups = () => import('./skep/volume-backups.ts')
 const backupSchedule = () => import('./skep/backup-schedule.ts')
+const encryptedSecrets = () => import('./skep/encrypted-secrets.ts')
 const accessLog = () => import('./skep/access-log.ts')
 const overview = () => import('./skep/overview.ts')
 const upgrade = () => import('./skep/upgrade.ts')
@@ -135,6 +136,7 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'GET /skep/tokens/{name}', lazy(tokens, 'inspectToken')),
   route('admin', 'DELETE /skep/tokens/{name}', lazy(tokens, 'removeToken')),
   route('admin', 'POST /skep/deferred-join', lazy(tokens, 'deferJoin')),
+  route('any', 'GET /skep/stacks/{name}/recipient', lazy(encryptedSecrets, 'showRecipient')),
   route('admin', 'GET /skep/logins', listLogins),
   route('admin', 'POST /skep/logins/create', createLogin),
   route('admin', 'DELETE /skep/logins/{registry}', removeLogin),

@@ -2,7 +2,12 @@
 // the data of a secret, but it does return the data of a config.
 
 import type { Command } from '../../core/command/command.ts'
-import type { Config, Secret } from '../../core/object/secret.ts'
+import {
+  type Config,
+  encryptedLabel,
+  type Secret,
+  type SecretSpec,
+} from '../../core/object/secret.ts'
 import {
   formatConfig,
   formatSecret,
@@ -34,9 +39,18 @@ interface Kind<Found extends Secret | Config> {
   /** Finds the object by name, ID or ID prefix. Throws `not-found`. */
   readonly find: (view: View, reference: string) => Found
   readonly format: (found: Found) => unknown
-  readonly create: (body: unknown) => Command
-  readonly update: (found: Found, version: number, body: unknown) => Command
+  readonly create: (call: ClusterRequestContext, body: unknown) => Promise<Command>
+  readonly update: (
+    call: ClusterRequestContext,
+    target: Target<Found>,
+    body: unknown,
+  ) => Promise<Command>
   readonly remove: (found: Found) => Command
+}
+
+interface Target<Found> {
+  readonly found: Found
+  readonly version: number
 }
 
 type Handler = (call: ClusterRequestContext) => Promise<void>
@@ -59,9 +73,9 @@ export const secrets: Handlers = handlersOf({
   list: secretsOf,
   find: findSecret,
   format: formatSecret,
-  create: (body) => ({ type: 'secret.create', spec: parseSecretSpec(body) }),
-  update: ({ id }, version, body) => {
-    return { type: 'secret.update', id, version, spec: parseSecretSpec(body) }
+  create: async (call, body) => ({ type: 'secret.create', spec: await readSecret(call, body) }),
+  update: async (call, { found, version }, body) => {
+    return { type: 'secret.update', id: found.id, version, spec: await readSecret(call, body) }
   },
   remove: ({ id }) => ({ type: 'secret.remove', id }),
 })
@@ -71,12 +85,19 @@ export const configs: Handlers = handlersOf({
   list: configsOf,
   find: findConfig,
   format: formatConfig,
-  create: (body) => ({ type: 'config.create', spec: parseConfigSpec(body) }),
-  update: ({ id }, version, body) => {
-    return { type: 'config.update', id, version, spec: parseConfigSpec(body) }
+  create: async (_, body) => ({ type: 'config.create', spec: parseConfigSpec(body) }),
+  update: async (_, { found, version }, body) => {
+    return { type: 'config.update', id: found.id, version, spec: parseConfigSpec(body) }
   },
   remove: ({ id }) => ({ type: 'config.remove', id }),
 })
+
+/** An update is decrypted too, because `stack deploy` sends it to learn whether the data differs. */
+async function readSecret(call: ClusterRequestContext, body: unknown): Promise<SecretSpec> {
+  const spec = parseSecretSpec(body)
+  if (spec.labels[encryptedLabel] !== 'age' || spec.data.length === 0) return spec
+  return (await import('./skep/encrypted-secrets.ts')).decryptSecret(call, spec)
+}
 
 function handlersOf<Found extends Secret | Config>(kind: Kind<Found>): Handlers {
   return {
@@ -95,7 +116,7 @@ function handlersOf<Found extends Secret | Config>(kind: Kind<Found>): Handlers 
       // This call throws if the node is not a manager. It runs before the request is validated, so
       // that the client first learns that it has contacted the wrong node.
       backend.stale()
-      const { id } = await backend.submit(kind.create(body))
+      const { id } = await backend.submit(await kind.create(call, body))
       sendJson(call, 201, { ID: id })
     },
     update: async (call) => {
@@ -103,7 +124,7 @@ function handlersOf<Found extends Secret | Config>(kind: Kind<Found>): Handlers 
       const body = await readJson(call)
       const version = readObjectVersion(call, kind.name)
       const found = kind.find(await backend.read(), param(call))
-      await backend.submit(kind.update(found, version, body))
+      await backend.submit(await kind.update(call, { found, version }, body))
       sendNothing(call)
     },
     remove: async (call) => {

@@ -260,6 +260,11 @@ export class LocalControlApi implements ControlApi {
     return makeJoinSecret()
   }
 
+  async stackIdentity(stack: string): ReturnType<ControlApi['stackIdentity']> {
+    const seed = (await this.read()).cluster()?.ageSeed
+    return seed && (await import('../delivery/age.ts')).identityOf(seed, stack)
+  }
+
   async makeHostRoot(name: string): ReturnType<ControlApi['makeHostRoot']> {
     return (await import('../../net/secure/x509.ts')).makeRoot(name)
   }

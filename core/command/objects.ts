@@ -3,7 +3,7 @@
 
 import { CodedError } from '../base/error.ts'
 import { type ConfigId, makeId, type SecretId } from '../base/id.ts'
-import { type Config, type Secret, versionLabel } from '../object/secret.ts'
+import { type Config, encryptedLabel, type Secret, versionLabel } from '../object/secret.ts'
 import { type ServiceSpec, specsInUse } from '../object/service.ts'
 import { backupPolicyOf } from '../object/storage/storage-labels.ts'
 import { validateConfig, validateSecret, validateSecretChange } from '../spec/validate.ts'
@@ -34,6 +34,11 @@ export function createSecret(
       `--driver ${spec.driver.name}: secret drivers are not available in this version of the agent; create the secret from a file or standard input`,
       { detail: { path: 'Spec.Driver' } },
     )
+  }
+  // Without a seed, the command can only come from an older manager, which has not decrypted the data.
+  if (spec.labels[encryptedLabel] && draft.cluster()?.ageSeed === undefined) {
+    const text = `cannot decrypt secret ${spec.name}: upgrade all managers, then run "agent stack recipient STACK"`
+    throw new CodedError('failed-precondition', text)
   }
   checkTemplating(spec)
   checkName(draft, 'secret', spec.name)

@@ -207,6 +207,11 @@ export interface Cluster extends Meta<ClusterId> {
    * is off.
    */
   readonly unlockKey?: Uint8Array
+  /**
+   * The 32 secret bytes from which each stack's age identity is derived. Absent until the first
+   * `stack recipient`.
+   */
+  readonly ageSeed?: Uint8Array
   /** The address ranges, in CIDR notation, from which network subnets are allocated. */
   readonly defaultAddressPool: readonly string[]
   /** The prefix length of a subnet allocated from the pool. */

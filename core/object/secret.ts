@@ -18,6 +18,11 @@ export const offlineSecretsLabel = 'skep.offline-secrets'
  * is the name that the stack uses, without the version.
  */
 export const versionLabel = 'skep.version-of'
+/**
+ * If a secret is created with this label and the value `age`, its data is an age file. The manager
+ * that receives the request decrypts the file, and the cluster stores the plaintext.
+ */
+export const encryptedLabel = 'skep.encrypted'
 
 export interface SecretDriver {
   readonly name: string

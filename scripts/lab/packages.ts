@@ -116,6 +116,8 @@ export const testNeeds: readonly Need[] = [
   { program: 'sshd', debianPackage: 'openssh-server' },
   // restic checks and restores the backups, and writes backups that Skep must restore.
   { program: 'restic', debianPackage: 'restic' },
+  // age encrypts the secrets that Skep must decrypt.
+  { program: 'age', debianPackage: 'age' },
   // getfattr and setfattr compare the extended attributes of copied files.
   { program: 'getfattr', debianPackage: 'attr' },
   // sqlite3 writes to a volume while it is copied, and checks the copy.

@@ -12,7 +12,7 @@ import { type DocumentPath, errorAt } from '../../../core/compose/place.ts'
 import { profilePath } from '../../../core/compose/security-opt.ts'
 import { type NamedId, type StackObject, stackFiles } from '../../../core/compose/stack.ts'
 import { type Json, namespaceLabel } from '../../../core/compose/stack-json.ts'
-import { versionLabel } from '../../../core/object/secret.ts'
+import { encryptedLabel, versionLabel } from '../../../core/object/secret.ts'
 import { formatFilters } from '../api.ts'
 import type { ObjectJson } from '../api-json.ts'
 import type { CliIo } from '../cli-io.ts'
@@ -227,9 +227,12 @@ const nameCharactersMax = 64
 /** Returns a copy of the object whose name ends with a digest of its contents. */
 export function versionOf(kind: DataObjectKind, object: StackObject): StackObject {
   const data = Buffer.from(String(object.body['Data'] ?? ''), 'base64')
-  const digest = versionDigest(kind, { name: object.name, data })
+  const own = object.body['Labels'] as Json
+  // The same file gives other contents if it is decrypted, so it must then get another name.
+  const salt = own[encryptedLabel] ? `${object.name} decrypted` : object.name
+  const digest = versionDigest(kind, { name: salt, data })
   const name = `${object.name.slice(0, nameCharactersMax - digest.length - 1)}.${digest}`
-  const labels = { ...(object.body['Labels'] as Json), [versionLabel]: object.name }
+  const labels = { ...own, [versionLabel]: object.name }
   return { ...object, name, body: { ...object.body, Name: name, Labels: labels } }
 }
 

@@ -211,8 +211,10 @@ async function hasContent(
     await api.post(`/secrets/${old.ID}/update`, { query: { version: '0' }, body })
     return true
   } catch (error) {
-    if (!hasCode(error, 'bad-request', 'internal', 'conflict')) throw error
-    return !messageOf(error).includes(contentChangeMessage)
+    if (messageOf(error).includes(contentChangeMessage)) return false
+    // Any other invalid request, such as a file that cannot be decrypted, would also fail to deploy.
+    if (!hasCode(error, 'internal', 'conflict')) throw error
+    return true
   }
 }
 

@@ -4,6 +4,7 @@
 import type { ControlApi, LocalState, TaskLogEntry } from '../../../agent/api/backend.ts'
 import { createRecentLog } from '../../../agent/base/recent-log.ts'
 import { ownNode } from '../../../agent/daemon/own-node.ts'
+import { identityOf } from '../../../agent/delivery/age.ts'
 import type { InitRequest } from '../../../agent/node/requests.ts'
 import { swarmTexts } from '../../../agent/node/swarm-texts.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -239,6 +240,10 @@ export function createMemoryBackend(): MemoryBackend {
     own: () => {
       const { description } = store.committed.get('node', nodeId ?? '') ?? {}
       return ownNode(backend.state(), { ...(description && { description }), found: {} })
+    },
+    stackIdentity: async (stack) => {
+      const seed = (await backend.read()).cluster()?.ageSeed
+      return seed && identityOf(seed, stack)
     },
     makeHostRoot: async (name) => makeRoot(name),
     readRoots: async (text, what) => readRoots(text, what),
