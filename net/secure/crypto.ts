@@ -125,7 +125,7 @@ export function sha256(...parts: readonly Uint8Array[]): Uint8Array {
 
 /**
  * Returns the MD5 or SHA-1 digest of the parts. Both algorithms are insecure, and are provided only
- * for htpasswd files.
+ * for htpasswd files and the IDs of Git objects.
  */
 export function legacyDigest(
   algorithm: 'md5' | 'sha1',
