@@ -1,9 +1,9 @@
 // Runs child processes in two ways. A process such as ssh can act as a connection through its stdin
 // and stdout. Alternatively, a process can be given some input and run to completion.
 
-import { spawn } from 'node:child_process'
+import { type ChildProcessByStdio, spawn } from 'node:child_process'
 import { once } from 'node:events'
-import { Duplex } from 'node:stream'
+import { Duplex, type Readable, type Writable } from 'node:stream'
 
 /**
  * Starts a program and returns its stdin and stdout as one stream. Its stderr is inherited unless
@@ -126,4 +126,17 @@ export function runProgram(
   })
   child.stdin.end(input)
   return promise
+}
+
+/**
+ * Starts a program in the root directory with only the given environment, and resolves when it runs.
+ * Its stderr is discarded.
+ */
+export async function startIsolated(
+  [program, ...args]: readonly [string, ...string[]],
+  env: Readonly<Record<string, string | undefined>>,
+): Promise<ChildProcessByStdio<Writable, Readable, null>> {
+  const child = spawn(program, args, { env, cwd: '/', stdio: ['pipe', 'pipe', 'ignore'] })
+  await once(child, 'spawn')
+  return child.on('error', () => undefined)
 }

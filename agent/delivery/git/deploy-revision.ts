@@ -1,0 +1,77 @@
+// Runs one step of a followed stack's deployment in a child process (agent/local/revision). The
+// daemon thus never holds a repository or the Compose code, and a commit that needs too much time or
+// memory ends only the child.
+
+import { readFile } from 'node:fs/promises'
+import { join } from 'node:path'
+import { CodedError, reasonOf } from '../../../core/base/error.ts'
+import { untilAborted } from '../../../net/base/abort.ts'
+import { isExecutable } from '../../../net/base/assets.ts'
+import { list, shown, text, union } from '../../../net/wire/check.ts'
+import { startIsolated } from '../../base/child.ts'
+import { Channel } from './channel.ts'
+import type { RevisionOptions, RevisionResult } from './contracts.ts'
+
+/** The download may take half of this time. */
+const timeoutMs = 600_000
+/** The largest commit needs about half of this memory. */
+const memoryBytesMax = 384 * 2 ** 20
+const memoryIntervalMs = 100
+/** The child inherits only the variables with which it finds libraries and CA certificates. */
+const inherited = ['LD_LIBRARY_PATH', 'NODE_EXTRA_CA_CERTS', 'SSL_CERT_FILE', 'SSL_CERT_DIR']
+
+const reason = shown(1000)
+const names = list(text(8192), 10_000)
+const readResult = union<RevisionResult>('result', {
+  previewed: { diff: text(2 ** 20), grants: names },
+  deployed: { changed: names },
+  refused: { reason, missingGrants: names },
+  failed: { reason, changed: names },
+  unreachable: { reason },
+  gone: { reason },
+  interrupted: { reason },
+})
+
+/** Runs the step and ends the child process. Throws only the signal's reason. */
+export async function deployRevision(options: RevisionOptions): Promise<RevisionResult> {
+  const { stack, source, revision, auth, step, settings, clock, signal, connect } = options
+  signal.throwIfAborted()
+  const limit = new AbortController()
+  const stop = (problem: string): void => limit.abort(new CodedError('unavailable', problem))
+  const cancelTimeout = clock.after(timeoutMs, () => stop(`it took ${timeoutMs / 60_000} minutes`))
+  let close = (): void => undefined
+  try {
+    const env = Object.fromEntries(inherited.map((name) => [name, process.env[name]]))
+    const child = await startIsolated([...ownProgram(), '__deploy-revision'], env)
+    const channel = new Channel(child.stdin)
+    close = () => {
+      child.kill('SIGKILL')
+      channel.close()
+    }
+    const watchMemory = async (): Promise<void> => {
+      const status = await readFile(`/proc/${child.pid}/status`, 'utf8').catch(() => '')
+      if (Number(/^RssAnon:\s*(\d+)/m.exec(status)?.[1]) * 1024 > memoryBytesMax) {
+        stop(`it needed more than ${memoryBytesMax / 2 ** 20} MiB of memory`)
+      } else if (!limit.signal.aborted) clock.after(memoryIntervalMs, watchMemory)
+    }
+    void watchMemory()
+    channel.send({ type: 'value', value: { stack, source, revision, auth, step, settings } })
+    const first = channel.read(child.stdout, connect).next()
+    const { done, value } = await untilAborted(first, AbortSignal.any([signal, limit.signal]))
+    if (done === true) throw new CodedError('unavailable', 'it ended unexpectedly')
+    return readResult(value)
+  } catch (error) {
+    signal.throwIfAborted()
+    return { type: 'interrupted', reason: `the deploying process failed: ${reasonOf(error)}` }
+  } finally {
+    cancelTimeout()
+    limit.abort()
+    close()
+  }
+}
+
+/** After an upgrade, the installed file may differ from the running executable. */
+function ownProgram(): readonly [string, ...string[]] {
+  if (isExecutable()) return ['/proc/self/exe']
+  return [process.execPath, join(import.meta.dirname, '../../main.ts')]
+}
