@@ -175,6 +175,7 @@ export function eventOf(applied: Applied, nowMs: number): ClusterEvent | undefin
     return undefined
   }
   if (object.kind === 'certificate' || object.kind === 'credential') return undefined
+  if (object.kind === 'stack' || object.kind === 'audit') return undefined
   const action = before === undefined ? 'create' : after === undefined ? 'remove' : 'update'
   // An update of a network produces no event. Users cannot update a network, so every update is
   // internal bookkeeping by the managers.
@@ -203,6 +204,8 @@ function nameOf(
         | 'login'
         | 'certificate'
         | 'credential'
+        | 'stack'
+        | 'audit'
     }
   >,
 ): string {

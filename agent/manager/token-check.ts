@@ -12,7 +12,7 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import { tokenRefusal } from '../../core/command/join-token.ts'
-import type { Credential } from '../../core/object/fleet/credential.ts'
+import { asToken, type NamedToken } from '../../core/object/fleet/credential.ts'
 import type { View } from '../../core/store/view.ts'
 import type { CertificateRole } from '../../net/secure/certificate.ts'
 import { hashSecret, isSameSecret } from '../../net/secure/join-token.ts'
@@ -84,9 +84,11 @@ function findRole(view: View | undefined, secret: string): CertificateRole | und
 }
 
 /** Finds a named token in any state. The time of comparing hashes reveals nothing about a secret. */
-export function findNamedToken(view: View | undefined, secret: string): Credential | undefined {
+export function findNamedToken(view: View | undefined, secret: string): NamedToken | undefined {
   const hash = hashSecret(secret)
-  return view?.all('credential').find((each) => each.type === 'join' && each.secretHash === hash)
+  return asToken(
+    view?.all('credential').find((each) => each.type === 'join' && each.secretHash === hash),
+  )
 }
 
 function roleOf(view: View | undefined, secret: string): CertificateRole {

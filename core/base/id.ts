@@ -17,6 +17,7 @@ export type AttachmentId = Branded<'attachment'>
 export type VolumeId = Branded<'volume'>
 export type VolumeGroupId = Branded<'volume-group'>
 export type StackId = Branded<'stack'>
+export type AuditId = Branded<'audit'>
 export type LoginId = Branded<'login'>
 export type CredentialId = Branded<'credential'>
 export type CertificateId = Branded<'certificate'>

@@ -27,6 +27,8 @@ import type {
   HostRoot,
   JoinSecrets,
 } from '../object/cluster.ts'
+import type { AccessCommand } from '../object/delivery/access-key.ts'
+import type { Author } from '../object/delivery/author.ts'
 import type { JoinTokenCommand } from '../object/fleet/credential.ts'
 import type { FloatingCommand } from '../object/fleet/floating-address.ts'
 import type { UpgradeChange } from '../object/fleet/upgrade.ts'
@@ -46,6 +48,8 @@ import type { TaskReport } from '../object/task.ts'
 import type { NodeVolumes } from '../object/volume.ts'
 
 export type Command =
+  /** Runs a command with the rights of its author, and records the change in the audit trail. */
+  | { readonly type: 'authored'; readonly author: Author; readonly command: Command }
   | {
       readonly type: 'cluster.init'
       readonly clusterId: ClusterId
@@ -250,6 +254,7 @@ export type Command =
     }
   | { readonly type: 'login.remove'; readonly registry: string }
   | JoinTokenCommand
+  | AccessCommand
   | FloatingCommand
   | StorageCommand
   | StateBackupCommand

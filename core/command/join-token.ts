@@ -8,10 +8,12 @@ import { limits } from '../base/limits.ts'
 import { dayMs, minuteMs } from '../base/time.ts'
 import { trackVolumes } from '../control/volumes.ts'
 import {
+  asToken,
   type Credential,
   type JoinTokenCommand,
   type JoinTokenSpec,
   type JoinTokenState,
+  type NamedToken,
   openRejection,
   stateOfToken,
 } from '../object/fleet/credential.ts'
@@ -30,11 +32,14 @@ export const tokensMax = 1_000
 export const removedTokensMax = 200
 /** A machine may retry indefinitely, so its rejection is written to the log only this often. */
 export const rejectionIntervalMs = 5 * minuteMs
-const durationDaysMax = 36_500
+export const durationDaysMax = 36_500
 
 /** Returns the tokens that have not been removed, sorted by name. */
-export function listedTokens(view: View): readonly Credential[] {
-  const tokens = view.all('credential').filter(({ ended }) => ended !== 'removed')
+export function listedTokens(view: View): readonly NamedToken[] {
+  const tokens = view
+    .all('credential')
+    .flatMap((each) => asToken(each) ?? [])
+    .filter(({ ended }) => ended !== 'removed')
   return tokens.sort((one, other) => (one.name < other.name ? -1 : 1))
 }
 
@@ -57,7 +62,7 @@ export function createToken(
   // Existing volumes are adopted only while the state level is low, and a token raises the level.
   trackVolumes(draft)
   const id = makeId<CredentialId>(random)
-  draft.put<Credential>({
+  draft.put<NamedToken>({
     ...spec,
     kind: 'credential',
     type: 'join',
@@ -100,20 +105,25 @@ export function removeToken(
   draft: Draft,
   { id }: Extract<JoinTokenCommand, { type: 'token.remove' }>,
 ): CommandAnswer {
-  const token = draft.get('credential', id)
+  const token = asToken(draft.get('credential', id))
   if (token === undefined || token.ended === 'removed') {
     throw new CodedError('not-found', `join token ${token?.name ?? id} not found`)
   }
-  draft.put<Credential>({ ...token, labels: {}, ended: 'removed' })
-  const removed = draft.all('credential').filter(({ ended }) => ended === 'removed')
-  removed.sort((one, other) => other.version - one.version)
-  for (const old of removed.slice(removedTokensMax)) draft.remove('credential', old.id)
+  removeCredential(draft, { ...token, labels: {} })
   return { id, warnings: [] }
 }
 
+/** Marks a token or key as removed, and forgets the oldest removed credentials. */
+export function removeCredential(draft: Draft, credential: Credential): void {
+  draft.put<Credential>({ ...credential, ended: 'removed' })
+  const removed = draft.all('credential').filter(({ ended }) => ended === 'removed')
+  removed.sort((one, other) => other.version - one.version)
+  for (const old of removed.slice(removedTokensMax)) draft.remove('credential', old.id)
+}
+
 /**
- * Revokes all tokens when the cluster key is rotated. The text of a token names the old key, and
- * cannot be printed again. Its secret must stop working too, because the new key is public.
+ * Revokes all tokens and access keys when the cluster key is rotated. Their text names the old key,
+ * and cannot be printed again. The secret must stop working too, because the new key is public.
  */
 export function revokeTokens(draft: Draft): void {
   for (const token of draft.all('credential')) {
@@ -125,19 +135,19 @@ export function noteRejection(
   draft: Draft,
   { id, address }: Extract<JoinTokenCommand, { type: 'token.rejected' }>,
 ): CommandAnswer {
-  const token = draft.get('credential', id)
+  const token = asToken(draft.get('credential', id))
   if (token !== undefined && token.ended === undefined) {
     const lastMs = openRejection(token, draft.all('node'))?.atMs ?? -Infinity
     if (draft.nowMs - lastMs >= rejectionIntervalMs) {
-      draft.put<Credential>({ ...token, rejected: { atMs: draft.nowMs, address } })
+      draft.put<NamedToken>({ ...token, rejected: { atMs: draft.nowMs, address } })
     }
   }
   return { id, warnings: [] }
 }
 
 /** Returns the token if it admits another node. Throws `invalid-argument` otherwise. */
-export function usableToken(draft: Draft, id: CredentialId): Credential {
-  const token = draft.get('credential', id)
+export function usableToken(draft: Draft, id: CredentialId): NamedToken {
+  const token = asToken(draft.get('credential', id))
   if (token === undefined) throw tokenRefusal({ name: id }, 'removed')
   const state = stateOfToken(token, draft.nowMs)
   if (state !== 'active') throw tokenRefusal(token, state)
@@ -145,22 +155,22 @@ export function usableToken(draft: Draft, id: CredentialId): Credential {
 }
 
 /** Counts one use, and returns the node's record of the token. */
-export function takeUse(draft: Draft, token: Credential): NonNullable<Node['joinToken']> {
+export function takeUse(draft: Draft, token: NamedToken): NonNullable<Node['joinToken']> {
   const { id, name, removeAfterMs, usedCount } = token
-  draft.put<Credential>({ ...token, usedCount: usedCount + 1 })
+  draft.put<NamedToken>({ ...token, usedCount: usedCount + 1 })
   return { id, name, ...defined({ removeAfterMs }) }
 }
 
 /** Returns the use of a node that has never connected to its token. */
 export function returnUse(draft: Draft, { joinToken, description }: Node): void {
-  const token = joinToken && draft.get('credential', joinToken.id)
+  const token = joinToken && asToken(draft.get('credential', joinToken.id))
   if (token === undefined || token.ended !== undefined || description !== undefined) return
-  draft.put<Credential>({ ...token, usedCount: token.usedCount - 1 })
+  draft.put<NamedToken>({ ...token, usedCount: token.usedCount - 1 })
 }
 
 /** Returns the error for a machine that has proved that it knows the token's secret. */
 export function tokenRefusal(
-  { name, usesMax = 0 }: Pick<Credential, 'name' | 'usesMax'>,
+  { name, usesMax = 0 }: Pick<NamedToken, 'name' | 'usesMax'>,
   state: Exclude<JoinTokenState, 'active'>,
 ): CodedError {
   const problem = {

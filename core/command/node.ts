@@ -9,7 +9,7 @@ import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { releaseNodeVolumes } from '../control/volumes.ts'
 import { isRestarting } from '../object/agent-restart.ts'
-import { isJoiningWith } from '../object/fleet/credential.ts'
+import { asToken, isJoiningWith } from '../object/fleet/credential.ts'
 import {
   memberIdOf,
   type Node,
@@ -87,7 +87,7 @@ export function joinNode(
 }
 
 function isRepeated(draft: Draft, known: Node | undefined, tokenId: string): boolean {
-  const token = draft.get('credential', tokenId)
+  const token = asToken(draft.get('credential', tokenId))
   return token !== undefined && token.ended === undefined && isJoiningWith(known, token)
 }
 

@@ -3,6 +3,9 @@
 
 import { CodedError } from '../base/error.ts'
 import type { Draft } from '../store/draft.ts'
+import { runAuthored } from './access/authored.ts'
+import { createKey, removeKey } from './access/key.ts'
+import { allowGrants, denyGrants } from './access/stack.ts'
 import {
   setAcme,
   storeAccountKey,
@@ -70,6 +73,7 @@ type Runner<Type extends CommandType> = (
 ) => CommandAnswer
 
 const runners: { readonly [Type in CommandType]: Runner<Type> } = {
+  authored: (draft, command, context) => runAuthored(draft, command, { context, runCommand }),
   'cluster.init': initCluster,
   'cluster.update': updateCluster,
   'cluster.recover': recoverCluster,
@@ -105,6 +109,10 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'token.create': createToken,
   'token.remove': removeToken,
   'token.rejected': noteRejection,
+  'key.create': createKey,
+  'key.remove': removeKey,
+  'stack.allow': allowGrants,
+  'stack.deny': denyGrants,
   'volume.remove': removeVolume,
   'volume.move': moveVolume,
   'volume.move-cancel': cancelMove,

@@ -8,6 +8,8 @@
 import type { Attachment } from './attachment.ts'
 import type { Certificate } from './certificate.ts'
 import type { Cluster } from './cluster.ts'
+import type { AuditRecord } from './delivery/audit.ts'
+import type { Stack } from './delivery/stack.ts'
 import type { Credential } from './fleet/credential.ts'
 import type { Upgrade } from './fleet/upgrade.ts'
 import type { Login } from './login.ts'
@@ -34,6 +36,8 @@ export type ClusterObject =
   | Login
   | Credential
   | Certificate
+  | Stack
+  | AuditRecord
 export type ObjectKind = ClusterObject['kind']
 
 /** The TypeScript type of the objects of a given kind, such as 'service' or 'task'. */
@@ -60,6 +64,8 @@ export const levelOfKind: { readonly [Kind in ObjectKind]: number } = {
   certificate: 3,
   service: 1,
   task: 1,
+  stack: 4,
+  audit: 4,
 }
 
 /** All kinds of objects, in the order in which snapshots store them. */

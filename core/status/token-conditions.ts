@@ -12,6 +12,7 @@ const recentMs = 15 * minuteMs
 
 export function findTokenConditions(view: View, context: StatusContext): readonly FoundCondition[] {
   return view.all('credential').flatMap((token): readonly FoundCondition[] => {
+    if (token.type !== 'join') return []
     if (context.nowMs - (token.rejected?.atMs ?? -Infinity) >= recentMs) return []
     const state = stateOfToken(token, context.nowMs)
     const rejected = openRejection(token, view.all('node'))

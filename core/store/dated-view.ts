@@ -143,6 +143,7 @@ function groupWithTimes(group: VolumeGroup, convert: Convert): VolumeGroup {
 }
 
 function credentialWithTimes(credential: Credential, convert: Convert): Credential {
+  if (credential.type === 'key') return converted(credential, ['expiresAtMs'], convert)
   const rejected = credential.rejected && converted(credential.rejected, ['atMs'], convert)
   return { ...converted(credential, ['expiresAtMs'], convert), ...defined({ rejected }) }
 }

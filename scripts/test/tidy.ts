@@ -44,6 +44,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'core/schedule',
   ],
   'core/command': [
+    'core/proxy-labels',
     'core/base',
     'core/object',
     'core/spec',

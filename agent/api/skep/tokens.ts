@@ -7,7 +7,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import * as schema from '../../../core/base/schema.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
 import { listedTokens } from '../../../core/command/join-token.ts'
-import { type Credential, stateOfToken } from '../../../core/object/fleet/credential.ts'
+import { type NamedToken, stateOfToken } from '../../../core/object/fleet/credential.ts'
 import type { Labels } from '../../../core/object/meta.ts'
 import { type NodeRole, nodeName } from '../../../core/object/node.ts'
 import { parseDeferredJoin } from '../../../core/spec/cluster-json.ts'
@@ -74,7 +74,7 @@ export async function deferJoin(call: ClusterRequestContext): Promise<void> {
   sendNothing(call, 204)
 }
 
-function findToken(view: View, name: string): Credential {
+function findToken(view: View, name: string): NamedToken {
   const tokens = listedTokens(view)
   const token = tokens.find((each) => each.name === name) ?? tokens.find(({ id }) => id === name)
   if (token !== undefined) return token
@@ -85,7 +85,7 @@ function findToken(view: View, name: string): Credential {
   throw new CodedError('not-found', `join token ${name} not found: ${remedy}`)
 }
 
-function formatterOf(call: ClusterRequestContext, view: View): (token: Credential) => unknown {
+function formatterOf(call: ClusterRequestContext, view: View): (token: NamedToken) => unknown {
   const { nowMs } = call.api.backend.leaderTime()
   const nodesOf = Map.groupBy(view.all('node'), ({ joinToken }) => joinToken?.id)
   const date = (atMs: number): string => new Date(atMs).toISOString()

@@ -1,8 +1,9 @@
-// A Stack object holds what the cluster knows about a stack apart from its services. It exists only
-// for a stack that has grants, a deploy key or a source.
+// A Stack object holds what the cluster knows about a stack apart from its services. It is created
+// with the stack's first grant, deploy key or source, and is never removed.
 
 import type { StackId } from '../../base/id.ts'
-import type { Meta } from '../meta.ts'
+import type { Annotations, Meta } from '../meta.ts'
+import { namespaceLabel } from '../name-scope.ts'
 import type { StackSource } from './stack-source.ts'
 
 export interface Stack extends Meta<StackId> {
@@ -12,4 +13,9 @@ export interface Stack extends Meta<StackId> {
   /** What the stack may use outside itself, such as "port:8080/tcp". The list is sorted. */
   readonly grants: readonly string[]
   readonly source?: StackSource
+}
+
+/** Reports whether a service, network, secret or config has both the stack's label and its prefix. */
+export function belongsTo({ name, labels }: Annotations, stack: string): boolean {
+  return labels[namespaceLabel] === stack && name.startsWith(`${stack}_`)
 }

@@ -1,5 +1,6 @@
 // A Credential is a named secret that grants something to whoever presents it. The cluster stores
-// only the hash of the secret. The only type so far is the join token of `agent token create`.
+// only the hash of the secret. It is an access key, or a join token of `agent token create`. A join
+// token has these states:
 //
 //   active --last use--> used-up --an unfinished join returns its use--> active
 //     |--time passes---> expired
@@ -7,8 +8,11 @@
 //     '--token rm------> removed    hidden, and kept only to tell its holders why they are rejected
 
 import type { CredentialId } from '../../base/id.ts'
+import type { AccessKey } from '../delivery/access-key.ts'
 import type { Labels, Meta } from '../meta.ts'
 import type { Node, NodeRole } from '../node.ts'
+
+export type Credential = NamedToken | AccessKey
 
 export type JoinTokenState = 'active' | 'used-up' | 'expired' | 'revoked' | 'removed'
 
@@ -23,7 +27,7 @@ export interface JoinTokenSpec {
   readonly removeAfterMs?: number
 }
 
-export interface Credential extends Meta<CredentialId>, JoinTokenSpec {
+export interface NamedToken extends Meta<CredentialId>, JoinTokenSpec {
   readonly kind: 'credential'
   readonly type: 'join'
   /** The SHA-256 digest of the secret, in hexadecimal. */
@@ -48,19 +52,24 @@ export type JoinTokenCommand =
   /** Records that a machine presented an expired or used-up token, for `agent status`. */
   | { readonly type: 'token.rejected'; readonly id: CredentialId; readonly address: string }
 
-export function stateOfToken(token: Credential, nowMs: number): JoinTokenState {
+/** Returns the credential if it is a join token. An access key never admits a node. */
+export function asToken(credential: Credential | undefined): NamedToken | undefined {
+  return credential?.type === 'join' ? credential : undefined
+}
+
+export function stateOfToken(token: NamedToken, nowMs: number): JoinTokenState {
   if (token.ended !== undefined) return token.ended
   if (nowMs >= (token.expiresAtMs ?? Infinity)) return 'expired'
   return token.usedCount >= (token.usesMax ?? Infinity) ? 'used-up' : 'active'
 }
 
 /** Reports whether the node has taken a use of the token, but has never connected. */
-export function isJoiningWith(node: Node | undefined, token: Credential): boolean {
+export function isJoiningWith(node: Node | undefined, token: NamedToken): boolean {
   return node?.joinToken?.id === token.id && node.description === undefined
 }
 
 /** Returns the token's rejected join, unless a node has joined from that address since. */
-export function openRejection(token: Credential, nodes: readonly Node[]): Credential['rejected'] {
+export function openRejection(token: NamedToken, nodes: readonly Node[]): NamedToken['rejected'] {
   const { rejected } = token
   if (rejected === undefined) return undefined
   const hasJoined = nodes.some(

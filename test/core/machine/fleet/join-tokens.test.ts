@@ -10,7 +10,7 @@ import type { Command } from '../../../../core/command/command.ts'
 import { removedTokensMax, tokensMax } from '../../../../core/command/join-token.ts'
 import { readmitCommand } from '../../../../core/command/readmit.ts'
 import { pendingJoinMsMax } from '../../../../core/dispatch/pending-joins.ts'
-import type { JoinTokenSpec } from '../../../../core/object/fleet/credential.ts'
+import { asToken, type JoinTokenSpec } from '../../../../core/object/fleet/credential.ts'
 import { findTokenConditions } from '../../../../core/status/token-conditions.ts'
 import { create, open, spec } from '../support/one-service.ts'
 import { SmallCluster } from '../support/small-cluster.ts'
@@ -30,7 +30,7 @@ function joinOf(name: string, tokenId: CredentialId): Command {
 }
 
 function usesOf(cluster: SmallCluster, id: CredentialId): number | undefined {
-  return cluster.view.get('credential', id)?.usedCount
+  return asToken(cluster.view.get('credential', id))?.usedCount
 }
 
 t.test('concurrent, repeated and abandoned joins never exceed the uses of a token', async (t) => {

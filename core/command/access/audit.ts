@@ -1,0 +1,131 @@
+// Writes the audit trail. Each record is an object of its own, so a log entry adds one record and
+// removes at most one.
+
+import { defined } from '../../base/defined.ts'
+import { equal } from '../../base/equal.ts'
+import { type AuditId, makeId } from '../../base/id.ts'
+import type { Random } from '../../base/random.ts'
+import { sanitizeText } from '../../base/text.ts'
+import { type AuditRecord, compareAudit } from '../../object/delivery/audit.ts'
+import type { Author } from '../../object/delivery/author.ts'
+import { nodeName } from '../../object/node.ts'
+import type { ClusterObject } from '../../object/object.ts'
+import type { Draft } from '../../store/draft.ts'
+import type { View } from '../../store/view.ts'
+import type { Command } from '../command.ts'
+import type { Edit, Outcome } from './edits.ts'
+
+/** Each author has its own limit, so that an author cannot push out the records of another. */
+export const recordsPerAuthorMax = 200
+/** This keeps the trail at about 2 MB. At the limit, the author with the most records loses one. */
+export const recordsMax = 5_000
+const textCharactersMax = 300
+
+type Origin = Pick<AuditRecord, 'authorId' | 'who' | 'from'>
+
+export function describeAuthor(view: View, author: Author): Origin {
+  if (author.type === 'key') {
+    const who = `key ${view.get('credential', author.id)?.name}`
+    return { authorId: `key:${author.id}`, who, from: author.address }
+  }
+  const from = nodeName(view.get('node', author.nodeId) ?? { id: author.nodeId })
+  if (author.type === 'source') {
+    return { authorId: `source:${author.stack}`, who: `source of ${author.stack}`, from }
+  }
+  return {
+    authorId: author.type,
+    who: author.type === 'socket' ? 'local socket' : 'update policy',
+    from,
+  }
+}
+
+/** Records the outcome of a command, unless the command has changed nothing. */
+export function writeAudit(
+  draft: Draft,
+  {
+    origin,
+    command,
+    outcome,
+    random,
+  }: {
+    readonly origin: Origin
+    readonly command: Command
+    readonly outcome: Outcome
+    readonly random: Random
+  },
+): void {
+  const { answer, edits } = outcome
+  const edit =
+    edits.find(({ before, after }) => (after ?? before)?.id === answer.id) ?? edits.at(-1)
+  const object = edit?.after ?? edit?.before
+  if (edit === undefined || object === undefined) return
+  const { before, after } = edit
+  const isRemoved =
+    after === undefined || (after.kind === 'credential' && after.ended === 'removed')
+  const action = isRemoved ? 'removed' : before === undefined ? 'created' : 'updated'
+  makeRoom(draft, origin.authorId)
+  draft.put<AuditRecord>({
+    ...origin,
+    kind: 'audit',
+    id: makeId<AuditId>(random),
+    command: command.type,
+    action,
+    subject: subjectOf(object),
+    name: sanitizeText(nameOf(object), textCharactersMax),
+    fields: action === 'updated' ? changedFields(before, after) : [],
+    ...defined({ image: imageOf(edit) }),
+  })
+}
+
+function makeRoom(draft: Draft, authorId: string): void {
+  const all = draft.all('audit')
+  const own = all.filter((record) => record.authorId === authorId)
+  if (own.length < recordsPerAuthorMax && all.length < recordsMax) return
+  const groups =
+    own.length < recordsPerAuthorMax
+      ? [...Map.groupBy(all, (each) => each.authorId).values()]
+      : [own]
+  const most = Math.max(...groups.map(({ length }) => length))
+  const candidates =
+    own.length === most ? own : groups.filter(({ length }) => length === most).flat()
+  const oldest = candidates.reduce((one, other) => (compareAudit(one, other) <= 0 ? one : other))
+  draft.remove('audit', oldest.id)
+}
+
+function subjectOf(object: ClusterObject): string {
+  if (object.kind !== 'credential') return object.kind.replace('-', ' ')
+  return object.type === 'key' ? 'key' : 'join token'
+}
+
+function nameOf(object: ClusterObject): string {
+  if (object.kind === 'cluster' || object.kind === 'upgrade') return ''
+  if (object.kind === 'node') return nodeName(object)
+  if (object.kind === 'volume-group') return object.names.join(', ')
+  if ('name' in object) return object.name
+  return 'spec' in object && 'name' in object.spec ? object.spec.name : object.id
+}
+
+function imageOf({ before, after }: Edit): AuditRecord['image'] {
+  const [from, to] = [before, after].map((object) =>
+    object?.kind === 'service'
+      ? sanitizeText(object.spec.task.container.image, textCharactersMax)
+      : undefined,
+  )
+  return to === undefined || from === to ? undefined : { ...defined({ from }), to }
+}
+
+/** The fields that the managers change with every update. */
+const bookkeeping =
+  /^(version|updatedAtMs|specVersion|updateStatus|imageIds|job|told|previous.*|healthySpec)$/
+
+/** Returns the names of the changed fields. The keys of labels and options are never included. */
+function changedFields(before: unknown, after: unknown): readonly string[] {
+  const [old, now]: Record<string, unknown>[] = [Object(before), Object(after)]
+  const fields = Object.keys({ ...old, ...now }).flatMap((field) => {
+    if (bookkeeping.test(field) || equal(old?.[field], now?.[field])) return []
+    return ['spec', 'task', 'container'].includes(field)
+      ? changedFields(old?.[field], now?.[field])
+      : [field]
+  })
+  return [...new Set(fields)].sort()
+}
