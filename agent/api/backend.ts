@@ -154,8 +154,11 @@ export interface ControlApi {
   readonly openApi: (nodeId: NodeId, signal: AbortSignal) => Promise<Duplex>
   /** Generates a new secret for a join token. */
   readonly makeJoinSecret: () => string
-  /** Generates the secret of a named token. `format` returns the token for the current cluster key. */
-  readonly makeNamedToken: () => { readonly secretHash: string; readonly format: () => string }
+  /** Generates the secret of a named token or an access key. `format` returns the complete text. */
+  readonly makeNamedToken: (prefix?: 'SKEPKEY') => {
+    readonly secretHash: string
+    readonly format: () => string
+  }
   /** Generates a new 32-byte unlock key for autolock. */
   readonly makeUnlockKey: () => Uint8Array
   /**

@@ -78,6 +78,7 @@ const acme = () => import('./skep/acme.ts')
 const hostLabels = () => import('./skep/host-labels.ts')
 const usage = () => import('./skep/usage.ts')
 const alerts = () => import('./skep/alerts.ts')
+const keys = () => import('./skep/keys.ts')
 const tokens = () => import('./skep/tokens.ts')
 const addresses = () => import('./skep/addresses.ts')
 const volumeMoves = () => import('./skep/volume-moves.ts')
@@ -137,6 +138,13 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'DELETE /skep/tokens/{name}', lazy(tokens, 'removeToken')),
   route('admin', 'POST /skep/deferred-join', lazy(tokens, 'deferJoin')),
   route('any', 'GET /skep/stacks/{name}/recipient', lazy(encryptedSecrets, 'showRecipient')),
+  route('admin', 'GET /skep/keys', lazy(keys, 'listKeys')),
+  route('admin', 'POST /skep/keys/create', lazy(keys, 'createKey')),
+  route('admin', 'DELETE /skep/keys/{name}', lazy(keys, 'removeKey')),
+  route('admin', 'GET /skep/stacks/{name}/grants', lazy(keys, 'listGrants')),
+  route('admin', 'POST /skep/stacks/{name}/allow', lazy(keys, 'allowGrants')),
+  route('admin', 'POST /skep/stacks/{name}/deny', lazy(keys, 'denyGrants')),
+  route('admin', 'GET /skep/audit', lazy(keys, 'listAudit')),
   route('admin', 'GET /skep/logins', listLogins),
   route('admin', 'POST /skep/logins/create', createLogin),
   route('admin', 'DELETE /skep/logins/{registry}', removeLogin),

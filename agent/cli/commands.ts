@@ -39,6 +39,12 @@ export const commandGroups: readonly CommandGroup[] = [
   },
   {
     type: 'group',
+    name: 'key',
+    short: 'Manage access keys for CI jobs and remote users',
+    loadCommands: async () => (await import('./access/access-commands.ts')).keyCommands,
+  },
+  {
+    type: 'group',
     name: 'network',
     short: 'Manage networks',
     loadCommands: async () => (await import('./networks/network-commands.ts')).networkCommands,

@@ -21,6 +21,8 @@ const ca =
  * is enough.
  */
 export const descriptions: Readonly<Record<string, string>> = {
+  audit:
+    'Lists the newest 200 changes of each author, oldest first. A record names the changed fields, but contains no values except images. Recording begins when the cluster uses its first access key, or another feature that older agents do not support.',
   backup:
     'Saves the cluster state, including services, secrets and configs. Run this command on a manager. The backup contains neither volume data nor images, so back up your volumes separately. It is encrypted with the key in --key-file, or else with the unlock key if autolock is enabled, or else with a new key that is printed once. With --schedule instead of FILE, the leader stores backups in a backup target, encrypted with the key in --key-file or with a new key. Use "agent restore" to restore a backup.',
   ca,
@@ -44,6 +46,8 @@ export const descriptions: Readonly<Record<string, string>> = {
   init: `${init} ${startsAgent}`,
   join: `${join} ${startsAgent} With --defer, the command returns immediately and the agent keeps trying, also after a reboot. In a chroot, --defer starts nothing and creates no key, so the disk can be cloned.`,
   leave,
+  'key create':
+    'The key is shown only once, because the cluster stores only its hash. A client uses it through the variable AGENT_KEY and needs to reach only the cluster port of a manager. "agent ca --rotate" revokes all keys.',
   login:
     'Stores the credentials in the cluster, so that every node can pull private images from the registry. Run this command on a manager.',
   logs: "With an argument, prints the logs of a service or task from all nodes. Without an argument, prints the log of this node's agent.",
@@ -79,6 +83,8 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Sets the number of replicas. Scale a service to 0 to stop it while keeping its configuration and its named volumes.',
   'service update':
     'Changes a service, and replaces its tasks in a rolling update if necessary. Named volumes are kept, but other files in the replaced containers are lost. If a new task fails, the update is paused by default; use --update-failure-action rollback to roll back automatically. Unless you pass --detach, the command waits, and exits with status 1 if the update is paused or rolled back.',
+  'stack allow':
+    'A grant lets the deploy keys and the repository of a stack use one thing outside the stack, such as a port, a host name or a directory. Without GRANT, the command lists the grants. Removing a grant stops no service.',
   'stack deploy':
     'Creates or updates the services, networks, secrets and configs of a Compose file. Run this command on a manager. Images are not built. By default the command returns immediately. With --detach=false it waits, and exits with status 1 if an update is paused or rolled back. --prune removes services that are no longer in the file, and keeps their named volumes.',
   'stack rm':

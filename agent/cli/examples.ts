@@ -13,6 +13,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   ],
   'address ls': ['address ls', "address ls --format '{{.Address}} {{.Holder}}'"],
   'address rm': ['address rm 192.168.1.50'],
+  audit: ['audit', 'audit --format json'],
   backup: [
     'backup cluster.backup',
     'backup --key-file backup.key cluster.backup',
@@ -88,6 +89,13 @@ const examples: Readonly<Record<string, readonly string[]>> = {
     `join --defer ${token}`,
     'join --defer --token-file /boot/firmware/skep-token',
   ],
+  key: ['key create ci --role deploy --stack shop', 'key ls', 'key rm ci'],
+  'key create': [
+    'key create ci --role deploy --stack shop --expires 365d',
+    'key create --quiet --role read dashboard',
+  ],
+  'key ls': ['key ls'],
+  'key rm': ['key rm ci'],
   licenses: ['licenses'],
   leave: ['leave', 'leave --force'],
   login: [
@@ -149,6 +157,11 @@ const examples: Readonly<Record<string, readonly string[]>> = {
     'service update --force web',
   ],
   'service-unit': ['service-unit'],
+  'stack allow': [
+    'stack allow shop',
+    'stack allow shop port:8080/tcp host:shop.example',
+    'stack allow --rm shop bind:/srv/media',
+  ],
   'stack config': ['stack config -c compose.yml', 'stack config -c compose.yml -c production.yml'],
   'stack deploy': [
     'stack deploy -c compose.yml shop',

@@ -16,7 +16,7 @@ const manualNote =
 
 /** The top-level commands, grouped by purpose, in the order in which the help lists them. */
 const tasks: Readonly<Record<string, readonly string[]>> = {
-  'Set up a cluster': ['init', 'join', 'token', 'node', 'swarm', 'upgrade', 'leave'],
+  'Set up a cluster': ['init', 'join', 'token', 'key', 'node', 'swarm', 'upgrade', 'leave'],
   'Deploy applications': [
     'stack',
     'service',
@@ -38,6 +38,7 @@ const tasks: Readonly<Record<string, readonly string[]>> = {
     'logs',
     'exec',
     'events',
+    'audit',
     'inspect',
     'info',
     'doctor',

@@ -1,6 +1,7 @@
 // The API commands that do not belong to a command group such as `agent service`. This file is
 // loaded only if the first word of the command line is not one of the groups in commands.ts.
 
+import { auditCommand } from './access/access-commands.ts'
 import { type CliCommand, exactly } from './command.ts'
 import { loginCommands } from './logins/login-commands.ts'
 import { clusterCommands } from './swarm/swarm-commands.ts'
@@ -25,6 +26,7 @@ export const plainCommands: readonly CliCommand[] = [
   ...taskCommands,
   ...systemCommands,
   topCommand,
+  auditCommand,
   upgradeCommand,
   completionCommand,
 ]

@@ -239,12 +239,12 @@ export class LocalControlApi implements ControlApi {
     return { worker: this.#formatToken(worker), manager: this.#formatToken(manager) }
   }
 
-  makeNamedToken(): ReturnType<ControlApi['makeNamedToken']> {
+  makeNamedToken(prefix?: 'SKEPKEY'): ReturnType<ControlApi['makeNamedToken']> {
     const secret = makeJoinSecret()
-    return { secretHash: hashSecret(secret), format: () => this.#formatToken(secret) }
+    return { secretHash: hashSecret(secret), format: () => this.#formatToken(secret, prefix) }
   }
 
-  #formatToken(secret: string): string {
+  #formatToken(secret: string, prefix?: 'SKEPKEY'): string {
     const cluster = this.stale().view.cluster()
     if (cluster === undefined) throw new CodedError('not-in-swarm', swarmTexts.notPart)
     const digest = clusterDigest(cluster.key.publicKey)
@@ -253,7 +253,7 @@ export class LocalControlApi implements ControlApi {
       .trust.managers()
       .flatMap(({ managerAddress }) => parseNodeAddress(managerAddress ?? '') ?? [])
       .slice(0, joinAddressesMax)
-    return formatJoinToken({ digest, secret, addresses })
+    return formatJoinToken({ digest, secret, addresses }, prefix)
   }
 
   makeJoinSecret(): string {

@@ -161,6 +161,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/storage',
   ],
   'agent/peers': ['core/*', 'net/*', 'agent/base', 'agent/containers'],
+  'agent/access': ['core/*', 'net/*', 'agent/base', 'agent/peers'],
   'agent/usage': ['core/*', 'net/*', 'agent/base', 'agent/containers', 'agent/peers'],
   'agent/outbound': ['core/*', 'net/balance', 'net/base', 'net/native', 'net/linux', 'agent/base'],
   'agent/hosts': ['core/*', 'net/*', 'agent/base', 'agent/outbound'],
@@ -188,6 +189,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   'agent/node': [
     'core/*',
     'net/*',
+    'agent/access',
     'agent/base',
     'agent/storage',
     'agent/keys',
@@ -228,7 +230,15 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   ],
   'agent/upgrade': ['core/*', 'agent/base', 'agent/transfer'],
   'agent/ui': ['core/*', 'agent/base'],
-  'agent/cli': ['core/*', 'net/base', 'net/native', 'agent/base', 'agent/transfer', 'agent/ui'],
+  'agent/cli': [
+    'core/*',
+    'net/base',
+    'net/native',
+    'agent/access',
+    'agent/base',
+    'agent/transfer',
+    'agent/ui',
+  ],
   'agent/doctor': [
     'agent/firewall',
     'core/base',

@@ -13,9 +13,12 @@ export const hasSsh: boolean = ssh !== '' && sshd !== ''
 
 /**
  * Adds an `ssh` that connects to "far" to the PATH of this process and its children. A socket path
- * may be appended to `url`.
+ * may be appended to `url`. `forcedCommand` replaces every command that the client asks for.
  */
-export function prepareSsh(test: Pick<Test, 'teardown'>): {
+export function prepareSsh(
+  test: Pick<Test, 'teardown'>,
+  forcedCommand?: string,
+): {
   readonly url: string
   readonly countLogins: () => number
   /**
@@ -43,6 +46,7 @@ export function prepareSsh(test: Pick<Test, 'teardown'>): {
 AuthorizedKeysFile ${directory}/user-key.pub
 StrictModes no
 Subsystem sftp internal-sftp
+ForceCommand ${forcedCommand ?? 'none'}
 SetEnv PATH=${process.env['PATH']}`
   writeFileSync(join(directory, 'server'), server)
   const client = `LogLevel ERROR

@@ -1,5 +1,6 @@
 // Defines the `agent stack` commands.
 
+import { allowCommand } from '../access/access-commands.ts'
 import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
 import { listFlags, listFormatFlag, taskFlags } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
@@ -30,6 +31,7 @@ const rulesFlag: Flag = {
 }
 
 export const stackCommands: readonly CliCommand[] = [
+  allowCommand,
   {
     type: 'command',
     name: 'config',

@@ -65,7 +65,7 @@ Save the token now, because it cannot be shown again. In a disk image or in clou
 }
 
 /** Parses a duration in Go's format, which may begin with a number of days. */
-function durationNsOf(flags: FlagValues, name: string): number | undefined {
+export function durationNsOf(flags: FlagValues, name: string): number | undefined {
   if (!flags.isSet(name)) return undefined
   const text = flags.text(name)
   try {

@@ -2,6 +2,7 @@
 // across the nodes.
 
 import { createHash } from 'node:crypto'
+import { warnAboutKeys } from '../access/access.ts'
 import type { ClusterJson, ExternalCaJson, NodeJson, TlsInfoJson } from '../api-json.ts'
 import { type CommandContext, exitError, messageOf } from '../command.ts'
 import { interruptible, pollEveryMs } from '../interruptible.ts'
@@ -26,6 +27,7 @@ export async function manageCa(context: CommandContext): Promise<undefined> {
   const isCompromised = flags.isOn('compromised')
   const spec = await rotatedSpec(context, { cluster, caCert, caKey })
   const tokenNames = await activeTokenNames(context)
+  await warnAboutKeys(context)
   await updateCluster(api, cluster, { spec, isCompromised })
   warnAboutRevoked(context, tokenNames)
   if (isCompromised) {

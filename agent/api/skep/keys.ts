@@ -1,0 +1,124 @@
+// Manages access keys (/skep/keys) and the grants of stacks (/skep/stacks/{name}/...), and serves
+// the audit trail (/skep/audit). Only the response to a creation contains the key itself.
+
+import { defined } from '../../../core/base/defined.ts'
+import { CodedError } from '../../../core/base/error.ts'
+import * as schema from '../../../core/base/schema.ts'
+import { nsPerMs } from '../../../core/base/time.ts'
+import { listedKeys } from '../../../core/command/access/key.ts'
+import { grantsOfStack } from '../../../core/command/access/stack.ts'
+import { stateOfKey } from '../../../core/object/delivery/access-key.ts'
+import { compareAudit, describeAudit } from '../../../core/object/delivery/audit.ts'
+import { type AccessRole, accessRoles, type Rights } from '../../../core/object/delivery/author.ts'
+import type { ClusterRequestContext } from '../cluster-context.ts'
+import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
+import { readView } from '../read-view.ts'
+
+interface KeyRequest {
+  readonly name: string
+  readonly role?: AccessRole
+  readonly stack: string
+  readonly lifetimeNs?: number
+  readonly isHostAccessAllowed: boolean
+}
+
+const roleJson = schema.word(accessRoles, {
+  refuse: (text) => `invalid role ${schema.quote(text)}: specify read, deploy or admin`,
+})
+
+const keyJson = schema.object<KeyRequest>({
+  name: schema.always('Name', schema.string, ''),
+  role: schema.given('Role', roleJson),
+  stack: schema.always('Stack', schema.string, ''),
+  lifetimeNs: schema.given('ExpiresIn', schema.durationNs),
+  isHostAccessAllowed: schema.always('AllowHostAccess', schema.boolean, false),
+})
+
+const grantsJson = schema.object<{ readonly grants: readonly string[] }>({
+  grants: schema.always('Grants', schema.strings, []),
+})
+
+export async function createKey(call: ClusterRequestContext): Promise<void> {
+  const { backend } = call.api
+  const request = schema.parseAs(keyJson, await readJson(call))
+  const { name, stack, lifetimeNs, isHostAccessAllowed } = request
+  const { secretHash, format } = backend.makeNamedToken('SKEPKEY')
+  const { id, warnings } = await backend.submit({
+    type: 'key.create',
+    name,
+    rights: rightsFor(request),
+    secretHash,
+    isHostAccessAllowed,
+    ...defined({ lifetimeMs: lifetimeNs && Math.round(lifetimeNs / nsPerMs) }),
+  })
+  const Grants = stack === '' ? [] : grantsOfStack(backend.stale().view, stack)
+  sendJson(call, 201, { ID: id, Key: format(), Grants, Warnings: warnings })
+}
+
+function rightsFor({ role, stack }: KeyRequest): Rights {
+  const invalid = (text: string): CodedError => new CodedError('bad-request', text)
+  if (role === undefined) throw invalid('a key needs a role: specify --role read, deploy or admin')
+  if (role === 'deploy') {
+    if (stack === '') throw invalid('a deploy key needs a stack: specify it with --stack')
+    return { role, stack }
+  }
+  if (stack === '') return { role }
+  throw invalid(`the role ${role} covers the whole cluster: omit --stack, or use --role deploy`)
+}
+
+export async function listKeys(call: ClusterRequestContext): Promise<void> {
+  const view = await readView(call)
+  const { nowMs } = call.api.backend.leaderTime()
+  const keys = listedKeys(view).map((key) => ({
+    ID: key.id,
+    Name: key.name,
+    Role: key.rights.role,
+    Stack: key.rights.role === 'deploy' ? key.rights.stack : '',
+    State: stateOfKey(key, nowMs),
+    CreatedAt: new Date(key.createdAtMs).toISOString(),
+    ExpiresAt: key.expiresAtMs === undefined ? null : new Date(key.expiresAtMs).toISOString(),
+  }))
+  sendJson(call, 200, keys)
+}
+
+export async function removeKey(call: ClusterRequestContext): Promise<void> {
+  const { backend } = call.api
+  const name = param(call)
+  const keys = listedKeys(await backend.read())
+  const key = keys.find((each) => each.name === name) ?? keys.find(({ id }) => id === name)
+  if (key === undefined) {
+    throw new CodedError('not-found', `access key ${name} not found: "agent key ls" lists the keys`)
+  }
+  await backend.submit({ type: 'key.remove', id: key.id })
+  sendNothing(call, 204)
+}
+
+export async function listGrants(call: ClusterRequestContext): Promise<void> {
+  sendJson(call, 200, { Grants: grantsOfStack(await readView(call), param(call)) })
+}
+
+const changeGrants =
+  (type: 'stack.allow' | 'stack.deny') => async (call: ClusterRequestContext) => {
+    const { backend } = call.api
+    const { grants } = schema.parseAs(grantsJson, await readJson(call))
+    const stack = param(call)
+    const { warnings } = await backend.submit({ type, stack, grants })
+    sendJson(call, 200, { Grants: grantsOfStack(backend.stale().view, stack), Warnings: warnings })
+  }
+
+export const allowGrants = changeGrants('stack.allow')
+export const denyGrants = changeGrants('stack.deny')
+
+export async function listAudit(call: ClusterRequestContext): Promise<void> {
+  const records = (await readView(call)).all('audit').toSorted(compareAudit)
+  const rows = records.map((record) => ({
+    Time: new Date(record.createdAtMs).toISOString(),
+    Who: record.who,
+    From: record.from,
+    Action: record.action,
+    Kind: record.subject,
+    Name: record.name,
+    What: describeAudit(record),
+  }))
+  sendJson(call, 200, rows)
+}
