@@ -1,9 +1,11 @@
 // Defines the dependencies that all handlers of cluster routes receive along with the request.
 
 import type { Log } from '../../core/base/log-record.ts'
+import type { Author, Rights } from '../../core/object/delivery/author.ts'
 import type { ControlApi } from './backend.ts'
 import type { EventLog } from './event-log.ts'
 import type { RequestContext } from './http/request-context.ts'
+import type { Router } from './http/router.ts'
 import type { EngineProxy } from './proxy/engine.ts'
 import type { RemoteContainers } from './proxy/remote-containers.ts'
 
@@ -13,8 +15,42 @@ export interface ApiContext {
   readonly remote: RemoteContainers
   readonly events: EventLog
   readonly log: Log
+  /** Describes the client. The field is absent for the local socket, which may do everything. */
+  readonly access?: Access
+}
+
+export interface Access {
+  readonly author: Author
+  readonly rights: Rights
+  /** The backend whose views are not limited to the author's stack. */
+  readonly unscoped: ControlApi
+}
+
+/** Decides which requests of a client are served. */
+export interface Gate {
+  /** Throws if the client may not send the request. A request without a route goes to the engine. */
+  readonly findRoute: Router<{ readonly api: ApiContext }>
+  readonly mayUseEngine: () => boolean
 }
 
 export interface ClusterRequestContext extends RequestContext {
   readonly api: ApiContext
+}
+
+/**
+ * Reports whether the client has a role below `admin`. Such a client sees nothing of the engine's own
+ * containers and networks.
+ */
+export function isRestricted({ api: { access } }: ClusterRequestContext): boolean {
+  return access !== undefined && access.rights.role !== 'admin'
+}
+
+/** Returns the stack to which the client is limited, if the client has the role `deploy`. */
+export function stackOf({ api: { access } }: ClusterRequestContext): string | undefined {
+  return access?.rights.role === 'deploy' ? access.rights.stack : undefined
+}
+
+/** Returns the dependencies with a view of the whole cluster. The caller must filter its response. */
+export function unscoped(api: ApiContext): ApiContext {
+  return api.access === undefined ? api : { ...api, backend: api.access.unscoped }
 }

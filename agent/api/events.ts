@@ -11,7 +11,7 @@
 import { CodedError } from '../../core/base/error.ts'
 import { parseFilters, type QueryFilters } from '../../core/store/query.ts'
 import { readLines } from '../../net/base/streams.ts'
-import type { ClusterRequestContext } from './cluster-context.ts'
+import { type ClusterRequestContext, isRestricted } from './cluster-context.ts'
 import { type ClusterEvent, type EventKinds, formatEvent, isWanted } from './event-log.ts'
 import { readFlag } from './http/request-context.ts'
 
@@ -176,7 +176,7 @@ function timeOf(line: string): number {
  * reached. If an established stream breaks, the stream of cluster events is ended too.
  */
 async function copyEngine(call: ClusterRequestContext, merge: Merge): Promise<void> {
-  if (call.api.engine.socketPath === undefined) return
+  if (call.api.engine.socketPath === undefined || isRestricted(call)) return
   let isOver = false
   const over = merge.ended.then(() => {
     isOver = true

@@ -7,15 +7,16 @@
 //                  -> several networks     rejected with Docker's "ambiguous" error
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
-import { asId } from '../../core/base/id.ts'
+import { asId, isId } from '../../core/base/id.ts'
 import { record, text } from '../../core/base/loose-json.ts'
+import { shellWord } from '../../core/base/shell-word.ts'
 import type { NetworkState } from '../../core/dispatch/overlay.ts'
 import { isNodeNetwork } from '../../core/object/network.ts'
 import { isClusterNetwork, parseNetworkSpec } from '../../core/spec/network-json.ts'
 import { parseFilters, type QueryFilters } from '../../core/store/query.ts'
 import { isOlder } from '../base/api-version.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
-import type { ClusterRequestContext } from './cluster-context.ts'
+import { type ClusterRequestContext, isRestricted, stackOf } from './cluster-context.ts'
 import { type ClusterNetwork, clusterNetworks, fromView, noViewCodes } from './cluster-networks.ts'
 import { param, readBodyJson, readFlag, sendJson, sendNothing } from './http/request-context.ts'
 import { checkNetworkFilters, matchesNetwork, matchesPrune } from './network-filters.ts'
@@ -80,6 +81,10 @@ export async function createNetwork(call: ClusterRequestContext): Promise<void> 
   const { list: ours, doubt } = await clusterNetworks(call)
   if (ours.some((network) => network.name === name)) throw doubt ?? nameTaken(name)
   if (!isClusterNetwork(body)) {
+    if (isRestricted(call)) {
+      const problem = `only an administrator can create the local network ${name}: use the driver overlay`
+      throw new CodedError('forbidden', problem)
+    }
     const facts = await engine.facts()
     const isUnchecked =
       facts !== undefined &&
@@ -252,7 +257,20 @@ async function findNetwork(call: ClusterRequestContext, scope: string): Promise<
     }
     if (only !== undefined) return only
   }
-  throw fault ?? doubt ?? new CodedError('not-found', `network ${term} not found`)
+  throw fault ?? doubt ?? notFound(call, term)
+}
+
+/** For the role `deploy`, the error is the same whether or not a network outside the stack exists. */
+function notFound(call: ClusterRequestContext, term: string): CodedError {
+  const [stack, grant] = [stackOf(call), `network:${term}`]
+  const isVisible =
+    stack === undefined ||
+    isId(term) ||
+    term.startsWith(`${stack}_`) ||
+    call.api.backend.stale().view.get('stack', stack)?.grants.includes(grant) === true
+  if (isVisible) return new CodedError('not-found', `network ${term} not found`)
+  const problem = `stack ${stack} is not allowed to use network ${term}; an administrator can allow it with: agent stack allow ${stack} ${shellWord(grant)}`
+  return new CodedError('forbidden', problem)
 }
 
 /**

@@ -2,14 +2,14 @@
 
 import { defined } from '../../core/base/defined.ts'
 import { hasCode } from '../../core/base/error.ts'
-import { record } from '../../core/base/loose-json.ts'
+import { list, record, text } from '../../core/base/loose-json.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { Node } from '../../core/object/node.ts'
 import { formatNode, parseNodeSpec } from '../../core/spec/node-json.ts'
 import { drainNotices } from '../../core/status/storage/drain-notices.ts'
 import { findNode, nodesOf, parseFilters } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
-import type { ClusterRequestContext } from './cluster-context.ts'
+import { type ClusterRequestContext, stackOf } from './cluster-context.ts'
 import {
   isOn,
   param,
@@ -57,7 +57,15 @@ function format(call: ClusterRequestContext, view: View, node: Node): unknown {
   // The response has the same value in two fields. UnavailablePorts is the current name. DeafPorts
   // is the former name, which clients from earlier releases still read.
   const fields = record(document)
-  return { ...fields, ...defined({ UnavailablePorts: fields['DeafPorts'] }) }
+  const ports =
+    fields['DeafPorts'] === undefined
+      ? undefined
+      : list(fields['DeafPorts']).filter(
+          (port) =>
+            stackOf(call) === undefined ||
+            view.named('service', text(record(port)['Service'])) !== undefined,
+        )
+  return { ...fields, ...defined({ DeafPorts: ports, UnavailablePorts: ports }) }
 }
 
 /** POST /nodes/{id}/update?version=N. */

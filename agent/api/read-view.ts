@@ -9,6 +9,8 @@ import { CodedError } from '../../core/base/error.ts'
 import type { View } from '../../core/store/view.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
 
+type Reader = Pick<ClusterRequestContext, 'api' | 'request' | 'response'>
+
 export const staleHeader = 'Skep-Stale'
 const waitedFor: readonly string[] = ['no-leader', 'timeout']
 
@@ -16,7 +18,7 @@ const waitedFor: readonly string[] = ['no-leader', 'timeout']
  * Returns the cluster state for a read-only route. Throws the errors of ControlApi.read. Throws
  * `unavailable` if the client sent `Skep-Read: strict` and only stale data is available.
  */
-export async function readView(call: ClusterRequestContext): Promise<View> {
+export async function readView(call: Reader): Promise<View> {
   return (await readKnown(call)).view
 }
 
@@ -28,7 +30,7 @@ export async function readKnown({
   api,
   request,
   response,
-}: ClusterRequestContext): Promise<{ readonly view: View; readonly doubt?: CodedError }> {
+}: Reader): Promise<{ readonly view: View; readonly doubt?: CodedError }> {
   try {
     return { view: await api.backend.read() }
   } catch (error) {

@@ -168,7 +168,7 @@ export const routes: readonly ClusterRoute[] = [
   // This is the former path of the route above. Clients from earlier releases still use the former
   // path.
   route('admin', 'POST /skep/alerts/{secret}/tell', lazy(alerts, 'sendTestAlert')),
-  route('read', 'GET /skep/hosts', lazy(hosts, 'listHosts')),
+  route('any', 'GET /skep/hosts', lazy(hosts, 'listHosts')),
   route('read', 'GET /skep/hosts/{name}', lazy(hosts, 'inspectHost')),
   route('admin', 'POST /skep/hosts/{name}/retry', lazy(hosts, 'retryHost')),
   route('read', 'GET /skep/host-ca', lazy(hosts, 'showHostRoot')),

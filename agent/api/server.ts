@@ -10,11 +10,13 @@ import type { Duplex } from 'node:stream'
 import { AssertionError } from '../../core/base/assert.ts'
 import { CodedError, formatError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import type { Author } from '../../core/object/delivery/author.ts'
 import { isOlder } from '../base/api-version.ts'
+import { socketBackend } from './access/authored.ts'
 import type { ControlApi } from './backend.ts'
-import type { ApiContext } from './cluster-context.ts'
+import type { ApiContext, Gate } from './cluster-context.ts'
 import { createEventLog } from './event-log.ts'
-import { createHttpListener } from './http/http-listener.ts'
+import { createHttpListener, type HttpListener } from './http/http-listener.ts'
 import { answerRequest, type Failure, type HttpApi, statusOf } from './http/request-handler.ts'
 import { checkPath, removeStale, setSocketPermissions } from './http/socket-file.ts'
 import { checkVersion, offeredVersion, pathOf, splitVersion } from './http/version.ts'
@@ -31,6 +33,11 @@ export interface ApiServer {
    * error.
    */
   readonly listen: () => Promise<void>
+  /**
+   * Serves the API on a connection with the author's rights, and resolves when the connection has
+   * closed. The connection is closed within a second after those rights have ended.
+   */
+  readonly serveScoped: (connection: Duplex, author: Author) => Promise<void>
   /**
    * Stops accepting connections, waits briefly for active requests, and then closes the remaining
    * connections.
@@ -61,31 +68,15 @@ const connectionsMax = 4_096
 /** How long `close` waits for active requests. */
 const closeGraceMs = 1_000
 
+const openGate: Gate = { findRoute: findClusterRoute, mayUseEngine: () => true }
+
 /** Creates the API server, which is inactive until `listen` is called. */
 export function createApiServer(options: ApiServerOptions): ApiServer {
   const engine = new EngineProxy(options.engineSocket)
   const events = createEventLog(options.backend)
   const remote = createRemoteContainers(options.backend, engine)
   const api: ApiContext = { backend: options.backend, engine, remote, events, log: options.log }
-  const http = httpApi(api)
-  const listener = createHttpListener({
-    settings: {
-      maxHeaderSize: headBytesMax,
-      headersTimeout: headTimeoutMs,
-      // Node's request timeout is disabled, because uploads to the engine (build, load, cp) may
-      // take hours. request-context.ts has its own timeout for the bodies that the agent reads
-      // itself.
-      requestTimeout: 0,
-      keepAliveTimeout: idleTimeoutMs,
-      shouldUpgradeCallback: ({ method = 'GET', url = '/' }) =>
-        isForEngine(method, pathOf(splitVersion(url).rest)),
-    },
-    connectionsMax,
-    answer: (request, response) => answerRequest(http, { request, response }),
-    upgrade: (request, client) => upgradeToEngine(api, request, client),
-    refuse: refuseBroken,
-    log: options.log,
-  })
+  const listener = createListener({ ...api, backend: socketBackend(api.backend) }, openGate)
   return {
     listen: async () => {
       checkPath(options.socketPath)
@@ -95,6 +86,10 @@ export function createApiServer(options: ApiServerOptions): ApiServer {
       events.start()
       void engine.facts()
     },
+    serveScoped: async (connection, author) => {
+      const { serveScoped } = await import('./access/scoped-server.ts')
+      await serveScoped({ api, createListener }, connection, author)
+    },
     close: async () => {
       events.stop()
       await listener.close(closeGraceMs)
@@ -102,9 +97,31 @@ export function createApiServer(options: ApiServerOptions): ApiServer {
   }
 }
 
-function httpApi(api: ApiContext): HttpApi<{ readonly api: ApiContext }> {
+function createListener(api: ApiContext, gate: Gate): HttpListener {
+  const http = httpApi(api, gate)
+  return createHttpListener({
+    settings: {
+      maxHeaderSize: headBytesMax,
+      headersTimeout: headTimeoutMs,
+      // Node's request timeout is disabled, because uploads to the engine (build, load, cp) may
+      // take hours. request-context.ts has its own timeout for the bodies that the agent reads
+      // itself.
+      requestTimeout: 0,
+      keepAliveTimeout: idleTimeoutMs,
+      shouldUpgradeCallback: ({ method = 'GET', url = '/' }) =>
+        gate.mayUseEngine() && isForEngine(method, pathOf(splitVersion(url).rest)),
+    },
+    connectionsMax,
+    answer: (request, response) => answerRequest(http, { request, response }),
+    upgrade: (request, client) => upgradeToEngine(api, request, client),
+    refuse: refuseBroken,
+    log: api.log,
+  })
+}
+
+function httpApi(api: ApiContext, gate: Gate): HttpApi<{ readonly api: ApiContext }> {
   return {
-    findRoute: findClusterRoute,
+    findRoute: gate.findRoute,
     shared: { api },
     negotiate: (asked) => negotiateVersion(api, asked),
     answerUnrouted: async (request, response) => {

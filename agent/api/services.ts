@@ -165,7 +165,12 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
   const rollback = parseRollback(call.query.get('rollback') ?? undefined)
   const spec = await withNetworkIds(call, view, parseServiceSpec(body))
   const registryAuth = readAuth(call)
-  const pinned = await pin(call, spec, registryAuth ?? service.registryAuth)
+  // The stored credentials must not be sent to another registry.
+  const [from, to] = [service.spec, spec].map(
+    ({ task }) => parseImage(task.container.image)?.domain,
+  )
+  const storedAuth = from === to ? service.registryAuth : undefined
+  const pinned = await pin(call, spec, registryAuth ?? storedAuth)
   const local = rollback ? undefined : await localImage(call, view, pinned.spec)
   const answer = await submitSpec(call, {
     type: 'service.update',

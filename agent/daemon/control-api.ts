@@ -159,7 +159,8 @@ export class LocalControlApi implements ControlApi {
     const answer = await node.submit(command)
     // Encrypt the keys before confirming that autolock is enabled, because the power could fail
     // right after the response.
-    if (command.type === 'cluster.update') await node.followLock()
+    const { type } = command.type === 'authored' ? command.command : command
+    if (type === 'cluster.update') await node.followLock()
     return answer
   }
 

@@ -7,7 +7,7 @@ import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
 import { watchKernelChanges } from '../../net/linux/netlink/kernel-changes.ts'
-import { createApiServer } from '../api/server.ts'
+import { type ApiServer, createApiServer } from '../api/server.ts'
 import { scrapeCluster } from '../api/skep/metrics.ts'
 import type { MetricsServer } from '../api/skep/metrics-server.ts'
 import type { Clock } from '../base/clock.ts'
@@ -139,6 +139,7 @@ async function startParts(
   })
   // A worker can ask for a verdict before the API exists.
   const api = Promise.withResolvers<LocalControlApi>()
+  const apiServer = Promise.withResolvers<ApiServer>()
   const local = new LocalNode({
     ...nodeOptions(options, { damages, embedded, files }),
     ...defined({ installation: options.installation }),
@@ -148,6 +149,7 @@ async function startParts(
       const { judgeCluster } = await import('../api/skep/overview-source.ts')
       return judgeCluster(await api.promise, workerId)
     },
+    serveScoped: async (...client) => (await apiServer.promise).serveScoped(...client),
   })
   await local.resume()
   sockets.start({ hasWorker: local.node !== undefined })
@@ -174,6 +176,7 @@ async function startParts(
     log,
   })
   await server.listen()
+  apiServer.resolve(server)
   await socketMounts.repair()
   metrics?.serve(() => scrapeCluster(backend))
   const stopTrimming = startTrimming({ clock })
@@ -256,7 +259,7 @@ function nodeOptions(
     readonly embedded: Embedded | undefined
     readonly files: DurableFiles
   },
-): Omit<NodeOptions, 'onApplied' | 'machine' | 'watchMachine' | 'judgeCluster'> {
+): Omit<NodeOptions, 'onApplied' | 'machine' | 'watchMachine' | 'judgeCluster' | 'serveScoped'> {
   const { stateDirectory, socketPath, engineSocket, markBit } = config
   const frozenPath = `${socketPath}.frozen`
   const volumeMemory = { path: join(stateDirectory, 'worker/volumes.json'), files, frozenPath }

@@ -1,7 +1,9 @@
 // Defines what a node receives at startup from the daemon and from its state directory.
 
+import type { Duplex } from 'node:stream'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import type { Author } from '../../core/object/delivery/author.ts'
 import type { MachineState } from '../../core/object/node.ts'
 import type { Verdict } from '../../core/status/condition.ts'
 import type { Applied } from '../../core/store/change.ts'
@@ -49,6 +51,11 @@ export interface NodeOptions {
   readonly watchMachine: (listener: () => void) => () => void
   /** On a manager, computes the verdict on the cluster for a worker's `agent status`. */
   readonly judgeCluster: (workerId: NodeId) => Promise<Verdict>
+  /**
+   * Serves the API on a connection with the author's rights, until the connection closes or those
+   * rights end.
+   */
+  readonly serveScoped: (connection: Duplex, author: Author) => Promise<void>
   /** The installed executable, which an upgrade replaces. Without it, the node ignores upgrades. */
   readonly installation?: Installation
   /** Receives reports of unreadable files. */

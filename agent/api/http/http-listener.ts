@@ -21,6 +21,8 @@ export interface HttpListener {
    * `unavailable` with the system's error.
    */
   readonly listen: (at: string | HostPort) => Promise<void>
+  /** Serves a connection that the caller has opened, and that the caller must close. */
+  readonly accept: (connection: Duplex) => void
   /**
    * Stops accepting connections, and closes the remaining ones after `graceMs`. Node removes the
    * socket file.
@@ -103,6 +105,7 @@ export function createHttpListener(options: HttpListenerOptions): HttpListener {
         })
         process.umask(mask)
       }),
+    accept: (connection) => void server.emit('connection', connection),
     close: (graceMs) =>
       new Promise((resolve) => {
         if (!server.listening) return resolve()

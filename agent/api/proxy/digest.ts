@@ -94,7 +94,7 @@ export async function inspectLocalImage(
  * Appends ":latest" if the image has no tag. A colon before the last slash introduces a port, not a
  * tag.
  */
-function withTag(image: string): string {
+export function withTag(image: string): string {
   return image.slice(image.lastIndexOf('/') + 1).includes(':') ? image : `${image}:latest`
 }
 

@@ -4,7 +4,7 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import { record, text, texts } from '../../../core/base/loose-json.ts'
-import type { ClusterRequestContext } from '../cluster-context.ts'
+import { type ClusterRequestContext, isRestricted } from '../cluster-context.ts'
 import { type EngineAnswer, engineErrorOf } from './engine.ts'
 
 /**
@@ -28,7 +28,8 @@ export interface EngineNetwork {
 const pruneTimeoutMs = 60_000
 
 /**
- * Lists the engine's networks that match the filters. The list is empty if there is no engine.
+ * Lists the engine's networks that match the filters. The list is empty if there is no engine, or if
+ * the client is not an administrator.
  * Networks that belong to Docker's own Swarm mode are omitted. If they were listed, a Skep stack
  * would use the networks of a Docker Swarm stack with the same name. Throws `unavailable`.
  */
@@ -37,7 +38,7 @@ export async function engineNetworks(
   filters: string,
 ): Promise<readonly EngineNetwork[]> {
   const { engine } = call.api
-  if (engine.socketPath === undefined) return []
+  if (engine.socketPath === undefined || isRestricted(call)) return []
   const answer = await engine.json(call, { path: '/networks', filters })
   const all = checked(answer, Array.isArray).map(record)
   const local = all.filter((json) => json['Scope'] !== 'swarm')

@@ -31,7 +31,8 @@ import { checkFilters, parseFilters } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
 import { holdsCopy } from '../../../core/store/volume-groups.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
-import type { ClusterRequestContext } from '../cluster-context.ts'
+import { maySeeStorage } from '../access/stack-view.ts'
+import { type ClusterRequestContext, isRestricted, stackOf } from '../cluster-context.ts'
 import { isOn, param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import {
   type EngineAnswer,
@@ -200,7 +201,12 @@ export async function listClusterVolumes(call: ClusterRequestContext): Promise<v
     const lost = lostVolumes(view, member, { found: answers.get(member), filters })
     return [...used, ...lost].map((volume) => withStorage(call, { view, member }, volume))
   })
-  sendJson(call, 200, { Volumes: rows, Missed: missed, UnavailableNodes: missed })
+  const stack = stackOf(call)
+  const Volumes = rows
+    .filter(({ Name }) => stack === undefined || (view && maySeeStorage(view, stack, text(Name))))
+    // The options of a volume may contain the password of a file server.
+    .map((volume) => (isRestricted(call) ? { ...volume, Options: null } : volume))
+  sendJson(call, 200, { Volumes, Missed: missed, UnavailableNodes: missed })
 }
 
 /** Handles GET /skep/volumes/{name}, with one entry for each node that has the volume. */

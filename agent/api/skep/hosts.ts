@@ -6,6 +6,7 @@ import { record } from '../../../core/base/loose-json.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
 import { clusterWithRoot } from '../../../core/command/host-root.ts'
 import { nextRootGeneration } from '../../../core/object/cluster.ts'
+import { belongsTo } from '../../../core/object/delivery/stack.ts'
 import { parseHostName } from '../../../core/object/host-labels.ts'
 import type { Service } from '../../../core/object/service.ts'
 import { type Host, hostsOf } from '../../../core/store/hosts.ts'
@@ -18,7 +19,7 @@ import {
   readSwitch,
 } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
-import type { ClusterRequestContext } from '../cluster-context.ts'
+import { type ClusterRequestContext, stackOf, unscoped } from '../cluster-context.ts'
 import { param, readJson, sendJson, sendWarnings } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 import { formatHost, formatWarnings, type HostJson, hasProblem } from './host-json.ts'
@@ -31,10 +32,13 @@ export async function listHosts(call: ClusterRequestContext): Promise<void> {
   const filters = parseFilters(call.query.get('filters') ?? undefined)
   checkFilters(filters, ['name', 'service', 'problem', 'trouble'])
   const wantsTrouble = readSwitch(filters, 'problem') ?? readSwitch(filters, 'trouble')
-  const view = await readView(call)
+  // The certificate of a stack's host name may depend on secrets and wildcards outside the stack.
+  const view = await readView({ ...call, api: unscoped(call.api) })
+  const stack = stackOf(call)
   const nowMs = call.api.backend.nowMs()
   const isAsked = ({ id, spec }: Service): boolean =>
-    matchesExactly(filters, 'service', id) || matchesExactly(filters, 'service', spec.name)
+    (stack === undefined || belongsTo(spec, stack)) &&
+    (matchesExactly(filters, 'service', id) || matchesExactly(filters, 'service', spec.name))
   const Hosts = [...hostsOf(view).values()]
     .map((host) => ({ ...host, routes: host.routes.filter(({ service }) => isAsked(service)) }))
     .filter(({ routes }) => routes.length > 0)

@@ -24,7 +24,8 @@ import { parseServiceSpec } from '../../../core/spec/service-json.ts'
 import { validateService } from '../../../core/spec/validate-service.ts'
 import { allManagersSupport } from '../../../core/store/level.ts'
 import type { View } from '../../../core/store/view.ts'
-import type { ClusterRequestContext } from '../cluster-context.ts'
+import { maySeeStorage } from '../access/stack-view.ts'
+import { type ClusterRequestContext, stackOf } from '../cluster-context.ts'
 import { readJson, sendJson } from '../http/request-context.ts'
 
 /**
@@ -122,7 +123,7 @@ export async function findPaths(call: ClusterRequestContext): Promise<void> {
   const describe = async (node: Node, at: number): Promise<unknown> => {
     const { id, description, status } = node
     const isAsked = at < nodesMax && status.state === 'ready' && description?.paths !== undefined
-    const questions = isAsked ? [...new Set([...paths, ...pathsToCheck(tasks, node)])] : []
+    const questions = isAsked ? visible(call, view, [...paths, ...pathsToCheck(tasks, node)]) : []
     const found: FoundPath[] = []
     for (let from = 0; from === found.length && from < questions.length; from += questionPathsMax) {
       found.push(...(await askNode(call, id, questions.slice(from, from + questionPathsMax))))
@@ -186,7 +187,7 @@ async function findProblems(
   const known = view.all('node')
   const questions = known
     .filter((node) => isAvailable(node) && node.description?.paths !== undefined)
-    .map((node) => ({ id: node.id, paths: pathsToCheck(all, node) }))
+    .map((node) => ({ id: node.id, paths: visible(call, view, pathsToCheck(all, node)) }))
     .filter(({ paths }) => paths.length > 0)
     .slice(0, nodesMax)
   const answers = new Map(
@@ -201,6 +202,18 @@ async function findProblems(
     return description === undefined ? node : { ...node, description: { ...description, paths } }
   })
   return trials.map(({ tasks, before }) => findPlacementProblem(view, tasks, { nodes, before }))
+}
+
+/** Returns each path once. Nodes are not asked about paths outside the grants of a stack. */
+function visible(
+  call: ClusterRequestContext,
+  view: View,
+  paths: readonly string[],
+): readonly string[] {
+  const stack = stackOf(call)
+  return [...new Set(paths)].filter(
+    (path) => stack === undefined || maySeeStorage(view, stack, path),
+  )
 }
 
 /** Returns the node's valid answers to the question, or none if the node does not respond. */

@@ -3,13 +3,17 @@
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
-import { createApiServer } from '../../../agent/api/server.ts'
+import { type ApiServer, createApiServer } from '../../../agent/api/server.ts'
 import { asId, type NodeId } from '../../../core/base/id.ts'
+import type { LogFields } from '../../../core/base/log-record.ts'
 import { type Answer, request } from '../../support/unix-http.ts'
 import { createMemoryBackend, type MemoryBackend } from './memory-backend.ts'
 
 export interface TestApi {
   readonly backend: MemoryBackend
+  readonly server: ApiServer
+  /** The events that the server has logged, with their fields. */
+  readonly logged: readonly LogFields[]
   readonly socket: string
   readonly directory: string
   readonly ask: (method: string, path: string, body?: unknown, headers?: Headers) => Promise<Answer>
@@ -28,17 +32,20 @@ export async function startApi(options: { engineSocket?: string } = {}): Promise
   const directory = mkdtempSync(join(tmpdir(), 'skep-api-'))
   const socket = join(directory, 'agent.sock')
   const backend = createMemoryBackend()
+  const logged: LogFields[] = []
   const server = createApiServer({
     backend,
     engineSocket: options.engineSocket,
     socketPath: socket,
-    log: () => {},
+    log: (_level, event, fields) => void logged.push({ ...fields, event }),
   })
   await server.listen()
   const ask = (method: string, path: string, body?: unknown, headers: Headers = {}) =>
     request({ socket, method, path, body, headers, timeoutMs: 10_000 })
   return {
     backend,
+    server,
+    logged,
     socket,
     directory,
     ask,
