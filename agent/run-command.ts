@@ -9,6 +9,9 @@ import { processIo } from './cli/process-io.ts'
  * Runs a command line and resolves with the exit code. `args` does not include the program name.
  */
 export function runCommand(args: readonly string[]): Promise<number> {
+  if (args[0] === '__deploy-revision') {
+    return import('./local/revision/child.ts').then(({ runChild }) => runChild())
+  }
   const io = processIo({
     now: systemClock.nowMs,
     sleep: (ms, signal) => systemClock.sleep(ms, signal).catch(() => undefined),

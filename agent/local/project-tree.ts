@@ -13,7 +13,7 @@ import {
 import { isWithin } from '../../core/object/task-storage.ts'
 
 /** The files that only keep an empty directory in a repository, or that a desktop leaves behind. */
-const placeholders = ['.gitkeep', '.keep', '.gitignore', '.DS_Store']
+export const placeholders = ['.gitkeep', '.keep', '.gitignore', '.DS_Store']
 
 export function kindAt(path: string): LocalKind {
   try {

@@ -46,9 +46,12 @@ export interface SentMount {
 
 export function sentFiles({ files }: LocalTree, mount: SentMount): readonly SentFile[] {
   const { stack, name, path, target, digest } = mount
+  // A name has at most 64 characters, and a deploy key can create it only with the stack's prefix.
+  const prefix = stack.slice(0, 47)
+  const wordLength = Math.min(20, 47 - prefix.length)
   return files.map((file) => {
     const whole = `${name}${file.path}`
-    const word = (whole.split('/').at(-1) ?? '').replace(/[^a-z0-9]+/gi, '-').slice(0, 20)
+    const word = (whole.split('/').at(-1) ?? '').replace(/[^a-z0-9]+/gi, '-').slice(0, wordLength)
     const key = `file-${word}-${digest(`${stack} ${whole}`).slice(0, 10)}`
     // A config cannot be empty, but a template can expand to nothing.
     const content =
@@ -57,8 +60,7 @@ export function sentFiles({ files }: LocalTree, mount: SentMount): readonly Sent
         : { file: `${path}${file.path}` }
     return {
       kind: kindOfFile(file),
-      // The name leaves room for the digest of a later version.
-      object: { name: `${stack.slice(0, 16)}_${key}`, ...content },
+      object: { name: `${prefix}_${key}`, ...content },
       reference: {
         source: key,
         target: `${target}${file.path}`,

@@ -1,0 +1,42 @@
+// The child process that agent/delivery/git/deploy-revision.ts starts. It reads its job from standard
+// input, downloads the revision, runs the step, and reports the result.
+
+import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
+import { systemClock } from '../../base/clock.ts'
+import { Channel } from '../../delivery/git/channel.ts'
+import type { RevisionJob, RevisionResult, SourceContext } from '../../delivery/git/contracts.ts'
+import { type Entry, fetchCommit } from '../../delivery/git/fetch-commit.ts'
+import { runStep } from './steps.ts'
+
+type Job = RevisionJob & Pick<SourceContext, 'settings'>
+
+/** Never returns, because the daemon ends the process after it has read the result. */
+export async function runChild(): Promise<never> {
+  const channel = new Channel(process.stdout)
+  for await (const job of channel.read(process.stdin)) {
+    // The job needs no validation, because the daemon runs the same executable.
+    runJob(job as Job, channel)
+      .catch((error: unknown): RevisionResult => ({ type: 'interrupted', reason: reasonOf(error) }))
+      .then((value) => channel.send({ type: 'value', value }))
+  }
+  // The input ends early only if the daemon has died.
+  process.exit(1)
+}
+
+async function runJob(job: Job, channel: Channel): Promise<RevisionResult> {
+  const context = {
+    settings: job.settings,
+    clock: systemClock,
+    signal: new AbortController().signal,
+  }
+  let root: Entry
+  try {
+    root = await fetchCommit(job.source, job.revision, job.auth, context)
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    const { message: reason, detail } = error
+    if (hasCode(error, 'too-large')) return { type: 'refused', reason, missingGrants: [] }
+    return { type: detail['isGone'] === true ? 'gone' : 'unreachable', reason }
+  }
+  return await runStep(job, root, async () => channel.open())
+}

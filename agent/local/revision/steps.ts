@@ -1,0 +1,125 @@
+// Previews, deploys or prunes a stack from the files of a revision, with the code of `stack diff` and
+// `stack deploy`.
+
+import type { Duplex } from 'node:stream'
+import { equal } from '../../../core/base/equal.ts'
+import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { sanitizeLines } from '../../../core/base/text.ts'
+import { formatGrants, missingGrants } from '../../../core/command/access/grants.ts'
+import { scopedName } from '../../../core/compose/stack-json.ts'
+import { ApiClient, type ApiRequest, daemonPrefix } from '../../cli/api.ts'
+import type { HttpResponse } from '../../cli/client/unix-http.ts'
+import { type CommandContext, messageOf } from '../../cli/command.ts'
+import { flagValues } from '../../cli/flags/flags.ts'
+import { loadFiles } from '../../cli/stacks/compose-files.ts'
+import { stackCommands } from '../../cli/stacks/stack-commands.ts'
+import { deployStack } from '../../cli/stacks/stack-deploy.ts'
+import { diffStack } from '../../cli/stacks/stack-diff.ts'
+import { stackServices } from '../../cli/stacks/stack-list.ts'
+import type { RevisionJob, RevisionResult } from '../../delivery/git/contracts.ts'
+import { type Entry, singleFileName } from '../../delivery/git/fetch-commit.ts'
+import { checkRevision } from './revision-check.ts'
+import { revisionIo } from './revision-io.ts'
+
+const outputCharactersMax = 100_000
+const reasonCharactersMax = 1000
+
+export async function runStep(
+  job: RevisionJob,
+  root: Entry,
+  open: () => Promise<Duplex>,
+): Promise<RevisionResult> {
+  const { stack, source, step } = job
+  // The manager is asked which nodes have this path, so the path lies in the stack's own directory.
+  const directory = `/var/lib/skep-projects/${stack}/repository`
+  const shown = (text: string): string =>
+    sanitizeLines(text.replaceAll(`${directory}/`, '').replaceAll(daemonPrefix, ''))
+  let output = ''
+  const io = revisionIo({ root, directory }, source.env, (text) => {
+    if (output.length <= outputCharactersMax) output += Buffer.from(text).toString()
+  })
+  const api = new WatchedClient('source', { type: 'stream', open })
+  const context = { io, api, path: 'agent stack deploy', args: [stack], flags: flagsOf(job) }
+  const before = await specsOf(context, stack)
+  const findChanged = async (): Promise<string[]> => {
+    const after = await specsOf(context, stack)
+    const names = new Set([...before.keys(), ...after.keys()])
+    return [...names].filter((name) => !equal(before.get(name), after.get(name))).sort()
+  }
+  try {
+    if (step.type === 'prune') await prune(context)
+    else {
+      const needs = await checkRevision(context)
+      if (step.type === 'preview') {
+        output = ''
+        await diffStack(context)
+        const grants = missingGrants(needs, [])
+        // `stack follow` has no flag --rules.
+        const diff = shown(cut(output, outputCharactersMax)).replace(/ Use --rules .*/, '')
+        return { type: 'previewed', diff, grants }
+      }
+      const missing = missingGrants(needs, step.grants)
+      if (missing.length > 0) {
+        const reason = `it needs ${cut(formatGrants(missing), 500)}, which stack ${stack} may not use`
+        return { type: 'refused', reason, missingGrants: missing }
+      }
+      await deployStack(context)
+    }
+    return { type: 'deployed', changed: await findChanged() }
+  } catch (error) {
+    const reason = cut(shown(messageOf(error)).replace(/\s*\n\s*/g, '; '), reasonCharactersMax)
+    if (api.hasFailed) return { type: 'interrupted', reason }
+    const changed = step.type === 'preview' ? [] : await findChanged()
+    if (changed.length > 0) return { type: 'failed', reason, changed }
+    return { type: 'refused', reason, missingGrants: [] }
+  }
+}
+
+function flagsOf({ source: { files } }: RevisionJob): CommandContext['flags'] {
+  // The flag's value is a comma-separated list, and "-" would mean standard input.
+  const paths = (files.length === 0 ? [singleFileName] : files).map(
+    (path) => `"${path.replace(/^-$/, './-').replaceAll('"', '""')}"`,
+  )
+  // A repeated step, or the return to an earlier revision, must not pick up a tag that has moved.
+  const given = { 'compose-file': paths, 'resolve-image': ['changed'] }
+  return flagValues(
+    stackCommands.find(({ name }) => name === 'deploy')?.flags ?? [],
+    new Map(Object.entries(given)),
+  )
+}
+
+async function specsOf({ api }: CommandContext, stack: string): Promise<Map<string, unknown>> {
+  return new Map(
+    (await stackServices(api, stack)).map(({ Spec: spec }) => [spec?.Name ?? '', spec]),
+  )
+}
+
+async function prune(context: CommandContext): Promise<void> {
+  const options = { isInterpolating: true, isForCluster: true }
+  const { stack, file, leftOut } = await loadFiles(context, options)
+  const wanted = [...Object.keys(file.services), ...leftOut].map((key) => scopedName(stack, key))
+  for (const { ID: id, Spec: spec } of await stackServices(context.api, stack)) {
+    if (!wanted.includes(spec?.Name ?? '')) await context.api.delete(`/services/${id}`)
+  }
+}
+
+function cut(text: string, charactersMax: number): string {
+  return text.length > charactersMax ? `${text.slice(0, charactersMax - 3)}...` : text
+}
+
+/** Remembers whether the latest request failed for a reason that is not the revision's fault. */
+class WatchedClient extends ApiClient {
+  hasFailed = false
+
+  override async stream(method: string, path: string, request?: ApiRequest): Promise<HttpResponse> {
+    this.hasFailed = false
+    try {
+      return await super.stream(method, path, request)
+    } catch (error) {
+      const isRefusal = hasCode(error, 'bad-request', 'not-found', 'conflict', 'not-supported')
+      const isEnded = error instanceof CodedError && error.detail['status'] === 401
+      this.hasFailed = !isRefusal || isEnded
+      throw error
+    }
+  }
+}
