@@ -14,7 +14,7 @@ import type { RevisionOptions, RevisionResult } from './contracts.ts'
 
 /** The download may take half of this time. */
 const timeoutMs = 600_000
-/** The largest commit needs about half of this memory. */
+/** The largest commit needs about two thirds of this memory. */
 const memoryBytesMax = 384 * 2 ** 20
 const memoryIntervalMs = 100
 /** The child inherits only the variables with which it finds libraries and CA certificates. */

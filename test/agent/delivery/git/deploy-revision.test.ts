@@ -3,7 +3,7 @@
 import { readFileSync, writeFileSync } from 'node:fs'
 import { connect } from 'node:net'
 import { join } from 'node:path'
-import { type Duplex, duplexPair } from 'node:stream'
+import { type Duplex, duplexPair, Readable } from 'node:stream'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
 import type { RevisionOptions, RevisionStep } from '../../../../agent/delivery/git/contracts.ts'
@@ -12,6 +12,7 @@ import { fetchCommit } from '../../../../agent/delivery/git/fetch-commit.ts'
 import { readRef } from '../../../../agent/delivery/git/read-ref.ts'
 import { runStep } from '../../../../agent/local/revision/steps.ts'
 import { CodedError } from '../../../../core/base/error.ts'
+import { reportedFeatures } from '../../../../core/schedule/features.ts'
 import { type Changes, createRepository, startGitServer } from '../../../support/git-server.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 import { waitFor } from '../../../support/wait.ts'
@@ -39,7 +40,10 @@ async function open(t: Test, stack = 'shop') {
   t.teardown(server.close)
   const api = await startCluster()
   t.teardown(api.close)
-  await learnLevel(api, 4)
+  const id = await learnLevel(api, 4)
+  const known = api.backend.stale().view.get('node', id).description
+  const description = { ...known, engine: { ...known.engine, plugins: reportedFeatures('docker') } }
+  await api.backend.submit({ type: 'node.describe', id, address: '127.0.0.1', description })
   const { commit } = createRepository(directory, 'shop')
   const source = { url: server.url('shop'), files: ['site/compose.yml'], env: { SITE: 'berlin' } }
   const sent: Buffer[] = []
@@ -259,4 +263,17 @@ t.test('the child process ends at the time limit and when the signal aborts', as
     { what: 'the end of the child processes', timeoutMs: 20_000 },
     async () => children() === '',
   )
+})
+
+t.test('the child process is ended when it needs too much memory', async (t) => {
+  const { commit, run } = await open(t)
+  function* endless(): Generator<string | Buffer> {
+    yield `HTTP/1.1 200 OK\r\nApi-Version: 1.41\r\nContent-Length: ${2 ** 30}\r\n\r\n`
+    for (let count = 0; count < 1024; count++) yield Buffer.alloc(2 ** 20)
+  }
+  const connect = (connection: Duplex) => Readable.from(endless()).pipe(connection)
+  t.match(await run(commit({}), deploy(), { connect }), {
+    type: 'interrupted',
+    reason: /more than 384 MiB/,
+  })
 })
