@@ -153,11 +153,11 @@ function checkGrants(subject: string, needs: readonly string[], { view, stack }:
  */
 function dropLogins(draft: Draft, { before, after }: Edit, command: Command): readonly string[] {
   if (before?.kind !== 'service' || after?.kind !== 'service') return []
+  if (command.type !== 'service.update') return []
   const registryOf = ({ task }: ServiceSpec): string | undefined =>
     parseImage(task.container.image)?.domain
   if (specsOf(after).every((spec) => registryOf(spec) === registryOf(before.spec))) return []
-  const isSent =
-    command.type === 'service.update' && !command.rollback && command.registryAuth !== undefined
+  const isSent = !command.rollback && command.registryAuth !== undefined
   const { registryAuth, previousRegistryAuth, ...rest } = after
   if ((registryAuth ?? previousRegistryAuth) === undefined) return []
   draft.put<Service>(isSent && registryAuth !== undefined ? { ...rest, registryAuth } : rest)

@@ -38,13 +38,7 @@ import { free, isOwnName, type Rule, type Scope, type ServiceScope } from './sco
 /** Returns the grants that the service needs. Throws `invalid-argument` if a label is invalid. */
 export function serviceNeeds(spec: ServiceSpec, { view, stack }: Scope): readonly Grant[] {
   const scope = { view, stack, spec }
-  // A service that joins the network of another service reaches all networks of that service.
-  const owner = view.named('service', networkOwnerOf(spec.labels) ?? '')?.spec
-  const joined = owner !== undefined && belongsTo(owner, stack) ? owner.task.networks : []
-  return [
-    ...needsOf(serviceRules, spec, scope),
-    ...joined.flatMap((each) => attachmentNeeds(each.target, scope)),
-  ]
+  return [...needsOf(serviceRules, spec, scope), ...joinedNeeds(scope)]
 }
 
 export function networkNeeds(spec: NetworkSpec): readonly Grant[] {
@@ -250,6 +244,14 @@ function attachmentNeeds(target: string, scope: Scope): readonly Grant[] {
   if (isNodeNetwork(target)) return when(target === 'host', 'network:host')
   const name = scope.view.get('network', target)?.spec.name ?? (isId(target) ? undefined : target)
   return when(name !== undefined && !isOwnName(scope, 'network', name), `network:${name}`)
+}
+
+/** A service that joins the network of another service reaches whatever that service reaches. */
+function joinedNeeds(scope: ServiceScope): readonly Grant[] {
+  const owner = scope.view.named('service', networkOwnerOf(scope.spec.labels) ?? '')?.spec
+  if (owner === undefined || !belongsTo(owner, scope.stack)) return []
+  if (networkOwnerOf(owner.labels) !== undefined) return [`network-of:${owner.name}`]
+  return owner.task.networks.flatMap(({ target }) => attachmentNeeds(target, scope))
 }
 
 /** On a network that other stacks use, a DNS name could attract the traffic of their services. */
