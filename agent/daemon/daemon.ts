@@ -278,6 +278,7 @@ function nodeOptions(
       advertise: config.advertiseAddress,
       given: config.given,
     },
+    registries: config.registries,
     filesDirectory: join(dirname(socketPath), 'tasks'),
     makeExecutor: (nodeId, files, neighbors) =>
       embedded?.makeExecutor(nodeId, { files, neighbors, volumeMemory }) ??

@@ -8,6 +8,7 @@ import type { MachineState } from '../../core/object/node.ts'
 import type { Verdict } from '../../core/status/condition.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { Clock } from '../base/clock.ts'
+import type { RegistrySettings } from '../base/registry-settings.ts'
 import type { Executor } from '../containers/executor.ts'
 import type { LocalImages, Neighbors } from '../containers/neighbor-images.ts'
 import type { TaskFiles } from '../containers/task-container.ts'
@@ -37,6 +38,7 @@ export interface NodeOptions {
   /** The directory in which the tmpfs for secrets and configs is mounted. */
   readonly filesDirectory: string
   readonly makeExecutor: (nodeId: NodeId, files: TaskFiles, neighbors: Neighbors) => Executor
+  readonly registries: RegistrySettings
   /** The local images, which other nodes may fetch. */
   readonly images: LocalImages
   /**

@@ -62,6 +62,11 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
   },
   cluster: undefined,
   update: { delayMs: 0, over: 'no longer has a paused update', was: 'had a paused update' },
+  'image-update': {
+    delayMs: 0,
+    over: 'no longer reports this failed automatic update',
+    was: 'had a failed automatic update',
+  },
   upgrade: {
     delayMs: 0,
     sentenceSubject: 'The upgrade',

@@ -10,12 +10,14 @@ import { CodedError } from '../base/error.ts'
 import { makeId, type ServiceId } from '../base/id.ts'
 import { formatTime } from '../base/time.ts'
 import { findCycle } from '../control/dependencies.ts'
+import { withImageRollback } from '../control/image-rollback.ts'
 import { newJob } from '../control/jobs.ts'
 import { isHealthy, putSpec } from '../control/spec-change.ts'
+import { imagePolicyLabel, imageScheduleLabel } from '../object/delivery/image-policy.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
 import { namespacesLabel, networkOfLabel } from '../object/host-access.ts'
 import { addressLabel } from '../object/labels/fixed-address.ts'
-import { domainNameLabel, linksLabel } from '../object/name-scope.ts'
+import { domainNameLabel, linksLabel, namespaceLabel } from '../object/name-scope.ts'
 import { nextRunDateMs, scheduleLabel } from '../object/schedule.ts'
 import type { JobStatus, Service, ServiceSpec } from '../object/service.ts'
 import {
@@ -28,6 +30,7 @@ import { pinLabel, staysWithData } from '../object/volume.ts'
 import { openingWarnings, portsLabel, portsOf } from '../spec/bound-ports.ts'
 import { isNodeKey } from '../spec/constraint.ts'
 import { cdiDevicesLabel, deviceRulesLabel } from '../spec/hardware.ts'
+import { imagePolicyObstacle } from '../spec/image-policy.ts'
 import { validateReferences } from '../spec/references.ts'
 import { makeServiceName } from '../spec/service-name.ts'
 import { checkSupported } from '../spec/supported.ts'
@@ -60,6 +63,7 @@ const levelOfLabel: Readonly<Record<string, number>> = {
   [deviceRulesLabel]: 4,
   [networkOfLabel]: 4,
   [namespacesLabel]: 4,
+  [imagePolicyLabel]: 4,
   ...Object.fromEntries(storageLabels.map((label) => [label, 4])),
 }
 
@@ -96,7 +100,11 @@ export function createService(
 function warningsOf(draft: Draft, spec: ServiceSpec, job?: JobStatus): readonly string[] {
   const next = job && nextRunDateMs(job)
   const preferences = spec.task.placement?.preferences ?? []
+  const obstacle = imagePolicyObstacle(spec)
   return [
+    ...(obstacle === undefined
+      ? []
+      : [`Service ${spec.name} is not updated automatically, because ${obstacle}.`]),
     ...(next === undefined
       ? []
       : [`Service ${spec.name} has a schedule and first runs at ${formatTime(next)}.`]),
@@ -138,6 +146,7 @@ export function updateService(
   const healthySpec = isHealthy(service, draft.tasksOfService(service.id), draft.nowMs)
     ? service.spec
     : service.healthySpec
+  const isFollowed = draft.get('stack', spec.labels[namespaceLabel] ?? '')?.source !== undefined
   putSpec(draft, {
     service: {
       ...service,
@@ -149,6 +158,7 @@ export function updateService(
     },
     spec,
     previousSpec: service.spec,
+    unattended: isFollowed ? 'stack' : undefined,
   })
   const warnings = [...warningsOf(draft, spec), ...openingWarnings(service.spec, spec)]
   return { id: service.id, warnings }
@@ -194,7 +204,7 @@ function rollBack(draft: Draft, service: Service): CommandAnswer {
   const { registryAuth: auth, previousRegistryAuth: registryAuth = auth, previousSpec } = service
   const rolled = putSpec(draft, {
     service: {
-      ...service,
+      ...withImageRollback(service, { target: previousSpec, isRejected: true }),
       ...defined({ registryAuth, previousRegistryAuth: auth }),
     },
     spec: previousSpec,
@@ -279,7 +289,7 @@ function checkName(draft: Draft, name: string): void {
   )
 }
 
-function serviceOf(draft: Draft, id: ServiceId): Service {
+export function serviceOf(draft: Draft, id: ServiceId): Service {
   const service = draft.get('service', id)
   if (service === undefined) throw new CodedError('not-found', `service ${id} not found`)
   return service
@@ -308,7 +318,7 @@ function checkLabelLevels(draft: Draft, { labels }: ServiceSpec): void {
 }
 
 function checkTimeZone(draft: Draft, { labels }: ServiceSpec): void {
-  for (const label of [scheduleLabel, backupScheduleLabel, backupVerifyLabel]) {
+  for (const label of [scheduleLabel, backupScheduleLabel, backupVerifyLabel, imageScheduleLabel]) {
     const zone = labels[label] ? parseCron(labels[label]).zone : undefined
     if (typeof zone !== 'string') continue
     if (draft.zoneOffset(zone, draft.nowMs) === undefined) {

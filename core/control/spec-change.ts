@@ -5,7 +5,6 @@ import { allocatePorts } from '../allocate/ports.ts'
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { nsPerMs } from '../base/time.ts'
-import { fullUpdate } from '../object/defaults.ts'
 import { hasHostLabel, isHostLabel } from '../object/host-labels.ts'
 import { guardLabels } from '../object/labels/host-middleware.ts'
 import type { Service, ServiceSpec, UpdateStatus } from '../object/service.ts'
@@ -15,6 +14,7 @@ import type { Draft } from '../store/draft.ts'
 import { findTakenRoute } from '../store/hosts.ts'
 import { changedJob } from './jobs.ts'
 import { isDirty, isTaskChange, slotsOf } from './slots.ts'
+import { forwardConfigOf } from './update-settings.ts'
 
 /** Stores a new spec. The update controller notices the change through `specVersion`. */
 export function putSpec(
@@ -23,10 +23,20 @@ export function putSpec(
     readonly service: Service
     readonly spec: ServiceSpec
     readonly previousSpec: ServiceSpec | undefined
+    readonly unattended?: Service['unattended']
   },
 ): Service {
   const { service, spec, previousSpec } = change
-  const { previousSpec: _before, updateStatus: _status, ...rest } = service
+  const { previousSpec: _before, updateStatus, unattended, ...rest } = service
+  // Keep the status of an unfinished update if the change affects no existing task, for example
+  // if only labels or the replica count change. The status of a finished update is cleared,
+  // because waiting clients would mistake that status for the result of this change. The status
+  // of a paused update is also cleared if the spec is identical, because Docker users resume an
+  // update by sending the same spec again.
+  const isContinued =
+    !isTaskChange(service.spec, spec) &&
+    isOpen(updateStatus) &&
+    !(/paused$/.test(updateStatus.state) && equal(service.spec, spec))
   return draft.put<Service>({
     ...rest,
     spec,
@@ -45,16 +55,7 @@ export function putSpec(
       }),
     },
     ...defined({ previousSpec }),
-    // Keep the status of an unfinished update if the change affects no existing task, for example
-    // if only labels or the replica count change. The status of a finished update is cleared,
-    // because waiting clients would mistake that status for the result of this change. The status
-    // of a paused update is also cleared if the spec is identical, because Docker users resume an
-    // update by sending the same spec again.
-    ...(!isTaskChange(service.spec, spec) &&
-    isOpen(service.updateStatus) &&
-    !(/paused$/.test(service.updateStatus.state) && equal(service.spec, spec))
-      ? { updateStatus: service.updateStatus }
-      : {}),
+    ...defined(isContinued ? { updateStatus, unattended } : { unattended: change.unattended }),
   })
 }
 
@@ -112,7 +113,7 @@ function isOpen(status: UpdateStatus | undefined): status is UpdateStatus {
  * spec a safe rollback target.
  */
 export function isHealthy(service: Service, tasks: readonly Task[], nowMs: number): boolean {
-  const { monitorNs } = fullUpdate(service.spec.update)
+  const { monitorNs } = forwardConfigOf(service)
   const slots = slotsOf(tasks)
   return (
     slots.length > 0 &&

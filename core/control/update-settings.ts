@@ -1,6 +1,6 @@
 // Derives the order and timing with which a service's tasks are replaced and monitored.
 
-import { nsPerMs } from '../base/time.ts'
+import { minuteMs, nsPerMs } from '../base/time.ts'
 import { fullUpdate } from '../object/defaults.ts'
 import { fixedAddressesOf } from '../object/labels/fixed-address.ts'
 import { isLeased } from '../object/lease.ts'
@@ -15,7 +15,23 @@ import { excusedDelayMs } from './restart.ts'
  */
 export function updateConfigOf(service: Service): Required<UpdateConfig> {
   const isRollback = /^rollback_(started|paused)$/.test(service.updateStatus?.state ?? '')
-  return fullUpdate(isRollback ? service.spec.rollback : service.spec.update)
+  return isRollback ? fullUpdate(service.spec.rollback) : forwardConfigOf(service)
+}
+
+const unattendedMonitorNs = minuteMs * nsPerMs
+
+/**
+ * Returns the update settings. An unattended update always rolls back after a failure, and monitors
+ * new tasks for a minute unless the service sets its own period. Clients fill in the default period
+ * whenever another setting is given, so that value does not count as the service's own.
+ */
+export function forwardConfigOf(service: Service): Required<UpdateConfig> {
+  const config = fullUpdate(service.spec.update)
+  const { state = 'updating' } = service.updateStatus ?? {}
+  if (service.unattended === undefined || state !== 'updating') return config
+  const isDefault = config.monitorNs === fullUpdate(undefined).monitorNs
+  const monitorNs = isDefault ? unattendedMonitorNs : config.monitorNs
+  return { ...config, failureAction: 'rollback', monitorNs }
 }
 
 /**

@@ -8,7 +8,6 @@
 //                                     |-> rollback_paused
 
 import { nsPerMs } from '../base/time.ts'
-import { fullUpdate } from '../object/defaults.ts'
 import type { Service, UpdateConfig, UpdateStatus } from '../object/service.ts'
 import { isEnded, isExcused, isUp, slotKey, type Task } from '../object/task.ts'
 import { usageOf } from '../schedule/node-usage.ts'
@@ -16,6 +15,7 @@ import { isEligible } from '../schedule/ranking.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { ControlPass } from './controller.ts'
 import { takesNewTasks } from './global.ts'
+import { withImageRollback } from './image-rollback.ts'
 import {
   fitsAfterStopping,
   isDirty,
@@ -28,6 +28,7 @@ import {
 } from './slots.ts'
 import { putSpec, withCurrentGuards, withoutOpenedPorts, withoutTakenHosts } from './spec-change.ts'
 import {
+  forwardConfigOf,
   monitorMsOf,
   nextStateOf,
   retryAtMs,
@@ -98,7 +99,7 @@ export function updateTasks(pass: ControlPass, service: Service): void {
   if (!isUnderWay(status) && !slots.some((slot) => isWaiting(service, slot))) return
   const progress = progressOf(pass, { service, slots, config })
   if (isUnderWay(status) && config.failureAction !== 'continue' && isOverRatio(progress, config)) {
-    stopUpdate(pass, service, { cause: causeOf(progress) })
+    stopUpdate(pass, service, { cause: causeOf(progress), failed: progress.failed })
     return
   }
   if (progress.waiting.length === 0 && progress.moving.length === 0) {
@@ -406,6 +407,8 @@ function causeOf({ failed: [first] }: Progress): string {
 
 interface StopReason {
   readonly cause: string
+  /** The tasks whose failure has stopped the update. */
+  readonly failed?: readonly Task[]
   /** True if the update stopped because it is waiting for another service. */
   readonly isWaiting?: boolean
 }
@@ -414,7 +417,7 @@ interface StopReason {
 export function stopUpdate(pass: ControlPass, service: Service, reason: StopReason): void {
   const isRollback = service.updateStatus?.state === 'rollback_started'
   const target = rollbackTarget(service)
-  const action = fullUpdate(service.spec.update).failureAction
+  const action = forwardConfigOf(service).failureAction
   if (isRollback || action !== 'rollback' || target === undefined) {
     pauseUpdate(pass, service, reason)
     return
@@ -422,13 +425,23 @@ export function stopUpdate(pass: ControlPass, service: Service, reason: StopReas
   endTrials(pass, service)
   const guarded = withCurrentGuards(service, withoutTakenHosts(pass.draft, service, target))
   const spec = withoutOpenedPorts(service, guarded)
-  const rolled = putSpec(pass.draft, { service, spec, previousSpec: undefined })
+  const { cause, failed = [] } = reason
+  const rolled = putSpec(pass.draft, {
+    service: withImageRollback(service, {
+      target: spec,
+      isRejected: failed.some(({ status }) => ['failed', 'complete'].includes(status.state)),
+      failure: { atMs: pass.draft.nowMs, reason: cause },
+    }),
+    spec,
+    previousSpec: undefined,
+    unattended: service.unattended,
+  })
   pass.draft.put<Service>({
     ...rolled,
     updateStatus: {
       state: 'rollback_started',
       startedAtMs: pass.draft.nowMs,
-      message: `update rolled back ${reason.cause}`,
+      message: `update rolled back ${cause}`,
     },
   })
   pass.wake(pass.draft.nowMs)

@@ -5,6 +5,7 @@
 // Fields that the user did not set are absent. core/object/defaults.ts defines their defaults.
 
 import type { ConfigId, NetworkId, NodeId, SecretId, ServiceId } from '../base/id.ts'
+import type { ImageUpdates } from './delivery/image-policy.ts'
 import type { Annotations, Labels, Meta } from './meta.ts'
 import type { GenericResource, Platform } from './node.ts'
 import type { SecretDriver } from './secret.ts'
@@ -338,6 +339,13 @@ export interface Service extends Meta<ServiceId> {
   readonly healthySpec?: ServiceSpec
   readonly endpoint: ServiceEndpoint
   readonly updateStatus?: UpdateStatus
+  /**
+   * Set if the latest update came from a followed image tag or belongs to a followed stack. No user
+   * watches such an update, so it has stricter settings (core/control/update-settings.ts). The
+   * field is kept during an automatic rollback.
+   */
+  readonly unattended?: 'image' | 'stack'
+  readonly imageUpdates?: ImageUpdates
   readonly job?: JobStatus
   /** True while a requested one-time rebalancing is in progress. */
   readonly isRebalancing?: boolean

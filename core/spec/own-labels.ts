@@ -34,6 +34,7 @@ import { alertLabelFault } from './alert-target.ts'
 import { parseBoundPorts, portsLabel } from './bound-ports.ts'
 import { hardwareRules } from './hardware.ts'
 import { checkGuardLabels, hostRules } from './host-rules.ts'
+import { imagePolicyRules } from './image-policy.ts'
 import { healthLabel, healthModes, restartLabel, restartModes } from './lifecycle-labels.ts'
 import { namespaceRules } from './namespace-rules.ts'
 import { invalid, type Problem } from './problem.ts'
@@ -131,6 +132,7 @@ export function* checkServiceLabels(spec: ServiceSpec): Problems {
     ...hardwareRules,
     ...storageRules(spec),
     ...namespaceRules(spec),
+    ...imagePolicyRules(spec),
     ...Object.fromEntries(ingress),
   })
   yield* checkGuardLabels(spec)

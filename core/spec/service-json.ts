@@ -25,6 +25,7 @@ import {
   word,
 } from '../base/schema.ts'
 import { formatTime } from '../base/time.ts'
+import { currentRollback } from '../object/delivery/image-policy.ts'
 import type {
   EndpointSpec,
   JobStatus,
@@ -175,6 +176,26 @@ export function formatService(service: Service, status?: ServiceStatus): unknown
       service.updateStatus === undefined ? undefined : formatUpdate(service.updateStatus),
     ServiceStatus: status === undefined ? undefined : formatServiceStatus(status),
     JobStatus: service.job === undefined ? undefined : formatJob(service.job),
+    ImageUpdates: formatImageUpdates(service),
+  })
+}
+
+/** Formats the field ImageUpdates, which is a Skep extension. */
+function formatImageUpdates(service: Service): unknown {
+  if (service.imageUpdates === undefined) return undefined
+  const { rejected, failedCheck } = service.imageUpdates
+  const rollback = currentRollback(service)
+  return compact({
+    RejectedDigests: rejected,
+    LastRollback: rollback && {
+      At: formatTime(rollback.atMs),
+      Image: rollback.failedImage,
+      Reason: rollback.reason,
+    },
+    FailedCheck: failedCheck && {
+      Since: formatTime(failedCheck.sinceMs),
+      Reason: failedCheck.reason,
+    },
   })
 }
 

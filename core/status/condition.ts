@@ -44,6 +44,8 @@ export type ConditionKind =
   | 'cluster'
   /** An update or a rollback is paused. */
   | 'update'
+  /** An automatic image update was rolled back, or the checks for a new image keep failing. */
+  | 'image-update'
   /** An upgrade of the agents is in progress, waiting for a manager, or paused. */
   | 'upgrade'
   | 'disk'

@@ -13,6 +13,7 @@ import { findAgentConditions } from './agent-conditions.ts'
 import { findAuthorityConditions } from './authority-conditions.ts'
 import { findClockConditions } from './clock-conditions.ts'
 import type { Condition, Consequence, FoundCondition, Status, StatusContext } from './condition.ts'
+import { findImageConditions } from './delivery/image-conditions.ts'
 import { findFloatingConditions } from './fleet/floating-status.ts'
 import { findHostConditions } from './host-conditions.ts'
 import { findMachineConditions } from './machine-conditions.ts'
@@ -43,6 +44,7 @@ const finders: readonly Finder[] = [
   findFloatingConditions,
   findClockConditions,
   findServiceConditions,
+  findImageConditions,
   findVolumeConditions,
   findStorageConditions,
   findGroupConditions,

@@ -41,6 +41,7 @@ const kindWords: ReadonlyMap<string, string> = new Map<ConditionKind, string>([
   ['task-waits', 'a task is pending'],
   ['service', 'a service is not running as specified'],
   ['update', 'an update is paused'],
+  ['image-update', 'an automatic image update has failed'],
   ['upgrade', 'an upgrade of the agents is paused or waiting'],
   ['disk', 'a disk is almost full'],
   ['port', 'a published port is unavailable'],

@@ -1,0 +1,49 @@
+// Validates the labels of a service that follows an image tag, and decides whether the service's
+// image can be followed.
+
+import {
+  imagePolicyLabel,
+  imagePolicyOf,
+  imageScheduleLabel,
+  isVersionPattern,
+  versionOf,
+} from '../object/delivery/image-policy.ts'
+import { isJob, type ServiceSpec } from '../object/service.ts'
+import { parseImage } from './image.ts'
+import { cronFault } from './storage-rules.ts'
+
+/** Returns a function for each label, which returns or throws the reason why a value is invalid. */
+export function imagePolicyRules({
+  labels,
+  mode,
+}: ServiceSpec): Readonly<Record<string, (value: string) => string | undefined>> {
+  return {
+    [imagePolicyLabel]: (value) => {
+      if (isJob(mode)) return 'a job cannot follow an image, because a job has no rolling update'
+      return value === 'tag' || isVersionPattern(value)
+        ? undefined
+        : `"${value}" must be the word tag, or a tag with one * in place of the version, such as 1.4.*-alpine`
+    },
+    [imageScheduleLabel]: (value) =>
+      imagePolicyOf(labels) === undefined
+        ? `this label has no effect without ${imagePolicyLabel}`
+        : cronFault(value),
+  }
+}
+
+/**
+ * Returns the reason why the service's policy cannot apply to its current image. Such a spec is
+ * still valid, so that a user can deploy any image in an emergency.
+ */
+export function imagePolicyObstacle({ labels, task }: ServiceSpec): string | undefined {
+  const policy = imagePolicyOf(labels)
+  if (policy === undefined) return undefined
+  const { tag, digest } = parseImage(task.container.image) ?? {}
+  if (digest === undefined) {
+    return 'its image has no digest, so a rollback could not restore the image; deploy the service again while its registry is reachable'
+  }
+  if (tag === undefined) return 'its image has no tag; deploy the service with a tag'
+  return policy === 'tag' || versionOf(policy, tag) !== undefined
+    ? undefined
+    : `its tag ${tag} does not match the pattern ${policy}; deploy a matching tag, or change the label ${imagePolicyLabel}`
+}

@@ -1,0 +1,71 @@
+// Reports automatic image updates that were rolled back, and services whose checks for a new image
+// keep failing.
+
+import { limits } from '../../base/limits.ts'
+import { sanitizeText } from '../../base/text.ts'
+import { dayMs } from '../../base/time.ts'
+import { currentRollback, imagePolicyOf } from '../../object/delivery/image-policy.ts'
+import type { Service } from '../../object/service.ts'
+import type { View } from '../../store/view.ts'
+import type { FoundCondition, StatusContext } from '../condition.ts'
+import { asSentence, formatAge } from '../wording.ts'
+
+/** A site may be offline for a weekend without an alert. */
+const failingMsMin = 3 * dayMs
+/** A rollback that happens on a Friday night is still shown on Monday. */
+const rollbackShownMs = 3 * dayMs
+
+export function findImageConditions(
+  view: View,
+  { nowMs }: StatusContext,
+): readonly FoundCondition[] {
+  return view
+    .all('service')
+    .filter(({ spec }) => imagePolicyOf(spec.labels) !== undefined)
+    .flatMap((service) => [...rolledBack(service, nowMs), ...checksFail(service, nowMs)])
+}
+
+function rolledBack(service: Service, nowMs: number): readonly FoundCondition[] {
+  const { id, spec, imageUpdates } = service
+  const rollback = currentRollback(service)
+  if (rollback === undefined || nowMs - rollback.atMs >= rollbackShownMs) return []
+  const [name, digest = ''] = rollback.failedImage.split('@')
+  const isRejected = imageUpdates?.rejected.includes(digest) === true
+  const reason = sanitizeText(rollback.reason, limits.reasonCharactersMax)
+  return [
+    {
+      // Each failed image has its own ID, and therefore its own alert.
+      id: `image-update:${id}:${digest}`,
+      kind: 'image-update',
+      subject: spec.name,
+      serviceId: id,
+      title: `${spec.name}: automatic update rolled back`,
+      message: `${spec.name}: The automatic update to ${name} (${digest.slice(0, 19)}) was rolled back ${asSentence(reason)}`,
+      sinceMs: rollback.atMs,
+      isUrgent: false,
+      follows: [],
+      help: isRejected
+        ? 'This image is not tried again, but a newer image will be. To see why it failed, run:'
+        : 'The image never ran, so the next check tries it again. To see its tasks, run:',
+      command: `agent service ${isRejected ? 'logs --tail 20' : 'ps --no-trunc'} ${spec.name}`,
+    },
+  ]
+}
+
+function checksFail({ id, spec, imageUpdates }: Service, nowMs: number): readonly FoundCondition[] {
+  const { failedCheck } = imageUpdates ?? {}
+  if (failedCheck === undefined || nowMs - failedCheck.sinceMs < failingMsMin) return []
+  return [
+    {
+      id: `image-update:${id}`,
+      kind: 'image-update',
+      subject: spec.name,
+      serviceId: id,
+      title: `${spec.name} gets no automatic updates`,
+      message: `${spec.name} keeps its current image, because its checks for a new image have failed for ${formatAge(nowMs - failedCheck.sinceMs)}: ${failedCheck.reason}`,
+      sinceMs: failedCheck.sinceMs + failingMsMin,
+      isUrgent: false,
+      follows: [],
+    },
+  ]
+}
