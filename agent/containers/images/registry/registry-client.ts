@@ -9,7 +9,7 @@ import { createReadStream } from 'node:fs'
 import { type FileHandle, open, rm, stat } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
 import { CodedError, hasCode } from '../../../../core/base/error.ts'
-import { type JsonRecord, parseJson, record, text } from '../../../../core/base/loose-json.ts'
+import { type JsonRecord, list, parseJson, record, text } from '../../../../core/base/loose-json.ts'
 import { createSha256 } from '../../../../net/secure/crypto.ts'
 import type { Clock } from '../../../base/clock.ts'
 import type { RegistryHttpOptions } from '../../../outbound/docker-settings.ts'
@@ -52,6 +52,9 @@ const manifestTypes = [
  */
 const failuresMax = 5
 const retryMs = 500
+const tagsMax = 20_000
+/** Some registries send only 50 tags on a page, whatever the client asks for. */
+const tagPagesMax = tagsMax / 50
 
 export class RegistryClient {
   readonly #requests: RegistryRequests
@@ -115,6 +118,30 @@ export class RegistryClient {
       if (isUnanswered || !(error instanceof CodedError)) throw error
       return undefined
     }
+  }
+
+  /**
+   * Lists all tags of a repository, and never only a part of them. Throws `too-large`, or the same
+   * errors as `manifest`.
+   */
+  async tags(from: Repository, access: Access): Promise<readonly string[]> {
+    let tags: readonly string[] = []
+    let query = '?n=1000'
+    for (let page = 0; page < tagPagesMax; page++) {
+      const { answer, url } = await this.#requests.get(from, `tags/list${query}`, access)
+      const json = record(parseJson((await readAll(answer, url.host)).toString('utf8')))
+      if (!('tags' in json)) {
+        throw new CodedError('damaged-data', `${url.host} sent an invalid list of tags`)
+      }
+      tags = tags.concat(list(json['tags']).map(text))
+      if (tags.length > tagsMax) break
+      const next = /<([^<>]*)>\s*;\s*rel="?next/.exec(String(answer.headers['link']))?.[1]
+      if (next === undefined) return tags
+      // Only the link's query is used, so that the credentials cannot be sent to another place.
+      query = URL.parse(next, url)?.search ?? ''
+    }
+    const reason = `the tag list of ${nameOf(from)} exceeds the limit of ${tagsMax} tags or ${tagPagesMax} pages; follow a single tag instead of a pattern`
+    throw new CodedError('too-large', reason)
   }
 
   /** Downloads a small blob into memory. */

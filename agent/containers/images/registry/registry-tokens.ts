@@ -152,9 +152,9 @@ function keyOf(url: URL, credentials: RegistryLogin | undefined): string {
   return JSON.stringify([url.origin, repositoryIn(url), credentials])
 }
 
-/** Returns the repository in a manifest or blob URL, or undefined for any other URL. */
+/** Returns the repository in the URL of a manifest, blob or tag list, and otherwise undefined. */
 function repositoryIn({ pathname }: URL): string | undefined {
-  return /^.*?\/v2\/(.+)\/(?:manifests|blobs)\/[^/]+$/.exec(pathname)?.[1]
+  return /^.*?\/v2\/(.+)\/(?:manifests|blobs|tags)\/[^/]+$/.exec(pathname)?.[1]
 }
 
 /**
