@@ -288,6 +288,12 @@ export interface ServiceJson {
     /** A Skep extension: the time of the next run of a scheduled job. */
     readonly NextExecution?: string
   }
+  /** A Skep extension for a service that follows an image tag. */
+  readonly ImageUpdates?: {
+    readonly RejectedDigests?: readonly string[]
+    readonly LastRollback?: { readonly At: string; readonly Image: string; readonly Reason: string }
+    readonly FailedCheck?: { readonly Since: string; readonly Reason: string }
+  }
 }
 
 export interface TaskJson {

@@ -22,6 +22,7 @@ import { type InspectedObject, inspectAll } from '../output/inspect.ts'
 import { inspectFormat } from '../output/pretty.ts'
 import { truncateId } from '../output/table.ts'
 import { formatBytes, formatDecimalBytes, formatHumanDuration } from '../output/units.ts'
+import { formatImageUpdates } from './image-updates.ts'
 
 /** Runs `service inspect`. */
 export async function inspectServices(context: CommandContext): Promise<undefined> {
@@ -104,6 +105,7 @@ export function formatService(
     section('Labels', spec.Labels, (key, value) => ` ${key}${value === '' ? '' : `=${value}`}`),
     `\nService Mode:${formatMode(service)}`,
     formatUpdateStatus(service, context.nowMs),
+    formatImageUpdates(service),
     formatPlacement(task),
     formatUpdateConfig('Update', spec.UpdateConfig),
     formatUpdateConfig('Rollback', spec.RollbackConfig),

@@ -14,6 +14,7 @@ import { type ListForm, listFormat, writeList } from '../output/list.ts'
 import { compareNatural, compareText } from '../output/natural-order.ts'
 import { truncateId } from '../output/table.ts'
 import { printTasks } from '../tasks/task-list.ts'
+import { summarizeImageUpdates } from './image-updates.ts'
 
 const serviceForm: ListForm = {
   typeName: '*service.serviceContext',
@@ -52,10 +53,20 @@ export function writeServices(
   const sorted = services.toSorted((one, other) =>
     compareNatural(one.Spec?.Name ?? '', other.Spec?.Name ?? ''),
   )
+  const format = listFormat(serviceForm, { format: flags.text('format'), isQuiet })
+  // Docker's table gains a column only if a service follows its image.
+  const hasUpdates = format === serviceForm.table && sorted.some(summarizeImageUpdates)
   writeList(io.stdout, {
-    form: serviceForm,
-    format: listFormat(serviceForm, { format: flags.text('format'), isQuiet }),
-    rows: sorted.map((service) => ({ fields: serviceFields(service) })),
+    form: hasUpdates
+      ? { ...serviceForm, headings: { ...serviceForm.headings, Updates: 'UPDATES' } }
+      : serviceForm,
+    format: hasUpdates ? `${format}\t{{.Updates}}` : format,
+    rows: sorted.map((service) => ({
+      fields: {
+        ...serviceFields(service),
+        ...(hasUpdates ? { Updates: summarizeImageUpdates(service) } : {}),
+      },
+    })),
   })
 }
 

@@ -24,6 +24,7 @@ import { retryOnConflict } from '../retry-on-conflict.ts'
 import { resolveImage } from '../services/image-digest.ts'
 import { type ServiceChange, waitOnServices } from '../services/progress.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
+import { followedImage } from './followed-image.ts'
 import { type Contents, deployFiles, removeVersions } from './secret-versions.ts'
 import { withPlannedBinds } from './stack-binds.ts'
 import { checkNamedImages, withImageIds } from './stack-builds.ts'
@@ -246,7 +247,8 @@ async function deployService(
   const isLocal = ['missing', 'if_not_present', 'never'].includes(
     file.services[key]?.pull_policy ?? '',
   )
-  const resolveMode = isLocal ? 'never' : options.resolveMode
+  const isFollowed = followedImage(file.services[key], old?.Spec) !== undefined
+  const resolveMode = isLocal || isFollowed ? 'never' : options.resolveMode
   const pinned = await pinImage(context, { image, old, resolveMode, auth })
   const service = stackService(key, {
     ...options,

@@ -25,6 +25,7 @@ import { writeLine, writeWarning } from '../messages.ts'
 import { type Colour, paint } from '../output/colour.ts'
 import type { DataObjectKind } from '../secrets/secrets-and-configs.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
+import { followedImage } from './followed-image.ts'
 import {
   type Contents,
   contentChangeMessage,
@@ -232,7 +233,8 @@ function diffServices(
   const changed = Object.keys(plan.file.services).flatMap((key): readonly Change[] => {
     const name = scopedName(plan.stack, key)
     const before = old.get(name)?.Spec
-    const image = withDefaultTag(plan.file.services[key]?.image ?? '')
+    const service = plan.file.services[key]
+    const image = followedImage(service, before) ?? withDefaultTag(service?.image ?? '')
     const hasReplicas = before?.Mode?.Replicated !== undefined
     const after = withLabels(stackService(key, { ...plan, image, hasReplicas }), plan.labels)
     if (before === undefined) return [{ sign: '+', what: `service ${name}` }]
