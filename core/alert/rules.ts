@@ -67,6 +67,11 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
     over: 'no longer reports this failed automatic update',
     was: 'had a failed automatic update',
   },
+  'stack-source': {
+    delayMs: 0,
+    over: 'no longer has this problem with its source',
+    was: 'had a problem with its source',
+  },
   upgrade: {
     delayMs: 0,
     sentenceSubject: 'The upgrade',

@@ -19,6 +19,7 @@ import { reapTasks } from './reap.ts'
 import { rebalanceTasks } from './rebalance.ts'
 import { scaleReplicas } from './replicated.ts'
 import { restartTasks } from './restart.ts'
+import { watchDeployment } from './stack-deployment.ts'
 import { followFailoverLabel } from './storage/failover.ts'
 import { updateTasks } from './update.ts'
 import { followNetworks } from './vips.ts'
@@ -42,6 +43,7 @@ const controllers: readonly ((pass: ControlPass, service: Service) => void)[] = 
   recordBindOrigins,
   followIngress,
   followNetworks,
+  watchDeployment,
 ]
 
 /**

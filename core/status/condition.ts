@@ -46,6 +46,8 @@ export type ConditionKind =
   | 'update'
   /** An automatic image update was rolled back, or the checks for a new image keep failing. */
   | 'image-update'
+  /** A followed stack is deploying or has failed to deploy, or its server has long been unreachable. */
+  | 'stack-source'
   /** An upgrade of the agents is in progress, waiting for a manager, or paused. */
   | 'upgrade'
   | 'disk'

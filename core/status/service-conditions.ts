@@ -19,6 +19,7 @@ import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isFailureRetried, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import type { View } from '../store/view.ts'
 import type { Consequence, FoundCondition, StatusContext } from './condition.ts'
+import { sourceCauseIds } from './delivery/source-conditions.ts'
 import { downSinceMs, isUnexpectedlyDown } from './node-conditions.ts'
 import { findPreventedTasks } from './prevented-tasks.ts'
 import { findProgress } from './service-progress.ts'
@@ -69,7 +70,11 @@ export function findServiceConditions(
       ...tasksWait(view, service, { waiting, missed }),
     ]
     const all = found.length > 0 ? found : findProgress(view, service, { slots, context })
-    return withCheckOutput(view, all, slots)
+    const sourceIds = sourceCauseIds(view, service)
+    return withCheckOutput(view, all, slots).map((each) => ({
+      ...each,
+      causeIds: [...(each.causeIds ?? []), ...sourceIds],
+    }))
   })
 }
 

@@ -42,6 +42,7 @@ const kindWords: ReadonlyMap<string, string> = new Map<ConditionKind, string>([
   ['service', 'a service is not running as specified'],
   ['update', 'an update is paused'],
   ['image-update', 'an automatic image update has failed'],
+  ['stack-source', 'a stack cannot follow its source'],
   ['upgrade', 'an upgrade of the agents is paused or waiting'],
   ['disk', 'a disk is almost full'],
   ['port', 'a published port is unavailable'],

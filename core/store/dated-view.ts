@@ -5,6 +5,7 @@
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { Cluster } from '../object/cluster.ts'
+import type { Stack } from '../object/delivery/stack.ts'
 import type { Credential } from '../object/fleet/credential.ts'
 import type { NodeResult, Upgrade } from '../object/fleet/upgrade.ts'
 import type { Node } from '../object/node.ts'
@@ -74,6 +75,7 @@ export function withTimes(original: ClusterObject, convert: Convert): ClusterObj
   if (object.kind === 'service') return serviceWithTimes(object, convert)
   if (object.kind === 'node') return nodeWithTimes(object, convert)
   if (object.kind === 'volume-group') return groupWithTimes(object, convert)
+  if (object.kind === 'stack') return stackWithTimes(object, convert)
   if (object.kind === 'credential') return credentialWithTimes(object, convert)
   return object.kind === 'cluster' ? clusterWithTimes(object, convert) : object
 }
@@ -146,6 +148,14 @@ function credentialWithTimes(credential: Credential, convert: Convert): Credenti
   if (credential.type === 'key') return converted(credential, ['expiresAtMs'], convert)
   const rejected = credential.rejected && converted(credential.rejected, ['atMs'], convert)
   return { ...converted(credential, ['expiresAtMs'], convert), ...defined({ rejected }) }
+}
+
+function stackWithTimes({ source, ...stack }: Stack, convert: Convert): Stack {
+  if (source === undefined) return stack
+  const deployment = source.deployment && converted(source.deployment, ['sinceMs'], convert)
+  const unreachable = source.unreachable && converted(source.unreachable, ['sinceMs'], convert)
+  const failures = source.failures.map((failure) => converted(failure, ['atMs'], convert))
+  return { ...stack, source: { ...source, failures, ...defined({ deployment, unreachable }) } }
 }
 
 function clusterWithTimes(cluster: Cluster, convert: Convert): Cluster {

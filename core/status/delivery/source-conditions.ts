@@ -1,0 +1,149 @@
+// Describes the state of the stacks that follow a repository, and reports failed revisions, stalled
+// deployments and servers that have been unreachable for long.
+
+import { dayMs } from '../../base/time.ts'
+import { deploymentPatienceMs, isRolledBack } from '../../control/stack-deployment.ts'
+import {
+  type Deployment,
+  headFailure,
+  type SourceFailure,
+  type StackSource,
+  shortRevision,
+} from '../../object/delivery/stack-source.ts'
+import { namespaceLabel } from '../../object/name-scope.ts'
+import type { Service } from '../../object/service.ts'
+import type { View } from '../../store/view.ts'
+import type { FoundCondition, StatusContext } from '../condition.ts'
+import { asSentence, formatClock, formatNames } from '../wording.ts'
+
+type Problem = Omit<FoundCondition, 'kind' | 'subject' | 'isUrgent' | 'follows'>
+
+interface Followed {
+  readonly name: string
+  readonly source: StackSource
+}
+
+/** A site may be offline over a weekend, and its services keep running meanwhile. */
+const unreachableMs = 3 * dayMs
+
+export function findSourceConditions(
+  view: View,
+  context: StatusContext,
+): readonly FoundCondition[] {
+  return view.all('stack').flatMap(({ name, source }) => {
+    if (source === undefined) return []
+    const stack = { name, source }
+    const failure = headFailure(source)
+    const problems = [
+      failure === undefined
+        ? source.deployment && deploying(stack, source.deployment)
+        : failed(view, stack, failure),
+      unreachable(stack, context),
+    ]
+    const common = { kind: 'stack-source', subject: name, isUrgent: false, follows: [] } as const
+    return problems.flatMap((problem) => (problem ? { ...common, ...problem } : []))
+  })
+}
+
+/** Returns the ID of the condition about the failed revision that the service runs, if any. */
+export function sourceCauseIds(view: View, { id, spec }: Service): readonly string[] {
+  const stack = view.get('stack', spec.labels[namespaceLabel] ?? '')
+  const revision = stack?.source?.leftovers[id]
+  return stack && revision ? [failureId(stack.name, revision)] : []
+}
+
+/** Each failed revision has a condition of its own, and therefore an alert of its own. */
+function failureId(name: string, revision: string): string {
+  return `stack-source:${name}:${shortRevision(revision)}`
+}
+
+/** Returns a line such as "main at 3f2a9c1; 77b01de failed: ...". */
+export function describeSource(source: StackSource): string {
+  const { head, good, deployment, unreachable } = source
+  const failure = headFailure(source)
+  const isDeploying = deployment !== undefined && deployment.step !== 'prune'
+  const parts = [
+    `${head.name ?? 'file'}${good === undefined ? '' : ` at ${shortRevision(good)}`}`,
+    failure && `${shortRevision(failure.revision)} failed: ${failure.reason}`,
+    isDeploying &&
+      `${failure ? 'returning to' : 'deploying'} ${shortRevision(deployment.revision)}`,
+    deployment?.problem && `delayed: ${deployment.problem}`,
+    unreachable && `cannot be checked: ${unreachable.reason}`,
+  ]
+  return parts.filter(Boolean).join('; ')
+}
+
+function revisionName({ spec }: StackSource, revision: string): string {
+  return `${spec.files.length === 0 ? 'version' : 'commit'} ${shortRevision(revision)}`
+}
+
+function deploying({ name, source }: Followed, deployment: Deployment): Problem {
+  const { revision, step, problem, sinceMs } = deployment
+  const delay = problem === undefined ? '' : ` The last attempt failed and is repeated: ${problem}`
+  return {
+    id: `stack-source:${name}:deployment`,
+    title: `${name} has not finished its deployment`,
+    message: `${name} is deploying ${revisionName(source, revision)}.${delay}`,
+    sinceMs,
+    // A service that stalls while it is being watched has a condition of its own.
+    expectedUntilMs:
+      step === 'deploy' || problem !== undefined ? sinceMs + deploymentPatienceMs : Infinity,
+  }
+}
+
+function failed(view: View, { name, source }: Followed, failure: SourceFailure): Problem {
+  const { revision, reason, atMs, missingGrants } = failure
+  const { deployment } = source
+  const title = `${name} could not deploy ${revisionName(source, revision)}`
+  const isFetching = deployment?.step === 'deploy' && deployment.problem === undefined
+  return {
+    id: failureId(name, revision),
+    title,
+    message: `${title}: ${asSentence(reason)} ${asSentence(outcomeOf(view, source))}`,
+    sinceMs: atMs,
+    // The only alert is sent when it can say whether the last good revision is still available.
+    ...(isFetching ? { expectedUntilMs: atMs + deploymentPatienceMs } : {}),
+    ...(missingGrants.length > 0
+      ? {
+          help: `The deployment continues when an administrator has allowed this with "agent stack allow ${name} GRANT".`,
+        }
+      : {
+          help: 'Publish a fix. If the cause was outside the files, try again with:',
+          command: `agent stack sync --force ${name}`,
+        }),
+  }
+}
+
+/** Says what the stack runs after a failure. */
+function outcomeOf(view: View, source: StackSource): string {
+  const { good, deployment, leftovers, returnProblem = deployment?.problem } = source
+  const last = good && revisionName(source, good)
+  if (last === undefined && returnProblem !== undefined) {
+    return `The last good revision has failed too: ${returnProblem}`
+  }
+  if (last !== undefined && returnProblem === undefined) {
+    return `The stack ${deployment === undefined ? 'runs' : 'is returning to'} ${last}`
+  }
+  const changed = view.all('service').filter((each) => leftovers[each.id] && !isRolledBack(each))
+  const groups = [...Map.groupBy(changed, ({ id }) => leftovers[id] ?? '')].map(
+    ([revision, services]) =>
+      `${formatNames(services.map(({ spec }) => spec.name).sort())} ${services.length === 1 ? 'is' : 'are'} on ${revisionName(source, revision)}`,
+  )
+  if (groups.length === 0) return 'No service runs the failed revision'
+  if (last === undefined) return `There is no good revision to return to, so ${groups.join(', ')}`
+  return `${groups.join(', ')} and all other services are on ${last}, which could not be fetched again: ${returnProblem}`
+}
+
+function unreachable({ name, source }: Followed, context: StatusContext): Problem | undefined {
+  if (source.unreachable === undefined) return undefined
+  const { sinceMs, reason } = source.unreachable
+  if (context.nowMs - sinceMs < unreachableMs) return undefined
+  return {
+    id: `stack-source:${name}:unreachable`,
+    title: `${name} cannot be checked for changes`,
+    message: `${name} has not been checked for changes since ${formatClock(sinceMs, context)}: ${asSentence(reason)} Its services keep running.`,
+    sinceMs: sinceMs + unreachableMs,
+    help: 'To check again now, run:',
+    command: `agent stack sync ${name}`,
+  }
+}
