@@ -360,7 +360,7 @@ const nameRestrictions: readonly NameRestriction[] = [
       // These files write to the kernel's interfaces: /proc, /sys and cgroups.
       ...['agent/daemon/run-daemon.ts', 'net/linux/sysctl.ts', 'net/linux/selinux.ts'],
       ...['agent/containers/runtime/cgroup.ts', 'agent/containers/runtime/network/network.ts'],
-      'agent/containers/freezer.ts',
+      ...['agent/containers/freezer.ts', 'agent/local/revision/child.ts'],
       // This file writes data that is irrelevant after a reboot.
       'agent/base/volatile-file.ts',
       // These files write data that is recreated at each container start, and secrets, which stay

@@ -1,6 +1,7 @@
 // The child process that agent/delivery/git/deploy-revision.ts starts. It reads its job from standard
 // input, downloads the revision, runs the step, and reports the result.
 
+import { writeFileSync } from 'node:fs'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { systemClock } from '../../base/clock.ts'
 import { Channel } from '../../delivery/git/channel.ts'
@@ -24,6 +25,8 @@ export async function runChild(): Promise<never> {
 }
 
 async function runJob(job: Job, channel: Channel): Promise<RevisionResult> {
+  // The child inherits the daemon's protection from the OOM killer, but must die before a container.
+  writeFileSync('/proc/self/oom_score_adj', '1000')
   const context = {
     settings: job.settings,
     clock: systemClock,

@@ -3,7 +3,7 @@
 
 import type { Duplex } from 'node:stream'
 import { equal } from '../../../core/base/equal.ts'
-import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { hasCode } from '../../../core/base/error.ts'
 import { sanitizeLines } from '../../../core/base/text.ts'
 import { formatGrants, missingGrants } from '../../../core/command/access/grants.ts'
 import { scopedName } from '../../../core/compose/stack-json.ts'
@@ -107,18 +107,25 @@ function cut(text: string, charactersMax: number): string {
   return text.length > charactersMax ? `${text.slice(0, charactersMax - 3)}...` : text
 }
 
-/** Remembers whether the latest request failed for a reason that is not the revision's fault. */
+/** Remembers the failures that are not the revision's fault. The commands keep only their texts. */
 class WatchedClient extends ApiClient {
-  hasFailed = false
+  /** The commands may report an outage only after later requests have succeeded. */
+  #hadOutage = false
+  /** Other errors, such as a version conflict, matter only if the command has not continued. */
+  #hasLatestFailed = false
+
+  get hasFailed(): boolean {
+    return this.#hadOutage || this.#hasLatestFailed
+  }
 
   override async stream(method: string, path: string, request?: ApiRequest): Promise<HttpResponse> {
-    this.hasFailed = false
+    this.#hasLatestFailed = false
     try {
       return await super.stream(method, path, request)
     } catch (error) {
-      const isRefusal = hasCode(error, 'bad-request', 'not-found', 'conflict', 'not-supported')
-      const isEnded = error instanceof CodedError && error.detail['status'] === 401
-      this.hasFailed = !isRefusal || isEnded
+      const isAttemptOver = hasCode(error, 'bad-request') && error.detail['status'] === 401
+      this.#hadOutage ||= hasCode(error, 'unavailable')
+      this.#hasLatestFailed = isAttemptOver || hasCode(error, 'internal')
       throw error
     }
   }

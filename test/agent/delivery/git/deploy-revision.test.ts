@@ -163,7 +163,6 @@ t.test("a repository can neither read nor probe the manager's files and variable
     [compose({ web: { extends: { file, service: 'web' } } }), /extends/],
     [compose({ web: { ...web, env_file: file } }), /no such file|not found/],
     [compose({ web: { ...web, security_opt: [`seccomp:${file}`] } }), missing],
-    [compose({ web: { build: directory } }), /Skep does not build images/],
     [{ ...secret('l'), 'site/l': { link: file } }, escaping],
     [{ ...secret('l/private.yml'), 'site/l': { link: '../..' } }, escaping],
     [{ ...secret('l'), 'site/l': { link: 'l' } }, /more than 40 links/],
@@ -183,6 +182,9 @@ t.test("a repository can neither read nor probe the manager's files and variable
   for (const [changes, reason] of cases) {
     t.match(await runHere(changes), { type: 'refused', reason }, JSON.stringify(changes))
   }
+  t.match(await runHere(compose({ web: { build: directory } })), {
+    reason: /does not build images/,
+  })
   t.notMatch(Buffer.concat(sent).toString(), /private\.yml|stolen/, 'the manager was never asked')
   t.same([...specs('service'), ...specs('secret'), ...specs('config')], [])
 })
@@ -216,7 +218,7 @@ t.test('an unusable commit is refused with its reason before anything changes', 
 })
 
 t.test("failures of the server and the cluster are not the commit's fault", async (t) => {
-  const { api, commit, run, server } = await open(t)
+  const { api, commit, run, runHere, server } = await open(t)
   const revision = commit(compose({ a: { image: 'a' }, b: { image: 'b' } }))
   const { submit } = api.backend
   const refuseB = (error: CodedError): void => {
@@ -231,6 +233,14 @@ t.test("failures of the server and the cluster are not the commit's fault", asyn
   })
   refuseB(new CodedError('no-leader', 'no quorum'))
   t.match(await run(revision, deploy()), { type: 'interrupted', reason: /no quorum/ })
+  refuseB(new CodedError('unauthenticated', 'the attempt is over'))
+  t.match(await runHere({}), { type: 'interrupted', reason: /attempt is over/ })
+  const { read } = api.backend
+  let reads = 0
+  // The rules of the stack are read early, and a failure to read them is reported much later.
+  api.backend.read = () =>
+    ++reads === 3 ? Promise.reject(new CodedError('no-leader', 'election')) : read()
+  t.match(await runHere({}), { type: 'interrupted', reason: /election/ })
   const hangUp = { connect: (connection: Duplex) => connection.destroy() }
   t.match(await run(revision, deploy(), hangUp), { type: 'interrupted' })
   t.match(await run('1'.repeat(40), deploy()), { type: 'gone' })
