@@ -50,6 +50,7 @@ import { AddressFollower } from './address-follower.ts'
 import type { BackupParts } from './backup.ts'
 import { CloneWatch } from './clone-watch.ts'
 import { EpochExchange } from './epoch-exchange.ts'
+import { createImageUpdateHost } from './image-updates/host.ts'
 import { createLostNodeCaller, isMissingNode, type LostNodeCaller } from './lost-nodes.ts'
 import { ManagerRecovery, type RecoverRequest } from './manager-recovery.ts'
 import { ManagerSearch } from './manager-search.ts'
@@ -816,6 +817,11 @@ export class ClusterNode {
 
   #createLifecycle(): ManagerLifecycle {
     const { stateDirectory, clock, log, onFatal } = this.#options
+    const followImages = createImageUpdateHost(this.#options, {
+      nodeId: this.identity.nodeId,
+      manager: () => this.#manager,
+      signal: this.#closing.signal,
+    })
     return new ManagerLifecycle({
       stateDirectory,
       keys: this.#parts.managerKeys,
@@ -833,8 +839,12 @@ export class ClusterNode {
         this.#memberTable.publishChanges(applied)
         this.#upgrades.follow(applied)
         this.stateBackups.follow()
+        followImages(applied)
       },
-      onOpened: () => this.stateBackups.follow(),
+      onOpened: () => {
+        this.stateBackups.follow()
+        followImages()
+      },
       onStopped: (reason) => this.#membership.managerStopped(reason),
       onSealed: () => this.#followSealing(),
       isDoubted: () => this.#membership.isRejectedAsManager,

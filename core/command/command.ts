@@ -29,6 +29,7 @@ import type {
 } from '../object/cluster.ts'
 import type { AccessCommand } from '../object/delivery/access-key.ts'
 import type { Author } from '../object/delivery/author.ts'
+import type { ImagePolicyCommand } from '../object/delivery/image-policy.ts'
 import type { JoinTokenCommand } from '../object/fleet/credential.ts'
 import type { FloatingCommand } from '../object/fleet/floating-address.ts'
 import type { UpgradeChange } from '../object/fleet/upgrade.ts'
@@ -258,6 +259,7 @@ export type Command =
   | FloatingCommand
   | StorageCommand
   | StateBackupCommand
+  | ImagePolicyCommand
   /**
    * Starts tracking volume locations, even if no service has volumes yet. The command has no effect
    * while any manager is too old to support volumes.

@@ -28,6 +28,7 @@ import {
 import { initCluster, noteBackup, recoverCluster, updateCluster } from './cluster.ts'
 import type { Command, CommandAnswer, CommandType } from './command.ts'
 import type { CommandContext } from './context.ts'
+import { followImage, noteImageCheck } from './delivery/image-policy.ts'
 import { addFloatingAddress, removeFloatingAddress } from './fleet/floating-address.ts'
 import { setHostLabels } from './host-labels.ts'
 import { rotateRoot } from './host-root.ts'
@@ -93,6 +94,8 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'service.update': updateService,
   'service.remove': removeService,
   'service.rebalance': rebalanceService,
+  'service.follow': followImage,
+  'service.checked': noteImageCheck,
   'secret.create': createSecret,
   'secret.update': updateSecret,
   'secret.remove': removeSecret,

@@ -11,6 +11,8 @@ export const authorOfCommand: {
   'service.update': 'deploy',
   'service.remove': 'deploy',
   'service.rebalance': 'deploy',
+  'service.follow': 'image-policy',
+  'service.checked': 'admin',
   'secret.create': 'deploy',
   'secret.update': 'deploy',
   'secret.remove': 'deploy',

@@ -1,0 +1,70 @@
+// Implements the commands with which the leader reports its checks for new images. The leader asks
+// the registry outside the state machine, so each command verifies its preconditions again.
+
+import { defined } from '../../base/defined.ts'
+import { CodedError } from '../../base/error.ts'
+import { isImageUpdateRunning, isSettled } from '../../control/image-updates.ts'
+import { type ImagePolicyCommand, imagePolicyOf } from '../../object/delivery/image-policy.ts'
+import type { Service } from '../../object/service.ts'
+import { parseImage } from '../../spec/image.ts'
+import type { Draft } from '../../store/draft.ts'
+import type { CommandAnswer } from '../command.ts'
+import { serviceOf, updateService } from '../service.ts'
+
+/** Starts an automatic update. Throws `conflict` if the update must not start now. */
+export function followImage(
+  draft: Draft,
+  command: Extract<ImagePolicyCommand, { type: 'service.follow' }>,
+): CommandAnswer {
+  const service = checkedService(draft, command)
+  const { id, version, spec: before, imageUpdates: { rejected = [] } = {} } = service
+  const { image } = command
+  const refuse = (reason: string): CodedError =>
+    new CodedError('conflict', `service ${before.name} is not updated to ${image}: ${reason}`)
+  if (rejected.includes(parseImage(image)?.digest ?? '')) throw refuse('the image was rolled back')
+  if (isImageUpdateRunning(draft)) throw refuse('another automatic update is in progress')
+  if (!isSettled(draft, service, draft.nowMs))
+    throw refuse('the service is not healthy or is being deployed')
+  const spec = {
+    ...before,
+    task: { ...before.task, container: { ...before.task.container, image } },
+  }
+  const answer = updateService(draft, {
+    type: 'service.update',
+    id,
+    version,
+    spec,
+    rollback: false,
+  })
+  draft.put<Service>({
+    ...serviceOf(draft, id),
+    healthySpec: before,
+    unattended: 'image',
+    imageUpdates: { rejected },
+    updateStatus: { state: 'updating', startedAtMs: draft.nowMs, message: 'update in progress' },
+  })
+  return answer
+}
+
+export function noteImageCheck(
+  draft: Draft,
+  command: Extract<ImagePolicyCommand, { type: 'service.checked' }>,
+): CommandAnswer {
+  const service = checkedService(draft, command)
+  const { rejected = [], rollback, failedCheck: before } = service.imageUpdates ?? {}
+  const { fault: reason } = command
+  const failedCheck =
+    reason === undefined ? undefined : { sinceMs: before?.sinceMs ?? draft.nowMs, reason }
+  draft.put<Service>({
+    ...service,
+    imageUpdates: { rejected, ...defined({ rollback, failedCheck }) },
+  })
+  return { id: service.id, warnings: [] }
+}
+
+function checkedService(draft: Draft, { id, specVersion }: ImagePolicyCommand): Service {
+  const service = serviceOf(draft, id)
+  if (service.specVersion === specVersion && imagePolicyOf(service.spec.labels)) return service
+  const text = `service ${service.spec.name} has changed since its image was checked`
+  throw new CodedError('conflict', text)
+}
