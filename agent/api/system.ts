@@ -12,7 +12,7 @@ import type { View } from '../../core/store/view.ts'
 import { apiVersionMin } from '../base/api-version.ts'
 import { commit, libraryVersions } from '../base/version.ts'
 import type { ControlApi, LocalState } from './backend.ts'
-import type { ClusterRequestContext } from './cluster-context.ts'
+import { type ClusterRequestContext, isRestricted } from './cluster-context.ts'
 import { sendJson } from './http/request-context.ts'
 import { offeredVersion } from './http/version.ts'
 import { isObject } from './proxy/engine.ts'
@@ -263,7 +263,8 @@ async function swarmInfo(
       ...head,
       Nodes: view.count('node'),
       Managers: managers,
-      ...(cluster === undefined
+      // The settings include the options of a log driver, which may contain a token.
+      ...(cluster === undefined || isRestricted(call)
         ? {}
         : { Cluster: formatClusterInfo(cluster, trustOf(call, view, cluster)) }),
     }

@@ -45,16 +45,18 @@ export async function serveScoped(
   author: Author,
 ): Promise<void> {
   if (connection.destroyed) return
-  const check = (): Rights | CodedError => currentRights(api, author)
-  // The role of an author never changes, so the later checks only find out whether it has ended.
-  const first = check()
+  // The role of an author never changes, so the later checks only find out whether it has ended. If
+  // the first check fails, every request on this connection receives its error.
+  const first = currentRights(api, author)
+  const check = (): Rights | CodedError =>
+    first instanceof CodedError ? first : currentRights(api, author)
   const rights: Rights = first instanceof CodedError ? { role: 'read' } : first
   const logged = refusalLogger(api, author)
   const gate: Gate = {
     mayUseEngine: () => rights.role === 'admin' && !(check() instanceof CodedError),
     findRoute: (method, path) => {
       const request = `${method} ${sanitizeText(path, 200)}`
-      const now = first instanceof CodedError ? first : check()
+      const now = check()
       if (now instanceof CodedError) throw logged(request, now)
       if (rights.role === 'admin') return findClusterRoute(method, path)
       const found = findRestrictedRoute(method, path)

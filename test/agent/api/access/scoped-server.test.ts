@@ -84,6 +84,9 @@ async function openSite(t: Test): Promise<Site> {
   }
   const Data = base64('https://alerts.invalid/hush')
   await create('secrets', { Name: 'phone', Labels: { 'skep.alert': 'webhook' }, Data })
+  const { Version, Spec } = await api.json('GET', '/swarm')
+  const TaskDefaults = { LogDriver: { Name: 'splunk', Options: { 'splunk-token': 'hush' } } }
+  await api.ask('POST', `/swarm/update?version=${Version.Index}`, { ...Spec, TaskDefaults })
   const auth = authOf('hush-cluster')
   await api.backend.submit({ type: 'login.set', registry: 'reg.example', user: 'bee', auth })
   return { api, engine }
@@ -208,6 +211,7 @@ t.test('the role admin may call every route', async (t) => {
   const served = await callAll(await openKey(t, api, { role: 'admin' }), 'nothing')
   t.same([...served.keys()], allRoutes)
   t.match(served.get('GET /swarm'), 'SWMTKN')
+  t.match(served.get('GET /info'), 'hush')
 })
 
 t.test('the role deploy finds no object of another stack, by name or by ID', async (t) => {
