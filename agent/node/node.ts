@@ -25,6 +25,7 @@ import { isForDataPlane } from '../../net/overlay/adopt-stream.ts'
 import type { CertificateRole } from '../../net/secure/certificate.ts'
 import type { Identity } from '../../net/secure/handshake.ts'
 import type { SessionOpen } from '../../net/wire/session-messages.ts'
+import { createKeyService } from '../access/key-service.ts'
 import { levelFeatures, version } from '../base/version.ts'
 import type { NamedVolumes } from '../containers/executor.ts'
 import { eraseState, type NodeIdentity } from '../keys/identity.ts'
@@ -652,6 +653,7 @@ export class ClusterNode {
       clock,
       log,
     })
+    const keys = createKeyService({ node: this, serveScoped: this.#options.serveScoped, clock })
     return createPeers({
       identity: () => this.#channelIdentity(),
       trust: this.trust,
@@ -660,7 +662,7 @@ export class ClusterNode {
         isTheirs: isForDataPlane,
         take: (socket, head) => this.#worker.networks.adoptTcp(socket, head),
       },
-      handlers: { ...this.#handlers, guests: joins.handlers },
+      handlers: { ...this.#handlers, guests: joins.handlers, keys },
       onPortsConnection: (connection) => this.#services.connections.adopt(connection),
       agentVersion: version,
       features: levelFeatures,
