@@ -30,6 +30,7 @@ import type {
 import type { AccessCommand } from '../object/delivery/access-key.ts'
 import type { Author } from '../object/delivery/author.ts'
 import type { ImagePolicyCommand } from '../object/delivery/image-policy.ts'
+import type { SourceCommand } from '../object/delivery/stack-source.ts'
 import type { JoinTokenCommand } from '../object/fleet/credential.ts'
 import type { FloatingCommand } from '../object/fleet/floating-address.ts'
 import type { UpgradeChange } from '../object/fleet/upgrade.ts'
@@ -256,6 +257,7 @@ export type Command =
   | { readonly type: 'login.remove'; readonly registry: string }
   | JoinTokenCommand
   | AccessCommand
+  | SourceCommand
   | FloatingCommand
   | StorageCommand
   | StateBackupCommand

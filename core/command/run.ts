@@ -29,6 +29,15 @@ import { initCluster, noteBackup, recoverCluster, updateCluster } from './cluste
 import type { Command, CommandAnswer, CommandType } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { followImage, noteImageCheck } from './delivery/image-policy.ts'
+import {
+  beginAttempt,
+  checkDeployment,
+  endAttempt,
+  followStack,
+  notePoll,
+  redeployStack,
+  unfollowStack,
+} from './delivery/stack-source.ts'
 import { addFloatingAddress, removeFloatingAddress } from './fleet/floating-address.ts'
 import { setHostLabels } from './host-labels.ts'
 import { rotateRoot } from './host-root.ts'
@@ -116,6 +125,13 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'key.remove': removeKey,
   'stack.allow': allowGrants,
   'stack.deny': denyGrants,
+  'stack.follow': followStack,
+  'stack.unfollow': unfollowStack,
+  'stack.redeploy': redeployStack,
+  'source.polled': notePoll,
+  'source.begun': beginAttempt,
+  'source.ended': endAttempt,
+  'source.checked': checkDeployment,
   'volume.remove': removeVolume,
   'volume.move': moveVolume,
   'volume.move-cancel': cancelMove,
