@@ -124,7 +124,8 @@ class WatchedClient extends ApiClient {
       return await super.stream(method, path, request)
     } catch (error) {
       const isAttemptOver = hasCode(error, 'bad-request') && error.detail['status'] === 401
-      this.#hadOutage ||= hasCode(error, 'unavailable')
+      // A deployment continues without a digest if an image cannot be looked up.
+      this.#hadOutage ||= hasCode(error, 'unavailable') && !path.startsWith('/distribution/')
       this.#hasLatestFailed = isAttemptOver || hasCode(error, 'internal')
       throw error
     }

@@ -239,8 +239,8 @@ t.test("failures of the server and the cluster are not the commit's fault", asyn
   let reads = 0
   // The rules of the stack are read early, and a failure to read them is reported much later.
   api.backend.read = () =>
-    ++reads === 3 ? Promise.reject(new CodedError('no-leader', 'election')) : read()
-  t.match(await runHere({}), { type: 'interrupted', reason: /election/ })
+    ++reads === 3 ? Promise.reject(new CodedError('resource-exhausted', 'busy')) : read()
+  t.match(await runHere({}), { type: 'interrupted', reason: /busy/ })
   const hangUp = { connect: (connection: Duplex) => connection.destroy() }
   t.match(await run(revision, deploy(), hangUp), { type: 'interrupted' })
   t.match(await run('1'.repeat(40), deploy()), { type: 'gone' })
