@@ -55,6 +55,7 @@ const rules: Readonly<Record<ConditionKind, AlertRule | undefined>> = {
   // A node that does not respond is soon marked as down, and a node leaves only on request.
   'node-unknown': undefined,
   'node-left': undefined,
+  'access-key': { delayMs: 0, over: 'is no longer in use', was: 'had to be replaced' },
   'join-token': {
     delayMs: minuteMs,
     over: 'no longer rejects machines',

@@ -36,6 +36,8 @@ export type ConditionKind =
   | 'node-left'
   /** A machine was recently rejected because its join token is expired or used up. */
   | 'join-token'
+  /** An access key expires within ten days, or has expired. */
+  | 'access-key'
   /** The promotion or demotion of a node has not finished. */
   | 'role'
   /** A service does not run as specified, for a reason that no other kind covers. */

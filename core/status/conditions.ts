@@ -14,6 +14,7 @@ import { findAuthorityConditions } from './authority-conditions.ts'
 import { findClockConditions } from './clock-conditions.ts'
 import type { Condition, Consequence, FoundCondition, Status, StatusContext } from './condition.ts'
 import { findImageConditions } from './delivery/image-conditions.ts'
+import { findKeyConditions } from './delivery/key-conditions.ts'
 import { findSourceConditions } from './delivery/source-conditions.ts'
 import { findFloatingConditions } from './fleet/floating-status.ts'
 import { findHostConditions } from './host-conditions.ts'
@@ -40,6 +41,7 @@ const finders: readonly Finder[] = [
   findNodeConditions,
   findMemberConditions,
   findTokenConditions,
+  findKeyConditions,
   findVerdictConditions,
   findMachineConditions,
   findFloatingConditions,

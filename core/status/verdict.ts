@@ -35,6 +35,7 @@ const kindWords: ReadonlyMap<string, string> = new Map<ConditionKind, string>([
   ['node', 'a node is down'],
   ['node-unknown', 'a node is not responding'],
   ['node-left', 'a node has left'],
+  ['access-key', 'an access key must be replaced'],
   ['join-token', 'a machine cannot join'],
   ['role', 'a promotion or demotion has not finished'],
   ['task-fails', 'a task is failing'],
