@@ -1,5 +1,6 @@
 // Defines the responses that supplement the overview: a service's configuration, schedules, stacks,
-// volumes and domains. Like protocol.ts, this file is imported by both the web UI and `agent ui`.
+// volumes, domains, access keys and the audit trail. Like protocol.ts, this file is imported by both
+// the web UI and `agent ui`.
 
 /**
  * Maps HTTP routes to their response types. These routes provide details that are not in the
@@ -11,6 +12,9 @@ export interface Details {
   readonly stacks: readonly Stack[]
   readonly volumes: VolumeList
   readonly domains: DomainList
+  readonly accessKeys: readonly AccessKey[]
+  /** The newest records, starting with the newest. */
+  readonly audit: readonly AuditEntry[]
 }
 
 export interface ServiceConfig {
@@ -37,6 +41,23 @@ export interface Stack {
   readonly rules: 'compose' | 'swarm'
   /** The names of the stack's services. */
   readonly services: readonly string[]
+}
+
+export interface AccessKey {
+  readonly name: string
+  readonly role: string
+  /** The stack of a deploy key. It is empty for the other roles. */
+  readonly stack: string
+  /** The key's state: "active", "expired" or "revoked". */
+  readonly state: string
+  readonly expiresMs?: number
+}
+
+export interface AuditEntry {
+  readonly atMs: number
+  readonly who: string
+  readonly from: string
+  readonly what: string
 }
 
 export interface VolumeList {

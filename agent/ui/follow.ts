@@ -115,6 +115,7 @@ export function detailsFor(
   if (Cluster.Scope !== 'cluster') return []
   const { type } = place
   if (type === 'stacks' || type === 'volumes' || type === 'domains') return [type]
+  if (type === 'access') return ['accessKeys', 'audit']
   if (type !== 'cluster' && type !== 'services' && type !== 'service') return []
   const hasJob = Services.some(
     ({ Name, Mode }) => Mode.endsWith('-job') && (!('name' in place) || Name === place.name),

@@ -6,7 +6,7 @@ import { announcement } from './action-panel.ts'
 import { clusterScreen } from './cluster-screen.ts'
 import { copyableCommand } from './copy.ts'
 import { helpScreen } from './help-screen.ts'
-import { domainList, stackList, volumeList } from './list-screens.ts'
+import { accessScreen, domainList, stackList, volumeList } from './list-screens.ts'
 import { logsScreen } from './logs-screen.ts'
 import { mark } from './marks.ts'
 import { nodeScreen } from './node-screen.ts'
@@ -32,6 +32,7 @@ const navigation: readonly {
   { name: 'Domains', href: '#/domains', has: ['domains'] },
   { name: 'Logs', href: '#/logs', has: ['logs'] },
   { name: 'Events', href: '#/events', has: ['events'] },
+  { name: 'Access', href: '#/access', has: ['access'] },
 ]
 
 /**
@@ -157,6 +158,8 @@ function screen(view: View, place: Place): Content {
       return titled('Volumes', volumeList(view))
     case 'domains':
       return titled('Domains and certificates', domainList(view))
+    case 'access':
+      return accessScreen(view)
     case 'help':
       return helpScreen()
     case 'events':

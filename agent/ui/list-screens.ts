@@ -1,18 +1,18 @@
-// Renders the screens that list stacks, volumes and domains, and the configuration of a service. Their
-// data is polled separately from the overview, and is available only on a manager.
+// Renders the screens that list stacks, volumes, domains and access keys, and the configuration of a
+// service. Their data is polled separately from the overview, and is available only on a manager.
 
 import { formatDay } from '../../core/base/time.ts'
 import { shortId } from '../../core/status/overview.ts'
 import { formatAge } from '../../core/status/wording.ts'
 import { copyableCommand } from './copy.ts'
-import type { Details, Domain, Stack, Volume } from './details.ts'
+import type { AccessKey, AuditEntry, Details, Domain, Stack, Volume } from './details.ts'
 import { colourOf, mark, type Tone } from './marks.ts'
 import { type Column, heading, note, table } from './parts.ts'
 import { formatPlace } from './place.ts'
 import { type ServiceStatus, worstFirst } from './status.ts'
 import { type Content, h, type Tree } from './tree.ts'
 import type { Fetched, View } from './view.ts'
-import { asSentence } from './words.ts'
+import { asSentence, formatTimeOfDay } from './words.ts'
 
 export function stackList(view: View): Content {
   const byName = new Map([...view.statuses.services.values()].map((each) => [each.row.Name, each]))
@@ -128,6 +128,56 @@ export function domainList(view: View): Content {
         ]),
     warnings.map((warning) => note(status('warn', warning))),
   ])
+}
+
+export function accessScreen(view: View): Content {
+  const { clock, local } = view
+  const day = (ms: number): string => formatDay(ms + clock.utcOffsetMs)
+  const expiryCell = ({ state, expiresMs }: AccessKey): Content => {
+    if (state !== 'active') return status('warn', state)
+    return expiresMs === undefined ? 'Never' : h('span', { class: 'one' }, day(expiresMs))
+  }
+  const keyList = (keys: readonly AccessKey[]): Content =>
+    keys.length === 0
+      ? note(
+          'There are no access keys yet. To create one, run ',
+          copyableCommand(view, 'agent key create NAME --role deploy --stack STACK'),
+        )
+      : list(keys, [
+          { title: 'Key', cell: ({ name }) => h('b', {}, name) },
+          { title: 'Role', cell: ({ role, stack }) => (stack ? `${role} for ${stack}` : role) },
+          { title: 'Expires', cell: expiryCell },
+        ])
+  const twoLines = (first: string, second: string): Content => [
+    first,
+    h('span', { class: 'sub' }, second),
+  ]
+  const auditList = (entries: readonly AuditEntry[]): Content =>
+    entries.length === 0
+      ? note('No changes are recorded. Skep starts the audit trail when you create the first key.')
+      : list(entries, [
+          { title: 'Change', cell: ({ what }) => what },
+          { title: 'Author', class: 'words', cell: ({ who, from }) => twoLines(who, from) },
+          {
+            title: 'Time',
+            class: 'words',
+            cell: ({ atMs }) => twoLines(formatTimeOfDay(atMs, clock, 'seconds'), day(atMs)),
+          },
+        ])
+  return [
+    h(
+      'section',
+      {},
+      h('h1', { class: 'head' }, 'Access keys'),
+      whenLoaded(view, { asked: local.accessKeys, what: 'the list of keys' }, keyList),
+    ),
+    h(
+      'section',
+      {},
+      heading('Recent changes', copyableCommand(view, 'agent audit')),
+      whenLoaded(view, { asked: local.audit, what: 'the audit trail' }, auditList),
+    ),
+  ]
 }
 
 export function configSection(view: View): Tree {

@@ -1,6 +1,14 @@
 // Parses and formats the URL fragment, which selects the screen to show.
 
-const unnamedScreens = ['services', 'stacks', 'volumes', 'domains', 'events', 'help'] as const
+const unnamedScreens = [
+  'services',
+  'stacks',
+  'volumes',
+  'domains',
+  'events',
+  'access',
+  'help',
+] as const
 
 export type Place =
   | { readonly type: 'cluster' | (typeof unnamedScreens)[number] }

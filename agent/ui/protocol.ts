@@ -7,7 +7,7 @@
 //   GET  /history  ?service=NAME or ?node=NAME: History; with neither: ServiceTrends (core/usage/usage.ts)
 //   GET  /ports    ?service=NAME: PortStats
 //   GET  /config   ?service=NAME: ServiceConfig (details.ts)
-//   GET  /schedules  /stacks  /volumes  /domains    the lists defined in details.ts
+//   GET  /schedules  /stacks  /volumes  /domains  /access-keys  /audit    the lists defined in details.ts
 //   POST /run      RunRequest      JSON lines (RunLine), until the command exits
 //
 // All routes except the static files and /key require the key in the `keyHeader` header. The web UI
@@ -34,6 +34,8 @@ export const paths = {
   stacks: '/stacks',
   volumes: '/volumes',
   domains: '/domains',
+  accessKeys: '/access-keys',
+  audit: '/audit',
   run: '/run',
 } as const
 

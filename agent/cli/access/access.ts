@@ -7,7 +7,7 @@ import { type WarningsJson, writeLine, writeWarning, writeWarnings } from '../me
 import { type ListForm, listFormat, writeList } from '../output/list.ts'
 import { durationNsOf } from '../swarm/named-tokens.ts'
 
-interface KeyJson {
+export interface KeyJson {
   readonly ID: string
   readonly Name: string
   readonly Role: string

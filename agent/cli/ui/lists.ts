@@ -1,4 +1,4 @@
-// Reads the lists of schedules, stacks, volumes and domains for the web UI. The agent's responses
+// Reads the lists of the web UI, such as stacks, volumes and domains. The agent's responses
 // contain environment variables, labels and volume driver options, which can hold credentials. To
 // keep credentials from reaching the browser, only explicitly named fields are copied.
 
@@ -7,7 +7,15 @@ import { storedRules } from '../../../core/compose/rules.ts'
 import { namespaceLabel } from '../../../core/compose/stack-json.ts'
 import { scheduleLabel } from '../../../core/object/schedule.ts'
 import type { StorageJson } from '../../../core/status/storage/volume-json.ts'
-import type { DomainList, Schedule, Stack, VolumeList } from '../../ui/details.ts'
+import type {
+  AccessKey,
+  AuditEntry,
+  DomainList,
+  Schedule,
+  Stack,
+  VolumeList,
+} from '../../ui/details.ts'
+import type { KeyJson } from '../access/access.ts'
 import { formatFilters } from '../api.ts'
 import type { ServiceJson } from '../api-json.ts'
 import type { HostJson, HostListJson } from '../hosts/host-api.ts'
@@ -108,6 +116,32 @@ function issuerOf({
   StandIn,
 }: HostJson['Certificate'] & { readonly StandIn?: boolean }): string {
   return StandIn === true ? 'Internal CA (temporary)' : issuers[Source]
+}
+
+export async function readAccessKeys(get: Get): Promise<readonly AccessKey[]> {
+  return (await get<readonly KeyJson[]>('/skep/keys')).map((key) => ({
+    name: key.Name,
+    role: key.Role,
+    stack: key.Stack,
+    state: key.State,
+    ...defined({ expiresMs: timeOf(key.ExpiresAt ?? undefined) }),
+  }))
+}
+
+type AuditJson = Readonly<Record<'Time' | 'Who' | 'From' | 'What', string>>
+
+const auditEntriesMax = 100
+
+export async function readAudit(get: Get): Promise<readonly AuditEntry[]> {
+  return (await get<readonly AuditJson[]>('/skep/audit'))
+    .slice(-auditEntriesMax)
+    .reverse()
+    .map(({ Time, Who, From, What }) => ({
+      atMs: Date.parse(Time),
+      who: Who,
+      from: From,
+      what: What,
+    }))
 }
 
 function timeOf(text: string | undefined): number | undefined {

@@ -18,7 +18,14 @@ import { writeLine } from '../messages.ts'
 import type { Access } from './access.ts'
 import { checkWords, namePattern, runAction } from './actions.ts'
 import type { AgentConnection } from './agent-connection.ts'
-import { readDomains, readSchedules, readStacks, readVolumes } from './lists.ts'
+import {
+  readAccessKeys,
+  readAudit,
+  readDomains,
+  readSchedules,
+  readStacks,
+  readVolumes,
+} from './lists.ts'
 import { userIdOf } from './local-browser.ts'
 import type { PageCall, PageRoute } from './server.ts'
 import { type Get, readServiceConfig } from './service-config.ts'
@@ -59,6 +66,8 @@ export function pageRoutes(options: RouteOptions): ReadonlyMap<string, PageRoute
     [`GET ${paths.stacks}`, detail(readStacks)],
     [`GET ${paths.volumes}`, detail(readVolumes)],
     [`GET ${paths.domains}`, detail(readDomains)],
+    [`GET ${paths.accessKeys}`, detail(readAccessKeys)],
+    [`GET ${paths.audit}`, detail(readAudit)],
     [`POST ${paths.run}`, route(run, uiCommandsMax)],
   ])
 }

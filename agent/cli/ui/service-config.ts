@@ -9,6 +9,7 @@ import { hasCode } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import { formatDuration } from '../../../core/base/time.ts'
 import { fullRestart, fullUpdate } from '../../../core/object/defaults.ts'
+import { imagePolicyOf, imageScheduleLabel } from '../../../core/object/delivery/image-policy.ts'
 import { withAddress } from '../../../core/object/service.ts'
 import { formatCount } from '../../../core/status/wording.ts'
 import type { ServiceConfig, Setting } from '../../ui/details.ts'
@@ -81,14 +82,24 @@ export function rollbackCauseOf(
 
 /** Returns the settings of a service. `networks` contains the names of its networks. */
 export function settingsOf(
-  { Spec = {}, Endpoint }: ServiceJson,
+  { Spec = {}, Endpoint, ImageUpdates }: ServiceJson,
   networks: readonly string[],
 ): readonly Setting[] {
   const { ContainerSpec = {}, Resources = {}, Placement, RestartPolicy } = Spec.TaskTemplate ?? {}
   const { Image = '', Mounts = [], Secrets = [], Configs = [], Healthcheck } = ContainerSpec
   const isJob = Spec.Mode?.ReplicatedJob !== undefined || Spec.Mode?.GlobalJob !== undefined
+  const policy = imagePolicyOf(Spec.Labels ?? {})
   return Object.entries({
-    Image: [Image.replace(/(@sha256:\w{12})\w+$/, '$1')],
+    Image: [shortImage(Image)],
+    ...(policy === undefined
+      ? {}
+      : {
+          'Automatic updates': describeImagePolicy(
+            policy,
+            Spec.Labels?.[imageScheduleLabel],
+            ImageUpdates,
+          ),
+        }),
     Mode: [describeMode(Spec.Mode)],
     Ports: (Endpoint?.Ports ?? Spec.EndpointSpec?.Ports ?? []).map(describePort),
     Networks: networks,
@@ -102,6 +113,23 @@ export function settingsOf(
     'Restart policy': [describeRestart(RestartPolicy, isJob)],
     'Update policy': isJob ? [] : describeUpdate(Spec.UpdateConfig),
   }).map(([name, values]) => ({ name, values }))
+}
+
+function describeImagePolicy(
+  policy: string,
+  schedule: string | undefined,
+  { LastRollback, FailedCheck }: ServiceJson['ImageUpdates'] = {},
+): readonly string[] {
+  return [
+    policy === 'tag' ? 'Follows its tag' : `Follows the highest tag that matches ${policy}`,
+    schedule ? `Checked on the schedule ${schedule}` : 'Checked every night',
+    ...(LastRollback ? [`Rolled back from ${shortImage(LastRollback.Image)}`] : []),
+    ...(FailedCheck ? [`The last check failed: ${FailedCheck.Reason}`] : []),
+  ]
+}
+
+function shortImage(image: string): string {
+  return image.replace(/(@sha256:\w{12})\w+$/, '$1')
 }
 
 function describeMode({ Replicated, Global, ReplicatedJob, GlobalJob }: ModeJson = {}): string {
