@@ -25,7 +25,12 @@ import {
 import { pullPolicies, pullPolicyLabel } from '../object/pull-policy.ts'
 import { rebalanceLabel } from '../object/rebalance.ts'
 import { scheduleLabel } from '../object/schedule.ts'
-import { offlineLabel, offlineSecretsLabel, versionLabel } from '../object/secret.ts'
+import {
+  encryptedLabel,
+  offlineLabel,
+  offlineSecretsLabel,
+  versionLabel,
+} from '../object/secret.ts'
 import { isJob, type ServiceSpec, type TaskSpec } from '../object/service.ts'
 import { cleanPath } from '../object/task-storage.ts'
 import { trafficProfileLabel, trafficProfiles } from '../object/traffic-profile.ts'
@@ -60,7 +65,13 @@ const isName: Refuse = (value) =>
  * because those rules depend on the rest of the spec.
  */
 const rules = {
-  secret: { [offlineLabel]: isEither, [versionLabel]: isAny, [alertLabel]: alertLabelFault },
+  secret: {
+    [offlineLabel]: isEither,
+    [versionLabel]: isAny,
+    [alertLabel]: alertLabelFault,
+    [encryptedLabel]: (value) =>
+      value === 'age' ? undefined : `"${value}" is not supported; the only format is age`,
+  },
   config: { [versionLabel]: isAny },
   cluster: {
     [offlineSecretsLabel]: isEither,

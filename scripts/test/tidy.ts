@@ -212,6 +212,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/base',
     'agent/storage',
     'agent/containers',
+    'agent/delivery',
     'agent/transfer',
     'agent/usage',
     'agent/node',
