@@ -91,6 +91,8 @@ export type Command =
     }
   /** Starts, resumes, cancels or rolls back an upgrade of the agents. */
   | { readonly type: 'upgrade.change'; readonly change: UpgradeChange }
+  /** Stores the seed of the stacks' age identities. Only a rotation replaces an existing seed. */
+  | { readonly type: 'age-seed.set'; readonly seed: Uint8Array; readonly isRotation: boolean }
   /** Records that a manager is creating a backup. */
   | { readonly type: 'cluster.backedUp' }
   /**

@@ -28,6 +28,7 @@ import {
 import { initCluster, noteBackup, recoverCluster, updateCluster } from './cluster.ts'
 import type { Command, CommandAnswer, CommandType } from './command.ts'
 import type { CommandContext } from './context.ts'
+import { setAgeSeed } from './delivery/age-seed.ts'
 import { followImage, noteImageCheck } from './delivery/image-policy.ts'
 import {
   beginAttempt,
@@ -90,6 +91,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'cluster.backedUp': noteBackup,
   'state-backup.set': setStateBackup,
   'state-backup.ended': endStateBackup,
+  'age-seed.set': setAgeSeed,
   'cluster.told': storeAlertState,
   'node.join': joinNode,
   'node.update': updateNode,

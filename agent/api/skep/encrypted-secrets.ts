@@ -5,13 +5,21 @@ import { CodedError } from '../../../core/base/error.ts'
 import { namespaceLabel } from '../../../core/object/name-scope.ts'
 import { encryptedLabel, type SecretSpec } from '../../../core/object/secret.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { param, sendJson } from '../http/request-context.ts'
+import { param, readFlag, sendJson } from '../http/request-context.ts'
 
 /** Throws `not-found` if the cluster has no seed yet. */
 export async function showRecipient(call: ClusterRequestContext): Promise<void> {
   const identity = await call.api.backend.stackIdentity(param(call))
   if (identity === undefined) throw new CodedError('not-found', noSeed(param(call)))
   sendJson(call, 200, { Recipient: await identity.recipient(call.signal) })
+}
+
+/** Creates the cluster's seed if there is none. With `?rotate=true`, replaces the seed. */
+export async function createRecipient(call: ClusterRequestContext): Promise<void> {
+  const { backend } = call.api
+  const isRotation = readFlag(call, 'rotate')
+  await backend.submit({ type: 'age-seed.set', seed: backend.makeUnlockKey(), isRotation })
+  await showRecipient(call)
 }
 
 /** Returns the spec with its plaintext. Throws `invalid-argument` or `failed-precondition`. */

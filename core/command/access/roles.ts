@@ -27,6 +27,7 @@ export const authorOfCommand: {
   'cluster.backedUp': 'admin',
   'state-backup.set': 'admin',
   'state-backup.ended': 'admin',
+  'age-seed.set': 'admin',
   'cluster.told': 'admin',
   'node.join': 'admin',
   'node.update': 'admin',
