@@ -6,6 +6,7 @@ import type { ClusterId, NodeId, TaskId, VolumeGroupId } from '../../core/base/i
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import type { OverlayState } from '../../core/dispatch/overlay.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
+import type { SourceHead, SourceSpec } from '../../core/object/delivery/stack-source.ts'
 import type { FoundPath, ManagerStatus, Node } from '../../core/object/node.ts'
 import type { LeaderTime } from '../../core/object/node-clock.ts'
 import type { NodePorts } from '../../core/object/port-report.ts'
@@ -91,6 +92,17 @@ export interface ControlApi {
    * empty, the cluster's unlock key or a new key is used.
    */
   readonly backup: (unlockKey: string) => Promise<BackupAnswer>
+  /** Returns the source's newest revision, what deploying it would change, and the grants it needs. */
+  readonly previewSource: (
+    stack: string,
+    spec: SourceSpec,
+  ) => Promise<{
+    readonly head: SourceHead
+    readonly diff: string
+    readonly grants: readonly string[]
+  }>
+  /** Checks the source of a followed stack for a new revision. Throws if the check fails. */
+  readonly pollSource: (stack: string) => Promise<void>
   /** Implements POST /skep/backup/run, and returns the ID of the stored backup. */
   readonly storeBackup: () => Promise<string>
   /**

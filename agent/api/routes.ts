@@ -80,6 +80,7 @@ const usage = () => import('./skep/usage.ts')
 const alerts = () => import('./skep/alerts.ts')
 const keys = () => import('./skep/keys.ts')
 const tokens = () => import('./skep/tokens.ts')
+const sources = () => import('./skep/sources.ts')
 const addresses = () => import('./skep/addresses.ts')
 const volumeMoves = () => import('./skep/volume-moves.ts')
 const volumeBackups = () => import('./skep/volume-backups.ts')
@@ -132,6 +133,11 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'POST /skep/upgrade/files/{sha256}/begin', lazy(upgradeFiles, 'beginUpload')),
   route('admin', 'POST /skep/upgrade/files/{sha256}/finish', lazy(upgradeFiles, 'finishUpload')),
   route('admin', 'GET /skep/profile', profileAgent),
+  route('any', 'GET /skep/sources', lazy(sources, 'listSources')),
+  route('admin', 'POST /skep/sources/{stack}', lazy(sources, 'followSource')),
+  route('admin', 'DELETE /skep/sources/{stack}', lazy(sources, 'unfollowSource')),
+  route('admin', 'POST /skep/sources/{stack}/preview', lazy(sources, 'previewSource')),
+  route('admin', 'POST /skep/sources/{stack}/sync', lazy(sources, 'syncSource')),
   route('admin', 'GET /skep/tokens', lazy(tokens, 'listTokens')),
   route('admin', 'POST /skep/tokens/create', lazy(tokens, 'createToken')),
   route('admin', 'GET /skep/tokens/{name}', lazy(tokens, 'inspectToken')),

@@ -226,6 +226,16 @@ export class LocalControlApi implements ControlApi {
     return this.#local.member().stateBackups.run()
   }
 
+  async previewSource(
+    ...request: Parameters<ControlApi['previewSource']>
+  ): ReturnType<ControlApi['previewSource']> {
+    return (await this.#local.member().sources.runner()).preview(...request)
+  }
+
+  async pollSource(stack: string): Promise<void> {
+    await (await this.#local.member().sources.runner()).poll(stack)
+  }
+
   async unlockKey(): Promise<string> {
     const { unlockKey } = (await this.read()).cluster() ?? {}
     return unlockKey === undefined ? '' : formatUnlockKey(unlockKey)

@@ -67,6 +67,7 @@ import { PeerServices } from './peer-services.ts'
 import { reconnect } from './reconnect.ts'
 import type { Reconnection, RecoveryPlan } from './requests.ts'
 import { createServiceImages, type ServiceImages } from './service-images.ts'
+import { createSourceHost, type SourceHost } from './source-host.ts'
 import { createStateBackupHost, type StateBackupHost } from './state-backup-host.ts'
 import { swarmTexts } from './swarm-texts.ts'
 import { createTableCatchUp, type TableCatchUp } from './table-catch-up.ts'
@@ -81,6 +82,7 @@ const keyChangeMsMax = 5_000
 
 export class ClusterNode {
   readonly stateBackups: StateBackupHost
+  readonly sources: SourceHost
   readonly trust: Trust
   /** The resource usage of this node, its tasks and the other nodes. */
   readonly usage: LazyUsage
@@ -217,6 +219,12 @@ export class ClusterNode {
       openedManager: () => this.#openedManager(),
       copyState: () => this.#copyState(),
       directories: () => this.storage.directories(),
+      signal: this.#closing.signal,
+    })
+    this.sources = createSourceHost(options, {
+      nodeId: ownId,
+      manager: () => this.#manager,
+      openedManager: () => this.#openedManager(),
       signal: this.#closing.signal,
     })
     this.#lifecycle = this.#createLifecycle()
@@ -841,10 +849,12 @@ export class ClusterNode {
         this.#memberTable.publishChanges(applied)
         this.#upgrades.follow(applied)
         this.stateBackups.follow()
+        this.sources.follow(applied)
         followImages(applied)
       },
       onOpened: () => {
         this.stateBackups.follow()
+        this.sources.follow()
         followImages()
       },
       onStopped: (reason) => this.#membership.managerStopped(reason),

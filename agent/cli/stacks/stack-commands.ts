@@ -117,6 +117,45 @@ export const stackCommands: readonly CliCommand[] = [
   },
   {
     type: 'command',
+    name: 'follow',
+    usage: '[OPTIONS] STACK URL',
+    short: 'Deploy every new commit of a git repository, or every version of a file',
+    arguments: exactly(2),
+    flags: [
+      {
+        name: 'ref',
+        kind: 'string',
+        help: "Branch or tag (default: the repository's default branch)",
+      },
+      {
+        name: 'compose-file',
+        short: 'c',
+        kind: 'list',
+        help: 'Path of a Compose file in the repository (default: compose.yaml)',
+      },
+      {
+        name: 'env',
+        short: 'e',
+        kind: 'list',
+        help: 'Variable for the Compose files (NAME=VALUE)',
+      },
+      {
+        name: 'auth-secret',
+        kind: 'string',
+        help: 'Secret that contains a token or USER:PASSWORD for the URL',
+      },
+      { name: 'every', kind: 'string', help: 'Interval between checks (s|m|h|d)', default: '5m' },
+      { name: 'yes', short: 'y', kind: 'bool', help: 'Do not prompt for confirmation' },
+      {
+        name: 'allow-host-access',
+        kind: 'bool',
+        help: 'With --yes, accept grants that give access to the nodes',
+      },
+    ],
+    run: async (context) => (await import('./stack-follow.ts')).followStack(context),
+  },
+  {
+    type: 'command',
     name: 'ls',
     aliases: ['list'],
     usage: '[OPTIONS]',
@@ -160,5 +199,29 @@ export const stackCommands: readonly CliCommand[] = [
     arguments: exactly(1),
     flags: listFlags,
     run: async (context) => (await import('./stack-list.ts')).listStackServices(context),
+  },
+  {
+    type: 'command',
+    name: 'sync',
+    usage: '[OPTIONS] STACK',
+    short: 'Check the source of a followed stack now',
+    arguments: exactly(1),
+    flags: [
+      {
+        name: 'force',
+        kind: 'bool',
+        help: 'Deploy the newest commit even if it has failed or is already deployed',
+      },
+    ],
+    run: async (context) => (await import('./stack-follow.ts')).syncStack(context),
+  },
+  {
+    type: 'command',
+    name: 'unfollow',
+    usage: 'STACK [STACK...]',
+    short: 'Stop following the source of a stack; its services keep running',
+    arguments: atLeast(1),
+    flags: [],
+    run: async (context) => (await import('./stack-follow.ts')).unfollowStacks(context),
   },
 ]

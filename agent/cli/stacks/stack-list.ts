@@ -1,12 +1,13 @@
 // Implements the stack commands that need no Compose file: ls, ps, services and rm. A stack is not
 // stored as an object. It consists of all objects whose namespace label has the stack's name.
 
+import { hasCode } from '../../../core/base/error.ts'
 import { storedRules } from '../../../core/compose/rules.ts'
 import { namespaceLabel } from '../../../core/compose/stack-json.ts'
 import { type ApiClient, type FilterValues, formatFilters } from '../api.ts'
 import type { NetworkJson, ObjectJson, ServiceJson, TaskJson } from '../api-json.ts'
 import type { CliIo } from '../cli-io.ts'
-import { type CommandContext, exitError, messageOf, throwAll } from '../command.ts'
+import { attempt, type CommandContext, exitError, messageOf, throwAll } from '../command.ts'
 import { filtersOf } from '../flags/key-value.ts'
 import { parseBool } from '../flags/number.ts'
 import { warnOfHosts } from '../hosts/service-hosts.ts'
@@ -19,7 +20,7 @@ import { printTasks } from '../tasks/task-list.ts'
 
 const stackForm: ListForm = {
   typeName: '*formatter.stackContext',
-  headings: { Name: 'NAME', Services: 'SERVICES', Rules: 'RULES' },
+  headings: { Name: 'NAME', Services: 'SERVICES', Rules: 'RULES', Source: 'SOURCE' },
   table: 'table {{.Name}}\t{{.Services}}',
 }
 
@@ -54,18 +55,46 @@ export function stackServices(api: ApiClient, stack: string): Promise<readonly S
   return api.get('/services', { query: { filters: formatFilters(stackFilter(stack)) } })
 }
 
+export interface SourceJson {
+  readonly Stack: string
+  readonly Failure: string | null
+  readonly Summary: string
+}
+
+export function sourcePath(stack: string): string {
+  return `/skep/sources/${encodeURIComponent(stack)}`
+}
+
+/** Describes the source of each followed stack. Docker and older agents have no such stacks. */
+async function sourcesByStack(api: ApiClient): Promise<ReadonlyMap<string, string>> {
+  try {
+    const sources = await api.get<readonly SourceJson[]>('/skep/sources')
+    return new Map(sources.map(({ Stack, Summary }) => [Stack, Summary]))
+  } catch (error) {
+    if (hasCode(error, 'not-found')) return new Map()
+    throw error
+  }
+}
+
 /** Runs `stack ls`. */
 export async function listStacks({ api, flags, io }: CommandContext): Promise<undefined> {
-  const rows = [...(await servicesByStack(api))]
-    .toSorted(([one], [other]) => compareNatural(one, other))
-    .map(([name, services]) => {
+  const stacks = await servicesByStack(api)
+  const sources = await sourcesByStack(api)
+  const rows = [...new Set([...stacks.keys(), ...sources.keys()])]
+    .toSorted(compareNatural)
+    .map((name) => {
+      const services = stacks.get(name) ?? []
       const { rules } = storedRules(services.map(({ Spec: spec }) => spec?.Labels))
-      return { fields: { Name: name, Services: String(services.length), Rules: rules } }
+      const source = sources.size === 0 ? {} : { Source: sources.get(name) ?? '' }
+      return { fields: { Name: name, Services: String(services.length), Rules: rules, ...source } }
     })
-  // The table is the same as Docker's while all stacks follow Swarm's rules.
-  const form = rows.some(({ fields }) => fields.Rules !== 'swarm')
-    ? { ...stackForm, table: `${stackForm.table}\t{{.Rules}}` }
-    : stackForm
+  // The table is the same as Docker's while all stacks follow Swarm's rules and have no source.
+  const columns = [
+    stackForm.table,
+    ...(rows.some(({ fields }) => fields.Rules !== 'swarm') ? ['{{.Rules}}'] : []),
+    ...(sources.size > 0 ? ['{{.Source}}'] : []),
+  ]
+  const form = { ...stackForm, table: columns.join('\t') }
   const format = listFormat(form, { format: flags.text('format'), isQuiet: false })
   writeList(io.stdout, { form, format, rows })
   return undefined
@@ -127,7 +156,13 @@ export async function removeStacks(context: CommandContext): Promise<undefined> 
   const { api, args, flags, io } = context
   for (const stack of args) checkStackName(stack)
   const errors: string[] = []
+  const sources = await sourcesByStack(api)
   for (const stack of args) {
+    // Otherwise the next commit would create the stack again.
+    if (sources.has(stack)) {
+      await attempt(`failed to unfollow stack ${stack}`, () => api.delete(sourcePath(stack)))
+      writeLine(io.stdout, `Stack ${stack} no longer follows its source`)
+    }
     const { services, networks, secrets, configs } = await stackObjects(api, stack)
     const all = [
       ...named('service', services),
