@@ -189,6 +189,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   'agent/node': [
     'core/*',
     'net/*',
+    'agent/delivery',
     'agent/access',
     'agent/base',
     'agent/storage',
