@@ -42,6 +42,9 @@ export function runConfined(
   // Each service among the edits is checked, so its tasks may change too.
   const serviceIds = edits.flatMap(({ before }) => (before?.kind === 'service' ? [before.id] : []))
   for (const { before, after } of edits) {
+    // A network remembers the last address that it gave to a service, also to one of another stack.
+    if (before?.kind === 'network' && after?.kind === 'network' && before.spec === after.spec)
+      continue
     for (const object of [before, after]) {
       if (object === undefined) continue
       if (isMember(object)) checkOwner(object.kind, object.spec, scope)

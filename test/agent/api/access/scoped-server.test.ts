@@ -241,7 +241,7 @@ t.test('the role deploy finds no object of another stack, by name or by ID', asy
   t.equal((await shop.ask('GET', '/skep/stacks/bank/recipient')).status, 403)
 })
 
-t.test('a grant makes its object visible', async (t) => {
+t.test('a grant makes its object visible and usable, but not removable', async (t) => {
   const { api } = await openSite(t)
   const shop = await openKey(t, api, deploy)
   const volumes = async () =>
@@ -257,6 +257,9 @@ t.test('a grant makes its object visible', async (t) => {
     t.equal((await shop.ask('DELETE', `/${kind}/bank_web`)).status, 404, kind)
   }
   t.same(await volumes(), ['shop_data', 'media'])
+  const guest = service('shop_guest')
+  guest.TaskTemplate.Networks = [{ Target: 'bank_web' }]
+  t.match(await shop.json('POST', '/services/create', guest), { ID: String })
 })
 
 t.test('errors and nodes do not name the services of another stack', async (t) => {
