@@ -55,7 +55,10 @@ export type RevisionResult =
   | { readonly type: 'deployed'; readonly changed: readonly string[] }
   /** The revision cannot be deployed, and no service has changed. */
   | { readonly type: 'refused'; readonly reason: string; readonly missingGrants: readonly string[] }
-  /** The cluster refused a part of the revision after the services in `changed` had changed. */
+  /**
+   * The cluster refused a part of the revision after the services in `changed` had changed, or the
+   * child process exceeded a limit or met a bug. In the second case, the changes are unknown.
+   */
   | { readonly type: 'failed'; readonly reason: string; readonly changed: readonly string[] }
   /** The server did not deliver the revision, and nothing has changed. Try again later. */
   | { readonly type: 'unreachable'; readonly reason: string }

@@ -2,9 +2,10 @@
 // daemon thus never holds a repository or the Compose code, and a commit that needs too much time or
 // memory ends only the child.
 
+import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
-import { CodedError, reasonOf } from '../../../core/base/error.ts'
+import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { untilAborted } from '../../../net/base/abort.ts'
 import { isExecutable } from '../../../net/base/assets.ts'
 import { list, shown, text, union } from '../../../net/wire/check.ts'
@@ -37,12 +38,13 @@ export async function deployRevision(options: RevisionOptions): Promise<Revision
   const { stack, source, revision, auth, step, settings, clock, signal, connect } = options
   signal.throwIfAborted()
   const limit = new AbortController()
-  const stop = (problem: string): void => limit.abort(new CodedError('unavailable', problem))
+  const stop = (problem: string): void => limit.abort(new CodedError('too-large', problem))
   const cancelTimeout = clock.after(timeoutMs, () => stop(`it took ${timeoutMs / 60_000} minutes`))
   let close = (): void => undefined
   try {
     const env = Object.fromEntries(inherited.map((name) => [name, process.env[name]]))
     const child = await startIsolated([...ownProgram(), '__deploy-revision'], env)
+    const exited = once(child, 'exit').catch(() => [])
     const channel = new Channel(child.stdin)
     close = () => {
       child.kill('SIGKILL')
@@ -57,12 +59,21 @@ export async function deployRevision(options: RevisionOptions): Promise<Revision
     void watchMemory()
     channel.send({ type: 'value', value: { stack, source, revision, auth, step, settings } })
     const first = channel.read(child.stdout, connect).next()
-    const { done, value } = await untilAborted(first, AbortSignal.any([signal, limit.signal]))
-    if (done === true) throw new CodedError('unavailable', 'it ended unexpectedly')
-    return readResult(value)
+    const ended = AbortSignal.any([signal, limit.signal])
+    const { done, value } = await untilAborted(first, ended)
+    if (done !== true) return readResult(value)
+    // The kernel sends SIGKILL when the machine runs out of memory, and V8 aborts when its heap does.
+    const [, signalName] = await untilAborted(exited, ended)
+    if (signalName !== 'SIGKILL' && signalName !== 'SIGABRT') {
+      throw new CodedError('unavailable', 'it ended unexpectedly')
+    }
+    throw new CodedError('too-large', `it was ended by ${signalName}, probably for lack of memory`)
   } catch (error) {
     signal.throwIfAborted()
-    return { type: 'interrupted', reason: `the deploying process failed: ${reasonOf(error)}` }
+    const reason = `the deploying process failed: ${reasonOf(error)}`
+    // A revision that exceeds a limit would exceed it at every repetition.
+    if (hasCode(error, 'too-large')) return { type: 'failed', reason, changed: [] }
+    return { type: 'interrupted', reason }
   } finally {
     cancelTimeout()
     limit.abort()

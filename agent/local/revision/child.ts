@@ -17,7 +17,12 @@ export async function runChild(): Promise<never> {
   for await (const job of channel.read(process.stdin)) {
     // The job needs no validation, because the daemon runs the same executable.
     runJob(job as Job, channel)
-      .catch((error: unknown): RevisionResult => ({ type: 'interrupted', reason: reasonOf(error) }))
+      .catch((error: unknown): RevisionResult => {
+        const reason = reasonOf(error)
+        // Any other error is a bug, which the revision would meet at every repetition.
+        if (error instanceof CodedError) return { type: 'interrupted', reason }
+        return { type: 'failed', reason, changed: [] }
+      })
       .then((value) => channel.send({ type: 'value', value }))
   }
   // The input ends early only if the daemon has died.

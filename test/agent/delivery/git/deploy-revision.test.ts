@@ -260,12 +260,20 @@ t.test('the child process ends at the time limit and when the signal aborts', as
   t.match(
     await run(revision, deploy(), { clock: { ...systemClock, after }, connect: () => expire() }),
     {
-      type: 'interrupted',
+      type: 'failed',
       reason: /took 10 minutes/,
     },
   )
-  const kill = () => process.kill(Number(children().trim().split(' ').at(-1)), 'SIGKILL')
-  t.match(await run(revision, deploy(), { connect: kill }), { reason: /ended unexpectedly/ })
+  const kill = (signal: string) => () => {
+    const pid = Number(children().trim().split(' ').at(-1))
+    t.equal(readFileSync(`/proc/${pid}/oom_score_adj`, 'utf8'), '1000\n')
+    process.kill(pid, signal)
+  }
+  t.match(await run(revision, deploy(), { connect: kill('SIGTERM') }), { type: 'interrupted' })
+  t.match(await run(revision, deploy(), { connect: kill('SIGKILL') }), {
+    type: 'failed',
+    reason: /lack of memory/,
+  })
   const controller = new AbortController()
   const abort = () => controller.abort(new Error('deposed'))
   await t.rejects(run(revision, deploy(), { signal: controller.signal, connect: abort }), /deposed/)
@@ -283,7 +291,7 @@ t.test('the child process is ended when it needs too much memory', async (t) => 
   }
   const connect = (connection: Duplex) => Readable.from(endless()).pipe(connection)
   t.match(await run(commit({}), deploy(), { connect }), {
-    type: 'interrupted',
+    type: 'failed',
     reason: /more than 384 MiB/,
   })
 })
