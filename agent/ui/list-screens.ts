@@ -28,6 +28,13 @@ export function stackList(view: View): Content {
     const colour = sum('Running') < sum('Desired') && colourOf(members[0]?.tone ?? 'well')
     return h('span', { class: colour }, `${sum('Running')}/${sum('Desired')}`)
   }
+  const nameCell = ({ name, source }: Stack): Content => [
+    h('b', {}, name),
+    source && [
+      h('span', { class: 'sub' }, `Follows ${source.url}`),
+      h('span', { class: 'sub' }, status(source.hasFailed ? 'warn' : 'well', source.summary)),
+    ],
+  ]
   return whenLoaded(view, { asked: view.local.stacks, what: 'the list of stacks' }, (stacks) =>
     stacks.length === 0
       ? note(
@@ -35,7 +42,7 @@ export function stackList(view: View): Content {
           copyableCommand(view, 'agent stack deploy -c compose.yaml NAME'),
         )
       : list(stacks, [
-          { title: 'Stack', cell: ({ name }) => h('b', {}, name) },
+          { title: 'Stack', cell: nameCell },
           { title: 'Rules', cell: ({ rules }) => (rules === 'compose' ? 'Compose' : 'Swarm') },
           { title: 'Services', cell: (stack) => h('ul', {}, membersOf(stack).map(member)) },
           { title: 'Running', class: 'num', cell: running },

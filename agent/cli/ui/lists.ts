@@ -3,6 +3,7 @@
 // keep credentials from reaching the browser, only explicitly named fields are copied.
 
 import { defined } from '../../../core/base/defined.ts'
+import { hasCode } from '../../../core/base/error.ts'
 import { storedRules } from '../../../core/compose/rules.ts'
 import { namespaceLabel } from '../../../core/compose/stack-json.ts'
 import { scheduleLabel } from '../../../core/object/schedule.ts'
@@ -31,13 +32,40 @@ export async function readSchedules(get: Get): Promise<readonly Schedule[]> {
 
 export async function readStacks(get: Get): Promise<readonly Stack[]> {
   const stacks = Map.groupBy(await servicesWithLabel(get, namespaceLabel), ({ value }) => value)
-  return [...stacks]
-    .map(([name, members]) => ({
-      name,
-      rules: storedRules(members.map(({ service }) => service.Spec?.Labels)).rules,
-      services: members.map((each) => each.name).sort(),
-    }))
+  const sources = await readSources(get)
+  return [...new Set([...stacks.keys(), ...sources.keys()])]
+    .map((name) => {
+      const members = stacks.get(name) ?? []
+      return {
+        name,
+        rules: storedRules(members.map(({ service }) => service.Spec?.Labels)).rules,
+        services: members.map((each) => each.name).sort(),
+        ...defined({ source: sources.get(name) }),
+      }
+    })
     .sort(byName)
+}
+
+interface SourceJson {
+  readonly Stack: string
+  readonly URL: string
+  readonly Summary: string
+  readonly Failure?: unknown
+}
+
+async function readSources(get: Get): Promise<ReadonlyMap<string, Stack['source']>> {
+  const sources = await get<readonly SourceJson[]>('/skep/sources').catch((error: unknown) => {
+    // Older agents do not have this route.
+    if (hasCode(error, 'not-found')) return []
+    throw error
+  })
+  return new Map(
+    sources.map(({ Stack, URL, Summary, Failure }) => [
+      Stack,
+      // The query of a file's URL can contain a token.
+      { url: URL.replace(/\?.*/s, ''), summary: Summary, hasFailed: Boolean(Failure) },
+    ]),
+  )
 }
 
 /** Returns the services that have a non-empty value for the label. */

@@ -5,6 +5,7 @@ import { readDomains, readVolumes } from '../../../../agent/cli/ui/lists.ts'
 import { type Get, rollbackCauseOf, settingsOf } from '../../../../agent/cli/ui/service-config.ts'
 import type { ServiceConfig } from '../../../../agent/ui/details.ts'
 import { openPage } from '../../../support/ui.ts'
+import { learnLevel } from '../../api/api.ts'
 import { runningUi } from './running-ui.ts'
 
 t.test('the configuration and the lists contain the settings but no credentials', async (t) => {
@@ -151,4 +152,48 @@ t.test('a domain has its issuer, expiry time and problems', async (t) => {
     ],
     warnings: ['n1: port 443 is in use'],
   })
+})
+
+t.test('sources, keys and changes are listed without their credentials', async (t) => {
+  const { link, api } = await runningUi(t)
+  await learnLevel(api, 4)
+  const source = {
+    URL: 'https://git.example/blog.yml?token=hunter2',
+    Env: { PASSWORD: 'hunter2' },
+    Revision: 'a'.repeat(64),
+  }
+  t.equal((await api.ask('POST', '/skep/sources/blog', source)).status, 204)
+  await api.json('POST', '/skep/keys/create', { Name: 'ci', Role: 'deploy', Stack: 'blog' })
+  const page = await openPage(link)
+  const read = async (path: string) => {
+    const { text } = await page.ask({ path })
+    t.notMatch(text, /hunter2|SKEPKEY/, path)
+    return JSON.parse(text)
+  }
+  t.match(await read('/stacks'), [
+    {
+      name: 'blog',
+      services: [],
+      source: { url: /blog\.yml$/, summary: /^file/, hasFailed: false },
+    },
+  ])
+  t.same(await read('/access-keys'), [
+    { name: 'ci', role: 'deploy', stack: 'blog', state: 'active' },
+  ])
+  t.match(await read('/audit'), [{ who: 'local socket', what: 'created key ci' }, { what: /blog/ }])
+})
+
+t.test('the configuration describes an image policy and its problems', async (t) => {
+  const Labels = { 'skep.update': '1.*', 'skep.update.schedule': '@weekly' }
+  const ImageUpdates = {
+    LastRollback: { At: '', Image: `web:1.2@sha256:${'a'.repeat(64)}`, Reason: '' },
+    FailedCheck: { Since: '', Reason: 'no response' },
+  }
+  const settings = settingsOf({ ID: 'web', Spec: { Labels }, ImageUpdates }, [])
+  t.same(settings.find(({ name }) => name === 'Automatic updates')?.values, [
+    'Follows the highest tag that matches 1.*',
+    'Checked on the schedule @weekly',
+    'Rolled back from web:1.2@sha256:aaaaaaaaaaaa',
+    'The last check failed: no response',
+  ])
 })
