@@ -87,6 +87,8 @@ export const descriptions: Readonly<Record<string, string>> = {
     'A grant lets the deploy keys and the repository of a stack use one thing outside the stack, such as a port, a host name or a directory. Without GRANT, the command lists the grants. Removing a grant stops no service.',
   'stack deploy':
     'Creates or updates the services, networks, secrets and configs of a Compose file. Run this command on a manager. Images are not built. By default the command returns immediately. With --detach=false it waits, and exits with status 1 if an update is paused or rolled back. --prune removes services that are no longer in the file, and keeps their named volumes.',
+  'stack recipient':
+    'Encrypt a file with "age -r RECIPIENT", and give its secret the label skep.encrypted=age. A manager then decrypts the file when the stack is deployed. The keys are part of the cluster state, so make a backup after the first use and after --rotate.',
   'stack rm':
     'Removes the services, networks, secrets and configs of the stacks, without asking for confirmation. Named volumes and their data are kept.',
   status:

@@ -172,6 +172,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'stack diff': ['stack diff -c compose.yml shop'],
   'stack ls': ['stack ls'],
   'stack ps': ['stack ps shop', 'stack ps --filter desired-state=running shop'],
+  'stack recipient': ['stack recipient shop', 'stack recipient --rotate shop'],
   'stack rm': ['stack rm shop'],
   'stack services': ['stack services shop'],
   status: [

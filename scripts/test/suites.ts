@@ -101,6 +101,7 @@ export const unitTestsWithPrograms: readonly string[] = [
   'test/agent/delivery/git/deploy-revision.test.ts', // git
   'test/agent/delivery/git/packfile.test.ts', // git
   'test/agent/delivery/git/source.test.ts', // git
+  'test/agent/delivery/age.test.ts', // age
   'test/agent/volume/stores/sftp-store.test.ts', // sshd
   'test/net/web/http2/proxied.test.ts', // h2load
 ]

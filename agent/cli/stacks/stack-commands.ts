@@ -175,6 +175,22 @@ export const stackCommands: readonly CliCommand[] = [
   },
   {
     type: 'command',
+    name: 'recipient',
+    usage: '[OPTIONS] STACK',
+    short: "Print the age public key with which the stack's secrets are encrypted",
+    arguments: exactly(1),
+    flags: [
+      { name: 'force', short: 'f', kind: 'bool', help: 'Do not prompt for confirmation' },
+      {
+        name: 'rotate',
+        kind: 'bool',
+        help: 'Replace the keys of all stacks. Existing files can no longer be decrypted',
+      },
+    ],
+    run: async (context) => (await import('./stack-recipient.ts')).showRecipient(context),
+  },
+  {
+    type: 'command',
     name: 'rm',
     aliases: ['remove', 'down'],
     usage: '[OPTIONS] STACK [STACK...]',

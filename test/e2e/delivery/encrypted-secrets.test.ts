@@ -1,0 +1,109 @@
+// Tests encrypted secrets with the built agent and the real `age`: a deploy key deploys them, the
+// web UI shows the key and its changes, and a restored manager still decrypts them.
+
+import { execFileSync } from 'node:child_process'
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { agentCommand, startAgent } from '../../support/agent.ts'
+import { importImage, webImage } from '../../support/images/images.ts'
+import { openLab } from '../../support/lab.ts'
+import { checkLegibility, openBrowserSession } from '../support/page.ts'
+
+t.setTimeout(600_000)
+const lab = await openLab({ hosts: 1 })
+t.teardown(() => lab.close())
+const host = lab.host(0)
+const agent = await startAgent(host, { flags: ['--runtime', 'embedded'] })
+await importImage(agent, webImage('1.0', 'web'))
+await agent.mustCli('swarm', 'init')
+const shopRecipient = await agent.mustCli('stack', 'recipient', 'shop')
+const created = await agent.mustCli('key', 'create', 'ci', '--role', 'deploy', '--stack', 'shop')
+const key = /SKEPKEY-\S+/.exec(created)?.[0] ?? ''
+
+const compose = join(host.directory, 'shop.yml')
+writeFileSync(
+  compose,
+  `version: "3.8"
+services:
+  web:
+    image: web:1.0
+    secrets: [password]
+    deploy:
+      labels: { skep.update: tag }
+      update_config: { monitor: 100ms }
+secrets:
+  password:
+    file: ./password.age
+    labels: { skep.encrypted: age }
+`,
+)
+const file = join(host.directory, 'password.age')
+
+function encrypt(password: string, recipient: string): void {
+  writeFileSync(file, execFileSync('age', ['-r', recipient], { input: password }))
+}
+
+const withKey = (...args: readonly string[]) =>
+  host.run(['env', `AGENT_KEY=${key}`, ...agentCommand(), ...args], 120_000)
+const deploy = () =>
+  withKey('stack', 'deploy', '--detach=false', '--resolve-image=never', '-c', compose, 'shop')
+
+t.test('a container reads the plaintext of a file that a deploy key has sent', async (t) => {
+  t.match(await withKey('stack', 'recipient', 'shop'), { code: 0, stdout: shopRecipient })
+  encrypt('hunter2', shopRecipient)
+  t.match(await deploy(), { code: 0 })
+  t.equal(await agent.mustCli('exec', 'shop_web.1', 'cat', '/run/secrets/password'), 'hunter2')
+  t.notMatch(agent.log(), 'hunter2')
+})
+
+t.test("a deploy key can neither use another stack's key nor rotate the keys", async (t) => {
+  encrypt('other', await agent.mustCli('stack', 'recipient', 'blog'))
+  t.match(await deploy(), { code: 1, stderr: 'encrypted for other recipients' })
+  const labels = ['-l', 'skep.encrypted=age', '-l', 'com.docker.stack.namespace=blog']
+  t.match(await withKey('secret', 'create', ...labels, 'shop_stolen', file), {
+    code: 1,
+    stderr: 'cannot use the age recipient of another stack',
+  })
+  t.match(await withKey('stack', 'recipient', '--rotate', '--force', 'shop'), { code: 1 })
+  t.equal(await agent.mustCli('stack', 'recipient', 'shop'), shopRecipient)
+})
+
+t.test('the web UI shows the keys, the audit trail, and followed stacks and images', async (t) => {
+  await agent.mustCli('key', 'create', 'dashboard', '--role', 'read', '--expires', '90d')
+  const desk = await openBrowserSession(agentCommand())
+  t.teardown(desk.close)
+  const { tab } = await desk.open(agent.url)
+  await tab.awaitText(/shop_web/, 'main')
+  await tab.go(
+    '#/access',
+    /ci deploy for shop Never dashboard read \d{4}-.*created key dashboard.*created service shop_web: image web:1\.0 key ci/,
+  )
+  t.same(await checkLegibility(tab, 'access'), [])
+  const body = {
+    URL: 'http://127.0.0.1:9/sites.git',
+    Files: ['blog.yml'],
+    Revision: 'a'.repeat(40),
+    RefName: 'main',
+  }
+  await agent.request({ method: 'POST', path: '/skep/sources/blog', body })
+  await tab.go('#/stacks', /blog Follows http:\/\/127\.0\.0\.1:9\/sites\.git main; .*shop_web/)
+  t.same(await checkLegibility(tab, 'followed-stacks'), [])
+  await tab.go('#/service/shop_web', /Automatic updates Follows its tag/)
+  t.same(tab.errors, [])
+})
+
+t.test('a restored manager has the keys of its backup', async (t) => {
+  const [backup, keyFile] = [join(host.directory, 'backup'), join(host.directory, 'backup.key')]
+  writeFileSync(keyFile, /SWMKEY-1-\S+/.exec(await agent.mustCli('backup', backup))?.[0] ?? '')
+  await agent.mustCli('stack', 'recipient', '--rotate', '--force', 'shop')
+  encrypt('hunter2', shopRecipient)
+  t.match(await deploy(), { code: 1, stderr: 'encrypted for other recipients' })
+  await agent.kill()
+  agent.wipe()
+  await agent.start()
+  await importImage(agent, webImage('1.0', 'web'))
+  await agent.mustCli('restore', '--key-file', keyFile, backup)
+  const ended = await withKey('stack', 'diff', '--exit-code', '-c', compose, 'shop')
+  t.match(ended, { code: 0 })
+})
