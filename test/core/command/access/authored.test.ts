@@ -2,7 +2,7 @@
 
 import t from 'tap'
 import { present } from '../../../../core/base/assert.ts'
-import { asId, type ServiceId } from '../../../../core/base/id.ts'
+import { asId, type NetworkId, type ServiceId } from '../../../../core/base/id.ts'
 import { recordsMax, recordsPerAuthorMax } from '../../../../core/command/access/audit.ts'
 import { withAuthor } from '../../../../core/command/access/authored.ts'
 import { keysMax, listedKeys } from '../../../../core/command/access/key.ts'
@@ -135,6 +135,18 @@ t.test('a deploy key cannot replace or read a secret that others look up by name
   admin({ type: 'state-backup.set', settings })
   const secrets = [{ secretId, secretName: 'shop_target' }]
   t.throws(() => create(ci, 'shop_web', { container: { secrets } }), /needs secret:shop_target/)
+})
+
+t.test('a deploy key can join a granted network, but cannot remove it', async (t) => {
+  const { create, addKey, run, admin, trail } = start()
+  const ci = addKey('ci', shop)
+  const id = asId<NetworkId>(admin({ type: 'network.create', spec: networkSpec('proxy') }).id)
+  const parts = { task: { networks: [{ target: id }] } }
+  t.throws(() => create(ci, 'shop_web', parts), /needs network:proxy/)
+  admin({ type: 'stack.allow', stack: 'shop', grants: ['network:proxy'] })
+  create(ci, 'shop_web', parts)
+  t.equal(trail().at(-1), 'key ci, 198.51.100.4: created service shop_web: image good')
+  t.throws(() => run(ci, { type: 'network.remove', id }), { code: 'not-found' })
 })
 
 t.test('a stored login does not follow an image to another registry', async (t) => {
