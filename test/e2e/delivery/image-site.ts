@@ -1,0 +1,68 @@
+// Starts managers on the built-in runtime, and a real registry and an alert target on the lab's
+// switch, for tests of services that follow an image tag.
+
+import { writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import type { ServiceJson } from '../../../agent/cli/api-json.ts'
+import { startAgent } from '../../support/agent.ts'
+import type { Lab } from '../../support/lab.ts'
+import { waitFor } from '../../support/wait.ts'
+import { switchAddress } from '../../support/web/pebble.ts'
+import { Cluster } from '../support/cluster.ts'
+
+export const registryHost = `${switchAddress}:5000`
+export const timeoutMs = 180_000
+const programs = join(import.meta.dirname, '../../support/programs')
+
+export async function openImageSite(lab: Lab, managerCount: number) {
+  const config = join(lab.directory, 'registry.yml')
+  const storage = { filesystem: { rootdirectory: join(lab.directory, 'registry') } }
+  writeFileSync(config, JSON.stringify({ version: 0.1, storage, http: { addr: registryHost } }))
+  const registry = lab.startOnSwitch('registry', ['docker-registry', 'serve', config])
+  const receiver = join(programs, 'alert-target.program.ts')
+  const target = lab.startOnSwitch('target', [process.execPath, receiver, switchAddress, '8099'])
+  const options = { flags: ['--insecure-registry', registryHost], env: { NO_PROXY: switchAddress } }
+  const hosts = lab.hosts.slice(0, managerCount)
+  const agents = await Promise.all(hosts.map((host) => startAgent(host, options)))
+  const cluster = new Cluster({ lab, agents, engines: [] })
+  await cluster.must(0, 'swarm', 'init', '--acme', 'off')
+  const token = await cluster.must(0, 'token', 'manager', '-q')
+  for (const agent of agents.slice(1)) await agent.mustCli('join', token)
+  await waitFor({ what: 'the registry and the alert target', timeoutMs }, async () =>
+    [registry, target].every((daemon) => daemon.log().includes('listening')),
+  )
+  const url = join(lab.directory, 'alert-url')
+  writeFileSync(url, `http://${switchAddress}:8099/hook`)
+  await cluster.must(0, 'secret', 'create', '--label', 'skep.alert=webhook', 'hook', url)
+  let minutesAgo = 0
+  return {
+    cluster,
+    registry,
+    /** Pushes a version to a tag. With `seconds`, the version fails after that time. */
+    publish: async (tag: string, version: string, seconds?: number): Promise<void> => {
+      const program = [process.execPath, join(programs, 'publish-image.program.ts')]
+      const args = [registryHost, tag, version, ...(seconds === undefined ? [] : [`${seconds}`])]
+      const { code, stderr } = await lab.host(0).run([...program, ...args], timeoutMs)
+      if (code !== 0) throw new Error(stderr)
+    },
+    /** Returns a new daily schedule whose time has just passed, and which is therefore due once. */
+    dueSchedule: (): string => {
+      const date = new Date(Date.now() - ++minutesAgo * 600_000)
+      return `${date.getUTCMinutes()} ${date.getUTCHours()} * * *`
+    },
+    /** Waits until a service is as `isSo` describes it. */
+    awaitService: (name: string, isSo: (service: ServiceJson) => boolean, index = 0) =>
+      waitFor({ what: `service ${name} with ${isSo}`, timeoutMs }, async () => {
+        const service = (await cluster
+          .agent(index)
+          .json({ path: `/services/${name}` })) as ServiceJson
+        return isSo(service) ? service : undefined
+      }),
+    /** Returns the requests that the alert target has received. */
+    alerts: (): readonly string[] => target.log().match(/^\{.*\}$/gm) ?? [],
+  }
+}
+
+export function imageOf(service: ServiceJson): string {
+  return service.Spec?.TaskTemplate?.ContainerSpec?.Image ?? ''
+}
