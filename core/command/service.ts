@@ -10,7 +10,7 @@ import { CodedError } from '../base/error.ts'
 import { makeId, type ServiceId } from '../base/id.ts'
 import { formatTime } from '../base/time.ts'
 import { findCycle } from '../control/dependencies.ts'
-import { withImageRollback } from '../control/image-rollback.ts'
+import { withImageRollback, withoutStaleCheck } from '../control/image-rollback.ts'
 import { newJob } from '../control/jobs.ts'
 import { isHealthy, putSpec } from '../control/spec-change.ts'
 import { imagePolicyLabel, imageScheduleLabel } from '../object/delivery/image-policy.ts'
@@ -149,7 +149,7 @@ export function updateService(
   const isFollowed = draft.get('stack', spec.labels[namespaceLabel] ?? '')?.source !== undefined
   putSpec(draft, {
     service: {
-      ...service,
+      ...withoutStaleCheck(service, spec),
       ...defined({ registryAuth, previousRegistryAuth: auth, healthySpec }),
       ...imageIdsOf([spec, service.spec, ...(healthySpec === undefined ? [] : [healthySpec])], {
         ...service.imageIds,

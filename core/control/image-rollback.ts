@@ -1,5 +1,5 @@
 // Records the rollbacks of a service that follows an image tag, so that the leader does not deploy
-// the same image again and the user is told about an automatic update that failed.
+// the same image again and the user learns of an automatic update that failed.
 
 import { defined } from '../base/defined.ts'
 import { type ImageRollback, imagePolicyOf } from '../object/delivery/image-policy.ts'
@@ -35,4 +35,14 @@ export function withImageRollback(service: Service, facts: RollbackFacts): Servi
     ...service,
     imageUpdates: { rejected: rejected.slice(-rejectedMax), ...defined({ rollback, failedCheck }) },
   }
+}
+
+/** Forgets a failed check if the new spec has another image or policy, which may be the remedy. */
+export function withoutStaleCheck(service: Service, spec: ServiceSpec): Service {
+  const isSame =
+    spec.task.container.image === service.spec.task.container.image &&
+    imagePolicyOf(spec.labels) === imagePolicyOf(service.spec.labels)
+  if (isSame || service.imageUpdates === undefined) return service
+  const { failedCheck: _stale, ...imageUpdates } = service.imageUpdates
+  return { ...service, imageUpdates }
 }

@@ -97,7 +97,13 @@ function serviceWithTimes(service: Service, convert: Convert): Service {
     service.updateStatus &&
     converted(service.updateStatus, ['startedAtMs', 'completedAtMs'], convert)
   const job = service.job && jobWithTimes(service.job, convert)
-  return { ...service, ...defined({ updateStatus, job }) }
+  const { rollback, failedCheck } = service.imageUpdates ?? {}
+  const imageUpdates = service.imageUpdates && {
+    ...service.imageUpdates,
+    ...(rollback && { rollback: converted(rollback, ['atMs'], convert) }),
+    ...(failedCheck && { failedCheck: converted(failedCheck, ['sinceMs'], convert) }),
+  }
+  return { ...service, ...defined({ updateStatus, job, imageUpdates }) }
 }
 
 function jobWithTimes(job: JobStatus, convert: Convert): JobStatus {
