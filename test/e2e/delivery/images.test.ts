@@ -63,6 +63,7 @@ t.test(
     const updated = await awaitState('web', 'completed')
     t.match(await page(), 'version two')
     t.match(await must('service', 'ls'), /UPDATES\n.* tag$/)
+    t.match(await must('audit'), /update policy .* updated service web: image \S+ -> \S+$/)
     await must('service', 'rollback', '--quiet', 'web')
     const restored = await awaitState('web', 'rollback_completed')
     t.same(restored.ImageUpdates, { RejectedDigests: imageOf(updated).split('@').slice(1) })

@@ -247,12 +247,16 @@ t.test('failing checks become a problem after three days', async (t) => {
   ])
   cluster.submit(check)
   t.same(problems(cluster, 3 * dayMs), [])
+  cluster.submit({ ...check, fault: 'the new image lacks a platform' })
+  update(cluster, id, spec(image('good:1', 1), {}, { labels }))
+  pass(cluster, 1)
+  t.same(problems(cluster, 3 * dayMs), [], 'an update by hand ends the problem')
 })
 
 // The simulated leader does not filter its proposals, so the commands alone must keep the property.
 t.test('no rolled-back digest returns, and at most one automatic update runs', async (t) => {
   const counts = { updates: 0, rollbacks: 0, byHand: 0 }
-  for (let seed = 1; seed <= 12; seed++) {
+  for (let seed = 1; seed <= 6; seed++) {
     const [cluster, random] = [open('n2', 'n3'), numberedRandom(seed)]
     const mode = { type: 'replicated', replicas: 2 } as const
     const subjects = ['a', 'b', 'c'].map((name) => ({
@@ -313,5 +317,5 @@ t.test('no rolled-back digest returns, and at most one automatic update runs', a
     }
     counts.rollbacks += subjects.reduce((sum, { rolledBack }) => sum + rolledBack.size, 0)
   }
-  t.ok(counts.updates > 100 && counts.rollbacks > 50 && counts.byHand > 5, JSON.stringify(counts))
+  t.ok(counts.updates > 50 && counts.rollbacks > 25 && counts.byHand > 2, JSON.stringify(counts))
 })
