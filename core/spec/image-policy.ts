@@ -1,14 +1,15 @@
 // Validates the labels of a service that follows an image tag, and decides whether the service's
-// image can be followed.
+// image can be followed and whether a rollback is still current.
 
 import {
+  type ImageRollback,
   imagePolicyLabel,
   imagePolicyOf,
   imageScheduleLabel,
   isVersionPattern,
   versionOf,
 } from '../object/delivery/image-policy.ts'
-import { isJob, type ServiceSpec } from '../object/service.ts'
+import { isJob, type Service, type ServiceSpec } from '../object/service.ts'
 import { parseImage } from './image.ts'
 import { cronFault } from './storage-rules.ts'
 
@@ -46,4 +47,10 @@ export function imagePolicyObstacle({ labels, task }: ServiceSpec): string | und
   return policy === 'tag' || versionOf(policy, tag) !== undefined
     ? undefined
     : `its tag ${tag} does not match the pattern ${policy}; deploy a matching tag, or change the label ${imagePolicyLabel}`
+}
+
+/** Returns the latest automatic update that failed, unless the service has got another image since. */
+export function currentRollback({ spec, imageUpdates }: Service): ImageRollback | undefined {
+  const rollback = imageUpdates?.rollback
+  return rollback?.restoredImage === spec.task.container.image ? rollback : undefined
 }

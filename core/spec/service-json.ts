@@ -25,7 +25,6 @@ import {
   word,
 } from '../base/schema.ts'
 import { formatTime } from '../base/time.ts'
-import { currentRollback } from '../object/delivery/image-policy.ts'
 import type {
   EndpointSpec,
   JobStatus,
@@ -37,6 +36,7 @@ import type {
   UpdateStatus,
 } from '../object/service.ts'
 import { compact, formatMeta, formatPort, formatVersion, portJson } from './common-json.ts'
+import { currentRollback } from './image-policy.ts'
 import { networkAttachmentsJson, taskTemplateJson } from './task-spec-json.ts'
 
 type ModeCase<Type extends ServiceMode['type']> = Omit<

@@ -3,7 +3,6 @@
 
 import type { ServiceId } from '../../base/id.ts'
 import type { Labels } from '../meta.ts'
-import type { Service } from '../service.ts'
 
 /** The value is "tag", or a version pattern such as "1.4.*-alpine". */
 export const imagePolicyLabel = 'skep.update'
@@ -47,12 +46,6 @@ export type ImagePolicyCommand =
 /** Returns "tag", a version pattern, or undefined if the service does not follow its image. */
 export function imagePolicyOf(labels: Labels): string | undefined {
   return labels[imagePolicyLabel] || undefined
-}
-
-/** Returns the latest automatic update that failed, unless the service has got another image since. */
-export function currentRollback({ spec, imageUpdates }: Service): ImageRollback | undefined {
-  const rollback = imageUpdates?.rollback
-  return rollback?.restoredImage === spec.task.container.image ? rollback : undefined
 }
 
 /** Reports whether the text is a tag in which exactly one star stands for a version. */

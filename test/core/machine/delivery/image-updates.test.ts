@@ -12,7 +12,7 @@ import {
   imageScheduleOf,
   type PastCheck,
   policyKey,
-} from '../../../../core/control/image-updates.ts'
+} from '../../../../core/control/delivery/image-updates.ts'
 import { isUnderWay } from '../../../../core/control/update.ts'
 import { highestTag } from '../../../../core/object/delivery/image-policy.ts'
 import type { ServiceSpec } from '../../../../core/object/service.ts'
