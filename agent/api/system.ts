@@ -263,10 +263,11 @@ async function swarmInfo(
       ...head,
       Nodes: view.count('node'),
       Managers: managers,
-      // The settings include the options of a log driver, which may contain a token.
-      ...(cluster === undefined || isRestricted(call)
+      ...(cluster === undefined
         ? {}
-        : { Cluster: formatClusterInfo(cluster, trustOf(call, view, cluster)) }),
+        : {
+            Cluster: formatClusterInfo(shownCluster(call, cluster), trustOf(call, view, cluster)),
+          }),
     }
     const warnings = [
       ...(managers === 2 ? [twoManagers] : []),
@@ -277,6 +278,11 @@ async function swarmInfo(
     if (!(error instanceof CodedError)) throw error
     return { swarm: { ...head, Error: formatError(error) }, warnings: [] }
   }
+}
+
+/** Only an administrator sees the default log driver, because its options may contain a token. */
+function shownCluster(call: ClusterRequestContext, cluster: Cluster): Cluster {
+  return isRestricted(call) ? { ...cluster, spec: { ...cluster.spec, taskDefaults: {} } } : cluster
 }
 
 function trustOf(call: ClusterRequestContext, view: View, cluster: Cluster): ClusterTrust {
