@@ -167,6 +167,7 @@ function screen(view: View, place: Place): Content {
         'Events',
         eventList(view, view.known.events),
         note(copyableCommand(view, 'agent events --tasks --since 24h')),
+        note(h('a', { href: '#/access' }, 'Access keys and the audit trail')),
       )
     case 'node': {
       const node = findNode(view.statuses, place.name)

@@ -43,8 +43,16 @@ export function stackList(view: View): Content {
         )
       : list(stacks, [
           { title: 'Stack', cell: nameCell },
-          { title: 'Rules', cell: ({ rules }) => (rules === 'compose' ? 'Compose' : 'Swarm') },
-          { title: 'Services', cell: (stack) => h('ul', {}, membersOf(stack).map(member)) },
+          {
+            title: 'Rules',
+            class: 'words',
+            cell: ({ rules }) => (rules === 'compose' ? 'Compose' : 'Swarm'),
+          },
+          {
+            title: 'Services',
+            class: 'short',
+            cell: (stack) => h('ul', {}, membersOf(stack).map(member)),
+          },
           { title: 'Running', class: 'num', cell: running },
         ]),
   )
@@ -151,25 +159,24 @@ export function accessScreen(view: View): Content {
           copyableCommand(view, 'agent key create NAME --role deploy --stack STACK'),
         )
       : list(keys, [
-          { title: 'Key', cell: ({ name }) => h('b', {}, name) },
+          { title: 'Key', class: 'short', cell: ({ name }) => h('b', {}, name) },
           { title: 'Role', cell: ({ role, stack }) => (stack ? `${role} for ${stack}` : role) },
           { title: 'Expires', cell: expiryCell },
         ])
-  const twoLines = (first: string, second: string): Content => [
-    first,
-    h('span', { class: 'sub' }, second),
+  const changeCell = ({ what, who, from }: AuditEntry): Content => [
+    what,
+    h('span', { class: 'sub' }, `by ${who} from ${from}`),
+  ]
+  const timeCell = ({ atMs }: AuditEntry): Content => [
+    formatTimeOfDay(atMs, clock, 'seconds'),
+    h('span', { class: 'sub one' }, day(atMs)),
   ]
   const auditList = (entries: readonly AuditEntry[]): Content =>
     entries.length === 0
       ? note('No changes are recorded. Skep starts the audit trail when you create the first key.')
       : list(entries, [
-          { title: 'Change', cell: ({ what }) => what },
-          { title: 'Author', class: 'words', cell: ({ who, from }) => twoLines(who, from) },
-          {
-            title: 'Time',
-            class: 'words',
-            cell: ({ atMs }) => twoLines(formatTimeOfDay(atMs, clock, 'seconds'), day(atMs)),
-          },
+          { title: 'Change', cell: changeCell },
+          { title: 'Time', class: 'words', cell: timeCell },
         ])
   return [
     h(

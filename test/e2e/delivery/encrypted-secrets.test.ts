@@ -77,7 +77,7 @@ t.test('the web UI shows the keys, the audit trail, and followed stacks and imag
   await tab.awaitText(/shop_web/, 'main')
   await tab.go(
     '#/access',
-    /ci deploy for shop Never dashboard read \d{4}-.*created key dashboard.*created service shop_web: image web:1\.0 key ci/,
+    /ci deploy for shop Never dashboard read \d{4}-.*created key dashboard.*created service shop_web: image web:1\.0 by key ci/,
   )
   t.same(await checkLegibility(tab, 'access'), [])
   const body = {

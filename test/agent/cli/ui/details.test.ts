@@ -163,11 +163,13 @@ t.test('sources, keys and changes are listed without their credentials', async (
     Revision: 'a'.repeat(64),
   }
   t.equal((await api.ask('POST', '/skep/sources/blog', source)).status, 204)
-  await api.json('POST', '/skep/keys/create', { Name: 'ci', Role: 'deploy', Stack: 'blog' })
+  const rights = { role: 'deploy', stack: 'blog' } as const
+  await api.backend.submit({ type: 'key.create', name: 'ci', rights, secretHash: 'hunter2' })
+  await api.json('POST', '/secrets/create', { Name: 'password', Data: btoa('hunter2') })
   const page = await openPage(link)
   const read = async (path: string) => {
     const { text } = await page.ask({ path })
-    t.notMatch(text, /hunter2|SKEPKEY/, path)
+    t.notMatch(text, 'hunter2', path)
     return JSON.parse(text)
   }
   t.match(await read('/stacks'), [
@@ -180,7 +182,10 @@ t.test('sources, keys and changes are listed without their credentials', async (
   t.same(await read('/access-keys'), [
     { name: 'ci', role: 'deploy', stack: 'blog', state: 'active' },
   ])
-  t.match(await read('/audit'), [{ who: 'local socket', what: 'created key ci' }, { what: /blog/ }])
+  t.match(await read('/audit'), [
+    { who: 'local socket', what: 'created secret password' },
+    { what: /blog/ },
+  ])
 })
 
 t.test('the configuration describes an image policy and its problems', async (t) => {
