@@ -91,7 +91,7 @@ t.test('a broken image is rolled back and is not tried again', async (t) => {
 t.test('a pattern finds the highest tag, which "stack deploy" keeps', async (t) => {
   await Promise.all(['1.2', '1.10', '2.0'].map((tag) => publish(tag, tag)))
   const path = join(lab.directory, 'compose.yml')
-  const labels = { 'skep.update': '1.*', 'skep.update.schedule': dueSchedule() }
+  const labels = { 'skep.update': '1.*', 'skep.update.schedule': '0 0 29 2 *' }
   const deploy = { labels, update_config: { monitor: '1s' } }
   writeFileSync(
     path,
