@@ -7,6 +7,7 @@
 // The old version is kept as long as a service uses it or could roll back to it.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { shellWord } from '../../../core/base/shell-word.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { type DocumentPath, errorAt } from '../../../core/compose/place.ts'
 import { profilePath } from '../../../core/compose/security-opt.ts'
@@ -17,6 +18,7 @@ import { formatFilters } from '../api.ts'
 import type { ObjectJson } from '../api-json.ts'
 import type { CliIo } from '../cli-io.ts'
 import { attempt, type CommandContext, exitError, messageOf } from '../command.ts'
+import { keyHost } from '../daemon-host.ts'
 import { writeLine } from '../messages.ts'
 import type { DataObjectKind } from '../secrets/secrets-and-configs.ts'
 import { readSmallFile } from '../small-file.ts'
@@ -113,7 +115,9 @@ export async function findExternalObjects(
         each[`${kind}s`]?.some(({ source }) => source === key),
       )
       const who = user === undefined ? '' : `service ${user[0]}: `
-      throw exitError(`${who}${kind} not found: ${name}`, 1)
+      const advice = `; if it exists, a deploy key needs a grant: agent stack allow STACK ${shellWord(`${kind}:${name}`)}`
+      const hasKey = context.api.host === keyHost
+      throw exitError(`${who}${kind} not found: ${name}${hasKey ? advice : ''}`, 1)
     }
     found.set(key, namedId(object))
   }

@@ -27,6 +27,7 @@ await mustDocker(direct, 'push', image)
 await agent.cliWith('honey', 'login', '-u', 'bee', '--password-stdin', registry.name)
 await agent.mustCli('service', 'create', '-d', '--name', 'bank', '--replicas', '0', image)
 await agent.mustCli('network', 'create', '-d', 'overlay', 'shared')
+await agent.cliWith('text', 'secret', 'create', 'licence', '-')
 
 /** Creates a key, and returns a client that uses it from the lab's second host. */
 async function openClient(name: string, ...flags: readonly string[]) {
@@ -68,20 +69,20 @@ services:
     ports: ["8080:8080"]
     networks: [default, shared]
     volumes: ["data:/data"]
-    secrets: [password]
+    secrets: [password, licence]
     deploy:
       update_config: { monitor: 1ms }
 networks: { shared: { external: true } }
 volumes: { data: {} }
-secrets: { password: { file: ./password } }
+secrets: { password: { file: ./password }, licence: { external: true } }
 `,
 )
 
 t.test('a deploy key deploys its stack after the grants were given', async (t) => {
   t.setTimeout(timeoutMs)
   const deploy = ['stack', 'deploy', '-c', file, 'shop']
-  for (const grant of ['network:shared', 'port:8080/tcp']) {
-    t.match((await ci.cli(...deploy)).stderr, `agent stack allow shop ${grant}`)
+  for (const grant of ['network:shared', 'secret:licence', 'port:8080/tcp']) {
+    t.match((await ci.cli(...deploy)).stderr, new RegExp(`agent stack allow \\w+ ${grant}`))
     await agent.mustCli('stack', 'allow', 'shop', grant)
   }
   await ci.must(...deploy)
