@@ -121,7 +121,7 @@ export class SourceRunner {
       this.#options.signal,
     )
     if (result.type === 'previewed') return { head, diff: result.diff, grants: result.grants }
-    const code = result.type === 'refused' ? 'invalid-argument' : 'unavailable'
+    const code = result.type === 'refused' ? 'bad-request' : 'unavailable'
     throw new CodedError(code, 'reason' in result ? result.reason : 'the preview has no result')
   }
 

@@ -17,6 +17,7 @@ import { type Deployment, headFailure, type StackSource } from '../object/delive
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isExcused, isUp, type Task } from '../object/task.ts'
+import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import type { Draft } from '../store/draft.ts'
 import type { ControlPass } from './controller.ts'
 import { hasCompleted, isDirty, slotsOf, type TaskSlot } from './slots.ts'
@@ -60,19 +61,25 @@ export function isRolledBack({ updateStatus }: Service): boolean {
 function failureOf(draft: Draft, service: Service, deployment: Deployment): string | undefined {
   const { spec, updateStatus: status } = service
   if (status !== undefined && (status.state === 'paused' || isRolledBack(service))) {
-    const cause = status.message.replace(/ due to failure or early termination of task \w+/, '')
+    const cause = status.message.replace(
+      / due to failure or early termination of task \w+(: task)?/,
+      '',
+    )
     return `${spec.name}: ${cause}`
   }
   for (const { tasks, active } of startedSlots(draft, service, deployment)) {
-    const failed = tasks.findLast((task) => !isDirty(service, task) && hasFailed(task))
+    if (active.some(isUnhealthy)) return `${spec.name}: its health check fails`
+    const isRestarted = active.length > 0
+    const failed = tasks.findLast((task) => !isDirty(service, task) && hasFailed(task, isRestarted))
     const restartCount = active.at(-1)?.restarts?.count ?? Infinity
     if (failed === undefined || restartCount < restartsMax || tasks.some(hasCompleted)) continue
-    return `${spec.name}: ${failed.status.error ?? 'its program exited'}`
+    return `${spec.name}: ${failed.status.error?.replace(/^task: /, '') ?? 'its program exited'}`
   }
   return undefined
 }
 
-function hasFailed({ status }: Task): boolean {
+function hasFailed({ status }: Task, isRestarted: boolean): boolean {
+  if (status.state === 'complete') return isRestarted
   return (status.state === 'failed' || status.state === 'rejected') && !isExcused(status)
 }
 
@@ -95,7 +102,9 @@ export function hasSucceeded(draft: Draft, deployment: Deployment): boolean {
     if (isUnderWay(service.updateStatus)) return false
     const monitorMs = monitorMsOf(forwardConfigOf({ ...service, unattended: 'stack' }))
     const isProved = (task: Task): boolean =>
-      isUp(task) && draft.nowMs - (task.status.runningSinceMs ?? draft.nowMs) >= monitorMs
+      isUp(task) &&
+      !isAwaitingHealth(task.status.message) &&
+      draft.nowMs - (task.status.runningSinceMs ?? draft.nowMs) >= monitorMs
     return startedSlots(draft, service, deployment).every(({ tasks, active }) =>
       active.length === 0
         ? tasks.every(({ status }) => isEnded(status.state))

@@ -19,7 +19,7 @@ import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isFailureRetried, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import type { View } from '../store/view.ts'
 import type { Consequence, FoundCondition, StatusContext } from './condition.ts'
-import { sourceCauseIds } from './delivery/source-conditions.ts'
+import { withSourceCause } from './delivery/source-conditions.ts'
 import { downSinceMs, isUnexpectedlyDown } from './node-conditions.ts'
 import { findPreventedTasks } from './prevented-tasks.ts'
 import { findProgress } from './service-progress.ts'
@@ -70,11 +70,7 @@ export function findServiceConditions(
       ...tasksWait(view, service, { waiting, missed }),
     ]
     const all = found.length > 0 ? found : findProgress(view, service, { slots, context })
-    const sourceIds = sourceCauseIds(view, service)
-    return withCheckOutput(view, all, slots).map((each) => ({
-      ...each,
-      causeIds: [...(each.causeIds ?? []), ...sourceIds],
-    }))
+    return withCheckOutput(view, all, slots).map((each) => withSourceCause(view, service, each))
   })
 }
 

@@ -12,8 +12,10 @@ import {
   headFailure,
   type SourceSpec,
   type StackSource,
+  shownUrl,
 } from '../../../core/object/delivery/stack-source.ts'
 import { describeSource } from '../../../core/status/delivery/source-conditions.ts'
+import { checkSourceUrl } from '../../delivery/git/source-http.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
@@ -65,6 +67,7 @@ export async function previewSource(call: ClusterRequestContext): Promise<void> 
 
 export async function followSource(call: ClusterRequestContext): Promise<void> {
   const request = await readRequest(call)
+  checkSourceUrl(request.spec.url)
   if (!/^([0-9a-f]{40}|[0-9a-f]{64})$/.test(request.head.revision)) {
     const text = `invalid Revision ${schema.quote(request.head.revision)}: send the revision from the preview`
     throw new CodedError('invalid-argument', text)
@@ -97,7 +100,7 @@ function formatSource(stack: string, source: StackSource): unknown {
   const { spec, head, good, deployment } = source
   return {
     Stack: stack,
-    URL: spec.url,
+    URL: shownUrl(spec),
     Ref: spec.ref ?? '',
     Files: spec.files,
     Env: spec.env,

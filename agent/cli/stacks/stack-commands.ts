@@ -131,7 +131,7 @@ export const stackCommands: readonly CliCommand[] = [
         name: 'compose-file',
         short: 'c',
         kind: 'list',
-        help: 'Path of a Compose file in the repository (default: compose.yaml)',
+        help: 'Path of a Compose file in the repository (default: as for "stack deploy")',
       },
       {
         name: 'env',

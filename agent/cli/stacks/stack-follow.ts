@@ -1,7 +1,7 @@
 // Implements `stack follow`, `stack sync` and `stack unfollow`.
 
 import { sanitizeLines } from '../../../core/base/text.ts'
-import { shortRevision } from '../../../core/object/delivery/stack-source.ts'
+import { defaultFiles, shortRevision } from '../../../core/object/delivery/stack-source.ts'
 import { type CommandContext, exitError, forEachName } from '../command.ts'
 import { confirm, writeLine } from '../messages.ts'
 import { durationNsOf } from '../swarm/named-tokens.ts'
@@ -26,7 +26,7 @@ export async function followStack({ api, args, flags, io }: CommandContext): Pro
   const source = {
     URL: url,
     Ref: flags.text('ref'),
-    Files: isSingleFile || files.length > 0 ? files : ['compose.yaml'],
+    Files: isSingleFile || files.length > 0 ? files : [defaultFiles],
     Env: Object.fromEntries(flags.all('env').map(parseVariable)),
     AuthSecret: flags.text('auth-secret'),
     Interval: durationNsOf(flags, 'every'),

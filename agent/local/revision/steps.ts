@@ -7,6 +7,7 @@ import { hasCode } from '../../../core/base/error.ts'
 import { sanitizeLines } from '../../../core/base/text.ts'
 import { formatGrants, missingGrants } from '../../../core/command/access/grants.ts'
 import { scopedName } from '../../../core/compose/stack-json.ts'
+import { defaultFiles } from '../../../core/object/delivery/stack-source.ts'
 import { ApiClient, type ApiRequest, daemonPrefix } from '../../cli/api.ts'
 import type { HttpResponse } from '../../cli/client/unix-http.ts'
 import { type CommandContext, messageOf } from '../../cli/command.ts'
@@ -33,7 +34,15 @@ export async function runStep(
   // The manager is asked which nodes have this path, so the path lies in the stack's own directory.
   const directory = `/var/lib/skep-projects/${stack}/repository`
   const shown = (text: string): string =>
-    sanitizeLines(text.replaceAll(`${directory}/`, '').replaceAll(daemonPrefix, ''))
+    sanitizeLines(
+      text
+        .replace(
+          `neither ${directory} nor a parent directory contains one`,
+          "the repository's root has none",
+        )
+        .replaceAll(`${directory}/`, '')
+        .replaceAll(daemonPrefix, ''),
+    )
   let output = ''
   const io = revisionIo({ root, directory }, source.env, (text) => {
     if (output.length <= outputCharactersMax) output += Buffer.from(text).toString()
@@ -81,7 +90,8 @@ function flagsOf({ source: { files } }: RevisionJob): CommandContext['flags'] {
     (path) => `"${path.replace(/^-$/, './-').replaceAll('"', '""')}"`,
   )
   // A repeated step, or the return to an earlier revision, must not pick up a tag that has moved.
-  const given = { 'compose-file': paths, 'resolve-image': ['changed'] }
+  const named = equal(files, [defaultFiles]) ? {} : { 'compose-file': paths }
+  const given = { ...named, 'resolve-image': ['changed'] }
   return flagValues(
     stackCommands.find(({ name }) => name === 'deploy')?.flags ?? [],
     new Map(Object.entries(given)),

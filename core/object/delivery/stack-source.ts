@@ -7,13 +7,19 @@ export interface SourceSpec {
   readonly url: string
   /** A branch or tag. The default is the repository's default branch. */
   readonly ref?: string
-  /** The Compose files, relative to the repository's root. The list is empty for a single file's URL. */
+  /**
+   * The Compose files, relative to the repository's root, or `defaultFiles`. The list is empty for a
+   * single file's URL.
+   */
   readonly files: readonly string[]
   readonly env: Readonly<Record<string, string>>
   /** The name of the secret with the credentials for the URL. */
   readonly authSecret?: string
   readonly intervalMs: number
 }
+
+/** Stands for the files that `stack deploy` finds in the repository's root without -c. */
+export const defaultFiles = '.'
 
 export interface StackSource {
   readonly spec: SourceSpec
@@ -100,6 +106,11 @@ export type SourceCommand =
 /** Returns the failure of the newest revision, if it has failed. */
 export function headFailure({ failures, head }: StackSource): SourceFailure | undefined {
   return failures.find(({ revision }) => revision === head.revision)
+}
+
+/** Returns the URL without its query, which may contain a token. */
+export function shownUrl({ url }: SourceSpec): string {
+  return url.replace(/[?#].*/s, '')
 }
 
 export function shortRevision(revision: string): string {

@@ -45,11 +45,20 @@ export function findSourceConditions(
   })
 }
 
-/** Returns the ID of the condition about the failed revision that the service runs, if any. */
-export function sourceCauseIds(view: View, { id, spec }: Service): readonly string[] {
-  const stack = view.get('stack', spec.labels[namespaceLabel] ?? '')
-  const revision = stack?.source?.leftovers[id]
-  return stack && revision ? [failureId(stack.name, revision)] : []
+/**
+ * Lists a service's problem under the failed revision that has changed the service. A problem that
+ * begins much later stays separate, because it needs an alert of its own.
+ */
+export function withSourceCause(
+  view: View,
+  service: Service,
+  found: FoundCondition,
+): FoundCondition {
+  const name = service.spec.labels[namespaceLabel] ?? ''
+  const { failures = [], leftovers = {} } = view.get('stack', name)?.source ?? {}
+  const failure = failures.find(({ revision }) => revision === leftovers[service.id])
+  if (failure === undefined || found.sinceMs > failure.atMs + deploymentPatienceMs) return found
+  return { ...found, causeIds: [...(found.causeIds ?? []), failureId(name, failure.revision)] }
 }
 
 /** Each failed revision has a condition of its own, and therefore an alert of its own. */

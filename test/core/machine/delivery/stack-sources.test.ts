@@ -202,6 +202,7 @@ for (const [what, images, reason] of [
     /shop_web: update rolled/,
   ],
   ['a new service that keeps crashing', { web: 'good:2', more: 'crash:100' }, /shop_more: .*exit/],
+  ['a new service that keeps exiting', { ...first, more: 'done:100' }, /shop_more: .*exit/],
   ['a job that fails', { ...first, job: 'crash:100' }, /shop_job: /],
   ['an empty commit', {}, /needs a service/],
 ] as const) {
@@ -251,6 +252,9 @@ t.test('if the last good commit is gone, the alert says where each service is', 
   t.strictSame(site.run(120).images(), { web: 'good:1', db: 'good:2' })
   t.match(site.inbox.texts(), [/shop_db is on commit c2 and all other services are on commit c1/])
   t.equal(site.inbox.texts().length, 1)
+  site.run(600)
+  for (let count = 0; count < 4; count++) site.run(15).cluster.kill('shop_db.1', 1)
+  t.match(site.run(20).inbox.texts()[1], /shop_db.1.* has failed/, 'a later outage is reported')
 })
 
 t.test('if the last good commit fails too, neither commit is deployed again', async (t) => {
