@@ -1,10 +1,10 @@
 // Connects a manager to the sources of followed stacks (agent/delivery). That code is loaded only if
 // the cluster follows a stack, or if a client asks for a preview.
 
-import type { Applied } from '../../core/store/change.ts'
-import type { SourceRunner, SourceRunnerOptions } from '../delivery/source-runner.ts'
-import type { Manager } from '../manager/manager.ts'
-import type { NodeOptions } from './node-options.ts'
+import type { Applied } from '../../../core/store/change.ts'
+import type { SourceRunner, SourceRunnerOptions } from '../../delivery/source-runner.ts'
+import type { Manager } from '../../manager/manager.ts'
+import type { NodeOptions } from '../node-options.ts'
 
 export interface SourceHost {
   /** Must be called when the manager has opened, and with each batch of committed changes. */
@@ -26,7 +26,7 @@ export function createSourceHost(
   const stacks: SourceRunnerOptions['stacks'] = () =>
     (manager()?.machine.view.all('stack') ?? []).filter(({ source }) => source !== undefined)
   const runner = (): Promise<SourceRunner> => {
-    loading ??= import('../delivery/source-runner.ts').then(
+    loading ??= import('../../delivery/source-runner.ts').then(
       ({ SourceRunner }) =>
         new SourceRunner({
           ...parts,
