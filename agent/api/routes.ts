@@ -148,7 +148,7 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'GET /skep/keys', lazy(keys, 'listKeys')),
   route('admin', 'POST /skep/keys/create', lazy(keys, 'createKey')),
   route('admin', 'DELETE /skep/keys/{name}', lazy(keys, 'removeKey')),
-  route('admin', 'GET /skep/stacks/{name}/grants', lazy(keys, 'listGrants')),
+  route('any', 'GET /skep/stacks/{name}/grants', lazy(keys, 'listGrants')),
   route('admin', 'POST /skep/stacks/{name}/allow', lazy(keys, 'allowGrants')),
   route('admin', 'POST /skep/stacks/{name}/deny', lazy(keys, 'denyGrants')),
   route('admin', 'GET /skep/audit', lazy(keys, 'listAudit')),

@@ -10,7 +10,7 @@ import { grantsOfStack } from '../../../core/command/access/stack.ts'
 import { stateOfKey } from '../../../core/object/delivery/access-key.ts'
 import { compareAudit, describeAudit } from '../../../core/object/delivery/audit.ts'
 import { type AccessRole, accessRoles, type Rights } from '../../../core/object/delivery/author.ts'
-import type { ClusterRequestContext } from '../cluster-context.ts'
+import { type ClusterRequestContext, stackOf } from '../cluster-context.ts'
 import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 
@@ -94,7 +94,12 @@ export async function removeKey(call: ClusterRequestContext): Promise<void> {
 }
 
 export async function listGrants(call: ClusterRequestContext): Promise<void> {
-  sendJson(call, 200, { Grants: grantsOfStack(await readView(call), param(call)) })
+  const [stack, own] = [param(call), stackOf(call)]
+  if (own !== undefined && own !== stack) {
+    throw new CodedError('forbidden', `this key is for stack ${own}: use a key for stack ${stack}`)
+  }
+  const Grants = grantsOfStack(await readView(call), stack)
+  sendJson(call, 200, { Grants, Enforced: own !== undefined })
 }
 
 const changeGrants =

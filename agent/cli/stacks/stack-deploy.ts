@@ -15,6 +15,7 @@ import { healthLabel, restartLabel } from '../../../core/spec/lifecycle-labels.t
 import { formatFilters } from '../api.ts'
 import type { InfoJson, NetworkJson, ServiceJson } from '../api-json.ts'
 import { attempt, type CommandContext, exitError, messageOf, throwAll } from '../command.ts'
+import { keyHost } from '../daemon-host.ts'
 import { parseBool } from '../flags/number.ts'
 import { showHosts, warnOfHosts } from '../hosts/service-hosts.ts'
 import { withDefaultTag } from '../images/image-names.ts'
@@ -65,6 +66,9 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
   )
   const { file, explain, stack } = loaded
   const labels = labelsOfRules(loaded)
+  if (api.host === keyHost) {
+    await (await import('./stack-grants.ts')).checkGrants(context, loaded, contents)
+  }
   const outside = await checkCluster(context, loaded)
   await checkPlacement(context, loaded, contents)
   const logins = await readCredentials(context, file)

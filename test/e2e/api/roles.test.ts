@@ -81,10 +81,11 @@ secrets: { password: { file: ./password }, licence: { external: true } }
 t.test('a deploy key deploys its stack after the grants were given', async (t) => {
   t.setTimeout(timeoutMs)
   const deploy = ['stack', 'deploy', '-c', file, 'shop']
-  for (const grant of ['network:shared', 'secret:licence', 'port:8080/tcp']) {
-    t.match((await ci.cli(...deploy)).stderr, new RegExp(`agent stack allow \\w+ ${grant}`))
-    await agent.mustCli('stack', 'allow', 'shop', grant)
-  }
+  const grants = ['network:shared', 'port:8080/tcp', 'secret:licence']
+  t.match((await ci.cli(...deploy)).stderr, `agent stack allow shop ${grants.join(' ')}`)
+  t.notMatch(await agent.mustCli('network', 'ls'), 'shop_', 'the refusal has created nothing')
+  t.match((await ci.cli(...deploy.with(-1, 'bank'))).stderr, 'this key is for stack shop')
+  await agent.mustCli('stack', 'allow', 'shop', ...grants)
   await ci.must(...deploy)
   t.match(await ci.must(...deploy), 'Unchanged services: shop_web')
   t.match(await ci.must('service', 'inspect', 'shop_web'), `${image}@sha256:`)
@@ -94,7 +95,8 @@ t.test('a deploy key deploys its stack after the grants were given', async (t) =
     (await ci.must('service', 'logs', 'shop_web')).includes('hello'),
   )
   t.match(await ci.must('stack', 'ps', 'shop'), 'shop_web.1')
-  t.match(agent.log(), /access\.refused.*port:8080/)
+  await ci.cli('service', 'update', '--detach', '--publish-add', '8081:80', 'shop_web')
+  t.match(agent.log(), /access\.refused.*port:8081/)
 })
 
 t.test('a read key shows the whole cluster, and changes nothing', async (t) => {

@@ -144,7 +144,7 @@ const forBoth = [
   ]),
   ...['GET /services/{id}/logs', 'GET /tasks/{id}/logs', 'GET /skep/services/{id}/access-log'],
   ...['GET /skep/volumes', 'GET /skep/hosts', 'GET /skep/stacks/{name}/recipient'],
-  'GET /skep/sources',
+  ...['GET /skep/sources', 'GET /skep/stacks/{name}/grants'],
 ]
 const forRead = [
   ...['GET /events', 'GET /skep/metrics', 'GET /skep/usage', 'GET /skep/figures'],
