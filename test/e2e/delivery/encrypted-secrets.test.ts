@@ -1,16 +1,19 @@
-// Tests encrypted secrets with the built agent and the real `age`: a deploy key deploys them, the
-// web UI shows the key and its changes, and a restored manager still decrypts them.
+// Tests encrypted secrets with the built agent and the real `age`: a deploy key and a followed stack
+// deploy them, the web UI shows both, and a restored manager still decrypts them.
 
 import { execFileSync } from 'node:child_process'
-import { writeFileSync } from 'node:fs'
+import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { agentCommand, startAgent } from '../../support/agent.ts'
+import { createRepository } from '../../support/git-server.ts'
 import { importImage, webImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
+import { waitFor } from '../../support/wait.ts'
 import { checkLegibility, openBrowserSession } from '../support/page.ts'
 
-t.setTimeout(600_000)
+const timeoutMs = 120_000
+t.setTimeout(5 * timeoutMs)
 const lab = await openLab({ hosts: 1 })
 t.teardown(() => lab.close())
 const host = lab.host(0)
@@ -45,7 +48,7 @@ function encrypt(password: string, recipient: string): void {
 }
 
 const withKey = (...args: readonly string[]) =>
-  host.run(['env', `AGENT_KEY=${key}`, ...agentCommand(), ...args], 120_000)
+  host.run(['env', `AGENT_KEY=${key}`, ...agentCommand(), ...args], timeoutMs)
 const deploy = () =>
   withKey('stack', 'deploy', '--detach=false', '--resolve-image=never', '-c', compose, 'shop')
 
@@ -69,6 +72,26 @@ t.test("a deploy key can neither use another stack's key nor rotate the keys", a
   t.equal(await agent.mustCli('stack', 'recipient', 'shop'), shopRecipient)
 })
 
+t.test('a followed stack deploys the same Compose file with its own key', async (t) => {
+  const directory = join(host.directory, 'git')
+  const recipient = await agent.mustCli('stack', 'recipient', 'blog')
+  createRepository(directory, 'sites').commit({
+    'compose.yml': readFileSync(compose),
+    'password.age': execFileSync('age', ['-r', recipient], { input: 'swordfish' }),
+  })
+  const program = join(import.meta.dirname, '../../support/programs/git-server.program.ts')
+  // The server ends with the lab.
+  const server = host.start('git', [process.execPath, program, directory, '3000'])
+  await waitFor({ what: 'git server', timeoutMs }, () => server.log().match('listening')?.[0])
+  const url = 'http://127.0.0.1:3000/sites'
+  await agent.mustCli('stack', 'follow', '--yes', '-c', 'compose.yml', 'blog', url)
+  const read = await waitFor({ what: 'task of blog_web', timeoutMs }, async () => {
+    const { code, stdout } = await agent.cli('exec', 'blog_web.1', 'cat', '/run/secrets/password')
+    return code === 0 ? stdout : undefined
+  })
+  t.equal(read, 'swordfish')
+})
+
 t.test('the web UI shows the keys, the audit trail, and followed stacks and images', async (t) => {
   await agent.mustCli('key', 'create', 'dashboard', '--role', 'read', '--expires', '90d')
   const desk = await openBrowserSession(agentCommand())
@@ -80,14 +103,7 @@ t.test('the web UI shows the keys, the audit trail, and followed stacks and imag
     /ci deploy for shop Never dashboard read \d{4}-.*created key dashboard.*created service shop_web: image web:1\.0 by key ci/,
   )
   t.same(await checkLegibility(tab, 'access'), [])
-  const body = {
-    URL: 'http://127.0.0.1:9/sites.git',
-    Files: ['blog.yml'],
-    Revision: 'a'.repeat(40),
-    RefName: 'main',
-  }
-  await agent.request({ method: 'POST', path: '/skep/sources/blog', body })
-  await tab.go('#/stacks', /blog Follows http:\/\/127\.0\.0\.1:9\/sites\.git main; .*shop_web/)
+  await tab.go('#/stacks', /blog Follows http:\/\/127\.0\.0\.1:3000\/sites main.*shop_web/)
   t.same(await checkLegibility(tab, 'followed-stacks'), [])
   await tab.go('#/service/shop_web', /Automatic updates Follows its tag/)
   t.same(tab.errors, [])
