@@ -142,9 +142,22 @@ t.test('unfollow leaves the services running, and rm also unfollows', async (t) 
   const commit = repository.commit({
     'docker-compose.yml': JSON.stringify({ services: { web: web('1.0') } }),
   })
-  await cluster.must(0, 'stack', 'follow', 'shop', `${site.url}?token=hidden`, ...flags, '--yes')
+  await cluster.must(
+    0,
+    'stack',
+    'follow',
+    'shop',
+    `${site.url}?token=hidden`,
+    ...flags,
+    '--every',
+    '10s',
+    '--yes',
+  )
   const source = await awaitSource(({ Deploying }) => Deploying === commit)
   t.notMatch(JSON.stringify(source), 'hidden', "the URL's query is not shown")
+  // The leader finds this commit without "stack sync".
+  const next = repository.commit({ 'README.md': 'The shop' })
+  await awaitSource(({ Newest }) => Newest === next)
   t.match(await cluster.must(0, 'stack', 'rm', 'shop'), /no longer follows/)
   t.match(await cluster.must(0, 'stack', 'ls'), /^NAME +SERVICES$/)
 })

@@ -17,6 +17,7 @@ const password = 'deploy:s3cret'
 
 export interface SourceState {
   readonly Stack: string
+  readonly Newest: string
   readonly Good: string | null
   readonly Deploying: string | null
   readonly Summary: string
