@@ -170,11 +170,18 @@ const examples: Readonly<Record<string, readonly string[]>> = {
     'stack deploy -c compose.yml -c production.yml --prune shop',
   ],
   'stack diff': ['stack diff -c compose.yml shop'],
+  'stack follow': [
+    'stack follow shop https://git.example/shop.git',
+    'stack follow --ref stable -c shop.yml shop https://git.example/sites.git',
+    'stack follow --auth-secret git-token shop https://git.example/shop.git',
+  ],
   'stack ls': ['stack ls'],
   'stack ps': ['stack ps shop', 'stack ps --filter desired-state=running shop'],
   'stack recipient': ['stack recipient shop', 'stack recipient --rotate shop'],
   'stack rm': ['stack rm shop'],
   'stack services': ['stack services shop'],
+  'stack sync': ['stack sync shop', 'stack sync --force shop'],
+  'stack unfollow': ['stack unfollow shop'],
   status: [
     'status',
     'status --quiet',
