@@ -96,7 +96,10 @@ export function createImagePulls(options: {
       const fetch = (other: ImageReference) => findOrFetch(other, { signal, obstacles })
       const found = await source.find(image, signal)
       if (image.digest !== undefined) {
-        const present = found ?? (await fetch(image))
+        // No registry has confirmed that the tag belongs to this digest. A copy with the tag would
+        // let one service choose the image that others later run under that name.
+        const { tag: _, ...untagged } = image
+        const present = found ?? (await fetch(untagged))
         if (present !== undefined) return { name: present.name }
       }
       if (isPushed(task, image)) {

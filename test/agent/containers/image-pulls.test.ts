@@ -7,6 +7,7 @@ import {
   type ImagePulls,
   missingImage,
 } from '../../../agent/containers/image-pulls.ts'
+import { namesFor } from '../../../agent/containers/neighbor-images.ts'
 import type { PullOutcome } from '../../../agent/containers/pull-source.ts'
 import { formatImage } from '../../../core/spec/image.ts'
 import { makeTask } from './task.ts'
@@ -55,8 +56,9 @@ function fixture(): Fixture {
       bring: async (image) => {
         const name = image.digest ?? formatImage(image)
         const found = elsewhere.get(name)
-        if (found !== undefined) here.set(name, found)
-        return found !== undefined
+        if (found === undefined) return false
+        for (const each of [name, ...namesFor(image, found)]) here.set(each, found)
+        return true
       },
     },
   })
@@ -86,6 +88,13 @@ t.test('an image that is named by digest is not pulled if it is present', async 
   here.set(id, id)
   t.same(await pulls.ensure(makeTask({ image: `web:1@${id}` }), signal), { name: id })
   t.same(pulled, [])
+})
+
+t.test('a service cannot give a tag to an image of its choice', async (t) => {
+  const { pulls, here, elsewhere } = fixture()
+  elsewhere.set(id, id)
+  t.same(await pulls.ensure(makeTask({ image: `web:1@${id}` }), signal), { name: id })
+  t.same([...here.keys()], [id])
 })
 
 t.test("a service's pull policy decides when the registry is queried", async (t) => {
