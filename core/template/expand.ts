@@ -126,6 +126,7 @@ export function isExpandable(text: string): boolean {
 
 function expander(task: NamedTask, node: TemplateHost): Expand {
   let context: Struct | undefined
+  const run = limitedRunner()
   return (text) => {
     // A spec with a longer text is rejected because of its size, so the text need not be parsed.
     if (!text.includes('{{') || text.length > limits.serviceSpecBytesMax) return text
@@ -136,13 +137,37 @@ function expander(task: NamedTask, node: TemplateHost): Expand {
   }
 }
 
-function run(
-  text: string,
-  context: Struct,
-  known: Readonly<Record<string, TemplateFunction>>,
-): string {
-  const template = compileTemplate(text, { name: 'expansion', functions: Object.keys(known) })
-  return runTemplate(template, context, { functions: known, isStrict: true })
+/**
+ * The limit on the work of a spec's templates, in characters. Managers expand the templates of deploy
+ * keys and repositories, and do nothing else meanwhile.
+ */
+const workCharactersMax = 8 * 2 ** 20
+
+/** Returns a function that runs templates. All of its calls share one limit. */
+function limitedRunner() {
+  let characters = 0
+  const tooLarge = (): CodedError =>
+    new CodedError(
+      'invalid-argument',
+      `the templates are too complex or process more than ${workCharactersMax / 2 ** 20} MiB of text: simplify them`,
+    )
+  const onWork = (more: number): void => {
+    characters += more
+    if (characters > workCharactersMax) throw tooLarge()
+  }
+  return (
+    text: string,
+    context: Struct,
+    known: Readonly<Record<string, TemplateFunction>>,
+  ): string => {
+    try {
+      const template = compileTemplate(text, { name: 'expansion', functions: Object.keys(known) })
+      return runTemplate(template, context, { functions: known, isStrict: true, onWork })
+    } catch (error) {
+      // A single call can exceed the maximum length of a string, or the size of the stack.
+      throw error instanceof RangeError ? tooLarge() : error
+    }
+  }
 }
 
 /** Expands the value of a `NAME=value` entry. The name is not expanded. */
@@ -274,7 +299,7 @@ export function expandPayload(
       if (found !== undefined) return decodeGoText(found)
       throw new CodedError('invalid-argument', `${word} target ${target} not found`)
     }
-  const text = run(decodeGoText(data), context, {
+  const text = limitedRunner()(decodeGoText(data), context, {
     ...functions,
     secret: file('secret'),
     config: file('config'),

@@ -20,6 +20,8 @@ export interface RunOptions {
   readonly functions?: Readonly<Record<string, TemplateFunction>>
   /** Whether a missing map key is an error. Otherwise it prints as `<no value>`. */
   readonly isStrict?: boolean
+  /** Receives the work of each step, in characters, and may throw to end an untrusted template. */
+  readonly onWork?: (characters: number) => void
 }
 
 /**
@@ -84,7 +86,17 @@ const stepsMax = 1_000_000
  */
 const callsMax = 500
 
+/** One step takes about as long as processing this many characters. */
+const stepCharacters = 64
+
+/** Reports the size of a value to `onWork`, and returns the value. */
+function counted(run: Run, value: unknown): unknown {
+  run.options.onWork?.(stepCharacters + (value === undefined ? 0 : formatGo(value).length))
+  return value
+}
+
 function countStep(run: Run): void {
+  run.options.onWork?.(stepCharacters)
   run.steps++
   if (run.steps <= stepsMax) return
   throw failed(run, undefined, `the template takes more than ${stepsMax} steps`)
@@ -94,6 +106,7 @@ function runNode(run: Run, node: TemplateNode, dot: unknown): Signal {
   countStep(run)
   switch (node.type) {
     case 'text':
+      counted(run, node.text)
       run.output.push(node.text)
       return undefined
     case 'break':
@@ -170,6 +183,7 @@ function entriesOf(run: Run, value: unknown, pipe: Pipe): readonly (readonly [un
   if (Array.isArray(value)) return value.map((item, at) => [at, item])
   if (typeof value === 'number') {
     const length = Math.min(Math.max(value, 0), stepsMax)
+    run.options.onWork?.(length * stepCharacters)
     return Array.from({ length }, (_, at) => [at, at])
   }
   if (isMap(value)) {
@@ -246,7 +260,7 @@ function callFunction(
   const called = run.functions[call.name]
   if (called === undefined) throw failed(run, call.command, `"${call.name}" is not a function`)
   try {
-    return called(...call.values)
+    return counted(run, called(...call.values))
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
     throw failed(run, call.command, `error calling ${call.name}: ${error.message}`)
@@ -271,6 +285,10 @@ function callMethod(
 }
 
 function evaluateOperand(run: Run, operand: Operand, dot: unknown): unknown {
+  return counted(run, valueOfOperand(run, operand, dot))
+}
+
+function valueOfOperand(run: Run, operand: Operand, dot: unknown): unknown {
   switch (operand.type) {
     case 'dot':
       return dot

@@ -151,3 +151,19 @@ t.test('a partial UTF-8 sequence in a volume name becomes a replacement characte
   const mounts = [{ type: 'volume', source: '{{slice "bé" 0 2}}', target: '/data' }] as const
   t.equal(expandContainer(task({ mounts }), node).mounts?.[0]?.source, 'b\ufffd')
 })
+
+t.test('the templates of a spec share one limit on their work and their size', async (t) => {
+  for (const env of [
+    Array.from({ length: 20 }, () => 'A={{range 9000}}{{end}}'),
+    Array.from({ length: 20 }, () => 'A={{range 9000}}{{break}}{{end}}'),
+    Array.from({ length: 20 }, () => 'A={{printf "%900000d" 1}}'),
+    ['A={{$x := "a"}}{{range 40}}{{$x = print $x $x}}{{end}}'],
+    [`A={{printf "${'%900000d'.repeat(700)}" ${'1 '.repeat(700)}}}`],
+    [`A={{${'('.repeat(50_000)}1${')'.repeat(50_000)}}}`],
+  ]) {
+    const name = env[0]?.slice(0, 50)
+    t.throws(() => expandContainer(task({ env }), node), { code: 'invalid-argument' }, name)
+  }
+  const env = Array.from({ length: 10_000 }, () => 'A={{.Service.Name}}.{{.Task.Slot}}')
+  t.equal(expandContainer(task({ env }), node).env?.at(-1), 'A=tp.2')
+})
