@@ -10,6 +10,7 @@ import { namespaceLabel } from '../../object/name-scope.ts'
 import { versionLabel } from '../../object/secret.ts'
 import type { Service, ServiceSpec } from '../../object/service.ts'
 import { parseImage } from '../../spec/image.ts'
+import { validateService } from '../../spec/validate-service.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { NamedKind } from '../../store/view.ts'
 import type { Command } from '../command.ts'
@@ -98,6 +99,9 @@ function checkCommand(command: Command, scope: Scope): void {
   const request = requestOf(command, scope)
   if (request === undefined) return
   checkOwner(kind, request.spec, scope)
+  // Only a valid spec has a bounded size, and the leader does nothing else while it computes needs.
+  if (command.type === 'service.create' || command.type === 'service.update')
+    validateService(command.spec)
   try {
     checkGrants(`${kind} ${request.spec.name}`, request.needs(), scope)
   } catch (error) {

@@ -2,6 +2,7 @@
 // new field does not compile until it is classified. label-needs.ts has the rules for labels.
 
 import { isId } from '../../base/id.ts'
+import { memoized } from '../../base/maps.ts'
 import { belongsTo } from '../../object/delivery/stack.ts'
 import { networkOwnerOf } from '../../object/host-access.ts'
 import {
@@ -256,23 +257,24 @@ function joinedNeeds(scope: ServiceScope): readonly Grant[] {
 
 /** On a network that other stacks use, a DNS name could attract the traffic of their services. */
 function aliasNeeds(alias: string, scope: ServiceScope): readonly Grant[] {
-  const { view, stack, spec } = scope
+  const { stack, spec } = scope
   const isShortName = `${stack}_${alias}` === spec.name && !alias.includes('_')
   if (alias === '' || isShortName || isPrefixed(alias, stack, /^[\w-]*$/)) return []
-  const isShared = spec.task.networks.some(
-    ({ target }) =>
-      !isNodeNetwork(target) &&
-      (attachmentNeeds(target, scope).length > 0 ||
-        view
-          .all('service')
-          .some(
-            (other) =>
-              !belongsTo(other.spec, stack) &&
-              other.spec.task.networks.some((each) => each.target === target),
-          )),
-  )
-  return isShared ? [`alias:${alias}`, ...templateNeeds(alias)] : []
+  return isOnSharedNetwork(scope) ? [`alias:${alias}`, ...templateNeeds(alias)] : []
 }
+
+/** The result is kept for the scope, because a spec can have thousands of aliases and networks. */
+const isOnSharedNetwork = memoized((scope: ServiceScope): boolean => {
+  const { view, stack, spec } = scope
+  const others = view.all('service').filter((other) => !belongsTo(other.spec, stack))
+  const used = new Set(
+    others.flatMap((other) => other.spec.task.networks.map(({ target }) => target)),
+  )
+  return spec.task.networks.some(
+    ({ target }) =>
+      !isNodeNetwork(target) && (used.has(target) || attachmentNeeds(target, scope).length > 0),
+  )
+})
 
 function sourceNeeds(source: string, { stack, spec, mount }: MountScope): readonly Grant[] {
   // Copies and restores write to a volume or directory even if the container does not.

@@ -133,7 +133,8 @@ t.test('a deploy key cannot replace or read a secret that others look up by name
     key: new Uint8Array(32),
   }
   admin({ type: 'state-backup.set', settings })
-  const secrets = [{ secretId, secretName: 'shop_target' }]
+  const file = { name: 'target', uid: '0', gid: '0', mode: 0o400 }
+  const secrets = [{ secretId, secretName: 'shop_target', file }]
   t.throws(() => create(ci, 'shop_web', { container: { secrets } }), /needs secret:shop_target/)
 })
 
@@ -293,4 +294,11 @@ t.test('an author pushes out only its own records, and the trail is bounded', as
   for (let at = 0; at < recordsMax / recordsPerAuthorMax; at++) flood(`k${at}`, recordsPerAuthorMax)
   t.equal(cluster.view.count('audit'), recordsMax)
   t.equal(recordsOf('key quiet').length, 3)
+})
+
+t.test('a spec beyond the size limits is refused before its grants are computed', async (t) => {
+  const { create, addKey } = start()
+  const labels = Object.fromEntries(Array.from({ length: 1_001 }, (_, at) => [`label${at}`, '']))
+  const key = addKey('ci', shop)
+  t.throws(() => create(key, 'shop_web', { ...bind, labels }), { code: 'invalid-argument' })
 })

@@ -1,11 +1,12 @@
 // Tests which grants a spec needs, and how grants are parsed and compared.
 
 import t from 'tap'
-import { asId } from '../../../../core/base/id.ts'
+import { asId, type NetworkId } from '../../../../core/base/id.ts'
 import { isHostAccess, missingGrants, parseGrant } from '../../../../core/command/access/grants.ts'
 import { dataNeeds, networkNeeds, serviceNeeds } from '../../../../core/command/access/needs.ts'
 import type { Mount } from '../../../../core/object/service.ts'
 import { checkOwnLabels, checkServiceLabels } from '../../../../core/spec/own-labels.ts'
+import type { View } from '../../../../core/store/view.ts'
 import { open } from '../../machine/support/one-service.ts'
 import { networkSpec, type Parts, secretSpec, serviceSpec } from './support.ts'
 
@@ -209,4 +210,21 @@ t.test('grants that reach a node count as host access', async (t) => {
   const risky = ['bind-ro:/', 'network:host', 'volume-driver:local', 'backup-own:shop_a', 'new:x']
   const safe = ['port:80/tcp', 'host:a.example', 'network:proxy', 'backup:backup']
   t.strictSame([...risky, ...safe].filter(isHostAccess), risky)
+})
+
+t.test('the other services are searched once, however many aliases a spec has', async (t) => {
+  let searches = 0
+  const view: View = {
+    ...cluster.view,
+    all: (kind) => {
+      searches++
+      return cluster.view.all(kind)
+    },
+  }
+  const networks = Array.from({ length: 20 }, () => ({
+    target: asId<NetworkId>(own),
+    aliases: ['a', 'b'],
+  }))
+  t.same(serviceNeeds(serviceSpec('shop_web', { task: { networks } }), { view, stack: 'shop' }), [])
+  t.equal(searches, 1)
 })
