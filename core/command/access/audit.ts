@@ -54,7 +54,11 @@ export function writeAudit(
     readonly random: Random
   },
 ): void {
-  const { answer, edits } = outcome
+  const { answer } = outcome
+  // A deployment rewrites every object of its stack, even if the object's spec stays the same.
+  const edits = outcome.edits.filter(
+    ({ before, after }) => !before || !after || changedFields(before, after).length > 0,
+  )
   const edit =
     edits.find(({ before, after }) => (after ?? before)?.id === answer.id) ?? edits.at(-1)
   const object = edit?.after ?? edit?.before

@@ -284,7 +284,7 @@ t.test('an author pushes out only its own records, and the trail is bounded', as
   const flood = (name: string, count: number): void => {
     const author = addKey(name, { role: 'admin' })
     for (let at = 0; at < count; at++)
-      run(author, { type: 'stack.allow', stack: `s${at}`, grants: [] })
+      run(author, { type: 'stack.allow', stack: `s${at}`, grants: [`secret:${name}`] })
   }
   const recordsOf = (who: string) => cluster.view.all('audit').filter((each) => each.who === who)
   flood('quiet', 3)

@@ -3,8 +3,10 @@
 //
 // 1. A deploy key changes no object outside its stack, and leaves no spec that exceeds the grants.
 // 2. No command of a key commits after its removal, and every change has exactly one audit record.
+//    A command that changes no field has none.
 
 import t from 'tap'
+import { equal } from '../../../../core/base/equal.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { asId } from '../../../../core/base/id.ts'
 import { below, numberedRandom } from '../../../../core/base/random.ts'
@@ -46,6 +48,8 @@ type Fault = 'no authorization' | 'no audit' | 'no revocation'
 interface Request {
   readonly keyId: string
   readonly stack: string | undefined
+  /** Whether the command can succeed without changing a field. */
+  readonly mayChangeNothing: boolean
   readonly outcome: () => unknown
 }
 
@@ -144,6 +148,7 @@ function story(seed: number, fault?: Fault): { violations: Set<string>; commitCo
     requests.set(`request ${step}`, {
       keyId: key.id,
       stack,
+      mayChangeNothing: command.type === 'service.update' || command.type === 'stack.allow',
       outcome: () => manager.answers.get(requestId),
     })
   }
@@ -169,11 +174,15 @@ function replay(
       return { id, before: objects.get(id), after }
     })
     const records = edits.flatMap(({ after }) => (after?.kind === 'audit' ? [after] : []))
-    const isByPerson = edits.some(({ before, after }) =>
-      before?.kind === 'service' && after?.kind === 'service'
-        ? before.specVersion !== after.specVersion
-        : /^(service|secret|credential|stack)$/.test((after ?? before)?.kind ?? ''),
-    )
+    const isByPerson = edits.some(({ before, after }) => {
+      if (before?.kind === 'service' && after?.kind === 'service')
+        return !equal(before.spec, after.spec)
+      if (before?.kind === 'stack' && after?.kind === 'stack')
+        return !equal(before.grants, after.grants)
+      return /^(service|secret|credential|stack)$/.test((after ?? before)?.kind ?? '')
+    })
+    if (records.some(({ action, fields }) => action === 'updated' && fields.length === 0))
+      violations.add('empty record')
     const from = records[0]?.from ?? ''
     if (records.length > 1 || (isByPerson && records.length === 0) || recorded.has(from))
       violations.add('audit')
@@ -196,11 +205,12 @@ function replay(
     for (const { id, after } of edits)
       after === undefined ? objects.delete(id) : objects.set(id, after)
   }
-  for (const [from, { outcome }] of requests) {
+  for (const [from, { outcome, mayChangeNothing }] of requests) {
     const answer = outcome()
     if (answer === undefined || (answer instanceof CodedError && answer.code === 'no-leader'))
       continue
-    if (recorded.has(from) === answer instanceof CodedError) violations.add('audit')
+    const isRefused = answer instanceof CodedError
+    if (recorded.has(from) ? isRefused : !isRefused && !mayChangeNothing) violations.add('audit')
   }
   return { violations, commitCount }
 }
