@@ -172,8 +172,8 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'stack diff': ['stack diff -c compose.yml shop'],
   'stack follow': [
     'stack follow shop https://git.example/shop.git',
-    'stack follow --ref stable -c shop.yml shop https://git.example/sites.git',
-    'stack follow --auth-secret git-token shop https://git.example/shop.git',
+    'stack follow --ref stable -c a.yml shop https://git.example/shop.git',
+    'stack follow --auth-secret token shop https://git.example/shop.git',
   ],
   'stack ls': ['stack ls'],
   'stack ps': ['stack ps shop', 'stack ps --filter desired-state=running shop'],
