@@ -201,7 +201,10 @@ t.test('an unusable commit is refused with its reason before anything changes', 
       compose({ web: { ...web, volumes: ['./d:/d'] } }, { 'x-skep-rules': 'swarm' }),
       /site\/d cannot be mounted/,
     ],
-    [compose({ web }, { networks: { default: { name: 'lan' } } }), /only an administrator can create lan/],
+    [
+      compose({ web }, { networks: { default: { name: 'lan' } } }),
+      /only an administrator can create lan/,
+    ],
     [
       compose({ web: { ...web, secrets: ['s'], volumes: ['/etc:/x'] } }, foreign),
       /needs bind:\/etc secret:other_s,/,
