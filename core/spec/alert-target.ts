@@ -8,6 +8,7 @@ import { decodeTextFile } from '../base/text-file.ts'
 import { formatTime } from '../base/time.ts'
 import { type AlertMessage, alertLabel, isAlertTarget } from '../object/alert.ts'
 import type { SecretSpec } from '../object/secret.ts'
+import { limitWork } from '../template/expand.ts'
 import { makeStruct, plainValue } from '../template/go-print.ts'
 import { compileTemplate, runTemplate } from '../template/template.ts'
 import { invalid, type Problem } from './problem.ts'
@@ -57,7 +58,10 @@ export function alertLabelFault(value: string): string | undefined {
 /** Renders the request body for a message. Throws `invalid-argument`. */
 export function fillTemplate(text: string, message: AlertMessage): string {
   const template = compileTemplate(text, { name: 'alert', functions: Object.keys(functions) })
-  const body = runTemplate(template, makeStruct('alert', fieldsOf(message)), { functions })
+  const body = runTemplate(template, makeStruct('alert', fieldsOf(message)), {
+    functions,
+    onWork: limitWork(),
+  })
   const max = limits.alertBodyCharactersMax
   if (body.length <= max) return body
   const why = `the template produces ${body.length} characters, but the limit is ${max}`

@@ -143,18 +143,23 @@ function expander(task: NamedTask, node: TemplateHost): Expand {
  */
 const workCharactersMax = 8 * 2 ** 20
 
+function tooLarge(): CodedError {
+  const text = `the templates are too complex or process more than ${workCharactersMax / 2 ** 20} MiB of text: simplify them`
+  return new CodedError('invalid-argument', text)
+}
+
+/** Returns an `onWork` function for `runTemplate` that throws when its limit is exceeded. */
+export function limitWork(): (characters: number) => void {
+  let total = 0
+  return (characters) => {
+    total += characters
+    if (total > workCharactersMax) throw tooLarge()
+  }
+}
+
 /** Returns a function that runs templates. All of its calls share one limit. */
 function limitedRunner() {
-  let characters = 0
-  const tooLarge = (): CodedError =>
-    new CodedError(
-      'invalid-argument',
-      `the templates are too complex or process more than ${workCharactersMax / 2 ** 20} MiB of text: simplify them`,
-    )
-  const onWork = (more: number): void => {
-    characters += more
-    if (characters > workCharactersMax) throw tooLarge()
-  }
+  const onWork = limitWork()
   return (
     text: string,
     context: Struct,

@@ -2,6 +2,7 @@
 
 import { hostname } from 'node:os'
 import { CodedError, reasonOf } from '../../../../core/base/error.ts'
+import { limitWork } from '../../../../core/template/expand.ts'
 import type { TemplateFunction } from '../../../../core/template/functions.ts'
 import { makeStruct, plainValue } from '../../../../core/template/go-print.ts'
 import { compileTemplate, runTemplate } from '../../../../core/template/template.ts'
@@ -44,7 +45,7 @@ export function parseTag(
   return (container, attributes) => {
     const fields = { ...fieldsOf(container), Config: options }
     const info = makeStruct('*logger.Info', fields, { ExtraAttributes: () => attributes })
-    return checked(() => runTemplate(template, info, { functions }))
+    return checked(() => runTemplate(template, info, { functions, onWork: limitWork() }))
   }
 }
 
