@@ -74,8 +74,8 @@ const daysSearched = 8 * 366 + 1
  * and lists its allowed values.
  */
 export function parseCron(text: string): Cron {
-  const [, zone, line = ''] = /^\s*(?:(?:CRON_)?TZ=(\S+)\s+)?(.*?)\s*$/s.exec(text) ?? []
-  const plain = nicknames[line.toLowerCase()] ?? line
+  const [, zone, line = ''] = /^(?:(?:CRON_)?TZ=(\S+)\s+)?(.*)$/s.exec(text.trim()) ?? []
+  const plain = (line.startsWith('@') ? nicknames[line.toLowerCase()] : undefined) ?? line
   const parts = plain.split(/\s+/)
   if (parts.length !== fields.length) {
     throw invalidCron(text, `expected five fields (minute hour day month weekday), or @daily`)

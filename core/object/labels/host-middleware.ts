@@ -119,10 +119,10 @@ export function readNetworks(items: readonly string[]): readonly string[] {
 /** Validates the URL of an authentication server and the headers to copy from its response. */
 export function readForwardAuth(url: string, headers: readonly string[]): ForwardAuth {
   const { urlCharactersMax } = middlewareLimits
-  if (/^[^/]*(?:\/\/)?[^/?#]*@/.test(url))
-    throw invalid('the URL must not contain a user name or a password')
   if (url.length > urlCharactersMax)
     throw invalid(`the URL has ${url.length} characters, but the limit is ${urlCharactersMax}`)
+  if (/^[^/]*(?:\/\/)?[^/?#]*@/.test(url))
+    throw invalid('the URL must not contain a user name or a password')
   const [, host = '', port = '80'] =
     /^https?:\/\/([\w.-]+|\[[\da-f:.]+\])(?::(\d{1,5}))?(?:[/?][!"$-~]*)?$/i.exec(url) ?? []
   // A host whose last label is a number is an IPv4 address (WHATWG URL, 3.5).
