@@ -78,29 +78,33 @@ export async function openListener(options: ListenerOptions): Promise<Listener> 
     if (options.others !== undefined && (await isTakenByOther(socket, options.others, clock)))
       return
     tune(socket)
-    let event: 'peer.refused' | 'join.refused' | 'key.rejected' = 'peer.refused'
+    let wrongSecret: 'token' | 'key' | undefined
     const counted =
-      <T>(admit: (secret: string, host: string) => T | Promise<T>, ifWrong: typeof event) =>
+      <T>(admit: (secret: string, host: string) => T | Promise<T>, kind: 'token' | 'key') =>
       async (secret: string): Promise<T> => {
         try {
           return await admit(secret, host)
         } catch (error) {
           if (hasCode(error, 'no-leader')) throw error
-          event = ifWrong
+          wrongSecret = kind
           wrongTokens++
           throw error
         }
       }
     const refuse = async ({ code, message: reason }: CodedError): Promise<void> => {
-      if (mayLog()) log('warn', event, { host, code, reason, wrongTokens })
-      if (event !== 'peer.refused')
-        await new Promise<void>((done) => clock.after(wrongTokenDelayMs, done))
+      const [fields, isToken] = [{ host, code, reason, wrongTokens }, wrongSecret === 'token']
+      if (wrongSecret === undefined) {
+        if (mayLog()) log('warn', 'peer.refused', fields)
+        return
+      }
+      if (mayLog()) log('warn', isToken ? 'join.refused' : 'key.rejected', fields)
+      await new Promise<void>((done) => clock.after(wrongTokenDelayMs, done))
     }
     const responder = {
       identity: options.identity(),
       trust: options.trust,
-      admitGuest: counted(admitGuest, 'join.refused'),
-      ...(admitKey && { admitKey: counted(admitKey, 'key.rejected') }),
+      admitGuest: counted(admitGuest, 'token'),
+      ...(admitKey && { admitKey: counted(admitKey, 'key') }),
     }
     const how = { timers: clock, admit: pending.turn, refuse }
     const stream = await acceptSecure(socket, responder, how)
