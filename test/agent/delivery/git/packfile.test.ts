@@ -1,5 +1,5 @@
 // Tests the readers of packets, packfiles and trees with Git's own packfiles, with crafted packfiles
-// and with corrupted input. An argument sets the number of rounds for each fuzzer.
+// and with corrupted input. FUZZ_ROUNDS sets the number of rounds for each fuzzer.
 
 import { execFileSync } from 'node:child_process'
 import { createHash } from 'node:crypto'
@@ -16,7 +16,7 @@ import { corruptBytes, pick } from '../../../support/fuzz/corrupt.ts'
 import { createRepository } from '../../../support/git-server.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
-const rounds = Number(process.argv[2] ?? 1000)
+const rounds = Number(process.env['FUZZ_ROUNDS'] ?? 1000)
 const directory = scratchDirectory(t)
 const { commit, git } = createRepository(directory, 'shop')
 const lines = Array.from({ length: 60 }, (_, n) => `line ${n}\n`).join('')
