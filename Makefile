@@ -23,7 +23,7 @@ setup: ## install the npm dependencies (as root on Debian, also npm itself if it
 check: setup ## check types, lint rules, formatting and the architecture rules
 	@$(NODE) scripts/test/test.ts check
 
-unit: setup ## run the unit tests, which need no root and take about a minute
+unit: setup ## run the unit tests, which need no root and take a few minutes
 	@$(NODE) scripts/test/test.ts unit
 
 test: setup ## run the checks, unit tests, a short simulation, the build and the core end-to-end tests (FILES=... runs only those files)

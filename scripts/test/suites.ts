@@ -71,7 +71,8 @@ export const phases: Readonly<Record<string, Phase>> = {
   },
   e2e: {
     paths: ['test/e2e'],
-    concurrency: 2,
+    // There are more files at a time than CPU cores, because these tests spend much time waiting.
+    concurrency: 3,
     timeoutMs: 25 * minuteMs, // The first run builds virtual machines and root file systems.
     needsRoot: true,
     isRetried: true,
@@ -106,6 +107,15 @@ export const unitTestsWithPrograms: readonly string[] = [
   'test/net/web/http2/proxied.test.ts', // h2load
 ]
 
+/** Unit tests that need too much CPU time for the short suite. */
+export const slowUnitTests: readonly string[] = [
+  'test/agent/storage/raft-storage.test.ts',
+  'test/agent/volume/restic/forget.test.ts',
+  'test/agent/volume/sync/faults.test.ts',
+  'test/core/machine/address-failover.test.ts',
+  'test/core/machine/storage/copy-property.test.ts',
+]
+
 /**
  * The files of the slow phases that belong to the short suite. They cover the main features that
  * the README describes.
@@ -137,7 +147,7 @@ export function suiteOf(file: string): Suite {
   if (/^test\/(sim|build|e2e|long|machines)\//.test(file)) {
     return coreTests.includes(file) ? 'short' : 'rest'
   }
-  return unitTestsWithPrograms.includes(file) ? 'rest' : 'short'
+  return [...unitTestsWithPrograms, ...slowUnitTests].includes(file) ? 'rest' : 'short'
 }
 
 /** Lists the test files at a path that is relative to the repository's root. */

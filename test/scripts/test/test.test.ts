@@ -3,7 +3,12 @@
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import t from 'tap'
-import { coreTests, findTestFiles, unitTestsWithPrograms } from '../../../scripts/test/suites.ts'
+import {
+  coreTests,
+  findTestFiles,
+  slowUnitTests,
+  unitTestsWithPrograms,
+} from '../../../scripts/test/suites.ts'
 
 const root = join(import.meta.dirname, '../../..')
 
@@ -41,6 +46,6 @@ t.test('the two suites together run every test exactly once', async (t) => {
 })
 
 t.test('every file that a suite lists by name exists', async (t) => {
-  const named = [...coreTests, ...unitTestsWithPrograms]
+  const named = [...coreTests, ...unitTestsWithPrograms, ...slowUnitTests]
   t.same(named.flatMap(findTestFiles), named)
 })
