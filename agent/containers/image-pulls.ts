@@ -8,7 +8,9 @@
 // was pushed to the cluster under a "localhost/" name.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
+import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import type { DownloadCount } from '../../core/object/image-download.ts'
 import { pullPolicyLabel, pullPolicyOf } from '../../core/object/pull-policy.ts'
 import type { Task } from '../../core/object/task.ts'
 import { type ImageReference, parseImage } from '../../core/spec/image.ts'
@@ -27,6 +29,8 @@ export interface ImagePulls {
    * `disk-full`, or `unavailable` if the engine is unreachable.
    */
   readonly ensure: (task: Task, signal: AbortSignal) => Promise<Ensured>
+  /** Returns the progress of the download for which `ensure` is waiting, if there is one. */
+  readonly downloadOf: (id: TaskId) => DownloadCount | undefined
 }
 
 /**
@@ -48,6 +52,10 @@ export function createImagePulls(options: {
   const registries = new RegistryPulls(options)
   /** The searches in progress for images on other nodes, keyed by image. */
   const searches = new Map<string, Promise<boolean | CodedError>>()
+  /** The progress of the searches that have found a sender, with the same keys. */
+  const transfers = new Map<string, DownloadCount>()
+  /** For each waiting task, a function that reads the progress of its current step. */
+  const waiting = new Map<TaskId, () => DownloadCount | undefined>()
 
   /**
    * Finds the image locally or fetches it from another node. Concurrent callers share one search.
@@ -72,7 +80,9 @@ export function createImagePulls(options: {
     const search = (async (): Promise<boolean | CodedError> => {
       if ((await source.find(image, signal)) !== undefined) return true
       try {
-        return (await neighbors?.bring(image, signal)) === true
+        return (
+          (await neighbors?.bring(image, signal, (count) => transfers.set(key, count))) === true
+        )
       } catch (error) {
         if (signal.aborted || !hasCode(error, 'disk-full', 'unavailable')) throw error
         return error
@@ -85,47 +95,55 @@ export function createImagePulls(options: {
       return outcome === true ? await source.find(image, signal) : undefined
     } finally {
       searches.delete(key)
+      transfers.delete(key)
     }
   }
 
+  const ensure: ImagePulls['ensure'] = async (task, signal) => {
+    const image = parseImage(task.spec.container.image)
+    if (image === undefined) return {}
+    const obstacles: CodedError[] = []
+    const fetch = (other: ImageReference): Promise<FoundImage | undefined> => {
+      waiting.set(task.id, () => transfers.get(JSON.stringify(other)))
+      return findOrFetch(other, { signal, obstacles })
+    }
+    const found = await source.find(image, signal)
+    if (image.digest !== undefined) {
+      // No registry has confirmed that the tag belongs to this digest. A copy with the tag would
+      // let one service choose the image that others later run under that name.
+      const { tag: _, ...untagged } = image
+      const present = found ?? (await fetch(untagged))
+      if (present !== undefined) return { name: present.name }
+    }
+    if (isPushed(task, image)) {
+      if (found?.id === task.imageId) return {}
+      const present = await fetch({ ...image, digest: task.imageId })
+      if (present !== undefined) return { name: present.name }
+    }
+    const policy = pullPolicyOf(task.serviceLabels)
+    const isAsking = policy === 'always' || (policy === 'missing' && found === undefined)
+    const wanted = { image, auth: task.registryAuth }
+    waiting.set(task.id, () => registries.countOf(wanted))
+    const result = isAsking
+      ? await registries.pull(wanted, { isHere: found !== undefined, signal })
+      : resultWithoutPull(task, found)
+    if (isAsking && result.failure === undefined) return result
+    const meant =
+      image.digest === undefined
+        ? await withoutRegistry(image, { id: task.imageId, found, fetch })
+        : undefined
+    if (meant !== undefined) return { name: meant.name }
+    const obstacle = result.obstacle ?? findObstacle(task, obstacles)
+    if (obstacle === undefined) return result
+    // The local image with this name is not the version that the service was created with.
+    const isOther = found !== undefined && (task.imageId ?? found.id) !== found.id
+    if (isOther && obstacle.code === 'disk-full') throw obstacle
+    return { ...result, obstacle }
+  }
+
   return {
-    ensure: async (task, signal) => {
-      const image = parseImage(task.spec.container.image)
-      if (image === undefined) return {}
-      const obstacles: CodedError[] = []
-      const fetch = (other: ImageReference) => findOrFetch(other, { signal, obstacles })
-      const found = await source.find(image, signal)
-      if (image.digest !== undefined) {
-        // No registry has confirmed that the tag belongs to this digest. A copy with the tag would
-        // let one service choose the image that others later run under that name.
-        const { tag: _, ...untagged } = image
-        const present = found ?? (await fetch(untagged))
-        if (present !== undefined) return { name: present.name }
-      }
-      if (isPushed(task, image)) {
-        if (found?.id === task.imageId) return {}
-        const present = await fetch({ ...image, digest: task.imageId })
-        if (present !== undefined) return { name: present.name }
-      }
-      const policy = pullPolicyOf(task.serviceLabels)
-      const isAsking = policy === 'always' || (policy === 'missing' && found === undefined)
-      const wanted = { image, auth: task.registryAuth }
-      const result = isAsking
-        ? await registries.pull(wanted, { isHere: found !== undefined, signal })
-        : resultWithoutPull(task, found)
-      if (isAsking && result.failure === undefined) return result
-      const meant =
-        image.digest === undefined
-          ? await withoutRegistry(image, { id: task.imageId, found, fetch })
-          : undefined
-      if (meant !== undefined) return { name: meant.name }
-      const obstacle = result.obstacle ?? findObstacle(task, obstacles)
-      if (obstacle === undefined) return result
-      // The local image with this name is not the version that the service was created with.
-      const isOther = found !== undefined && (task.imageId ?? found.id) !== found.id
-      if (isOther && obstacle.code === 'disk-full') throw obstacle
-      return { ...result, obstacle }
-    },
+    ensure: (task, signal) => ensure(task, signal).finally(() => waiting.delete(task.id)),
+    downloadOf: (id) => waiting.get(id)?.(),
   }
 }
 

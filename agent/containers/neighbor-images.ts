@@ -2,6 +2,7 @@
 // available to the whole cluster. image-pulls.ts decides when to query other nodes, and
 // agent/peers/node-images.ts transfers the images.
 
+import type { OnDownload } from '../../core/object/image-download.ts'
 import { formatImage, type ImageReference } from '../../core/spec/image.ts'
 
 /** The other nodes of the cluster, as a source of images. */
@@ -11,7 +12,11 @@ export interface Neighbors {
    * the image does not fit, `unavailable` if no node sent the image and a manager was unreachable,
    * or the signal's abort reason.
    */
-  readonly bring: (image: ImageReference, signal: AbortSignal) => Promise<boolean>
+  readonly bring: (
+    image: ImageReference,
+    signal: AbortSignal,
+    onDownload?: OnDownload,
+  ) => Promise<boolean>
 }
 
 /** Exports this node's images to other nodes, and imports images from them. */

@@ -3,6 +3,7 @@
 
 import type { CodedError } from '../../core/base/error.ts'
 import type { ImageReference } from '../../core/spec/image.ts'
+import type { LayerReport } from '../../core/status/layer-tally.ts'
 
 /** The result of a pull. `failure` is the reason for a failed pull, and is absent on success. */
 export interface PullResult {
@@ -27,13 +28,13 @@ export interface PullSource {
    */
   readonly find: (image: ImageReference, signal: AbortSignal) => Promise<FoundImage | undefined>
   /**
-   * Pulls an image and calls `onAnswer` when the registry first responds. A registry error is
+   * Pulls an image and calls `onAnswer` with each progress report. A registry error is
    * returned in the result instead of being thrown. Throws `unavailable` if the engine is
    * unreachable, or the signal's abort reason.
    */
   readonly pull: (
     wanted: WantedImage,
-    options: { readonly signal: AbortSignal; readonly onAnswer: () => void },
+    options: { readonly signal: AbortSignal; readonly onAnswer: (report: LayerReport) => void },
   ) => Promise<PullOutcome>
 }
 

@@ -6,7 +6,9 @@
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import type { DownloadCount } from '../../core/object/image-download.ts'
 import { explainOwnProxy } from '../../core/spec/pull-faults.ts'
+import { createLayerTally } from '../../core/status/layer-tally.ts'
 import { untilAborted } from '../../net/base/abort.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
@@ -30,6 +32,7 @@ interface Pull {
   isBegun: boolean
   /** Whether the registry has sent any response. */
   isAnswered: boolean
+  count?: DownloadCount | undefined
 }
 
 export interface RegistryPullsOptions {
@@ -60,7 +63,7 @@ export class RegistryPulls {
     if (isHere && this.#isUnreachable(domain)) {
       return { failure: `${domain} was unreachable a moment ago` }
     }
-    const key = `${JSON.stringify(wanted.image)} ${wanted.auth ?? ''}`
+    const key = keyOf(wanted)
     const pull = this.#pulls.get(key) ?? this.#begin(key, wanted)
     const leaving = new AbortController()
     pull.waiters += 1
@@ -74,6 +77,11 @@ export class RegistryPulls {
       if (pull.waiters === 0)
         pull.controller.abort(new CodedError('timeout', 'no task is waiting for this pull'))
     }
+  }
+
+  /** Returns the progress of a pull, or undefined unless it has layers to download. */
+  countOf(wanted: WantedImage): DownloadCount | undefined {
+    return this.#pulls.get(keyOf(wanted))?.count
   }
 
   #isUnreachable(domain: string): boolean {
@@ -128,10 +136,12 @@ export class RegistryPulls {
     const { source, clock, log } = this.#options
     const { domain } = wanted.image
     const startMs = clock.steadyMs()
+    const tally = createLayerTally(domain)
     const { failure, isUnreachable, obstacle } = await source.pull(wanted, {
       signal: pull.controller.signal,
-      onAnswer: () => {
+      onAnswer: (report) => {
         pull.isAnswered = true
+        pull.count = tally(report) ?? pull.count
       },
     })
     if (failure === undefined) {
@@ -144,4 +154,8 @@ export class RegistryPulls {
     log('info', 'image.pull-failed', { ...wanted.image, reason, ms })
     return { failure, ...defined({ obstacle }) }
   }
+}
+
+function keyOf({ image, auth }: WantedImage): string {
+  return `${JSON.stringify(image)} ${auth ?? ''}`
 }

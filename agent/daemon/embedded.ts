@@ -79,7 +79,7 @@ export async function openEmbedded({
   })
   // Images can be fetched from other nodes only while this machine is in a cluster.
   let neighbors: Neighbors = { bring: async () => false }
-  const bring: Neighbors['bring'] = (image, signal) => neighbors.bring(image, signal)
+  const bring: Neighbors['bring'] = (...request) => neighbors.bring(...request)
   const source = storePulls(images)
   const pulls = createImagePulls({ source, neighbors: { bring }, clock, log })
   const runtime = openRuntime({

@@ -114,7 +114,7 @@ export class NodeWorker {
       log,
     })
     this.executor = options.makeExecutor(ownId, this.#files, {
-      bring: (image, signal) => services.images.bring(image, signal),
+      bring: (...request) => services.images.bring(...request),
     })
     const { executor } = this
     this.storage = new NodeStorage(options, {

@@ -22,6 +22,7 @@ import { constants, createZstdCompress } from 'node:zlib'
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import type { OnDownload } from '../../core/object/image-download.ts'
 import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
 import { untilAborted, withDeadline } from '../../net/base/abort.ts'
 import { createSemaphore, type Semaphore } from '../../net/base/semaphore.ts'
@@ -99,7 +100,7 @@ export function createNodeImages(options: NodeImagesOptions): NodeImages {
   const fetcher = new ImageFetcher(options)
   const sender = new ImageSender(options)
   return {
-    bring: (image, signal) => fetcher.bring(image, signal),
+    bring: (image, signal, onDownload) => fetcher.bring(image, signal, onDownload),
     check: (peer, header) => sender.check(peer, header),
     handlers: {
       streams: {
@@ -128,6 +129,7 @@ interface ImageSearch {
   readonly image: ImageReference
   readonly name: string
   readonly signal: AbortSignal
+  readonly onDownload: OnDownload | undefined
   /** The managers that could not be asked, or that were lost during the transfer. */
   readonly lostManagers: Set<NodeId>
   /** The error of a transfer that did not fit on the disk. */
@@ -153,10 +155,14 @@ class ImageFetcher {
   }
 
   /** Downloads the image. Returns true once it is in this node's store. */
-  async bring(image: ImageReference, signal: AbortSignal): Promise<boolean> {
+  async bring(
+    image: ImageReference,
+    signal: AbortSignal,
+    onDownload?: OnDownload,
+  ): Promise<boolean> {
     const { images } = this.#options
     const name = formatImage(image)
-    const search: ImageSearch = { image, name, signal, lostManagers: new Set() }
+    const search: ImageSearch = { image, name, signal, onDownload, lostManagers: new Set() }
     let left = this.#candidates(image)
     while (left.length > 0) {
       const layers = images.layers().slice(0, layersMax)
@@ -244,7 +250,9 @@ class ImageFetcher {
     try {
       const isTrusted = role === 'manager'
       const content = contentOf(offer, isTrusted ? undefined : clock)
-      await images.take(content, { image, isTrusted, signal })
+      const onBytes = (doneBytes: number): void =>
+        search.onDownload?.({ source: nodeId, sourceType: 'node', doneBytes })
+      await images.take(counted(content, onBytes), { image, isTrusted, signal })
       this.#downloadCount += 1
       this.#failedSenders.delete(nodeId)
       const ms = Math.round(clock.steadyMs() - startMs)
@@ -373,6 +381,19 @@ async function* contentOf(
     if (bytes === undefined) return
     const waitedMs = (clock?.steadyMs() ?? 0) - sinceMs
     leftMs = Math.min(waitMsMax, leftMs - waitedMs + bytes.length / bytesPerMsMin)
+    yield bytes
+  }
+}
+
+async function* counted(
+  content: AsyncIterable<Uint8Array>,
+  onBytes: (doneBytes: number) => void,
+): AsyncGenerator<Uint8Array> {
+  let doneBytes = 0
+  onBytes(doneBytes)
+  for await (const bytes of content) {
+    doneBytes += bytes.length
+    onBytes(doneBytes)
     yield bytes
   }
 }

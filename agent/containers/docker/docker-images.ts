@@ -4,6 +4,7 @@ import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { type JsonRecord, record, text } from '../../../core/base/loose-json.ts'
 import { explainEngine } from '../../../core/spec/pull-faults.ts'
 import { padAuth } from '../../../core/spec/registry-login.ts'
+import { parseLayerReport } from '../../../core/status/layer-tally.ts'
 import { parseJsonLines } from '../json-lines.ts'
 import type { PullSource, WantedImage } from '../pull-source.ts'
 import { imageOf } from '../task-container.ts'
@@ -28,7 +29,7 @@ export function dockerImages(client: DockerClient): PullSource {
   ): Promise<string | undefined> {
     try {
       for await (const line of await request(wanted, signal)) {
-        onAnswer()
+        onAnswer(parseLayerReport(line))
         const error = failureOf(line)
         if (error !== '') return error
       }

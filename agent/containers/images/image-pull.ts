@@ -32,7 +32,7 @@ export interface PullPlan extends ProgressOptions {
 
 const digestPattern = /^sha256:[a-f0-9]{64}$/
 /** The number of bytes between progress reports. */
-const progressBytes = 512 * 1024
+const progressBytes = 128 * 1024
 
 /**
  * Fetches the manifest and configuration of an image. Layers are downloaded later, when the store
@@ -165,7 +165,6 @@ function layerSource(
         reportedBytes = currentBytes
         onProgress?.({ layer, status: 'Downloading', currentBytes, totalBytes: blob.size })
       }
-      onProgress?.({ layer, status: 'Pulling fs layer' })
       await checkFreeSpace(partial, blob.size)
       await registry.download(image, blob, { ...access, signal, path, onBytes })
       onProgress?.({ layer, status: 'Download complete' })

@@ -240,6 +240,8 @@ export class LayerStore {
     const layer = source.name
     try {
       const { reclaimer } = this.#options
+      const totalBytes = source.downloadBytes
+      if (totalBytes !== undefined) onProgress?.({ layer, status: 'Pulling fs layer', totalBytes })
       const fetch = () => reclaimer.withRoom(source.downloadBytes ?? 0, () => source.fetch(signal))
       const archive = await this.#fetches.run(fetch, signal)
       onProgress?.({ layer, status: 'Extracting', currentBytes: 0, totalBytes: archive.size })
