@@ -2,10 +2,10 @@
 // same table of labels. An update is therefore rejected if, and only if, the nodes would not
 // understand its labels.
 
-import { formatCidr, ipBits, parseCidr, parseIp, subnetOf } from '../base/address.ts'
-import { nsPerMs, parseDuration } from '../base/time.ts'
-import { defaultIngressPolicy, type IngressPolicy } from './ingress-policy.ts'
-import type { Labels } from './meta.ts'
+import { formatCidr, ipBits, parseCidr, parseIp, subnetOf } from '../../base/address.ts'
+import { nsPerMs, parseDuration } from '../../base/time.ts'
+import { defaultIngressPolicy, type IngressPolicy } from '../ingress-policy.ts'
+import type { Labels } from '../meta.ts'
 
 export const ingressPrefix = 'skep.ingress.'
 const trustedProxiesMax = 64
