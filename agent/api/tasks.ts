@@ -3,6 +3,7 @@
 import { isDirty } from '../../core/control/slots.ts'
 import type { Task } from '../../core/object/task.ts'
 import { formatTask } from '../../core/spec/task-json.ts'
+import { shownDownload } from '../../core/status/task-download.ts'
 import { shownError } from '../../core/status/task-messages.ts'
 import { findTask, parseFilters, tasksOf } from '../../core/store/query.ts'
 import type { View } from '../../core/store/view.ts'
@@ -35,5 +36,5 @@ export async function inspectTask(call: ClusterRequestContext): Promise<void> {
 function format(view: View, task: Task): unknown {
   const error = shownError(view, task)
   const shown = error === undefined ? task : { ...task, status: { ...task.status, error } }
-  return formatTask(shown, (id) => view.get('network', id))
+  return formatTask(shown, (id) => view.get('network', id), shownDownload(view, task))
 }

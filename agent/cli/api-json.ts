@@ -310,6 +310,7 @@ export interface TaskJson {
     readonly Message?: string
     readonly Err?: string
     readonly FailedHealthCheck?: { readonly ExitCode: number; readonly Output: string }
+    readonly ImageDownload?: { readonly Message: string }
     readonly PortStatus?: { readonly Ports?: readonly PortJson[] }
     readonly ContainerStatus?: { readonly ContainerID?: string }
   }

@@ -10,6 +10,7 @@ import type { NetworkId, TaskId } from '../../core/base/id.ts'
 import type { OverlayNetwork } from '../../core/dispatch/overlay.ts'
 import type { FailedCheck } from '../../core/object/failed-check.ts'
 import type { LocalTask } from '../../core/object/host-access.ts'
+import type { DownloadCount } from '../../core/object/image-download.ts'
 import type { NodeDescription } from '../../core/object/node.ts'
 import type { PortConfig } from '../../core/object/service.ts'
 import type { ContainerStatus, FailureCause, Task, TaskEndpoint } from '../../core/object/task.ts'
@@ -41,6 +42,8 @@ export interface Executor {
     task: LocalTask,
     signal: AbortSignal,
   ) => Promise<{ readonly containerId: string }>
+  /** Returns the progress of the image download for which `prepare` is waiting, if there is one. */
+  readonly downloadOf?: (id: TaskId) => DownloadCount | undefined
   /**
    * Starts the container and resolves when it is running, without waiting for a health check.
    * Calling it again returns the same result. On failure, throws an error that has the code

@@ -2,8 +2,8 @@
 // agent's own store.
 
 import type { CodedError } from '../../core/base/error.ts'
+import type { LayerReport } from '../../core/object/image-download.ts'
 import type { ImageReference } from '../../core/spec/image.ts'
-import type { LayerReport } from '../../core/status/layer-tally.ts'
 
 /** The result of a pull. `failure` is the reason for a failed pull, and is absent on success. */
 export interface PullResult {

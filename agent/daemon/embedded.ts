@@ -94,6 +94,7 @@ export async function openEmbedded({
       hold: (id, holder) => images.hold(id, holder),
       release: (id, holder) => images.release(id, holder),
       settleHolders: (holders) => images.settleHolders(holders),
+      downloadOf: pulls.downloadOf,
       ensure: async (task, signal) => {
         const result = await pulls.ensure(task, signal)
         const found = images.find(result.name ?? imageOf(task.spec.container))

@@ -64,6 +64,8 @@ export interface NodeWorkerParts {
   readonly isLocking: () => boolean
   /** Returns the reason why clients should not be led to this node, if there is one. */
   readonly obstacle: () => string | undefined
+  /** Returns the size of the cluster and its heartbeat period, which is longer on metered links. */
+  readonly cluster: () => { readonly nodeCount: number; readonly heartbeatMs: number }
   /** Called when the node's description or other data in its session request has changed. */
   readonly onChange: () => void
   readonly onReport: (reports: readonly TaskReport[], volumes?: NodeVolumes) => void
@@ -75,6 +77,8 @@ export interface NodeWorkerParts {
 const leaveDrainMs = 7_000
 /** How long clients that arrived during a restart wait for this node to reach a manager. */
 const sessionWaitMs = 1_500
+/** Limits all nodes together to five reports of download progress a second. */
+const progressPauseMsPerNode = 200
 
 export class NodeWorker {
   readonly executor: Executor
@@ -386,6 +390,10 @@ export class NodeWorker {
       },
       node: () => description.templateNode(),
       leaseOverMs: () => this.lease.overMs(),
+      progressPauseMsMin: () => {
+        const { nodeCount, heartbeatMs } = this.#parts.cluster()
+        return Math.max(2 * heartbeatMs, nodeCount * progressPauseMsPerNode)
+      },
       onEngine: () => description.engineFound(),
       onListed: () => this.#noteListed(),
       onEngineLost: (reason) => description.engineLost(reason),

@@ -107,6 +107,7 @@ export class ClusterNode {
   readonly #clones: CloneWatch
   readonly #lifecycle: ManagerLifecycle
   readonly #membership: Membership
+  #heartbeatMs = 0
   readonly #recovery: ManagerRecovery
   readonly #lostNodes: LostNodeCaller
   readonly #serviceImages: ServiceImages
@@ -194,6 +195,10 @@ export class ClusterNode {
         if (this.#clones.isCopy) return 'it is a copy of another node'
         return this.isLocked ? 'it is locked' : undefined
       },
+      cluster: () => ({
+        nodeCount: trust.table()?.rows.length ?? 1,
+        heartbeatMs: this.#heartbeatMs,
+      }),
       onChange: () => this.#session.renew(),
       onReport: (reports, volumes) => this.#session.report(reports, volumes),
       onMeshNodes: (nodes) => this.#addresses.setNodes(nodes),
@@ -769,7 +774,10 @@ export class ClusterNode {
         host.setReached(isReached, silentMs)
         this.#clones.noteAdmission()
       },
-      onLease: (sentAtMs, heartbeatMs) => lease.renew(sentAtMs, heartbeatMs),
+      onLease: (sentAtMs, heartbeatMs) => {
+        this.#heartbeatMs = heartbeatMs
+        lease.renew(sentAtMs, heartbeatMs)
+      },
       onRefused: (manager, error, isFinal) => this.#membership.refused(manager, error, isFinal),
       onFailed: (error) => {
         this.#trustRepair.sessionFailed(error)

@@ -174,6 +174,7 @@ function taskTable(view: View, { row: service, tasks }: ServiceStatus): Content 
         ` ${formatAge(view.clock.nowMs - row.SinceMs).replace(' ', '\u00a0')}`,
       ),
     row.Error && h('span', { class: 'sub' }, row.Error),
+    row.Download && h('span', { class: 'sub' }, row.Download),
   ]
   const more = tasks.length - taskRowsMax
   return [

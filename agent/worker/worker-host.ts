@@ -32,6 +32,7 @@ import { isDiskFull, nodeDiskFull } from '../containers/disk-reclaimer.ts'
 import type { Executor, ExecutorEvent, ExistingContainer, Started } from '../containers/executor.ts'
 import { networksOf, type OverlayKeeper } from '../network/overlay-keeper.ts'
 import { ContainerExitWatcher } from './container-exit-watcher.ts'
+import { DownloadWatch } from './download-watch.ts'
 import { HealthWatch } from './health-watch.ts'
 import { ListenerWatch } from './listener-watch.ts'
 
@@ -70,6 +71,8 @@ export interface WorkerHostOptions {
   readonly node: () => TemplateHost
   /** Returns the time since this node's lease expired, or 0 if the lease is still valid. */
   readonly leaseOverMs: () => number
+  /** Returns the shortest pause between two reports of download progress. */
+  readonly progressPauseMsMin?: () => number
   /** Called whenever the engine becomes reachable. Its version may have changed. */
   readonly onEngine: () => void
   /** Called after the running containers have been adopted. */
@@ -95,6 +98,7 @@ export class WorkerHost {
   readonly #ends: ContainerExitWatcher
   readonly #listeners: ListenerWatch
   readonly #health: HealthWatch
+  readonly #downloads: DownloadWatch
   /** Tasks whose client connections are being drained. */
   readonly #draining = new Set<TaskId>()
   /** The complete list of volumes, if it still has to be reported to the managers. */
@@ -134,6 +138,13 @@ export class WorkerHost {
         this.#dispatch({ type: 'healthChanged', nowMs: this.#nowMs(), taskId, health, failedCheck })
       },
       onBug: options.onFatal,
+    })
+    this.#downloads = new DownloadWatch({
+      clock: options.clock,
+      countOf: (taskId) => options.executor.downloadOf?.(taskId),
+      pauseMsMin: () => options.progressPauseMsMin?.() ?? 0,
+      onProgress: (taskId, download) =>
+        this.#dispatch({ type: 'downloadSeen', nowMs: this.#nowMs(), taskId, download }),
     })
     this.#turn = createTurnLimiter(options.clock, 1)
     this.#networkTurn = createTurnLimiter(options.clock, 1)
@@ -443,10 +454,12 @@ export class WorkerHost {
   ): Promise<OperationResult> {
     const { executor } = this.#options
     switch (operation) {
-      case 'prepare':
+      case 'prepare': {
         await this.#options.overlay.ready(networksOf(task), signal)
         await this.#turn()
-        return { type: 'prepared', ...(await executor.prepare(this.#expanded(task), signal)) }
+        const preparation = executor.prepare(this.#expanded(task), signal)
+        return { type: 'prepared', ...(await this.#downloads.during(task.id, preparation)) }
+      }
       case 'start': {
         // The machine may have rebooted since the task was prepared, which removes the bridges.
         await this.#options.overlay.ready(networksOf(task), signal)

@@ -52,6 +52,7 @@ const statusRules: Rules<TaskStatus, TaskContext> = {
   message: own,
   error: own,
   failedCheck: own,
+  download: own,
   // A false cause gives the node's task another attempt, which the node can also get by going down.
   // The restart controller limits the rate of such attempts.
   cause: own,

@@ -55,6 +55,6 @@ function isNewer(had: TaskStatus, said: TaskStatus): boolean {
   const isOther = said.container !== undefined && said.container.id !== had.container?.id
   const isListeningNews = said.listening !== undefined && !equal(said.listening, had.listening)
   const isCheckNews = said.failedCheck !== undefined && !equal(said.failedCheck, had.failedCheck)
-  if (isOther || isListeningNews || isCheckNews) return true
+  if (isOther || isListeningNews || isCheckNews || !equal(said.download, had.download)) return true
   return said.message !== had.message || said.error !== had.error
 }

@@ -127,6 +127,7 @@ const rules: Rules<Task> = {
     // confidential.
     error: dropped,
     failedCheck: dropped,
+    download: dropped,
     cause: clear,
     ports: clear,
     addresses: clear,

@@ -16,6 +16,7 @@ import { equal } from '../base/equal.ts'
 import type { TaskId } from '../base/id.ts'
 import { minuteMs } from '../base/time.ts'
 import type { FailedCheck } from '../object/failed-check.ts'
+import type { ImageDownload } from '../object/image-download.ts'
 import type { PortConfig } from '../object/service.ts'
 import { suspendedError } from '../object/storage/reservation.ts'
 import {
@@ -225,7 +226,8 @@ export function begin(driver: TaskDriver, operation: OperationName, nowMs: numbe
   const next = { ...driver, operation }
   switch (operation) {
     case 'prepare':
-      return move(next, 'preparing', 'preparing', nowMs)
+      // A download that was reported before the agent restarted is over.
+      return move(withDownload(next, undefined), 'preparing', 'preparing', nowMs)
     case 'start':
       return move(next, 'starting', 'starting', nowMs)
     case 'stop':
@@ -234,6 +236,13 @@ export function begin(driver: TaskDriver, operation: OperationName, nowMs: numbe
     default:
       return unreachable(operation)
   }
+}
+
+/** Records or clears the progress of the image download for which the task is waiting. */
+export function withDownload(driver: TaskDriver, download: ImageDownload | undefined): TaskDriver {
+  const { download: before, ...status } = driver.status
+  if (status.state !== 'preparing' || equal(download, before)) return driver
+  return { ...driver, status: { ...status, ...defined({ download }) } }
 }
 
 const waiting = /^(waiting|waits) for /
@@ -255,7 +264,7 @@ const suspended: Failure = { error: suspendedError, cause: 'machine' }
 
 /** Handles the result of an operation. */
 export function end(driver: TaskDriver, result: OperationResult, nowMs: number): TaskDriver {
-  const { operation, ...idle } = driver
+  const { operation, ...idle } = withDownload(driver, undefined)
   switch (result.type) {
     case 'prepared':
       return settle(move({ ...idle, isPrepared: true }, 'ready', 'prepared', nowMs), nowMs)

@@ -10,6 +10,7 @@ import type { Assignments, FileContent } from '../dispatch/protocol.ts'
 import type { SiteState } from '../dispatch/sites.ts'
 import type { FailedCheck } from '../object/failed-check.ts'
 import type { LocalTask } from '../object/host-access.ts'
+import type { ImageDownload } from '../object/image-download.ts'
 import type { IngressPolicy } from '../object/ingress-policy.ts'
 import type { PortProtocol } from '../object/service.ts'
 import type { Reservation } from '../object/storage/reservation.ts'
@@ -99,6 +100,13 @@ export type WorkerEvent =
       readonly nowMs: number
       readonly taskId: TaskId
       readonly check: FailedCheck
+    }
+  /** The image download of a task has advanced, stalled or ended. */
+  | {
+      readonly type: 'downloadSeen'
+      readonly nowMs: number
+      readonly taskId: TaskId
+      readonly download: ImageDownload | undefined
     }
   /** The ports on which a watched container is listening. */
   | ({

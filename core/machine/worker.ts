@@ -49,6 +49,7 @@ import {
   restarted,
   type TaskDriver,
   waitFor,
+  withDownload,
 } from './task-driver.ts'
 import { findOwner, followOwner, ownerWait } from './task-network.ts'
 import { findLocalWait } from './task-order.ts'
@@ -286,6 +287,9 @@ export class WorkerMachine {
         return
       case 'checkFailed':
         this.#update(event.taskId, (driver) => checkFailed(driver, event.check, event.nowMs))
+        return
+      case 'downloadSeen':
+        this.#update(event.taskId, (driver) => withDownload(driver, event.download))
         return
       case 'listenersSeen':
         this.#update(event.taskId, (driver) => listenersSeen(driver, event, event.nowMs))

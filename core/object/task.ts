@@ -12,6 +12,7 @@
 
 import type { NetworkId, NodeId, ServiceId, TaskId } from '../base/id.ts'
 import type { FailedCheck } from './failed-check.ts'
+import type { ImageDownload } from './image-download.ts'
 import type { Labels, Meta } from './meta.ts'
 import type { NetworkAttachment } from './network.ts'
 import type { GenericResource } from './node.ts'
@@ -103,6 +104,11 @@ export interface TaskStatus {
    * Older workers never report it, and older managers ignore it.
    */
   readonly failedCheck?: FailedCheck
+  /**
+   * The image download for which a preparing task is waiting. Older workers never report it, and
+   * older managers ignore it.
+   */
+  readonly download?: ImageDownload
   readonly container?: ContainerStatus
   /**
    * The time at which the worker saw the task start running. It is kept after the task has

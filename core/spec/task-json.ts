@@ -3,6 +3,7 @@
 
 import type { NetworkId } from '../base/id.ts'
 import { formatTime } from '../base/time.ts'
+import type { ImageDownload } from '../object/image-download.ts'
 import type { Network } from '../object/network.ts'
 import { shownSlot, type Task } from '../object/task.ts'
 import {
@@ -15,6 +16,8 @@ import {
 import { formatTaskNetwork } from './network-json.ts'
 import { taskSpecJson } from './task-spec-json.ts'
 
+type Download = ImageDownload & { readonly message: string }
+
 /**
  * Formats the response to GET /tasks/{id}. `networkOf` looks up the task's networks. Networks that
  * have been removed are omitted.
@@ -22,6 +25,7 @@ import { taskSpecJson } from './task-spec-json.ts'
 export function formatTask(
   task: Task,
   networkOf: (id: NetworkId) => Network | undefined = () => undefined,
+  download?: Download,
 ): unknown {
   const attachments = task.networks.flatMap(({ networkId, addresses }) => {
     const network = networkOf(networkId)
@@ -37,7 +41,7 @@ export function formatTask(
     ServiceID: task.serviceId,
     Slot: shownSlot(task) || undefined,
     NodeID: task.nodeId,
-    Status: formatStatus(task),
+    Status: formatStatus(task, download),
     DesiredState: task.desiredState,
     NetworksAttachments: attachments.length === 0 ? undefined : attachments,
     GenericResources: generic.length === 0 ? undefined : generic.map(genericResourceJson.format),
@@ -45,7 +49,7 @@ export function formatTask(
   })
 }
 
-function formatStatus({ status, note }: Task): unknown {
+function formatStatus({ status, note }: Task, download: Download | undefined): unknown {
   const { container, ports, failedCheck } = status
   return compact({
     Timestamp: formatTime(status.atMs),
@@ -57,6 +61,17 @@ function formatStatus({ status, note }: Task): unknown {
       ExitCode: failedCheck.exitCode,
       Output: failedCheck.output,
     },
+    ImageDownload:
+      download &&
+      compact({
+        Message: download.message,
+        Source: download.source,
+        SourceType: download.sourceType,
+        DoneBytes: download.doneBytes,
+        TotalBytes: download.isTotalPartial === true ? undefined : download.totalBytes,
+        BytesPerSecond: download.bytesPerSecond,
+        Stalled: download.isStalled === true,
+      }),
     ContainerStatus:
       container === undefined
         ? undefined

@@ -30,6 +30,7 @@ import {
   type UpdateRow,
 } from './overview.ts'
 import { countNew, countUpdated, presentSlots } from './service-conditions.ts'
+import { shownDownload } from './task-download.ts'
 import { imageOf, shownError, waitOf } from './task-messages.ts'
 
 export function nodeRow(
@@ -173,6 +174,7 @@ function taskRow(view: View, service: Service, task: Task): TaskRow {
     State: state,
     ...(error === '' ? {} : { Error: error }),
     ...(isDirty(service, task) ? { OldImage: imageOf(task.spec) } : {}),
+    ...defined({ Download: shownDownload(view, task)?.message }),
   }
 }
 

@@ -189,6 +189,8 @@ export interface TaskRow {
    * value can equal the service's current image if another part of the spec has changed.
    */
   readonly OldImage?: string
+  /** The progress of the image download for which the task is waiting. */
+  readonly Download?: string
 }
 
 /** The JSON form of one problem of the cluster (see condition.ts). */
@@ -265,8 +267,13 @@ export type PackedTask = readonly [
   slot: number,
   nodeId: string,
   sinceSeconds: number,
-  /** `Error` and `OldImage` are indexes into `Texts`. */
-  rest?: { readonly State: TaskState; readonly Error?: number; readonly OldImage?: number },
+  /** `Error`, `OldImage` and `Download` are indexes into `Texts`. */
+  rest?: {
+    readonly State: TaskState
+    readonly Error?: number
+    readonly OldImage?: number
+    readonly Download?: number
+  },
 ]
 
 /** Shortens an ID to the length that the overview uses. */
@@ -329,12 +336,13 @@ function merge<Row extends { readonly ID: string }>(
 
 /** Converts a row to its wire form. `indexOf` returns the index of a text in `Texts`. */
 export function packTask(row: TaskRow, indexOf: (text: string) => number): PackedTask {
-  const { ID, Slot, NodeID, SinceMs, State, Error: error, OldImage } = row
+  const { ID, Slot, NodeID, SinceMs, State, Error: error, OldImage, Download } = row
   const first = [ID, Slot, NodeID, SinceMs / 1000] as const
   if (State === 'running' && error === undefined && OldImage === undefined) return first
   const texts = {
     ...(error === undefined ? {} : { Error: indexOf(error) }),
     ...(OldImage === undefined ? {} : { OldImage: indexOf(OldImage) }),
+    ...(Download === undefined ? {} : { Download: indexOf(Download) }),
   }
   return [...first, { State, ...texts }]
 }
@@ -349,6 +357,7 @@ function unpackTask(task: PackedTask, texts: readonly string[]): TaskRow {
     State: rest?.State ?? 'running',
     ...(rest?.Error === undefined ? {} : { Error: texts[rest.Error] ?? '' }),
     ...(rest?.OldImage === undefined ? {} : { OldImage: texts[rest.OldImage] ?? '' }),
+    ...(rest?.Download === undefined ? {} : { Download: texts[rest.Download] ?? '' }),
   }
 }
 

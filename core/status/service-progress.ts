@@ -16,17 +16,23 @@ import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isAwaitingHealth } from '../spec/lifecycle-labels.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
+import { type ShownDownload, shownDownload } from './task-download.ts'
 import { placeOf, shortName } from './task-messages.ts'
 import { formatClock, formatCount } from './wording.ts'
 
 /** How long a transition may make no progress. A large image can take this long on a slow link. */
 export const patienceMs = 10 * minuteMs
 
+const stalledDownloadHelp =
+  'The task cannot start without its image. Check the network between its node and the source.'
+
 /** The reason why one slot does not run as specified. */
 interface Deviation {
   readonly text: string
   /** The node that is the cause, if it does not respond. */
   readonly lostNodeId?: string
+  /** The image download for which the slot is waiting. */
+  readonly download?: ShownDownload
 }
 
 interface Subject {
@@ -46,11 +52,14 @@ export function findProgress(
   const subject = { view, service, isPartial }
   const deviations = slots.flatMap((slot) => deviationOf(subject, slot) ?? [])
   const wantedCount = isPartial ? slots.length : wantedCountOf(subject, slots)
-  const detail = deviations[0]?.text ?? serviceDeviationOf(subject, wantedCount - slots.length)
+  const main = deviations.find(({ download }) => download?.isStalled === true) ?? deviations[0]
+  const detail = main?.text ?? serviceDeviationOf(subject, wantedCount - slots.length)
   if (detail === undefined) return []
   const { id, spec, job } = service
   const sinceMs = lastChangeMs(view, service)
-  const expectedUntilMs = sinceMs + patienceMs + configuredWaitMs(service)
+  const { isStalled: isDownloadStalled = false, bytesPerSecond = 0 } = main?.download ?? {}
+  const waitMs = bytesPerSecond > 0 ? Infinity : patienceMs + configuredWaitMs(service)
+  const expectedUntilMs = isDownloadStalled ? -Infinity : sinceMs + waitMs
   const isStalled = context.nowMs >= expectedUntilMs
   if (!isStalled && isRoutineRun(service, slots)) return []
   const upCount = slots.filter(({ active }) => active.some((task) => isServing(view, task))).length
@@ -58,7 +67,7 @@ export function findProgress(
   const summary = job === undefined ? `${activityOf(service)}${count}` : 'the job has not finished'
   const lost = deviations.flatMap(({ lostNodeId }) => lostNodeId ?? [])
   const stall =
-    isStalled && lost.length === 0
+    isStalled && !isDownloadStalled && lost.length === 0
       ? ` Nothing has changed since ${formatClock(sinceMs, context)}.`
       : ''
   return [
@@ -73,6 +82,7 @@ export function findProgress(
       expectedUntilMs,
       isUrgent: job === undefined && lost.length === 0 && upCount < wantedCount,
       follows: [],
+      ...(isDownloadStalled ? { help: stalledDownloadHelp } : {}),
       ...(isStalled ? { command: `agent service ps --no-trunc ${spec.name}` } : {}),
       causeIds: lost.flatMap((nodeId) => [`node:${nodeId}`, `node-unknown:${nodeId}`]),
     },
@@ -117,6 +127,11 @@ function deviationOf(subject: Subject, { tasks, active }: TaskSlot): Deviation |
     const where = node === undefined ? 'a removed node' : nodeName(node)
     const text = `${shortName(task)} is assigned to ${where}, which is not available`
     return { text, lostNodeId: task.nodeId }
+  }
+  const download = shownDownload(view, task)
+  if (node !== undefined && download !== undefined) {
+    const text = `${shortName(task)} on ${nodeName(node)} is waiting for its image (${download.message})`
+    return { text, download }
   }
   if (node === undefined || !isUp(task)) return { text: `${name} ${startingWords(task)}` }
   if (isAwaitingHealth(task.status.message)) {

@@ -37,6 +37,7 @@ import {
   attemptStates,
   type ExecutableReport,
 } from '../../core/object/fleet/upgrade.ts'
+import type { ImageDownload } from '../../core/object/image-download.ts'
 import {
   type EnginePlugin,
   type Finding,
@@ -459,6 +460,16 @@ const taskStorage = struct<TaskStorage>('storage', {
   ),
 })
 
+const imageDownload = struct<ImageDownload>('download', {
+  source: shown(textMax),
+  sourceType: oneOf('registry', 'node'),
+  doneBytes: count(),
+  totalBytes: optional(count()),
+  isTotalPartial: optional(flag),
+  bytesPerSecond: count(),
+  isStalled: optional(flag),
+})
+
 const taskStatus = struct<TaskStatus>('status', {
   state: oneOf(...taskStates),
   atMs: timeMs,
@@ -472,6 +483,7 @@ const taskStatus = struct<TaskStatus>('status', {
       output: shown(limits.checkOutputCharactersMax),
     }),
   ),
+  download: optional(imageDownload),
   container: optional(container),
   runningSinceMs: optional(timeMs),
   ports: optional(list(portConfig, itemsMax)),

@@ -38,9 +38,9 @@ export const documentedRoutes: readonly string[] = Object.keys(routes)
  * The paths have no array indexes.
  */
 const undocumented = [
-  // Agent and FailedHealthCheck are Skep's own fields (see docs/api.md).
+  // Agent, FailedHealthCheck and ImageDownload are Skep's own fields (see docs/api.md).
   /^(\[\]\.)?Agent$/,
-  /^(\[\]\.)?Status\.FailedHealthCheck$/,
+  /^(\[\]\.)?Status\.(FailedHealthCheck|ImageDownload)$/,
   /^(\[\]\.)?PreviousSpec$/,
   /^(\[\]\.)?Status\.PortStatus$/,
   /^(\[\]\.)?NetworksAttachments\[\]\.Network\./,

@@ -2,9 +2,16 @@
 // These commands act on the node to which the CLI is connected.
 
 import { CodedError } from '../../../core/base/error.ts'
+import { record } from '../../../core/base/loose-json.ts'
+import {
+  createLayerTally,
+  isDownloaded,
+  parseLayerReport,
+} from '../../../core/object/image-download.ts'
 import { imageFault, parseImage } from '../../../core/spec/image.ts'
 import { explainEngine, explainPull, lacksRemedy } from '../../../core/spec/pull-faults.ts'
 import { formatRegistryAuth, parseRegistryAuth } from '../../../core/spec/registry-login.ts'
+import { createRateMeter, formatTransfer } from '../../../core/status/transfer-progress.ts'
 import { daemonPrefix, formatFilters } from '../api.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
 import { type CommandContext, exitError, forEachName, messageOf } from '../command.ts'
@@ -44,6 +51,8 @@ interface ProgressJson {
 }
 
 const nothing = '<none>'
+/** The pauses between updates of a pull's total. Without a terminal, each update is a new line. */
+const totalPauseMs = { terminal: 500, log: 5_000 }
 
 export async function pullImage({ api, args, flags, io }: CommandContext): Promise<undefined> {
   const name = args[0] ?? ''
@@ -76,7 +85,15 @@ export async function pullTo(
       headers: { 'X-Registry-Auth': auth },
     })
     const progress = progressWriter(output, { isQuiet })
-    for await (const line of readProgress(answer.body)) showProgress(progress, line)
+    const showTotal = totalWriter(progress, {
+      io,
+      source: parseImage(name)?.domain ?? '',
+      isTty: output.isTty,
+    })
+    for await (const line of readProgress(answer.body)) {
+      showProgress(progress, line)
+      showTotal(line)
+    }
   } catch (error) {
     const failure = messageOf(error).replace(daemonPrefix, '')
     if (!(error instanceof CodedError) || !lacksRemedy(failure)) throw error
@@ -99,6 +116,27 @@ async function authIfAny(io: CliIo, image: string): Promise<string> {
   } catch (error) {
     writeWarning(io, `${messageOf(error)}; pulling without credentials`)
     return formatRegistryAuth(undefined)
+  }
+}
+
+/** Returns a function that shows the sum of all layers, the registry and the rate of a pull. */
+function totalWriter(
+  write: ProgressWriter,
+  { io, source, isTty }: { readonly io: CliIo; readonly source: string; readonly isTty: boolean },
+): (line: ProgressJson) => void {
+  const tally = createLayerTally(source)
+  const meter = createRateMeter()
+  const startMs = io.now()
+  let writtenAtMs = startMs
+  return (line) => {
+    const count = tally(parseLayerReport(record(line)))
+    if (count === undefined) return
+    const nowMs = io.now()
+    const bytesPerSecond = meter(count.doneBytes, nowMs)
+    const isLast = isDownloaded(count) && writtenAtMs !== startMs
+    if (!isLast && nowMs - writtenAtMs < totalPauseMs[isTty ? 'terminal' : 'log']) return
+    writtenAtMs = nowMs
+    write({ id: 'total', action: formatTransfer({ ...count, bytesPerSecond }, `from ${source}`) })
   }
 }
 

@@ -98,7 +98,7 @@ function replicatedView(write: ProgressWriter): ProgressView {
       writeTask(write, { id: `${line}/${replicas}`, task, total: serviceTotal })
     }
     const running = bySlot.filter(isSettled).length
-    if (!isDone) writeOverall(write, { running, total: replicas, isRollback })
+    if (!isDone) writeOverall(write, { running, total: replicas, isRollback, tasks: bySlot })
     isDone ||= running === replicas
     return running === replicas
   }
@@ -127,7 +127,7 @@ function globalView(write: ProgressWriter): ProgressView {
       writeTask(write, { id: truncateId(task.NodeID ?? ''), task, total: serviceTotal })
     }
     const running = seen.filter(isSettled).length
-    if (!isDone) writeOverall(write, { running, total, isRollback })
+    if (!isDone) writeOverall(write, { running, total, isRollback, tasks: seen })
     isDone ||= running === total
     return running === total
   }
@@ -161,11 +161,22 @@ function currentTaskByKey<Key extends string | number>(
 
 function writeOverall(
   write: ProgressWriter,
-  overall: { readonly running: number; readonly total: number; readonly isRollback: boolean },
+  overall: {
+    readonly running: number
+    readonly total: number
+    readonly isRollback: boolean
+    readonly tasks?: readonly TaskJson[]
+  },
 ): void {
+  // If the tasks have no lines of their own, the summary shows one of their downloads.
+  const { tasks = [] } = overall.total > linesMax ? overall : {}
+  const [download] = tasks.flatMap(({ Status }) => Status?.ImageDownload?.Message ?? [])
   const what = overall.isRollback ? 'rolling back update: ' : ''
   const action = `${what}${overall.running} out of ${overall.total} tasks`
-  write({ id: 'overall progress', action })
+  write({
+    id: 'overall progress',
+    action: download === undefined ? action : `${action} (${download})`,
+  })
 }
 
 function writeTask(
@@ -189,7 +200,9 @@ function writeTask(
     return
   }
   if (line.isJob !== true && (isEnded(task.DesiredState) || isEnded(state))) return
-  write({ id, action: state.padEnd(stateWidth), current: numberOf(state), total })
+  const download = task.Status?.ImageDownload?.Message
+  if (download !== undefined) write({ id, action: `${state} (${download})` })
+  else write({ id, action: state.padEnd(stateWidth), current: numberOf(state), total })
 }
 
 function isOfIteration(task: TaskJson, iteration: number): boolean {

@@ -58,6 +58,8 @@ export async function printTasks(
       compareNatural(one.name, other.name) ||
       (other.task.CreatedAt ?? '').localeCompare(one.task.CreatedAt ?? ''),
   )
+  // Programs parse the output of --format, so only the default table shows progress.
+  const hasProgress = flags.text('format') === ''
   const indent = isTableFormat(format) ? ' \\_ ' : ''
   const rows: { readonly fields: Readonly<Record<string, unknown>> }[] = []
   let previous = ''
@@ -65,7 +67,13 @@ export async function printTasks(
     const shownName = name === previous ? indent + name : name
     const node = await names.node(task.NodeID ?? '')
     rows.push({
-      fields: taskFields(task, { name: shownName, node, isTruncated, nowMs: io.now() }),
+      fields: taskFields(task, {
+        name: shownName,
+        node,
+        isTruncated,
+        hasProgress,
+        nowMs: io.now(),
+      }),
     })
     previous = name
   }
@@ -89,18 +97,21 @@ function taskFields(
     readonly name: string
     readonly node: string
     readonly isTruncated: boolean
+    readonly hasProgress: boolean
     readonly nowMs: number
   },
 ): Readonly<Record<string, unknown>> {
   const image = task.Spec?.ContainerSpec?.Image ?? ''
   const ageMs = shown.nowMs - Date.parse(task.Status?.Timestamp ?? '')
+  const download = shown.hasProgress ? task.Status?.ImageDownload?.Message : undefined
+  const progress = download === undefined ? '' : ` (${download})`
   return {
     ID: shown.isTruncated ? truncateId(task.ID) : task.ID,
     Name: shown.name,
     Image: shown.isTruncated ? displayImage(image) : image,
     Node: shown.node,
     DesiredState: capitalize(task.DesiredState ?? ''),
-    CurrentState: `${capitalize(task.Status?.State ?? '')} ${formatHumanDuration(ageMs).toLowerCase()} ago`,
+    CurrentState: `${capitalize(task.Status?.State ?? '')} ${formatHumanDuration(ageMs).toLowerCase()} ago${progress}`,
     Error: errorCell(task, shown),
     Ports: (task.Status?.PortStatus?.Ports ?? []).map(formatTaskPort).join(','),
   }

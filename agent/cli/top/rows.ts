@@ -172,7 +172,7 @@ function remarkOf({ Update, Tasks, Completed }: ServiceWithTasks): Remark {
 }
 
 function taskLine(
-  { ID, Slot, State, Error: error = '' }: TaskRow,
+  { ID, Slot, State, Error: error, Download = '' }: TaskRow,
   of: {
     readonly service: string
     readonly node: string | undefined
@@ -186,7 +186,7 @@ function taskLine(
     name,
     isTask: true,
     cells: { ...place, ...usageCells(of.usage ?? {}) },
-    note: shown(error),
+    note: shown(error ?? Download),
     colour: State === 'failed' || State === 'rejected' ? 'red' : undefined,
   }
 }

@@ -146,6 +146,7 @@ class DockerExecutor {
         return parseDescription(info)
       },
       prepare: (task, signal) => this.#attempt(() => this.#prepare(task, signal), signal),
+      downloadOf: (id) => this.#images.downloadOf(id),
       start: (task, signal) => {
         const start = (): Promise<Started> => this.#start(task, signal)
         return this.#volumes.gate.admit(task, () => this.#attempt(start, signal), signal)

@@ -2,9 +2,9 @@
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { type JsonRecord, record, text } from '../../../core/base/loose-json.ts'
+import { parseLayerReport } from '../../../core/object/image-download.ts'
 import { explainEngine } from '../../../core/spec/pull-faults.ts'
 import { padAuth } from '../../../core/spec/registry-login.ts'
-import { parseLayerReport } from '../../../core/status/layer-tally.ts'
 import { parseJsonLines } from '../json-lines.ts'
 import type { PullSource, WantedImage } from '../pull-source.ts'
 import { imageOf } from '../task-container.ts'

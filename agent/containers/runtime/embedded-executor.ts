@@ -96,6 +96,7 @@ class EmbeddedExecutor {
       kind: 'embedded',
       describe: async () => describeNode(traits),
       prepare: (task, signal) => this.#prepare(task, signal),
+      downloadOf: (id) => runtime.images.downloadOf?.(id),
       start: (task, signal) =>
         this.#volumes.gate.admit(task, () => this.#start(task, signal), signal),
       wait: async (id, signal) => exitOf(await containers.wait(this.#mustFind(id), signal)),

@@ -6,6 +6,7 @@
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import type { Log } from '../../../core/base/log-record.ts'
+import type { DownloadCount } from '../../../core/object/image-download.ts'
 import type { Mount } from '../../../core/object/service.ts'
 import type { Task } from '../../../core/object/task.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -37,6 +38,8 @@ export interface RuntimeImages extends ImageSource {
     task: Task,
     signal: AbortSignal,
   ) => Promise<{ readonly id: string; readonly config: ImageDefaults }>
+  /** Returns the progress of the download for which `ensure` is waiting, if there is one. */
+  readonly downloadOf?: (id: Task['id']) => DownloadCount | undefined
 }
 
 export interface Runtime {

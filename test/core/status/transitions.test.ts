@@ -28,6 +28,13 @@ const nightly = job({ 'skep.schedule': '0 3 * * *' })
 const ofJob = { jobIteration: 0, desiredState: 'complete' } as const
 const restarts = { count: 1, failures: 1 }
 const db = service('db')
+const download = {
+  source: 'docker.io',
+  sourceType: 'registry',
+  doneBytes: 12e6,
+  totalBytes: 200e6,
+  bytesPerSecond: 1.5e6,
+} as const
 
 const table: readonly {
   readonly given: readonly ClusterObject[]
@@ -38,6 +45,24 @@ const table: readonly {
     given: [web, on(web, { state: 'preparing' })],
     want: [
       'web: 0 of 1 task is running; web.1 is being prepared, which may include pulling its image.',
+    ],
+  },
+  {
+    given: [web, on(web, { state: 'preparing', download })],
+    want: [
+      'web: 0 of 1 task is running; web.1 on n1 is waiting for its image (downloading 12 MB of 200 MB from docker.io at 1.5 MB/s).',
+    ],
+  },
+  {
+    given: [
+      web,
+      on(web, {
+        state: 'preparing',
+        download: { ...download, doneBytes: 200e6, source: n1.id, sourceType: 'node' },
+      }),
+    ],
+    want: [
+      'web: 0 of 1 task is running; web.1 on n1 is waiting for its image (unpacking 200 MB from node n1).',
     ],
   },
   {
@@ -179,4 +204,28 @@ t.test("a worker reports its manager's verdict, or that it has none", async (t) 
   const old = asWorker({ type: 'unsupported', sinceMs: nowMs })
   t.same(linesOf(view, old), [])
   t.match(notesOf(view, old), [/^The other nodes and their tasks were not checked/])
+})
+
+t.test('a slow download is a transition, and a stalled download is a problem', async (t) => {
+  const old = service(
+    'web',
+    { mode: { type: 'replicated', replicas: 2 } },
+    { updatedAtMs: minutesAgo(60) },
+  )
+  const preparing = (slot: number, more: object): Task =>
+    on(
+      old,
+      { state: 'preparing', atMs: minutesAgo(60), download: { ...download, ...more } },
+      { slot, updatedAtMs: minutesAgo(60) },
+    )
+  const problemsWith = (more: object) =>
+    conditionsOf(viewOf([n1, old, preparing(1, {}), preparing(2, more)]), { nowMs }).conditions
+  t.strictSame(problemsWith({}), [])
+  t.match(problemsWith({ bytesPerSecond: 0, isStalled: true }), [
+    {
+      message:
+        'web: 0 of 2 tasks are running; web.2 on n1 is waiting for its image (stalled for over 2 min after 12 MB of 200 MB from docker.io).',
+      help: /Check the network/,
+    },
+  ])
 })
