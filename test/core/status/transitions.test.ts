@@ -207,11 +207,8 @@ t.test("a worker reports its manager's verdict, or that it has none", async (t) 
 })
 
 t.test('a slow download is a transition, and a stalled download is a problem', async (t) => {
-  const old = service(
-    'web',
-    { mode: { type: 'replicated', replicas: 2 } },
-    { updatedAtMs: minutesAgo(60) },
-  )
+  const mode = { type: 'replicated', replicas: 2 } as const
+  const old = { ...web, spec: { ...web.spec, mode }, updatedAtMs: minutesAgo(60) }
   const preparing = (slot: number, more: object): Task =>
     on(
       old,
