@@ -1,7 +1,7 @@
-// Returns memory to the operating system when the agent is idle, which is most of the time.
+// Returns memory to the operating system after startup and after each burst of work.
 //
-// An idle agent has three kinds of unneeded memory: garbage in V8's heap, malloc's free lists, and
-// pages of the executable that were used only at startup. Those pages are the largest part, about
+// An idle agent has three kinds of unneeded memory: free space in V8's heap, malloc's free lists,
+// and pages of the executable that were used only at startup. Those pages amount to about
 // 20 MB. They are unmodified copies of the file, so they can be dropped, and the kernel reads them
 // again on demand.
 //
@@ -33,14 +33,16 @@ export interface Trimmed {
 }
 
 export interface TrimOptions {
-  readonly clock: Pick<Clock, 'after'>
+  readonly clock: Pick<Clock, 'after' | 'steadyMs'>
   /** Returns the CPU time used by this process so far. The default is `ownCpuMs`. */
   readonly cpuUsedMs?: () => number
+  /** Returns the size of the main thread's heap, including its free space. */
+  readonly heapBytes?: () => number
   /** Releases memory. The default is `releaseMemory`. */
-  readonly giveBack?: () => Trimmed
-  /** A callback that runs after each release of memory. */
-  readonly onTrimmed?: (trimmed: Trimmed) => void
+  readonly giveBack?: (collection: Collection) => unknown
 }
+
+type Collection = 'major' | 'shrinking'
 
 /** The interval between checks for idleness. */
 export const idleCheckMs = 10_000
@@ -51,58 +53,84 @@ export const idleCheckMs = 10_000
 const quietCpuMs = idleCheckMs / 25
 /**
  * Memory is released again after the agent has used this much CPU time since the last release. The
- * threshold is high because each release costs about 30 ms of CPU time. An idle leader reaches it
+ * threshold is high because each release costs about 100 ms of CPU time. An idle leader reaches it
  * after a few minutes.
  */
 const workCpuMs = 3_000
+/** An agent that is not idle is paused for a release only if its heap has grown by this factor. */
+const heapGrowthMin = 1.5
+/**
+ * The heap is shrunk only if an ordinary release took less time than this. Otherwise the machine is
+ * slow or overloaded, or the heap is large, and the longer pause could cause an election. V8 then
+ * shrinks the heap incrementally, which takes minutes and frees less.
+ */
+const releaseMsMax = 100
+/** The agent handles heartbeats and requests for this long between the two collections. */
+const shrinkDelayMs = 500
 
 const headPattern = /^([0-9a-f]+)-([0-9a-f]+) (\S{4}) [0-9a-f]+ \S+ (\d+)\s+(.*)$/
 const anonymousPattern = /^Anonymous:\s+(\d+) kB$/
 
 /**
- * Checks every ten seconds whether the agent is idle. Memory is released when the agent first
- * becomes idle after startup or after a burst of work. Returns a function that stops the checks.
+ * Checks the agent's CPU usage every ten seconds. Memory is released when the agent first becomes
+ * idle after startup or after a burst of work. If the agent never becomes idle, memory is released
+ * when its CPU usage has fallen to half of the peak. A steady load causes no release, because the
+ * agent would need the memory again immediately. Returns a function that stops the checks.
  */
 export function startTrimming(options: TrimOptions): () => void {
-  const cpuUsedMs = options.cpuUsedMs ?? ownCpuMs
-  const giveBack = options.giveBack ?? releaseMemory
-  let lastLookMs = cpuUsedMs()
+  const { clock, cpuUsedMs = ownCpuMs, giveBack = releaseMemory } = options
+  const heapBytes = options.heapBytes ?? (() => process.memoryUsage().heapTotal)
+  let lastCheckMs = cpuUsedMs()
   // Startup counts as a burst of work.
-  let hasWorked = true
-  let lastTrimMs = lastLookMs
-  let cancel = options.clock.after(idleCheckMs, look)
+  let peakMs = quietCpuMs
+  let released = { cpuMs: lastCheckMs, heapBytes: heapBytes() }
+  let cancel = clock.after(idleCheckMs, () => attempt(check))
   return () => cancel()
 
-  function look(): void {
-    cancel = options.clock.after(idleCheckMs, look)
-    const nowMs = cpuUsedMs()
-    const isQuiet = nowMs - lastLookMs < quietCpuMs
-    lastLookMs = nowMs
-    if (!isQuiet || nowMs - lastTrimMs >= workCpuMs) hasWorked = true
-    if (!isQuiet || !hasWorked) return
+  function attempt(step: () => void): void {
+    cancel = clock.after(idleCheckMs, () => attempt(check))
     try {
-      const trimmed = giveBack()
-      hasWorked = false
-      options.onTrimmed?.(trimmed)
+      step()
     } catch (error) {
       // A system error, such as running out of descriptors, is harmless here. The next check tries
       // again.
       if (!(error instanceof Error && 'code' in error)) throw error
     }
     // Do not count the cost of releasing memory as work.
-    lastLookMs = cpuUsedMs()
-    lastTrimMs = lastLookMs
+    lastCheckMs = cpuUsedMs()
+  }
+
+  function check(): void {
+    const cpuMs = cpuUsedMs()
+    const usedMs = cpuMs - lastCheckMs
+    peakMs = Math.max(peakMs, usedMs)
+    const isDue =
+      usedMs < quietCpuMs
+        ? peakMs >= quietCpuMs || cpuMs - released.cpuMs >= workCpuMs
+        : usedMs < peakMs / 2 && heapBytes() > released.heapBytes * heapGrowthMin
+    if (!isDue) return
+    const startMs = clock.steadyMs()
+    release('major')
+    if (clock.steadyMs() - startMs >= releaseMsMax) return
+    cancel()
+    cancel = clock.after(shrinkDelayMs, () => attempt(() => release('shrinking')))
+  }
+
+  function release(collection: Collection): void {
+    giveBack(collection)
+    peakMs = 0
+    released = { cpuMs: cpuUsedMs(), heapBytes: heapBytes() }
   }
 }
 
 /**
  * Collects garbage, trims malloc's heap and drops the unmodified pages of the executable. This
- * takes about 30 ms of CPU time and works only on Linux. Throws an error with the code `internal`
- * if a system call fails. The process can safely continue after that error.
+ * works only on Linux. Throws an error with the code `internal` if a system call fails. The process
+ * can safely continue after that error.
  */
-export function releaseMemory(): Trimmed {
+export function releaseMemory(collection: Collection): Trimmed {
   const rssBytesBefore = process.memoryUsage.rss()
-  collectGarbage()
+  collectGarbage(collection)
   libc().malloc_trim(0n)
   const executable = readlinkSync('/proc/self/exe')
   for (const mapping of cleanMappings(readFileSync('/proc/self/smaps', 'utf8'), executable)) {

@@ -145,7 +145,7 @@ export class WebServer {
     this.#hasGarbage ||= isBusy
     if (!this.#hasGarbage || nowMs - this.#busyAtMs < sleepMs) return
     this.#hasGarbage = false
-    collectGarbage()
+    collectGarbage('shrinking')
   }
 
   #takeCommands(): void {

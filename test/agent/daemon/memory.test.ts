@@ -38,31 +38,32 @@ t.test('a mapping without an Anonymous line is an error', async (t) => {
 
 /**
  * Simulates intervals with the given CPU usage, and returns the indexes of the intervals in which
- * memory was released.
+ * the given kind of collection ran. The heap grows in proportion to the CPU time.
  */
-function intervalsTrimmed(cpuMsOfIntervals: readonly number[]): number[] {
+function intervalsTrimmed(
+  cpuMsOfIntervals: readonly number[],
+  { collection = 'shrinking', pauseMs = 30, heapBytesPerMs = 10_000 } = {},
+): number[] {
   const trimmed: number[] = []
-  let cpuMs = 300
-  let interval = 0
-  let look = (): void => undefined
+  const clock = manualClock()
+  let [cpuMs, pausedMs, heapBytes, interval] = [300, 0, 20e6, 0]
   startTrimming({
-    clock: {
-      after: (ms, callback) => {
-        if (ms !== idleCheckMs) throw new Error(`looks after ${ms} ms`)
-        look = callback
-        return () => undefined
-      },
-    },
+    clock: { after: clock.after, steadyMs: () => pausedMs },
     cpuUsedMs: () => cpuMs,
-    giveBack: () => {
-      trimmed.push(interval)
+    heapBytes: () => heapBytes,
+    giveBack: (type) => {
+      if (type === collection) trimmed.push(interval)
+      if (type === 'shrinking') heapBytes = 20e6
       cpuMs += 30
-      return { rssBytesBefore: 2, rssBytesAfter: 1 }
+      pausedMs += pauseMs
     },
   })
   for (const used of cpuMsOfIntervals) {
     cpuMs += used
-    look()
+    heapBytes += used * heapBytesPerMs
+    const before = pausedMs
+    clock.advance(idleCheckMs)
+    if (pausedMs > before && pauseMs < 100) clock.advance(500)
     interval += 1
   }
   return trimmed
@@ -84,6 +85,17 @@ t.test('memory is released once after startup and once after each burst', async 
   )
 })
 
+t.test('an agent that is never idle releases memory when its load has fallen', async (t) => {
+  t.same(intervalsTrimmed([900, 5_000, 5_000, 900, 900, 900, 900]), [3], 'a burst')
+  t.same(intervalsTrimmed([3_000, 4_000, 2_500, 3_000]), [], 'a steady load')
+  t.same(intervalsTrimmed([900, 5_000, 900], { heapBytesPerMs: 0 }), [], 'a heap that did not grow')
+})
+
+t.test('the heap is not shrunk if an ordinary collection is already slow', async (t) => {
+  t.same(intervalsTrimmed([10, 3_000, 10], { pauseMs: 150 }), [])
+  t.same(intervalsTrimmed([10, 3_000, 10], { pauseMs: 150, collection: 'major' }), [0, 2])
+})
+
 t.test('a release that fails for lack of descriptors is retried', async (t) => {
   const clock = manualClock()
   let tries = 0
@@ -92,12 +104,11 @@ t.test('a release that fails for lack of descriptors is retried', async (t) => {
     cpuUsedMs: () => 0,
     giveBack: () => {
       if (++tries === 1) throw Object.assign(new Error('too many open files'), { code: 'EMFILE' })
-      return { rssBytesBefore: 2, rssBytesAfter: 1 }
     },
   })
   t.teardown(stop)
   clock.advance(10 * idleCheckMs)
-  t.equal(tries, 2)
+  t.equal(tries, 3, 'the failure is followed by both collections')
 })
 
 t.test('resident memory shrinks, and the process keeps working', async (t) => {
@@ -114,9 +125,9 @@ t.test('resident memory shrinks, and the process keeps working', async (t) => {
     await work()
     let garbage = Array.from({ length: 2e5 }, (_, index) => ({ index }))
     garbage = undefined
-    const first = releaseMemory()
+    const first = releaseMemory('shrinking')
     await work()
-    const second = releaseMemory()
+    const second = releaseMemory('major')
     await work()
     console.log(JSON.stringify([first, second]))`
   const flags = ['--disable-warning=ExperimentalWarning', '--input-type=module']

@@ -3,7 +3,7 @@
 
 import { spawnSync } from 'node:child_process'
 import { setImmediate as nextTurn } from 'node:timers/promises'
-import { cachedDataVersionTag } from 'node:v8'
+import { cachedDataVersionTag, getHeapStatistics } from 'node:v8'
 import t from 'tap'
 import { collectGarbage } from '../../../net/native/garbage.ts'
 import { nodeFlags } from '../../../scripts/build/node-binary.ts'
@@ -15,6 +15,18 @@ t.test('an unreferenced object is collected, and the V8 flags are restored', asy
   collectGarbage()
   t.equal(held.deref(), undefined)
   t.equal(cachedDataVersionTag(), tag)
+})
+
+t.test('a shrinking collection returns the space that a burst of allocations needed', async (t) => {
+  collectGarbage('shrinking')
+  const heapBytes = (): number => getHeapStatistics().total_physical_size
+  const before = heapBytes()
+  const recent: object[] = []
+  for (let index = 0; index < 2e6; index++) recent[index % 2e5] = { index }
+  recent.length = 0
+  t.ok(heapBytes() > before + 20e6, 'the heap has grown')
+  collectGarbage('shrinking')
+  t.ok(heapBytes() < before + 3e6, `${heapBytes()} bytes, and ${before} bytes before`)
 })
 
 t.test("V8 accepts Node's built-in code caches under the executable's flags", async (t) => {
