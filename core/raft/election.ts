@@ -44,6 +44,28 @@ function hasLiveLeader(state: RaftState): boolean {
 }
 
 /**
+ * Restarts the election timer after a message from the leader. The successor campaigns as soon as
+ * the timeout has expired. The other members wait until it has had two attempts, so that they do
+ * not split the vote.
+ */
+export function awaitLeader(state: RaftState): void {
+  resetElectionTimer(state)
+  const expiresAt = state.now + state.electionTicks
+  state.electionAt = isSuccessor(state) ? expiresAt : Math.max(state.electionAt, expiresAt + 2)
+}
+
+/**
+ * Reports whether this member is the first to campaign if its leader fails. The choice changes with
+ * the term, because the chosen member may be down.
+ */
+function isSuccessor(state: RaftState): boolean {
+  const { id, leaderId, term } = state
+  if (leaderId === undefined) return false
+  const voters = membershipOf(state).members.filter((each) => each.isVoter && each.id !== leaderId)
+  return voters[term % voters.length]?.id === id
+}
+
+/**
  * Handles an election timeout, which means that the leader is unresponsive or that the last
  * election had no winner.
  */
@@ -70,10 +92,13 @@ export function electionTimedOut(state: RaftState): void {
 }
 
 function preCampaign(state: RaftState): void {
+  const isFirstAttempt = isSuccessor(state)
   state.role = 'preCandidate'
   state.leaderId = undefined
   state.votes = new Map([[state.id, true]])
   resetElectionTimer(state)
+  // The members' ticks are not aligned, so the others may trust the leader for up to one more tick.
+  if (isFirstAttempt) state.electionAt = state.now + 1
   logEvent(state, 'raft.pre-campaign')
   askPreVotes(state, (member) => member.isVoter)
   if (isWon(state)) campaign(state, false)
@@ -159,7 +184,12 @@ export function onPreVoteReply(state: RaftState, from: MemberId, message: PreVot
   if (!isVoter(membershipOf(state), from)) return
   state.votes.set(from, message.isGranted)
   if (isWon(state)) campaign(state, false)
-  else if (isLost(state)) becomeFollower(state, state.term, undefined)
+  else if (isLost(state)) {
+    // The next attempt keeps its time, which is only a tick away for the successor.
+    const { electionAt } = state
+    becomeFollower(state, state.term, undefined)
+    state.electionAt = electionAt
+  }
 }
 
 export function onVote(state: RaftState, from: MemberId, message: Vote): void {

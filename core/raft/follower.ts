@@ -2,6 +2,7 @@
 // entries and sends acknowledgements.
 
 import { assert } from '../base/assert.ts'
+import { awaitLeader } from './election.ts'
 import { lastAtMost, lastIndex, termAt } from './log.ts'
 import {
   appendEntry,
@@ -9,7 +10,6 @@ import {
   commitTo,
   mergePromises,
   type RaftState,
-  resetElectionTimer,
   send,
   sendWhenDurable,
   truncateLog,
@@ -31,7 +31,7 @@ export function followLeader(state: RaftState, from: MemberId, message: Message)
   }
   state.campaignsLost = 0
   state.leaderHeardAt = state.now
-  resetElectionTimer(state)
+  awaitLeader(state)
   return true
 }
 
@@ -39,7 +39,7 @@ export function onHeartbeat(state: RaftState, from: MemberId, message: Heartbeat
   const { electionTicks, limits } = state.config
   const longest = electionTicks * limits.electionStretchMax
   state.electionTicks = Math.min(longest, Math.max(electionTicks, message.electionTicks))
-  resetElectionTimer(state)
+  awaitLeader(state)
   mergePromises(state, message.promises)
   if (state.role === 'stopped') return
   learnCommit(state, message.commit)
