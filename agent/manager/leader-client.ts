@@ -10,6 +10,10 @@
 // waiting if there has been no leader for a long time. The caller can then use `stale` to get the
 // local state and its age.
 //
+// A leader that loses power or its link closes no connections. A read is therefore repeated as soon
+// as the leader changes. A command cannot be repeated, so on a fast network it is sent only to a
+// leader that has just responded.
+//
 // The views that this file returns are for users, so their times are times of day. The response to
 // a read also carries the leader's clock, which a manager needs if it becomes the next leader.
 
@@ -24,7 +28,7 @@ import { type Timeline, timeOfDay } from '../../core/object/timeline.ts'
 import { datedViews } from '../../core/store/dated-view.ts'
 import type { View } from '../../core/store/view.ts'
 import type { RequestHandler } from '../../net/cluster/connection.ts'
-import type { Peers } from '../../net/cluster/peers.ts'
+import type { Peers, RequestOptions } from '../../net/cluster/peers.ts'
 import {
   anything,
   count,
@@ -63,6 +67,11 @@ const leaderMsMax = 5_000
 const answerMsMax = 10_000
 const indexMsMax = 3_000
 const pauseMs = 20
+/**
+ * How long a response shows that the leader is alive. This is also the longest round trip that is
+ * worth adding to a command in order to get such a response.
+ */
+const aliveMs = 50
 /** How soon a manager asks for the leader's clock again, after a success and after a failure. */
 const clockRefreshMs = hourMs
 const clockRetryMs = 5_000
@@ -114,6 +123,11 @@ export class LeaderClient {
   #wrongClocks: readonly WrongClock[] = []
   readonly #datedView: (timeline: Timeline) => View
   #cancelRefresh: (() => void) | undefined
+  /** Aborts the requests for the commit index when the leader changes. */
+  #sameLeader = new AbortController()
+  #respondedAtMs = -Infinity
+  /** The duration of the last successful request for the commit index. */
+  #roundTripMs = Infinity
   #isClosed = false
 
   constructor(options: LeaderClientOptions) {
@@ -132,6 +146,8 @@ export class LeaderClient {
     return this.#atLeader(
       () => host.submit(command),
       async (leaderId) => {
+        const isSilent = clock.steadyMs() - this.#respondedAtMs > aliveMs
+        if (isSilent && this.#roundTripMs <= aliveMs) await this.#requestIndex(leaderId)
         const request = { body: { command }, timeoutMs: answerMsMax }
         const reply = await this.#request(leaderId, 'command', request)
         const { index, ...answer } = readAnswer(reply)
@@ -203,6 +219,8 @@ export class LeaderClient {
     if (leader().type !== 'none') this.#lostAtMs = undefined
     else this.#lostAtMs ??= clock.steadyMs()
     this.#wrongClocks = []
+    this.#sameLeader.abort()
+    this.#sameLeader = new AbortController()
     this.#refreshClock(0)
   }
 
@@ -303,12 +321,14 @@ export class LeaderClient {
   async #request(
     leaderId: NodeId,
     kind: string,
-    { body, timeoutMs }: { readonly body: unknown; readonly timeoutMs: number },
+    { body, ...options }: RequestOptions & { readonly body: unknown },
   ): Promise<unknown> {
-    const { peers } = this.#options
+    const { peers, clock } = this.#options
     const isConnected = peers.peer(leaderId) !== undefined
     try {
-      return await peers.request(leaderId, kind, body, { timeoutMs })
+      const reply = await peers.request(leaderId, kind, body, options)
+      this.#respondedAtMs = clock.steadyMs()
+      return reply
     } catch (error) {
       // The request was not sent if no connection could be opened, or if the connection was already
       // closing.
@@ -320,9 +340,12 @@ export class LeaderClient {
 
   /** Asks the leader for its commit index. This request is always safe to retry. */
   async #requestIndex(leaderId: NodeId): Promise<IndexReply> {
+    const sentAtMs = this.#options.clock.steadyMs()
     try {
-      const options = { body: {}, timeoutMs: indexMsMax }
-      return readIndexReply(await this.#request(leaderId, 'read-index', options))
+      const options = { body: {}, timeoutMs: indexMsMax, signal: this.#sameLeader.signal }
+      const reply = readIndexReply(await this.#request(leaderId, 'read-index', options))
+      this.#roundTripMs = this.#respondedAtMs - sentAtMs
+      return reply
     } catch (error) {
       if (!(error instanceof CodedError) || !lostCodes.includes(error.code)) throw error
       throw new CodedError('no-leader', error.message, { detail: { isUntried: true } })

@@ -4,6 +4,7 @@ import t from 'tap'
 import { LeaderClient } from '../../../agent/manager/leader-client.ts'
 import type { Leader } from '../../../agent/manager/session-router.ts'
 import { CodedError } from '../../../core/base/error.ts'
+import type { NodeId } from '../../../core/base/id.ts'
 import type { Command } from '../../../core/command/command.ts'
 import type { ManagerEvent } from '../../../core/machine/manager.ts'
 import { plainTimeline } from '../../../core/object/timeline.ts'
@@ -28,6 +29,9 @@ interface Stage {
   readonly events: ManagerEvent[]
   answer: unknown
   isConnected: boolean
+  roundTripMs: number
+  /** The node that never responds. */
+  unplugged?: NodeId
   /**
    * Advances the clock until the promise settles. Resolves with the elapsed time and the result.
    */
@@ -52,8 +56,13 @@ function openStage(): Stage {
     },
     peers: {
       peer: () => (stage.isConnected ? ({} as MemberPeer) : undefined),
-      request: async (_to, kind) => {
+      request: async (to, kind, _body, { signal }) => {
         stage.requests.push(kind)
+        if (stage.roundTripMs > 0) clock.advance(stage.roundTripMs)
+        if (to === stage.unplugged) {
+          await new Promise((resolve) => signal?.addEventListener('abort', resolve))
+          throw new CodedError('unavailable', `${kind} was cancelled`)
+        }
         if (stage.answer instanceof Error) throw stage.answer
         return stage.answer
       },
@@ -76,6 +85,7 @@ function openStage(): Stage {
     awaited: [],
     leader: other,
     isConnected: true,
+    roundTripMs: 0,
     answer: { id: 'x', warnings: [], index: 9, reachable: [nodeIdOf(2)] },
     pass: clock.advance,
     outcome: async (promise) => {
@@ -205,3 +215,31 @@ t.test(
     t.ok(patient.ms >= 5_000, `${patient.ms} ms`)
   },
 )
+
+t.test('requests that begin after the leader was unplugged go to the next leader', async (t) => {
+  const stage = openStage()
+  await stage.client.read()
+  stage.pass(1_000)
+  stage.unplugged = nodeIdOf(2)
+  const both = Promise.all([stage.client.submit(command), stage.client.read()])
+  await new Promise(setImmediate)
+  stage.leader = { type: 'self' }
+  stage.client.leaderChanged()
+  t.match(await stage.outcome(both), { value: [{ id: 'here' }, view] })
+  t.notOk(stage.requests.includes('command'), 'the old leader cannot execute the command too')
+})
+
+t.test('only the first of several commands on a fast network costs an extra request', async (t) => {
+  for (const [roundTripMs, extra] of [
+    [1, ['read-index']],
+    [300, []],
+  ] as const) {
+    const stage = openStage()
+    stage.roundTripMs = roundTripMs
+    await stage.client.read()
+    stage.pass(1_000)
+    await stage.client.submit(command)
+    await stage.client.submit(command)
+    t.same(stage.requests.slice(1), [...extra, 'command', 'command'], `${roundTripMs} ms`)
+  }
+})
