@@ -13,6 +13,7 @@ import { seededRandom } from '../../core/base/random.ts'
 import { ManagerMachine } from '../../core/machine/manager.ts'
 import { nodeOfMember } from '../../core/object/node.ts'
 import type { ClusterObject } from '../../core/object/object.ts'
+import { trafficProfileLabel } from '../../core/object/traffic-profile.ts'
 import { recoverState } from '../../core/raft/bootstrap.ts'
 import { raftLimits } from '../../core/raft/limits.ts'
 import { createRaft } from '../../core/raft/raft.ts'
@@ -152,6 +153,7 @@ export class Manager {
       memberId: () => options.memberId,
       membership: () => machine.raft.membership,
       peers: () => peers,
+      isMetered: () => machine.view.cluster()?.spec.labels[trafficProfileLabel] === 'metered',
       level: () => storage.level,
       readPiece: (snapshotId, range) => storage.readPiece(snapshotId, range),
       receive: (from, message) =>

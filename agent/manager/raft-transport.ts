@@ -36,7 +36,9 @@ export interface RaftTransportOptions {
   readonly memberId: () => MemberId | undefined
   /** Returns the current Raft membership, which includes the members' addresses. */
   readonly membership: () => Membership | undefined
-  readonly peers: () => Pick<Peers, 'send' | 'request' | 'setAddresses' | 'peer'>
+  readonly peers: () => Pick<Peers, 'send' | 'request' | 'setAddresses' | 'peer' | 'reach'>
+  /** Reports whether the cluster saves traffic at the cost of slower elections. */
+  readonly isMetered: () => boolean
   /** Returns the format version (state level) of the data in the Raft log. */
   readonly level: () => number
   readonly readPiece: SnapshotSenderOptions['readPiece']
@@ -57,10 +59,12 @@ const pieceKind = 'raft.piece'
  * on a slower network.
  */
 const pieceTimeoutMs = 60_000
+/** A follower checks its connections once in this many heartbeats, which is 30 s when idle. */
+const heartbeatsPerCheck = 150
 
 /**
- * Connects Raft to the peer connections. A connection is opened only when there is a message to
- * send.
+ * Connects Raft to the peer connections. A connection is opened when there is a message to send, or
+ * in advance if an election would need it.
  */
 export class RaftTransport {
   readonly #options: RaftTransportOptions
@@ -69,6 +73,7 @@ export class RaftTransport {
   readonly #closing = new AbortController()
   #garbage = 0
   #misdirected = 0
+  #heartbeatsUntilCheck = 0
   /** The last membership whose addresses were passed to `peers`. */
   #membership: Membership | undefined
 
@@ -100,6 +105,7 @@ export class RaftTransport {
           const { from, message } = this.#open(peer, body)
           this.#appends.received(from, message)
           this.#options.receive(from, message)
+          if (message.type === 'heartbeat') this.#connectVoters()
         },
       },
     },
@@ -160,12 +166,32 @@ export class RaftTransport {
     return this.#options.peers().peer(nodeId)?.agreement.features.has(levelFeature(level))
   }
 
+  /**
+   * Connects a follower to the other voters. Opening these connections during an election would take
+   * 200 ms, because both ends first ask the failed leader about clones (net/cluster/clone-guard.ts).
+   */
+  #connectVoters(): void {
+    if (this.#closing.signal.aborted || this.#heartbeatsUntilCheck-- > 0) return
+    const { memberId, peers, isMetered } = this.#options
+    this.#heartbeatsUntilCheck = heartbeatsPerCheck
+    if (isMetered()) return
+    for (const { id, isVoter } of this.#membership?.members ?? []) {
+      const nodeId = nodeOfMember(id)
+      if (!isVoter || id === memberId() || peers().peer(nodeId) !== undefined) continue
+      // The dialer logs a failure, and an election dials again.
+      peers()
+        .reach(nodeId)
+        .catch(() => undefined)
+    }
+  }
+
   /** Passes the members' addresses to `peers` whenever the membership has changed. */
   #introduceMembers(): void {
     const { membership, memberId, peers } = this.#options
     const current = membership()
     if (current === undefined || current === this.#membership) return
     this.#membership = current
+    this.#heartbeatsUntilCheck = 0
     for (const { id, address } of current.members) {
       // An unparsable address is skipped. This manager then cannot dial the member, but the member
       // can still dial this manager.

@@ -98,6 +98,7 @@ export async function startMember(options: MemberOptions): Promise<Member> {
     memberId: () => memberId,
     membership: () => raft?.membership,
     peers: () => peers,
+    isMetered: () => false,
     level: () => 1,
     readPiece: (snapshotId, range) => storage.readPiece(snapshotId, range),
     receive: (from, message) =>

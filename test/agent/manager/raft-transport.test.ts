@@ -3,7 +3,7 @@
 import t from 'tap'
 import { RaftTransport } from '../../../agent/manager/raft-transport.ts'
 import { nodeOfMember } from '../../../core/object/node.ts'
-import type { Entry, MemberId, Message } from '../../../core/raft/types.ts'
+import type { Entry, MemberId, Membership, Message } from '../../../core/raft/types.ts'
 import type { MemberPeer } from '../../../net/cluster/connection.ts'
 import type { Peers } from '../../../net/cluster/peers.ts'
 import { entryBytesFeature } from '../../../net/wire/entry-bytes.ts'
@@ -18,8 +18,16 @@ interface Received {
   readonly message: Message
 }
 
+interface Setting {
+  readonly level?: number
+  readonly peer?: MemberPeer
+  readonly membership?: Membership
+  readonly isMetered?: boolean
+}
+
 /** Creates a transport whose peers only record the messages that they are given. */
-function openAlone(cluster: { level?: number; peer?: MemberPeer } = {}): {
+function openAlone(cluster: Setting = {}): {
+  dialed: number[]
   transport: RaftTransport
   received: Received[]
   sent: string[]
@@ -28,13 +36,15 @@ function openAlone(cluster: { level?: number; peer?: MemberPeer } = {}): {
   timers: Set<() => void>
 } {
   const received: Received[] = []
+  const dialed: number[] = []
   const sent: string[] = []
   const messages: Message[] = []
   const pieces: { to: string; offset: number; resolve: () => void }[] = []
   const timers = new Set<() => void>()
   const transport = new RaftTransport({
     memberId: () => nodeIdOf(1),
-    membership: () => undefined,
+    membership: () => cluster.membership,
+    isMetered: () => cluster.isMetered ?? false,
     peers: () =>
       ({
         send: (nodeId, _kind, body) => {
@@ -49,7 +59,11 @@ function openAlone(cluster: { level?: number; peer?: MemberPeer } = {}): {
           }),
         setAddresses: () => {},
         peer: () => cluster.peer,
-      }) satisfies Pick<Peers, 'send' | 'request' | 'setAddresses' | 'peer'>,
+        reach: async (nodeId) => {
+          dialed.push(Number(nodeId))
+          throw new Error('unreachable')
+        },
+      }) satisfies Pick<Peers, 'send' | 'request' | 'setAddresses' | 'peer' | 'reach'>,
     level: () => cluster.level ?? 1,
     readPiece: async (_id, { count }) => new Uint8Array(count),
     receive: (from, message) => received.push({ from, message }),
@@ -62,7 +76,7 @@ function openAlone(cluster: { level?: number; peer?: MemberPeer } = {}): {
     },
     log: () => {},
   })
-  return { transport, received, sent, messages, pieces, timers }
+  return { transport, dialed, received, sent, messages, pieces, timers }
 }
 
 const header = {
@@ -296,4 +310,31 @@ t.test('entries are sent as bytes only to an agent that supports that encoding',
     t.equal((messages[0] as { entries: unknown }).entries instanceof Uint8Array, isBytes)
     t.same(readRaftMessage(messages[0]), append(4, 2, 3))
   }
+})
+
+t.test('a follower dials the other voters before an election needs them', async (t) => {
+  const members = [1, 2, 3, 4].map((n) => ({ id: nodeIdOf(n), address: '', isVoter: n < 4 }))
+  const leader = { nodeId: nodeIdOf(2) } as MemberPeer
+  const times = { sentAtTicks: 0, electionTicks: 5 }
+  const heartbeat = {
+    ...header,
+    ...times,
+    type: 'heartbeat',
+    commit: 0,
+    round: 1,
+    promises: {},
+    isQuiet: false,
+  }
+  const dialsOf = (heartbeats: number, setting: Setting = {}): number[] => {
+    const { transport, dialed } = openAlone({ ...setting, membership: { members, removed: [] } })
+    for (let round = 0; round < heartbeats; round++) {
+      transport.send({ to: nodeIdOf(2), message: notice })
+      transport.handlers.messages['raft']?.handle(leader, [nodeIdOf(2), nodeIdOf(1), heartbeat])
+    }
+    return dialed
+  }
+  t.same(dialsOf(100), [2, 3])
+  t.same(dialsOf(200), [2, 3, 2, 3], 'a failed dial is repeated rarely')
+  t.same(dialsOf(200, { peer: leader }), [], 'an open connection is left alone')
+  t.same(dialsOf(200, { isMetered: true }), [], 'a metered link gets no extra connection')
 })
