@@ -73,7 +73,8 @@ export class DownloadWatch {
     for (const [id, task] of this.#tasks) {
       const count = countOf(id)
       if (!equal(count, task.count)) this.#changedAtMs = nowMs
-      if (count?.source !== task.count?.source) task.meter = createRateMeter()
+      // The sending node may change during a download, and the count then continues.
+      if (count?.sourceType !== task.count?.sourceType) task.meter = createRateMeter()
       task.count = count
     }
     const news = [...this.#tasks]

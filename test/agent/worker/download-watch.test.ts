@@ -18,7 +18,8 @@ function watchTasks(
     clock,
     countOf: (id) => {
       const doneBytes = tasks[Number(id)]?.(clock.steadyMs()) ?? 0
-      return { source: 'docker.io', sourceType: 'registry', doneBytes, totalBytes }
+      // The sender changes whenever data arrives, which must not interrupt the measurement.
+      return { source: `n${doneBytes}`, sourceType: 'node', doneBytes, totalBytes }
     },
     pauseMsMin: () => pauseMsMin,
     onProgress: (_, download) => reports.push(download),

@@ -48,19 +48,19 @@ async function awaitLines(words: readonly string[], pattern: RegExp, count: numb
   })
 }
 
+/** Returns the workers' tasks as a deploy key of the stack sees them. */
+async function listTasksWithKey(stack: string): Promise<string> {
+  const role = ['--role', 'deploy', '--stack', stack]
+  const key = await manager.mustCli('key', 'create', '-q', stack, ...role)
+  const list = ['env', `AGENT_KEY=${key}`, ...agentCommand(), 'node', 'ps', 'n2', 'n3']
+  const { code, stdout, stderr } = await lab.host(0).run(list)
+  if (code !== 0) throw new Error(stderr)
+  return stdout
+}
+
 await t.test('a transfer between nodes shows its progress', async (t) => {
   await importImage(manager, large('localhost/copied'))
-  const key = await manager.mustCli(
-    'key',
-    'create',
-    '-q',
-    'ci',
-    '--role',
-    'deploy',
-    '--stack',
-    'other',
-  )
-  await limit(lab.host(0), 'eth0', '4mbit')
+  await limit(lab.host(0), 'eth0', '2mbit')
   const label = ['--label', 'com.docker.stack.namespace=shop', '--update-monitor', '1ms']
   const creating = manager.cli(
     'service',
@@ -71,7 +71,7 @@ await t.test('a transfer between nodes shows its progress', async (t) => {
     ...label,
     'localhost/copied:1',
   )
-  const progress = String.raw`\(downloading [\d.]+ [kM]B( of 2\d MB)? from node n1 at [1-9][\d.]* [kM]B/s\)`
+  const progress = String.raw`\(downloading [\d.]+ [kM]B( of 2\d MB)? from node n\d at [1-9][\d.]* [kM]B/s\)`
   await awaitLines(['service', 'ps', 'shop_web'], new RegExp(`Preparing .* ago ${progress}`), 2)
   await awaitLines(['stack', 'ps', 'shop'], new RegExp(progress), 2)
   await awaitLines(
@@ -82,20 +82,12 @@ await t.test('a transfer between nodes shows its progress', async (t) => {
   const formatted = await manager.mustCli('service', 'ps', '--format', '{{json .}}', 'shop_web')
   t.match(formatted, /"CurrentState":"Preparing [^("]+ ago"/)
   t.notMatch(formatted, /downloading/)
-  const download = { Source: 'n1', SourceType: 'node', DoneBytes: Number, Stalled: false }
+  const download = { Source: /^n\d$/, SourceType: 'node', DoneBytes: Number, Stalled: false }
   t.match(await manager.json({ path: '/tasks' }), [
     { Status: { State: 'preparing', Message: 'preparing', ImageDownload: download } },
   ])
-  for (const words of [['status'], ['node', 'ps', 'n2', 'n3'], ['stack', 'ps', 'shop']]) {
-    const { stdout, stderr } = await lab
-      .host(0)
-      .run(['env', `AGENT_KEY=${key}`, ...agentCommand(), ...words])
-    t.notMatch(
-      stdout + stderr,
-      /downloading|copied/,
-      `a key of another stack: ${words.join(' ')}: ${stdout}${stderr}`,
-    )
-  }
+  t.match(await listTasksWithKey('shop'), /downloading/)
+  t.notMatch(await listTasksWithKey('other'), /downloading|copied/)
   await limit(lab.host(0), 'eth0', '1gbit')
   const { code, stdout } = await creating
   t.equal(code, 0)

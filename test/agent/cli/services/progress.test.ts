@@ -64,6 +64,24 @@ t.test('a replicated service shows a summary line and one line for each slot', a
   t.equal(taken(), 'overall progress: 1 out of 2 tasks\n')
 })
 
+t.test('a download appears in the line of its task, or in the summary of many tasks', async (t) => {
+  const Status = { State: 'preparing', ImageDownload: { Message: 'downloading 1 kB' } }
+  const cases = [
+    [1, '1/1: preparing (downloading 1 kB)\n'],
+    [21, 'overall progress: 0 out of 21 tasks (downloading 1 kB)\n'],
+  ] as const
+  for (const [Replicas, want] of cases) {
+    const { write, taken } = screen({ isTty: false })
+    const web = service({ Replicated: { Replicas } })
+    const view = progressView(web, write)
+    const input = { service: web, nodes, isRollback: false }
+    view({ ...input, tasks: [] })
+    taken()
+    view({ ...input, tasks: [task(1, 'preparing', { Status })] })
+    t.equal(taken(), want)
+  }
+})
+
 t.test('when a slot has two tasks, the task that is not shutting down counts', async (t) => {
   const { write, taken } = screen({ isTty: false })
   const web = service({ Replicated: { Replicas: 1 } })
