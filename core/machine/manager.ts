@@ -426,7 +426,7 @@ export class ManagerMachine {
       this.#proposer.answer(entry)
     }
     this.#publish(applied)
-    this.#snapshots.takeIfDue(this.#clock.hostMs)
+    this.#snapshots.takeIfDue(this.#clock.hostMs, entries)
   }
 
   /** Replaces the whole store with the objects of a snapshot from the leader. */

@@ -12,6 +12,12 @@ import type { ManagerContext } from './manager-context.ts'
  */
 const entriesKeptMax = 100_000
 /**
+ * Log entries stay in memory until a snapshot replaces them. A snapshot is therefore also due when
+ * the new entries reach this size, and are `logGrowthMax` times as large as the last snapshot.
+ */
+const logBytesMin = 1024 * 1024
+const logGrowthMax = 4
+/**
  * A store with more objects than this is considered large, because its snapshot takes at least a
  * tenth of a second.
  */
@@ -33,6 +39,8 @@ export class Snapshots {
   #index: number
   /** The number of objects in the last snapshot that was taken or read. */
   #objectsCount: number
+  /** The size of the entries that were applied since the last snapshot was started or read. */
+  #logBytes = 0
   #isBeingTaken = false
   /**
    * After a snapshot has failed, no new attempt is made until the log has been applied up to this
@@ -64,11 +72,14 @@ export class Snapshots {
   }
 
   /** Requests a snapshot if enough entries have been applied since the last one. */
-  takeIfDue(nowMs: number): void {
+  takeIfDue(nowMs: number, applied: readonly Entry[] = []): void {
+    for (const entry of applied) this.#logBytes += entry.sizeBytes
     const index = this.#context.store.appliedIndex
     if (this.#isBeingTaken || index < this.#indexMin) return
-    if (index - this.#index < this.#interval || this.#isPostponed(nowMs)) return
+    if (index - this.#index < this.#interval && !this.#isLogLarge) return
+    if (this.#isPostponed(nowMs)) return
     this.#peak = undefined
+    this.#logBytes = 0
     this.#isBeingTaken = true
     const { head, objects } = this.copy()
     this.#objectsCount = objects.length
@@ -121,6 +132,7 @@ export class Snapshots {
     const { snapshot, entries } = this.#restoring
     this.#restoring = undefined
     this.#index = snapshot.index
+    this.#logBytes = 0
     this.#objectsCount = objectsCount
     return { index: snapshot.index, entries }
   }
@@ -149,6 +161,15 @@ export class Snapshots {
     const isLarger = objectsCount > (this.#peak?.objectsCount ?? this.#objectsCount)
     if (isLarger) this.#peak = { objectsCount, atMs: nowMs }
     return this.#peak !== undefined && nowMs - this.#peak.atMs < growthPauseMs
+  }
+
+  /** The size of the log is ignored if the operator has chosen a snapshot interval. */
+  get #isLogLarge(): boolean {
+    if (this.#logBytes < logBytesMin) return false
+    const { raft, store } = this.#context
+    const interval = store.committed.cluster()?.spec.raft.snapshotInterval
+    if (interval !== defaultClusterSpec.raft.snapshotInterval) return false
+    return this.#logBytes >= logGrowthMax * (raft.snapshot?.sizeBytes ?? 0)
   }
 
   /**

@@ -25,6 +25,11 @@ export interface RaftLimits {
    * lagging follower needs no snapshot.
    */
   readonly entriesKept: number
+  /**
+   * Compaction keeps fewer entries if they are larger than both this size and the snapshot, because
+   * the entries use memory, and sending the snapshot would cost less.
+   */
+  readonly keptBytesMax: number
   readonly membersMax: number
   readonly removedKept: number
   /** A learner can be promoted only if it lags by at most this many entries. */
@@ -54,6 +59,7 @@ export const raftLimits: RaftLimits = {
   readsMax: 10_000,
   chunkBytesMax: 512 * 1024,
   entriesKept: 2_000,
+  keptBytesMax: 256 * 1024,
   membersMax: 32,
   removedKept: 256,
   promoteEntriesBehindMax: 200,

@@ -13,7 +13,7 @@
 
 import { assert, present } from '../base/assert.ts'
 import { leaderOf, recordResponse } from './followers.ts'
-import { compact, lastIndex, reset, termAt } from './log.ts'
+import { compact, entryAt, lastIndex, reset, termAt } from './log.ts'
 import { becomeProbe, becomeSnapshot, type FollowerProgress } from './progress.ts'
 import {
   commitTo,
@@ -70,6 +70,7 @@ export function onSnapshotTaken(
     snapshot.index - Math.max(entriesKept, state.config.limits.entriesKept),
     state.log.baseIndex,
   )
+  if (entriesKept === 0) to = skipLargeEntries(state, snapshot, to)
   for (const progress of state.leader?.progress.values() ?? []) {
     // A follower that is receiving a snapshot will need the entries that follow that snapshot.
     if (progress.transfer !== undefined) to = Math.min(to, progress.transfer.snapshot.index)
@@ -79,6 +80,21 @@ export function onSnapshotTaken(
   const base = membershipAt(state, to)
   state.memberships = [base, ...state.memberships.filter((placed) => placed.index > to)]
   state.out.compactTo = to
+}
+
+/**
+ * Raises the last index to compact until the kept entries fit into `keptBytesMax`. A leader does
+ * not raise the index beyond the entries that all its followers have.
+ */
+function skipLargeEntries(state: RaftState, snapshot: Snapshot, to: number): number {
+  let roomBytes = Math.max(state.config.limits.keptBytesMax, snapshot.sizeBytes)
+  let index = snapshot.index
+  for (; index > to; index--) {
+    roomBytes -= present(entryAt(state.log, index), `entry ${index}`).sizeBytes
+    if (roomBytes < 0) break
+  }
+  for (const { match } of state.leader?.progress.values() ?? []) index = Math.min(index, match)
+  return Math.max(index, to)
 }
 
 /**

@@ -398,6 +398,7 @@ function drawLimits(dice: Dice): RaftLimits {
     readsMax: dice.of([1, 3, 100]),
     chunkBytesMax: dice.of([30, 100, 1000]),
     entriesKept: dice.of([0, 1, 3, 10, 50]),
+    keptBytesMax: 0,
     promoteEntriesBehindMax: dice.of([1, 5, 50]),
     deferredMax: dice.of([1, 4, 64]),
   }

@@ -1,12 +1,15 @@
 // Tests when a manager takes its next snapshot. It waits for 10,000 entries, or for as many entries
-// as the last snapshot had objects, and waits longer while a large store is growing.
+// as the last snapshot had objects, and waits longer while a large store is growing. Large entries
+// cause an earlier snapshot.
 
 import t from 'tap'
+import { present } from '../../../core/base/assert.ts'
 import type { Command } from '../../../core/command/command.ts'
 import type { ManagerContext } from '../../../core/machine/manager-context.ts'
 import { Snapshots } from '../../../core/machine/snapshots.ts'
+import { defaultClusterSpec } from '../../../core/object/defaults.ts'
 import type { ClusterObject } from '../../../core/object/object.ts'
-import type { Snapshot } from '../../../core/raft/types.ts'
+import type { Entry, Snapshot } from '../../../core/raft/types.ts'
 import { Store } from '../../../core/store/store.ts'
 import { spec } from './support/one-service.ts'
 import { SmallCluster } from './support/small-cluster.ts'
@@ -84,6 +87,40 @@ t.test(
   },
 )
 
+t.test('large entries cause a snapshot, unless the operator has set an interval', async (t) => {
+  for (const [snapshotInterval, snapshotBytes, want] of [
+    [10_000, 1_000, [11, 22, 33]],
+    [10_000, 500_000, [20]],
+    [20_000, 1_000, []],
+  ] as const) {
+    const store = new Store()
+    const spec = { ...defaultClusterSpec, raft: { ...defaultClusterSpec.raft, snapshotInterval } }
+    store.restore(0, [{ kind: 'cluster', id: 'c', spec } as ClusterObject])
+    const taken: number[] = []
+    const snapshots = new Snapshots({
+      store,
+      raft: { snapshot: { sizeBytes: snapshotBytes }, snapshotHead: () => ({}) },
+      emit: () => taken.push(store.appliedIndex),
+    } as unknown as ManagerContext)
+    for (let at = 1; at <= 35; at++) {
+      store.apply(at, [])
+      snapshots.takeIfDue(0, [{ sizeBytes: 100_000 } as Entry])
+      if (taken.at(-1) === at) snapshots.saved({ index: at } as Snapshot)
+    }
+    t.same(taken, want)
+  }
+})
+
+t.test('a manager counts the size of the entries that it applies', async (t) => {
+  const cluster = new SmallCluster()
+  const counts = ['a', 'b', 'c'].map((name) => {
+    const data = new Uint8Array(400_000)
+    cluster.submit({ type: 'config.create', spec: { name, labels: {}, data } })
+    return cluster.snapshotCount
+  })
+  t.same(counts, [0, 0, 1])
+})
+
 t.test("a postponed snapshot is not taken while the leader's snapshot is being read", async (t) => {
   const store = new Store()
   const effects: string[] = []
@@ -98,6 +135,11 @@ t.test("a postponed snapshot is not taken while the leader's snapshot is being r
 
 t.test('a postponed snapshot is taken five seconds after the store stops growing', async (t) => {
   const cluster = new SmallCluster()
+  // With its own interval, the cluster takes no earlier snapshot because of the log's size.
+  const { version, spec: old } = present(cluster.view.cluster(), 'the cluster')
+  const keys = { rotate: {}, freshUnlockKey: new Uint8Array(32), isUnlockKeyRotated: false }
+  const raft = { ...old.raft, snapshotInterval: 10_001 }
+  cluster.submit({ type: 'cluster.update', version, spec: { ...old, raft }, ...keys })
   const create = (name: string): Command => ({
     type: 'config.create',
     spec: { name, labels: {}, data: Uint8Array.of(1) },
