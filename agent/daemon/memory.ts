@@ -64,7 +64,7 @@ const heapGrowthMin = 1.5
  * slow or overloaded, or the heap is large, and the longer pause could cause an election. V8 then
  * shrinks the heap incrementally, which takes minutes and frees less.
  */
-const releaseMsMax = 100
+const releaseMsMax = 120
 /** The agent handles heartbeats and requests for this long between the two collections. */
 const shrinkDelayMs = 500
 
@@ -84,6 +84,7 @@ export function startTrimming(options: TrimOptions): () => void {
   // Startup counts as a burst of work.
   let peakMs = quietCpuMs
   let released = { cpuMs: lastCheckMs, heapBytes: heapBytes() }
+  let isRetry = false
   let cancel = clock.after(idleCheckMs, () => attempt(check))
   return () => cancel()
 
@@ -110,14 +111,22 @@ export function startTrimming(options: TrimOptions): () => void {
         : usedMs < peakMs / 2 && heapBytes() > released.heapBytes * heapGrowthMin
     if (!isDue) return
     const startMs = clock.steadyMs()
-    release('major')
-    if (clock.steadyMs() - startMs >= releaseMsMax) return
+    giveBack('major')
+    const isSlow = clock.steadyMs() - startMs >= releaseMsMax
+    // The first release after a burst can be slow because of the amount of garbage alone.
+    isRetry = isSlow && !isRetry
+    if (!isRetry) noteRelease()
+    if (isSlow) return
     cancel()
-    cancel = clock.after(shrinkDelayMs, () => attempt(() => release('shrinking')))
+    cancel = clock.after(shrinkDelayMs, () => attempt(shrink))
   }
 
-  function release(collection: Collection): void {
-    giveBack(collection)
+  function shrink(): void {
+    giveBack('shrinking')
+    noteRelease()
+  }
+
+  function noteRelease(): void {
     peakMs = 0
     released = { cpuMs: cpuUsedMs(), heapBytes: heapBytes() }
   }

@@ -9,7 +9,7 @@ let collect: NodeJS.GCFunction | undefined = globalThis.gc
 /**
  * Collects this thread's garbage. A minor collection covers only the young generation. After a
  * major collection, V8 keeps most of the free memory for reuse. A shrinking collection also compacts
- * the heap and returns that memory to the system, and takes about three times as long.
+ * the heap and returns that memory to the system, and takes about twice as long.
  */
 export function collectGarbage(type: 'major' | 'minor' | 'shrinking' = 'major'): void {
   collect ??= findCollector()

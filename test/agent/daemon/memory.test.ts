@@ -38,15 +38,16 @@ t.test('a mapping without an Anonymous line is an error', async (t) => {
 
 /**
  * Simulates intervals with the given CPU usage, and returns the indexes of the intervals in which
- * the given kind of collection ran. The heap grows in proportion to the CPU time.
+ * the given kind of collection ran. The heap grows in proportion to the CPU time, and the first
+ * `slowCount` releases are slow.
  */
 function intervalsTrimmed(
   cpuMsOfIntervals: readonly number[],
-  { collection = 'shrinking', pauseMs = 30, heapBytesPerMs = 10_000 } = {},
+  { collection = 'shrinking', slowCount = 0, heapBytesPerMs = 10_000 } = {},
 ): number[] {
   const trimmed: number[] = []
   const clock = manualClock()
-  let [cpuMs, pausedMs, heapBytes, interval] = [300, 0, 20e6, 0]
+  let [cpuMs, pausedMs, heapBytes, interval, count] = [300, 0, 20e6, 0, 0]
   startTrimming({
     clock: { after: clock.after, steadyMs: () => pausedMs },
     cpuUsedMs: () => cpuMs,
@@ -55,7 +56,7 @@ function intervalsTrimmed(
       if (type === collection) trimmed.push(interval)
       if (type === 'shrinking') heapBytes = 20e6
       cpuMs += 30
-      pausedMs += pauseMs
+      pausedMs += count++ < slowCount ? 500 : 30
     },
   })
   for (const used of cpuMsOfIntervals) {
@@ -63,7 +64,7 @@ function intervalsTrimmed(
     heapBytes += used * heapBytesPerMs
     const before = pausedMs
     clock.advance(idleCheckMs)
-    if (pausedMs > before && pauseMs < 100) clock.advance(500)
+    if (pausedMs === before + 30) clock.advance(500)
     interval += 1
   }
   return trimmed
@@ -92,8 +93,10 @@ t.test('an agent that is never idle releases memory when its load has fallen', a
 })
 
 t.test('the heap is not shrunk if an ordinary collection is already slow', async (t) => {
-  t.same(intervalsTrimmed([10, 3_000, 10], { pauseMs: 150 }), [])
-  t.same(intervalsTrimmed([10, 3_000, 10], { pauseMs: 150, collection: 'major' }), [0, 2])
+  const idle = [10, 10, 10, 10]
+  t.same(intervalsTrimmed(idle, { slowCount: 1 }), [1], 'one slow release is repeated')
+  t.same(intervalsTrimmed(idle, { slowCount: 9 }), [])
+  t.same(intervalsTrimmed(idle, { slowCount: 9, collection: 'major' }), [0, 1], 'only once')
 })
 
 t.test('a release that fails for lack of descriptors is retried', async (t) => {
