@@ -55,7 +55,7 @@ export interface LeaderClientOptions {
     | 'wrongClocks'
     | 'dispatch'
   >
-  readonly peers: Pick<Peers, 'request' | 'peer'>
+  readonly peers: Pick<Peers, 'request' | 'peer' | 'isNear'>
   readonly leader: () => Leader
   /** On the leader, returns the Raft members that have responded recently. */
   readonly reachable: () => readonly string[]
@@ -67,10 +67,7 @@ const leaderMsMax = 5_000
 const answerMsMax = 10_000
 const indexMsMax = 3_000
 const pauseMs = 20
-/**
- * How long a response shows that the leader is alive. This is also the longest round trip that is
- * worth adding to a command in order to get such a response.
- */
+/** How long a response shows that the leader is alive. Back-to-back commands rely on it. */
 const aliveMs = 50
 /** How soon a manager asks for the leader's clock again, after a success and after a failure. */
 const clockRefreshMs = hourMs
@@ -126,8 +123,6 @@ export class LeaderClient {
   /** Aborts the requests for the commit index when the leader changes. */
   #sameLeader = new AbortController()
   #respondedAtMs = -Infinity
-  /** The duration of the last successful request for the commit index. */
-  #roundTripMs = Infinity
   #isClosed = false
 
   constructor(options: LeaderClientOptions) {
@@ -141,13 +136,13 @@ export class LeaderClient {
    * `no-leader`, `timeout` or `unavailable`.
    */
   submit(command: Command): Promise<CommandAnswer> {
-    const { host, clock } = this.#options
+    const { host, peers, clock } = this.#options
     const beganMs = clock.steadyMs()
     return this.#atLeader(
       () => host.submit(command),
       async (leaderId) => {
         const isSilent = clock.steadyMs() - this.#respondedAtMs > aliveMs
-        if (isSilent && this.#roundTripMs <= aliveMs) await this.#requestIndex(leaderId)
+        if (isSilent && peers.isNear(leaderId)) await this.#requestIndex(leaderId)
         const request = { body: { command }, timeoutMs: answerMsMax }
         const reply = await this.#request(leaderId, 'command', request)
         const { index, ...answer } = readAnswer(reply)
@@ -340,12 +335,9 @@ export class LeaderClient {
 
   /** Asks the leader for its commit index. This request is always safe to retry. */
   async #requestIndex(leaderId: NodeId): Promise<IndexReply> {
-    const sentAtMs = this.#options.clock.steadyMs()
     try {
       const options = { body: {}, timeoutMs: indexMsMax, signal: this.#sameLeader.signal }
-      const reply = readIndexReply(await this.#request(leaderId, 'read-index', options))
-      this.#roundTripMs = this.#respondedAtMs - sentAtMs
-      return reply
+      return readIndexReply(await this.#request(leaderId, 'read-index', options))
     } catch (error) {
       if (!(error instanceof CodedError) || !lostCodes.includes(error.code)) throw error
       throw new CodedError('no-leader', error.message, { detail: { isUntried: true } })

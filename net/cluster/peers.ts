@@ -185,6 +185,8 @@ export interface Peers {
    * behind a NAT. Such a peer can be asked to open the stream itself.
    */
   readonly isStreamable: (nodeId: NodeId) => boolean
+  /** Reports whether the node is connected through a network whose round trips no user notices. */
+  readonly isNear: (nodeId: NodeId) => boolean
   /** Returns the peer if a control connection to it is open. */
   readonly peer: (nodeId: NodeId) => MemberPeer | undefined
   readonly list: () => readonly MemberPeer[]
@@ -214,6 +216,8 @@ export interface Peers {
  * connection.
  */
 const bulkRoundTripMsUsual = 20
+/** The longest round trip that `isNear` accepts. Local networks and cloud regions are below it. */
+const nearMsMax = 10
 /** How long `openStream` waits for a connection. */
 const streamTimeoutMs = 10_000
 
@@ -362,6 +366,11 @@ class PeerTable implements Peers {
     const how = { timeoutMs: streamTimeoutMs, signal, what: kind }
     const { mux } = await within(this.#options.clock, connecting, how)
     return mux.openStream(kind, header)
+  }
+
+  isNear(nodeId: NodeId): boolean {
+    const control = this.#peers.get(nodeId)?.connections.get('control')
+    return control !== undefined && roundTripMs(control.socket, 'shortest') <= nearMsMax
   }
 
   isStreamable(nodeId: NodeId): boolean {

@@ -3,7 +3,7 @@
 import type { Socket } from 'node:net'
 import { CodedError, shortReasonOf } from '../../core/base/error.ts'
 import type { Timers } from '../base/clock.ts'
-import { descriptorOf, roundTripMsOf, setTcpOptions } from '../linux/sockets/socket.ts'
+import { descriptorOf, roundTripMsOf, setTcpOptions, tcpInfoOf } from '../linux/sockets/socket.ts'
 import { dialTcp } from '../linux/sockets/tcp-socket.ts'
 
 /** The address on which a node listens. */
@@ -84,12 +84,15 @@ export function tune(socket: Socket): void {
   }
 }
 
-/** Returns the round-trip time that the kernel has measured, or 0 if it is unavailable. */
-export function roundTripMs(socket: Socket): number {
+/**
+ * Returns the round-trip time that the kernel has measured, or 0 if it is unavailable. The `shortest`
+ * time describes only the network, whereas the `smoothed` time includes delayed acknowledgements.
+ */
+export function roundTripMs(socket: Socket, kind: 'smoothed' | 'shortest' = 'smoothed'): number {
   const fd = descriptorOf(socket)
   if (fd === undefined) return 0
   try {
-    return roundTripMsOf(fd)
+    return kind === 'smoothed' ? roundTripMsOf(fd) : tcpInfoOf(fd).roundTripMsMin
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
     return 0

@@ -29,7 +29,7 @@ interface Stage {
   readonly events: ManagerEvent[]
   answer: unknown
   isConnected: boolean
-  roundTripMs: number
+  isNear: boolean
   /** The node that never responds. */
   unplugged?: NodeId
   /**
@@ -55,10 +55,10 @@ function openStage(): Stage {
       dispatch: (...events) => void stage.events.push(...events),
     },
     peers: {
+      isNear: () => stage.isNear,
       peer: () => (stage.isConnected ? ({} as MemberPeer) : undefined),
       request: async (to, kind, _body, { signal }) => {
         stage.requests.push(kind)
-        if (stage.roundTripMs > 0) clock.advance(stage.roundTripMs)
         if (to === stage.unplugged) {
           await new Promise((resolve) => signal?.addEventListener('abort', resolve))
           throw new CodedError('unavailable', `${kind} was cancelled`)
@@ -85,7 +85,7 @@ function openStage(): Stage {
     awaited: [],
     leader: other,
     isConnected: true,
-    roundTripMs: 0,
+    isNear: false,
     answer: { id: 'x', warnings: [], index: 9, reachable: [nodeIdOf(2)] },
     pass: clock.advance,
     outcome: async (promise) => {
@@ -218,6 +218,7 @@ t.test(
 
 t.test('requests that begin after the leader was unplugged go to the next leader', async (t) => {
   const stage = openStage()
+  stage.isNear = true
   await stage.client.read()
   stage.pass(1_000)
   stage.unplugged = nodeIdOf(2)
@@ -230,16 +231,16 @@ t.test('requests that begin after the leader was unplugged go to the next leader
 })
 
 t.test('only the first of several commands on a fast network costs an extra request', async (t) => {
-  for (const [roundTripMs, extra] of [
-    [1, ['read-index']],
-    [300, []],
+  for (const [isNear, extra] of [
+    [true, ['read-index']],
+    [false, []],
   ] as const) {
     const stage = openStage()
-    stage.roundTripMs = roundTripMs
+    stage.isNear = isNear
     await stage.client.read()
     stage.pass(1_000)
     await stage.client.submit(command)
     await stage.client.submit(command)
-    t.same(stage.requests.slice(1), [...extra, 'command', 'command'], `${roundTripMs} ms`)
+    t.same(stage.requests.slice(1), [...extra, 'command', 'command'], `isNear: ${isNear}`)
   }
 })

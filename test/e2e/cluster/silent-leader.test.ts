@@ -1,6 +1,7 @@
 // Tests a leader that loses power. Unlike a killed process, such a machine closes no connections, so
 // the other nodes must not wait for it.
 
+import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { type Agent, startAgent } from '../../support/agent.ts'
 import { openLab } from '../../support/lab.ts'
@@ -33,6 +34,10 @@ t.test('only the leader is marked down when it loses power', async (t) => {
     observer = (leader + 1) % 3
     const states = new Set<string>()
     lab.host(leader).cut()
+    // A command that follows the leader's last response too closely is sent without a check.
+    await sleep(100)
+    const body = { Name: `round-${round}`, Data: 'YQ==' }
+    const write = cluster.agent(observer).request({ method: 'POST', path: '/configs/create', body })
     await waitFor({ what: 'a node that is down', timeoutMs: 60_000 }, async () => {
       const listed = await cluster.cli(observer, 'node', 'ls', '--format', '{{.Status}}')
       const lines = listed.stdout.split('\n').filter((line) => line !== '')
@@ -41,6 +46,7 @@ t.test('only the leader is marked down when it loses power', async (t) => {
     })
     for (const usual of ['', 'Ready Ready Ready Ready Ready']) states.delete(usual)
     t.same([...states], ['Down Ready Ready Ready Ready'], 'no node was ever Unknown')
+    t.not((await write).status, 504, 'a write during the failover is not lost with the leader')
     lab.host(leader).repair()
   }
 })
