@@ -17,6 +17,7 @@ import {
   EPOLLIN,
   EPOLLOUT,
   EPOLLRDHUP,
+  pairEvents,
 } from '../linux/sockets/epoll.ts'
 import type { ByteStream, ByteStreamUser } from './connection.ts'
 import { type Area, readBytesMax, type StreamTools, stagedBytesMax } from './stream-tools.ts'
@@ -99,9 +100,13 @@ export class SocketStream implements ByteStream, LoopHandler {
   #isToEnd = false
   #isShut = false
   #isDrainOwed = false
+  #isPairFull = false
   #repliedBytes = 0
 
-  /** The caller must register the stream with the event loop as the handler of its descriptor. */
+  /**
+   * The caller must register the stream with the event loop as the handler of its descriptor, with
+   * `pairEvents` for a socket pair and `streamEvents` otherwise.
+   */
   constructor(options: SocketStreamOptions) {
     this.#options = options
     this.#tools = options.tools
@@ -374,11 +379,18 @@ export class SocketStream implements ByteStream, LoopHandler {
     const sent = loop.calls.sendFrom(this.#fd, at, count)
     // EPIPE means that the peer has half-closed the connection before it reset the connection.
     if (sent < 0 && sent !== -EAGAIN) this.noteFailure({ isCutOff: sent !== -EPIPE })
+    else if (sent < count) this.#setPairFull(true)
     if (sent <= 0) return 0
     this.#linger?.noteProgress()
     this.activeAtMs = loop.nowMs
     this.sentBytes += sent
     return sent
+  }
+
+  #setPairFull(isFull: boolean): void {
+    if (this.#options.isPair !== true || isFull === this.#isPairFull || this.isClosed) return
+    this.#isPairFull = isFull
+    this.#tools.loop.change(this.#fd, isFull ? streamEvents : pairEvents)
   }
 
   #sendBacklog(): void {
@@ -396,6 +408,7 @@ export class SocketStream implements ByteStream, LoopHandler {
       if (sent < count) return
     }
     this.#backlog = undefined
+    this.#setPairFull(false)
     if (this.#isToEnd) this.#shutWhenEmpty()
     else this.#noteRoom()
   }

@@ -14,6 +14,7 @@ import type {
   UseReport,
   WebReport,
 } from '../balance/web/web-messages.ts'
+import { pairEvents } from '../linux/sockets/epoll.ts'
 import type { TaskConnection } from './connection.ts'
 import { openHttp1Task } from './http1/task-connection.ts'
 import { openHttp2Task } from './http2/task-connection.ts'
@@ -194,7 +195,7 @@ export class TaskLinks {
       request.onClosed(link)
     }
     const stream = new SocketStream({ tools, fd, peer: 'task', isPair, onClosed })
-    if (!tools.loop.add(fd, streamEvents, stream)) {
+    if (!tools.loop.add(fd, isPair ? pairEvents : streamEvents, stream)) {
       tools.loop.calls.reset(fd)
       this.#report({ type: 'used', id, bytesIn: 0, bytesOut: 0, end: 'aborted' })
       return undefined

@@ -52,6 +52,11 @@ export class WebLoop {
     return true
   }
 
+  /** Replaces the events for which a descriptor is watched. */
+  change(fd: number, events: number): void {
+    this.#epoll.change(fd, events)
+  }
+
   /**
    * Replaces the handler of a watched descriptor. If the descriptor is about to be closed, pass
    * undefined as the handler.

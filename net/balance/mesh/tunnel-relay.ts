@@ -18,6 +18,7 @@ import {
   EPOLLIN,
   EPOLLOUT,
   EPOLLRDHUP,
+  pairEvents,
 } from '../../linux/sockets/epoll.ts'
 import type { PolledDescriptor } from '../../linux/sockets/poller.ts'
 import { bufferBytes } from '../../linux/sockets/socket-calls.ts'
@@ -117,7 +118,18 @@ export class TunnelRelay
       this.#credit -= head.length
     }
     // The relay may already be closed at this point, because the tunnel may just have failed.
-    if (this.#isOpen && !tools.poller.add(fd, allEvents, this)) this.destroy()
+    if (this.#isOpen && !tools.poller.add(fd, this.#events, this)) this.destroy()
+  }
+
+  get #events(): number {
+    return this.#plan.resetPair === undefined || this.#isBlocked ? allEvents : pairEvents
+  }
+
+  #setBlocked(isBlocked: boolean): void {
+    const before = this.#events
+    this.#isBlocked = isBlocked
+    if (this.#isOpen && this.#events !== before)
+      this.#plan.tools.poller.change(this.#plan.fd, this.#events)
   }
 
   end(): void {
@@ -137,7 +149,7 @@ export class TunnelRelay
     if ((events & EPOLLERR) !== 0) return this.#break(-EPIPE)
     if ((events & endEvents) !== 0) this.#isEnding = true
     if ((events & EPOLLOUT) !== 0 && this.#isBlocked) {
-      this.#isBlocked = false
+      this.#setBlocked(false)
       this.#flush()
     }
     if ((events & (EPOLLIN | endEvents)) !== 0) this.#pump()
@@ -282,7 +294,7 @@ export class TunnelRelay
     }
     sent = Math.max(0, sent)
     if (sent < length) {
-      this.#isBlocked = true
+      this.#setBlocked(true)
       this.#backlog.push(tunnel.input.bytes.subarray(at + sent, at + length))
     }
     this.#grantCredit(sent)
@@ -299,10 +311,7 @@ export class TunnelRelay
       if (count > 0) this.#linger?.noteProgress()
       this.#backlog.drop(count)
       this.#grantCredit(count)
-      if (count < next.length) {
-        this.#isBlocked = true
-        return
-      }
+      if (count < next.length) return this.#setBlocked(true)
     }
     this.#shutWhenEmpty()
   }
@@ -373,7 +382,7 @@ export class TunnelRelay
     this.#failed = 'socket'
     this.#isCutOff ||= result !== -EPIPE
     this.#isEnding = true
-    this.#isBlocked = false
+    this.#setBlocked(false)
     const plan = { fd: undefined, isFlushed: () => false, mayUpload: () => false }
     this.#linger ??= new TimedLinger(plan, () => this.destroy())
     const discardedBytes = this.#backlog.length

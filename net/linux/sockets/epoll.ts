@@ -22,6 +22,12 @@ export const EPOLLRDHUP = 0x2000
  * ready.
  */
 export const EPOLLET = 0x8000_0000
+/**
+ * The events for one end of a socket pair that is not full. Unlike TCP, a Unix socket reports
+ * EPOLLOUT after every read by its peer, which would wake the writer once more for each message.
+ * Add EPOLLOUT only while data is waiting to be sent.
+ */
+export const pairEvents = EPOLLIN | EPOLLRDHUP | EPOLLET
 
 const EPOLL_CLOEXEC = 0o2000000
 const EPOLL_CTL_ADD = 1

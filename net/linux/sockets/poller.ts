@@ -83,6 +83,11 @@ export class Poller {
     return true
   }
 
+  /** Replaces the events for which a descriptor is watched. */
+  change(fd: number, events: number): void {
+    this.#epoll.change(fd, events)
+  }
+
   /** Stops watching a descriptor. Call this before the descriptor is closed or handed over. */
   remove(fd: number): void {
     this.#waiting[fd] = undefined
