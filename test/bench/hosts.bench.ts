@@ -2,7 +2,8 @@
 // idle connections, and the overhead of the first domain. haproxy and Caddy are the baselines, and
 // send the same forwarding headers as Skep. All use TLS 1.3 with one P-256 certificate. The task
 // and the client share the machine, so the proxy's CPU time is more meaningful than the request
-// rate.
+// rate. For a task on another node, the baseline is a chain of two haproxy processes with TLS between
+// them. ROUNDS=1 gives a short run.
 //
 //   n1 manager          n2 worker: task with nginx on 8090; haproxy, Caddy, h2load
 //       h2load -> n1, n2, or a rival on n2 -> task
@@ -47,6 +48,8 @@ const name = 'shop.lan'
 const rounds = Number(process.env['ROUNDS'] ?? 3)
 const pagePort = 8_090
 const idleCount = 1_000
+/** The budget for an HTTP/1.1 request whose task is on another node, for both agents together. */
+const remoteUsMax = 80
 const program = join(import.meta.dirname, 'support/ingress-load.program.ts')
 const node = [process.execPath, '--disable-warning=ExperimentalWarning'] as const
 
@@ -129,8 +132,9 @@ async function startRival(
   host: Host,
   plan: { name: string; port: number; config: string; words: readonly string[] },
 ): Promise<Proxy> {
-  writeFileSync(file(plan.name), plan.config)
-  const daemon = host.start(plan.name, [plan.name, ...plan.words, file(plan.name)], {
+  const id = `${plan.name}-${plan.port}`
+  writeFileSync(file(id), plan.config)
+  const daemon = host.start(id, [plan.name, ...plan.words, file(id)], {
     HOME: host.directory,
   })
   const address = `${host.address}:${plan.port}`
@@ -138,15 +142,17 @@ async function startRival(
   return { name: plan.name, address, pids: [present(daemon.pid, 'its pid')] }
 }
 
-function haproxyConfig(task: string): string {
-  return `global
+const haproxyHead = `global
   nbthread 1
   maxconn 4000
 defaults
   mode http
   timeout connect 5s
   timeout client 600s
-  timeout server 600s
+  timeout server 600s`
+
+function haproxyConfig(task: string): string {
+  return `${haproxyHead}
 listen page
   bind :8443 ssl crt ${file('site.pem')} alpn h2,http/1.1 ciphersuites TLS_AES_128_GCM_SHA256
   option forwardfor
@@ -156,6 +162,24 @@ listen page
   http-request set-header X-Real-IP %[src]
   server task ${task}
 `
+}
+
+/** Starts haproxy on both nodes. Like Skep's agent, the one on the task's node does not parse HTTP. */
+async function startChain(task: string): Promise<Proxy> {
+  const haproxy = { name: 'haproxy', words: ['-db', '-f'] }
+  const back = await startRival(far, {
+    ...haproxy,
+    port: 8_444,
+    config: `${haproxyHead}
+listen link
+  mode tcp
+  bind :8444 ssl crt ${file('site.pem')} no-alpn ciphersuites TLS_AES_128_GCM_SHA256
+  server task ${task}
+`,
+  })
+  const config = haproxyConfig(`${back.address} ssl verify none`)
+  const front = await startRival(near, { ...haproxy, port: 8_443, config })
+  return { name: 'two haproxy', address: front.address, pids: [...front.pids, ...back.pids] }
 }
 
 function caddyConfig(task: string): string {
@@ -255,7 +279,8 @@ try {
     }),
   ]
   console.log(await versionsOf(far, ['haproxy', 'caddy']))
-  const proxies = [here, ...rivals, across]
+  const chain = await startChain(task)
+  const proxies = [here, ...rivals, across, chain]
   // Idle memory is measured first, because memory that is left over from large loads would be
   // reused.
   const idle = new Map<Proxy, number>()
@@ -301,8 +326,10 @@ try {
     rivals.flatMap((rival) => beside(here, rival)),
   )
   printMeasurements('its task on another node: both agents together', [
-    ...beside(across, present(rivals[0], 'haproxy')),
-    ...beside(across, port).slice(0, 1),
+    ...beside(across, chain),
+    ...beside(across, port)
+      .slice(0, 1)
+      .map((row): Measurement => ({ ...row, budget: { of: 'value', max: remoteUsMax } })),
   ])
   printMeasurements('the first domain, compared with the same agent before it', [
     {
