@@ -366,7 +366,7 @@ export class SocketStream implements ByteStream, LoopHandler {
     if (this.#isFailing || this.#isShut) return
     const isFirst = this.#backlog === undefined
     const isPutOff = isFirst && this.#options.isPair === true && count <= smallBytesMax
-    if (isPutOff) this.soon(() => this.onReady(this.#fd, EPOLLOUT))
+    if (isPutOff) this.#tools.sendToPairSoon(() => this.onReady(this.#fd, EPOLLOUT))
     const sent = isFirst && !isPutOff ? this.#sendFrom(area.at, count) : 0
     if (sent === count || this.#isFailing) return
     this.#backlog ??= []

@@ -13,6 +13,7 @@ import { Descriptors, openFilesMax } from '../balance/descriptors.ts'
 import type { Scheme, WebCommand, WebReport, WebSettings } from '../balance/web/web-messages.ts'
 import { EPOLLIN } from '../linux/sockets/epoll.ts'
 import { drainEventFd } from '../linux/sockets/eventfd.ts'
+import { PollerGate } from '../linux/sockets/poller-gate.ts'
 import { collectGarbage } from '../native/garbage.ts'
 import { AccessLog } from './access-log.ts'
 import type { ClientHost } from './client.ts'
@@ -49,7 +50,7 @@ const faultsPerSweepMax = 3
 export class WebServer {
   readonly #options: WebServerOptions
   readonly #loop = new WebLoop((error) => this.#noteFault(error))
-  readonly #tools = new StreamTools(this.#loop)
+  readonly #tools: StreamTools
   readonly #contexts: TlsContexts
   readonly #links: TaskLinks
   readonly #descriptors: Descriptors
@@ -81,7 +82,8 @@ export class WebServer {
 
   /** Throws `unavailable`. */
   constructor(options: WebServerOptions) {
-    const { limits, wakeFd, hasAes, descriptors } = options.settings
+    const { limits, wakeFd, hasAes, descriptors, gate } = options.settings
+    this.#tools = new StreamTools(this.#loop, new PollerGate(gate))
     const [tools, report, log] = [this.#tools, this.#report, this.#log]
     const contexts = new TlsContexts({ hasAes })
     this.#options = options

@@ -111,14 +111,15 @@ export class TunnelRelay
    * flow control window.
    */
   start(head?: Uint8Array): void {
-    const { tunnel, id, fd, tools } = this.#plan
+    const { tunnel, id, fd, tools, resetPair } = this.#plan
+    const isPair = resetPair !== undefined
     tunnel.use(id, this)
     if (head !== undefined) {
       tunnel.write(frame.data, id, head)
       this.#credit -= head.length
     }
     // The relay may already be closed at this point, because the tunnel may just have failed.
-    if (this.#isOpen && !tools.poller.add(fd, this.#events, this)) this.destroy()
+    if (this.#isOpen && !tools.poller.add(fd, this.#events, this, isPair)) this.destroy()
   }
 
   get #events(): number {

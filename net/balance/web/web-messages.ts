@@ -12,6 +12,7 @@ import type { NodeId, TaskId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import type { HostSite } from '../../../core/dispatch/host-table.ts'
 import type { IngressPolicy } from '../../../core/object/ingress-policy.ts'
+import type { GateDescriptors } from '../../linux/sockets/poller-gate.ts'
 import type { SocketAddress } from '../../linux/sockets/socket-address.ts'
 import type { Overflow } from '../client-admission.ts'
 import type { ClientAddress } from '../mesh/mesh-target.ts'
@@ -22,6 +23,8 @@ import type { OutsideCommand, OutsideReport } from './outside-calls.ts'
 export interface WebSettings {
   /** An eventfd that the main thread signals after each command. */
   readonly wakeFd: number
+  /** The gate behind which the main thread watches its ends of the socket pairs. */
+  readonly gate: GateDescriptors
   readonly limits: IngressLimits
   /** The shared counter of used file descriptors (`Descriptors.shared` of the main thread). */
   readonly descriptors: SharedArrayBuffer

@@ -99,13 +99,7 @@ export class WebThread {
 
   /** Throws if the thread cannot be started. */
   constructor(options: WebThreadOptions) {
-    const { onFatal, limits, descriptors } = options
-    const workerData: WebSettings = {
-      wakeFd: this.#wakeFd,
-      limits,
-      descriptors: descriptors.shared,
-      hasAes: hasAes(),
-    }
+    const { onFatal, limits, descriptors, tools } = options
     this.#options = options
     this.#lists = new TaskLists({
       poolOf: (key) => options.upstreamOf(key)?.pool,
@@ -114,6 +108,13 @@ export class WebThread {
     })
     this.#outside = new OutsideCalls(options.askOutside, (command) => this.send(command))
     try {
+      const workerData: WebSettings = {
+        wakeFd: this.#wakeFd,
+        gate: tools.poller.openGate(),
+        limits,
+        descriptors: descriptors.shared,
+        hasAes: hasAes(),
+      }
       this.#worker = startWorker(program, { workerData, resourceLimits: heapMegabytes })
     } catch (error) {
       closeEventFd(this.#wakeFd)

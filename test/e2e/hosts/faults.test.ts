@@ -3,7 +3,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { readdirSync } from 'node:fs'
+import { readdirSync, readFileSync } from 'node:fs'
 import { Agent, createServer as createHttpServer, type ServerResponse } from 'node:http'
 import { connect as connectHttp2, constants, createServer as createHttp2Server } from 'node:http2'
 import { createServer } from 'node:net'
@@ -14,7 +14,9 @@ import type { IngressBackend } from '../../../core/dispatch/host-table.ts'
 import type { IngressPolicy } from '../../../core/object/ingress-policy.ts'
 import type { MeshDialer } from '../../../net/balance/mesh/mesh.ts'
 import type { IngressTunnel } from '../../../net/balance/mesh/tunnel.ts'
+import { TunnelRelay } from '../../../net/balance/mesh/tunnel-relay.ts'
 import type { IngressLimits } from '../../../net/balance/published-port.ts'
+import { relayTools } from '../../../net/balance/relay-tools.ts'
 import { openTunnels } from '../../support/tunnel-pair.ts'
 import {
   asTask,
@@ -268,6 +270,23 @@ t.test('a request that was sent to a lost node is retried on another task', asyn
   )
   web.tunnels[0]?.close()
   t.equal(echoOf(await answer).task, 'near')
+})
+
+t.test('a request through a tunnel causes one event in the relay of each node', async (t) => {
+  const web = await openShop(t, 'tunnel')
+  await web.setTasks([await echoTask(t, 'one')])
+  const agent = new Agent({ keepAlive: true })
+  t.teardown(() => agent.destroy())
+  // The body fills the socket pair, so that the relay temporarily watches for free space.
+  await web.ask(url, { agent, method: 'POST', body: 'x'.repeat(4_000_000) })
+  await web.ask(url, { agent })
+  const events = t.capture(TunnelRelay.prototype, 'onReady', TunnelRelay.prototype.onReady)
+  for (let count = 0; count < 20; count++) await web.ask(url, { agent })
+  const { length } = events()
+  t.ok(length <= 2 * 20, `20 requests caused ${length} events`)
+  const { innerFd } = relayTools().poller.openGate()
+  const watched = readFileSync(`/proc/self/fdinfo/${innerFd}`, 'utf8')
+  t.match(watched, /^tfd:/m, 'the socket pair is watched behind the gate')
 })
 
 t.test(
