@@ -3,7 +3,7 @@
 // send the same forwarding headers as Skep. All use TLS 1.3 with one P-256 certificate. The task
 // and the client share the machine, so the proxy's CPU time is more meaningful than the request
 // rate. For a task on another node, the baseline is a chain of two haproxy processes with TLS between
-// them. ROUNDS=1 gives a short run.
+// them. ROUNDS=1 REQUESTS=2000 gives a short run.
 //
 //   n1 manager          n2 worker: task with nginx on 8090; haproxy, Caddy, h2load
 //       h2load -> n1, n2, or a rival on n2 -> task
@@ -46,6 +46,7 @@ interface Load {
 
 const name = 'shop.lan'
 const rounds = Number(process.env['ROUNDS'] ?? 3)
+const requests = Number(process.env['REQUESTS'] ?? 20_000)
 const pagePort = 8_090
 const idleCount = 1_000
 /** The budget for an HTTP/1.1 request whose task is on another node, for both agents together. */
@@ -62,11 +63,11 @@ const loads: readonly Load[] = [
   {
     ...small,
     what: 'request, HTTP/1.1, keep-alive',
-    count: 20_000,
+    count: requests,
     words: ['--h1', '-c50'],
     max: 1.2,
   },
-  { ...small, what: 'request, HTTP/2', count: 20_000, words: ['-c5', '-m10'], max: 1.3 },
+  { ...small, what: 'request, HTTP/2', count: requests, words: ['-c5', '-m10'], max: 1.3 },
   {
     ...small,
     what: 'new connection, full handshake',
