@@ -15,6 +15,8 @@ export interface ApiContext {
   readonly remote: RemoteContainers
   readonly events: EventLog
   readonly log: Log
+  /** The directory whose disk holds the data of interrupted pushes. */
+  readonly stateDirectory: string | undefined
   /** Describes the client. The field is absent for the local socket, which may do everything. */
   readonly access?: Access
 }

@@ -88,6 +88,7 @@ const backupSchedule = () => import('./skep/backup-schedule.ts')
 const encryptedSecrets = () => import('./skep/encrypted-secrets.ts')
 const accessLog = () => import('./skep/access-log.ts')
 const overview = () => import('./skep/overview.ts')
+const pushes = () => import('./proxy/pushes.ts')
 const upgrade = () => import('./skep/upgrade.ts')
 const upgradeFiles = () => import('./skep/upgrade-files.ts')
 
@@ -132,6 +133,8 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'POST /skep/upgrade/{action}', lazy(upgrade, 'steerUpgrade')),
   route('admin', 'POST /skep/upgrade/files/{sha256}/begin', lazy(upgradeFiles, 'beginUpload')),
   route('admin', 'POST /skep/upgrade/files/{sha256}/finish', lazy(upgradeFiles, 'finishUpload')),
+  route('admin', 'GET /skep/pushes/{key}', lazy(pushes, 'showPush')),
+  route('admin', 'POST /skep/pushes/{key}', lazy(pushes, 'receivePush')),
   route('admin', 'GET /skep/profile', profileAgent),
   route('any', 'GET /skep/sources', lazy(sources, 'listSources')),
   route('admin', 'POST /skep/sources/{stack}', lazy(sources, 'followSource')),

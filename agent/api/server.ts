@@ -50,6 +50,8 @@ export interface ApiServerOptions {
   /** The engine's unix socket, or undefined if this node has no engine. */
   readonly engineSocket: string | undefined
   readonly socketPath: string
+  /** Without a state directory, an interrupted push cannot resume within a layer. */
+  readonly stateDirectory?: string
   readonly log: Log
 }
 
@@ -75,7 +77,8 @@ export function createApiServer(options: ApiServerOptions): ApiServer {
   const engine = new EngineProxy(options.engineSocket)
   const events = createEventLog(options.backend)
   const remote = createRemoteContainers(options.backend, engine)
-  const api: ApiContext = { backend: options.backend, engine, remote, events, log: options.log }
+  const { backend, log, stateDirectory } = options
+  const api: ApiContext = { backend, engine, remote, events, log, stateDirectory }
   const listener = createListener({ ...api, backend: socketBackend(api.backend) }, openGate)
   return {
     listen: async () => {

@@ -173,6 +173,7 @@ async function startParts(
     backend,
     engineSocket: embedded?.engineSocket ?? config.engineSocket,
     socketPath: config.socketPath,
+    stateDirectory: config.stateDirectory,
     log,
   })
   await server.listen()

@@ -11,7 +11,7 @@
 // Nothing is buffered outside the two sockets, so a slow reader slows down the writer.
 
 import type { IncomingMessage, ServerResponse } from 'node:http'
-import type { Duplex } from 'node:stream'
+import type { Duplex, Readable } from 'node:stream'
 import { CodedError } from '../../../core/base/error.ts'
 import { padAuth } from '../../../core/spec/registry-login.ts'
 import { type RequestContext, readBody } from '../http/request-context.ts'
@@ -40,14 +40,14 @@ const lingerMs = 500
 
 /**
  * Forwards a request to the engine and relays the response. Resolves when the response has been
- * sent or the client has disconnected. Pass `bytes` if the request body has already been read.
- * Throws `unavailable` if the engine is unreachable.
+ * sent or the client has disconnected. `bytes` replaces the request body, for example because
+ * the body has already been read. Throws `unavailable` if the engine is unreachable.
  */
 export async function passThrough(
   engine: EngineProxy,
   request: IncomingMessage,
   response: ServerResponse,
-  bytes?: Buffer,
+  bytes?: Buffer | Readable,
 ): Promise<void> {
   const path = await enginePath(engine, request)
   const headers = bytes === undefined ? requestHeaders(request) : withBody(request, bytes)
@@ -99,7 +99,8 @@ export async function passThrough(
     resolve()
   })
   request.on('error', () => call.destroy())
-  if (bytes !== undefined) call.end(bytes)
+  if (Buffer.isBuffer(bytes)) call.end(bytes)
+  else if (bytes !== undefined) bytes.on('error', reject).pipe(call)
   else if (hasBody(request)) {
     // Send the headers first, because the engine may have to respond before the client sends the
     // body.
@@ -213,10 +214,13 @@ function requestHeaders(request: IncomingMessage): readonly string[] {
   return [...headers, 'Connection', 'close']
 }
 
-/** Returns the headers to use when a request is forwarded with a buffered body. */
-function withBody(request: IncomingMessage, bytes: Buffer): readonly string[] {
+/** Returns the headers to use when a request is forwarded with another body. */
+function withBody(request: IncomingMessage, bytes: Buffer | Readable): readonly string[] {
   const headers = without(headersForEngine(request), 'content-length', 'expect')
-  return [...headers, 'Content-Length', String(bytes.length), 'Connection', 'close']
+  const framing = Buffer.isBuffer(bytes)
+    ? ['Content-Length', String(bytes.length)]
+    : ['Transfer-Encoding', 'chunked']
+  return [...headers, ...framing, 'Connection', 'close']
 }
 
 /**

@@ -1,8 +1,8 @@
 // Writes a stream to disk so that its parts can be read in any order. Image archives need random
 // access, because the manifest that describes their files comes last.
 
-import { closeSync, createWriteStream, mkdtempSync, openSync, rmSync, writeSync } from 'node:fs'
-import { stat, statfs } from 'node:fs/promises'
+import { createWriteStream, writeSync } from 'node:fs'
+import { type FileHandle, mkdtemp, open, rm, stat, statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
@@ -139,9 +139,8 @@ export async function spoolUnnamed(
 ): Promise<{ readonly archive: FileRange; readonly close: () => void }> {
   const bytes = source[Symbol.asyncIterator]()
   const head = await takeHead(bytes)
-  const path = `${mkdtempSync(`${directory}/skep-`)}/archive`
-  const fd = openSync(path, 'wx+', 0o600)
-  rmSync(dirname(path), { recursive: true })
+  const { file, path, close } = await openUnnamed(directory)
+  const { fd } = file
   let [at, isKept] = [0, true]
   const write = (part: Uint8Array): void => {
     for (let done = 0; done < part.length; ) done += writeSync(fd, part, done, undefined, at + done)
@@ -164,11 +163,29 @@ export async function spoolUnnamed(
     for await (const part of unpacker === undefined ? all : all.pipe(unpacker)) reader.push(part)
     reader.finish()
   } catch (error) {
-    closeSync(fd)
+    close()
     throw unpackFailure(error)
   }
-  return {
-    archive: { path: `/proc/self/fd/${fd}`, offset: 0, size: at },
-    close: () => closeSync(fd),
+  return { archive: { path, offset: 0, size: at }, close }
+}
+
+/** An open file without a name. The kernel frees its space when it is closed or the process ends. */
+export interface UnnamedFile {
+  readonly file: FileHandle
+  /** A path through which this process can open the file again. */
+  readonly path: string
+  readonly close: () => void
+}
+
+/** Creates an empty file on the file system of `directory`. */
+export async function openUnnamed(directory: string): Promise<UnnamedFile> {
+  const own = await mkdtemp(`${directory}/skep-`)
+  try {
+    const file = await open(`${own}/archive`, 'wx+', 0o600)
+    // The content is discarded, so a failure to close the file loses nothing.
+    const close = (): void => void file.close().catch(() => undefined)
+    return { file, path: `/proc/self/fd/${file.fd}`, close }
+  } finally {
+    await rm(own, { recursive: true })
   }
 }
