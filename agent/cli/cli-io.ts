@@ -95,6 +95,24 @@ export interface ArchivedLayer {
   readonly content: () => AsyncIterable<Uint8Array>
 }
 
+/** Images whose layers can be read until `close` is called. */
+export interface OpenedImages {
+  readonly images: readonly ArchivedImage[]
+  readonly close: () => void
+}
+
+/** An image in an engine. Its layers in `needless` are not wanted. */
+export interface WantedLayers {
+  /** The engine's address. */
+  readonly host: string
+  readonly name: string
+  readonly id: string
+  readonly diffIds: readonly string[]
+  readonly needless: ReadonlySet<string>
+  /** Reports that the engine is compressing the layer with this short ID. */
+  readonly onCompress: (id: string) => void
+}
+
 /**
  * Reads and writes image archives in the formats that common tools produce. The methods throw
  * `invalid-argument` for an invalid archive.
@@ -109,12 +127,19 @@ export interface ImageArchives {
   readonly open: (
     source: string | AsyncIterable<Uint8Array>,
     options: { readonly machine: string | undefined; readonly needless?: ReadonlySet<string> },
-  ) => Promise<{ readonly images: readonly ArchivedImage[]; readonly close: () => void }>
+  ) => Promise<OpenedImages>
+  /**
+   * Gets only the needed layers from Docker on this machine. Returns undefined if the engine cannot
+   * deliver single layers.
+   */
+  readonly fetch: (image: WantedLayers) => Promise<OpenedImages | undefined>
   /**
    * Writes an archive in the format of `docker save`. It omits the layers in `without`, which the
    * recipient already has.
    */
   readonly write: (image: ArchivedImage, without: ReadonlySet<string>) => AsyncIterable<Uint8Array>
+  /** Returns a key that identifies the archive that `write` produces for the same arguments. */
+  readonly keyOf: (image: ArchivedImage, without: ReadonlySet<string>) => string
   /** Compresses a stream for transfer over a slow network connection. */
   readonly pack: (
     bytes: AsyncIterable<Uint8Array>,

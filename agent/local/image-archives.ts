@@ -54,8 +54,15 @@ export const imageArchives: ImageArchives = {
     }
   },
 
+  fetch: async (image) => (await import('./engine-layers.ts')).fetchLayers(image),
+
   write: ({ source, references, layers }, without) =>
     writeArchive([{ id: digestOf(source), source, names: references, layers }], without),
+
+  keyOf: ({ source, references, layers }, without) => {
+    const sizes = layers.map(({ diffId, archiveBytes }) => (without.has(diffId) ? 0 : archiveBytes))
+    return digestOf(Buffer.from(JSON.stringify([digestOf(source), references, sizes]))).slice(7)
+  },
 
   pack: async function* (bytes, form) {
     const packed = quickest[form]()

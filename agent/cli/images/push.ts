@@ -2,19 +2,28 @@
 //
 //   local engine or archive --> layers that the node lacks --> node of --host --> other nodes, on demand
 //
-// The command uses only the Docker API, so it also works with nodes that run Docker. The archive
+// The command needs only the Docker API, so it also works with plain Docker. The archive
 // that is sent omits the base layers that the node already has.
 //
 // A large image is sent in parts, so that an interrupted push can resume. Each part is loaded as a
 // temporary, unnamed image that contains all layers sent so far. The temporary images are removed
 // at the end. Docker's containerd image store accepts only complete archives, so a node with that
-// store always receives the whole image.
+// store always receives the whole image. An agent also keeps the beginning of an interrupted
+// archive (agent/api/proxy/pushes.ts), so that a push can resume within a layer.
 
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { formatImage, imageFault, parseImage } from '../../../core/spec/image.ts'
+import { createRateMeter, formatTransfer } from '../../../core/status/transfer-progress.ts'
+import { formatBytes } from '../../../core/status/wording.ts'
 import { findUnpackFailure, isContainerdStore } from '../../base/containerd-store.ts'
 import { ApiClient, formatFilters } from '../api.ts'
-import type { ArchivedImage, ArchivedLayer, ImageArchives } from '../cli-io.ts'
+import type {
+  ArchivedImage,
+  ArchivedLayer,
+  ImageArchives,
+  OpenedImages,
+  WantedLayers,
+} from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { hostDefault } from '../daemon-host.ts'
 import { writeLine } from '../messages.ts'
@@ -36,10 +45,18 @@ const partBytes = 32 * 1024 * 1024
 const inspectionsMax = 64
 /** The label of the temporary images that a push creates. */
 const partLabel = 'skep.push.part'
+/** Docker saves a smaller image in about the time that it needs to begin a push. */
+const savedBytesMax = 32 * 1024 * 1024
+/** Docker compresses a layer for a push about this many times more slowly than it saves the layer. */
+const compressionCost = 5
+/** The intervals between progress reports on a terminal and in a log. */
+const redrawMs = 200
+const logLineMs = 5_000
 const dockerSocket = 'unix:///var/run/docker.sock'
 
 interface InspectedJson {
   readonly Id: string
+  readonly Size?: number
   readonly RootFS?: { readonly Layers?: readonly string[] | null }
 }
 
@@ -61,6 +78,7 @@ interface Target {
   readonly context: CommandContext
   readonly archives: ImageArchives
   readonly write: ProgressWriter
+  readonly name: string
   /** The compression for the transfer, or undefined if the node is the local machine. */
   readonly form: 'gzip' | 'zstd' | undefined
   readonly isMember: boolean
@@ -95,6 +113,7 @@ export async function pushImages(context: CommandContext): Promise<undefined> {
     context,
     archives: await io.imageArchives(),
     write,
+    name: info.Name ?? api.host,
     form: api.host.startsWith('unix://') ? undefined : compressionFor(info),
     machine: info.Architecture,
     isMember: info.Swarm?.LocalNodeState === 'active',
@@ -179,11 +198,15 @@ async function pushFromEngine(target: Target, name: string): Promise<void> {
       write({ id: '', message: `${name}: already exists on the node: ${image.Id}` })
       return
     }
-    const layers = (image.RootFS?.Layers ?? []).map((diffId) => ({ diffId }))
+    const diffIds = image.RootFS?.Layers ?? []
+    const layers = diffIds.map((diffId) => ({ diffId }))
     await withKnownLayers(target, { layers, references: [shortName(name)] }, async (known) => {
-      const { body } = await engine.stream('GET', `/images/${encodeURIComponent(name)}/get`)
-      const options = { machine: target.machine, needless: skippableLayers(layers, known.count) }
-      const { images, close } = await archives.open(body, options)
+      const needless = skippableLayers(layers, known.count)
+      const onCompress = (id: string): void => write({ id, action: 'Reading from Docker' })
+      const wanted = { host: engine.host, name, id: image.Id, diffIds, needless, onCompress }
+      const isFetched = await isFetchFaster(engine, image, layers.length - known.count)
+      const fetched = isFetched ? await archives.fetch(wanted) : undefined
+      const { images, close } = fetched ?? (await save(target, engine, wanted))
       try {
         const [found] = images
         if (found === undefined)
@@ -196,6 +219,37 @@ async function pushFromEngine(target: Target, name: string): Promise<void> {
   } finally {
     engine.close()
   }
+}
+
+async function save(
+  { archives, machine }: Target,
+  engine: ApiClient,
+  { name, needless }: WantedLayers,
+): Promise<OpenedImages> {
+  const { body } = await engine.stream('GET', `/images/${encodeURIComponent(name)}/get`)
+  return archives.open(body, { machine, needless })
+}
+
+/**
+ * Reports whether fetching the top `missingCount` layers is likely to be faster than saving the whole
+ * image. Only Docker's classic image store writes every layer to disk before it sends an archive.
+ */
+async function isFetchFaster(
+  engine: ApiClient,
+  { Id, Size = 0, RootFS }: InspectedJson,
+  missingCount: number,
+): Promise<boolean> {
+  const isAllMissing = missingCount === RootFS?.Layers?.length
+  if (engine.target.type !== 'unix' || Size <= savedBytesMax || isAllMissing) return false
+  const [info, history] = await Promise.all([
+    engine.get<InfoJson>('/info'),
+    engine.get<readonly { readonly Size: number }[]>(`/images/${Id}/history`),
+  ]).catch(() => [])
+  if (info === undefined || history === undefined) return false
+  if (info.DefaultRuntime === 'skep' || isContainerdStore(info.DriverStatus ?? [])) return false
+  // The history lists the newest step first, and a step without a layer has the size 0.
+  const missing = history.filter((step) => step.Size > 0).slice(0, missingCount)
+  return missing.reduce((sum, step) => sum + step.Size, 0) * compressionCost < Size
 }
 
 /**
@@ -379,23 +433,29 @@ async function load(target: Target, image: ArchivedImage, count: number): Promis
   }
 }
 
-async function loadOnce(
-  { context, archives, write, form, isMember }: Target,
-  image: ArchivedImage,
-  count: number,
-): Promise<string> {
+async function loadOnce(target: Target, image: ArchivedImage, count: number): Promise<string> {
+  const { context, archives, write, form, isMember } = target
   const { api } = context
+  const without = skippableLayers(image.layers, count)
+  const path = `/skep/pushes/${archives.keyOf(image, without)}`
+  const offset = await findOffset(api, path)
+  const position = { leftToSkip: offset ?? 0 }
   const layers = image.layers.map((layer) => ({
     ...layer,
-    content: () => withProgress(layer, write),
+    content: () => withProgress(target, layer, position),
   }))
-  const archive = archives.write({ ...image, layers }, skippableLayers(layers, count))
-  const answer = await api.stream('POST', '/images/load', {
-    // With keep=0, a cluster keeps the image only as long as its services need it. Docker ignores
-    // this parameter.
-    query: { quiet: '1', ...(isMember ? { keep: '0' } : {}) },
+  const archive = skipBytes(archives.write({ ...image, layers }, without), position)
+  // An agent decompresses the archive itself, so the version of its engine does not matter.
+  const packing = offset === undefined ? form : form && 'zstd'
+  const answer = await api.stream('POST', offset === undefined ? '/images/load' : path, {
+    query: {
+      ...(offset === undefined ? { quiet: '1' } : { offset: String(offset), zstd: packing && '1' }),
+      // With keep=0, a cluster keeps the image only as long as its services need it. Docker ignores
+      // this parameter.
+      keep: isMember ? '0' : undefined,
+    },
     headers: { 'content-type': 'application/x-tar' },
-    stream: form === undefined ? archive : archives.pack(archive, form),
+    stream: packing === undefined ? archive : archives.pack(archive, packing),
   })
   let said = ''
   for await (const { stream = '' } of readProgress(answer.body)) said += stream
@@ -413,19 +473,53 @@ async function loadOnce(
   return found.Id
 }
 
-/** Yields the bytes of a layer and updates its progress bar. */
-async function* withProgress(
-  { diffId, archiveBytes, content }: ArchivedLayer,
-  write: ProgressWriter,
+/**
+ * Returns how many bytes of an archive the node has kept from an interrupted push. Returns undefined
+ * for Docker and for older agents, which cannot resume an archive.
+ */
+async function findOffset(api: ApiClient, path: string): Promise<number | undefined> {
+  try {
+    return (await api.get<{ readonly Size?: number }>(path)).Size
+  } catch (error) {
+    if (error instanceof CodedError && error.detail['status'] !== undefined) return undefined
+    throw error
+  }
+}
+
+/** Omits the first bytes of a stream, and counts `leftToSkip` down to zero meanwhile. */
+async function* skipBytes(
+  source: AsyncIterable<Uint8Array>,
+  position: { leftToSkip: number },
 ): AsyncGenerator<Uint8Array> {
-  let current = 0
-  let shownBytes = 0
+  for await (const bytes of source) {
+    const skipped = Math.min(bytes.length, position.leftToSkip)
+    position.leftToSkip -= skipped
+    if (skipped < bytes.length) yield bytes.subarray(skipped)
+  }
+}
+
+/** Yields the bytes of a layer, and reports the progress of those that are not skipped. */
+async function* withProgress(
+  { context: { io }, write, name }: Target,
+  { diffId, archiveBytes: totalBytes, content }: ArchivedLayer,
+  position: { readonly leftToSkip: number },
+): AsyncGenerator<Uint8Array> {
+  const id = truncateId(diffId)
+  const keptBytes = Math.min(position.leftToSkip, totalBytes)
+  if (keptBytes > 0) write({ id, action: `Resuming after ${formatBytes(keptBytes)}` })
+  const meter = createRateMeter()
+  const intervalMs = io.stdout.isTty ? redrawMs : logLineMs
+  let doneBytes = 0
+  let shownAtMs = io.now()
   for await (const bytes of content()) {
     yield bytes
-    current += bytes.length
-    if (current - shownBytes < archiveBytes / 100 && current < archiveBytes) continue
-    shownBytes = current
-    write({ id: truncateId(diffId), action: 'Pushing', current, total: archiveBytes, units: 'B' })
+    doneBytes += bytes.length
+    if (doneBytes <= keptBytes) continue
+    const nowMs = io.now()
+    const progress = { doneBytes, totalBytes, bytesPerSecond: meter(doneBytes, nowMs) }
+    if (nowMs - shownAtMs < intervalMs && doneBytes < totalBytes) continue
+    shownAtMs = nowMs
+    write({ id, action: `Pushing ${formatTransfer(progress, `to ${name}`)}` })
   }
 }
 
