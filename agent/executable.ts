@@ -3,7 +3,7 @@
 //
 //   main      <- main.ts          chooses one of the other two, and stays in memory with it
 //   commands  <- run-command.ts   every command except `agent daemon`; 1 MB
-//   daemon    <- run-daemon.ts    2 MB, compressed to a quarter
+//   daemon    <- run-daemon.ts    compressed chunks, each of which is loaded on first use
 //
 // The first two programs have a code cache that was filled by running common commands at build
 // time. Node can create its own cache for the main file of a single executable. Node's cache is not
@@ -19,17 +19,39 @@ type Wrapped = (
   module: { readonly exports: unknown },
 ) => void
 
-function load(program: string, code: Uint8Array): unknown {
-  const source = Buffer.from(code.buffer, code.byteOffset, code.byteLength).toString('latin1')
-  const cache = Buffer.from(getRawAsset(`${program}.cache`))
+/**
+ * A buffer of this size does not come from Node's buffer pool. Smaller buffers would use up the pool
+ * for every few chunks, and each small constant of a chunk would then keep a whole pool in memory.
+ */
+const unpooledBytes = Buffer.poolSize
+
+/** The exports of the daemon's chunks that have been loaded. */
+const chunks = new Map<string, unknown>()
+
+function loadProgram(program: string): unknown {
   const filename = `${program}.cjs`
-  // The daemon has no V8 code cache. The other programs also lack a cache if they were cross-built
-  // for another architecture and no emulator was available.
+  const source = Buffer.from(getRawAsset(filename)).toString('latin1')
+  const cache = Buffer.from(getRawAsset(`${program}.cache`))
+  // The cache is empty if the program was cross-built for another architecture without an emulator.
   const script = new Script(source, cache.length === 0 ? filename : { filename, cachedData: cache })
   // V8 rejects the cache after any change of its flags, as in `agent ui` or through NODE_OPTIONS.
   // The program then only starts more slowly, so the message is for developers.
   if (script.cachedDataRejected === true && process.env['NODE_DEBUG'] === 'skep')
     process.emitWarning(`code cache of ${filename} rejected`)
+  return run(script)
+}
+
+/** Loads a chunk of the daemon once. node:zlib is loaded only here, because commands do not need it. */
+function loadChunk(filename: string): unknown {
+  if (!chunks.has(filename)) {
+    const { zstdDecompressSync } = process.getBuiltinModule('node:zlib')
+    const code = zstdDecompressSync(getRawAsset(`${filename}.zst`), { chunkSize: unpooledBytes })
+    chunks.set(filename, run(new Script(code.toString('latin1'), filename)))
+  }
+  return chunks.get(filename)
+}
+
+function run(script: Script): unknown {
   const module = { exports: {} }
   const wrapped = script.runInThisContext() as Wrapped
   wrapped(module.exports, requireModule, module)
@@ -37,24 +59,12 @@ function load(program: string, code: Uint8Array): unknown {
 }
 
 function requireModule(name: string): unknown {
-  if (name.endsWith('/run-daemon.ts')) return load('daemon', unpackedDaemon())
-  if (name.endsWith('/run-command.ts')) return load('commands', assetOf('commands.cjs'))
+  if (name.endsWith('/run-daemon.ts')) return loadChunk('daemon.cjs')
+  if (name.endsWith('/run-command.ts')) return loadProgram('commands')
+  if (name.startsWith('./')) return loadChunk(name.slice(2))
   const found = process.getBuiltinModule(name)
   if (found === undefined) throw new Error(`the executable does not contain the module ${name}`)
   return found
 }
 
-/**
- * Decompresses the daemon's code. node:zlib is loaded only here, because CLI commands do not need
- * that module.
- */
-function unpackedDaemon(): Uint8Array {
-  const { zstdDecompressSync } = process.getBuiltinModule('node:zlib')
-  return zstdDecompressSync(assetOf('daemon.cjs.zst'))
-}
-
-function assetOf(name: string): Uint8Array {
-  return new Uint8Array(getRawAsset(name))
-}
-
-load('main', assetOf('main.cjs'))
+loadProgram('main')

@@ -22,13 +22,7 @@ import {
   releaseManagerFiles,
 } from '../storage/manager-files.ts'
 import { addHandlers, type Handlers, type HandlerTable, removeHandlers } from './handler-table.ts'
-import {
-  beginLog,
-  type Manager,
-  type ManagerOptions,
-  openManager,
-  type Recovery,
-} from './manager.ts'
+import type { Manager, ManagerOptions, Recovery } from './manager.ts'
 
 /**
  * Loads the manager keys from the state directory. If the keys are unreadable, this function
@@ -183,11 +177,14 @@ export class ManagerLifecycle {
   async beginLog(initialState: Restored): Promise<void> {
     const { stateDirectory: directory, clock } = this.#options
     const { dataKeys } = present(this.#keys, 'the keys of the manager')
+    const { beginLog } = await import('./manager.ts')
     await beginLog(initialState, { directory, dataKeys, clock })
   }
 
   /** Opens the log and starts serving as a manager. Throws the errors of `openManager`. */
   async open(start: ManagerStart = {}): Promise<Manager> {
+    // The manager's code is loaded lazily, so that it costs no memory on a worker.
+    const { openManager } = await import('./manager.ts')
     const { stateDirectory: directory, identity, ...parts } = this.#options
     const { nodeId, manager: member } = identity()
     const manager = await openManager({

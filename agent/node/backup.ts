@@ -28,7 +28,6 @@ import {
   type NodeIdentity,
   saveIdentity,
 } from '../keys/identity.ts'
-import { openIdleLog } from '../manager/manager.ts'
 import { decodeBackup, encodeBackup } from '../storage/backup-file.ts'
 import { makeDataKey } from '../storage/data-key.ts'
 import { realDisk } from '../storage/disk.ts'
@@ -143,6 +142,7 @@ async function writeManager(
   await saveNodeKeys(place, head.nodeKeys)
   const keys = { ...head.managerKeys, dataKeys }
   await saveManagerKeys(place, { keys, unlockKey })
+  const { openIdleLog } = await import('../manager/manager.ts')
   const storage = await openIdleLog(directory, dataKeys, clock)
   try {
     // Build the log as if this manager had joined, received a snapshot and then been recovered.

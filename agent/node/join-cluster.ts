@@ -24,7 +24,6 @@ import {
 import { ManagerKeys } from '../keys/manager-keys.ts'
 import { NodeKeys } from '../keys/node-keys.ts'
 import { type JoinGrant, type JoinRequestMessage, readGrant } from '../manager/join-service.ts'
-import { beginLog } from '../manager/manager.ts'
 import { realDisk } from '../storage/disk.ts'
 import { makeManagerKeys, type StoredManagerKeys } from '../storage/keystore.ts'
 import { saveMembers } from '../storage/members.ts'
@@ -101,7 +100,10 @@ export async function joinCluster(
     const identity = identityOf(joining.nodeId, { request, reply, grant, options })
     const initialState = isManager ? joinState(grant.epoch) : undefined
     if (initialState === undefined) await managerKeys.remove()
-    else await beginLog(initialState, { directory, dataKeys: managerKeys.dataKeys, clock })
+    else {
+      const { beginLog } = await import('../manager/manager.ts')
+      await beginLog(initialState, { directory, dataKeys: managerKeys.dataKeys, clock })
+    }
     await saveMembers(directory, grant.table)
     await saveIdentity(directory, identity)
     // Mark the node's state on disk as complete before opening the node. The agent erases

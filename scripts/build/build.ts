@@ -97,8 +97,7 @@ async function makeExecutable(plan: {
     caches[`${name}.cache`] = cache
     writeFileSync(cache, '')
   }
-  const cached = plan.built.programs.filter(({ hasCache }) => hasCache)
-  if (canCache) await runNode(codeCache, ...cached.map(({ path }) => path))
+  if (canCache) await runNode(codeCache, ...plan.built.programs.map(({ path }) => path))
   const settings = {
     main: plan.built.main,
     output: partial,

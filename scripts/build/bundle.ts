@@ -4,6 +4,7 @@
 //   agent/main.ts               -> main.cjs         chooses between the commands and the daemon
 //   agent/run-command.ts        -> commands.cjs     every command except `agent daemon`
 //   agent/daemon/run-daemon.ts  -> daemon.cjs.zst   the daemon, compressed
+//                                  *.cjs.zst        the chunks that the daemon loads when it needs them (chunks.ts)
 //   agent/ui/page.{html,css,ts} -> the same, .gz    minified, and sent to browsers as they are stored
 //   LICENSE                     includes the licences of all bundled packages (licenses.ts)
 //   stamp                       identifies the executable for an upgrade (agent/transfer/stamp.ts)
@@ -12,11 +13,12 @@
 // therefore does not initialize the modules of other commands.
 
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { basename, join, relative } from 'node:path'
 import { constants, gzipSync, zstdCompressSync } from 'node:zlib'
 import { type BuildOptions, build, buildSync } from 'esbuild'
 import { stateLevel } from '../../agent/base/version.ts'
 import { encodeStamp } from '../../agent/transfer/stamp.ts'
+import { scriptOfChunk } from './chunks.ts'
 import { licenseFile, licenseText } from './licenses.ts'
 import { must } from './node-binary.ts'
 
@@ -29,15 +31,13 @@ export interface Bundle {
   readonly assets: Readonly<Record<string, string>>
 }
 
-/** A program that agent/executable.ts loads. */
+/**
+ * A program that gets a V8 code cache. The daemon has none, because its cache would take 0.6 MB and
+ * save only about 20 ms.
+ */
 export interface Program {
   readonly name: string
   readonly path: string
-  /**
-   * Whether the program gets a V8 code cache. The daemon has none, because its cache would take 0.6
-   * MB and save only about 20 ms.
-   */
-  readonly hasCache: boolean
 }
 
 export async function bundle(work: string): Promise<Bundle> {
@@ -71,18 +71,14 @@ export async function bundle(work: string): Promise<Bundle> {
   const addProgram = async (name: string, own: BuildOptions): Promise<void> => {
     const path = await bundleTo(`${name}.cjs`, { ...own, ...programWrap })
     assets[`${name}.cjs`] = path
-    programs.push({ name, path, hasCache: true })
+    programs.push({ name, path })
   }
   const external = ['*/run-daemon.ts', '*/run-command.ts']
   await addProgram('main', { entryPoints: ['agent/main.ts'], external })
   // Short identifiers load faster. The daemon keeps its names, so that stack traces in its log are readable.
   await addProgram('commands', { entryPoints: ['agent/run-command.ts'], minifyIdentifiers: true })
-  const daemon = await bundleTo('daemon.cjs', {
-    entryPoints: ['agent/daemon/run-daemon.ts'],
-    ...programWrap,
-  })
-  const packedDaemon = `${daemon}.zst`
-  writeFileSync(packedDaemon, zstdCompressSync(readFileSync(daemon), { params: zstdParams }))
+  const daemon = await bundleDaemon(work, options)
+  for (const input of daemon.inputs) packages.add(packageOf(input))
   const main = await bundleTo('executable.cjs', { entryPoints: ['agent/executable.ts'] })
   packages.delete('')
   writeFileSync(join(work, licenseFile), licenseText([...packages].sort()))
@@ -92,11 +88,47 @@ export async function bundle(work: string): Promise<Bundle> {
     stamp,
     encodeStamp({ version, commit, commitSeconds: commitMs / 1_000, stateLevel }),
   )
-  return {
-    main,
-    programs: [...programs, { name: 'daemon', path: daemon, hasCache: false }],
-    assets: { ...assets, 'daemon.cjs.zst': packedDaemon, stamp },
+  return { main, programs, assets: { ...assets, ...daemon.assets, stamp } }
+}
+
+/**
+ * Bundles the daemon as compressed chunks, and returns them with the paths of their sources. V8
+ * keeps the whole text of a script in memory and creates all its top-level functions, so code behind
+ * `import()` costs no memory only if it is in a separate script.
+ */
+async function bundleDaemon(
+  work: string,
+  options: BuildOptions,
+): Promise<{ readonly assets: Bundle['assets']; readonly inputs: readonly string[] }> {
+  const { metafile, outputFiles } = await build({
+    ...options,
+    entryPoints: { daemon: 'agent/daemon/run-daemon.ts' },
+    format: 'esm',
+    splitting: true,
+    supported: { ...options.supported, 'import-meta': false },
+    outdir: work,
+    outExtension: { '.js': '.cjs' },
+    metafile: true,
+    write: false,
+  })
+  const inputs = Object.keys(metafile.inputs)
+  for (const input of inputs.filter((path) => packageOf(path) === '')) {
+    if (/^export (let|var) /m.test(readFileSync(join(root, input), 'utf8'))) {
+      throw new Error(
+        `build: ${input} exports a variable, whose changes other chunks would not see`,
+      )
+    }
   }
+  const assets: Record<string, string> = {}
+  for (const { path, text } of outputFiles) {
+    const name = basename(path)
+    const imports = metafile.outputs[relative(root, path)]?.imports ?? []
+    const importCount = imports.filter(({ kind }) => kind === 'import-statement').length
+    const script = scriptOfChunk(name, text, importCount)
+    writeFileSync(`${path}.zst`, zstdCompressSync(script, { params: zstdParams }))
+    assets[`${name}.zst`] = `${path}.zst`
+  }
+  return { assets, inputs }
 }
 
 /** Returns a page and its minified style sheet and script, each with the path of its source. */

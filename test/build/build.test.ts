@@ -4,6 +4,7 @@ import { spawnSync } from 'node:child_process'
 import { mkdtempSync, readFileSync, rmSync, statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
+import { zstdDecompressSync } from 'node:zlib'
 import t from 'tap'
 import { bundle } from '../../scripts/build/bundle.ts'
 import { Image } from '../../scripts/build/elf.ts'
@@ -57,11 +58,23 @@ t.test('the executable prints the licences of all bundled packages', async (t) =
 t.test('the daemon and the commands are separate programs behind a small entry', async (t) => {
   const work = mkdtempSync(`${tmpdir()}/skep-bundle-`)
   t.teardown(() => rmSync(work, { recursive: true, force: true }))
-  const { programs } = await bundle(work)
+  const { programs, assets } = await bundle(work)
   const sizes = new Map(programs.map(({ name, path }) => [name, statSync(path).size]))
-  t.same([...sizes.keys()], ['main', 'commands', 'daemon'])
+  t.same([...sizes.keys()], ['main', 'commands'])
   t.ok(sizes.get('main') < 5_000, `the entry has ${sizes.get('main')} bytes`)
   t.ok(sizes.get('commands') < 1_250_000, `the commands have ${sizes.get('commands')} bytes`)
+  const chunks = new Map([['daemon.cjs', '']])
+  for (const name of chunks.keys()) {
+    const code = zstdDecompressSync(readFileSync(assets[`${name}.zst`])).toString()
+    chunks.set(name, code)
+    // A lazy import calls `__require` instead.
+    for (const [, next] of code.matchAll(/\brequire\("\.\/(.+?)"\)/g))
+      if (!chunks.has(next)) chunks.set(next, '')
+  }
+  const atStart = [...chunks.values()].join('')
+  t.ok(atStart.includes('function startDaemon('), 'the daemon keeps the names of its functions')
+  t.notOk(atStart.includes('function openManager('), "a worker does not load the manager's code")
+  t.ok(atStart.length < 2_000_000, `every daemon loads ${atStart.length} bytes of code`)
 })
 
 const isRoot = process.getuid?.() === 0

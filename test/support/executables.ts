@@ -56,9 +56,15 @@ export function writeVariant(path: string, variant: Variant = {}): string {
     const fd = fs.openSync('/proc/self/exe', 'r')
     fs.readSync(fd, packed, 0, packed.length, ${bytes.length})
     fs.closeSync(fd)
-    const code = require('node:zlib').zstdDecompressSync(packed).toString('latin1')
-    const patched = code.replaceAll('"${real}"', '"${version}"')
-    require('node:vm').runInThisContext(patched, 'daemon.cjs')(exports, require, module)
+    // The version can be in any chunk of the daemon, so every chunk is patched as it is unpacked.
+    const zlib = require('node:zlib'), unpack = zlib.zstdDecompressSync
+    zlib.zstdDecompressSync = (...args) => {
+      const bytes = unpack(...args)
+      if (bytes.toString('latin1', 0, 18) !== '(function (exports') return bytes
+      return Buffer.from(bytes.toString('latin1').replaceAll('"${real}"', '"${version}"'), 'latin1')
+    }
+    const code = zlib.zstdDecompressSync(packed).toString('latin1')
+    require('node:vm').runInThisContext(code, 'daemon.cjs')(exports, require, module)
   })`)
   // A skippable frame (RFC 8878, section 3.1.2) covers the rest of the asset.
   loader.copy(place)
