@@ -4,6 +4,9 @@
 
 import type { OnDownload } from '../../core/object/image-download.ts'
 import { formatImage, type ImageReference } from '../../core/spec/image.ts'
+import type { DiskReclaimer } from './disk-reclaimer.ts'
+import type { SavedLayer } from './images/image-save.ts'
+import type { FileRange } from './images/unpack.ts'
 
 /** The other nodes of the cluster, as a source of images. */
 export interface Neighbors {
@@ -52,6 +55,41 @@ export interface LocalImages {
       readonly signal: AbortSignal
     },
   ) => Promise<void>
+  /** Whether `take` accepts a manifest in the archive as proof that an image has a digest. */
+  readonly checksManifests: boolean
+  /** Opens the single layers of an image. Returns undefined if this node lacks the image. */
+  readonly export: (
+    image: ImageReference,
+    signal: AbortSignal,
+  ) => Promise<ExportedImage | undefined>
+  /** Adds the image with this configuration, which the caller has verified, as the requested image. */
+  readonly assemble: (source: Uint8Array, options: Assembly) => Promise<void>
+}
+
+export interface ExportedImage {
+  /** The exact bytes of the image configuration. */
+  readonly source: Uint8Array
+  /** The uncompressed layers, lowest first. */
+  readonly layers: readonly SavedLayer[]
+  /** Whether the archive from `open` contains a manifest that has the requested digest. */
+  readonly hasManifest: boolean
+  readonly close: () => void
+}
+
+export interface Assembly {
+  readonly image: ImageReference
+  /** Downloads and verifies the layers with these distinct digests. It is called once. */
+  readonly download: (
+    diffIds: readonly string[],
+    place: LayerPlace,
+  ) => Promise<ReadonlyMap<string, FileRange>>
+  readonly signal: AbortSignal
+}
+
+/** The directory for partial layers, and the means of freeing space there. */
+export interface LayerPlace {
+  readonly directory: string
+  readonly reclaimer?: Pick<DiskReclaimer, 'withRoom'>
 }
 
 /**

@@ -1,9 +1,20 @@
 // Copies images between nodes. A node that lacks an image asks a few other nodes at a time, and
-// downloads the image from the first node that has it. The image is sent as a compressed `docker
-// save` archive without the layers that the requester already has.
+// downloads the layers that it lacks from the first node that has the image (layer-receiver.ts,
+// layer-sender.ts). Each request is a stream, which a node closes if it lacks the image:
 //
-//   requester -- image, layers already present --> node     (closes the stream if it lacks the image)
-//             <-- 1 | zstd-compressed archive ----
+//   requester -- image, isByLayer -----------> node
+//             <-- 2 --------------------------
+//             -- 2 -------------------------->      (accepts the offer)
+//             <-- configuration, layer sizes -      (stays open until the download has ended)
+//
+//   requester -- image, layer, offset -------> node
+//             <-- 1 | zstd-compressed data ---      or: 3 | ID of the node to ask instead
+//
+// Released agents neither send nor read `isByLayer`. They transfer a `docker save` archive without
+// the layers that the requester already has:
+//
+//   requester -- image, layers --------------> node
+//             <-- 1 | zstd-compressed archive
 //
 // A worker gets only the images that its tasks need (image-permits.ts). A manager gets any image.
 //
@@ -17,8 +28,6 @@
 // that node is asked last in later searches. In addition, each worker receives only one image at a
 // time.
 
-import { Readable } from 'node:stream'
-import { constants, createZstdCompress } from 'node:zlib'
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -27,11 +36,22 @@ import { formatImage, type ImageReference, parseImage } from '../../core/spec/im
 import { untilAborted, withDeadline } from '../../net/base/abort.ts'
 import { createSemaphore, type Semaphore } from '../../net/base/semaphore.ts'
 import type { MemberPeer, PeerHandlers, StreamHandler } from '../../net/cluster/connection.ts'
-import { struct, text } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { Clock } from '../base/clock.ts'
 import { isDiskFull, nodeDiskFull } from '../containers/disk-reclaimer.ts'
+import type { PartialLayer } from '../containers/images/partial-layer.ts'
 import type { LocalImages, Neighbors } from '../containers/neighbor-images.ts'
+import {
+  answers,
+  contentOf,
+  type ImageOffer,
+  imageKind,
+  layersMax,
+  readHeader,
+  send,
+  waitMsMax,
+} from './image-streams.ts'
+import type { LayerSender } from './layer-sender.ts'
 import type { NodeStreams, RelayRow } from './node-streams.ts'
 
 export interface ImagePermits {
@@ -44,7 +64,7 @@ export interface ImagePermits {
   readonly managerHandlers: Pick<PeerHandlers, 'requests'>
 }
 
-export const imageKind = 'image.fetch'
+export { imageKind }
 
 export interface NodeImagesOptions {
   readonly ownId: NodeId
@@ -78,27 +98,11 @@ const answerMsMax = 4_000
  * then try another node that has received the image in the meantime.
  */
 const sentMax = 3
-/**
- * The maximum total delay of an image download from a worker. The delay includes the time that the
- * request spends in the worker's queue. It also includes the time that is lost while data arrives
- * more slowly than `bytesPerMsMin`.
- */
-const waitMsMax = 60_000
-const bytesPerMsMin = 4
-const nameTextMax = 512
-const layersMax = 2_000
-const digestPattern = /^sha256:[a-f0-9]{64}$/
-/**
- * Use the fastest compression level, because slower compression often could not keep up with the
- * network between nodes.
- */
-const compression = { params: { [constants.ZSTD_c_compressionLevel]: 1 } }
-
-const readHeader = struct('header', { image: text(nameTextMax), layers: layersIn })
 
 export function createNodeImages(options: NodeImagesOptions): NodeImages {
-  const fetcher = new ImageFetcher(options)
-  const sender = new ImageSender(options)
+  const arriving = new Map<string, PartialLayer>()
+  const fetcher = new ImageFetcher(options, arriving)
+  const sender = new ImageSender(options, arriving)
   return {
     bring: (image, signal, onDownload) => fetcher.bring(image, signal, onDownload),
     check: (peer, header) => sender.check(peer, header),
@@ -111,18 +115,6 @@ export function createNodeImages(options: NodeImagesOptions): NodeImages {
       },
     },
   }
-}
-
-/** A node that has the image, and the stream on which it sends the image. */
-interface ImageOffer {
-  readonly nodeId: NodeId
-  readonly role: 'manager' | 'worker'
-  readonly stream: MuxStream
-  /**
-   * The image data that arrived together with the stream's first byte. That first byte only
-   * confirms that the node has the image.
-   */
-  readonly head: Uint8Array
 }
 
 interface ImageSearch {
@@ -149,8 +141,10 @@ class ImageFetcher {
    */
   readonly #downloads = new Map<ImageOffer['role'], Promise<unknown>>()
   #downloadCount = 0
+  readonly #arriving: Map<string, PartialLayer>
 
-  constructor(options: NodeImagesOptions) {
+  constructor(options: NodeImagesOptions, arriving: Map<string, PartialLayer>) {
+    this.#arriving = arriving
     this.#options = options
   }
 
@@ -168,10 +162,12 @@ class ImageFetcher {
       const layers = images.layers().slice(0, layersMax)
       const countBefore = this.#downloadCount
       const asked = left.slice(0, askedMax).map((member) =>
-        this.#ask(member, { header: { image: name, layers }, signal }).catch((error: unknown) => {
-          noteLoss(search, { member, error })
-          throw error
-        }),
+        this.#ask(member, { header: { image: name, layers, isByLayer: true }, signal }).catch(
+          (error: unknown) => {
+            noteLoss(search, { member, error })
+            throw error
+          },
+        ),
       )
       const offer = await Promise.any(asked).catch(() => undefined)
       signal.throwIfAborted()
@@ -233,7 +229,10 @@ class ImageFetcher {
       either.addEventListener('abort', giveUp, { once: true })
       const first = await stream.read()
       either.removeEventListener('abort', giveUp)
-      if (first?.[0] === 1) return { nodeId, role, stream, head: first.subarray(1) }
+      const isByLayer = first?.[0] === answers.layers
+      if (first !== undefined && (isByLayer || first[0] === answers.data)) {
+        return { nodeId, role, stream, isByLayer, head: first.subarray(1) }
+      }
       stream.reset()
       throw new CodedError('not-found', `node ${nodeId} has no such image`)
     })
@@ -241,18 +240,16 @@ class ImageFetcher {
 
   /** Downloads an offered image. Returns false if the transfer fails. Throws `disk-full`. */
   async #take(offer: ImageOffer, search: ImageSearch): Promise<boolean> {
-    const { image, name, signal } = search
-    const { images, clock, log } = this.#options
-    const { nodeId, stream, role } = offer
+    const { name, signal } = search
+    const { clock, log } = this.#options
+    const { nodeId, role } = offer
     const startMs = clock.steadyMs()
-    const giveUp = (): void => stream.reset()
-    signal.addEventListener('abort', giveUp, { once: true })
     try {
-      const isTrusted = role === 'manager'
-      const content = contentOf(offer, isTrusted ? undefined : clock)
-      const onBytes = (doneBytes: number): void =>
-        search.onDownload?.({ source: nodeId, sourceType: 'node', doneBytes })
-      await images.take(counted(content, onBytes), { image, isTrusted, signal })
+      if (!(await this.#receive(offer, search))) {
+        const header = { image: name, layers: this.#options.images.layers().slice(0, layersMax) }
+        const archive = await this.#ask({ id: nodeId, role }, { header, signal })
+        await this.#receive({ ...archive, isByLayer: false }, search)
+      }
       this.#downloadCount += 1
       this.#failedSenders.delete(nodeId)
       const ms = Math.round(clock.steadyMs() - startMs)
@@ -267,6 +264,27 @@ class ImageFetcher {
       this.#failedSenders.add(nodeId)
       log('warn', 'image.not-from-node', { image: name, node: nodeId, reason: reasonOf(error) })
       return false
+    }
+  }
+
+  /** Adds the offered image to this node. Returns false if it must be requested as an archive. */
+  async #receive(offer: ImageOffer, { image, signal, onDownload }: ImageSearch): Promise<boolean> {
+    const { images, clock } = this.#options
+    const { nodeId, stream, role } = offer
+    const isTrusted = role === 'manager'
+    const patience = isTrusted ? undefined : { clock, leftMs: waitMsMax }
+    const giveUp = (): void => stream.reset()
+    signal.addEventListener('abort', giveUp, { once: true })
+    try {
+      if (offer.isByLayer) {
+        const { LayerReceiver } = await import('./layer-receiver.ts')
+        const download = { arriving: this.#arriving, image, offer, patience, onDownload, signal }
+        return await new LayerReceiver({ ...this.#options, ...download }).receive()
+      }
+      const onBytes = (doneBytes: number): void =>
+        onDownload?.({ source: nodeId, sourceType: 'node', doneBytes })
+      await images.take(counted(contentOf(offer, patience), onBytes), { image, isTrusted, signal })
+      return true
     } finally {
       signal.removeEventListener('abort', giveUp)
       stream.reset()
@@ -299,8 +317,11 @@ class ImageSender {
    * Limits each worker to one transfer at a time, regardless of how many of its tasks need images.
    */
   readonly #sendingTo = new Map<NodeId, Semaphore>()
+  readonly #arriving: ReadonlyMap<string, PartialLayer>
+  #layers: LayerSender | undefined
 
-  constructor(options: NodeImagesOptions) {
+  constructor(options: NodeImagesOptions, arriving: ReadonlyMap<string, PartialLayer>) {
+    this.#arriving = arriving
     this.#options = options
   }
 
@@ -316,21 +337,33 @@ class ImageSender {
     await this.check(peer, stream.header)
     const header = readHeader(stream.header)
     const image = parseImage(header.image)
+    if (image === undefined) return stream.end()
     const { signal } = stream
-    const without = header.layers
     try {
-      const archive =
-        image === undefined ? undefined : await images.open(image, { without, signal })
+      if (header.isByLayer === true || header.layer !== undefined) {
+        const { LayerSender } = await import('./layer-sender.ts')
+        const enqueue = this.#enqueue.bind(this)
+        this.#layers ??= new LayerSender({ images, arriving: this.#arriving, enqueue })
+        const request = { peer, stream, header, image }
+        if (header.layer === undefined) await this.#layers.describe(request)
+        else await this.#layers.sendLayer(request)
+        return stream.end()
+      }
+      const archive = await images.open(image, { without: header.layers, signal })
       if (archive !== undefined) {
-        await stream.write(Uint8Array.of(1))
-        const run = (): Promise<void> => this.#sending.run(() => send(archive, stream), signal)
-        // Managers may download several images concurrently.
-        await (peer.role === 'manager' ? run() : this.#semaphoreOf(peer.nodeId).run(run, signal))
+        await stream.write(Uint8Array.of(answers.data))
+        await this.#enqueue(peer, () => send(archive, stream), signal)
       }
     } catch (error) {
       throw unreadable(error, ownId)
     }
     stream.end()
+  }
+
+  #enqueue(peer: MemberPeer, work: () => Promise<void>, signal: AbortSignal): Promise<void> {
+    const run = (): Promise<void> => this.#sending.run(work, signal)
+    // Managers may download several images concurrently.
+    return peer.role === 'manager' ? run() : this.#semaphoreOf(peer.nodeId).run(run, signal)
   }
 
   #semaphoreOf(nodeId: NodeId): Semaphore {
@@ -351,40 +384,6 @@ function unreadable(error: unknown, ownId: NodeId): unknown {
   return new CodedError('unavailable', text, { cause: error })
 }
 
-async function send(archive: AsyncIterable<Uint8Array>, stream: MuxStream): Promise<void> {
-  const packed = createZstdCompress(compression)
-  const source = Readable.from(archive, { objectMode: false })
-  source.on('error', (error) => packed.destroy(error))
-  try {
-    for await (const bytes of source.pipe(packed)) await stream.write(bytes)
-  } finally {
-    source.destroy()
-    packed.destroy()
-  }
-}
-
-/**
- * Yields the image data, which follows the first byte of the stream. If a clock is given, a stream
- * that is too slow is reset.
- */
-async function* contentOf(
-  { stream, head }: { readonly stream: MuxStream; readonly head: Uint8Array },
-  clock: NodeImagesOptions['clock'] | undefined,
-): AsyncGenerator<Uint8Array> {
-  if (head.length > 0) yield head
-  const late = new CodedError('timeout', 'the node offered the image but did not send it in time')
-  let leftMs = waitMsMax
-  for (;;) {
-    const sinceMs = clock?.steadyMs() ?? 0
-    const cancel = clock?.after(Math.max(1, leftMs), () => stream.reset(late))
-    const bytes = await stream.read().finally(cancel)
-    if (bytes === undefined) return
-    const waitedMs = (clock?.steadyMs() ?? 0) - sinceMs
-    leftMs = Math.min(waitMsMax, leftMs - waitedMs + bytes.length / bytesPerMsMin)
-    yield bytes
-  }
-}
-
 async function* counted(
   content: AsyncIterable<Uint8Array>,
   onBytes: (doneBytes: number) => void,
@@ -396,11 +395,6 @@ async function* counted(
     onBytes(doneBytes)
     yield bytes
   }
-}
-
-function layersIn(value: unknown): readonly string[] {
-  if (!Array.isArray(value) || value.length > layersMax) return []
-  return value.filter((id) => typeof id === 'string' && digestPattern.test(id))
 }
 
 /** Rotates a list, so that requesters do not all ask the same node first. */

@@ -14,27 +14,49 @@
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
 import { formatImage, type ImageReference } from '../../../core/spec/image.ts'
+import { systemClock } from '../../base/clock.ts'
 import { findUnpackFailure, isContainerdStore } from '../../base/containerd-store.ts'
 import type { Disk } from '../../storage/disk.ts'
-import { type ArchivedImage, configurationOf, readArchive } from '../images/image-archive.ts'
+import { configurationOf, readArchive } from '../images/image-archive.ts'
 import { parseImageDocument } from '../images/image-config.ts'
 import { digestOf } from '../images/image-index.ts'
-import { writeArchive } from '../images/image-save.ts'
+import { type SavedLayer, writeArchive } from '../images/image-save.ts'
+import { partialKeptMs, removeOldPartials } from '../images/partial-layer.ts'
 import { spool } from '../images/spool.ts'
 import { unexpectedImageError } from '../images/store-images.ts'
+import type { FileRange } from '../images/unpack.ts'
 import { readRange } from '../images/unpacked.ts'
 import { parseJsonLines } from '../json-lines.ts'
-import { type LocalImages, namesFor } from '../neighbor-images.ts'
+import {
+  type Assembly,
+  type ExportedImage,
+  type LocalImages,
+  namesFor,
+} from '../neighbor-images.ts'
 import type { DockerClient } from './docker-client.ts'
 import { digestName, failureOf } from './docker-images.ts'
+import { DockerLayers } from './docker-layers.ts'
 import { isNoSpaceMessage } from './docker-space.ts'
 
-/** Creates the image exchange. Incoming archives are stored temporarily in `directory`. */
+/** The digest of an empty layer, which many unrelated images contain. It is not worth an export. */
+const emptyLayer = 'sha256:5f70bf18a086007016e948b04aed3b82103a36bea41755b6cddfaf10ace3c6ef'
+
+/** Creates the image exchange. Archives and partial layers are stored temporarily in `directory`. */
 export function createDockerImageExchange(
   client: DockerClient,
   { disk, directory }: { readonly disk: Disk; readonly directory: string },
 ): LocalImages {
   let count = 0
+  const archives = `${directory}/archives`
+  // The archives of an earlier run of the agent are useless.
+  const cleaned = disk.remove(archives).catch(() => undefined)
+  const newPath = async (): Promise<string> => {
+    await cleaned
+    await disk.makeDirectory(directory)
+    await disk.makeDirectory(archives)
+    return `${archives}/image-${++count}`
+  }
+  const local = new DockerLayers(client, newPath)
   const find = (image: ImageReference, signal: AbortSignal): Promise<string | undefined> => {
     const { digest } = image
     const byDigest = digest === undefined ? [] : [digest, digestName(digest)]
@@ -51,8 +73,7 @@ export function createDockerImageExchange(
       return (await client.stream({ method: 'GET', path }, signal)).body
     },
     take: async (archive, { image, isTrusted, signal }) => {
-      await disk.makeDirectory(directory)
-      const path = `${directory}/image-${++count}`
+      const path = await newPath()
       try {
         const incoming = await spool(archive, path, { isPlain: true, signal })
         const [found, ...more] = await readArchive(incoming)
@@ -63,17 +84,73 @@ export function createDockerImageExchange(
           const asked = digest && (await configurationOf(incoming, digest))
           if (id !== asked) throw unexpectedImageError(id)
         }
-        // If Docker already uses the name for another image, that image keeps the name.
-        const names = namesFor(image, id).filter((name) => !name.includes('@'))
-        const isTaken = (await findName(client, names, signal)) !== undefined
-        const isFoundById = id === digest && !(await hasManifestIds(client, signal))
-        const byDigest = digest === undefined || isFoundById ? [] : [digestName(digest)]
-        await load(client, { found, names: [...(isTaken ? [] : names), ...byDigest], signal })
+        const { diffIds } = parseImageDocument(Buffer.from(found.source).toString('utf8'))
+        const layers = found.layers.map((range, at) => layerIn(range, diffIds[at] ?? ''))
+        await load(client, { source: found.source, layers, image, signal })
       } finally {
         await disk.remove(path)
       }
     },
+    checksManifests: true,
+    export: async (image, signal) => {
+      const name = await find(image, signal)
+      return name === undefined ? undefined : local.export(name, { digest: image.digest, signal })
+    },
+    assemble: async (source, assembly) => {
+      const partial = `${directory}/partial`
+      await disk.makeDirectory(directory)
+      await disk.makeDirectory(partial)
+      await removeOldPartials(partial, systemClock.nowMs() - partialKeptMs)
+      await assemble(client, { source, local, partial }, assembly)
+    },
   }
+}
+
+/**
+ * Loads an image, and downloads only the layers that no image in Docker has. Docker's classic store
+ * lets an archive omit the base layers that it has. Other layers are exported from a local image.
+ */
+async function assemble(
+  client: DockerClient,
+  parts: { readonly source: Uint8Array; readonly local: DockerLayers; readonly partial: string },
+  { image, download, signal }: Assembly,
+): Promise<void> {
+  const { source, local, partial } = parts
+  const { diffIds } = parseImageDocument(Buffer.from(source).toString('utf8'))
+  const present = [...(await local.list(signal))]
+  const baseOf = (other: readonly string[]): number =>
+    [...diffIds, ''].findIndex((diffId, at) => other[at] !== diffId)
+  const bases = (await hasManifestIds(client, signal)) ? [] : present.map(([, ids]) => baseOf(ids))
+  const needed = new Set(diffIds.slice(Math.max(0, ...bases)))
+  const found = new Map<string, SavedLayer>()
+  const exports: ExportedImage[] = []
+  try {
+    for (const [id, ids] of present.toSorted(([, a], [, b]) => baseOf(b) - baseOf(a))) {
+      if (!ids.some((diffId) => needed.has(diffId) && !found.has(diffId) && diffId !== emptyLayer))
+        continue
+      // If the export fails, for example for lack of space, the layers are downloaded instead.
+      const exported = await local.export(id, { signal }).catch(() => undefined)
+      if (exported === undefined) break
+      exports.push(exported)
+      for (const layer of exported.layers) found.set(layer.diffId, layer)
+    }
+    const missing = [...needed].filter((diffId) => !found.has(diffId))
+    for (const [diffId, range] of await download(missing, { directory: partial })) {
+      found.set(diffId, layerIn(range, diffId))
+    }
+    const omitted = (diffId: string): SavedLayer =>
+      layerIn({ path: '', offset: 0, size: 0 }, diffId)
+    const layers = diffIds.map((diffId) => found.get(diffId) ?? omitted(diffId))
+    const without = new Set(diffIds.filter((diffId) => !needed.has(diffId)))
+    await load(client, { source, layers, without, image, signal })
+  } finally {
+    for (const { close } of exports) close()
+  }
+}
+
+function layerIn(range: FileRange | undefined, diffId: string): SavedLayer {
+  if (range === undefined) throw new CodedError('invalid-argument', 'a layer is missing')
+  return { diffId, archiveBytes: range.size, content: () => readRange(range) }
 }
 
 /**
@@ -103,26 +180,27 @@ async function findName(
   return undefined
 }
 
-/** Rewrites the archive with only the given names and loads it into Docker. */
+/** Writes an archive with only the requested names and loads it into Docker. */
 async function load(
   client: DockerClient,
-  image: {
-    readonly found: ArchivedImage
-    readonly names: readonly string[]
+  parts: {
+    readonly source: Uint8Array
+    readonly layers: readonly SavedLayer[]
+    readonly without?: ReadonlySet<string>
+    readonly image: ImageReference
     readonly signal: AbortSignal
   },
 ): Promise<void> {
-  const { found, names, signal } = image
-  const { diffIds } = parseImageDocument(Buffer.from(found.source).toString('utf8'))
-  const layers = found.layers.map((range, at) => {
-    if (range === undefined) throw new CodedError('invalid-argument', 'a layer is missing')
-    return {
-      diffId: diffIds[at] ?? '',
-      archiveBytes: range.size,
-      content: () => readRange(range),
-    }
-  })
-  const source = writeArchive([{ id: digestOf(found.source), source: found.source, names, layers }])
+  const { layers, without, image, signal } = parts
+  const { digest } = image
+  const id = digestOf(parts.source)
+  // If Docker already uses the name for another image, that image keeps the name.
+  const tags = namesFor(image, id).filter((name) => !name.includes('@'))
+  const isTaken = (await findName(client, tags, signal)) !== undefined
+  const isFoundById = id === digest && !(await hasManifestIds(client, signal))
+  const byDigest = digest === undefined || isFoundById ? [] : [digestName(digest)]
+  const names = [...(isTaken ? [] : tags), ...byDigest]
+  const source = writeArchive([{ id, source: parts.source, names, layers }], without)
   const { body } = await client.stream(
     { method: 'POST', path: '/images/load', query: { quiet: 1 }, source },
     signal,

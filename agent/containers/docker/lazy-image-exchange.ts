@@ -27,10 +27,12 @@ export function dockerImageExchange(
     has: async (...request) => (await images()).has(...request),
     // No image needs protection from removal, because Docker never removes images automatically.
     keep: async () => undefined,
-    // Report that this node has no layers, so that other nodes send all layers. Docker can load
-    // only complete archives.
+    // An archive from another node must be complete. Only `assemble` reuses Docker's layers.
     layers: () => [],
     open: async (image, options) => (await images()).open(image, options),
     take: async (archive, options) => (await images()).take(archive, options),
+    checksManifests: true,
+    export: async (image, signal) => (await images()).export(image, signal),
+    assemble: async (source, options) => (await images()).assemble(source, options),
   }
 }

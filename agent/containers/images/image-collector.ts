@@ -9,14 +9,19 @@ import { type DiskSpace, isDiskFull } from '../disk-reclaimer.ts'
 import type { ImageIndex, ImageRow } from './image-index.ts'
 import { imagesToCollect, removableImages } from './image-removal.ts'
 import type { LayerStore } from './layer-store.ts'
+import { partialKeptMs, removeOldPartials } from './partial-layer.ts'
 
 const intervalMs = 3_600_000
 /** How long an image is spared after `spare` was called, unless a container uses it sooner. */
 const sparedMs = 600_000
+/** A partial layer that has not grown for this long may be removed for its space. */
+const partialIdleMs = 600_000
 
 export interface ImageCollectorOptions {
   readonly index: ImageIndex
   readonly layers: LayerStore
+  /** The directory of partial layers. */
+  readonly partial: string
   /** Returns the size and free space of the disk that holds the images. */
   readonly space: () => Promise<DiskSpace>
   /** Brings the marks of the images that services need up to date. */
@@ -62,11 +67,13 @@ export class ImageCollector {
   }
 
   /**
-   * Removes the layers that belong to no image, or else the least recently used image. Resolves
-   * when the space is free, and returns false if there is nothing to remove.
+   * Removes abandoned partial layers, or else the layers that belong to no image, or else the least
+   * recently used image. Resolves when the space is free, and returns false if there is nothing to
+   * remove.
    */
   async removeOne(): Promise<boolean> {
     const { index, layers, refresh, clock } = this.#options
+    if (await this.removeIdlePartials()) return true
     if ((await layers.removeUnused('all')) === 0) {
       await refresh()
       const row = removableImages(index, clock.nowMs()).find(
@@ -78,6 +85,11 @@ export class ImageCollector {
     }
     await layers.awaitRemovals()
     return true
+  }
+
+  /** Removes the partial layers of interrupted transfers, and reports whether there were any. */
+  removeIdlePartials(idleMs: number = partialIdleMs): Promise<boolean> {
+    return removeOldPartials(this.#options.partial, this.#options.clock.nowMs() - idleMs)
   }
 
   /** Removes the layers that a failed download has left. Failures are logged instead of thrown. */
@@ -101,6 +113,7 @@ export class ImageCollector {
       await this.#remove(row)
     }
     await layers.removeUnused(gone)
+    await this.removeIdlePartials(partialKeptMs)
   }
 
   close(): void {

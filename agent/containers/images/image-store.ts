@@ -27,6 +27,7 @@ import {
   type SpaceSource,
   spaceAt,
 } from '../disk-reclaimer.ts'
+import type { Assembly, ExportedImage } from '../neighbor-images.ts'
 import { readArchive } from './image-archive.ts'
 import { ImageCollector } from './image-collector.ts'
 import { type ImageConfig, type ImageDocument, parseImageDocument } from './image-config.ts'
@@ -39,7 +40,7 @@ import {
   type RemoteImage,
 } from './image-pull.ts'
 import { type Removed, removeImage } from './image-removal.ts'
-import { layerArchive, writeArchive } from './image-save.ts'
+import { layerArchive, type SavedLayer, writeArchive } from './image-save.ts'
 import type { IncomingImage, ProgressOptions } from './incoming-image.ts'
 import { type LayerLimits, LayerStore } from './layer-store.ts'
 import { architectureName, type ImagePlatform, isOwnPlatform, platformOf } from './platform.ts'
@@ -142,6 +143,7 @@ export class ImageStore {
       clock,
       log,
       space,
+      partial: `${directory}/partial`,
       refresh: () => this.#refresh(),
     })
     this.#collector.start()
@@ -258,6 +260,43 @@ export class ImageStore {
     })
   }
 
+  /**
+   * Adds an image whose missing layers come from other nodes. `namesOf` is called after the download.
+   * Throws the same errors as `load`, or the download's error.
+   */
+  async assemble(
+    source: Uint8Array,
+    { download, signal }: Assembly,
+    namesOf: () => readonly string[],
+  ): Promise<void> {
+    const { diffIds } = parseImageDocument(Buffer.from(source).toString('utf8'))
+    const place = { directory: `${this.#options.directory}/partial`, reclaimer: this.reclaimer }
+    await this.#withDiskCleanup(async () => {
+      const unpin = this.#layers.pin(diffIds)
+      try {
+        const missing = [...new Set(diffIds)].filter((diffId) => !this.#index.layers.has(diffId))
+        const ranges = await download(missing, place)
+        const layers = diffIds.map((diffId, at) => ({
+          name: '',
+          fetch: async () => ranges.get(diffId) ?? missingLayer(at),
+        }))
+        await this.#add({ source, layers, references: namesOf(), isKept: false }, { signal })
+      } finally {
+        unpin()
+      }
+    })
+  }
+
+  /** Opens an image's layers, which are not removed until the export is closed. */
+  async export(reference: string): Promise<ExportedImage | undefined> {
+    const id = this.#findRow(reference)?.id
+    if (id === undefined) return undefined
+    const source = await this.#index.source(id)
+    const row = this.#presentRow(id)
+    const close = this.#layers.pin(row.document.diffIds)
+    return { source, layers: this.#savedLayers(row), hasManifest: false, close }
+  }
+
   /** Creates a single-layer image from a tar archive of files. Throws the same errors as `load`. */
   async import(
     source: AsyncIterable<Uint8Array>,
@@ -318,6 +357,7 @@ export class ImageStore {
       if (this.#index.holders(row.id).length > 0 || !isGoing(this.#describe(row))) continue
       removed.push(...(await removeImage(this.#index, row, { reference: row.id, isForced: true })))
     }
+    await this.#collector.removeIdlePartials()
     return { removed, freedBytes: await this.#layers.removeUnused('all') }
   }
 
@@ -516,6 +556,13 @@ export class ImageStore {
     return this.#describe(row)
   }
 
+  #savedLayers(row: ImageRow): readonly SavedLayer[] {
+    return this.#index.layersOf(row).map((layer) => ({
+      ...layer,
+      content: () => layerArchive(this.#layers.pathOf(layer)),
+    }))
+  }
+
   async *#write(
     wanted: ReadonlyMap<ImageRow, readonly string[]>,
     without: ReadonlySet<string> | undefined,
@@ -528,10 +575,7 @@ export class ImageStore {
           id: row.id,
           names: wanted.get(row) ?? [],
           source: await this.#index.source(row.id),
-          layers: this.#index.layersOf(row).map((layer) => ({
-            ...layer,
-            content: () => layerArchive(this.#layers.pathOf(layer)),
-          })),
+          layers: this.#savedLayers(row),
         })),
       )
       yield* writeArchive(images, without)

@@ -1,11 +1,15 @@
 // Exports images from the agent's own store to other nodes, and imports images from them.
 
 import { CodedError } from '../../../core/base/error.ts'
-import { formatImage } from '../../../core/spec/image.ts'
+import { formatImage, type ImageReference } from '../../../core/spec/image.ts'
 import { type LocalImages, namesFor } from '../neighbor-images.ts'
+import { digestOf } from './image-index.ts'
 import type { ImageStore } from './image-store.ts'
 
 export function storeImages(images: ImageStore): LocalImages {
+  // If this node already uses a name for another image, that image keeps the name.
+  const freeNames = (image: ImageReference, id: string): readonly string[] =>
+    namesFor(image, id).filter((name) => images.find(name) === undefined)
   return {
     has: async (image) => images.find(formatImage(image)) !== undefined,
     keep: (ids) => images.keep(ids),
@@ -21,11 +25,14 @@ export function storeImages(images: ImageStore): LocalImages {
         signal,
         namesOf: (id) => {
           if (!isTrusted && id !== image.digest) throw unexpectedImageError(id)
-          // If this node already uses a name for another image, that image keeps the name.
-          return namesFor(image, id).filter((name) => images.find(name) === undefined)
+          return freeNames(image, id)
         },
       })
     },
+    checksManifests: false,
+    export: (image) => images.export(formatImage(image)),
+    assemble: (source, assembly) =>
+      images.assemble(source, assembly, () => freeNames(assembly.image, digestOf(source))),
   }
 }
 

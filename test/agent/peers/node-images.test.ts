@@ -1,9 +1,10 @@
-// Tests image transfers between nodes over real streams. Neither a node that offers an image
+// Tests transfers of image archives over real streams. Neither a node that offers an image
 // without sending it nor a node that stops reading may block other transfers.
 
 import { zstdDecompressSync } from 'node:zlib'
 import t from 'tap'
 import type { LocalImages } from '../../../agent/containers/neighbor-images.ts'
+import { readHeader } from '../../../agent/peers/image-streams.ts'
 import { createNodeImages, imageKind, type NodeImages } from '../../../agent/peers/node-images.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { parseImage } from '../../../core/spec/image.ts'
@@ -73,7 +74,9 @@ function makeNode(
     streams: {
       open: async (nodeId, { kind, header }) => {
         const handle = others.get(nodeId) ?? (async () => {})
-        return (await connect(ownId, handle)).openStream(kind, header)
+        // Like a released agent, the other node ignores `isByLayer` and sends an archive.
+        const known = { ...readHeader(header), isByLayer: false }
+        return (await connect(ownId, handle)).openStream(kind, known)
       },
     },
   })

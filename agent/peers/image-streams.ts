@@ -1,0 +1,117 @@
+// Reads and writes the streams on which nodes transfer images. See node-images.ts for the protocol.
+
+import { Readable, type Transform } from 'node:stream'
+import { constants, createZstdCompress, createZstdDecompress } from 'node:zlib'
+import { CodedError } from '../../core/base/error.ts'
+import type { NodeId } from '../../core/base/id.ts'
+import { count, flag, id, optional, type Reader, struct, text } from '../../net/wire/check.ts'
+import type { MuxStream } from '../../net/wire/mux-stream.ts'
+import type { Clock } from '../base/clock.ts'
+
+export const imageKind = 'image.fetch'
+/** The first byte of a response. */
+export const answers = { data: 1, layers: 2, referral: 3 } as const
+
+export interface ImageHeader {
+  readonly image: string
+  /** The layers that an archive may omit. */
+  readonly layers: readonly string[]
+  /** Whether the requester can download single layers. */
+  readonly isByLayer?: boolean
+  /** The digest of the requested layer, and the first requested byte of its uncompressed archive. */
+  readonly layer?: string
+  readonly offset?: number
+  /** The requester, if it accepts a referral and passes the layer on to other nodes. */
+  readonly follower?: NodeId
+}
+
+/** A node that has the image, and the stream on which it has responded. */
+export interface ImageOffer {
+  readonly nodeId: NodeId
+  readonly role: 'manager' | 'worker'
+  readonly stream: MuxStream
+  readonly isByLayer: boolean
+  /** The data that arrived together with the stream's first byte. */
+  readonly head: Uint8Array
+}
+
+/** The delay that a worker may still cause in one download. */
+export interface Patience {
+  readonly clock: Pick<Clock, 'after' | 'steadyMs'>
+  leftMs: number
+}
+
+/**
+ * The maximum total delay of an image download from a worker. The delay includes the time that the
+ * request spends in the worker's queue. It also includes the time that is lost while data arrives
+ * more slowly than `bytesPerMsMin`.
+ */
+export const waitMsMax = 60_000
+const bytesPerMsMin = 4
+const nameTextMax = 512
+export const layersMax = 2_000
+const digestPattern = /^sha256:[a-f0-9]{64}$/
+/**
+ * Use the fastest compression level, because slower compression often could not keep up with the
+ * network between nodes.
+ */
+const compression = { params: { [constants.ZSTD_c_compressionLevel]: 1 } }
+const chunkSize = 128 * 1024
+
+export const readHeader: Reader<ImageHeader> = struct<ImageHeader>('header', {
+  image: text(nameTextMax),
+  layers: layersIn,
+  isByLayer: optional(flag),
+  layer: optional(text(nameTextMax)),
+  offset: optional(count()),
+  follower: optional(id<NodeId>),
+})
+
+/** Compresses the content and writes it to the stream. */
+export async function send(content: AsyncIterable<Uint8Array>, stream: MuxStream): Promise<void> {
+  const packer = createZstdCompress({ ...compression, chunkSize })
+  for await (const bytes of through(content, packer)) await stream.write(bytes)
+}
+
+export function decompressed(content: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {
+  return through(content, createZstdDecompress({ chunkSize }))
+}
+
+async function* through(
+  content: AsyncIterable<Uint8Array>,
+  transform: Transform,
+): AsyncGenerator<Uint8Array> {
+  const source = Readable.from(content, { objectMode: false })
+  source.on('error', (error) => transform.destroy(error))
+  try {
+    yield* source.pipe(transform)
+  } finally {
+    source.destroy()
+    transform.destroy()
+  }
+}
+
+/** Yields `head` and the rest of the stream. The stream is reset if it exhausts the patience. */
+export async function* contentOf(
+  { stream, head }: Pick<ImageOffer, 'stream' | 'head'>,
+  patience: Patience | undefined,
+): AsyncGenerator<Uint8Array, undefined> {
+  if (head.length > 0) yield head
+  const late = new CodedError('timeout', 'the node offered the image but did not send it in time')
+  for (;;) {
+    const sinceMs = patience?.clock.steadyMs() ?? 0
+    const cancel = patience?.clock.after(Math.max(1, patience.leftMs), () => stream.reset(late))
+    const bytes = await stream.read().finally(cancel)
+    if (bytes === undefined) return
+    if (patience !== undefined) {
+      const gainedMs = bytes.length / bytesPerMsMin - (patience.clock.steadyMs() - sinceMs)
+      patience.leftMs = Math.min(waitMsMax, patience.leftMs + gainedMs)
+    }
+    yield bytes
+  }
+}
+
+function layersIn(value: unknown): readonly string[] {
+  if (!Array.isArray(value) || value.length > layersMax) return []
+  return value.filter((each) => typeof each === 'string' && digestPattern.test(each))
+}

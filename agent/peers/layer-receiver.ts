@@ -1,0 +1,250 @@
+// Downloads the layers of an image that this node lacks. See node-images.ts for the protocol.
+//
+// The origin is the node that offered the image. Only the origin supplies the image configuration,
+// which lists the digests of the layers. A layer may therefore come from any node, including a relay
+// to which the origin refers (layer-sender.ts), or from the file of an interrupted transfer.
+
+import { rm } from 'node:fs/promises'
+import { CodedError, hasCode } from '../../core/base/error.ts'
+import type { NodeId } from '../../core/base/id.ts'
+import { parseJson } from '../../core/base/loose-json.ts'
+import type { OnDownload } from '../../core/object/image-download.ts'
+import { formatImage, type ImageReference } from '../../core/spec/image.ts'
+import { withDeadline } from '../../net/base/abort.ts'
+import { count, flag, list, struct, text } from '../../net/wire/check.ts'
+import type { Clock } from '../base/clock.ts'
+import { isDiskFull } from '../containers/disk-reclaimer.ts'
+import { parseImageDocument } from '../containers/images/image-config.ts'
+import { digestOf } from '../containers/images/image-index.ts'
+import { PartialLayer } from '../containers/images/partial-layer.ts'
+import { checkFreeSpace, withSpaceCheck } from '../containers/images/spool.ts'
+import { unexpectedImageError } from '../containers/images/store-images.ts'
+import type { LayerPlace, LocalImages } from '../containers/neighbor-images.ts'
+import {
+  answers,
+  contentOf,
+  decompressed,
+  type ImageOffer,
+  imageKind,
+  type Patience,
+} from './image-streams.ts'
+import type { NodeStreams } from './node-streams.ts'
+
+export interface LayerReceiverOptions {
+  readonly ownId: NodeId
+  readonly streams: Pick<NodeStreams, 'open'>
+  readonly members: () => readonly { readonly id: NodeId }[]
+  readonly images: Pick<LocalImages, 'assemble' | 'checksManifests'>
+  readonly clock: Pick<Clock, 'after' | 'steadyMs'>
+  /** The layers that this node is receiving, by the image's name and the layer's digest. */
+  readonly arriving: Map<string, PartialLayer>
+  readonly image: ImageReference
+  readonly offer: ImageOffer
+  /** Limits the delay that the origin may cause. It is undefined if the origin is a manager. */
+  readonly patience: Patience | undefined
+  readonly onDownload: OnDownload | undefined
+  readonly signal: AbortSignal
+}
+
+/** The limit allows for a configuration of 4 MiB in base64. */
+const descriptionBytesMax = 6 * 1024 * 1024
+/** A smaller layer is not worth a connection to another node. */
+const relayedBytesMin = 2 * 1024 * 1024
+/**
+ * A slow relay must not slow down the nodes behind it. The receiver therefore tries the origin for
+ * `trialMs` after each turn with the relay, and stays there if the origin is more than twice as fast.
+ */
+const turnsMs = { first: 4_000, growth: 4, max: 64_000 }
+const trialMs = 1_000
+
+const readDescription = struct('description', {
+  config: text(descriptionBytesMax),
+  sizes: list(count(), 1_000),
+  hasManifest: flag,
+})
+
+/** Performs one download. */
+export class LayerReceiver {
+  readonly #options: LayerReceiverOptions
+  readonly #name: string
+  /** The missing layers, by their keys in `arriving`. */
+  readonly #layers = new Map<string, PartialLayer>()
+
+  constructor(options: LayerReceiverOptions) {
+    this.#options = options
+    this.#name = formatImage(options.image)
+  }
+
+  /**
+   * Adds the image to this node. Returns false if the origin can only send the image as an archive.
+   * Throws `permission-denied` if a worker offers another image, or the error of the transfer.
+   */
+  async receive(): Promise<boolean> {
+    const { images, image, offer, arriving, signal } = this.#options
+    const description = await this.#describe().catch((error: unknown) => {
+      if (!hasCode(error, 'not-supported')) throw error
+    })
+    if (description === undefined) return false
+    const source = Buffer.from(description.config, 'base64')
+    if (offer.role !== 'manager' && digestOf(source) !== image.digest) {
+      if (description.hasManifest && images.checksManifests) return false
+      throw unexpectedImageError(digestOf(source))
+    }
+    const { diffIds } = parseImageDocument(source.toString('utf8'))
+    const sizeOf = (diffId: string): number => description.sizes[diffIds.indexOf(diffId)] ?? 0
+    let isResumable = false
+    try {
+      await images.assemble(source, {
+        image,
+        signal,
+        download: async (missing, place) => {
+          for (const diffId of missing) this.#register(place, { diffId, sizeBytes: sizeOf(diffId) })
+          const layers = [...this.#layers.values()]
+          for (const layer of layers) await layer.open()
+          for (const layer of layers) await this.#download(layer, place)
+          return new Map(
+            layers.map(({ diffId, path, sizeBytes }) => [
+              diffId,
+              { path, offset: 0, size: sizeBytes },
+            ]),
+          )
+        },
+      })
+      return true
+    } catch (error) {
+      isResumable = !isDiskFull(error)
+      throw error
+    } finally {
+      for (const [key, layer] of this.#layers) {
+        layer.close()
+        if (!isResumable) await rm(layer.path, { force: true }).catch(() => undefined)
+        if (arriving.get(key) === layer) arriving.delete(key)
+      }
+    }
+  }
+
+  async #describe(): Promise<ReturnType<typeof readDescription>> {
+    const { offer, patience } = this.#options
+    await offer.stream.write(Uint8Array.of(answers.layers))
+    return readDescription(parseJson(await readText(contentOf(offer, patience))))
+  }
+
+  #register({ directory }: LayerPlace, layer: Pick<PartialLayer, 'diffId' | 'sizeBytes'>): void {
+    const { arriving } = this.#options
+    const usual = `${directory}/${layer.diffId.slice(7)}.node`
+    // Downloads from a manager and from a worker run concurrently, and must not wait for each other.
+    const isTaken = [...arriving.values()].some(({ path }) => path === usual)
+    const partial = new PartialLayer(isTaken ? `${usual}2` : usual, layer)
+    const key = `${this.#name} ${layer.diffId}`
+    this.#layers.set(key, partial)
+    if (!arriving.has(key)) arriving.set(key, partial)
+  }
+
+  async #download(layer: PartialLayer, place: LayerPlace): Promise<void> {
+    const { offer, signal } = this.#options
+    const origin = offer.nodeId
+    const complete = async (): Promise<void> => {
+      if (layer.missingBytes > 0) await this.#request(layer, { place, from: origin, signal })
+    }
+    const check = (): Promise<number> => checkFreeSpace(place.directory, layer.missingBytes)
+    await (place.reclaimer?.withRoom(layer.missingBytes, check) ?? check())
+    let isMixed = layer.storedBytes > 0
+    if (layer.missingBytes >= relayedBytesMin) {
+      const relay = await this.#request(layer, { place, from: origin, signal, mayFollow: true })
+      isMixed ||= relay !== undefined
+      if (relay !== undefined) await this.#follow(layer, { place, relay })
+    }
+    await complete()
+    if (await layer.verify()) return
+    // The origin is not to blame for the data of a relay or of an earlier transfer.
+    if (isMixed) await complete()
+    if (isMixed && (await layer.verify())) return
+    const text = `the data that node ${origin} sent does not match the digest of layer ${layer.diffId}`
+    throw new CodedError('damaged-data', text)
+  }
+
+  /** Downloads from a relay until the layer is complete, the relay fails or the origin is faster. */
+  async #follow(
+    layer: PartialLayer,
+    { place, relay }: { readonly place: LayerPlace; readonly relay: NodeId },
+  ): Promise<void> {
+    const { offer, clock } = this.#options
+    /** Returns the bytes per millisecond, or undefined if the request ended before the time was up. */
+    const measure = (from: NodeId, timeoutMs: number): Promise<number | undefined> =>
+      withDeadline({ clock, timeoutMs }, async (deadline) => {
+        const startBytes = layer.storedBytes
+        const signal = AbortSignal.any([this.#options.signal, deadline])
+        // A failure that is not the relay's occurs again in the request to the origin that follows.
+        await this.#request(layer, { place, from, signal }).catch(() => undefined)
+        const isGoingOn = deadline.aborted && layer.missingBytes > 0
+        return isGoingOn ? (layer.storedBytes - startBytes) / timeoutMs : undefined
+      })
+    for (let ms = turnsMs.first; ; ms = Math.min(turnsMs.max, ms * turnsMs.growth)) {
+      const relayRate = await measure(relay, ms)
+      if (relayRate === undefined || relayRate === 0) return
+      const originRate = await measure(offer.nodeId, trialMs)
+      if (originRate === undefined || originRate > 2 * relayRate) return
+    }
+  }
+
+  /** Requests the remainder of a layer. Returns the relay if the node responds with a referral. */
+  async #request(
+    layer: PartialLayer,
+    request: {
+      readonly place: LayerPlace
+      readonly from: NodeId
+      readonly signal: AbortSignal
+      readonly mayFollow?: boolean
+    },
+  ): Promise<NodeId | undefined> {
+    const { ownId, streams, members, offer } = this.#options
+    const { place, from, signal, mayFollow } = request
+    const wanted = { image: this.#name, layer: layer.diffId, offset: layer.storedBytes }
+    const header = mayFollow === true ? { ...wanted, follower: ownId } : wanted
+    const stream = await streams.open(from, { kind: imageKind, header, signal })
+    const giveUp = (): void => stream.reset()
+    signal.addEventListener('abort', giveUp, { once: true })
+    try {
+      signal.throwIfAborted()
+      const patience = from === offer.nodeId ? this.#options.patience : undefined
+      const content = contentOf({ stream, head: new Uint8Array(0) }, patience)
+      const first: Uint8Array | undefined = (await content.next()).value
+      const head = first?.subarray(1) ?? new Uint8Array(0)
+      const rest = contentOf({ stream, head }, patience)
+      if (first?.[0] === answers.referral && mayFollow === true) {
+        const named = await readText(rest)
+        return members().find(({ id }) => id === named && id !== ownId)?.id
+      }
+      if (first?.[0] === answers.data) {
+        const data = withSpaceCheck(decompressed(rest), place.directory, place.reclaimer)
+        this.#report(from)
+        await layer.append(data, () => this.#report(from))
+      }
+      if (layer.missingBytes === 0) return undefined
+      throw new CodedError('not-found', `node ${from} did not send all of layer ${layer.diffId}`)
+    } finally {
+      signal.removeEventListener('abort', giveUp)
+      stream.reset()
+    }
+  }
+
+  #report(source: NodeId): void {
+    let [doneBytes, totalBytes] = [0, 0]
+    for (const { storedBytes, sizeBytes } of this.#layers.values()) {
+      doneBytes += Math.min(storedBytes, sizeBytes)
+      totalBytes += sizeBytes
+    }
+    this.#options.onDownload?.({ source, sourceType: 'node', doneBytes, totalBytes })
+  }
+}
+
+async function readText(content: AsyncIterable<Uint8Array>): Promise<string> {
+  let all = ''
+  for await (const bytes of content) {
+    all += Buffer.from(bytes).toString('latin1')
+    if (all.length <= descriptionBytesMax) continue
+    const text = `a node's response exceeds the limit of ${descriptionBytesMax} bytes`
+    throw new CodedError('too-large', text)
+  }
+  return all
+}

@@ -1,0 +1,119 @@
+// Sends single layers of an image, from any offset. See node-images.ts for the protocol.
+//
+// A node that is already sending a layer refers a new requester to the previous requester, which
+// passes the layer on while it arrives. The requesters thus form a chain, in which every link
+// carries the layer once:
+//
+//   node with the image --> first requester --> second requester --> ...
+
+import { CodedError, reasonOf } from '../../core/base/error.ts'
+import type { NodeId } from '../../core/base/id.ts'
+import type { ImageReference } from '../../core/spec/image.ts'
+import type { MemberPeer } from '../../net/cluster/connection.ts'
+import type { MuxStream } from '../../net/wire/mux-stream.ts'
+import { isDiskFull } from '../containers/disk-reclaimer.ts'
+import type { PartialLayer } from '../containers/images/partial-layer.ts'
+import type { ExportedImage, LocalImages } from '../containers/neighbor-images.ts'
+import { answers, type ImageHeader, send } from './image-streams.ts'
+
+export interface LayerSenderOptions {
+  readonly images: Pick<LocalImages, 'has' | 'export'>
+  /** The layers that this node is receiving, by the image's name and the layer's digest. */
+  readonly arriving: ReadonlyMap<string, PartialLayer>
+  /** Runs a transfer as soon as the limits on concurrent transfers allow it. */
+  readonly enqueue: (
+    peer: MemberPeer,
+    work: () => Promise<void>,
+    signal: AbortSignal,
+  ) => Promise<void>
+}
+
+interface LayerRequest {
+  readonly peer: MemberPeer
+  readonly stream: MuxStream
+  readonly header: ImageHeader
+  readonly image: ImageReference
+}
+
+export class LayerSender {
+  readonly #options: LayerSenderOptions
+  /** The last node of each chain whose first node is receiving from this node. */
+  readonly #chains = new Map<string, NodeId>()
+
+  constructor(options: LayerSenderOptions) {
+    this.#options = options
+  }
+
+  /** Offers the image, and describes it if the requester accepts the offer. */
+  async describe({ stream, image }: LayerRequest): Promise<void> {
+    if (!(await this.#options.images.has(image, stream.signal))) return
+    await stream.write(Uint8Array.of(answers.layers))
+    if ((await stream.read()) === undefined) return
+    await this.#withExport(image, stream.signal, async ({ source, layers, hasManifest }) => {
+      const config = Buffer.from(source).toString('base64')
+      const sizes = layers.map(({ archiveBytes }) => archiveBytes)
+      await stream.write(Buffer.from(JSON.stringify({ config, sizes, hasManifest })))
+      stream.end()
+      // The export stays open for the requests for layers, until the requester closes this stream.
+      await stream.closed()
+    })
+  }
+
+  /** Sends the layer that the header names, or refers the requester to another node. */
+  async sendLayer(request: LayerRequest): Promise<void> {
+    const { peer, stream, header } = request
+    const key = `${header.image} ${header.layer}`
+    // A relayed request comes from a node that the other requesters probably cannot reach either.
+    if (header.follower !== peer.nodeId) return await this.#send(request, key)
+    const last = this.#chains.get(key)
+    this.#chains.set(key, peer.nodeId)
+    if (last === undefined) {
+      return await this.#send(request, key).finally(() => this.#chains.delete(key))
+    }
+    if (last === peer.nodeId) return await this.#send(request, key)
+    await stream.write(Buffer.concat([Uint8Array.of(answers.referral), Buffer.from(last)]))
+  }
+
+  async #send({ peer, stream, header, image }: LayerRequest, key: string): Promise<void> {
+    const { arriving, enqueue } = this.#options
+    const { signal } = stream
+    const { offset = 0 } = header
+    const sendContent = async (content: AsyncIterable<Uint8Array>): Promise<void> => {
+      await stream.write(Uint8Array.of(answers.data))
+      await enqueue(peer, () => send(content, stream), signal)
+    }
+    const partial = arriving.get(key)
+    if (partial !== undefined) return await sendContent(partial.follow(offset, signal))
+    await this.#withExport(image, signal, async ({ layers }) => {
+      // The requester's permit covers only the layers of this image.
+      const layer = layers.find(({ diffId }) => diffId === header.layer)
+      if (layer !== undefined) await sendContent(skipped(layer.content(), offset, signal))
+    })
+  }
+
+  async #withExport(
+    image: ImageReference,
+    signal: AbortSignal,
+    use: (exported: ExportedImage) => Promise<void>,
+  ): Promise<void> {
+    const exported = await this.#options.images.export(image, signal).catch((error: unknown) => {
+      // The requester then asks for the whole archive, which needs no space on this node.
+      throw isDiskFull(error) ? new CodedError('not-supported', reasonOf(error)) : error
+    })
+    if (exported === undefined) throw new CodedError('not-found', 'the image has been removed')
+    await use(exported).finally(exported.close)
+  }
+}
+
+async function* skipped(
+  content: AsyncIterable<Uint8Array>,
+  offset: number,
+  signal: AbortSignal,
+): AsyncGenerator<Uint8Array> {
+  let leftBytes = offset
+  for await (const bytes of content) {
+    signal.throwIfAborted()
+    if (bytes.length > leftBytes) yield bytes.subarray(leftBytes)
+    leftBytes = Math.max(0, leftBytes - bytes.length)
+  }
+}
