@@ -8,52 +8,14 @@ import { readHeader } from '../../../agent/peers/image-streams.ts'
 import { createNodeImages, imageKind, type NodeImages } from '../../../agent/peers/node-images.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { parseImage } from '../../../core/spec/image.ts'
-import type { MemberPeer } from '../../../net/cluster/connection.ts'
-import { Mux, muxLimits } from '../../../net/wire/mux.ts'
-import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import { nodeIdOf } from '../../support/cluster-keys.ts'
-import { type MemoryLink, manualClock, memoryLinks } from '../../support/memory-net.ts'
+import { manualClock } from '../../support/memory-net.ts'
 import { waitFor } from '../../support/wait.ts'
+import { connect, type Handle, serve } from './image-links.ts'
 
 const [asker, bad, good] = [1, 2, 3].map(nodeIdOf) as [NodeId, NodeId, NodeId]
 const image = parseImage(`web@sha256:${'a'.repeat(64)}`) ?? { domain: '', path: '' }
 const { signal } = new AbortController()
-
-function makeMux(link: MemoryLink, isDialer: boolean, onStream: (stream: MuxStream) => void): Mux {
-  const mux = new Mux({
-    link,
-    isDialer,
-    timers: manualClock(),
-    hello: { versionMin: 1, versionMax: 1, agentVersion: 'test', features: [], ...muxLimits },
-    handlers: {
-      onMessage: () => {},
-      onRequest: async () => null,
-      onStream,
-      onOpen: () => {},
-      onLeave: () => {},
-      onClose: () => {},
-      onFault: (error) => t.fail(String(error)),
-    },
-  })
-  mux.start()
-  return mux
-}
-
-type Handle = (peer: MemberPeer, stream: MuxStream) => Promise<void>
-
-/** Returns a connection from a node to a peer that handles its streams with `handle`. */
-async function connect(from: NodeId, handle: Handle): Promise<Mux> {
-  const links = memoryLinks()
-  const peer = { nodeId: from, role: 'worker' } as MemberPeer
-  makeMux(links[0], false, (stream) => void handle(peer, stream).catch(() => stream.reset()))
-  const mux = makeMux(links[1], true, () => {})
-  const moving = setInterval(() => {
-    for (const link of links) link.deliver()
-  }, 0)
-  t.teardown(() => clearInterval(moving))
-  await mux.opened()
-  return mux
-}
 
 function makeNode(
   ownId: NodeId,
@@ -80,11 +42,6 @@ function makeNode(
       },
     },
   })
-}
-
-const serve = ({ handlers }: NodeImages): Handle => {
-  const row = handlers.streams[imageKind]
-  return async (peer, stream) => await row?.handle(peer, stream)
 }
 
 t.test(
