@@ -180,6 +180,7 @@ export class ClusterNode {
       leaderClient: () => this.#manager?.leaderClient,
       executor: () => this.#worker,
       ingress: () => this.ingress,
+      listenPort: () => this.#ownAddresses.listenPort,
     })
     this.usage = this.#createUsage()
     const machine = (): MachineState => this.#ownAddresses.withFindings(options.machine())

@@ -48,6 +48,8 @@ export interface PeerServicesOptions {
   /** `executor` and `ingress` are functions because the worker that owns them is created later. */
   readonly executor: () => Pick<Executor, 'logs'>
   readonly ingress: () => Ingress
+  /** Returns the port on which this node accepts other nodes. */
+  readonly listenPort: () => number | undefined
   /** The images stored on this machine. */
   readonly images: LocalImages
   /** The agent's API socket. */
@@ -85,6 +87,7 @@ export class PeerServices {
       streams: this.streams,
       permits: this.#permits,
       images: options.images,
+      listenPort: options.listenPort,
       members: () => trust.table()?.rows ?? [],
       clock,
       log,

@@ -23,6 +23,8 @@ export interface ImageHeader {
   readonly offset?: number
   /** The requester, if it accepts a referral and passes the layer on to other nodes. */
   readonly follower?: NodeId
+  /** The port on which the follower accepts other nodes. */
+  readonly port?: number
 }
 
 /** A node that has the image, and the stream on which it has responded. */
@@ -65,6 +67,7 @@ export const readHeader: Reader<ImageHeader> = struct<ImageHeader>('header', {
   layer: optional(text(nameTextMax)),
   offset: optional(count()),
   follower: optional(id<NodeId>),
+  port: optional(count(1, 65_535)),
 })
 
 /** Compresses the content and writes it to the stream. */

@@ -5,12 +5,15 @@
 // to which the origin refers (layer-sender.ts), or from the file of an interrupted transfer.
 
 import { rm } from 'node:fs/promises'
+import { parseNodeAddress } from '../../core/base/address.ts'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import { parseJson } from '../../core/base/loose-json.ts'
 import type { OnDownload } from '../../core/object/image-download.ts'
 import { formatImage, type ImageReference } from '../../core/spec/image.ts'
 import { withDeadline } from '../../net/base/abort.ts'
+import type { Address } from '../../net/cluster/tcp.ts'
 import { count, flag, list, struct, text } from '../../net/wire/check.ts'
 import type { Clock } from '../base/clock.ts'
 import { isDiskFull } from '../containers/disk-reclaimer.ts'
@@ -35,6 +38,7 @@ export interface LayerReceiverOptions {
   readonly streams: Pick<NodeStreams, 'open'>
   readonly members: () => readonly { readonly id: NodeId }[]
   readonly images: Pick<LocalImages, 'assemble' | 'checksManifests'>
+  readonly listenPort: () => number | undefined
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
   /** The layers that this node is receiving, by the image's name and the layer's digest. */
   readonly arriving: Map<string, PartialLayer>
@@ -44,6 +48,12 @@ export interface LayerReceiverOptions {
   readonly patience: Patience | undefined
   readonly onDownload: OnDownload | undefined
   readonly signal: AbortSignal
+}
+
+/** A node to request a layer from. Only a relay has an address. */
+interface Source {
+  readonly nodeId: NodeId
+  readonly address?: Address
 }
 
 /** The limit allows for a configuration of 4 MiB in base64. */
@@ -69,6 +79,8 @@ export class LayerReceiver {
   readonly #name: string
   /** The missing layers, by their keys in `arriving`. */
   readonly #layers = new Map<string, PartialLayer>()
+  /** Becomes false if a relay cannot be dialed, because the next attempt would waste time as well. */
+  #canDialRelays = true
 
   constructor(options: LayerReceiverOptions) {
     this.#options = options
@@ -142,14 +154,14 @@ export class LayerReceiver {
 
   async #download(layer: PartialLayer, place: LayerPlace): Promise<void> {
     const { offer, signal } = this.#options
-    const origin = offer.nodeId
+    const origin = { nodeId: offer.nodeId }
     const complete = async (): Promise<void> => {
       if (layer.missingBytes > 0) await this.#request(layer, { place, from: origin, signal })
     }
     const check = (): Promise<number> => checkFreeSpace(place.directory, layer.missingBytes)
     await (place.reclaimer?.withRoom(layer.missingBytes, check) ?? check())
     let isMixed = layer.storedBytes > 0
-    if (layer.missingBytes >= relayedBytesMin) {
+    if (layer.missingBytes >= relayedBytesMin && this.#canDialRelays) {
       const relay = await this.#request(layer, { place, from: origin, signal, mayFollow: true })
       isMixed ||= relay !== undefined
       if (relay !== undefined) await this.#follow(layer, { place, relay })
@@ -159,18 +171,18 @@ export class LayerReceiver {
     // The origin is not to blame for the data of a relay or of an earlier transfer.
     if (isMixed) await complete()
     if (isMixed && (await layer.verify())) return
-    const text = `the data that node ${origin} sent does not match the digest of layer ${layer.diffId}`
+    const text = `the data that node ${origin.nodeId} sent does not match the digest of layer ${layer.diffId}`
     throw new CodedError('damaged-data', text)
   }
 
   /** Downloads from a relay until the layer is complete, the relay fails or the origin is faster. */
   async #follow(
     layer: PartialLayer,
-    { place, relay }: { readonly place: LayerPlace; readonly relay: NodeId },
+    { place, relay }: { readonly place: LayerPlace; readonly relay: Source },
   ): Promise<void> {
     const { offer, clock } = this.#options
     /** Returns the bytes per millisecond, or undefined if the request ended before the time was up. */
-    const measure = (from: NodeId, timeoutMs: number): Promise<number | undefined> =>
+    const measure = (from: Source, timeoutMs: number): Promise<number | undefined> =>
       withDeadline({ clock, timeoutMs }, async (deadline) => {
         const startBytes = layer.storedBytes
         const signal = AbortSignal.any([this.#options.signal, deadline])
@@ -182,7 +194,7 @@ export class LayerReceiver {
     for (let ms = turnsMs.first; ; ms = Math.min(turnsMs.max, ms * turnsMs.growth)) {
       const relayRate = await measure(relay, ms)
       if (relayRate === undefined || relayRate === 0) return
-      const originRate = await measure(offer.nodeId, trialMs)
+      const originRate = await measure({ nodeId: offer.nodeId }, trialMs)
       if (originRate === undefined || originRate > 2 * relayRate) return
     }
   }
@@ -192,16 +204,25 @@ export class LayerReceiver {
     layer: PartialLayer,
     request: {
       readonly place: LayerPlace
-      readonly from: NodeId
+      readonly from: Source
       readonly signal: AbortSignal
       readonly mayFollow?: boolean
     },
-  ): Promise<NodeId | undefined> {
-    const { ownId, streams, members, offer } = this.#options
-    const { place, from, signal, mayFollow } = request
+  ): Promise<Source | undefined> {
+    const { ownId, streams, members, listenPort, offer } = this.#options
+    const { place, signal, mayFollow } = request
+    const { nodeId: from, address: directAddress } = request.from
     const wanted = { image: this.#name, layer: layer.diffId, offset: layer.storedBytes }
-    const header = mayFollow === true ? { ...wanted, follower: ownId } : wanted
-    const stream = await streams.open(from, { kind: imageKind, header, signal })
+    const header =
+      mayFollow === true
+        ? { ...wanted, follower: ownId, ...defined({ port: listenPort() }) }
+        : wanted
+    const stream = await streams
+      .open(from, { kind: imageKind, header, signal, ...defined({ directAddress }) })
+      .catch((error: unknown) => {
+        if (directAddress !== undefined) this.#canDialRelays = false
+        throw error
+      })
     const giveUp = (): void => stream.reset()
     signal.addEventListener('abort', giveUp, { once: true })
     try {
@@ -212,8 +233,10 @@ export class LayerReceiver {
       const head = first?.subarray(1) ?? new Uint8Array(0)
       const rest = contentOf({ stream, head }, patience)
       if (first?.[0] === answers.referral && mayFollow === true) {
-        const named = await readText(rest)
-        return members().find(({ id }) => id === named && id !== ownId)?.id
+        const [named, hostPort = ''] = (await readText(rest)).split(' ')
+        const nodeId = members().find(({ id }) => id === named && id !== ownId)?.id
+        const address = parseNodeAddress(hostPort)
+        return nodeId === undefined || address === undefined ? undefined : { nodeId, address }
       }
       if (first?.[0] === answers.data) {
         const data = withSpaceCheck(decompressed(rest), place.directory, place.reclaimer)

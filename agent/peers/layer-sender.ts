@@ -7,9 +7,9 @@
 //   node with the image --> first requester --> second requester --> ...
 
 import { CodedError, reasonOf } from '../../core/base/error.ts'
-import type { NodeId } from '../../core/base/id.ts'
 import type { ImageReference } from '../../core/spec/image.ts'
 import type { MemberPeer } from '../../net/cluster/connection.ts'
+import { formatAddress } from '../../net/cluster/tcp.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import { isDiskFull } from '../containers/disk-reclaimer.ts'
 import type { PartialLayer } from '../containers/images/partial-layer.ts'
@@ -37,8 +37,8 @@ interface LayerRequest {
 
 export class LayerSender {
   readonly #options: LayerSenderOptions
-  /** The last node of each chain whose first node is receiving from this node. */
-  readonly #chains = new Map<string, NodeId>()
+  /** The ID and address of the last node of each chain whose first node this node is serving. */
+  readonly #chains = new Map<string, string>()
 
   constructor(options: LayerSenderOptions) {
     this.#options = options
@@ -63,14 +63,16 @@ export class LayerSender {
   async sendLayer(request: LayerRequest): Promise<void> {
     const { peer, stream, header } = request
     const key = `${header.image} ${header.layer}`
-    // A relayed request comes from a node that the other requesters probably cannot reach either.
-    if (header.follower !== peer.nodeId) return await this.#send(request, key)
+    const { follower, port } = header
+    // If a manager has relayed the request, the requester's address is unknown.
+    if (follower !== peer.nodeId || port === undefined) return await this.#send(request, key)
     const last = this.#chains.get(key)
-    this.#chains.set(key, peer.nodeId)
+    const own = `${follower} ${formatAddress({ host: peer.host, port })}`
+    this.#chains.set(key, own)
     if (last === undefined) {
       return await this.#send(request, key).finally(() => this.#chains.delete(key))
     }
-    if (last === peer.nodeId) return await this.#send(request, key)
+    if (last === own) return await this.#send(request, key)
     await stream.write(Buffer.concat([Uint8Array.of(answers.referral), Buffer.from(last)]))
   }
 

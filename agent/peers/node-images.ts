@@ -8,7 +8,7 @@
 //             <-- configuration, layer sizes -      (stays open until the download has ended)
 //
 //   requester -- image, layer, offset -------> node
-//             <-- 1 | zstd-compressed data ---      or: 3 | ID of the node to ask instead
+//             <-- 1 | zstd-compressed data ---      or: 3 | ID and address of a relay
 //
 // Released agents neither send nor read `isByLayer`. They transfer a `docker save` archive without
 // the layers that the requester already has:
@@ -71,6 +71,7 @@ export interface NodeImagesOptions {
   readonly streams: Pick<NodeStreams, 'open'>
   readonly members: () => readonly { readonly id: NodeId; readonly role: 'manager' | 'worker' }[]
   readonly images: LocalImages
+  readonly listenPort: () => number | undefined
   readonly permits: Pick<ImagePermits, 'mayHave'>
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
   readonly log: Log

@@ -22,7 +22,10 @@ import { answerGatewaySearch, findGateway } from './gateway.ts'
 
 export interface NodeStreamsOptions {
   readonly ownId: NodeId
-  readonly peers: Pick<Peers, 'request' | 'openStream' | 'peer' | 'isStreamable' | 'setAddresses'>
+  readonly peers: Pick<
+    Peers,
+    'request' | 'openStream' | 'peer' | 'isStreamable' | 'setAddresses' | 'setFoundAddress'
+  >
   readonly managers: () => readonly NodeId[]
   readonly isManager: () => boolean
   readonly clock: Pick<Clock, 'steadyMs'>
@@ -32,6 +35,10 @@ export interface NodeStreamsOptions {
 export interface StreamRequest {
   readonly kind: string
   readonly header: unknown
+  /**
+   * An address to dial if this node knows none. The stream is then never relayed through a manager.
+   */
+  readonly directAddress?: Address
   readonly signal: AbortSignal
 }
 
@@ -135,6 +142,8 @@ class StreamOpener {
 
   async open(nodeId: NodeId, request: StreamRequest): Promise<MuxStream> {
     const { peers, clock } = this.#options
+    if (request.directAddress !== undefined)
+      return this.#openAt(nodeId, request.directAddress, request)
     const isIndirect = (this.#indirectUntilMs.get(nodeId) ?? 0) > clock.steadyMs()
     if (isIndirect && peers.peer(nodeId) === undefined) return this.#openRelayed(nodeId, request)
     try {
@@ -154,6 +163,22 @@ class StreamOpener {
     const { peers } = this.#options
     const isHere = peers.peer(nodeId) !== undefined || peers.isStreamable(nodeId)
     return isHere ? this.#openDirect(nodeId, request) : this.#openRelayed(nodeId, request)
+  }
+
+  /** The address is forgotten afterwards, because later streams must not wait for a wrong address. */
+  async #openAt(
+    nodeId: NodeId,
+    address: Address,
+    { kind, header, signal }: StreamRequest,
+  ): Promise<MuxStream> {
+    const { peers } = this.#options
+    const isUnknown = !peers.isStreamable(nodeId)
+    if (isUnknown) peers.setFoundAddress(nodeId, address)
+    try {
+      return await peers.openStream(nodeId, kind, header, { signal })
+    } finally {
+      if (isUnknown) peers.setFoundAddress(nodeId, undefined)
+    }
   }
 
   /** Opens a stream to a node that is connected to this node or can be dialed. */

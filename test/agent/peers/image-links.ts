@@ -34,7 +34,7 @@ export type Handle = (peer: MemberPeer, stream: MuxStream) => Promise<void>
 /** Returns a connection from a node to a peer that handles its streams with `handle`. */
 export async function connect(from: NodeId, handle: Handle): Promise<Mux> {
   const links = memoryLinks()
-  const peer = { nodeId: from, role: 'worker' } as MemberPeer
+  const peer = { nodeId: from, role: 'worker', host: '127.0.0.1' } as MemberPeer
   makeMux(
     links[0],
     false,

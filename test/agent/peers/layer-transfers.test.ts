@@ -52,6 +52,7 @@ function makeCluster(t: Test) {
       ownId: id,
       clock,
       log: () => {},
+      listenPort: () => 2377,
       permits: { mayHave: async () => true },
       members: () => [...handles.keys()].map((each) => ({ id: each, role: 'worker' })),
       images: { has: async () => false, layers: () => [], assemble, ...images } as LocalImages,

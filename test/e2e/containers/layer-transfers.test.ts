@@ -3,10 +3,12 @@
 //   n1   manager with the built-in runtime     n3   worker with Docker's classic image store
 //   n2   worker with the built-in runtime      n4   worker with Docker's containerd image store
 
+import { statSync } from 'node:fs'
 import t from 'tap'
 import { engineRoot } from '../../../scripts/lab/engines.ts'
 import { startAgent } from '../../support/agent.ts'
 import { startEngine } from '../../support/engine.ts'
+import { digestOf } from '../../support/images/image-store.ts'
 import { awaitRunning, loadLayers, randomLayer, trafficOf } from '../../support/images/transfers.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -46,17 +48,34 @@ await t.test('each kind of node receives a layer that two images share once', as
   }
 })
 
-await t.test('a transfer resumes within a layer after the agent was killed', async (t) => {
+await t.test('workers pass a layer on to each other', async (t) => {
   await loadLayers(manager, 'localhost/three:1', [randomLayer(layerBytes)])
+  manager.host.throttle({ rate: '24mbit', loss: 0 })
+  const sentByWorkers = async (): Promise<number> =>
+    (await Promise.all(workers.map(({ host }) => trafficOf(host)))).reduce(
+      (sum, { sent }) => sum + sent,
+      0,
+    )
+  const before = await sentByWorkers()
+  await create('three', 'node.role==worker')
+  await awaitRunning(manager, 'three', workers.length)
+  const sent = (await sentByWorkers()) - before
+  t.ok(sent > layerBytes / 4, `the workers have sent ${sent} bytes`)
+})
+
+await t.test('a transfer resumes within a layer after the agent was killed', async (t) => {
+  const layer = randomLayer(layerBytes)
+  await loadLayers(manager, 'localhost/four:1', [layer])
   const [agent] = workers
-  const { received: before } = await trafficOf(agent.host)
-  const received = async (): Promise<number> => (await trafficOf(agent.host)).received - before
-  agent.host.throttle({ rate: '16mbit', loss: 0 })
-  await create('three', `node.hostname==${agent.host.name}`)
-  const half = { what: 'half of the layer', timeoutMs: 120_000 }
-  await waitFor(half, async () => (await received()) > 0.6 * layerBytes)
-  await agent.restart('kill')
-  await awaitRunning(manager, 'three', 1)
-  const total = await received()
-  t.ok(total < 1.5 * layerBytes, `the node has received ${total} bytes`)
+  const path = `${agent.stateDirectory}/runtime/images/partial/${digestOf(layer).slice(7)}.node`
+  await create('four', `node.hostname==${agent.host.name}`)
+  await waitFor({ what: 'half of the layer', timeoutMs: 120_000 }, () => {
+    return (statSync(path, { throwIfNoEntry: false })?.size ?? 0) > layerBytes / 2
+  })
+  await agent.kill()
+  const before = await trafficOf(agent.host)
+  await agent.start()
+  await awaitRunning(manager, 'four', 1)
+  const total = (await trafficOf(agent.host)).received - before.received
+  t.ok(total < 0.8 * layerBytes, `the node has received ${total} more bytes`)
 })
