@@ -66,6 +66,8 @@ const relayedBytesMin = 2 * 1024 * 1024
  */
 const turnsMs = { first: 4_000, growth: 4, max: 64_000 }
 const trialMs = 1_000
+/** A trial slows down the whole chain, so it is omitted if the relay will finish within this time. */
+const trialWorthMs = 15_000
 
 const readDescription = struct('description', {
   config: text(descriptionBytesMax),
@@ -193,7 +195,8 @@ export class LayerReceiver {
       })
     for (let ms = turnsMs.first; ; ms = Math.min(turnsMs.max, ms * turnsMs.growth)) {
       const relayRate = await measure(relay, ms)
-      if (relayRate === undefined || relayRate === 0) return
+      if (relayRate === undefined || !this.#canDialRelays) return
+      if (layer.missingBytes < relayRate * trialWorthMs) continue
       const originRate = await measure({ nodeId: offer.nodeId }, trialMs)
       if (originRate === undefined || originRate > 2 * relayRate) return
     }

@@ -137,7 +137,11 @@ t.test('a node leaves a slow relay and gets the remainder from the origin', asyn
   const second = add()
   const brought = second.bring()
   await until('data from the relay', () => second.doneBytes() > 0)
-  second.clock.advance(4_000)
+  const turning = setInterval(
+    () => requests.at(-1)?.to === origin.id || second.clock.advance(4_000),
+    10,
+  )
+  t.teardown(() => clearInterval(turning))
   t.ok(await brought)
   t.equal(requests.at(-1)?.to, origin.id)
   t.ok(Number(requests.at(-1)?.offset) > 0)

@@ -6,6 +6,7 @@
 import { statSync } from 'node:fs'
 import t from 'tap'
 import { engineRoot } from '../../../scripts/lab/engines.ts'
+import { run } from '../../../scripts/process.ts'
 import { startAgent } from '../../support/agent.ts'
 import { startEngine } from '../../support/engine.ts'
 import { digestOf } from '../../support/images/image-store.ts'
@@ -48,19 +49,31 @@ await t.test('each kind of node receives a layer that two images share once', as
   }
 })
 
-await t.test('workers pass a layer on to each other', async (t) => {
+await t.test('workers pass a layer on without the help of the manager', async (t) => {
   await loadLayers(manager, 'localhost/three:1', [randomLayer(layerBytes)])
-  manager.host.throttle({ rate: '24mbit', loss: 0 })
-  const sentByWorkers = async (): Promise<number> =>
-    (await Promise.all(workers.map(({ host }) => trafficOf(host)))).reduce(
-      (sum, { sent }) => sum + sent,
-      0,
-    )
-  const before = await sentByWorkers()
+  manager.host.throttle({ rate: '2mbit', loss: 0 })
   await create('three', 'node.role==worker')
+  const sockets = [
+    'ss',
+    '--tcp',
+    '--numeric',
+    '--info',
+    'dport',
+    ':2377',
+    'and',
+    'not',
+    'dst',
+    manager.host.address,
+  ]
+  await waitFor({ what: '100 kB from another worker', timeoutMs: 120_000 }, async () => {
+    const lists = await Promise.all(
+      workers.map(({ host }) => run('nsenter', [`--net=/run/netns/${host.namespace}`, ...sockets])),
+    )
+    return lists.some(({ stdout }) => /bytes_received:\d{6}/.test(stdout))
+  })
+  manager.host.throttle({ rate: '1gbit', loss: 0 })
   await awaitRunning(manager, 'three', workers.length)
-  const sent = (await sentByWorkers()) - before
-  t.ok(sent > layerBytes / 4, `the workers have sent ${sent} bytes`)
+  for (const agent of workers) t.notMatch(agent.log(), 'image.not-from-node')
 })
 
 await t.test('a transfer resumes within a layer after the agent was killed', async (t) => {
@@ -68,11 +81,13 @@ await t.test('a transfer resumes within a layer after the agent was killed', asy
   await loadLayers(manager, 'localhost/four:1', [layer])
   const [agent] = workers
   const path = `${agent.stateDirectory}/runtime/images/partial/${digestOf(layer).slice(7)}.node`
+  manager.host.throttle({ rate: '8mbit', loss: 0 })
   await create('four', `node.hostname==${agent.host.name}`)
   await waitFor({ what: 'half of the layer', timeoutMs: 120_000 }, () => {
     return (statSync(path, { throwIfNoEntry: false })?.size ?? 0) > layerBytes / 2
   })
   await agent.kill()
+  manager.host.throttle({ rate: '1gbit', loss: 0 })
   const before = await trafficOf(agent.host)
   await agent.start()
   await awaitRunning(manager, 'four', 1)
