@@ -282,8 +282,8 @@ class ImageFetcher {
         const download = { arriving: this.#arriving, image, offer, patience, onDownload, signal }
         return await new LayerReceiver({ ...this.#options, ...download }).receive()
       }
-      const onBytes = (doneBytes: number): void =>
-        onDownload?.({ source: nodeId, sourceType: 'node', doneBytes })
+      const onBytes: OnBytes = (count) =>
+        onDownload?.({ source: nodeId, sourceType: 'node', ...count })
       await images.take(counted(contentOf(offer, patience), onBytes), { image, isTrusted, signal })
       return true
     } finally {
@@ -385,17 +385,21 @@ function unreadable(error: unknown, ownId: NodeId): unknown {
   return new CodedError('unavailable', text, { cause: error })
 }
 
+type OnBytes = (count: { readonly doneBytes: number; readonly totalBytes?: number }) => void
+
+/** Counts the bytes of an archive, whose size is known only at its end. */
 async function* counted(
   content: AsyncIterable<Uint8Array>,
-  onBytes: (doneBytes: number) => void,
+  onBytes: OnBytes,
 ): AsyncGenerator<Uint8Array> {
   let doneBytes = 0
-  onBytes(doneBytes)
+  onBytes({ doneBytes })
   for await (const bytes of content) {
     doneBytes += bytes.length
-    onBytes(doneBytes)
+    onBytes({ doneBytes })
     yield bytes
   }
+  onBytes({ doneBytes, totalBytes: doneBytes })
 }
 
 /** Rotates a list, so that requesters do not all ask the same node first. */

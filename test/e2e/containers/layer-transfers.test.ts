@@ -6,7 +6,6 @@
 import { statSync } from 'node:fs'
 import t from 'tap'
 import { engineRoot } from '../../../scripts/lab/engines.ts'
-import { run } from '../../../scripts/process.ts'
 import { startAgent } from '../../support/agent.ts'
 import { startEngine } from '../../support/engine.ts'
 import { digestOf } from '../../support/images/image-store.ts'
@@ -66,9 +65,7 @@ await t.test('workers pass a layer on without the help of the manager', async (t
     manager.host.address,
   ]
   await waitFor({ what: '100 kB from another worker', timeoutMs: 120_000 }, async () => {
-    const lists = await Promise.all(
-      workers.map(({ host }) => run('nsenter', [`--net=/run/netns/${host.namespace}`, ...sockets])),
-    )
+    const lists = await Promise.all(workers.map(({ host }) => host.run(sockets)))
     return lists.some(({ stdout }) => /bytes_received:\d{6}/.test(stdout))
   })
   manager.host.throttle({ rate: '1gbit', loss: 0 })
