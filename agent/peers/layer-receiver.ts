@@ -130,8 +130,8 @@ export class LayerReceiver {
       throw error
     } finally {
       for (const [key, layer] of this.#layers) {
-        layer.close()
         if (!isResumable) await rm(layer.path, { force: true }).catch(() => undefined)
+        layer.close()
         if (arriving.get(key) === layer) arriving.delete(key)
       }
     }
@@ -145,10 +145,7 @@ export class LayerReceiver {
 
   #register({ directory }: LayerPlace, layer: Pick<PartialLayer, 'diffId' | 'sizeBytes'>): void {
     const { arriving } = this.#options
-    const usual = `${directory}/${layer.diffId.slice(7)}.node`
-    // Downloads from a manager and from a worker run concurrently, and must not wait for each other.
-    const isTaken = [...arriving.values()].some(({ path }) => path === usual)
-    const partial = new PartialLayer(isTaken ? `${usual}2` : usual, layer)
+    const partial = new PartialLayer(directory, layer)
     const key = `${this.#name} ${layer.diffId}`
     this.#layers.set(key, partial)
     if (!arriving.has(key)) arriving.set(key, partial)

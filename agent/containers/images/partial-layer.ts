@@ -11,6 +11,9 @@ const chunkBytes = 256 * 1024
 /** A partial layer is removed when nothing has been written to it for this long. */
 export const partialKeptMs = 24 * 3_600_000
 
+/** The files of the transfers in progress. A finished layer may wait there for hours for the others. */
+const pathsInUse = new Set<string>()
+
 export class PartialLayer {
   readonly path: string
   readonly diffId: string
@@ -20,8 +23,11 @@ export class PartialLayer {
   #isClosed = false
   #change = Promise.withResolvers<void>()
 
-  constructor(path: string, layer: { readonly diffId: string; readonly sizeBytes: number }) {
-    this.path = path
+  constructor(directory: string, layer: { readonly diffId: string; readonly sizeBytes: number }) {
+    const usual = `${directory}/${layer.diffId.slice(7)}.node`
+    // Downloads from a manager and from a worker run concurrently, and must not wait for each other.
+    this.path = pathsInUse.has(usual) ? `${usual}2` : usual
+    pathsInUse.add(this.path)
     this.diffId = layer.diffId
     this.sizeBytes = layer.sizeBytes
   }
@@ -98,6 +104,7 @@ export class PartialLayer {
 
   /** Notifies the followers that no more data will arrive. The file is kept. */
   close(): void {
+    pathsInUse.delete(this.path)
     this.#isClosed = true
     this.#change.resolve()
   }
@@ -111,7 +118,7 @@ export class PartialLayer {
 }
 
 /**
- * Removes the files in a directory of partial layers that were last written before `beforeMs`, and
+ * Removes the unused files in a directory of partial layers that were last written before `beforeMs`, and
  * reports whether there were any.
  */
 export async function removeOldPartials(directory: string, beforeMs: number): Promise<boolean> {
@@ -119,6 +126,7 @@ export async function removeOldPartials(directory: string, beforeMs: number): Pr
   for (const name of await readdir(directory).catch(() => [])) {
     const found = await stat(`${directory}/${name}`).catch(() => undefined)
     if (found === undefined || found.mtimeMs >= beforeMs) continue
+    if (pathsInUse.has(`${directory}/${name}`)) continue
     await rm(`${directory}/${name}`, { force: true, recursive: true })
     hasRemoved = true
   }

@@ -3,7 +3,7 @@
 import { randomBytes } from 'node:crypto'
 import { readdirSync, readFileSync, statSync, utimesSync, writeFileSync } from 'node:fs'
 import t, { type Test } from 'tap'
-import { removeOldPartials } from '../../../agent/containers/images/partial-layer.ts'
+import { PartialLayer, removeOldPartials } from '../../../agent/containers/images/partial-layer.ts'
 import type { LocalImages } from '../../../agent/containers/neighbor-images.ts'
 import { answers, readHeader, send } from '../../../agent/peers/image-streams.ts'
 import { createNodeImages, imageKind } from '../../../agent/peers/node-images.ts'
@@ -230,4 +230,13 @@ t.test('only partial layers that have not been written for a while are removed',
   t.ok(await removeOldPartials(directory, 2_000_000))
   t.notOk(await removeOldPartials(directory, 2_000_000))
   t.same(readdirSync(directory), ['new'])
+})
+
+t.test('the partial layer of a transfer in progress is not removed', async (t) => {
+  const directory = scratchDirectory(t)
+  const partial = new PartialLayer(directory, { diffId, sizeBytes: layer.length })
+  await partial.open()
+  t.notOk(await removeOldPartials(directory, Infinity))
+  partial.close()
+  t.ok(await removeOldPartials(directory, Infinity))
 })
