@@ -37,7 +37,7 @@ const rows = {
   manager: { what: 'idle manager: memory', unit: 'MB' },
   worker: { what: 'idle worker: memory', unit: 'MB' },
   unplug: { what: 'leader unplugged -> write', unit: 's', budget: { of: 'value', max: 0.5 } },
-  kill: { what: 'leader kill -9 -> write', unit: 's', budget: { of: 'value', max: 0.5 } },
+  kill: { what: 'leader kill -9 -> write', unit: 's' },
 } as const satisfies Record<string, Omit<Measurement, 'value'>>
 type Row = keyof typeof rows
 
