@@ -180,7 +180,7 @@ async function startParts(
   apiServer.resolve(server)
   await socketMounts.repair()
   metrics?.serve(() => scrapeCluster(backend))
-  const stopTrimming = startTrimming({ clock })
+  const stopTrimming = startTrimming({ clock, quorumRole: () => local.node?.quorumRole ?? 'none' })
   const stopRepairLoop = startRepairLoop({
     clock,
     log,

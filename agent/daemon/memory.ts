@@ -34,6 +34,8 @@ export interface Trimmed {
 
 export interface TrimOptions {
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
+  /** Returns the node's role among several managers. A worker or a single manager has none. */
+  readonly quorumRole: () => keyof typeof releaseMsMax
   /** Returns the CPU time used by this process so far. The default is `ownCpuMs`. */
   readonly cpuUsedMs?: () => number
   /** Returns the size of the main thread's heap, including its free space. */
@@ -60,11 +62,12 @@ const workCpuMs = 3_000
 /** An agent that is not idle is paused for a release only if its heap has grown by this factor. */
 const heapGrowthMin = 1.5
 /**
- * The heap is shrunk only if an ordinary release took less time than this. Otherwise the machine is
- * slow or overloaded, or the heap is large, and the longer pause could cause an election. V8 then
- * shrinks the heap incrementally, which takes minutes and frees less.
+ * The heap is shrunk only if an ordinary release took less time than this, because shrinking pauses
+ * the agent for about twice as long. A silent leader is replaced after 400 ms, a leader steps down
+ * if its followers are silent, and any other node is marked as down only after 3 s. On a slower
+ * machine, V8 shrinks the heap incrementally, which takes minutes and frees less.
  */
-const releaseMsMax = 120
+const releaseMsMax = { leader: 80, follower: 250, none: 400 } as const
 /** The agent handles heartbeats and requests for this long between the two collections. */
 const shrinkDelayMs = 500
 
@@ -112,7 +115,7 @@ export function startTrimming(options: TrimOptions): () => void {
     if (!isDue) return
     const startMs = clock.steadyMs()
     giveBack('major')
-    const isSlow = clock.steadyMs() - startMs >= releaseMsMax
+    const isSlow = clock.steadyMs() - startMs >= releaseMsMax[options.quorumRole()]
     // The first release after a burst can be slow because of the amount of garbage alone.
     isRetry = isSlow && !isRetry
     if (!isRetry) noteRelease()

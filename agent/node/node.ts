@@ -318,6 +318,13 @@ export class ClusterNode {
     return this.#manager !== undefined
   }
 
+  /** The node's role among several managers. A worker or a single manager has none. */
+  get quorumRole(): 'leader' | 'follower' | 'none' {
+    const raft = this.#manager?.machine.raft
+    if (raft === undefined || raft.membership.members.length === 1) return 'none'
+    return raft.role === 'leader' ? 'leader' : 'follower'
+  }
+
   /** The unlock key, if this node is an unlocked manager with autolock. */
   get unlockKey(): Uint8Array | undefined {
     return this.#managerKeys?.unlockKey

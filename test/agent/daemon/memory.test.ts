@@ -43,20 +43,21 @@ t.test('a mapping without an Anonymous line is an error', async (t) => {
  */
 function intervalsTrimmed(
   cpuMsOfIntervals: readonly number[],
-  { collection = 'shrinking', slowCount = 0, heapBytesPerMs = 10_000 } = {},
+  { collection = 'shrinking', slowCount = 0, heapBytesPerMs = 10_000, isLeader = true } = {},
 ): number[] {
   const trimmed: number[] = []
   const clock = manualClock()
   let [cpuMs, pausedMs, heapBytes, interval, count] = [300, 0, 20e6, 0, 0]
   startTrimming({
     clock: { after: clock.after, steadyMs: () => pausedMs },
+    quorumRole: () => (isLeader ? 'leader' : 'none'),
     cpuUsedMs: () => cpuMs,
     heapBytes: () => heapBytes,
     giveBack: (type) => {
       if (type === collection) trimmed.push(interval)
       if (type === 'shrinking') heapBytes = 20e6
       cpuMs += 30
-      pausedMs += count++ < slowCount ? 500 : 30
+      pausedMs += count++ < slowCount ? 300 : 30
     },
   })
   for (const used of cpuMsOfIntervals) {
@@ -64,7 +65,7 @@ function intervalsTrimmed(
     heapBytes += used * heapBytesPerMs
     const before = pausedMs
     clock.advance(idleCheckMs)
-    if (pausedMs === before + 30) clock.advance(500)
+    if (pausedMs > before) clock.advance(500)
     interval += 1
   }
   return trimmed
@@ -97,6 +98,7 @@ t.test('the heap is not shrunk if an ordinary collection is already slow', async
   t.same(intervalsTrimmed(idle, { slowCount: 1 }), [1], 'one slow release is repeated')
   t.same(intervalsTrimmed(idle, { slowCount: 9 }), [])
   t.same(intervalsTrimmed(idle, { slowCount: 9, collection: 'major' }), [0, 1], 'only once')
+  t.same(intervalsTrimmed(idle, { slowCount: 9, isLeader: false }), [0], 'a worker may pause')
 })
 
 t.test('a release that fails for lack of descriptors is retried', async (t) => {
@@ -104,6 +106,7 @@ t.test('a release that fails for lack of descriptors is retried', async (t) => {
   let tries = 0
   const stop = startTrimming({
     clock,
+    quorumRole: () => 'none',
     cpuUsedMs: () => 0,
     giveBack: () => {
       if (++tries === 1) throw Object.assign(new Error('too many open files'), { code: 'EMFILE' })
