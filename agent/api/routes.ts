@@ -4,42 +4,10 @@
 
 import type { AccessRole } from '../../core/object/delivery/author.ts'
 import type { ApiContext } from './cluster-context.ts'
-import { streamEvents } from './events.ts'
 import { createRouter, type Route, type Router } from './http/router.ts'
-import { serviceLogs, taskLogs } from './logs.ts'
-import {
-  connectNetwork,
-  createNetwork,
-  disconnectNetwork,
-  inspectNetwork,
-  listNetworks,
-  pruneNetworks,
-  removeNetwork,
-} from './networks.ts'
-import { inspectNode, listNodes, removeNode, updateNode } from './nodes.ts'
-import { createContainer, createExec, listContainers } from './proxy/containers.ts'
-import { pruneVolumes, removeVolume } from './proxy/volumes.ts'
 import { configs, secrets } from './secrets-configs.ts'
-import {
-  createService,
-  inspectService,
-  listServices,
-  rebalanceService,
-  removeService,
-  updateService,
-} from './services.ts'
-import {
-  createClusterVolume,
-  inspectClusterVolume,
-  listClusterVolumes,
-  pruneClusterVolumes,
-  removeClusterVolume,
-} from './skep/cluster-volumes.ts'
 import { createLogin, listLogins, removeLogin } from './skep/logins.ts'
 import { showMetrics } from './skep/metrics.ts'
-import { nodeLog } from './skep/node-log.ts'
-import { checkPaths, checkServices, findPaths } from './skep/placement.ts'
-import { profileAgent } from './skep/profile.ts'
 import { reconnectNode } from './skep/reconnect.ts'
 import { inspectRun, restartAgent } from './skep/restart.ts'
 import {
@@ -55,7 +23,6 @@ import {
   updateSwarm,
 } from './swarm.ts'
 import { info, ping, version } from './system.ts'
-import { inspectTask, listTasks } from './tasks.ts'
 
 type Shared = { readonly api: ApiContext }
 
@@ -73,6 +40,18 @@ export interface ClusterRoute extends Route<Shared> {
 
 // These modules are loaded at the first request for one of their routes, so that an unused feature
 // takes no memory.
+const events = () => import('./events.ts')
+const logs = () => import('./logs.ts')
+const networks = () => import('./networks.ts')
+const nodes = () => import('./nodes.ts')
+const containers = () => import('./proxy/containers.ts')
+const volumes = () => import('./proxy/volumes.ts')
+const services = () => import('./services.ts')
+const clusterVolumes = () => import('./skep/cluster-volumes.ts')
+const nodeLogs = () => import('./skep/node-log.ts')
+const placement = () => import('./skep/placement.ts')
+const profile = () => import('./skep/profile.ts')
+const tasks = () => import('./tasks.ts')
 const hosts = () => import('./skep/hosts.ts')
 const acme = () => import('./skep/acme.ts')
 const hostLabels = () => import('./skep/host-labels.ts')
@@ -98,7 +77,7 @@ export const routes: readonly ClusterRoute[] = [
   route('any', 'HEAD /_ping', ping),
   route('any', 'GET /version', version),
   route('any', 'GET /info', info),
-  route('read', 'GET /events', streamEvents),
+  route('read', 'GET /events', lazy(events, 'streamEvents')),
 
   route('admin', 'GET /swarm', inspectSwarm),
   route('admin', 'POST /swarm/init', initSwarm),
@@ -112,10 +91,10 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'GET /skep/restart', inspectRun),
   route('admin', 'POST /skep/restart', restartAgent),
   route('admin', 'POST /skep/recover', recoverSwarm),
-  route('deploy', 'POST /skep/services/{id}/rebalance', rebalanceService),
-  route('deploy', 'POST /skep/services/check', checkServices),
-  route('admin', 'POST /skep/paths/check', checkPaths),
-  route('deploy', 'POST /skep/paths/find', findPaths),
+  route('deploy', 'POST /skep/services/{id}/rebalance', lazy(services, 'rebalanceService')),
+  route('deploy', 'POST /skep/services/check', lazy(placement, 'checkServices')),
+  route('admin', 'POST /skep/paths/check', lazy(placement, 'checkPaths')),
+  route('deploy', 'POST /skep/paths/find', lazy(placement, 'findPaths')),
   route('admin', 'POST /skep/backup', backupSwarm),
   route('admin', 'GET /skep/backup/schedule', lazy(backupSchedule, 'showSchedule')),
   route('admin', 'POST /skep/backup/schedule', lazy(backupSchedule, 'setSchedule')),
@@ -126,7 +105,7 @@ export const routes: readonly ClusterRoute[] = [
   route('read', 'GET /skep/usage', lazy(usage, 'showUsage')),
   // This is the former path of the route above. Clients from earlier releases still use this path.
   route('read', 'GET /skep/figures', lazy(usage, 'showUsage')),
-  route('admin', 'GET /skep/nodes/{id}/logs', nodeLog),
+  route('admin', 'GET /skep/nodes/{id}/logs', lazy(nodeLogs, 'nodeLog')),
   route('any', 'GET /skep/services/{id}/access-log', lazy(accessLog, 'accessLog')),
   route('read', 'GET /skep/overview', lazy(overview, 'showOverview')),
   route('read', 'GET /skep/upgrade', lazy(upgrade, 'showUpgrade')),
@@ -135,7 +114,7 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'POST /skep/upgrade/files/{sha256}/finish', lazy(upgradeFiles, 'finishUpload')),
   route('admin', 'GET /skep/pushes/{key}', lazy(pushes, 'showPush')),
   route('admin', 'POST /skep/pushes/{key}', lazy(pushes, 'receivePush')),
-  route('admin', 'GET /skep/profile', profileAgent),
+  route('admin', 'GET /skep/profile', lazy(profile, 'profileAgent')),
   route('any', 'GET /skep/sources', lazy(sources, 'listSources')),
   route('admin', 'POST /skep/sources/{stack}', lazy(sources, 'followSource')),
   route('admin', 'DELETE /skep/sources/{stack}', lazy(sources, 'unfollowSource')),
@@ -163,11 +142,11 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'POST /skep/addresses/create', lazy(addresses, 'createAddress')),
   route('admin', 'POST /skep/addresses/check', lazy(addresses, 'checkAddressHere')),
   route('admin', 'DELETE /skep/addresses/{address}', lazy(addresses, 'removeAddress')),
-  route('any', 'GET /skep/volumes', listClusterVolumes),
-  route('admin', 'POST /skep/volumes/create', createClusterVolume),
-  route('admin', 'POST /skep/volumes/prune', pruneClusterVolumes),
-  route('admin', 'GET /skep/volumes/{name}', inspectClusterVolume),
-  route('admin', 'DELETE /skep/volumes/{name}', removeClusterVolume),
+  route('any', 'GET /skep/volumes', lazy(clusterVolumes, 'listClusterVolumes')),
+  route('admin', 'POST /skep/volumes/create', lazy(clusterVolumes, 'createClusterVolume')),
+  route('admin', 'POST /skep/volumes/prune', lazy(clusterVolumes, 'pruneClusterVolumes')),
+  route('admin', 'GET /skep/volumes/{name}', lazy(clusterVolumes, 'inspectClusterVolume')),
+  route('admin', 'DELETE /skep/volumes/{name}', lazy(clusterVolumes, 'removeClusterVolume')),
   route('admin', 'POST /skep/volumes/{name}/move', lazy(volumeMoves, 'startMove')),
   route('admin', 'GET /skep/volumes/{name}/move', lazy(volumeMoves, 'showMove')),
   route('admin', 'DELETE /skep/volumes/{name}/move', lazy(volumeMoves, 'cancelMove')),
@@ -188,21 +167,21 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'GET /skep/host-labels', lazy(hostLabels, 'showHostLabels')),
   route('admin', 'POST /skep/host-labels', lazy(hostLabels, 'updateHostLabels')),
 
-  route('any', 'GET /nodes', listNodes),
-  route('any', 'GET /nodes/{id}', inspectNode),
-  route('admin', 'POST /nodes/{id}/update', updateNode),
-  route('admin', 'DELETE /nodes/{id}', removeNode),
+  route('any', 'GET /nodes', lazy(nodes, 'listNodes')),
+  route('any', 'GET /nodes/{id}', lazy(nodes, 'inspectNode')),
+  route('admin', 'POST /nodes/{id}/update', lazy(nodes, 'updateNode')),
+  route('admin', 'DELETE /nodes/{id}', lazy(nodes, 'removeNode')),
 
-  route('any', 'GET /services', listServices),
-  route('deploy', 'POST /services/create', createService),
-  route('any', 'GET /services/{id}', inspectService),
-  route('deploy', 'POST /services/{id}/update', updateService),
-  route('deploy', 'DELETE /services/{id}', removeService),
-  route('any', 'GET /services/{id}/logs', serviceLogs),
+  route('any', 'GET /services', lazy(services, 'listServices')),
+  route('deploy', 'POST /services/create', lazy(services, 'createService')),
+  route('any', 'GET /services/{id}', lazy(services, 'inspectService')),
+  route('deploy', 'POST /services/{id}/update', lazy(services, 'updateService')),
+  route('deploy', 'DELETE /services/{id}', lazy(services, 'removeService')),
+  route('any', 'GET /services/{id}/logs', lazy(logs, 'serviceLogs')),
 
-  route('any', 'GET /tasks', listTasks),
-  route('any', 'GET /tasks/{id}', inspectTask),
-  route('any', 'GET /tasks/{id}/logs', taskLogs),
+  route('any', 'GET /tasks', lazy(tasks, 'listTasks')),
+  route('any', 'GET /tasks/{id}', lazy(tasks, 'inspectTask')),
+  route('any', 'GET /tasks/{id}/logs', lazy(logs, 'taskLogs')),
 
   route('any', 'GET /secrets', secrets.list),
   route('deploy', 'POST /secrets/create', secrets.create),
@@ -210,19 +189,19 @@ export const routes: readonly ClusterRoute[] = [
   route('deploy', 'POST /secrets/{id}/update', secrets.update),
   route('deploy', 'DELETE /secrets/{id}', secrets.remove),
 
-  route('admin', 'GET /containers/json', listContainers),
-  route('admin', 'POST /containers/create', createContainer),
-  route('admin', 'POST /containers/{id}/exec', createExec),
-  route('any', 'GET /networks', listNetworks),
-  route('deploy', 'POST /networks/create', createNetwork),
-  route('admin', 'POST /networks/prune', pruneNetworks),
-  route('any', 'GET /networks/{id}', inspectNetwork),
-  route('deploy', 'DELETE /networks/{id}', removeNetwork),
-  route('admin', 'POST /networks/{id}/connect', connectNetwork),
-  route('admin', 'POST /networks/{id}/disconnect', disconnectNetwork),
+  route('admin', 'GET /containers/json', lazy(containers, 'listContainers')),
+  route('admin', 'POST /containers/create', lazy(containers, 'createContainer')),
+  route('admin', 'POST /containers/{id}/exec', lazy(containers, 'createExec')),
+  route('any', 'GET /networks', lazy(networks, 'listNetworks')),
+  route('deploy', 'POST /networks/create', lazy(networks, 'createNetwork')),
+  route('admin', 'POST /networks/prune', lazy(networks, 'pruneNetworks')),
+  route('any', 'GET /networks/{id}', lazy(networks, 'inspectNetwork')),
+  route('deploy', 'DELETE /networks/{id}', lazy(networks, 'removeNetwork')),
+  route('admin', 'POST /networks/{id}/connect', lazy(networks, 'connectNetwork')),
+  route('admin', 'POST /networks/{id}/disconnect', lazy(networks, 'disconnectNetwork')),
 
-  route('admin', 'POST /volumes/prune', pruneVolumes),
-  route('admin', 'DELETE /volumes/{name}', removeVolume),
+  route('admin', 'POST /volumes/prune', lazy(volumes, 'pruneVolumes')),
+  route('admin', 'DELETE /volumes/{name}', lazy(volumes, 'removeVolume')),
 
   route('any', 'GET /configs', configs.list),
   route('deploy', 'POST /configs/create', configs.create),
