@@ -15,7 +15,7 @@
 import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { basename, join, relative } from 'node:path'
 import { constants, gzipSync, zstdCompressSync } from 'node:zlib'
-import { type BuildOptions, build, buildSync } from 'esbuild'
+import { type BuildOptions, build, buildSync, type Plugin } from 'esbuild'
 import { stateLevel } from '../../agent/base/version.ts'
 import { encodeStamp } from '../../agent/transfer/stamp.ts'
 import { scriptOfChunk } from './chunks.ts'
@@ -105,6 +105,7 @@ async function bundleDaemon(
     entryPoints: { daemon: 'agent/daemon/run-daemon.ts' },
     format: 'esm',
     splitting: true,
+    plugins: [withoutHttp2Client],
     supported: { ...options.supported, 'import-meta': false },
     outdir: work,
     outExtension: { '.js': '.cjs' },
@@ -156,6 +157,16 @@ export function bundlePage(html: string): (readonly [source: string, bytes: Uint
 /** Returns the npm package that a source file belongs to, or '' for a file of this project. */
 function packageOf(path: string): string {
   return /.*\bnode_modules\/((?:@[^/]+\/)?[^/]+)/.exec(path)?.[1] ?? ''
+}
+
+/**
+ * Omits undici's HTTP/2 client, which would load node:http2 and node:tls. The agent uses undici only
+ * for Docker's Unix socket, where it speaks HTTP/1.1.
+ */
+const withoutHttp2Client: Plugin = {
+  name: 'without-http2-client',
+  setup: ({ onLoad }) =>
+    onLoad({ filter: /\/undici\/.*\/client-h2\.js$/ }, () => ({ contents: '' })),
 }
 
 /** Wraps a program in the function that agent/executable.ts calls. */
