@@ -105,8 +105,8 @@ export interface OpenedImages {
 export interface WantedLayers {
   /** The engine's address. */
   readonly host: string
-  readonly name: string
   readonly id: string
+  readonly tags: readonly string[]
   readonly diffIds: readonly string[]
   readonly needless: ReadonlySet<string>
   /** Reports that the engine is compressing the layer with this short ID. */

@@ -42,7 +42,7 @@ const manifestBytesMax = 4 * 1024 * 1024
  */
 export async function fetchLayers(image: WantedLayers): Promise<OpenedImages | undefined> {
   // Removing the temporary name would delete an image that has no other name.
-  if (image.name.startsWith(`${repository}:`)) return undefined
+  if (image.tags.every((tag) => tag.startsWith(`${repository}:`))) return undefined
   const engine = new ApiClient(image.host)
   const registry = new LayerReceiver(image)
   const listener = createHttpListener({

@@ -17,13 +17,7 @@ import { createRateMeter, formatTransfer } from '../../../core/status/transfer-p
 import { formatBytes } from '../../../core/status/wording.ts'
 import { findUnpackFailure, isContainerdStore } from '../../base/containerd-store.ts'
 import { ApiClient, formatFilters } from '../api.ts'
-import type {
-  ArchivedImage,
-  ArchivedLayer,
-  ImageArchives,
-  OpenedImages,
-  WantedLayers,
-} from '../cli-io.ts'
+import type { ArchivedImage, ArchivedLayer, ImageArchives, OpenedImages } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { hostDefault } from '../daemon-host.ts'
 import { writeLine } from '../messages.ts'
@@ -57,6 +51,7 @@ const dockerSocket = 'unix:///var/run/docker.sock'
 interface InspectedJson {
   readonly Id: string
   readonly Size?: number
+  readonly RepoTags?: readonly string[] | null
   readonly RootFS?: { readonly Layers?: readonly string[] | null }
 }
 
@@ -203,10 +198,11 @@ async function pushFromEngine(target: Target, name: string): Promise<void> {
     await withKnownLayers(target, { layers, references: [shortName(name)] }, async (known) => {
       const needless = skippableLayers(layers, known.count)
       const onCompress = (id: string): void => write({ id, action: 'Reading from Docker' })
-      const wanted = { host: engine.host, name, id: image.Id, diffIds, needless, onCompress }
+      const tags = image.RepoTags ?? []
+      const wanted = { host: engine.host, id: image.Id, tags, diffIds, needless, onCompress }
       const isFetched = await isFetchFaster(engine, image, layers.length - known.count)
       const fetched = isFetched ? await archives.fetch(wanted) : undefined
-      const { images, close } = fetched ?? (await save(target, engine, wanted))
+      const { images, close } = fetched ?? (await save(target, engine, { name, needless }))
       try {
         const [found] = images
         if (found === undefined)
@@ -224,7 +220,7 @@ async function pushFromEngine(target: Target, name: string): Promise<void> {
 async function save(
   { archives, machine }: Target,
   engine: ApiClient,
-  { name, needless }: WantedLayers,
+  { name, needless }: { readonly name: string; readonly needless: ReadonlySet<string> },
 ): Promise<OpenedImages> {
   const { body } = await engine.stream('GET', `/images/${encodeURIComponent(name)}/get`)
   return archives.open(body, { machine, needless })

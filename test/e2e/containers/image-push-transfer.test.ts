@@ -180,6 +180,14 @@ await t.test('only the missing layers are read from Docker', slow, async (t) => 
   const names = await mustDocker({ host: engine.url }, 'image', 'ls', '--digests')
   t.notMatch(names, /skep-push/)
 
+  const layers = [base, randomLayer(1_000)]
+  await mustDocker({ host: engine.url, input: savedImage({ layers, names: [] }) }, 'load')
+  const untagged = digestOf(configOf(layers))
+  const byId = ['--host', builtIn.url, 'image', 'push', ...from, untagged.slice(0, 19)]
+  await engine.host.run([...agentCommand(), ...byId], 90_000)
+  const kept = await engine.request({ path: `/images/${untagged}/json` })
+  t.equal(kept.status, 200, 'an image without a name is not deleted')
+
   // In this network namespace, the engine cannot reach the command.
   const words = ['--host', builtIn.url, 'image', 'push', ...from, 'web:3']
   const third = await build('web:3')
