@@ -2,10 +2,10 @@
 // Every link is limited in both directions. For a shorter or lighter run, set MEGABYTES (200) and
 // MBIT (100).
 
-import { startAgent } from '../support/agent.ts'
-import { awaitRunning, loadLayers, randomLayer, trafficOf } from '../support/images/transfers.ts'
-import { openLab } from '../support/lab.ts'
-import { printMeasurements } from './support/measurements.ts'
+import { startAgent } from '../../support/agent.ts'
+import { awaitRunning, loadLayers, randomLayer, trafficOf } from '../../support/images/transfers.ts'
+import { openLab } from '../../support/lab.ts'
+import { printMeasurements } from '../support/measurements.ts'
 
 const megabytes = Number(process.env['MEGABYTES'] ?? 200)
 const mbit = Number(process.env['MBIT'] ?? 100)
