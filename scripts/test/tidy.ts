@@ -322,6 +322,7 @@ const nameRestrictions: readonly NameRestriction[] = [
       ...['agent/base/date-watch.ts', 'agent/api/embedded/', 'agent/hosts/'],
       ...['agent/keys/key-rotation.ts', 'agent/worker/worker-host.ts'],
       ...['agent/containers/runtime/containers.ts', 'agent/containers/runtime/health.ts'],
+      'agent/containers/images/image-collector.ts',
     ],
   },
   {
@@ -377,6 +378,8 @@ const nameRestrictions: readonly NameRestriction[] = [
       // the index.
       ...['agent/containers/images/layer-record.ts', 'agent/containers/images/layer-writer.ts'],
       ...['agent/containers/images/spool.ts', 'agent/containers/images/unpack.worker.ts'],
+      // A partial layer is verified against its digest before it is used.
+      'agent/containers/images/partial-layer.ts',
       // The initial files of a volume are synced before the volume is marked as populated.
       'agent/containers/runtime/volume-fill.ts',
       // A directory is moved into a volume relative to an open directory, which is then synced.
