@@ -393,6 +393,11 @@ await t.test(
     await cluster.must(1, 'node', 'promote', 'n4')
     await cluster.put(3, 'released')
     await awaitFault('n4')
+    // The leader can report the fault before the node has learned of its promotion.
+    await waitFor({ what: 'promotion on n4', timeoutMs: 60_000 }, async () => {
+      const { stderr } = await cluster.cli(3, 'node', 'ls')
+      return !stderr.includes('This node is not a swarm manager')
+    })
     t.match(await cluster.cli(3, 'node', 'ls'), { code: 1, stderr: /Manager is being prepared/ })
   },
 )
