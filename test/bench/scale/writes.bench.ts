@@ -12,16 +12,16 @@
 // the network, while etcd does not encrypt and has a more expensive client.
 
 import { join, resolve } from 'node:path'
-import { daemonEnvironment } from '../../agent/daemon/service-unit.ts'
-import { type Agent, startAgent } from '../support/agent.ts'
-import { type Host, openLab } from '../support/lab.ts'
-import { waitFor } from '../support/wait.ts'
-import { builtAgent } from './support/contenders.ts'
-import { etcdRoot, startEtcd } from './support/etcd.ts'
-import { LeanClient } from './support/lean-client.ts'
-import { type Budget, type Measurement, printMeasurements } from './support/measurements.ts'
-import { cpuMs } from './support/process-usage.ts'
-import { versionsOf } from './support/rivals.ts'
+import { daemonEnvironment } from '../../../agent/daemon/service-unit.ts'
+import { type Agent, startAgent } from '../../support/agent.ts'
+import { type Host, openLab } from '../../support/lab.ts'
+import { waitFor } from '../../support/wait.ts'
+import { builtAgent } from '../support/contenders.ts'
+import { etcdRoot, startEtcd } from '../support/etcd.ts'
+import { LeanClient } from '../support/lean-client.ts'
+import { type Budget, type Measurement, printMeasurements } from '../support/measurements.ts'
+import { cpuMs } from '../support/process-usage.ts'
+import { versionsOf } from '../support/rivals.ts'
 
 interface Contender {
   readonly name: string
@@ -118,7 +118,7 @@ async function startEtcds(hosts: readonly Host[]): Promise<Contender> {
 async function startFloor([first, ...others]: readonly Host[]): Promise<Contender> {
   if (first === undefined) throw new Error('a cluster needs a host')
   const start = async (host: Host, followers: readonly string[]): Promise<number> => {
-    const program = join(import.meta.dirname, 'support/writes-floor.program.ts')
+    const program = join(import.meta.dirname, '../support/writes-floor.program.ts')
     const daemon = host.start('floor', [process.execPath, program, host.directory, ...followers])
     const wanted = { what: 'the bare loop', timeoutMs: 20_000, describe: () => daemon.log() }
     await waitFor(wanted, () => daemon.log().includes('ready'))

@@ -16,17 +16,17 @@ import { once } from 'node:events'
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
-import { formatJoinToken, joinPort, parseJoinToken } from '../../net/secure/join-token.ts'
-import { startAgent } from '../support/agent.ts'
-import { startEngine } from '../support/engine.ts'
-import { type Host, type Lab, openLab } from '../support/lab.ts'
-import { waitFor } from '../support/wait.ts'
-import { builtAgent } from './support/contenders.ts'
-import type { FloorUsage } from './support/join-floor.program.ts'
-import { type Measurement, median, printMeasurements } from './support/measurements.ts'
-import { cpuMs, memoryOf, v8Threads } from './support/process-usage.ts'
-import { SwarmClient } from './support/swarm-client.ts'
-import type { CrowdOrder, CrowdState } from './support/worker-crowd.program.ts'
+import { formatJoinToken, joinPort, parseJoinToken } from '../../../net/secure/join-token.ts'
+import { startAgent } from '../../support/agent.ts'
+import { startEngine } from '../../support/engine.ts'
+import { type Host, type Lab, openLab } from '../../support/lab.ts'
+import { waitFor } from '../../support/wait.ts'
+import { builtAgent } from '../support/contenders.ts'
+import type { FloorUsage } from '../support/join-floor.program.ts'
+import { type Measurement, median, printMeasurements } from '../support/measurements.ts'
+import { cpuMs, memoryOf, v8Threads } from '../support/process-usage.ts'
+import { SwarmClient } from '../support/swarm-client.ts'
+import type { CrowdOrder, CrowdState } from '../support/worker-crowd.program.ts'
 
 const parts =
   process.argv.length > 2 ? process.argv.slice(2) : ['rest', 'place', 'kill', 'floor', 'curve']
@@ -65,7 +65,7 @@ type Manager = Awaited<ReturnType<typeof startManager>>
 
 /** Starts a program on the host, with an IPC channel to this process. */
 function startProgram(host: Host, name: string, args: readonly string[]): ChildProcess {
-  const program = join(import.meta.dirname, `support/${name}.program.ts`)
+  const program = join(import.meta.dirname, `../support/${name}.program.ts`)
   const [enter = '', ...rest] = host.enter
   const words = [process.execPath, '--disable-warning=ExperimentalWarning', program, ...args]
   return spawn(enter, [...rest, ...words], { stdio: ['ignore', 'inherit', 'inherit', 'ipc'] })
