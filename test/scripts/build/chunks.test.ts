@@ -1,3 +1,5 @@
+// Tests that the chunks of a split bundle keep their meaning when they are converted to scripts.
+
 import { mkdtempSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { tmpdir } from 'node:os'
 import { basename, join } from 'node:path'
@@ -35,7 +37,7 @@ t.test('converted chunks share their modules, and a lazy chunk runs on first use
     metafile: true,
   })
   const loaded = new Map()
-  const require = (name: string) => {
+  const loadChunk = (name: string) => {
     if (name.startsWith('node:')) return process.getBuiltinModule(name)
     if (!loaded.has(name)) {
       const path = `out/${basename(name)}`
@@ -44,12 +46,12 @@ t.test('converted chunks share their modules, and a lazy chunk runs on first use
       )
       const code = readFileSync(join(directory, path), 'utf8')
       const module = { exports: {} }
-      runInThisContext(scriptOfChunk(name, code, imports.length))({}, require, module)
+      runInThisContext(scriptOfChunk(name, code, imports.length))({}, loadChunk, module)
       loaded.set(name, module.exports)
     }
     return loaded.get(name)
   }
-  const main = require('./main.js')
+  const main = loadChunk('./main.js')
   t.same(main.names(), ['shared', 'a/b', '/', '1'])
   t.same(await main.load(), ['shared', 'lazy'])
   t.same(main.names().slice(0, 2), ['shared', 'lazy'])
