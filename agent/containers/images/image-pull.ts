@@ -9,6 +9,7 @@ import { list, number, parseJson, record, text } from '../../../core/base/loose-
 import { formatImage, type ImageReference } from '../../../core/spec/image.ts'
 import { parseRegistryAuth, registryOf } from '../../../core/spec/registry-login.ts'
 import type { IncomingImage, LayerSource, ProgressOptions } from './incoming-image.ts'
+import { holdPartial } from './partial-layer.ts'
 import {
   checkPlatform,
   choosePlatform,
@@ -170,6 +171,7 @@ function layerSource(
       onProgress?.({ layer, status: 'Download complete' })
       return { path, offset: 0, size: blob.size }
     },
+    hold: () => holdPartial(path),
     done: () => rm(path, { force: true }),
   }
 }

@@ -22,6 +22,8 @@ export interface LayerSource {
   /** The number of bytes that `fetch` writes to disk. It is absent if the archive is on disk. */
   readonly downloadBytes?: number
   readonly fetch: (signal: AbortSignal) => Promise<FileRange>
+  /** Protects the archive from automatic removal until the result is called. */
+  readonly hold?: () => () => void
   /** Called when the archive is no longer needed. */
   readonly done?: () => Promise<void>
 }

@@ -238,6 +238,7 @@ export class LayerStore {
     { signal, onProgress }: ProgressOptions,
   ): Promise<void> {
     const layer = source.name
+    const release = source.hold?.()
     try {
       const { reclaimer } = this.#options
       const totalBytes = source.downloadBytes
@@ -252,6 +253,8 @@ export class LayerStore {
       // A partial download is kept for the next pull, unless the disk is full.
       if (isDiskFull(error)) await source.done?.()
       throw error
+    } finally {
+      release?.()
     }
   }
 

@@ -1,8 +1,8 @@
 // Keeps the part of a layer that has arrived from other nodes. The file contains the start of the
 // uncompressed archive, which is the same on all nodes, so any node can supply the remainder.
 
-import { createReadStream } from 'node:fs'
-import { appendFile, open, readdir, rm, stat, writeFile } from 'node:fs/promises'
+import { createReadStream, rmSync } from 'node:fs'
+import { appendFile, open, readdir, stat, writeFile } from 'node:fs/promises'
 import { CodedError } from '../../../core/base/error.ts'
 import { untilAborted } from '../../../net/base/abort.ts'
 import { createSha256 } from '../../../net/secure/crypto.ts'
@@ -13,6 +13,12 @@ export const partialKeptMs = 24 * 3_600_000
 
 /** The files of the transfers in progress. A finished layer may wait there for hours for the others. */
 const pathsInUse = new Set<string>()
+
+/** Protects a file from `removeOldPartials`, whatever its date, until the result is called. */
+export function holdPartial(path: string): () => void {
+  pathsInUse.add(path)
+  return () => void pathsInUse.delete(path)
+}
 
 export class PartialLayer {
   readonly path: string
@@ -127,7 +133,8 @@ export async function removeOldPartials(directory: string, beforeMs: number): Pr
     const found = await stat(`${directory}/${name}`).catch(() => undefined)
     if (found === undefined || found.mtimeMs >= beforeMs) continue
     if (pathsInUse.has(`${directory}/${name}`)) continue
-    await rm(`${directory}/${name}`, { force: true, recursive: true })
+    // A transfer could claim the file during an asynchronous removal.
+    rmSync(`${directory}/${name}`, { force: true, recursive: true })
     hasRemoved = true
   }
   return hasRemoved
