@@ -46,9 +46,10 @@ t.test('the executable prints the licences of all bundled packages', async (t) =
   t.match(ended, { status: 0, stderr: '' })
   const { dependencies } = JSON.parse(readFileSync(join(root, 'package.json'), 'utf8'))
   const titles = [...ended.stdout.matchAll(/^={80}\n(\S+) \S+\n={80}\n\n(.*)/gm)]
+  const ofAge = ['ciphers', 'curves', 'hashes', 'post-quantum'].map((name) => `@noble/${name}`)
   t.same(
     titles.map(([, name]) => name),
-    [...Object.keys(dependencies).sort(), 'Node.js'],
+    [...ofAge, '@scure/base', ...Object.keys(dependencies).sort(), 'Node.js'],
     'there is exactly one licence for each package',
   )
   for (const [, name, line] of titles) t.match(line, /\S/, `${name} has a text`)
