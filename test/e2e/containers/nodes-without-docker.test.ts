@@ -116,25 +116,23 @@ t.test(
       )
       t.match(page, 'ddd-web version 1.0')
     }
-    const asks = `n=0; while [ $n -lt 9 ]; do wget -qO- http://web:8080/ && n=$((n+1)) || sleep 0.2; done
-    nslookup web | tail -3; nslookup tasks.web | grep -c '^Address'; sleep 1000`
+    const asks = 'while :; do wget -qO- http://web:8080/; sleep 0.5; done'
     await one.mustCli(
       ...['service', 'create', '--detach', '--name', 'asker', '--network', 'comb'],
       ...['skep/shell:1', 'sh', '-c', asks],
     )
-    const text = await waitFor(
+    // A node learns of each task separately, so the first requests may reach only some tasks.
+    await waitFor(
       {
-        what: 'nine pages by name',
+        what: 'a page from each of the three tasks',
         timeoutMs: 60_000,
         describe: async () => (await one.cli('service', 'logs', 'asker')).stdout,
       },
       async () => {
         const logs = await one.mustCli('service', 'logs', 'asker')
-        return (logs.match(/ddd-web version/g)?.length ?? 0) >= 9 ? logs : undefined
+        return new Set(logs.match(/(?<=version 1\.0 on )\S+(?=<)/g)).size === 3
       },
     )
-    const hosts = new Set([...text.matchAll(/version 1\.0 on (\S+)</g)].map((match) => match[1]))
-    t.equal(hosts.size, 3, 'all three tasks have responded')
   },
 )
 
