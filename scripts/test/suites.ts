@@ -142,6 +142,16 @@ export const coreTests: readonly string[] = [
   'test/e2e/tutorial.test.ts',
 ]
 
+/** Files that take minutes. They start first, so that no core is idle at the end of their phase. */
+export const longestTests: readonly string[] = [
+  'test/e2e/examples.test.ts',
+  'test/e2e/services/docker-compose.test.ts',
+  'test/e2e/services/updates.test.ts',
+  'test/e2e/services/volumes.test.ts',
+  'test/e2e/volumes/backups.test.ts',
+  'test/e2e/volumes/copies.test.ts',
+]
+
 /** Returns the suite that runs the test file. */
 export function suiteOf(file: string): Suite {
   if (/^test\/(sim|build|e2e|long|machines)\//.test(file)) {

@@ -34,6 +34,7 @@ import {
 import { type ProcessResult, run, stopGroupsOnSignal } from '../process.ts'
 import {
   findTestFiles,
+  longestTests,
   type Phase,
   phases,
   type Suite,
@@ -123,7 +124,9 @@ async function runStep({ name, phase, files, tools }: Step): Promise<Outcome> {
   const alone = inBatches?.unfinished ?? files
   const jobs = [
     ...tools.map((tool) => toolJob(tool, phase.timeoutMs)),
-    ...alone.map((file) => jobOf(file, phase.timeoutMs)),
+    ...alone
+      .toSorted((a, b) => Number(longestTests.includes(b)) - Number(longestTests.includes(a)))
+      .map((file) => jobOf(file, phase.timeoutMs)),
   ]
   return total([...(inBatches?.outcomes ?? []), await runJobs(jobs, phase)])
 }

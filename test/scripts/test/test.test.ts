@@ -6,6 +6,7 @@ import t from 'tap'
 import {
   coreTests,
   findTestFiles,
+  longestTests,
   slowUnitTests,
   unitTestsWithPrograms,
 } from '../../../scripts/test/suites.ts'
@@ -46,6 +47,6 @@ t.test('the two suites together run every test exactly once', async (t) => {
 })
 
 t.test('every file that a suite lists by name exists', async (t) => {
-  const named = [...coreTests, ...unitTestsWithPrograms, ...slowUnitTests]
+  const named = [...coreTests, ...unitTestsWithPrograms, ...slowUnitTests, ...longestTests]
   t.same(named.flatMap(findTestFiles), named)
 })
