@@ -362,8 +362,11 @@ await surface('invalid requests leak no memory or file descriptors', async (t) =
     // Every round repeats the same requests, so objects from the first round are not created again.
     let turn = 0
     const client = async (): Promise<void> => {
-      while (turn < turns)
-        await sendInvalidRequest(patient.agent.socket, numberedRandom(seed + turn++))
+      // A restart would hide a leak, and the restarting agent would ignore the probe's signal.
+      while (turn < turns) {
+        const random = numberedRandom(seed + turn++)
+        await sendInvalidRequest(patient.agent.socket, random, '/skep/restart')
+      }
     }
     await Promise.all(Array.from({ length: 8 }, client))
     sizes.push(await measure())

@@ -196,9 +196,11 @@ async function detailsFor(
 export async function sendInvalidRequest(
   socketPath: string,
   random: Random,
+  omittedPath?: string,
 ): Promise<{ readonly line: string; readonly answer: string }> {
-  let route = pick(random, all)
-  if (rare.has(route.path) && !chance(random, 20)) route = pick(random, all)
+  const candidates = all.filter(({ path }) => path !== omittedPath)
+  let route = pick(random, candidates)
+  if (rare.has(route.path) && !chance(random, 20)) route = pick(random, candidates)
   const wrong = makeRequest(random, { route, ...(await detailsFor(socketPath, route)) })
   const socket = connect({ path: socketPath, allowHalfOpen: true })
   return { line: wrong.line, answer: await converse(socket, wrong, random) }
