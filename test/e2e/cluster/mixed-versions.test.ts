@@ -396,7 +396,7 @@ await t.test(
     // The leader can report the fault before the node has learned of its promotion.
     await waitFor({ what: 'promotion on n4', timeoutMs: 60_000 }, async () => {
       const { stderr } = await cluster.cli(3, 'node', 'ls')
-      return !stderr.includes('This node is not a swarm manager')
+      return stderr.includes('Manager is being prepared')
     })
     t.match(await cluster.cli(3, 'node', 'ls'), { code: 1, stderr: /Manager is being prepared/ })
   },
