@@ -31,7 +31,7 @@ export async function runStep(
   open: () => Promise<Duplex>,
 ): Promise<RevisionResult> {
   const { stack, source, step } = job
-  // The manager is asked which nodes have this path, so the path lies in the stack's own directory.
+  // The manager is asked which nodes have this path, so the path is inside the stack's own directory.
   const directory = `/var/lib/skep-projects/${stack}/repository`
   const shown = (text: string): string =>
     sanitizeLines(
