@@ -10,10 +10,11 @@ import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { seededRandom } from '../../core/base/random.ts'
+import { slowMsOf } from '../../core/dispatch/liveness.ts'
 import { ManagerMachine } from '../../core/machine/manager.ts'
 import { nodeOfMember } from '../../core/object/node.ts'
 import type { ClusterObject } from '../../core/object/object.ts'
-import { trafficProfileLabel } from '../../core/object/traffic-profile.ts'
+import { timingOf, trafficProfileLabel } from '../../core/object/traffic-profile.ts'
 import { recoverState } from '../../core/raft/bootstrap.ts'
 import { raftLimits } from '../../core/raft/limits.ts'
 import { createRaft } from '../../core/raft/raft.ts'
@@ -56,6 +57,8 @@ export interface ManagerOptions {
   readonly trust: Trust
   /** The worker that runs in this process. */
   readonly worker: LocalWorker
+  /** The CPU time that this process needed to start, which shows whether the machine is slow. */
+  readonly startCpuMs?: number
   readonly clock: Clock
   readonly log: Log
   readonly onApplied: (applied: readonly Applied[]) => void
@@ -72,7 +75,7 @@ export interface Recovery {
 
 /**
  * The tick length depends on the traffic profile. By default, these values give a heartbeat every
- * 200 ms and an election after 500 to 1000 ms.
+ * 200 ms and an election after 500 to 1000 ms. A slow machine waits longer.
  */
 const heartbeatTicks = 2
 const electionTicks = 5
@@ -103,8 +106,10 @@ export async function openManager(options: ManagerOptions): Promise<Manager> {
   try {
     const restored = await restore(storage, options)
     const random = seededRandom(clock.randomBytes(16))
+    const slowMs = slowMsOf(options.startCpuMs ?? 0)
+    const slowTicks = (): number => Math.floor(slowMs / timingOf(machine?.view.cluster()).tickMs)
     raft = createRaft(
-      { id: memberId, heartbeatTicks, electionTicks, limits: raftLimits, random },
+      { id: memberId, heartbeatTicks, electionTicks, slowTicks, limits: raftLimits, random },
       restored,
     )
     const snapshot = await readObjects(storage)

@@ -855,6 +855,7 @@ export class ClusterNode {
       peers: this.#peers,
       trust: this.trust,
       worker: this.#session,
+      startCpuMs: this.#options.startCpuMs ?? 0,
       clock,
       log,
       onFatal,

@@ -88,6 +88,11 @@ const slowMsMax = 3_000
  */
 const lateMsMin = 250
 
+/** Returns how much longer than usual a machine may be silent, given the CPU time of its start. */
+export function slowMsOf(startCpuMs: number): number {
+  return Math.min(slowMsMax, Math.max(0, startCpuMs - usualStartCpuMs))
+}
+
 interface Watched {
   heardAtMs: number
   /** Identifies the current run of the node's agent. */
@@ -162,7 +167,7 @@ export class Liveness {
       watched.stretchedAtMs = nowMs
     }
     watched.incarnation = incarnation
-    watched.slowMs = Math.min(slowMsMax, Math.max(0, startCpuMs - usualStartCpuMs))
+    watched.slowMs = slowMsOf(startCpuMs)
     this.#nodes.set(id, watched)
     this.#hear(id, watched, nowMs)
   }

@@ -12,6 +12,7 @@ import {
   type RaftState,
   send,
   sendWhenDurable,
+  timeoutFor,
   truncateLog,
 } from './state.ts'
 import type { Append, Commit, Heartbeat, MemberId, Message } from './types.ts'
@@ -36,9 +37,7 @@ export function followLeader(state: RaftState, from: MemberId, message: Message)
 }
 
 export function onHeartbeat(state: RaftState, from: MemberId, message: Heartbeat): void {
-  const { electionTicks, limits } = state.config
-  const longest = electionTicks * limits.electionStretchMax
-  state.electionTicks = Math.min(longest, Math.max(electionTicks, message.electionTicks))
+  state.electionTicks = timeoutFor(state.config, message.electionTicks)
   awaitLeader(state)
   mergePromises(state, message.promises)
   if (state.role === 'stopped') return

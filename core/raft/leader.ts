@@ -38,6 +38,7 @@ import {
   send,
   stop,
   termOf,
+  timeoutFor,
 } from './state.ts'
 import { startTransfer, tickTransfer } from './transfer.ts'
 import type { AppendRefusal, AppendReply, HeartbeatReply, MemberId, Promised } from './types.ts'
@@ -87,11 +88,14 @@ export function tickLeader(state: RaftState): void {
   leader.heartbeatAt = state.now + state.config.heartbeatTicks
   if (!hasQuorum(membershipOf(state), (id) => isRecentlyHeard(state, id))) {
     logEvent(state, 'raft.quorum-lost')
+    // The followers may only be slow. A leader that always steps down before the first response
+    // would never measure a round trip.
+    state.electionTicks = timeoutFor(state.config, 2 * state.electionTicks)
     becomeFollower(state, state.term, undefined)
     return
   }
   tickTransfer(state)
-  const isStalled = !isDiskHealthy(state, 2 * state.config.electionTicks)
+  const isStalled = !isDiskHealthy(state, 2 * timeoutFor(state.config))
   if (isStalled && leader.transfer === undefined && hasQuorumOfOthers(state)) {
     logEvent(state, 'raft.disk-stalled')
     startTransfer(state, undefined)
@@ -111,11 +115,12 @@ function adaptElectionTicks(state: RaftState): void {
     if (!isVoter(membershipOf(state), progress.id) || !isRecentlyHeard(state, progress.id)) continue
     slowest = Math.max(slowest, progress.roundTripTicks ?? 0)
   }
-  const { electionTicks, limits } = state.config
-  const stretched = Math.min(Math.ceil(10 * slowest), electionTicks * limits.electionStretchMax)
   // Lower the timeout only gradually. A new leader has few round-trip samples, so its first
   // estimates are less reliable than the timeout of the previous leader.
-  state.electionTicks = Math.max(electionTicks, stretched, Math.floor(0.95 * state.electionTicks))
+  state.electionTicks = timeoutFor(
+    state.config,
+    Math.max(Math.ceil(10 * slowest), Math.floor(0.95 * state.electionTicks)),
+  )
 }
 
 /**

@@ -52,6 +52,7 @@ import {
   type PendingOperation,
   type RaftState,
   resetElectionTimer,
+  timeoutFor,
 } from './state.ts'
 import { startTransfer } from './transfer.ts'
 import type {
@@ -164,7 +165,7 @@ function makeState(config: RaftConfig, restored: Restored): RaftState {
     now: 0,
     electionAt: 0,
     leaderHeardAt: 0,
-    electionTicks: config.electionTicks,
+    electionTicks: timeoutFor(config),
     campaignsLost: 0,
     votes: new Map(),
     leader: undefined,

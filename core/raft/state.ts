@@ -225,7 +225,7 @@ export function sendWhenDurable(state: RaftState, to: MemberId, body: MessageBod
  * Reports whether the disk is healthy. A healthy disk is not full, and has no write that has been
  * pending for `ticksMax` ticks.
  */
-export function isDiskHealthy(state: RaftState, ticksMax = state.config.electionTicks): boolean {
+export function isDiskHealthy(state: RaftState, ticksMax = timeoutFor(state.config)): boolean {
   if (state.isDiskFull) return false
   const oldest = state.pending[0]
   return oldest === undefined || state.now - oldest.startedAt < ticksMax
@@ -425,6 +425,13 @@ export function setVote(state: RaftState, votedFor: MemberId): void {
   if (state.votedFor === votedFor) return
   state.votedFor = votedFor
   state.out.isHardStateDirty = true
+}
+
+/** Returns the election timeout that is closest to `wantedTicks` and within this member's limits. */
+export function timeoutFor(config: RaftConfig, wantedTicks = 0): number {
+  const { electionTicks, slowTicks, limits } = config
+  const shortest = electionTicks + (slowTicks?.() ?? 0)
+  return Math.min(electionTicks * limits.electionStretchMax, Math.max(shortest, wantedTicks))
 }
 
 /** Sets a new random election deadline, between one and two election timeouts from now. */

@@ -219,6 +219,11 @@ export interface RaftConfig {
    * slow links.
    */
   readonly electionTicks: number
+  /**
+   * Returns the ticks that this member adds to the base timeout because its machine is slow. Unlike
+   * `electionTicks`, on which a leader's leases rely, the value may differ between members.
+   */
+  readonly slowTicks?: () => number
   readonly limits: RaftLimits
   readonly random: Random
 }

@@ -285,7 +285,10 @@ export function startNode(world: World, node: Node): void {
     node.snapshots.set(file.snapshot.id, file.text)
   }
   node.snapshotAt = node.applied
-  const config = { id: node.id, heartbeatTicks, electionTicks, limits, random }
+  // In a quarter of the runs, every second member has a slow machine's longer timeout.
+  const isSlow = plan.seed % 4 === 3 && world.nodes.indexOf(node) % 2 === 0
+  const slowTicks = (): number => (isSlow ? electionTicks : 0)
+  const config = { id: node.id, heartbeatTicks, electionTicks, slowTicks, limits, random }
   node.raft = createRaft(config, restore(node.disk.image))
   step(world, node, { type: 'started' })
 }

@@ -8,6 +8,7 @@
 //   member a log=1,1,4 term=7   start one of `voters` with log entries of the given terms
 //   voters a b c                set the initial voters for `member` commands
 //   limits entriesKept=0        set limits for the members that are started afterwards
+//   slow a 30                   add ticks to the election timeout of a slow machine
 //   join d                      start a process that knows only the epoch
 //   tick a 10                   advance one member's clock (election 10-19 ticks, heartbeat 1)
 //   elect a                     make the others forget their leader, then tick a until it campaigns
@@ -73,6 +74,7 @@ interface Stage {
   held: Packet[]
   cuts: Set<string>
   limits: RaftLimits
+  readonly slowTicks: Map<string, number>
   voters: string[]
   nonce: number
   changes: number
@@ -89,6 +91,7 @@ export function playScenario(text: string): string {
     held: [],
     cuts: new Set(),
     limits: raftLimits,
+    slowTicks: new Map(),
     voters: [],
     nonce: 0,
     changes: 0,
@@ -139,6 +142,7 @@ const commands: Readonly<Record<string, (stage: Stage, words: readonly string[])
     const pairs = words.map((word) => word.split('=')).map(([key, value]) => [key, Number(value)])
     stage.limits = { ...stage.limits, ...Object.fromEntries(pairs) }
   },
+  slow: (stage, [name = '', ticks]) => void stage.slowTicks.set(name, Number(ticks)),
   join: (stage, [name = '']) => {
     addActor(stage, { name, id: name, restored: joinState(epoch) })
   },
@@ -309,6 +313,7 @@ function start(stage: Stage, actor: Actor, drawnFrom = ++stage.nonce): void {
     id: actor.id,
     heartbeatTicks: 1,
     electionTicks: 10,
+    slowTicks: () => stage.slowTicks.get(actor.name) ?? 0,
     limits: stage.limits,
     random,
   }
