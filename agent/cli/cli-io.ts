@@ -101,13 +101,16 @@ export interface OpenedImages {
   readonly close: () => void
 }
 
-/** An image in an engine. Its layers in `needless` are not wanted. */
-export interface WantedLayers {
+export interface EngineImage {
   /** The engine's address. */
   readonly host: string
   readonly id: string
   readonly tags: readonly string[]
   readonly diffIds: readonly string[]
+}
+
+/** An image in an engine. Its layers in `needless` are not wanted. */
+export interface WantedLayers extends EngineImage {
   readonly needless: ReadonlySet<string>
   /** Reports that the engine is compressing the layer with this short ID. */
   readonly onCompress: (id: string) => void
@@ -133,6 +136,8 @@ export interface ImageArchives {
    * deliver single layers.
    */
   readonly fetch: (image: WantedLayers) => Promise<OpenedImages | undefined>
+  /** Makes later calls of `fetch` fast for images with the same base layers. Ignores failures. */
+  readonly prepare: (image: EngineImage, signal: AbortSignal) => Promise<void>
   /**
    * Writes an archive in the format of `docker save`. It omits the layers in `without`, which the
    * recipient already has.

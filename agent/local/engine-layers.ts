@@ -21,7 +21,7 @@ import { createSha256 } from '../../net/secure/crypto.ts'
 import { createHttpListener } from '../api/http/http-listener.ts'
 import { systemClock } from '../base/clock.ts'
 import { ApiClient } from '../cli/api.ts'
-import type { ArchivedLayer, OpenedImages, WantedLayers } from '../cli/cli-io.ts'
+import type { ArchivedLayer, EngineImage, OpenedImages, WantedLayers } from '../cli/cli-io.ts'
 import { readProgress } from '../cli/images/images.ts'
 import { digestOf } from '../containers/images/image-index.ts'
 import { openUnnamed, type UnnamedFile, withSpaceCheck } from '../containers/images/spool.ts'
@@ -40,11 +40,28 @@ const manifestBytesMax = 4 * 1024 * 1024
  * Returns the image, in which only the needed layers have content. Returns undefined if the engine
  * cannot deliver them in this way, for example because it runs in a virtual machine.
  */
-export async function fetchLayers(image: WantedLayers): Promise<OpenedImages | undefined> {
+export function fetchLayers(image: WantedLayers): Promise<OpenedImages | undefined> {
+  return receive(image, new LayerReceiver(image, { isDiscarding: false }))
+}
+
+/**
+ * Has the engine compress the layers that it has never pushed or pulled, and discards the data. The
+ * engine remembers each finished layer, so that `fetchLayers` does not have to wait for it later.
+ */
+export async function prepareLayers(image: EngineImage, signal: AbortSignal): Promise<void> {
+  const wanted = { ...image, needless: new Set(image.diffIds), onCompress: () => undefined }
+  const registry = new LayerReceiver(wanted, { isDiscarding: true })
+  signal.addEventListener('abort', () => registry.failure.abort(), { once: true })
+  if (!signal.aborted) await receive(wanted, registry)
+}
+
+async function receive(
+  image: WantedLayers,
+  registry: LayerReceiver,
+): Promise<OpenedImages | undefined> {
   // Removing the temporary name would delete an image that has no other name.
   if (image.tags.every((tag) => tag.startsWith(`${repository}:`))) return undefined
   const engine = new ApiClient(image.host)
-  const registry = new LayerReceiver(image)
   const listener = createHttpListener({
     settings: { requestTimeout: 0 },
     answer: (request, response) => registry.answer(request, response),
@@ -72,7 +89,7 @@ export async function fetchLayers(image: WantedLayers): Promise<OpenedImages | u
  * retry a push for a minute, or send the image to another program that listens on the port there.
  */
 async function isReachable(engine: ApiClient, registry: LayerReceiver): Promise<boolean> {
-  const signal = AbortSignal.timeout(probeTimeoutMs)
+  const signal = AbortSignal.any([AbortSignal.timeout(probeTimeoutMs), registry.failure.signal])
   await engine
     .get(`/distribution/${repository}:${registry.probeTag}/json`, { signal })
     .catch(() => undefined)
@@ -105,10 +122,11 @@ async function pushTo(
 /** The registry for one image. */
 class LayerReceiver {
   readonly probeTag: string = Buffer.from(systemClock.randomBytes(16)).toString('hex')
-  /** Aborts when an upload cannot be stored, because the engine would retry it for a minute. */
+  /** Ends the push. It aborts if an upload fails, which the engine would retry for a minute. */
   readonly failure: AbortController = new AbortController()
   isProbed = false
   readonly #image: WantedLayers
+  readonly #isDiscarding: boolean
   /** The files of the uploads. An upload's ID is its index. */
   readonly #files: UnnamedFile[] = []
   /** The finished uploads by the digests that the engine has stated. */
@@ -116,8 +134,9 @@ class LayerReceiver {
   /** The engine's digest for each layer. The digests are unknown until a manifest arrives. */
   #digests: readonly string[] | undefined
 
-  constructor(image: WantedLayers) {
+  constructor(image: WantedLayers, { isDiscarding }: { readonly isDiscarding: boolean }) {
     this.#image = image
+    this.#isDiscarding = isDiscarding
   }
 
   async answer(request: IncomingMessage, response: ServerResponse): Promise<void> {
@@ -192,9 +211,11 @@ class LayerReceiver {
         return [202, uploadHeaders(String(this.#files.push(await openUnnamed(tmpdir())) - 1))]
       case 'PATCH blobs': {
         if (upload === undefined) return [404]
-        for await (const bytes of withSpaceCheck(request, tmpdir()))
-          await upload.file.appendFile(bytes)
-        const { size } = await upload.file.stat()
+        let size = 0
+        for await (const bytes of withSpaceCheck(request, tmpdir())) {
+          if (!this.#isDiscarding) await upload.file.appendFile(bytes)
+          size += bytes.length
+        }
         return [202, { ...uploadHeaders(last), Range: `0-${size - 1}` }]
       }
       case 'PUT blobs':

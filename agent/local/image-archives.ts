@@ -55,6 +55,8 @@ export const imageArchives: ImageArchives = {
   },
 
   fetch: async (image) => (await import('./engine-layers.ts')).fetchLayers(image),
+  prepare: async (image, signal) =>
+    (await import('./engine-layers.ts')).prepareLayers(image, signal),
 
   write: ({ source, references, layers }, without) =>
     writeArchive([{ id: digestOf(source), source, names: references, layers }], without),

@@ -200,16 +200,21 @@ async function pushFromEngine(target: Target, name: string): Promise<void> {
       const onCompress = (id: string): void => write({ id, action: 'Reading from Docker' })
       const tags = image.RepoTags ?? []
       const wanted = { host: engine.host, id: image.Id, tags, diffIds, needless, onCompress }
-      const isFetched = await isFetchFaster(engine, image, layers.length - known.count)
-      const fetched = isFetched ? await archives.fetch(wanted) : undefined
-      const { images, close } = fetched ?? (await save(target, engine, { name, needless }))
+      const method = await chooseMethod(target, engine, { image, knownCount: known.count })
+      const done = new AbortController()
+      const prepared = method === 'save-and-prepare' && archives.prepare(wanted, done.signal)
+      let opened: OpenedImages | undefined
       try {
-        const [found] = images
+        opened = method === 'fetch' ? await archives.fetch(wanted) : undefined
+        opened ??= await save(target, engine, { name, needless })
+        const [found] = opened.images
         if (found === undefined)
           throw new CodedError('not-found', `${engine.host} sent an archive without an image`)
         await send(target, { ...found, references: [shortName(name)] }, known)
       } finally {
-        close()
+        opened?.close()
+        done.abort()
+        await prepared
       }
     })
   } finally {
@@ -227,25 +232,28 @@ async function save(
 }
 
 /**
- * Reports whether fetching the top `missingCount` layers is likely to be faster than saving the whole
- * image. Only Docker's classic image store writes every layer to disk before it sends an archive.
+ * Chooses between fetching the missing layers and saving the whole image. Only Docker's classic image
+ * store writes every layer to disk before it sends an archive. If most of the image is missing, Docker
+ * prepares the layers during the transfer, so that the next version can be fetched without a delay.
  */
-async function isFetchFaster(
+async function chooseMethod(
+  { isPartial }: Target,
   engine: ApiClient,
-  { Id, Size = 0, RootFS }: InspectedJson,
-  missingCount: number,
-): Promise<boolean> {
-  const isAllMissing = missingCount === RootFS?.Layers?.length
-  if (engine.target.type !== 'unix' || Size <= savedBytesMax || isAllMissing) return false
+  { image, knownCount }: { readonly image: InspectedJson; readonly knownCount: number },
+): Promise<'fetch' | 'save' | 'save-and-prepare'> {
+  const { Id, Size = 0, RootFS } = image
+  if (engine.target.type !== 'unix' || Size <= savedBytesMax || !isPartial) return 'save'
   const [info, history] = await Promise.all([
     engine.get<InfoJson>('/info'),
     engine.get<readonly { readonly Size: number }[]>(`/images/${Id}/history`),
   ]).catch(() => [])
-  if (info === undefined || history === undefined) return false
-  if (info.DefaultRuntime === 'skep' || isContainerdStore(info.DriverStatus ?? [])) return false
+  if (info === undefined || history === undefined) return 'save'
+  if (info.DefaultRuntime === 'skep' || isContainerdStore(info.DriverStatus ?? [])) return 'save'
   // The history lists the newest step first, and a step without a layer has the size 0.
+  const missingCount = (RootFS?.Layers?.length ?? 0) - knownCount
   const missing = history.filter((step) => step.Size > 0).slice(0, missingCount)
-  return missing.reduce((sum, step) => sum + step.Size, 0) * compressionCost < Size
+  const missingBytes = missing.reduce((sum, step) => sum + step.Size, 0)
+  return missingBytes * compressionCost < Size ? 'fetch' : 'save-and-prepare'
 }
 
 /**
