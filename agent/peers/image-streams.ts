@@ -4,6 +4,7 @@ import { Readable, type Transform } from 'node:stream'
 import { constants, createZstdCompress, createZstdDecompress } from 'node:zlib'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
+import { noteFileChunk } from '../../net/native/gc-pressure.ts'
 import { count, flag, id, optional, type Reader, struct, text } from '../../net/wire/check.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { Clock } from '../base/clock.ts'
@@ -73,7 +74,14 @@ export const readHeader: Reader<ImageHeader> = struct<ImageHeader>('header', {
 /** Compresses the content and writes it to the stream. */
 export async function send(content: AsyncIterable<Uint8Array>, stream: MuxStream): Promise<void> {
   const packer = createZstdCompress({ ...compression, chunkSize })
-  for await (const bytes of through(content, packer)) await stream.write(bytes)
+  for await (const bytes of through(noted(content), packer)) await stream.write(bytes)
+}
+
+async function* noted(content: AsyncIterable<Uint8Array>): AsyncGenerator<Uint8Array> {
+  for await (const bytes of content) {
+    noteFileChunk(bytes.length)
+    yield bytes
+  }
 }
 
 export function decompressed(content: AsyncIterable<Uint8Array>): AsyncIterable<Uint8Array> {

@@ -20,3 +20,12 @@ export function noteBuffer(length: number): void {
   bytesNoted = 0
   collectGarbage('minor')
 }
+
+/**
+ * Call this with the length of each chunk of an image or another large file that the main thread
+ * passes on. Each chunk exists in several buffers, for example before and after compression. Without
+ * a minor collection every 1.5 MB, V8 collects an idle agent's whole heap for every 4 MB of the file.
+ */
+export function noteFileChunk(length: number): void {
+  noteBuffer(16 * length)
+}

@@ -7,6 +7,7 @@ import { dirname } from 'node:path'
 import { Readable } from 'node:stream'
 import { pipeline } from 'node:stream/promises'
 import { CodedError } from '../../../core/base/error.ts'
+import { noteFileChunk } from '../../../net/native/gc-pressure.ts'
 import type { DiskReclaimer } from '../disk-reclaimer.ts'
 import { TarReader } from './tar/tar-reader.ts'
 import type { FileRange } from './unpack.ts'
@@ -94,6 +95,7 @@ export async function* withSpaceCheck(
 ): AsyncGenerator<Uint8Array> {
   let lookInBytes = 0
   for await (const bytes of source) {
+    noteFileChunk(bytes.length)
     lookInBytes -= bytes.length
     if (lookInBytes < 0) {
       const check = (): Promise<number> => checkFreeSpace(directory, bytes.length)

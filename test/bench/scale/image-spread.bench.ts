@@ -2,6 +2,7 @@
 // Every link is limited in both directions. For a shorter or lighter run, set MEGABYTES (200) and
 // MBIT (100).
 
+import { cpus } from 'node:os'
 import { startAgent } from '../../support/agent.ts'
 import { awaitRunning, loadLayers, randomLayer, trafficOf } from '../../support/images/transfers.ts'
 import { openLab } from '../../support/lab.ts'
@@ -10,6 +11,11 @@ import { printMeasurements } from '../support/measurements.ts'
 const megabytes = Number(process.env['MEGABYTES'] ?? 200)
 const mbit = Number(process.env['MBIT'] ?? 100)
 const workers = 10
+
+/** Returns the average time for which each core of the machine has been idle. */
+function idleSeconds(): number {
+  return cpus().reduce((sum, { times }) => sum + times.idle, 0) / cpus().length / 1000
+}
 
 const lab = await openLab({ hosts: workers + 1 })
 try {
@@ -23,7 +29,7 @@ try {
     const layers = [0.5, 0.3, 0.16, 0.04].map((share) => randomLayer(share * megabytes * 1e6))
     await loadLayers(manager, `localhost/${name}:1`, layers)
     const before = await trafficOf(manager.host)
-    const startMs = performance.now()
+    const [startMs, idleBefore] = [performance.now(), idleSeconds()]
     const place = ['--mode', 'global', '--constraint', constraint]
     await manager.mustCli(
       'service',
@@ -36,7 +42,8 @@ try {
     )
     await awaitRunning(manager, name, count)
     const seconds = (performance.now() - startMs) / 1000
-    return { seconds, sentMegabytes: ((await trafficOf(manager.host)).sent - before.sent) / 1e6 }
+    const sentMegabytes = ((await trafficOf(manager.host)).sent - before.sent) / 1e6
+    return { seconds, sentMegabytes, busySeconds: seconds - (idleSeconds() - idleBefore) }
   }
   const one = await deploy('one', `node.hostname==${lab.host(1).name}`, 1)
   const all = await deploy('all', 'node.role==worker', workers)
@@ -47,6 +54,12 @@ try {
       unit: 's',
       beside: { name: 'one node', value: one.seconds },
       budget: { of: 'ratio', max: 3 },
+    },
+    {
+      what: 'time for which the cores were busy',
+      value: all.busySeconds,
+      unit: 's',
+      beside: { name: 'one node', value: one.busySeconds },
     },
     {
       what: 'sent by the node with the image',

@@ -10,6 +10,7 @@ import { type FileHandle, open, rm, stat } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
 import { CodedError, hasCode } from '../../../../core/base/error.ts'
 import { type JsonRecord, list, parseJson, record, text } from '../../../../core/base/loose-json.ts'
+import { noteFileChunk } from '../../../../net/native/gc-pressure.ts'
 import { createSha256 } from '../../../../net/secure/crypto.ts'
 import type { Clock } from '../../../base/clock.ts'
 import type { RegistryHttpOptions } from '../../../outbound/docker-settings.ts'
@@ -200,6 +201,7 @@ export class RegistryClient {
       if (at < blob.size) {
         const answer = await this.#openBlob(from, blob, { ...into, file, startBytes })
         for await (const bytes of readChunks(answer, from.domain)) {
+          noteFileChunk(bytes.length)
           at += bytes.length
           if (at > blob.size) throw oversizedBlobError(from, blob)
           hash.update(bytes)
