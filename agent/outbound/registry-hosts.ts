@@ -15,6 +15,14 @@ import { hostAndPortOf } from './proxy-rules.ts'
 /** Where Docker looks for certificates of private registries. */
 export const certificatesDirectory = '/etc/docker/certs.d'
 
+/**
+ * The TLS contexts by their certificates. A context parses all CAs and takes about a megabyte, and a
+ * node that is offline asks for one whenever it starts a task.
+ */
+const contexts = new Map<string, SecureContext>()
+const contextsMax = 4
+let authoritiesRead: Promise<readonly string[]> | undefined
+
 export interface HostTrust {
   /** Whether plain HTTP and unverified certificates are allowed. */
   readonly isInsecure: boolean
@@ -71,16 +79,31 @@ export async function secureContextFor(
   const { createSecureContext } = await import('node:tls')
   const { ca, cert, key } = givenFor(url, directory)
   // The CAs need not be loaded if certificates are not verified.
-  const authorities = isInsecure ? [] : await readAuthorities()
+  const authorities = isInsecure ? [] : await machineAuthorities()
+  const inputs = JSON.stringify([isInsecure, ca, cert, key, trustedRoots])
   try {
-    return createSecureContext({
-      ca: [...authorities, ...ca, ...(trustedRoots === undefined ? [] : [trustedRoots])],
-      ...(cert.length === 0 ? {} : { cert: [...cert], key: [...key] }),
-    })
+    const context =
+      contexts.get(inputs) ??
+      createSecureContext({
+        ca: [...authorities, ...ca, ...(trustedRoots === undefined ? [] : [trustedRoots])],
+        ...(cert.length === 0 ? {} : { cert: [...cert], key: [...key] }),
+      })
+    if (!contexts.has(inputs) && contexts.size >= contextsMax) contexts.clear()
+    contexts.set(inputs, context)
+    return context
   } catch (cause) {
     const text = `the certificates in ${directory}/${url.host} cannot be used: ${reasonOf(cause)}`
     throw new CodedError('invalid-argument', text, { cause })
   }
+}
+
+/** Node reads the machine's CAs only once in each process, so a second thread would find no news. */
+function machineAuthorities(): Promise<readonly string[]> {
+  authoritiesRead ??= readAuthorities().catch((error: unknown) => {
+    authoritiesRead = undefined
+    throw error
+  })
+  return authoritiesRead
 }
 
 function readAuthorities(): Promise<readonly string[]> {
