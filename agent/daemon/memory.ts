@@ -12,6 +12,7 @@
 //   rw-p, heap, stack                                   kept
 
 import { readFileSync, readlinkSync } from 'node:fs'
+import { freemem } from 'node:os'
 import { CodedError } from '../../core/base/error.ts'
 import { checked, libc, MADV_DONTNEED } from '../../net/native/ffi.ts'
 import { collectGarbage } from '../../net/native/garbage.ts'
@@ -40,6 +41,8 @@ export interface TrimOptions {
   readonly cpuUsedMs?: () => number
   /** Returns the size of the main thread's heap, including its free space. */
   readonly heapBytes?: () => number
+  /** Returns the machine's available memory and this process's anonymous memory. */
+  readonly readMemory?: () => { readonly availableBytes: number; readonly ownBytes: number }
   /** Releases memory. The default is `releaseMemory`. */
   readonly giveBack?: (collection: Collection) => unknown
 }
@@ -62,6 +65,11 @@ const workCpuMs = 3_000
 /** An agent that is not idle is paused for a release only if its heap has grown by this factor. */
 const heapGrowthMin = 1.5
 /**
+ * Below this much available memory, the kernel starts to evict the agent's code, which pauses the
+ * agent for much longer than a release. Even a busy agent then releases memory after each such growth.
+ */
+const shortage = { availableBytes: 64e6, growthBytes: 10e6 } as const
+/**
  * The heap is shrunk only if an ordinary release took less time than this, because shrinking pauses
  * the agent for about twice as long. A silent leader is replaced after 400 ms, a leader steps down
  * if its followers are silent, and any other node is marked as down only after 3 s. On a slower
@@ -77,16 +85,19 @@ const anonymousPattern = /^Anonymous:\s+(\d+) kB$/
 /**
  * Checks the agent's CPU usage every ten seconds. Memory is released when the agent first becomes
  * idle after startup or after a burst of work. If the agent never becomes idle, memory is released
- * when its CPU usage has fallen to half of the peak. A steady load causes no release, because the
- * agent would need the memory again immediately. Returns a function that stops the checks.
+ * when its CPU usage has fallen to half of the peak. A steady load causes a release only if the
+ * machine is short of memory. Returns a function that stops the checks.
  */
 export function startTrimming(options: TrimOptions): () => void {
   const { clock, cpuUsedMs = ownCpuMs, giveBack = releaseMemory } = options
+  const { readMemory = readOwnMemory } = options
   const heapBytes = options.heapBytes ?? (() => process.memoryUsage().heapTotal)
   let lastCheckMs = cpuUsedMs()
   // Startup counts as a burst of work.
   let peakMs = quietCpuMs
   let released = { cpuMs: lastCheckMs, heapBytes: heapBytes() }
+  /** The lowest anonymous memory since the last release. */
+  let lowestBytes = Number.POSITIVE_INFINITY
   let isRetry = false
   let cancel = clock.after(idleCheckMs, () => attempt(check))
   return () => cancel()
@@ -112,7 +123,11 @@ export function startTrimming(options: TrimOptions): () => void {
       usedMs < quietCpuMs
         ? peakMs >= quietCpuMs || cpuMs - released.cpuMs >= workCpuMs
         : usedMs < peakMs / 2 && heapBytes() > released.heapBytes * heapGrowthMin
-    if (!isDue) return
+    const { availableBytes, ownBytes } = readMemory()
+    lowestBytes = Math.min(lowestBytes, ownBytes)
+    const isShort =
+      availableBytes < shortage.availableBytes && ownBytes > lowestBytes + shortage.growthBytes
+    if (!isDue && !isShort) return
     const startMs = clock.steadyMs()
     giveBack('major')
     const isSlow = clock.steadyMs() - startMs >= releaseMsMax[options.quorumRole()]
@@ -131,8 +146,14 @@ export function startTrimming(options: TrimOptions): () => void {
 
   function noteRelease(): void {
     peakMs = 0
+    lowestBytes = readMemory().ownBytes
     released = { cpuMs: cpuUsedMs(), heapBytes: heapBytes() }
   }
+}
+
+function readOwnMemory(): { availableBytes: number; ownBytes: number } {
+  const kilobytes = /^RssAnon:\s+(\d+)/m.exec(readFileSync('/proc/self/status', 'utf8'))?.[1]
+  return { availableBytes: freemem(), ownBytes: Number(kilobytes ?? 0) * 1024 }
 }
 
 /**

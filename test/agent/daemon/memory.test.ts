@@ -43,7 +43,13 @@ t.test('a mapping without an Anonymous line is an error', async (t) => {
  */
 function intervalsTrimmed(
   cpuMsOfIntervals: readonly number[],
-  { collection = 'shrinking', slowCount = 0, heapBytesPerMs = 10_000, isLeader = true } = {},
+  {
+    collection = 'shrinking',
+    slowCount = 0,
+    heapBytesPerMs = 10_000,
+    isLeader = true,
+    availableBytes = 1e9,
+  } = {},
 ): number[] {
   const trimmed: number[] = []
   const clock = manualClock()
@@ -53,6 +59,7 @@ function intervalsTrimmed(
     quorumRole: () => (isLeader ? 'leader' : 'none'),
     cpuUsedMs: () => cpuMs,
     heapBytes: () => heapBytes,
+    readMemory: () => ({ availableBytes, ownBytes: heapBytes }),
     giveBack: (type) => {
       if (type === collection) trimmed.push(interval)
       if (type === 'shrinking') heapBytes = 20e6
@@ -91,6 +98,14 @@ t.test('an agent that is never idle releases memory when its load has fallen', a
   t.same(intervalsTrimmed([900, 5_000, 5_000, 900, 900, 900, 900]), [3], 'a burst')
   t.same(intervalsTrimmed([3_000, 4_000, 2_500, 3_000]), [], 'a steady load')
   t.same(intervalsTrimmed([900, 5_000, 900], { heapBytesPerMs: 0 }), [], 'a heap that did not grow')
+})
+
+t.test('a busy agent releases its growth if the machine is short of memory', async (t) => {
+  const steady = Array(6).fill(3_000)
+  t.same(intervalsTrimmed(steady, { heapBytesPerMs: 2_000 }), [], 'enough memory')
+  const availableBytes = 40e6
+  t.same(intervalsTrimmed(steady, { heapBytesPerMs: 2_000, availableBytes }), [2, 4])
+  t.same(intervalsTrimmed(steady, { heapBytesPerMs: 0, availableBytes }), [], 'no growth')
 })
 
 t.test('the heap is not shrunk if an ordinary collection is already slow', async (t) => {
