@@ -85,7 +85,7 @@ export class MuxRequests {
       const bytes = this.#fit(kind, encodeEnvelope(kind, body, Math.ceil(timeoutMs)))
       const id = takeId()
       const cancelTimer = timers.after(timeoutMs, () => {
-        const text = `no response to ${kind} within ${timeoutMs / 1_000} s`
+        const text = `no response to ${kind} within ${Math.round(timeoutMs) / 1_000} s`
         this.#cancel(id, new CodedError('timeout', text))
       })
       const abort = (): void => this.#cancel(id, canceledError(kind))
