@@ -394,9 +394,11 @@ t.test(
     const mappingOf = (pid: string): string =>
       /db\.sqlite-shm\n[\s\S]*?VmFlags/.exec(readTextIfAny(`/proc/${pid}/smaps`))?.[0] ?? ''
     const isDirty = (pid: string): boolean => /_Dirty: +[1-9]/.test(mappingOf(pid))
-    const pid = await waitFor({ what: `dirty mapping of ${shared}`, timeoutMs }, async () =>
-      (await processes()).find(isDirty),
-    )
+    const pid = await waitFor({ what: `dirty mapping of ${shared}`, timeoutMs }, async () => {
+      // Any `sync` on this machine cleans the mapping, so each attempt writes again.
+      await docker('exec', 'db', 'sqlite3', '/data/db.sqlite', 'PRAGMA user_version=1')
+      return (await processes()).find(isDirty)
+    })
     t.match(
       await node.freeze(async () => mappingOf(pid)),
       /Shared_Dirty: +0 kB\nPrivate_Clean: .*\nPrivate_Dirty: +0 kB/,
