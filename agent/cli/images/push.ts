@@ -249,6 +249,7 @@ async function chooseMethod(
   ]).catch(() => [])
   if (info === undefined || history === undefined) return 'save'
   if (info.DefaultRuntime === 'skep' || isContainerdStore(info.DriverStatus ?? [])) return 'save'
+  if (knownCount === 0) return 'save-and-prepare'
   // The history lists the newest step first, and a step without a layer has the size 0.
   const missingCount = (RootFS?.Layers?.length ?? 0) - knownCount
   const missing = history.filter((step) => step.Size > 0).slice(0, missingCount)
