@@ -18,6 +18,7 @@ import { createDockerExecutor } from '../containers/docker/docker-executor.ts'
 import { dockerImageExchange } from '../containers/docker/lazy-image-exchange.ts'
 import { type LoggedErrors, trackErrors } from '../doctor/logged-errors.ts'
 import { createMachineWatch } from '../doctor/machine-watch.ts'
+import { watchMemory } from '../doctor/memory-watch.ts'
 import { Forwarding, forwardingFile } from '../firewall/forwarding.ts'
 import { eraseUnfinished, loadIdentity } from '../keys/identity.ts'
 import type { NodeOptions } from '../node/node-options.ts'
@@ -130,10 +131,14 @@ async function startParts(
       ? await (await import('./embedded.ts')).openEmbedded({ config, clock, log, damages })
       : undefined
   const socketMounts = createSocketMounts({ socketPath: config.socketPath, clock, log })
+  const checkMemory = watchMemory(log)
   const machine = createMachineWatch({
     stateDirectory: config.stateDirectory,
     init: initKind(),
-    errors: () => [...options.errors.findings(), ...damages.findings(), ...socketMounts.findings()],
+    errors: () => {
+      checkMemory()
+      return [...options.errors.findings(), ...damages.findings(), ...socketMounts.findings()]
+    },
     clock,
     otherDirectories: kind === 'docker' ? dockerDirectories : [],
   })

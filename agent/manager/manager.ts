@@ -36,6 +36,7 @@ import { type DiskSpaceWatcher, watchDiskSpace } from './disk-space.ts'
 import type { Handlers } from './handler-table.ts'
 import { type HostCertificates, startHostCertificates } from './host-certificates.ts'
 import { LeaderClient } from './leader-client.ts'
+import { watchLeadership } from './leadership-watch.ts'
 import { ManagerHost } from './manager-host.ts'
 import { createNodeTags, type NodeTags } from './node-tags.ts'
 import { RaftTransport } from './raft-transport.ts'
@@ -166,6 +167,7 @@ export class Manager {
       clock,
       log,
     })
+    const noteRole = watchLeadership(log, clock.steadyMs)
     this.host = new ManagerHost({
       machine,
       storage,
@@ -177,6 +179,7 @@ export class Manager {
       endSession: (id) => this.router.endSession(id),
       tell: (effect) => this.#alerts.tell(effect),
       onLeader: () => {
+        noteRole(machine.raft.role === 'leader')
         this.leaderClient.leaderChanged()
         this.router.leaderChanged()
       },

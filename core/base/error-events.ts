@@ -28,9 +28,11 @@ export interface CoveredError {
 }
 
 /** An error that leaves no lasting state is reported for this long after it was last logged. */
-const incidentMs = 10 * 60_000
+export const incidentMs = 10 * 60_000
 const incidentEnd = 'this problem clears after 10 minutes, or when you restart the agent'
 
+const freeMemory =
+  'find the largest tasks with "agent top", and move them to another node or limit them with --limit-memory'
 const checkDisk = 'check that the disk has free space and is writable'
 
 /** Returns the entry for an error that only a bug in the agent should cause. */
@@ -139,6 +141,16 @@ export const errorEvents = {
     10_000,
   ),
   'manager.stopped': { coveredBy: 'agent' },
+  'memory.low': {
+    text: 'the machine is low on memory, so its programs may stall or be killed',
+    remedy: freeMemory,
+    endsWith: ['memory.recovered'],
+  },
+  'memory.process-killed': {
+    text: 'the machine ran out of memory, and the kernel killed a process',
+    remedy: `${freeMemory}; this problem clears after 10 minutes`,
+    quietMs: incidentMs,
+  },
   'node.expelled': { coveredBy: 'agent' },
   'overlay.failed': {
     text: 'overlay networks have stopped forwarding packets',
@@ -162,6 +174,12 @@ export const errorEvents = {
     remedy:
       'change nothing on this node; shut the copy down, or make it a node of its own: run "agent leave --force" ON THE COPY, which erases the copied keys and cluster state, and join again',
     endsWith: ['peer.twin-gone', 'cluster.left'],
+  },
+  'raft.leadership-unstable': {
+    text: 'the manager keeps losing its leadership, so changes to the cluster may fail',
+    remedy: `check the CPU load and the disk of each manager, and the network between the managers; drain an overloaded manager; ${incidentEnd}`,
+    endsWith: ['manager.closed', 'cluster.left'],
+    quietMs: incidentMs,
   },
   'raft.letter-unfit': bug('a Raft message could not be encoded'),
   'raft.piece-failed': bug('a snapshot could not be sent to another manager'),

@@ -1,0 +1,18 @@
+// Tests when repeated losses of the leadership become a finding.
+
+import t from 'tap'
+import { trackErrors } from '../../../agent/doctor/logged-errors.ts'
+import { watchLeadership } from '../../../agent/manager/leadership-watch.ts'
+
+t.test('the third loss within ten minutes is reported', async (t) => {
+  let nowMs = 0
+  const steadyMs = (): number => nowMs
+  const errors = trackErrors(() => undefined, { steadyMs })
+  const noteRole = watchLeadership(errors.log, steadyMs)
+  const findingsAfterLossAt = (minute: number): number => {
+    nowMs = minute * 60_000
+    for (const isLeader of [false, true, true, false, false]) noteRole(isLeader)
+    return errors.findings().length
+  }
+  t.same([0, 6, 12, 15, 26].map(findingsAfterLossAt), [0, 0, 0, 1, 0])
+})
