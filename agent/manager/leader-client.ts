@@ -59,6 +59,8 @@ export interface LeaderClientOptions {
   readonly leader: () => Leader
   /** On the leader, returns the Raft members that have responded recently. */
   readonly reachable: () => readonly string[]
+  /** The time that this machine adds to its election timeout because it is slow. */
+  readonly slowMs: number
   readonly clock: Clock
 }
 
@@ -66,6 +68,11 @@ export interface LeaderClientOptions {
 const leaderMsMax = 5_000
 const answerMsMax = 10_000
 const indexMsMax = 3_000
+/**
+ * A slow machine adds this multiple of `slowMs` to the timeouts. An election starts after up to twice
+ * the election timeout, and a split vote needs a second election.
+ */
+const slowFactor = 4
 const pauseMs = 20
 /** How long a response shows that the leader is alive. Back-to-back commands rely on it. */
 const aliveMs = 50
@@ -143,7 +150,7 @@ export class LeaderClient {
       async (leaderId) => {
         const isSilent = clock.steadyMs() - this.#respondedAtMs > aliveMs
         if (isSilent && peers.isNear(leaderId)) await this.#requestIndex(leaderId)
-        const request = { body: { command }, timeoutMs: answerMsMax }
+        const request = { body: { command }, timeoutMs: this.#allow(answerMsMax) }
         const reply = await this.#request(leaderId, 'command', request)
         const { index, ...answer } = readAnswer(reply)
         // Wait until the local store has applied the write, so that the caller can read its own
@@ -305,7 +312,8 @@ export class LeaderClient {
         if (!(error instanceof CodedError) || error.detail['isUntried'] !== true) throw error
         refusal = error
       }
-      if (clock.steadyMs() - waitsFromMs() > leaderMsMax) throw refusal ?? noLeader()
+      const isOverdue = clock.steadyMs() - waitsFromMs() > this.#allow(leaderMsMax)
+      if (isOverdue) throw refusal ?? noLeader()
       await clock.sleep(pauseMs)
     }
   }
@@ -336,12 +344,18 @@ export class LeaderClient {
   /** Asks the leader for its commit index. This request is always safe to retry. */
   async #requestIndex(leaderId: NodeId): Promise<IndexReply> {
     try {
-      const options = { body: {}, timeoutMs: indexMsMax, signal: this.#sameLeader.signal }
+      const timeoutMs = this.#allow(indexMsMax)
+      const options = { body: {}, timeoutMs, signal: this.#sameLeader.signal }
       return readIndexReply(await this.#request(leaderId, 'read-index', options))
     } catch (error) {
       if (!(error instanceof CodedError) || !lostCodes.includes(error.code)) throw error
       throw new CodedError('no-leader', error.message, { detail: { isUntried: true } })
     }
+  }
+
+  /** Returns the timeout for this machine, given the timeout for a fast machine. */
+  #allow(usualMs: number): number {
+    return usualMs + slowFactor * this.#options.slowMs
   }
 
   /** Throws `no-leader` unless this manager is the leader. */

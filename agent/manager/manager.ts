@@ -217,6 +217,7 @@ export class Manager {
       leader,
       clock,
       peers,
+      slowMs: slowMsOf(options.startCpuMs ?? 0),
       reachable: () => {
         const { members } = machine.raft.membership
         return members.map(({ id }) => id).filter((id) => machine.isReachable(id))

@@ -82,6 +82,8 @@ const latenessWeight = 4
  */
 const usualStartCpuMs = 1_000
 const slowMsMax = 3_000
+/** A slow node needs its extra time twice after an election: to notice the leader, and to connect. */
+const slowReconnects = 2
 /**
  * If a liveness check runs this much later than scheduled, the leader assumes that its own process
  * was stalled.
@@ -133,6 +135,8 @@ export class Liveness {
   #cameAtMs = -Infinity
   /** The minimum time for which this new leader waits for a node to reconnect. */
   #waitMsMin = 0
+  /** An awaited node may be as slow as the slowest node that has connected to this leader. */
+  #slowestMs = 0
   /**
    * Nodes in the state `unknown` are marked down in batches. This is the earliest time for the next
    * batch.
@@ -149,6 +153,7 @@ export class Liveness {
    */
   begin(nodes: readonly NodeId[], nowMs: number, waitMsMin = 0): void {
     this.#waitMsMin = waitMsMin
+    this.#slowestMs = 0
     this.#nodes.clear()
     this.#judgedAtMs = nowMs
     this.#dueAtMs = undefined
@@ -168,6 +173,7 @@ export class Liveness {
     }
     watched.incarnation = incarnation
     watched.slowMs = slowMsOf(startCpuMs)
+    this.#slowestMs = Math.max(this.#slowestMs, watched.slowMs)
     this.#nodes.set(id, watched)
     this.#hear(id, watched, nowMs)
   }
@@ -298,7 +304,8 @@ export class Liveness {
     if (!watched.isAwaited) return endMs
     const lullEndMs = this.#cameAtMs + this.#usualGraceMs() * lullGraces
     const waitEndMs = watched.heardAtMs + this.#waitMsMin
-    return Math.max(endMs, waitEndMs, Math.min(lullEndMs, watched.heardAtMs + graceMsMax))
+    const slowEndMs = endMs + slowReconnects * this.#slowestMs
+    return Math.max(slowEndMs, waitEndMs, Math.min(lullEndMs, watched.heardAtMs + graceMsMax))
   }
 
   /**

@@ -41,7 +41,7 @@ interface Stage {
   readonly pass: (ms: number) => void
 }
 
-function openStage(): Stage {
+function openStage(slowMs = 0): Stage {
   const clock = manualClock()
   const client = new LeaderClient({
     host: {
@@ -69,6 +69,7 @@ function openStage(): Stage {
     },
     leader: () => stage.leader,
     reachable: () => [],
+    slowMs,
     clock: {
       ...clock,
       nowMs: clock.steadyMs,
@@ -151,6 +152,14 @@ t.test('a command waits for a leader for a limited time', async (t) => {
   stage.pass(1_000)
   stage.leader = { type: 'self' }
   t.match(await stage.outcome(submitted), { value: { id: 'here' } })
+})
+
+t.test('on a slow machine, a command waits for two of its longer elections', async (t) => {
+  const stage = openStage(3_000)
+  stage.leader = { type: 'none' }
+  const { ms, error } = await stage.outcome(stage.client.submit(command))
+  t.match(error, { code: 'no-leader' })
+  t.ok(ms >= 17_000 && ms < 17_100, `${ms} ms`)
 })
 
 t.test(

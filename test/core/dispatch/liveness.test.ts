@@ -146,6 +146,22 @@ t.test('a slow machine gets a longer grace period, and a fast server does not', 
   t.equal(liveness.graceMs(a, 0), 6_000, 'a node cannot claim more than twice the grace period')
 })
 
+t.test(
+  'a new leader among slow machines waits longer for a node that has not connected',
+  async (t) => {
+    for (const [startCpuMs, downAtMs] of [
+      [400, 3_000],
+      [3_000, 7_000],
+    ] as const) {
+      const liveness = new Liveness({ heartbeatMs: () => 1_000 })
+      liveness.begin([a, b], 0)
+      liveness.open(a, { incarnation: 'first', startCpuMs }, 0)
+      t.same(beat(liveness, [a], [1_000, downAtMs - 1_000]), [])
+      t.same(beat(liveness, [a], [downAtMs, downAtMs]), ['nb down'])
+    }
+  },
+)
+
 t.test('a shorter heartbeat period does not make the nodes overdue at once', async (t) => {
   let heartbeatMs = 60_000
   const liveness = new Liveness({ heartbeatMs: () => heartbeatMs })
