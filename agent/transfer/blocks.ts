@@ -9,6 +9,7 @@ import { type FileHandle, open } from 'node:fs/promises'
 import { Readable, type Transform } from 'node:stream'
 import { constants, createZstdCompress, createZstdDecompress } from 'node:zlib'
 import { CodedError } from '../../core/base/error.ts'
+import { noteFileChunk } from '../../net/native/gc-pressure.ts'
 
 export const blockBytes = 64 * 1024
 /** A block's hash is the start of its SHA-256. The hash of the whole file is the authority. */
@@ -70,6 +71,7 @@ export async function* readBlocks(
     if (!hashOf(block).equals(hashAt(hashes, index))) {
       throw new CodedError('damaged-data', 'the file has changed since it was checked')
     }
+    noteFileChunk(block.length)
     yield block
   }
 }
@@ -97,6 +99,7 @@ export async function* unpackBlocks(packed: AsyncIterable<Uint8Array>): AsyncGen
   const block = Buffer.allocUnsafe(blockBytes)
   let filled = 0
   for await (const bytes of through(packed, createZstdDecompress(decompression))) {
+    noteFileChunk(bytes.length)
     for (let at = 0; at < bytes.length; ) {
       const count = bytes.copy(block, filled, at)
       at += count

@@ -12,6 +12,7 @@ import {
   type QueryFilters,
   readSwitch,
 } from '../../../core/store/query.ts'
+import { noteFileChunk } from '../../../net/native/gc-pressure.ts'
 import { drained } from '../../base/drained.ts'
 import { clientPattern } from '../../base/pattern.ts'
 import type { StoredImage } from '../../containers/images/image-store.ts'
@@ -196,6 +197,7 @@ export async function saveImages(call: EngineRequestContext): Promise<void> {
   response.writeHead(200, { 'Content-Type': 'application/x-tar' })
   for await (const bytes of archive) {
     if (response.destroyed) return
+    noteFileChunk(bytes.length)
     if (!response.write(bytes)) await drained(response)
   }
   response.end()
