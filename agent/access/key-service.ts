@@ -4,7 +4,7 @@
 import type { Duplex } from 'node:stream'
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { CredentialId } from '../../core/base/id.ts'
-import { usableKey } from '../../core/command/access/key.ts'
+import { usableKey } from '../../core/command/access/usable-key.ts'
 import type { Author } from '../../core/object/delivery/author.ts'
 import type { LeaderTime } from '../../core/object/node-clock.ts'
 import type { View } from '../../core/store/view.ts'

@@ -14,12 +14,9 @@ import type { Clock } from '../base/clock.ts'
 import type { DaemonConfig } from '../base/config.ts'
 import type { RecentLog } from '../base/recent-log.ts'
 import { version } from '../base/version.ts'
-import { createDockerExecutor } from '../containers/docker/docker-executor.ts'
-import { dockerImageExchange } from '../containers/docker/lazy-image-exchange.ts'
 import { type LoggedErrors, trackErrors } from '../doctor/logged-errors.ts'
 import { createMachineWatch } from '../doctor/machine-watch.ts'
 import { watchMemory } from '../doctor/memory-watch.ts'
-import { Forwarding, forwardingFile } from '../firewall/forwarding.ts'
 import { eraseUnfinished, loadIdentity } from '../keys/identity.ts'
 import type { NodeOptions } from '../node/node-options.ts'
 import { reportCrash } from '../storage/crash-record.ts'
@@ -30,13 +27,12 @@ import { openStateDirectory, type StateDirectory } from '../storage/state-direct
 import type { Installation } from '../upgrade/contracts.ts'
 import { initKind } from './boot-service.ts'
 import { LocalControlApi } from './control-api.ts'
-import type { Embedded } from './embedded.ts'
 import { loadKernelModules } from './kernel-modules.ts'
 import { LocalNode } from './local-node.ts'
 import { ownCpuMs, startTrimming } from './memory.ts'
 import { startRepairLoop } from './repair-loop.ts'
 import { openSocketHandover, type SocketHandover } from './restart/socket-handover.ts'
-import { chooseRuntime } from './runtime-choice.ts'
+import { chooseRuntime, type TaskRuntime } from './runtime-choice.ts'
 import { createSocketMounts } from './socket-mounts.ts'
 
 export interface Daemon {
@@ -70,9 +66,6 @@ export interface DaemonOptions {
 
 /** The time limit for stopping containers if the engine hangs. */
 const stopMsMax = (shutdownGraceSecondsMax + 10) * 1_000
-
-/** Docker's default image directories, which may be on a separate disk. */
-const dockerDirectories = ['/var/lib/docker', '/var/lib/containerd']
 
 /** Starts all components, and resolves when the API is listening. */
 export async function startDaemon(given: DaemonOptions): Promise<Daemon> {
@@ -125,11 +118,12 @@ async function startParts(
   const files = new DurableFiles({ disk: realDisk, damages, log })
   const kind = await chooseRuntime(config, { isMember: await isMember(config), files, log })
   if (kind === 'docker') refuseTraits(config)
-  // Load the built-in runtime lazily, so that it costs nothing on nodes with Docker.
+  // Load only the runtime that this node uses, so that the other costs no memory.
   const embedded =
     kind === 'embedded'
       ? await (await import('./embedded.ts')).openEmbedded({ config, clock, log, damages })
       : undefined
+  const runtime = embedded ?? (await import('./docker-runtime.ts')).openDockerRuntime(options)
   const socketMounts = createSocketMounts({ socketPath: config.socketPath, clock, log })
   const checkMemory = watchMemory(log)
   const machine = createMachineWatch({
@@ -140,13 +134,13 @@ async function startParts(
       return [...options.errors.findings(), ...damages.findings(), ...socketMounts.findings()]
     },
     clock,
-    otherDirectories: kind === 'docker' ? dockerDirectories : [],
+    otherDirectories: runtime.otherDirectories,
   })
   // A worker can ask for a verdict before the API exists.
   const api = Promise.withResolvers<LocalControlApi>()
   const apiServer = Promise.withResolvers<ApiServer>()
   const local = new LocalNode({
-    ...nodeOptions(options, { damages, embedded, files }),
+    ...nodeOptions(options, { damages, runtime, files }),
     ...defined({ installation: options.installation }),
     machine: machine.look,
     watchMachine: options.errors.watch,
@@ -253,20 +247,20 @@ function refuseTraits({ traits }: DaemonConfig): void {
   )
 }
 
-/** Builds the options for this machine's node, with either Docker or the built-in runtime. */
+/** Builds the options for this machine's node. */
 function nodeOptions(
   { config, clock, log, onFatal }: DaemonOptions,
   {
     damages,
-    embedded,
+    runtime,
     files,
   }: {
     readonly damages: Damages
-    readonly embedded: Embedded | undefined
+    readonly runtime: TaskRuntime
     readonly files: DurableFiles
   },
 ): Omit<NodeOptions, 'onApplied' | 'machine' | 'watchMachine' | 'judgeCluster' | 'serveScoped'> {
-  const { stateDirectory, socketPath, engineSocket, markBit } = config
+  const { stateDirectory, socketPath, markBit } = config
   const frozenPath = `${socketPath}.frozen`
   const volumeMemory = { path: join(stateDirectory, 'worker/volumes.json'), files, frozenPath }
   return {
@@ -277,7 +271,7 @@ function nodeOptions(
     onFatal,
     damages,
     ...defined({ markBit }),
-    diskDirectories: [stateDirectory, ...(embedded === undefined ? dockerDirectories : [])],
+    diskDirectories: [stateDirectory, ...runtime.otherDirectories],
     startCpuMs: Math.round(ownCpuMs()),
     configured: {
       listen: config.listenAddress,
@@ -287,18 +281,7 @@ function nodeOptions(
     registries: config.registries,
     filesDirectory: join(dirname(socketPath), 'tasks'),
     makeExecutor: (nodeId, files, neighbors) =>
-      embedded?.makeExecutor(nodeId, { files, neighbors, volumeMemory }) ??
-      createDockerExecutor({
-        socket: engineSocket,
-        nodeId,
-        log,
-        clock,
-        files,
-        neighbors,
-        volumeMemory,
-        forwarding: new Forwarding(join(stateDirectory, forwardingFile), [6]),
-        recordPath: join(stateDirectory, 'docker-containers.json'),
-      }),
-    images: embedded?.images ?? dockerImageExchange(config),
+      runtime.makeExecutor(nodeId, { files, neighbors, volumeMemory }),
+    images: runtime.images,
   }
 }

@@ -2,33 +2,28 @@
 // node, because containers must run even if this machine is not in a cluster.
 
 import { join } from 'node:path'
-import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { startEngineServer } from '../api/embedded/server.ts'
 import type { Clock } from '../base/clock.ts'
 import type { DaemonConfig } from '../base/config.ts'
 import type { SpaceSource } from '../containers/disk-reclaimer.ts'
-import type { Executor } from '../containers/executor.ts'
 import { createImagePulls, missingImage } from '../containers/image-pulls.ts'
 import { openImageStore } from '../containers/images/image-store.ts'
 import { storeImages } from '../containers/images/store-images.ts'
 import { storePulls } from '../containers/images/store-pulls.ts'
-import type { LocalImages, Neighbors } from '../containers/neighbor-images.ts'
+import type { Neighbors } from '../containers/neighbor-images.ts'
 import { createEmbeddedExecutor } from '../containers/runtime/embedded-executor.ts'
 import { finishedTaskSources } from '../containers/runtime/finished-tasks.ts'
 import { openRuntime } from '../containers/runtime/runtime.ts'
-import { imageOf, type TaskFiles } from '../containers/task-container.ts'
-import type { VolumeMemory } from '../containers/volume-keeper.ts'
+import { imageOf } from '../containers/task-container.ts'
 import { registryOptions } from '../outbound/docker-settings.ts'
 import type { Damages } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
+import type { TaskRuntime } from './runtime-choice.ts'
 
-export interface Embedded {
+export interface Embedded extends TaskRuntime {
   /** The socket on which the built-in engine serves Docker's API. */
   readonly engineSocket: string
-  readonly makeExecutor: (nodeId: NodeId, given: GivenToExecutor) => Executor
-  /** The local images, which other nodes may fetch. */
-  readonly images: LocalImages
   /** Returns a message for each feature that containers need and that this machine lacks. */
   readonly lacks: () => readonly string[]
   /**
@@ -41,12 +36,6 @@ export interface Embedded {
   /** Stops all containers at machine shutdown, each with its own stop signal and grace period. */
   readonly stopAll: (signal: AbortSignal) => Promise<void>
   readonly close: () => Promise<void>
-}
-
-interface GivenToExecutor {
-  readonly files: TaskFiles
-  readonly neighbors: Neighbors
-  readonly volumeMemory: VolumeMemory
 }
 
 export interface EmbeddedOptions {
@@ -114,6 +103,7 @@ export async function openEmbedded({
   return {
     engineSocket,
     images: storeImages(images),
+    otherDirectories: [],
     makeExecutor: (nodeId, { files, neighbors: others, volumeMemory }) => {
       neighbors = others
       return createEmbeddedExecutor({

@@ -4,10 +4,30 @@
 // runtimes when Docker starts later than the agent.
 
 import { join } from 'node:path'
+import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { DaemonConfig } from '../base/config.ts'
 import { isListening } from '../base/sockets.ts'
+import type { Executor } from '../containers/executor.ts'
+import type { LocalImages, Neighbors } from '../containers/neighbor-images.ts'
+import type { TaskFiles } from '../containers/task-container.ts'
+import type { VolumeMemory } from '../containers/volume-keeper.ts'
 import type { DurableFiles } from '../storage/durable-files.ts'
+
+/** What a node needs from either runtime. */
+export interface TaskRuntime {
+  readonly makeExecutor: (nodeId: NodeId, given: GivenToExecutor) => Executor
+  /** The local images, which other nodes may fetch. */
+  readonly images: LocalImages
+  /** The image directories outside the state directory, which may be on a separate disk. */
+  readonly otherDirectories: readonly string[]
+}
+
+interface GivenToExecutor {
+  readonly files: TaskFiles
+  readonly neighbors: Neighbors
+  readonly volumeMemory: VolumeMemory
+}
 
 export type RuntimeKind = 'docker' | 'embedded'
 

@@ -12,7 +12,6 @@ import {
   type Credential,
   type JoinTokenCommand,
   type JoinTokenSpec,
-  type JoinTokenState,
   type NamedToken,
   openRejection,
   stateOfToken,
@@ -25,6 +24,7 @@ import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
 import type { CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
+import { tokenRefusal } from './fleet/token-refusal.ts'
 
 /** Every join searches all tokens. The limit allows one token for each node of a large cluster. */
 export const tokensMax = 1_000
@@ -166,19 +166,4 @@ export function returnUse(draft: Draft, { joinToken, description }: Node): void 
   const token = joinToken && asToken(draft.get('credential', joinToken.id))
   if (token === undefined || token.ended !== undefined || description !== undefined) return
   draft.put<NamedToken>({ ...token, usedCount: token.usedCount - 1 })
-}
-
-/** Returns the error for a machine that has proved that it knows the token's secret. */
-export function tokenRefusal(
-  { name, usesMax = 0 }: Pick<NamedToken, 'name' | 'usesMax'>,
-  state: Exclude<JoinTokenState, 'active'>,
-): CodedError {
-  const problem = {
-    expired: 'has expired',
-    'used-up': `is used up (its limit is ${usesMax} ${usesMax === 1 ? 'node' : 'nodes'})`,
-    removed: 'was removed',
-    revoked: 'was revoked by "agent ca --rotate"',
-  }[state]
-  const text = `join token ${name} ${problem}: run "agent token create NAME" on a manager, and join with the new token`
-  return new CodedError('invalid-argument', text)
 }

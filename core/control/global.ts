@@ -4,9 +4,9 @@
 import type { Node } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
 import { slotKey } from '../object/task.ts'
+import { decideRestart } from '../schedule/restart-policy.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { ControlPass } from './controller.ts'
-import { decideRestart } from './restart.ts'
 import { isDirty, putTask, slotsOf, type TaskSlot, takenSlots } from './slots.ts'
 
 /**

@@ -1,40 +1,14 @@
 // This controller replaces tasks that exited on their own, if the restart policy allows it. The
 // first failure is handled immediately, and repeated failures are retried with exponential backoff.
 
-import { formatDuration, nsPerMs, nsPerSecond } from '../base/time.ts'
-import { fullRestart } from '../object/defaults.ts'
+import { formatDuration, nsPerMs } from '../base/time.ts'
 import type { Service } from '../object/service.ts'
-import { suspendedError } from '../object/storage/reservation.ts'
-import {
-  isEnded,
-  isExcused,
-  isHeldNewVersion,
-  isPrevented,
-  isWanted,
-  type RestartHistory,
-  type Task,
-} from '../object/task.ts'
+import { isEnded, isExcused, isHeldNewVersion, isWanted, type Task } from '../object/task.ts'
 import { withFailedNode } from '../schedule/failed-nodes.ts'
-import { hasLostOwner } from '../schedule/shared-network.ts'
-import { isFailureRetried } from '../spec/lifecycle-labels.ts'
+import { decideRestart, ranMsOf, stableMs } from '../schedule/restart-policy.ts'
 import type { ControlPass } from './controller.ts'
 import { findWait } from './dependencies.ts'
 import { hasCompleted, isActive, putShutdown, putTask, slotsOf } from './slots.ts'
-
-/**
- * A task that has run for at least this long counts as stable. The failure of a stable task resets
- * the backoff.
- */
-export const stableMs = 30_000
-/** The maximum backoff delay. A restart policy may still specify a longer delay. */
-export const delayMsMax = 60_000
-/** The delay before another attempt, if a problem outside the service kept a task from starting. */
-const preventedDelayMs = 10_000
-/**
- * A task that its machine interrupted is replaced no sooner than this long after its creation. No
- * machine reboots that fast, so the limit affects only a node that reports false interruptions.
- */
-const interruptedAgeMsMin = 2_000
 
 /** Marks exited tasks as shut down, and creates replacements according to the restart policy. */
 export function restartTasks(pass: ControlPass, service: Service): void {
@@ -138,90 +112,4 @@ function keepsSpec(pass: ControlPass, service: Service): boolean {
     default:
       return findWait(pass, service, false) !== undefined
   }
-}
-
-export interface RestartDecision {
-  readonly isAllowed: boolean
-  readonly delayMs: number
-  readonly restarts: RestartHistory
-}
-
-/**
- * Decides whether to restart an exited task, based on its restart policy (RestartPolicy in the
- * Docker API) and the restart history of its slot.
- *
- * A failure of the machine is treated like the loss of the node: it adds nothing to the history.
- * The restart condition `none` means that the program is started at most once, so it applies to
- * these failures too, unless it is certain that the program never started. It does not apply to a
- * task that was stopped only so that it can join the new network of another service, or so that
- * its volumes can be copied or restored.
- */
-export function decideRestart(task: Task, nowMs: number): RestartDecision {
-  const policy = fullRestart(task.spec.restart)
-  const before: RestartHistory = task.restarts ?? { count: 0, failures: 0 }
-  const failures = ranMsOf(task) >= stableMs ? 0 : before.failures
-  const failingSinceMs = (failures > 0 ? before.failingSinceMs : undefined) ?? task.status.atMs
-  // A task is in the state `shutdown` here if it was stopped because its node's lease expired.
-  const isLost = task.status.state === 'orphaned' || task.status.state === 'shutdown'
-  if (isLost || isExcused(task.status)) {
-    return {
-      isAllowed:
-        policy.condition !== 'none' ||
-        isPrevented(task.status) ||
-        hasLostOwner(task) ||
-        task.status.error === suspendedError,
-      delayMs: isLost ? 0 : excusedDelayMs(task),
-      restarts: { ...before, failures, failingSinceMs },
-    }
-  }
-  const windowMs = policy.windowNs / nsPerMs
-  const timesMs = (before.timesMs ?? []).filter((atMs) => atMs > nowMs - windowMs)
-  const used = windowMs > 0 ? timesMs.length : before.count
-  const isOnce = policy.condition === 'on-failure' && !isFailureRetried(task.serviceLabels)
-  const isWantedByCondition =
-    policy.condition !== 'none' &&
-    // A completed job task is never restarted, regardless of the restart condition.
-    (task.status.state !== 'complete' ||
-      (policy.condition === 'any' && task.jobIteration === undefined))
-  const delayMs = delayOf(policy.delayNs, failures)
-  const isWithinAttempts = policy.maxAttempts === 0 || used < policy.maxAttempts
-  return {
-    // The program of a rejected task has not had its one run, for example because a pull failed.
-    isAllowed: isOnce ? task.status.state === 'rejected' : isWantedByCondition && isWithinAttempts,
-    delayMs,
-    restarts: {
-      count: before.count + 1,
-      failures: failures + 1,
-      failingSinceMs,
-      ...(windowMs > 0 && policy.maxAttempts > 0
-        ? {
-            // The delay is added to the recorded restart times, so that time spent in backoff does
-            // not count towards the restart policy's window.
-            timesMs: [...timesMs, nowMs].slice(-policy.maxAttempts).map((atMs) => atMs + delayMs),
-          }
-        : {}),
-    },
-  }
-}
-
-function ranMsOf({ status: { atMs, runningSinceMs = atMs } }: Task): number {
-  return atMs - runningSinceMs
-}
-
-/** Returns the delay after a failure for which the service is not to blame. It never grows. */
-export function excusedDelayMs({ status, createdAtMs }: Task): number {
-  if (isPrevented(status)) return preventedDelayMs
-  return Math.max(0, interruptedAgeMsMin - Math.max(0, status.atMs - createdAtMs))
-}
-
-/**
- * Returns the restart delay in milliseconds. The first failure has no delay, and later failures
- * double the delay up to `delayMsMax`. If the restart policy's delay is zero, backoff starts with
- * the fourth failure.
- */
-function delayOf(delayNs: number, failures: number): number {
-  if (failures === 0) return 0
-  const delayMs = delayNs / nsPerMs
-  const base = delayMs > 0 ? delayMs : failures < 3 ? 0 : nsPerSecond / nsPerMs
-  return Math.max(delayMs, Math.min(delayMsMax, base * 2 ** Math.min(failures - 1, 20)))
 }

@@ -7,7 +7,7 @@ import { isLeased } from '../object/lease.ts'
 import type { Service, UpdateConfig } from '../object/service.ts'
 import { isEnded, isExcused, type Task } from '../object/task.ts'
 import { isSoleWriter } from '../object/volume.ts'
-import { excusedDelayMs } from './restart.ts'
+import { excusedDelayMs } from '../schedule/restart-policy.ts'
 
 /**
  * Returns the rollback settings while a rollback is running or paused, and otherwise the update

@@ -7,23 +7,11 @@
 // A change lists the tasks that have started or stopped serving. Applying a change twice is
 // harmless, so a manager does not track what it has sent.
 
-import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { NodeId, ServiceId, TaskId } from '../base/id.ts'
 import { memoized } from '../base/maps.ts'
 import { defaultIngressPolicy, type IngressPolicy } from '../object/ingress-policy.ts'
-import { ingressOverrides } from '../object/labels/ingress-labels.ts'
-import { nodeNetworkOf } from '../object/network.ts'
-import type { Node } from '../object/node.ts'
-import { isHostMode, type PortConfig, type Service } from '../object/service.ts'
-import { isUp, soleListeningPort, type Task } from '../object/task.ts'
-import { mayAffectHosts } from '../proxy-labels/foreign-routes.ts'
-import { traefikContainer } from '../proxy-labels/traefik-arguments.ts'
-import { authPortsOf, touchedAuthServices } from '../store/auth-services.ts'
-import type { Applied } from '../store/change.ts'
-import { routesOfService, supportsHosts } from '../store/hosts.ts'
-import type { View } from '../store/view.ts'
-import { hostsOf } from './node-hosts.ts'
+import type { PortConfig } from '../object/service.ts'
 
 export interface MeshTask {
   readonly id: TaskId
@@ -103,67 +91,8 @@ export const noMeshChange: MeshChange = {
 /** A mesh without any published ports. */
 export const emptyMesh: MeshState = { services: new Map(), nodes: new Map() }
 
-/** Returns the whole mesh as one change. */
-export function completeMesh(view: View): MeshChange {
-  const services = view.all('service').flatMap((service) => {
-    const facts = factsOf(view, service)
-    return facts === undefined ? [] : [completeService(view, facts)]
-  })
-  return { services, removedServices: [], nodes: nodesOf(view, services) }
-}
-
-/**
- * Returns the mesh change that results from the applied changes. `view` must already include the
- * applied changes.
- */
-export function meshChanges(view: View, applied: readonly Applied[]): MeshChange {
-  const whole = new Set(touchedAuthServices(view, applied))
-  const touched = new Map<TaskId, ServiceId>()
-  const reread = rereadServices(view, applied)
-  for (const { before, after } of [...applied, ...(reread ?? [])]) {
-    const object = after ?? before
-    if (object?.kind === 'service') {
-      const [was, is] = [factsOf(view, before), factsOf(view, after)]
-      if (reread !== undefined || !equal(was, is)) whole.add(object.id)
-    } else if (object?.kind === 'task') {
-      if (taskKey(before) !== taskKey(after)) touched.set(object.id, object.serviceId)
-    } else if (object?.kind === 'node') {
-      const [was, is] = [nodeOf(before), nodeOf(after)]
-      const hasMoved = was === undefined || is === undefined || !equal(meshNode(was), meshNode(is))
-      if (!hasMoved && was.status.state === is.status.state) continue
-      for (const task of view.tasksOfNode(object.id)) touched.set(task.id, task.serviceId)
-    }
-  }
-  const byService = Map.groupBy(touched.keys(), (id) => touched.get(id))
-  const services: MeshServiceChange[] = []
-  for (const id of new Set([...whole, ...byService.keys()])) {
-    const facts = factsOf(view, id === undefined ? undefined : view.get('service', id))
-    if (facts === undefined) continue
-    if (whole.has(facts.id)) services.push(completeService(view, facts))
-    else {
-      const changed = (byService.get(id) ?? []).map((task) => view.get('task', task) ?? task)
-      services.push({
-        ...facts,
-        isComplete: false,
-        tasks: changed.flatMap((task) => (isServingTask(view, task) ? [meshTask(task)] : [])),
-        removedTasks: changed.flatMap((task) =>
-          isServingTask(view, task) ? [] : [typeof task === 'string' ? task : task.id],
-        ),
-      })
-    }
-  }
-  const change = {
-    services,
-    removedServices: [...whole].filter(
-      (id) => factsOf(view, view.get('service', id)) === undefined,
-    ),
-    nodes: nodesOf(view, services),
-  }
-  return isNoMeshChange(change) ? noMeshChange : change
-}
-
 /** Reports whether the change is empty. */
-function isNoMeshChange(change: MeshChange): boolean {
+export function isNoMeshChange(change: MeshChange): boolean {
   return change.services.length + change.removedServices.length === 0
 }
 
@@ -204,109 +133,3 @@ const wholeService = memoized(
     tasks: [...service.tasks.values()],
   }),
 )
-
-/** Returns the nodes that run the tasks of these services. */
-function nodesOf(view: View, services: readonly MeshServiceChange[]): readonly MeshNode[] {
-  const ids = new Set(services.flatMap(({ tasks }) => tasks.map(({ nodeId }) => nodeId)))
-  return [...ids].flatMap((id) => {
-    const node = view.get('node', id)
-    return node === undefined ? [] : [meshNode(node)]
-  })
-}
-
-function completeService(view: View, facts: ServiceFacts): MeshServiceChange {
-  const tasks = view.tasksOfService(facts.id).flatMap((task) => {
-    return isServingTask(view, task) ? [meshTask(task)] : []
-  })
-  return { ...facts, isComplete: true, tasks, removedTasks: [] }
-}
-
-function ingressPorts({ endpoint }: Service): readonly PortConfig[] {
-  return endpoint.ports.filter((port) => !isHostMode(port) && (port.publishedPort ?? 0) > 0)
-}
-
-type AssignedTask = Task & { readonly nodeId: NodeId }
-
-/**
- * Reports whether a task should receive traffic. It must be running, healthy, not shutting down,
- * and on a node that is not down.
- */
-function isServingTask(view: View, task: Task | TaskId): task is AssignedTask {
-  if (typeof task === 'string' || task.nodeId === undefined || !isUp(task)) return false
-  return view.get('node', task.nodeId)?.status.state !== 'down'
-}
-
-function meshTask(task: AssignedTask): MeshTask {
-  const port = soleListeningPort(task)
-  return { id: task.id, nodeId: task.nodeId, ...defined({ port }) }
-}
-
-/**
- * Returns a string for comparisons, which changes whenever the task's entry in the routing mesh
- * changes. The string does not depend on the state of the task's node.
- */
-function taskKey(object: Applied['before']): string | undefined {
-  if (object?.kind !== 'task' || !isUp(object)) return undefined
-  return `${object.nodeId} ${soleListeningPort(object)}`
-}
-
-type ServiceFacts = Pick<MeshServiceChange, 'id' | 'name' | 'ports' | 'routePorts' | 'policy'>
-
-/**
- * Returns the service's fields that the routing mesh needs, or undefined if the service has no
- * ingress port and receives no requests from the proxy.
- */
-function factsOf(view: View, object: Applied['before']): ServiceFacts | undefined {
-  if (object?.kind !== 'service') return undefined
-  const ports = ingressPorts(object)
-  const routes = routesOfService(view, object)
-  const authPorts = authPortsOf(view, object)
-  if (ports.length + routes.length + authPorts.length === 0) return undefined
-  const routePorts = [...new Set([...routes.map(({ port = listeningPort }) => port), ...authPorts])]
-  return {
-    id: object.id,
-    name: object.spec.name,
-    ports,
-    ...(routePorts.length === 0 ? {} : { routePorts }),
-    policy: ingressOverrides(object.spec.labels),
-  }
-}
-
-/**
- * Returns the services whose routes may have changed although the services themselves have not.
- * Each service is returned as a `before`/`after` pair in which `before` is undefined, as for a new
- * service.
- *
- * Routes from Traefik or Caddy labels depend on a cluster setting and on the labels of all
- * services. Returns undefined if neither that setting nor those labels have changed.
- */
-function rereadServices(
-  view: View,
-  applied: readonly Applied[],
-): readonly Pick<Applied, 'before' | 'after'>[] | undefined {
-  const isRead = view.cluster()?.hostLabels !== undefined
-  const basisOf = (object: Applied['before']): unknown => {
-    if (object?.kind === 'cluster') return object.hostLabels
-    if (!isRead || object?.kind !== 'service' || !mayAffectHosts(object.spec)) return undefined
-    const { labels, task } = object.spec
-    return [labels, nodeNetworkOf(task.networks), traefikContainer(object.spec)]
-  }
-  if (applied.every(({ before, after }) => equal(basisOf(before), basisOf(after)))) return undefined
-  return view.servicesWithHosts().map((after) => ({ before: undefined, after }))
-}
-
-function nodeOf(object: Applied['before']): Node | undefined {
-  return object?.kind === 'node' ? object : undefined
-}
-
-export function meshNode(node: Node): MeshNode {
-  const listenPort = node.description?.listenPort
-  const hosts = listenPort === undefined ? [] : hostsOf(node)
-  return {
-    id: node.id,
-    addresses: hosts.map((host) =>
-      host.includes(':') ? `[${host}]:${listenPort}` : `${host}:${listenPort}`,
-    ),
-    ...(supportsHosts(node) ? {} : { knowsNoHosts: true }),
-  }
-}

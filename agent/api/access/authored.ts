@@ -1,7 +1,6 @@
 // Attaches an author to the commands that the API submits, so that the leader can authorize each
 // change and record it in the audit trail.
 
-import { withAuthor } from '../../../core/command/access/authored.ts'
 import type { ControlApi } from '../backend.ts'
 
 /** Returns the backend for the clients of the local socket. */
@@ -10,6 +9,8 @@ export function socketBackend(backend: ControlApi): ControlApi {
     submit: async (command) => {
       const { isManager, nodeId } = backend.state()
       if (!isManager || nodeId === undefined) return backend.submit(command)
+      // A worker never loads the rules for authorization.
+      const { withAuthor } = await import('../../../core/command/access/authored.ts')
       return backend.submit(withAuthor(backend.stale().view, { type: 'socket', nodeId }, command))
     },
   })

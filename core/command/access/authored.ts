@@ -14,8 +14,8 @@ import type { CommandContext } from '../context.ts'
 import { describeAuthor, writeAudit } from './audit.ts'
 import { checkAdminEdits, runConfined } from './confine.ts'
 import { type Outcome, runWatched } from './edits.ts'
-import { usableKey } from './key.ts'
 import { authorOfCommand } from './roles.ts'
+import { usableKey } from './usable-key.ts'
 
 export function runAuthored(
   draft: Draft,

@@ -5,7 +5,7 @@ import { type CredentialId, makeId } from '../../base/id.ts'
 import { limits } from '../../base/limits.ts'
 import { dayMs } from '../../base/time.ts'
 import { trackVolumes } from '../../control/volumes.ts'
-import { type AccessCommand, type AccessKey, stateOfKey } from '../../object/delivery/access-key.ts'
+import type { AccessCommand, AccessKey } from '../../object/delivery/access-key.ts'
 import { isDnsName } from '../../object/meta.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
@@ -24,22 +24,6 @@ export function listedKeys(view: View): readonly AccessKey[] {
   return keys
     .filter(({ ended }) => ended !== 'removed')
     .sort((one, other) => (one.name < other.name ? -1 : 1))
-}
-
-/** Returns the key if it is active at this cluster time. Throws `unauthenticated` otherwise. */
-export function usableKey(view: View, id: CredentialId, nowMs: number): AccessKey {
-  const found = view.get('credential', id)
-  const key = found?.type === 'key' ? found : undefined
-  const state = key === undefined ? 'removed' : stateOfKey(key, nowMs)
-  if (key !== undefined && state === 'active') return key
-  const problem =
-    state === 'expired'
-      ? 'has expired'
-      : state === 'revoked'
-        ? 'was revoked by "agent ca --rotate"'
-        : 'was removed'
-  const text = `access key ${key?.name ?? id} ${problem}: ask an administrator for a new key from "agent key create"`
-  throw new CodedError('unauthenticated', text)
 }
 
 export function createKey(

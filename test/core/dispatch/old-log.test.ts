@@ -3,7 +3,7 @@
 
 import t from 'tap'
 import { asId, type NetworkId, type NodeId, type TaskId } from '../../../core/base/id.ts'
-import { completeMesh } from '../../../core/dispatch/mesh.ts'
+import { completeMesh } from '../../../core/dispatch/mesh-changes.ts'
 import { applyOverlay, emptyOverlay } from '../../../core/dispatch/overlay.ts'
 import { OverlayTable } from '../../../core/dispatch/overlay-table.ts'
 import type { Network } from '../../../core/object/network.ts'

@@ -2,7 +2,7 @@
 
 import t from 'tap'
 import type { ServiceId } from '../../../core/base/id.ts'
-import { completeMesh } from '../../../core/dispatch/mesh.ts'
+import { completeMesh } from '../../../core/dispatch/mesh-changes.ts'
 import type { NodeDescription } from '../../../core/object/node.ts'
 import { type ServiceSpec, withAddress } from '../../../core/object/service.ts'
 import { reportedFeatures } from '../../../core/schedule/features.ts'

@@ -1,7 +1,6 @@
 // Tests the labels skep.health and skep.restart, from a task's driver to the cluster's status.
 
 import t from 'tap'
-import { decideRestart } from '../../../core/control/restart.ts'
 import {
   adopt,
   healthChanged,
@@ -10,6 +9,7 @@ import {
   nextStep,
 } from '../../../core/machine/task-driver.ts'
 import type { TaskStatus } from '../../../core/object/task.ts'
+import { decideRestart } from '../../../core/schedule/restart-policy.ts'
 import { isAwaitingHealth, isUnhealthy } from '../../../core/spec/lifecycle-labels.ts'
 import { isSameHostAccess } from '../../../core/spec/same-task.ts'
 import { nowMs, service, task } from './objects.ts'
