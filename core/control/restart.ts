@@ -1,5 +1,5 @@
 // This controller replaces tasks that exited on their own, if the restart policy allows it. The
-// first failure is handled immediately, and repeated failures are retried with exponential backoff.
+// policy and its backoff are in schedule/restart-policy.ts.
 
 import { formatDuration, nsPerMs } from '../base/time.ts'
 import type { Service } from '../object/service.ts'

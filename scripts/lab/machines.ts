@@ -203,6 +203,21 @@ export function partsIn(path: string, name: MachineName): MachineParts {
 }
 
 /**
+ * Returns the parts for a machine with little RAM, which cannot use the snapshot.
+ *
+ * Such a machine often reuses pages that held code, and qemu must then discard all translations of
+ * that code. With qemu's defaults, the machine stalls for minutes. A smaller translation cache and
+ * fixed addresses for all programs keep the number of translations low.
+ */
+export function withMemory(parts: MachineParts, megabytes: number): MachineParts {
+  const { memory: _, hardware, ...rest } = parts
+  const changed = hardware
+    .with(hardware.indexOf('-m') + 1, String(megabytes))
+    .with(hardware.indexOf('-accel') + 1, 'tcg,tb-size=256')
+  return { ...rest, hardware: changed, words: `${rest.words} norandmaps` }
+}
+
+/**
  * Returns the parts of a kind of machine, and builds them if necessary. If the build fails, throws
  * and caches nothing.
  */

@@ -62,11 +62,11 @@ export async function addPageDomain(machine: Machine): Promise<void> {
  * Waits until an external client that trusts the cluster's internal CA can fetch the page by name
  * over HTTP/2.
  */
-export async function awaitNamedPage(lab: Lab, machine: Machine): Promise<void> {
+export async function awaitNamedPage(lab: Lab, machine: Machine, manager = machine): Promise<void> {
   const root = join(lab.directory, 'root.pem')
   writeFileSync(
     root,
-    await waitFor({ what: 'the root', ...patience }, () => machine.must('agent host ca')),
+    await waitFor({ what: 'the root', ...patience }, () => manager.must('agent host ca')),
   )
   const curl = [
     ...['curl', '--silent', '--show-error', '--max-time', '20', '--noproxy', '*', '--cacert', root],

@@ -69,7 +69,12 @@ export class Machine {
     const copy = ['qemu-img', 'create', '-q', '-f', 'qcow2', '-F', 'raw', '-b', disk, this.#disk]
     const copied = await this.#lab.runOnSwitch(copy)
     if (copied.code !== 0) throw new Error(copied.stderr)
-    if (memory === undefined) return await this.powerOn()
+    if (memory === undefined) await this.powerOn()
+    else await this.#restore(memory)
+    await this.must(`echo ${this.name} >/etc/hostname; hostname ${this.name}`)
+  }
+
+  async #restore(memory: string): Promise<void> {
     const monitor = await this.#start('-incoming', `exec:zstd --decompress --stdout ${memory}`)
     await monitor.awaitMigration(bootTimeoutMs)
     const { netdev, device } = this.#card()
@@ -78,8 +83,7 @@ export class Machine {
     await monitor.ask('device_add', device)
     await this.awaitUp()
     // The machine's clock stopped when the snapshot was taken.
-    const now = (Date.now() / 1000).toFixed(1)
-    await this.must(`date --set=@${now}; echo ${this.name} >/etc/hostname; hostname ${this.name}`)
+    await this.must(`date --set=@${(Date.now() / 1000).toFixed(1)}`)
   }
 
   /**
