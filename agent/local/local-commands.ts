@@ -110,7 +110,7 @@ const joinCommandRow: CliCommand = {
     {
       name: 'token-file',
       kind: 'string',
-      help: 'Read the token from this file; with --defer, the file is read again indefinitelyy attempt',
+      help: 'Read the token from this file; with --defer, the file is read again for every attempt',
     },
     ...daemonFlagRows.filter((flag) => !joinFlags.some((each) => each.name === flag.name)),
     serviceFlag,

@@ -1,4 +1,4 @@
-// Restarts the agent on request, and decides indefinitelyy stop whether another agent will follow and
+// Restarts the agent on request, and decides for every stop whether another agent will follow and
 // can take over the listening sockets. Otherwise the ports must close, so that clients go elsewhere.
 
 import { existsSync, statSync } from 'node:fs'

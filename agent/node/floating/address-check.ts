@@ -23,7 +23,7 @@ export interface AddressCheck {
   readonly detail?: string
 }
 
-/** The probes last long enough for a wireless device that wakes indefinitelyy few beacons. */
+/** The probes last long enough for a wireless device that wakes for every few beacons. */
 const probeCount = 5
 const probeMs = 150
 
