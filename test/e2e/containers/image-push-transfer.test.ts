@@ -195,6 +195,32 @@ await t.test('only the missing layers are read from Docker', slow, async (t) => 
   t.equal(await idOf(builtIn, 'web:3'), third)
 })
 
+await t.test('Docker compresses the layers during the first push, not later', slow, async (t) => {
+  const base = tarOf([{ path: 'unseen', content: new Uint8Array(34_000_000) }])
+  const push = async (name: string, host: string) => {
+    const input = savedImage({ layers: [base, randomLayer(1_000)], names: [name] })
+    await mustDocker({ host: engine.url, input }, 'load')
+    const words = ['--host', host, 'image', 'push', '--from', engine.url, name]
+    return engine.host.run([...agentCommand(), ...words], 90_000)
+  }
+  // The preparation ends with the transfer, so the transfer is stalled until Docker has finished.
+  const relay = await startRelay(t, builtIn.url)
+  relay.passedBytesMax = 1_000_000
+  const since = `${Date.now() / 1000}`
+  const first = push('app:1', `unix://${relay.path}`)
+  await waitFor({ what: 'end of the preparation', timeoutMs: 60_000 }, async () => {
+    const period = ['--since', since, '--until', `${Date.now() / 1000}`]
+    return (await mustDocker({ host: engine.url }, 'events', ...period)).includes('image untag')
+  })
+  for (const socket of relay.clients) socket.destroy()
+  relay.closeUpstreams()
+  await first
+  await builtIn.mustCli('image', 'push', '-i', writeImage('app:0', [base]))
+  const { code, stdout } = await push('app:2', builtIn.url)
+  t.equal(code, 0)
+  t.equal(new Set(stdout.match(/\w+: Reading from Docker/g)).size, 1, 'only the new layer is read')
+})
+
 await t.test('a released agent and plain Docker accept a push', withReleased, async (t) => {
   const command = await releasedCommand(scratchDirectory(t))
   const released = await startAgent(lab.host(2), { command })
