@@ -180,13 +180,15 @@ class Keeper {
           await this.#followed(id)
           await this.#ensure(id, signal)
         })
+      // A scheduled cleanup can remove the obstacle while the engine's error is on its way.
+      const hadUnwanted = this.#hasUnwanted()
       try {
         await ensure()
       } catch (error) {
         // An obsolete network may still be using the subnet, so remove obsolete networks and retry.
         // The cleanup may have to remove this network too, which uses this network's operation
         // queue. The cleanup must therefore run outside that queue.
-        if (!this.#hasUnwanted()) throw error
+        if (!hadUnwanted && !this.#hasUnwanted()) throw error
         await this.#sweep()
         await ensure()
       }

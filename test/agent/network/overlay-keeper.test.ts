@@ -61,7 +61,7 @@ interface World {
   /** The result that repairing the links returns. */
   kernel: 'whole' | 'repaired' | undefined
   /** Called when the engine is asked to create a network. */
-  onEnsure: () => void
+  onEnsure: () => void | Promise<void>
   /** Called when the engine is asked to remove a network. */
   onRemove: () => void
   /** Reports a change of a node's silence, as the data plane does. */
@@ -143,7 +143,7 @@ function openWorld(): World {
       },
       executor: {
         ensureNetwork: async (plan: NetworkPlan) => {
-          world.onEnsure()
+          await world.onEnsure()
           helpers.add(plan.id)
           done.push(`engine + ${plan.name} on ${plan.bridge}`)
         },
@@ -324,6 +324,24 @@ t.test('a network that is removed while its creation fails causes no deadlock', 
   }
   await t.rejects(keeper.ready([id], signal), { code: 'failed-precondition' })
   t.ok(world.done.includes('links removed'))
+})
+
+t.test('a creation is repeated if the network in its way has been removed meanwhile', async (t) => {
+  const world = openWorld()
+  const { keeper } = world
+  keeper.setState(stateOf())
+  await keeper.ready([id], signal)
+  const next = { ...network, id: asId<NetworkId>('next'), name: 'next', vni: 4098 }
+  const state = { network: next, endpoints: new Map(), services: new Map() }
+  keeper.setState({ networks: new Map([[next.id, state]]), nodes: new Map() })
+  world.onEnsure = async () => {
+    if (world.done.includes('links removed')) return
+    world.fire()
+    await new Promise(setImmediate)
+    throw new CodedError('conflict', 'Pool overlaps')
+  }
+  await keeper.ready([next.id], signal)
+  t.match(world.done.join(), /links removed.*engine \+ next/)
 })
 
 t.test('a network error is the reason for rejecting tasks until it is fixed', async (t) => {

@@ -176,6 +176,21 @@ export function chooseSubnet(others: readonly RuntimeNetwork[]): RuntimeNetwork[
   }
 }
 
+/**
+ * Throws `conflict` if a subnet overlaps one of the other networks, as Docker does. The kernel would
+ * accept both routes, and send the new network's traffic to the older bridge.
+ */
+export function checkSubnetsFree(network: RuntimeNetwork, others: readonly RuntimeNetwork[]): void {
+  for (const { subnet } of network.subnets) {
+    const other = others.find(({ subnets }) => subnets.some((each) => overlap(each.subnet, subnet)))
+    if (other === undefined) continue
+    throw new CodedError(
+      'conflict',
+      `the subnet ${subnet} of network ${network.name} overlaps network ${other.name}, which still exists on this node: remove the containers that use ${other.name} there`,
+    )
+  }
+}
+
 /** Returns a network's IPv4 subnets in CIDR notation. */
 export function subnetsOf({ subnets }: RuntimeNetwork): readonly string[] {
   return subnets.map(({ subnet }) => subnet).filter((subnet) => !subnet.includes(':'))

@@ -21,8 +21,10 @@ import { type ForwardedPort, holdPorts } from './host-ports.ts'
 import type { NetworkUser } from './lost-networks.ts'
 import {
   attachPorts,
+  checkSubnetsFree,
   chooseDefaultNetwork,
   createBridgeNetwork,
+  isOverlay,
   type LocalNetwork,
   nextAddress,
   type RuntimeEndpoint,
@@ -120,12 +122,13 @@ export class Networks {
 
   /**
    * Sets up a network, unless it is already set up. The network is either node-local, or an overlay
-   * whose bridge already exists. Resolves when the network has been saved to disk. A failure leaves
-   * nothing behind.
+   * whose bridge already exists. Resolves when the network has been saved to disk. Throws `conflict`
+   * if a removed overlay still has the subnet. A failure leaves nothing behind.
    */
   async ensure(network: RuntimeNetwork): Promise<void> {
     const before = this.find(network.id)
     if (isSame(before, network) && this.#configured.has(network.id)) return
+    if (before === undefined) checkSubnetsFree(network, this.all().filter(isOverlay))
     this.#setUp(network)
     try {
       await this.#list.put(network)
