@@ -181,7 +181,9 @@ t.test(
     t.match(list(), /ip saddr & 255\.255\.248\.0 .*@subnets-21/)
     t.ok(await remove(wide))
     const twin = { ...networkOf('twin', 4), subnets: green.subnets }
-    for (const network of [green, twin]) await add(network)
+    // An overlay can share its subnet only with a node-local network that existed before it.
+    const local = { ...green, local: { createdAtMs: 0, labels: {}, options: {} } }
+    for (const network of [local, twin]) await add(network)
     await remove(twin)
     t.match(
       list(),
@@ -195,6 +197,15 @@ t.test(
     await remove(green)
   },
 )
+
+t.test('an overlay is refused while another overlay has its subnet', async (t) => {
+  const twin = { ...networkOf('twin', 4), subnets: red.subnets }
+  await t.rejects(runtime.networks.ensure(twin), {
+    code: 'conflict',
+    message: /10\.77\.1\.0\/24 of network twin overlaps network red/,
+  })
+  t.equal(runtime.networks.find(twin.id), undefined)
+})
 
 t.test('a container adds no address or route to the host', async (t) => {
   const task = script('sleep 60', {}, on(red, 12))
