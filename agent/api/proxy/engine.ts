@@ -182,9 +182,11 @@ export class EngineProxy {
       ...options,
       headers,
       createConnection: (_options, done) => {
-        target.connect(AbortSignal.timeout(engineTimeoutMs)).then(
+        const timeout = AbortSignal.timeout(engineTimeoutMs)
+        target.connect(timeout).then(
           (stream) => done(null, stream),
-          (error: Error) => done(error, undefined as unknown as Duplex),
+          (error: Error) =>
+            done(timeout.aborted ? connectTimeout() : error, undefined as unknown as Duplex),
         )
         return undefined
       },
@@ -245,6 +247,13 @@ export class EngineProxy {
     }
     return this.#known
   }
+}
+
+/** The error has no code, so that `unreachable` adds the name of the node to it. */
+function connectTimeout(): Error {
+  return new Error(
+    `it did not accept a connection within ${engineTimeoutMs / 1_000} s; check the node with "agent status"`,
+  )
 }
 
 function stopReason(timeout: AbortSignal, requestLine: string, timeoutMs: number): CodedError {
