@@ -19,7 +19,7 @@ import { createMachineWatch } from '../doctor/machine-watch.ts'
 import { watchMemory } from '../doctor/memory-watch.ts'
 import { eraseUnfinished, loadIdentity } from '../keys/identity.ts'
 import type { NodeOptions } from '../node/node-options.ts'
-import { reportCrash } from '../storage/crash-record.ts'
+import { reportCrash, reportUnitResult } from '../storage/crash-record.ts'
 import { type Damages, isUnreadable } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { DurableFiles } from '../storage/durable-files.ts'
@@ -33,6 +33,7 @@ import { ownCpuMs, startTrimming } from './memory.ts'
 import { startRepairLoop } from './repair-loop.ts'
 import { openSocketHandover, type SocketHandover } from './restart/socket-handover.ts'
 import { chooseRuntime, type TaskRuntime } from './runtime-choice.ts'
+import { isUnit, unitResultPath } from './service-unit.ts'
 import { createSocketMounts } from './socket-mounts.ts'
 
 export interface Daemon {
@@ -113,6 +114,7 @@ async function startParts(
   const { config, clock, log, recentLog } = options
   const { damages } = directory
   reportCrash(config.stateDirectory, log)
+  if (isUnit('self')) reportUnitResult(unitResultPath, log)
   await loadKernelModules()
   if (await eraseUnfinished(config.stateDirectory)) log('warn', 'cluster.unfinished', {})
   const files = new DurableFiles({ disk: realDisk, damages, log })

@@ -25,6 +25,8 @@ const newPath = `${unitPath}.new`
  * unit in /etc overrides it.
  */
 const packagedPath = `/usr/lib/systemd/system/${unitName}`
+/** The file in which the unit records an abnormal end of the agent (see crash-record.ts). */
+export const unitResultPath = '/run/skep.result'
 /**
  * The timeout for querying systemd's state. It must exceed 5 s, because a slow machine can take
  * that long during shutdown. It must stay below 30 s, which is the timeout of systemd's watchdog.
@@ -81,33 +83,35 @@ function unitWith(start: string): string {
   )
   return `[Unit]
 Description=Skep, container orchestrator for small clusters
-# When the machine goes down they end after the agent, and so after the containers.
+# During a shutdown, these units stop after the agent has stopped the containers.
 After=network-online.target remote-fs.target docker.service
 Wants=network-online.target
 
 [Service]
 ${start}
 ${reloadLine(start)}
+# The next run of the agent reports an abnormal end in "agent status".
+ExecStopPost=-/bin/sh -c '[ $$SERVICE_RESULT = success ] || echo $$SERVICE_RESULT $$EXIT_STATUS >${unitResultPath}'
 ${environment.join('\n')}
 Restart=always
 RestartSec=1
-# For its start; once it runs the agent asks for 30 s.
+# This limit applies to the startup. The running agent shortens it, usually to 30 s.
 WatchdogSec=300
-# Containers outlive the agent: it adopts them when it is back.
+# Containers keep running without the agent, which adopts them when it starts again.
 KillMode=process
-# Only when the machine goes down it ends them, and waits for the grace that each has.
+# Only during a shutdown, the agent stops the containers and waits for their grace periods.
 TimeoutStopSec=90
-# Heartbeats go before other services, as udev, which has much to do while containers start.
+# Heartbeats take priority over other services such as udev, which is busy while containers start.
 CPUWeight=1000
 LimitNOFILE=1048576
-# Containers have this one too, and a limit of processes of their own.
+# Containers inherit this limit, and have their own limit on the number of processes.
 LimitNPROC=infinity
-# Its memory holds the cluster's keys, and a core dump would write them to the disk.
+# The agent's memory holds the cluster's keys, and a core dump would write them to the disk.
 LimitCORE=0
 TasksMax=infinity
-# So the service goes on when the kernel kills one of its other processes for memory (OOMPolicy).
+# Delegation keeps the service running if the OOM killer ends one of its other processes (OOMPolicy).
 Delegate=yes
-# When memory runs out the agent goes after the containers, which have a value of their own.
+# The OOM killer chooses containers, which have their own score, before the agent.
 OOMScoreAdjust=-500
 
 [Install]
@@ -241,7 +245,7 @@ function writeUnit(text: string): void {
 export function removeUnit(): boolean {
   if (![unitPath, packagedPath].some((path) => existsSync(path))) return false
   if (hasSystemd()) systemctl('disable', '--no-reload', '--now', unitName)
-  for (const path of [unitPath, newPath]) rmSync(path, { force: true })
+  for (const path of [unitPath, newPath, unitResultPath]) rmSync(path, { force: true })
   if (hasSystemd()) systemctl('daemon-reload')
   return true
 }

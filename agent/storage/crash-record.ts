@@ -46,3 +46,22 @@ export function reportCrash(stateDirectory: string, log: Log): void {
     log('warn', 'agent.crash-record-failed', { error: reasonOf(error) })
   }
 }
+
+/**
+ * Logs an end of the previous run that only systemd could observe, and deletes its record. The file
+ * holds $SERVICE_RESULT and $EXIT_STATUS (see systemd.exec(5)). SIGKILL is not a crash, because it
+ * comes from the operator or from the OOM killer, which has its own report.
+ */
+export function reportUnitResult(path: string, log: Log): void {
+  try {
+    const [result, status] = readFileSync(path, 'utf8').trim().split(' ')
+    rmSync(path)
+    if (result === 'watchdog') log('error', 'agent.hung', {})
+    else if (result === 'core-dump' || (result === 'signal' && status !== 'KILL')) {
+      log('error', 'agent.crashed', { error: `signal SIG${status}` })
+    }
+  } catch (error) {
+    if (codeOf(error) === 'ENOENT') return
+    log('warn', 'agent.crash-record-failed', { error: reasonOf(error) })
+  }
+}

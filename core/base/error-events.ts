@@ -62,13 +62,18 @@ export const errorEvents = {
   'acme.failed': bug('a certificate request failed unexpectedly'),
   'agent.crashed': {
     text: 'the agent crashed and was restarted',
-    remedy: `read the event agent.fatal in the agent's log on that machine; ${incidentEnd}`,
+    remedy: `read the agent's log on that machine, and look for the event agent.fatal; ${incidentEnd}`,
     quietMs: incidentMs,
   },
   // The agent exits, so its node is down.
   'agent.failed': { coveredBy: 'node' },
   // The next run of the agent logs `agent.crashed`.
   'agent.fatal': { coveredBy: 'machine' },
+  'agent.hung': {
+    text: 'the agent stopped responding, and systemd restarted it',
+    remedy: `check with "agent top" whether the machine is overloaded or low on memory; ${incidentEnd}`,
+    quietMs: incidentMs,
+  },
   'assignments.not-stored': retried("the node's tasks cannot be saved", checkDisk, 10_000),
   'certificate.job-failed': retried(
     'a certificate cannot be processed',

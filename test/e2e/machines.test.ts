@@ -231,6 +231,10 @@ async function withFrozenAgent(t: Test, { lab, first, note }: Setup): Promise<vo
     t.match(await awaitPage(lab, first), 'version 1.0')
     t.equal(await awaitKeeper(first), keeper)
     note(`it was restarted after ${seconds.toFixed(1)} s`)
+    await waitFor({ what: 'a report of the restart', ...patience }, async () => {
+      const { stdout } = await first.run('agent status')
+      return stdout.includes('the agent stopped responding, and systemd restarted it') || undefined
+    })
   })
 }
 

@@ -1,10 +1,10 @@
 // Tests that every logged error becomes a finding, and that the finding ends with the problem.
 
-import { globSync, readFileSync } from 'node:fs'
+import { globSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { trackErrors } from '../../../agent/doctor/logged-errors.ts'
-import { recordCrash, reportCrash } from '../../../agent/storage/crash-record.ts'
+import { recordCrash, reportCrash, reportUnitResult } from '../../../agent/storage/crash-record.ts'
 import {
   type CoveredError,
   type ErrorEvent,
@@ -79,4 +79,22 @@ t.test('a crash is reported by the next run only', async (t) => {
   t.same(next.texts(), ['the agent crashed and was restarted: boom'])
   t.same(afterNext.texts(), [])
   t.doesNotThrow(() => recordCrash(join(directory, 'missing'), new Error('boom')))
+})
+
+t.test('an end that only systemd observed is reported once, unless it is no crash', async (t) => {
+  const path = join(scratchDirectory(t), 'result')
+  const cases = {
+    'watchdog ABRT': ['the agent stopped responding, and systemd restarted it'],
+    'core-dump SEGV': ['the agent crashed and was restarted: signal SIGSEGV'],
+    'signal ABRT': ['the agent crashed and was restarted: signal SIGABRT'],
+    'signal KILL': [],
+    'exit-code 1': [],
+  }
+  for (const [result, texts] of Object.entries(cases)) {
+    writeFileSync(path, `${result}\n`)
+    const [next, afterNext] = [open(), open()]
+    reportUnitResult(path, next.log)
+    reportUnitResult(path, afterNext.log)
+    t.same([next.texts(), afterNext.texts()], [texts, []], result)
+  }
 })
