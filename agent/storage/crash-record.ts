@@ -36,15 +36,10 @@ export function takeCrash(stateDirectory: string): string | undefined {
 
 /** Logs the crash of the previous run as an error, if there was one, and deletes its record. */
 export function reportCrash(stateDirectory: string, log: Log): void {
-  const path = join(stateDirectory, fileName)
-  try {
+  reportOnce(join(stateDirectory, fileName), log, (text) => {
     // The file is empty if the disk was full.
-    log('error', 'agent.crashed', { error: readFileSync(path, 'utf8') || undefined })
-    rmSync(path)
-  } catch (error) {
-    if (codeOf(error) === 'ENOENT') return
-    log('warn', 'agent.crash-record-failed', { error: reasonOf(error) })
-  }
+    log('error', 'agent.crashed', { error: text || undefined })
+  })
 }
 
 /**
@@ -53,13 +48,20 @@ export function reportCrash(stateDirectory: string, log: Log): void {
  * comes from the operator or from the OOM killer, which has its own report.
  */
 export function reportUnitResult(path: string, log: Log): void {
-  try {
-    const [result, status] = readFileSync(path, 'utf8').trim().split(' ')
-    rmSync(path)
+  reportOnce(path, log, (text) => {
+    const [result, status] = text.trim().split(' ')
     if (result === 'watchdog') log('error', 'agent.hung', {})
     else if (result === 'core-dump' || (result === 'signal' && status !== 'KILL')) {
       log('error', 'agent.crashed', { error: `signal SIG${status}` })
     }
+  })
+}
+
+/** Passes the text of a record to `report`, if the record exists, and then deletes the record. */
+function reportOnce(path: string, log: Log, report: (text: string) => void): void {
+  try {
+    report(readFileSync(path, 'utf8'))
+    rmSync(path)
   } catch (error) {
     if (codeOf(error) === 'ENOENT') return
     log('warn', 'agent.crash-record-failed', { error: reasonOf(error) })

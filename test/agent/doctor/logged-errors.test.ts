@@ -81,7 +81,7 @@ t.test('a crash is reported by the next run only', async (t) => {
   t.doesNotThrow(() => recordCrash(join(directory, 'missing'), new Error('boom')))
 })
 
-t.test('an end that only systemd observed is reported once, unless it is no crash', async (t) => {
+t.test('a hang or a crash that systemd recorded is reported once', async (t) => {
   const path = join(scratchDirectory(t), 'result')
   const cases = {
     'watchdog ABRT': ['the agent stopped responding, and systemd restarted it'],
