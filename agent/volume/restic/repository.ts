@@ -27,6 +27,8 @@ export interface RepositoryAccess {
   readonly nodeId: string
   readonly hostname: string
   readonly clock: Clock
+  /** Receives a sentence about damage or another problem that does not fail the job. */
+  readonly warn?: (message: string) => void
 }
 
 export interface Repository extends RepositoryAccess {
