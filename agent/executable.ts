@@ -1,9 +1,10 @@
 // The entry point of the executable that scripts/build/build.ts creates. It loads the embedded
 // programs:
 //
-//   main      <- main.ts          chooses one of the other two, and stays in memory with it
+//   main      <- main.ts          chooses one of the others, and stays in memory with it
 //   commands  <- run-command.ts   every command except `agent daemon`; 1 MB
 //   daemon    <- run-daemon.ts    compressed chunks, each of which is loaded on first use
+//   paths     <- base/path-operations.ts   the child process that accesses users' paths
 //
 // The first two programs have a code cache that was filled by running common commands at build
 // time. Node can create its own cache for the main file of a single executable. Node's cache is not
@@ -61,6 +62,7 @@ function run(script: Script): unknown {
 function requireModule(name: string): unknown {
   if (name.endsWith('/run-daemon.ts')) return loadChunk('daemon.cjs')
   if (name.endsWith('/run-command.ts')) return loadProgram('commands')
+  if (name.endsWith('/path-operations.ts')) return loadChunk('paths.cjs')
   if (name.startsWith('./')) return loadChunk(name.slice(2))
   const found = process.getBuiltinModule(name)
   if (found === undefined) throw new Error(`the executable does not contain the module ${name}`)

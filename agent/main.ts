@@ -7,6 +7,10 @@ async function main(args: readonly string[]): Promise<number> {
     const { runDaemon } = await import('./daemon/run-daemon.ts')
     return runDaemon(rest)
   }
+  if (word === '__access-paths') {
+    const { servePathOperations } = await import('./base/path-operations.ts')
+    return servePathOperations()
+  }
   const { runCommand } = await import('./run-command.ts')
   return runCommand(args)
 }

@@ -1,9 +1,11 @@
 // Runs child processes in two ways. A process such as ssh can act as a connection through its stdin
 // and stdout. Alternatively, a process can be given some input and run to completion.
 
-import { type ChildProcessByStdio, spawn } from 'node:child_process'
+import { type ChildProcess, type ChildProcessByStdio, spawn } from 'node:child_process'
 import { once } from 'node:events'
+import { join } from 'node:path'
 import { Duplex, type Readable, type Writable } from 'node:stream'
+import { isExecutable } from '../../net/base/assets.ts'
 
 /**
  * Starts a program and returns its stdin and stdout as one stream. Its stderr is inherited unless
@@ -139,4 +141,26 @@ export async function startIsolated(
   const child = spawn(program, args, { env, cwd: '/', stdio: ['pipe', 'pipe', 'ignore'] })
   await once(child, 'spawn')
   return child.on('error', () => undefined)
+}
+
+/**
+ * Starts a Node program that shares only a message channel with this process. The program does not
+ * keep this process alive. The caller must listen for the 'error' event.
+ */
+export function startWithChannel([program, ...args]: readonly [string, ...string[]]): ChildProcess {
+  const child = spawn(program, args, {
+    env: { LD_LIBRARY_PATH: process.env['LD_LIBRARY_PATH'] },
+    cwd: '/',
+    stdio: ['ignore', 'ignore', 'ignore', 'ipc'],
+    serialization: 'advanced',
+  })
+  child.unref()
+  child.channel?.unref()
+  return child
+}
+
+/** Returns the command that starts this agent. After an upgrade, the installed file may differ. */
+export function ownProgram(): readonly [string, ...string[]] {
+  if (isExecutable()) return ['/proc/self/exe']
+  return [process.execPath, join(import.meta.dirname, '../main.ts')]
 }

@@ -3,6 +3,7 @@
 import { CodedError, type ErrorCode, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { hasErrno } from '../../net/native/ffi.ts'
+import type { PathMessage } from '../base/path-process.ts'
 import type { Progress } from './contracts.ts'
 
 /** Each side stops sending stream data while this many bytes are not acknowledged. */
@@ -20,6 +21,7 @@ type StreamMessage =
 
 export type ThreadMessage =
   | StreamMessage
+  | PathMessage
   | { readonly type: 'progress'; readonly progress: Progress }
   | { readonly type: 'pause' | 'resume' }
   | { readonly type: 'done'; readonly result: unknown }

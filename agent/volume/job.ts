@@ -7,6 +7,7 @@ import { CodedError } from '../../core/base/error.ts'
 import { untilAborted } from '../../net/base/abort.ts'
 import { startWorker } from '../../net/base/assets.ts'
 import { noteBuffer } from '../../net/native/gc-pressure.ts'
+import { relayPathMessage } from '../base/path-process.ts'
 import type { Progress } from './contracts.ts'
 import {
   errorOf,
@@ -60,6 +61,7 @@ export async function runJob<Result>(
   }
   worker.on('message', (message: ThreadMessage) => {
     if (message.type === 'progress') onProgress?.(message.progress)
+    else if (message.type === 'path') relayPathMessage(message)
     else if (message.type === 'done') outcome.resolve(message.result as Result)
     else if (message.type === 'failed') outcome.reject(errorOf(message.failure))
     else if (message.type === 'resume') resume.resolve()

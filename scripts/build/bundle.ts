@@ -5,6 +5,7 @@
 //   agent/run-command.ts        -> commands.cjs     every command except `agent daemon`
 //   agent/daemon/run-daemon.ts  -> daemon.cjs.zst   the daemon, compressed
 //                                  *.cjs.zst        the chunks that the daemon loads when it needs them (chunks.ts)
+//   agent/base/path-operations.ts -> paths.cjs.zst  the child process that accesses users' paths
 //   agent/ui/page.{html,css,ts} -> the same, .gz    minified, and sent to browsers as they are stored
 //   LICENSE                     includes the licences of all bundled packages (licenses.ts)
 //   stamp                       identifies the executable for an upgrade (agent/upgrade/files/stamp.ts)
@@ -73,10 +74,14 @@ export async function bundle(work: string): Promise<Bundle> {
     assets[`${name}.cjs`] = path
     programs.push({ name, path })
   }
-  const external = ['*/run-daemon.ts', '*/run-command.ts']
+  const external = ['*/run-daemon.ts', '*/run-command.ts', '*/path-operations.ts']
   await addProgram('main', { entryPoints: ['agent/main.ts'], external })
   // Short identifiers load faster. The daemon keeps its names, so that stack traces in its log are readable.
   await addProgram('commands', { entryPoints: ['agent/run-command.ts'], minifyIdentifiers: true })
+  const paths = { entryPoints: ['agent/base/path-operations.ts'], ...programWrap }
+  const pathsFile = await bundleTo('paths.cjs.zst', paths)
+  writeFileSync(pathsFile, zstdCompressSync(readFileSync(pathsFile), { params: zstdParams }))
+  assets['paths.cjs.zst'] = pathsFile
   const daemon = await bundleDaemon(work, options)
   for (const input of daemon.inputs) packages.add(packageOf(input))
   const main = await bundleTo('executable.cjs', { entryPoints: ['agent/executable.ts'] })

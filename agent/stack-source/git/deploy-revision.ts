@@ -4,12 +4,10 @@
 
 import { once } from 'node:events'
 import { readFile } from 'node:fs/promises'
-import { join } from 'node:path'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { untilAborted } from '../../../net/base/abort.ts'
-import { isExecutable } from '../../../net/base/assets.ts'
 import { list, shown, text, union } from '../../../net/wire/check.ts'
-import { startIsolated } from '../../base/child.ts'
+import { ownProgram, startIsolated } from '../../base/child.ts'
 import { Channel } from './channel.ts'
 import type { RevisionOptions, RevisionResult } from './contracts.ts'
 
@@ -79,10 +77,4 @@ export async function deployRevision(options: RevisionOptions): Promise<Revision
     limit.abort()
     close()
   }
-}
-
-/** After an upgrade, the installed file may differ from the running executable. */
-function ownProgram(): readonly [string, ...string[]] {
-  if (isExecutable()) return ['/proc/self/exe']
-  return [process.execPath, join(import.meta.dirname, '../../main.ts')]
 }

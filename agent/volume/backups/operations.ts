@@ -1,6 +1,5 @@
 // Carries out one request on the node: a backup, a listing, a download, a restore or a test restore.
 
-import { realpathSync } from 'node:fs'
 import { assert } from '../../../core/base/assert.ts'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
@@ -11,6 +10,7 @@ import type { BackupOrder } from '../../../core/object/volume/storage-order.ts'
 import { isWithin } from '../../../core/object/volume/task-storage.ts'
 import { describeVolume } from '../../../core/object/volume/volume.ts'
 import type { Clock } from '../../base/clock.ts'
+import { accessPath } from '../../base/path-process.ts'
 import type { DockerClient } from '../../containers/docker/docker-client.ts'
 import type { VolumeAccess } from '../contracts.ts'
 import { type JobOptions, runJob } from '../job.ts'
@@ -99,8 +99,8 @@ export class Operation {
     const { policy, serviceName, name } = this.#first
     const { command } = policy
     if (command === undefined) {
-      const work = (directories: readonly string[]): Promise<readonly Snapshot[]> => {
-        this.#checkOutside(directories)
+      const work = async (directories: readonly string[]): Promise<readonly Snapshot[]> => {
+        await this.#checkOutside(directories)
         return this.#run('Backing up', { type: 'files', directories, spool })
       }
       return await access.open(this.#names, work, this.#signal)
@@ -186,11 +186,13 @@ export class Operation {
   }
 
   /** A backup would contain such a target, and a restore would move the target away. */
-  #checkOutside(directories: readonly string[]): void {
+  async #checkOutside(directories: readonly string[]): Promise<void> {
     const { location } = this.#target
     const isLocal = (this.#first.targetNodeId ?? this.#parts.ownId) === this.#parts.ownId
     if (location.type !== 'directory' || !isLocal) return
-    const at = directories.findIndex((each) => isWithin(resolve(location.path), resolve(each)))
+    const target = await resolve(location.path, this.#signal)
+    const resolved = await Promise.all(directories.map((each) => resolve(each, this.#signal)))
+    const at = resolved.findIndex((each) => isWithin(target, each))
     if (at < 0) return
     const text = `the backup target ${location.path} is inside ${describeVolume(this.#names[at] ?? '')}, so it would be lost together with that data; move the target to another disk`
     throw new CodedError('invalid-argument', text)
@@ -241,10 +243,9 @@ function describe({ id, timeMs }: Snapshot): string {
 }
 
 /** Resolves the symbolic links in a path. The store reports a path that does not exist. */
-function resolve(path: string): string {
-  try {
-    return realpathSync(path)
-  } catch {
+function resolve(path: string, signal: AbortSignal): Promise<string> {
+  return accessPath('realpath', [path], { signal }).catch((error: unknown) => {
+    if (error instanceof CodedError || signal.aborted) throw error
     return path
-  }
+  })
 }

@@ -1,0 +1,50 @@
+// The program of the child processes of path-process.ts, and the table of their operations.
+
+import { realpath } from 'node:fs/promises'
+import { CodedError, type ErrorCode, reasonOf } from '../../core/base/error.ts'
+import { codeOf } from '../../core/base/system-faults.ts'
+import { libc } from '../../net/native/ffi.ts'
+
+/**
+ * The first argument of an operation is the path that the user supplied. The other arguments and
+ * the result must survive `structuredClone`. An operation may block.
+ */
+const operations = {
+  realpath: (path: string): Promise<string> => realpath(path),
+}
+
+export type PathOperations = typeof operations
+
+export interface PathRequest {
+  readonly name: keyof PathOperations
+  readonly args: readonly [path: string, ...rest: unknown[]]
+  readonly timeoutMs: number
+}
+
+export type PathReply =
+  | { readonly type: 'result'; readonly value: unknown }
+  | { readonly type: 'coded-error'; readonly code: ErrorCode; readonly message: string }
+  | { readonly type: 'system-error'; readonly code: string; readonly message: string }
+
+/** Answers the parent's requests until the parent exits or kills this process. */
+export function servePathOperations(): Promise<never> {
+  // A normal exit would wait for blocked threads.
+  process.on('disconnect', () => process.kill(process.pid, 'SIGKILL'))
+  process.on('message', async (request: PathRequest) => {
+    // The alarm ends a process that is still blocked after its parent has exited.
+    libc().alarm(Math.ceil(request.timeoutMs / 1000) + 60)
+    process.send?.('started')
+    process.send?.(await answer(request))
+  })
+  return new Promise(() => undefined)
+}
+
+async function answer({ name, args }: PathRequest): Promise<PathReply> {
+  try {
+    return { type: 'result', value: await Reflect.apply(operations[name], undefined, args) }
+  } catch (error) {
+    const message = reasonOf(error)
+    if (error instanceof CodedError) return { type: 'coded-error', code: error.code, message }
+    return { type: 'system-error', code: codeOf(error), message }
+  }
+}
