@@ -79,6 +79,8 @@ export interface ByteRange {
 export interface StoredFile {
   readonly name: string
   readonly sizeBytes: number
+  /** By the store's clock. Absent if the store does not report it, as with an older SKEP_NODE. */
+  readonly modifiedMs?: number | undefined
 }
 
 /** How far a copy, a backup or a restore has come. */

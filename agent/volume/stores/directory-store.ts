@@ -103,7 +103,7 @@ async function listFiles(path: string, prefix: string, files: ListedFile[]): Pro
   for (const entry of (await readdir(path).catch(ignoreAbsent)) ?? []) {
     const name = pathBelow(prefix, entry)
     const stats = await lstat(`${path}/${entry}`).catch(ignoreAbsent)
-    if (stats?.isFile()) files.push({ name, sizeBytes: stats.size, modifiedAtMs: stats.mtimeMs })
+    if (stats?.isFile()) files.push({ name, sizeBytes: stats.size, modifiedMs: stats.mtimeMs })
     if (files.length > filesMax) throw tooManyFiles(path)
     if (stats?.isDirectory() && name.split('/').length < depthMax) {
       await listFiles(`${path}/${entry}`, name, files)

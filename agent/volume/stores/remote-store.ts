@@ -39,7 +39,11 @@ const readRequest = struct<Request>('request', {
   range: optional(struct<ByteRange>('range', { offset: count(), sizeBytes: count() })),
 })
 const readFiles = list(
-  struct<StoredFile>('file', { name: text(4096), sizeBytes: count() }),
+  struct<StoredFile>('file', {
+    name: text(4096),
+    sizeBytes: count(),
+    modifiedMs: optional(count()),
+  }),
   filesMax,
 )
 

@@ -111,7 +111,8 @@ export class S3Store implements Store {
         const found = elementOf(entry, 'Key')
         if (!found.startsWith(key) || found.endsWith('/')) continue
         const name = found.slice(this.#root.length + 1)
-        files.push({ name, sizeBytes: Number(elementOf(entry, 'Size')) })
+        const modifiedMs = Date.parse(elementOf(entry, 'LastModified')) || undefined
+        files.push({ name, sizeBytes: Number(elementOf(entry, 'Size')), modifiedMs })
       }
       if (!isTruncated) return files
       continuation = `continuation-token=${encodeUri(token)}&`

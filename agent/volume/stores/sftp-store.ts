@@ -270,12 +270,12 @@ function readAttributes(body: BodyReader): Omit<ListedFile, 'name'> & { readonly
   const sizeBytes = flags & attributeFlags.size ? body.uint64() : 0
   if (flags & attributeFlags.owner) body.bytes(8)
   const format = flags & attributeFlags.mode ? body.uint32() & 0o170000 : 0o100000
-  const modifiedAtMs = flags & attributeFlags.times ? body.bytes(8).readUInt32BE(4) * 1000 : 0
+  const modifiedMs = flags & attributeFlags.times ? body.bytes(8).readUInt32BE(4) * 1000 : 0
   for (let left = flags & attributeFlags.extended ? 2 * body.uint32() : 0; left > 0; left--) {
     body.string()
   }
   const type = format === 0o100000 ? 'file' : format === 0o040000 ? 'directory' : 'other'
-  return { type, sizeBytes, modifiedAtMs }
+  return { type, sizeBytes, modifiedMs }
 }
 
 function encodeMode(mode: number): Buffer {

@@ -16,7 +16,7 @@ export const silenceMsMax: number = 5 * 60_000
 const abandonedMs = 24 * 3_600_000
 
 export interface ListedFile extends StoredFile {
-  readonly modifiedAtMs: number
+  readonly modifiedMs: number
 }
 
 /** Joins the parts of a path. Throws `invalid-argument` if the result could leave `root`. */
@@ -41,11 +41,16 @@ export async function withoutTemporaryFiles(
   files: readonly ListedFile[],
   remove: Store['remove'],
 ): Promise<readonly StoredFile[]> {
-  const newestMs = files.reduce((ms, file) => Math.max(ms, file.modifiedAtMs), 0)
+  const newestMs = files.reduce((ms, file) => Math.max(ms, file.modifiedMs), 0)
   const complete: StoredFile[] = []
-  for (const { name, sizeBytes, modifiedAtMs } of files) {
-    if (!/-tmp-[\da-f]{16}$/.test(name)) complete.push({ name, sizeBytes })
-    else if (modifiedAtMs < newestMs - abandonedMs) await remove(name).catch(() => undefined)
+  for (const { name, sizeBytes, modifiedMs } of files) {
+    if (!/-tmp-[\da-f]{16}$/.test(name))
+      complete.push({
+        name,
+        sizeBytes,
+        modifiedMs: modifiedMs >= 1 ? Math.floor(modifiedMs) : undefined,
+      })
+    else if (modifiedMs < newestMs - abandonedMs) await remove(name).catch(() => undefined)
   }
   return complete
 }
