@@ -12,6 +12,7 @@ import type { LeaderTime } from '../../core/object/node-clock.ts'
 import type { NodePorts } from '../../core/object/port-report.ts'
 import type { SourceHead, SourceSpec } from '../../core/object/stack-source.ts'
 import type { Task } from '../../core/object/task.ts'
+import type { DataAction } from '../../core/object/volume/data-report.ts'
 import type { DeferredJoin } from '../../core/spec/cluster-json.ts'
 import type { LeaderReport, Verdict } from '../../core/status/condition.ts'
 import type { Applied } from '../../core/store/change.ts'
@@ -151,7 +152,11 @@ export interface ControlApi {
    */
   readonly giveUpVolumes: (names: readonly string[]) => Promise<void>
   /** Returns this node's reserved volumes, or undefined outside a cluster. */
-  readonly localVolumes: () => Pick<NamedVolumes, 'reservations' | 'unreserve'> | undefined
+  readonly localVolumes: () =>
+    | Pick<NamedVolumes, 'reservations' | 'unreserve' | 'forget' | 'data'>
+    | undefined
+  /** Accepts the files in the place of this node's lost data, or deletes data that was set aside. */
+  readonly settleData: (action: DataAction, name: string, signal: AbortSignal) => Promise<void>
   /** Lets a node carry out a request about a volume's backups, and passes its messages on. */
   readonly runBackupRequest: (
     nodeId: NodeId,

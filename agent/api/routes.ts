@@ -62,6 +62,7 @@ const tokens = () => import('./skep/tokens.ts')
 const sources = () => import('./skep/sources.ts')
 const addresses = () => import('./skep/addresses.ts')
 const volumeMoves = () => import('./skep/volume-moves.ts')
+const volumeData = () => import('./skep/volume-data.ts')
 const volumeBackups = () => import('./skep/volume-backups.ts')
 const backupSchedule = () => import('./skep/backup-schedule.ts')
 const encryptedSecrets = () => import('./skep/encrypted-secrets.ts')
@@ -150,6 +151,9 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'POST /skep/volumes/{name}/move', lazy(volumeMoves, 'startMove')),
   route('admin', 'GET /skep/volumes/{name}/move', lazy(volumeMoves, 'showMove')),
   route('admin', 'DELETE /skep/volumes/{name}/move', lazy(volumeMoves, 'cancelMove')),
+  route('admin', 'POST /skep/volumes/{name}/accept', lazy(volumeData, 'acceptData')),
+  route('admin', 'POST /skep/volumes/{name}/discard', lazy(volumeData, 'discardData')),
+  route('admin', 'POST /skep/volume-data/{name}/{action}', lazy(volumeData, 'settleOwnData')),
   route('admin', 'GET /skep/volume-rounds/{group}', lazy(volumeMoves, 'showRound')),
   route('admin', 'GET /skep/volumes/{name}/backups', lazy(volumeBackups, 'listBackups')),
   route('admin', 'POST /skep/volumes/{name}/{job}', lazy(volumeBackups, 'runBackupJob')),

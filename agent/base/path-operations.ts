@@ -4,12 +4,14 @@ import { realpath } from 'node:fs/promises'
 import { CodedError, type ErrorCode, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { libc } from '../../net/native/ffi.ts'
+import { observeDirectory } from './observe-directory.ts'
 
 /**
  * The first argument of an operation is the path that the user supplied. The other arguments and
  * the result must survive `structuredClone`. An operation may block.
  */
 const operations = {
+  observeDirectory,
   realpath: (path: string): Promise<string> => realpath(path),
 }
 

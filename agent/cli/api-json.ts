@@ -468,6 +468,8 @@ export interface VolumeJson extends StorageJson {
   /** The names of the tasks that use the volume or wait for it, such as "shop_db.1". */
   readonly Tasks?: readonly string[]
   readonly State?: 'used' | 'unused' | 'missing' | 'unreachable'
+  /** Absent for a copy and for data that was set aside. */
+  readonly Protection?: readonly string[]
 }
 
 export interface EventJson {

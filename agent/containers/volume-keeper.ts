@@ -25,17 +25,24 @@ import { equal } from '../../core/base/equal.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
-import { list, number, record, text } from '../../core/base/loose-json.ts'
 import type { Labels } from '../../core/object/meta.ts'
 import type { Mount } from '../../core/object/service.ts'
 import type { Task } from '../../core/object/task.ts'
+import type { Observation } from '../../core/object/volume/data-record.ts'
 import type { Reservation } from '../../core/object/volume/reservation.ts'
 import { cleanPath } from '../../core/object/volume/task-storage.ts'
-import type { TaskVolume } from '../../core/object/volume/volume.ts'
+import {
+  claimsOf,
+  isDirectoryName,
+  missingVolumeError,
+  type TaskVolume,
+} from '../../core/object/volume/volume.ts'
 import { createAsyncQueue } from '../../net/base/async-queue.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
-import type { DurableFiles } from '../storage/durable-files.ts'
+import { observeDirectory } from '../base/observe-directory.ts'
+import { accessPath } from '../base/path-process.ts'
+import { DataKeeper } from './data-keeper.ts'
 import { Freezer } from './freezer.ts'
 import {
   creationTimeOf,
@@ -47,6 +54,7 @@ import {
 } from './volume-directory.ts'
 import { VolumeGate } from './volume-gate.ts'
 import type { ListedVolumes, NamedVolumes } from './volume-list.ts'
+import { loadVolumeMemory, type VolumeMemory } from './volume-memory.ts'
 
 /** The volume operations of a runtime. */
 export interface VolumeSource {
@@ -102,13 +110,6 @@ export interface VolumeKeeperOptions {
   readonly clock: Clock
 }
 
-export interface VolumeMemory {
-  readonly path: string
-  readonly files: DurableFiles
-  /** The file on a tmpfs that lists the frozen containers. */
-  readonly frozenPath?: string
-}
-
 /** The volumes that a task's container mounts. */
 export type PlacedVolumes = ReadonlyMap<string, KnownVolume>
 
@@ -137,7 +138,7 @@ const tasksMax = 32
 export class VolumeKeeper implements NamedVolumes {
   readonly gate: VolumeGate
   readonly freezer: Freezer
-  readonly memory: VolumeMemory | undefined
+  readonly data: DataKeeper
   readonly #options: VolumeKeeperOptions
   readonly #known: Map<string, KnownVolume>
   /**
@@ -157,6 +158,7 @@ export class VolumeKeeper implements NamedVolumes {
   #creationTimes: ReadonlyMap<string, number> = new Map()
   /** The list that was last reported to a caller. */
   #lastReported: ListedVolumes | undefined
+  #importedPath: string | undefined
   #lookMs = lookMsMin
   /**
    * Triggers another check of the volume directories. If `isToList` is true, the container engine
@@ -167,8 +169,14 @@ export class VolumeKeeper implements NamedVolumes {
 
   constructor(options: VolumeKeeperOptions) {
     const { memory, clock } = options
-    const { known, givenUp } = load(memory)
-    this.memory = memory
+    const { known, givenUp, data, importedPath } = loadVolumeMemory(memory)
+    this.#importedPath = importedPath
+    this.data = new DataKeeper({
+      records: data,
+      observe: (name) => this.#observe(name),
+      save: () => this.#save().finally(() => this.#wake(true)),
+      clock,
+    })
     this.freezer = new Freezer(memory?.frozenPath, clock)
     this.gate = new VolumeGate({
       memory: memory && { ...memory, path: join(dirname(memory.path), 'reserved-volumes.json') },
@@ -188,6 +196,7 @@ export class VolumeKeeper implements NamedVolumes {
     const queue = createAsyncQueue({ signal, itemsMax: 1, summary: true })
     this.#wake = queue.push
     void this.#follow(signal)
+    this.data.setWatching(true)
     try {
       for await (const isToList of queue) {
         const work = (): Promise<Survey> => (isToList ? this.#survey(signal) : this.#classify())
@@ -201,11 +210,14 @@ export class VolumeKeeper implements NamedVolumes {
       }
     } finally {
       this.#cancelLook?.()
+      this.data.setWatching(false)
     }
   }
 
   async forget(names: readonly string[]): Promise<void> {
     for (const name of names) {
+      await this.data.end(name)
+      if (isDirectoryName(name)) continue
       this.#known.delete(name)
       // Deleting and adding the name moves it to the end of the set.
       this.#removedByUser.delete(name)
@@ -267,8 +279,36 @@ export class VolumeKeeper implements NamedVolumes {
    */
   async place(task: Task, signal: AbortSignal): Promise<PlacedVolumes> {
     const { volumes = [] } = task
+    await this.notice([task], signal)
+    const lost = claimsOf(task).find(({ name }) => this.data.records.get(name)?.loss !== undefined)
+    if (lost !== undefined) throw new CodedError('unavailable', missingVolumeError(lost.name))
     if (volumes.length === 0) return new Map()
     return await this.#mutex.run(() => this.#place(task, volumes, signal), signal)
+  }
+
+  async notice(tasks: readonly Task[], signal: AbortSignal): Promise<void> {
+    const names = [...new Set(tasks.flatMap(claimsOf).map(({ name }) => name))]
+    const isUnlisted = (name: string): boolean => !isDirectoryName(name) && !this.#listed.has(name)
+    if (names.some(isUnlisted)) await this.#mutex.run(() => this.#survey(signal), signal)
+    // An engine's own directory needs a second record only when it is copied or backed up.
+    const checked = names.filter(
+      (name) => this.hostPathOf(name) !== undefined || this.data.records.has(name),
+    )
+    await Promise.all(checked.map((name) => this.data.check(name)))
+  }
+
+  /** Returns the path of a pinned directory, or of the directory to which a listed volume is bound. */
+  hostPathOf(name: string): string | undefined {
+    return isDirectoryName(name) ? name : this.#listed.get(name)?.device
+  }
+
+  async #observe(name: string): Promise<Observation> {
+    const hostPath = this.hostPathOf(name)
+    if (hostPath !== undefined) {
+      return await accessPath('observeDirectory', [hostPath]).catch(() => ({ type: 'unreadable' }))
+    }
+    const path = this.#listed.get(name)?.directory ?? this.#known.get(name)?.folder
+    return path ? await observeDirectory(path) : { type: 'absent' }
   }
 
   /**
@@ -450,6 +490,7 @@ export class VolumeKeeper implements NamedVolumes {
         .sort()
     const names = cut(all.filter((name) => !isRemote(name)))
     const reserved = this.reservations()
+    const data = this.data.reports()
     return {
       names,
       present: names.flatMap((name) => {
@@ -459,6 +500,7 @@ export class VolumeKeeper implements NamedVolumes {
       }),
       remote: cut(all.filter(isRemote)),
       missing: missing.toSorted(),
+      ...(data.length === 0 ? {} : { data }),
       ...(reserved.length === 0 ? {} : { reserved }),
     }
   }
@@ -494,11 +536,14 @@ export class VolumeKeeper implements NamedVolumes {
   async #save(): Promise<void> {
     const { memory } = this.#options
     await memory?.files.write(memory.path, this.#text())
+    if (this.#importedPath !== undefined) await memory?.files.remove(this.#importedPath)
+    this.#importedPath = undefined
   }
 
   #text(): string {
     const volumes = Object.fromEntries(this.#known)
-    return JSON.stringify({ volumes, givenUp: [...this.#removedByUser] })
+    const data = Object.fromEntries(this.data.records)
+    return JSON.stringify({ volumes, givenUp: [...this.#removedByUser], data })
   }
 
   /**
@@ -534,31 +579,6 @@ function missingError(
   name: string,
   code: 'unavailable' | 'failed-precondition' = 'unavailable',
 ): CodedError {
-  const text = `volume ${name} is missing from this node; check that its disk is mounted. If the data is permanently lost, run "agent volume rm -f ${name}" to start with an empty volume, WITHOUT THE EXISTING DATA`
+  const text = `volume ${name} is missing from this node; check that its disk is mounted, and run "agent status" for the other remedies`
   return new CodedError(code, text)
-}
-
-function load(memory: VolumeMemory | undefined): {
-  readonly known: readonly (readonly [string, KnownVolume])[]
-  readonly givenUp: readonly string[]
-} {
-  const remedy = 'a missing volume may now be recreated empty; check that all disks are mounted'
-  const found = memory?.files.read(memory.path, { parse, remedy })
-  return found?.type === 'value' ? found.value : { known: [], givenUp: [] }
-}
-
-function parse(json: string): ReturnType<typeof load> {
-  const value = record(JSON.parse(json))
-  if (value['volumes'] === undefined) throw new Error('it has no volumes')
-  const known = Object.entries(record(value['volumes'])).map(([name, volume]) => {
-    const { folder, folderId, rootId, hadFiles, tasks, unclaimed } = record(volume)
-    const ids = { folderId: text(folderId), rootId: text(rootId), tasks: list(tasks).map(text) }
-    const known = { folder: text(folder), ...ids, hadFiles: hadFiles === true }
-    const createdAtMs = number(record(unclaimed)['createdAtMs'])
-    return [
-      name,
-      unclaimed === undefined ? known : { ...known, unclaimed: { createdAtMs } },
-    ] as const
-  })
-  return { known, givenUp: list(value['givenUp']).map(text) }
 }

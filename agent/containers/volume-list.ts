@@ -1,14 +1,19 @@
 // Defines how a worker sees the volumes of its node. volume-keeper.ts implements the interface.
 
 import type { TaskId } from '../../core/base/id.ts'
+import type { Task } from '../../core/object/task.ts'
 import type { Reservation } from '../../core/object/volume/reservation.ts'
 import type { NodeVolumes } from '../../core/object/volume/volume.ts'
+import type { DataKeeper } from './data-keeper.ts'
 
 /**
  * The named volumes on this node's disks. volume-keeper.ts describes how `prepare` and `start` use
  * them.
  */
 export interface NamedVolumes {
+  readonly data: Pick<DataKeeper, 'follow' | 'records'>
+  /** Checks the data of tasks, and records data that is seen for the first time. */
+  readonly notice: (tasks: readonly Task[], signal: AbortSignal) => Promise<void>
   /** Lists the current volumes. Throws `unavailable` while the engine is unreachable. */
   readonly look: (signal: AbortSignal) => Promise<ListedVolumes>
   /** Yields the list of volumes after each change, until the signal aborts. */

@@ -333,6 +333,12 @@ export class LocalControlApi implements ControlApi {
     await this.#local.member().storage.runBackupRequest(...request)
   }
 
+  async settleData(...request: Parameters<ControlApi['settleData']>): Promise<void> {
+    const { node } = this.#local
+    if (node === undefined) throw new CodedError('unavailable', 'this node is not in a cluster')
+    await node.storage.settleData(...request)
+  }
+
   volumeProgress(id: VolumeGroupId, toNodeId: NodeId): ReturnType<ControlApi['volumeProgress']> {
     return this.#local.node?.storage.progress(id, toNodeId)
   }

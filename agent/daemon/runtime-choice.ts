@@ -11,7 +11,7 @@ import { isListening } from '../base/sockets.ts'
 import type { Executor } from '../containers/executor.ts'
 import type { LocalImages, Neighbors } from '../containers/neighbor-images.ts'
 import type { TaskFiles } from '../containers/task-container.ts'
-import type { VolumeMemory } from '../containers/volume-keeper.ts'
+import type { VolumeMemory } from '../containers/volume-memory.ts'
 import type { DurableFiles } from '../storage/durable-files.ts'
 
 /** What a node needs from either runtime. */

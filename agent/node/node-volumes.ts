@@ -3,7 +3,10 @@
 
 import { existsSync } from 'node:fs'
 import { join } from 'node:path'
+import { CodedError } from '../../core/base/error.ts'
 import type { NodeId, VolumeGroupId } from '../../core/base/id.ts'
+import type { DataAction } from '../../core/object/volume/data-report.ts'
+import { decideDestruction } from '../../core/object/volume/destruction.ts'
 import { noOrders, type StorageOrders } from '../../core/object/volume/storage-order.ts'
 import { Feature, type FeatureScope } from '../base/feature.ts'
 import type { Executor } from '../containers/executor.ts'
@@ -12,7 +15,7 @@ import type { BackupClient, BackupRequest } from '../volume/backups/messages.ts'
 import type { NodeBackups } from '../volume/backups/node-backups.ts'
 import { backupKind, directoryKind } from '../volume/backups/stream-kinds.ts'
 import type { Progress, VolumeAccess } from '../volume/contracts.ts'
-import { roundKind } from '../volume/copies/round-header.ts'
+import { checkKind, roundKind } from '../volume/copies/round-header.ts'
 import type { VolumeCopies } from '../volume/copies/volume-copies.ts'
 import type { ReportSender } from '../volume/report-sender.ts'
 import type { BackupDirectories } from '../volume/stores/directory-streams.ts'
@@ -79,6 +82,10 @@ export class NodeStorage {
           from: ['manager', 'worker'],
           handle: async (peer, stream) => (await this.#copies.load()).serve(peer, stream),
         },
+        [checkKind]: {
+          from: ['manager', 'worker'],
+          handle: async (_peer, stream) => (await this.#copies.load()).answerCheck(stream),
+        },
         [directoryKind]: {
           from: ['manager', 'worker'],
           handle: async (peer, stream) => (await this.directories()).serve(peer, stream),
@@ -96,6 +103,7 @@ export class NodeStorage {
   assign(orders: StorageOrders, from: { readonly isRestored: boolean }): void {
     this.#orders = orders
     this.#from = from
+    this.#parts.executor.volumes.data.follow(orders.groups, this.#parts.ownId)
     const hasBackups = orders.groups.some((each) => 'backups' in each && each.backups.length > 0)
     if (hasBackups || this.#backups.isUsed) this.#backups.tell(this.#assignBackups)
     if (orders.groups.length > 0 || this.#hasCopies()) {
@@ -114,6 +122,18 @@ export class NodeStorage {
     if (id === ownId) return await (await this.#backups.load()).serve(request, client)
     const node = { id, streams: services.streams, directories: await this.directories() }
     await (await backupStream()).askNode(node, request, client)
+  }
+
+  /** Accepts the files in the place of lost data, or deletes data that was set aside. */
+  async settleData(action: DataAction, name: string, signal: AbortSignal): Promise<void> {
+    const { access } = await this.#loadShared()
+    if (action === 'accept') await access.accept(name, signal)
+    else if ((await access.inspect(name, signal)) === 'foreign') {
+      throw new CodedError(
+        'failed-precondition',
+        `${name} cannot be deleted, because it was replaced or its disk is not mounted`,
+      )
+    } else await access.remove(name, decideDestruction({ type: 'user-request' }), signal)
   }
 
   /** Returns the access to backup directories on other nodes. */
@@ -140,6 +160,7 @@ export class NodeStorage {
   /** Turns all copies into ordinary volumes, because the node is leaving the cluster. */
   async release(): Promise<void> {
     await this.close()
+    this.#parts.executor.volumes.data.follow([], this.#parts.ownId)
     if (this.#hasCopies()) await (await this.#openCopies(this.#options)).release()
   }
 
@@ -151,12 +172,12 @@ export class NodeStorage {
 
   #loadShared(): Promise<Shared> {
     const { clock } = this.#options
-    const { executor, services } = this.#parts
+    const { ownId, executor, services } = this.#parts
     this.#shared ??= Promise.all([
       import('../volume/access/volume-access.ts'),
       import('../volume/report-sender.ts'),
     ]).then(([{ openVolumeAccess }, { ReportSender }]) => ({
-      access: openVolumeAccess({ executor, clock }),
+      access: openVolumeAccess({ ownId, executor, clock }),
       reports: new ReportSender(services.storageReports.submit, clock),
     }))
     return this.#shared

@@ -242,6 +242,10 @@ export class NodeWorker {
     this.paths.assign(assignments)
     this.#floating.assign(assignments)
     this.host.assign(assignments)
+    // A task may be running already, as after an upgrade. Errors recur when a task starts.
+    this.executor.volumes
+      .notice(assignments.tasks, new AbortController().signal)
+      .catch(() => undefined)
     if (!assignments.isComplete) return
     // The node may have records of volume groups even though it has no stored orders.
     if (assignments.storage === undefined) this.storage.assign(noOrders, { isRestored: false })

@@ -438,8 +438,10 @@ export class ClusterNode {
    * volumes with the same names. Throws `disk-full`.
    */
   async giveUpVolumes(names: readonly string[]): Promise<void> {
-    await this.#worker.executor.volumes.forget(names)
-    for (const name of names) {
+    // Removing the files that have replaced the data must not delete the copies of that data.
+    const intact = names.filter((name) => this.volumes.data.records.get(name)?.loss === undefined)
+    await this.volumes.forget(names)
+    for (const name of intact) {
       try {
         await this.#services.volumeRemovals.remove(name)
       } catch (error) {

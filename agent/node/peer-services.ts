@@ -36,7 +36,7 @@ import { createPortReports, type PortReports, portReportKind } from '../peers/po
 import { openRemoteApi, remoteApiHandlers, remoteApiKind } from '../peers/remote-api.ts'
 import { usageKind } from '../usage/stream-kind.ts'
 import { backupKind, checkDirectoryUser, directoryKind } from '../volume/backups/stream-kinds.ts'
-import { checkRoundSender, roundKind } from '../volume/copies/round-header.ts'
+import { checkKind, checkRoundSender, roundKind } from '../volume/copies/round-header.ts'
 
 export interface PeerServicesOptions {
   readonly ownId: NodeId
@@ -183,6 +183,7 @@ export class PeerServices {
       ...Object.values(meshKinds).map((kind) => [kind, { from: anyNode }] as const),
       [imageKind, { from: anyNode, check: (...request) => this.images.check(...request) }],
       [roundKind, { from: anyNode, check: checkRoundSender }],
+      [checkKind, { from: anyNode }],
       [backupKind, { from: ['manager'] }],
       [directoryKind, { from: anyNode, check: checkDirectoryUser }],
       [portReportKind, { from: ['manager'] }],

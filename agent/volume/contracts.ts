@@ -1,21 +1,47 @@
 // The interfaces between the parts of agent/volume. README.md describes how the parts work together.
 
+import type { AsideTarget } from '../../core/machine/volume/order-steps.ts'
 import type { Task } from '../../core/object/task.ts'
+import type { DataIdentity } from '../../core/object/volume/data-identity.ts'
+import type { VolumeContent } from '../../core/object/volume/data-record.ts'
+import type { SetAsideData } from '../../core/object/volume/data-report.ts'
+import type { Permit } from '../../core/object/volume/destruction.ts'
 import type { PausePolicy } from '../../core/object/volume/storage-labels.ts'
 
 /** This node's volumes and pinned directories, on either runtime. A path names a directory. */
 export interface VolumeAccess {
   /**
    * Runs `work` with the directory of each volume, in the order of `names`. Throws `not-found` if a
-   * volume is missing or its disk is not mounted.
+   * volume has lost its identity before or after the work.
    */
   readonly open: <T>(
     names: readonly string[],
     work: (directories: readonly string[]) => Promise<T>,
     signal: AbortSignal,
   ) => Promise<T>
-  /** Reports whether the volume is absent, or exists with or without files. */
-  readonly inspect: (name: string, signal: AbortSignal) => Promise<'absent' | 'empty' | 'filled'>
+  readonly inspect: (name: string, signal: AbortSignal) => Promise<VolumeContent>
+  /** Returns the identity with which this node writes to the data. Throws `not-found` if it is lost. */
+  readonly identify: (name: string, signal: AbortSignal) => Promise<DataIdentity>
+  /** Returns the recorded identity, even if the data is lost. */
+  readonly identityOf: (name: string) => DataIdentity | undefined
+  /** Records the identity of the files that a round or a restore brings. */
+  readonly adopt: (
+    name: string,
+    identity: DataIdentity | undefined,
+    signal: AbortSignal,
+  ) => Promise<void>
+  /** Records that the data has a backup, so that a replacement is no longer accepted silently. */
+  readonly markBackedUp: (name: string) => Promise<void>
+  /** Records that the files of a host directory are outdated, so that no task starts with them. */
+  readonly markMoved: (name: string) => Promise<void>
+  /** Gives a new identity to the files that are in the place of lost data, and restarts their users. */
+  readonly accept: (name: string, signal: AbortSignal) => Promise<void>
+  /** Returns the sum of `weightOf` for the volume's files. */
+  readonly weigh: (name: string, signal: AbortSignal) => Promise<number>
+  /** Lists the data that was set aside from the volume. */
+  readonly keptOf: (
+    name: string,
+  ) => readonly (SetAsideData & { readonly name: string; readonly ageMs: number })[]
   /** Reports whether the name is a pinned directory, or a volume that is bound to a directory. */
   readonly isHostDirectory: (name: string, signal: AbortSignal) => Promise<boolean>
   /**
@@ -24,9 +50,9 @@ export interface VolumeAccess {
    */
   readonly create: (name: string, tasks: readonly Task[], signal: AbortSignal) => Promise<void>
   /** Deletes the volume and the stopped task containers that refer to it. Throws `conflict`. */
-  readonly remove: (name: string, signal: AbortSignal) => Promise<void>
+  readonly remove: (name: string, permit: Permit, signal: AbortSignal) => Promise<void>
   /** Moves all files to the new volume NAME_SUFFIX, and returns its name. It can be repeated. */
-  readonly setAside: (name: string, suffix: string, signal: AbortSignal) => Promise<string>
+  readonly setAside: (name: string, to: AsideTarget, signal: AbortSignal) => Promise<string>
   /**
    * Moves all files, and the owner, mode and attributes of the top directory, into another existing
    * volume. It can be repeated after a crash. Throws `conflict` while a container writes to either.

@@ -299,8 +299,8 @@ export class WorkerMachine {
     }
   }
 
-  #listVolumes({ names, present = [], remote = [], missing }: ListedVolumes): void {
-    const listed = { names, present, remote, missing }
+  #listVolumes({ names, present = [], remote = [], missing, data }: ListedVolumes): void {
+    const listed = { names, present, remote, missing, ...defined({ data }) }
     this.#areVolumesChanged ||= !equal(listed, this.#volumes)
     this.#volumes = listed
   }

@@ -6,6 +6,7 @@ import type { CredentialId, NodeId } from '../base/id.ts'
 import type { FloatingReport } from './floating-address.ts'
 import type { Labels, Meta } from './meta.ts'
 import type { ExecutableReport } from './upgrade.ts'
+import type { DataReport } from './volume/data-report.ts'
 
 export type NodeRole = 'worker' | 'manager'
 export type NodeAvailability = 'active' | 'pause' | 'drain'
@@ -281,6 +282,8 @@ export interface Node extends Meta<NodeId> {
   }
   readonly description?: NodeDescription
   readonly status: NodeStatus
+  /** The latest report on the data of the node's volumes. A released leader does not update it. */
+  readonly data?: readonly DataReport[]
   /**
    * The time at which each of the node's current problems began, on the leader's clock. The keys
    * come from `troubleKeyOf`. Absent if there are no problems.

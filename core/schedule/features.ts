@@ -54,6 +54,15 @@ const features: readonly Feature[] = [
     released: [],
   },
   {
+    name: 'data-identity',
+    label: 'the identity of data',
+    key: 'volumes',
+    // A released agent may still run every task.
+    isUsed: () => false,
+    runtimes: both,
+    released: [],
+  },
+  {
     name: 'volume-options',
     label: 'volume driver options',
     key: 'volumes',

@@ -10,7 +10,7 @@ import { describeVolume, isDirectoryName, type VolumePlace } from '../object/vol
 import type { VolumeMove } from '../object/volume/volume-group.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import type { View } from '../store/view.ts'
-import { groupOn, nameOfNode, usableCopies } from '../store/volume-groups.ts'
+import { groupOn, isNodeLost, nameOfNode, usableCopies } from '../store/volume-groups.ts'
 import {
   choosePlaces,
   findAmbiguous,
@@ -167,6 +167,10 @@ function explainRemedies(
     const chosen = choosePlaces(view, task, others) ?? []
     return chosen.length > 0 ? chosen : others
   })
+  const backup = group?.backups.find((each) => each.backup?.succeededAtMs !== undefined)
+  if (backup !== undefined && isNodeLost(view, place.nodeId)) {
+    return `${safeAdvice} ${precondition}, you can restore the backup on another node, WITHOUT THE CHANGES since that backup, by running "agent volume restore --node NODE ${shellWord(backup.name)}".`
+  }
   const lead = `${safeAdvice} ${precondition}, you can start the task WITHOUT THE EXISTING DATA`
   if (other === undefined) return `${lead} by running "agent volume rm -f ${names}".`
   const its = nameOfNode(view, other.nodeId)

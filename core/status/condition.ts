@@ -157,11 +157,15 @@ export interface FoundCondition extends Condition {
   readonly asConsequence?: string
   /** Until this time, the condition is a normal transition and not a problem. */
   readonly expectedUntilMs?: number
+  /** True for a fact that is shown in the status, but is no problem and triggers no alert. */
+  readonly isNote?: boolean
 }
 
 export interface Status extends Conditions {
   /** The normal changes that have not finished, at most `limits.conditionsMax`. None is urgent. */
   readonly transitions: readonly Condition[]
+  /** The notes, each with its advice. */
+  readonly notes?: readonly string[]
 }
 
 export interface Conditions {

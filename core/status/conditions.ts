@@ -31,6 +31,7 @@ import { findTokenConditions } from './token-conditions.ts'
 import { findTrustConditions } from './trust-conditions.ts'
 import { findUpgradeConditions } from './upgrade-conditions.ts'
 import { findVerdictConditions } from './verdict.ts'
+import { findDataConditions } from './volume/data-conditions.ts'
 import { findGroupConditions } from './volume/group-conditions.ts'
 import { findStateBackupConditions } from './volume/state-backup-conditions.ts'
 import { findStorageConditions } from './volume/storage-conditions.ts'
@@ -67,8 +68,13 @@ const finders: readonly Finder[] = [
   { area: 'mounts', kinds: ['volume'], find: findStorageConditions },
   {
     area: 'volume copies and backups',
-    kinds: ['volume-copy', 'volume-failover', 'volume-move', 'volume-set-aside', 'volume-backup'],
+    kinds: ['volume-copy', 'volume-failover', 'volume-move', 'volume-backup'],
     find: findGroupConditions,
+  },
+  {
+    area: 'the data of volumes',
+    kinds: ['volume-data', 'volume-set-aside'],
+    find: findDataConditions,
   },
   { area: 'host names', kinds: ['host', 'certificate'], find: findHostConditions },
   { area: 'certificate authorities', kinds: ['authority'], find: findAuthorityConditions },
@@ -83,7 +89,13 @@ const finders: readonly Finder[] = [
  * current time.
  */
 export function conditionsOf(view: View, circumstances: StatusContext): Status {
-  const { found, uncheckedKinds } = runFinders(view, circumstances)
+  const { found: facts, uncheckedKinds } = runFinders(view, circumstances)
+  const found = facts.filter(({ isNote }) => isNote !== true)
+  const notes = facts
+    .filter(({ isNote }) => isNote === true)
+    .map(({ message, help, command }) =>
+      [asSentence(message), help, command].filter(Boolean).join(' '),
+    )
   const isTransition = ({ expectedUntilMs = -Infinity }: FoundCondition): boolean =>
     circumstances.nowMs < expectedUntilMs
   const all = underCauses(found.filter((each) => !isTransition(each))).sort(byWeight)
@@ -95,6 +107,7 @@ export function conditionsOf(view: View, circumstances: StatusContext): Status {
     conditions: all.slice(0, limits.conditionsMax),
     moreCount: Math.max(0, all.length - limits.conditionsMax),
     transitions: transitions.slice(0, limits.conditionsMax),
+    ...(notes.length > 0 && { notes: notes.sort().slice(0, limits.conditionsMax) }),
     ...(uncheckedKinds.length > 0 && { uncheckedKinds }),
   }
 }
@@ -125,7 +138,13 @@ function runFinders(
 }
 
 function withoutHints(found: FoundCondition): Condition {
-  const { causeIds: _causes, asConsequence: _words, expectedUntilMs: _until, ...condition } = found
+  const {
+    causeIds: _causes,
+    asConsequence: _words,
+    expectedUntilMs: _until,
+    isNote: _isNote,
+    ...condition
+  } = found
   return punctuated(condition)
 }
 

@@ -177,6 +177,11 @@ export const conditionKinds = {
     summary: 'a task may be separated from its data',
     alert: undefined,
   },
+  /** The files of a volume are missing, or are not the data that its tasks have used. */
+  'volume-data': {
+    summary: 'the data of a volume is missing or was replaced',
+    alert: { delayMs: minuteMs, over: 'is available again', was: 'was missing or replaced' },
+  },
   /** A volume has too few current copies, or cannot fail over. */
   'volume-copy': {
     summary: 'a volume lacks a current copy',
@@ -200,7 +205,7 @@ export const conditionKinds = {
     summary: 'a volume has failed over',
     alert: { delayMs: 0, over: 'has had no further failover', was: 'failed over' },
   },
-  /** A volume holds data that a former primary wrote alone. */
+  /** A volume holds data that Skep has kept instead of overwriting or deleting it. */
   'volume-set-aside': {
     summary: 'data has been set aside',
     alert: { delayMs: 0, over: 'has been removed', was: 'held set-aside data' },

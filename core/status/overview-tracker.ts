@@ -129,13 +129,13 @@ export class OverviewTracker {
       leaderlessSinceMs !== undefined ||
       !equal(basis, this.#reportedBasis)
     if (steadyMs - this.#reportedAtMs < (isDirty ? conditionsMs : conditionsMsMax)) return {}
-    const { conditions, moreCount, transitions } = conditionsOf(view, input)
+    const { conditions, moreCount, transitions, notes = [] } = conditionsOf(view, input)
     const told = {
       Conditions: conditions.map(conditionRow),
       MoreConditions: moreCount,
       ...(transitions.length === 0 ? {} : { Transitions: transitions.map(conditionRow) }),
     }
-    const cluster = clusterRow(input)
+    const cluster = clusterRow(input, notes)
     const change = {
       ...(equal(cluster, this.#cluster) ? {} : { Cluster: cluster }),
       ...(equal(told, this.#reported) ? {} : told),
@@ -196,10 +196,11 @@ export class OverviewTracker {
   }
 }
 
-function clusterRow(input: OverviewInput): ClusterRow {
+function clusterRow(input: OverviewInput, foundNotes: readonly string[]): ClusterRow {
   const { view, ownName, utcOffsetMs = 0, nowMs, leaderlessSinceMs, alone } = input
   const { bugs = fatalBugs } = input
-  const notes = contain(bugs, 'the notes of the status', () => notesOf(view, input)) ?? []
+  const own = contain(bugs, 'the notes of the status', () => notesOf(view, input)) ?? []
+  const notes = [...own, ...foundNotes]
   const common = {
     AnsweredBy: ownName,
     UtcOffsetMs: utcOffsetMs,

@@ -2,6 +2,7 @@
 // once, even if fifty of its replicas fail with the same bad image. The first affected task is
 // described, and the others are only counted.
 
+import type { NodeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
 import { minuteMs } from '../base/time.ts'
@@ -11,13 +12,16 @@ import { describeCheck } from '../object/failed-check.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
 import { isExcused, isUp, type Task, type TaskState } from '../object/task.ts'
+import { claimsOf, staysWithData } from '../object/volume/volume.ts'
 import { usageOf } from '../schedule/node-usage.ts'
 import { isEligible } from '../schedule/ranking.ts'
 import { decideRestart, stableMs } from '../schedule/restart-policy.ts'
 import { explainVolumes } from '../schedule/volume-waits.ts'
+import { slotOf } from '../schedule/volumes.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isFailureRetried, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import type { View } from '../store/view.ts'
+import { isNodeLost } from '../store/volume-groups.ts'
 import { checkEach, describeService } from './check.ts'
 import type { Consequence, FoundCondition, StatusContext } from './condition.ts'
 import { downSinceMs, isUnexpectedlyDown } from './node-conditions.ts'
@@ -35,6 +39,8 @@ import {
   shortName,
   waitOf,
 } from './task-messages.ts'
+import { lossId } from './volume/group-facts.ts'
+import { recoveryAdvice, sourceAges } from './volume/recovery-advice.ts'
 import { asSentence, formatCount } from './wording.ts'
 
 /**
@@ -68,7 +74,7 @@ export function findServiceConditions(
         ? tasksFail(view, service, failures)
         : tasksUnhealthy(view, service, slots)),
       ...findPreventedTasks(view, service, slots),
-      ...tasksWait(view, service, { waiting, missed }),
+      ...tasksWait(view, service, { waiting, missed, nowMs }),
     ]
     const all = found.length > 0 ? found : findProgress(view, service, { slots, context })
     return withCheckOutput(view, all, slots).map((each) => withSourceCause(view, service, each))
@@ -298,12 +304,24 @@ function currentWait(view: View, task: Task): string {
 function tasksWait(
   view: View,
   service: Service,
-  { waiting, missed }: { readonly waiting: readonly TaskSlot[]; readonly missed: readonly Node[] },
+  {
+    waiting,
+    missed,
+    nowMs,
+  }: {
+    readonly waiting: readonly TaskSlot[]
+    readonly missed: readonly Node[]
+    readonly nowMs: number
+  },
 ): readonly FoundCondition[] {
   const tasks = waiting.flatMap(({ active }) => active.slice(-1))
   const [task] = tasks
   if (task === undefined) return []
-  const wait = oneLine(currentWait(view, task))
+  const volumes = volumesOfSlot(view, task)
+  const ages = volumes.flatMap((each) =>
+    isNodeLost(view, each.nodeId) ? sourceAges(view, { ...each, nowMs }) : [],
+  )
+  const wait = [oneLine(currentWait(view, task)), ...ages].join(' ')
   const subject = shortName(task)
   const name = `${subject}${placeOf(view, task)}`
   const sinceMs = tasks.reduce((oldest, { createdAtMs }) => Math.min(oldest, createdAtMs), Infinity)
@@ -326,12 +344,13 @@ function tasksWait(
       subject,
       title: `${name} is pending`,
       message: `${name} ${formatWait(wait)}`,
-      ...missingVolumeHelp(view, task),
+      ...missingVolumeHelp(view, task, nowMs),
       sinceMs,
       ...(isExpected ? { expectedUntilMs: sinceMs + minuteMs } : {}),
       isUrgent: waiting.some(({ active }) => !active.some(isUp)),
       follows: others(head, { service, count: tasks.length - 1, state: 'pending' }),
       causeIds: [
+        ...volumes.map((each) => lossId(each.nodeId, each.name)),
         ...(node === undefined ? [] : [`node:${node.id}`]),
         ...(other === undefined ? [] : [`task-fails:${other.id}`, `task-waits:${other.id}`]),
         ...(isDirty(service, task) ? [] : [`update:${service.id}`]),
@@ -342,12 +361,32 @@ function tasksWait(
 }
 
 /** The command that abandons the data is part of the text, so that it follows the warning. */
-function missingVolumeHelp(view: View, { status, nodeId }: Task): { readonly help?: string } {
-  const [volume, node] = [missingVolumeOf(status), view.get('node', nodeId ?? '')]
-  if (volume === undefined || node === undefined) return {}
-  return {
-    help: `The task starts automatically when the volume is back on ${nodeName(node)}. A cluster backup does not contain the data of volumes. If the data is permanently lost, you can start the task WITHOUT THE EXISTING DATA by running "agent volume rm -f --node ${node.id} ${volume}".`,
-  }
+function missingVolumeHelp(
+  view: View,
+  { status, nodeId }: Task,
+  nowMs: number,
+): { readonly help?: string } {
+  const name = missingVolumeOf(status)
+  return name === undefined || nodeId === undefined
+    ? {}
+    : { help: recoveryAdvice(view, { nodeId, name, nowMs }) }
+}
+
+/** Returns the volumes that the task was given, or else those that its slot has written to. */
+function volumesOfSlot(
+  view: View,
+  task: Task,
+): readonly { readonly nodeId: NodeId; readonly name: string }[] {
+  const { nodeId } = task
+  if (nodeId !== undefined) return claimsOf(task).map(({ name }) => ({ nodeId, name }))
+  if (!staysWithData(task)) return []
+  return view
+    .all('volume')
+    .flatMap(({ name, places }) =>
+      places
+        .filter(({ slots }) => slots.includes(slotOf(task)))
+        .map((place) => ({ nodeId: place.nodeId, name })),
+    )
 }
 
 /** Reports whether a task is on its way to running or completing, and has no failures behind it. */

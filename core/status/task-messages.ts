@@ -98,7 +98,7 @@ export function waitOf({ status, isHeldBack, hold, desiredState }: Task): string
 
 /** Returns the name of the volume that the task's node lacks (core/machine/volume/task-volumes.ts). */
 export function missingVolumeOf({ error = '' }: Task['status']): string | undefined {
-  return /^waits for volume (\S+): /.exec(error)?.[1]
+  return /^waits for volume (\S+|\/.*): /.exec(error)?.[1]
 }
 
 /**

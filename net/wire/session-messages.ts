@@ -96,6 +96,7 @@ import {
   trusted,
   union,
 } from './check.ts'
+import { readDataReport } from './data-messages.ts'
 import { readEpoch } from './raft-messages.ts'
 
 /** The size limit of a member table, including its signature. */
@@ -508,6 +509,7 @@ const nodeVolumes = struct<NodeVolumes>('volumes', {
   names: volumeNames,
   present: optional(list(presentVolume, limits.volumesPerNodeMax)),
   remote: optional(volumeNames),
+  data: optional(list(readDataReport, limits.volumesPerNodeMax)),
 })
 
 const managerAddress = refine(text(300), (address) => {

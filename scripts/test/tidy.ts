@@ -120,7 +120,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'net/balance',
   ],
   'net/dns': ['core/base', 'core/object', 'core/dispatch', 'net/base', 'net/native', 'net/linux'],
-  'agent/base': ['core/base', 'net/base', 'net/native', 'net/linux'],
+  'agent/base': ['core/base', 'core/object', 'net/base', 'net/native', 'net/linux'],
   'agent/firewall': ['core/base', 'net/native', 'net/linux', 'agent/base'],
   'agent/storage': [
     'core/base',
@@ -157,6 +157,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'net/linux',
     'net/dns',
     'net/secure',
+    'net/wire',
     'agent/base',
     'agent/storage',
   ],

@@ -14,6 +14,7 @@
 import { CodedError } from '../../../core/base/error.ts'
 import { list, number, record, text, texts } from '../../../core/base/loose-json.ts'
 import type { Labels } from '../../../core/object/meta.ts'
+import { decideDestruction } from '../../../core/object/volume/destruction.ts'
 import { findReservation } from '../../../core/object/volume/reservation.ts'
 import {
   describeVolume,
@@ -86,7 +87,7 @@ export async function removeVolume(call: ClusterRequestContext): Promise<void> {
   const name = param(call)
   const isAbandoned = isOn(call, 'abandon')
   if (isAbandoned && isDirectoryName(name)) {
-    await backend.localVolumes()?.unreserve(name)
+    await releaseLocalDirectory(call, name)
     return sendNothing(call, 204)
   }
   if (!isAbandoned) refuseReserved(call, [name], 'removed')
@@ -100,6 +101,15 @@ export async function removeVolume(call: ClusterRequestContext): Promise<void> {
   await releaseVolumes(call, [name])
   if (isAbandoned) await backend.localVolumes()?.unreserve(name)
   sendNothing(call, 204)
+}
+
+/** Ends the reservation and the identity of a pinned directory. No files are deleted. */
+export async function releaseLocalDirectory(
+  { api }: Pick<ClusterRequestContext, 'api'>,
+  name: string,
+): Promise<void> {
+  await api.backend.localVolumes()?.unreserve(name)
+  await api.backend.localVolumes()?.forget([name])
 }
 
 /** Throws `conflict` if a reservation covers one of the volume names or host paths. */
@@ -118,20 +128,11 @@ export function isReserved({ api }: Pick<ClusterRequestContext, 'api'>, name: st
   return findReservation(api.backend.localVolumes()?.reservations() ?? [], [name]) !== undefined
 }
 
-/**
- * Reports whether the volume holds data that a failover or a restore has set aside. The name decides,
- * because a worker has no record of these volumes.
- */
-function isSetAside(name: string): boolean {
-  return /_(diverged-[a-z0-9]{4}-\d+|before-\d{8}-\d{6})$/.test(name)
+export function isPrunable(name: string, hasCopies: boolean): boolean {
+  return decideDestruction({ type: 'prune', name, hasCopies }).type === 'destroy'
 }
 
-async function hasSetAside(ask: Ask): Promise<boolean> {
-  const { json } = await ask({ method: 'GET', path: '/volumes' })
-  return list(record(json)['Volumes']).some((volume) => isSetAside(text(record(volume)['Name'])))
-}
-
-/** POST /volumes/prune. The agent prunes around reserved and set-aside volumes, unlike an engine. */
+/** POST /volumes/prune. The agent prunes around copied and set-aside volumes, unlike an engine. */
 export async function pruneVolumes(call: ClusterRequestContext): Promise<void> {
   const { engine } = call.api
   const facts = await engine.facts()
@@ -140,15 +141,16 @@ export async function pruneVolumes(call: ClusterRequestContext): Promise<void> {
   if (facts === undefined) return passThrough(engine, call.request, call.response)
   const ask: Ask = (request) => engine.json(call, { timeoutMs: volumeTimeoutMs, ...request })
   const given = call.query.get('filters') ?? ''
-  const hasReserved = (call.api.backend.localVolumes()?.reservations().length ?? 0) > 0
-  if (hasReserved || (await hasSetAside(ask))) {
+  const records = call.api.backend.localVolumes()?.data.records
+  const isKept = (name: string): boolean =>
+    isReserved(call, name) || !isPrunable(name, records?.get(name)?.protection === 'copies')
+  const { json } = await ask({ method: 'GET', path: '/volumes' })
+  if (list(record(json)['Volumes']).some((volume) => isKept(text(record(volume)['Name'])))) {
     const { isAll, isMeant } = readVolumePrune(parseFilters(given), call.version)
     const pruned = await pruneEach(
       ask,
       (volume) =>
-        (isAll || isAnonymousVolume(volume)) &&
-        isMeant(volume.labels) &&
-        !isReserved(call, volume.name),
+        (isAll || isAnonymousVolume(volume)) && isMeant(volume.labels) && !isKept(volume.name),
     )
     await releaseVolumes(call, pruned.VolumesDeleted)
     return sendJson(call, 200, pruned)
@@ -213,7 +215,7 @@ export function isAnonymousVolume({ name, labels }: PrunedVolume): boolean {
 
 /**
  * Removes the unused volumes that satisfy `isGoing`, one by one. A volume that has come into use or
- * disappeared in the meantime is skipped, and so is a set-aside volume.
+ * disappeared in the meantime is skipped.
  */
 export async function pruneEach(
   ask: Ask,
@@ -234,7 +236,7 @@ export async function pruneEach(
     // Like Docker, skip volumes with driver options, because their data is mounted from elsewhere.
     .filter((volume) => Object.keys(record(volume['Options'])).length === 0)
     .map((volume) => ({ name: text(volume['Name']), labels: texts(volume['Labels']) }))
-    .filter((volume) => !isSetAside(volume.name) && isGoing(volume))
+    .filter(isGoing)
   const sizes = going.length === 0 ? new Map<string, number>() : await sizesOf(ask)
   const deleted: string[] = []
   for (const volume of going) {

@@ -26,11 +26,12 @@ import {
   isRemoteVolume,
   type VolumePlace,
 } from '../../../core/object/volume/volume.ts'
-import { storageJson } from '../../../core/status/volume/volume-json.ts'
+import { protectionOf, storageJson } from '../../../core/status/volume/volume-json.ts'
 import { isInUse } from '../../../core/store/level.ts'
 import { checkFilters, parseFilters } from '../../../core/store/query.ts'
 import type { View } from '../../../core/store/view.ts'
-import { holdsCopy } from '../../../core/store/volume-groups.ts'
+import { dataOn, setAsideOn } from '../../../core/store/volume-data.ts'
+import { groupOn, holdsCopy } from '../../../core/store/volume-groups.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import { maySeeStorage } from '../access/stack-view.ts'
 import { type ClusterRequestContext, isRestricted, stackOf } from '../cluster-context.ts'
@@ -44,11 +45,13 @@ import {
 } from '../proxy/engine.ts'
 import {
   isAnonymousVolume,
+  isPrunable,
   isReserved,
   type PrunedVolume,
   pruneEach,
   readVolumePrune,
   refuseReserved,
+  releaseLocalDirectory,
   releaseVolumes,
   sizesOf,
   volumeTimeoutMs,
@@ -267,7 +270,16 @@ function withStorage(
   if (view === undefined) return volume
   const { nowMs } = api.backend.leaderTime()
   const name = text(volume['Name'])
-  return { ...volume, ...storageJson(view, { name, nodeId: member.id, nowMs }) }
+  const storage = storageJson(view, { name, nodeId: member.id, nowMs })
+  const isLost =
+    volume['State'] !== 'unreachable' && dataOn(view, member.id, name)?.loss !== undefined
+  const isPrimary = (storage.Role ?? 'primary') === 'primary'
+  return {
+    ...volume,
+    ...storage,
+    ...(isLost && { State: 'missing' }),
+    ...(isPrimary && { Protection: protectionOf(view, { name, nodeId: member.id }) }),
+  }
 }
 
 /** Returns the tasks on a node that use the volume or are waiting for it. */
@@ -313,13 +325,10 @@ function lostVolumes(
     .map(({ name }) => name)
   const grouped = view
     .all('volume-group')
-    .flatMap((group) => [
-      ...(group.copies.some((each) => isHere(each) && each.cutAtMs !== undefined)
-        ? group.names
-        : []),
-      ...group.setAside.filter(isHere).map(({ name }) => name),
-    ])
-  return [...new Set([...placed, ...grouped])]
+    .filter(({ copies }) => copies.some((each) => isHere(each) && each.cutAtMs !== undefined))
+    .flatMap((group) => group.names)
+  const aside = setAsideOn(view, member.id).map(({ name }) => name)
+  return [...new Set([...placed, ...grouped, ...aside])]
     .filter((name) => !known.has(name))
     .filter((name) => names === undefined || [...names].some((part) => name.includes(part)))
     .map((name) => recordedVolume(view, member, { name, isReached: found !== undefined }))
@@ -476,10 +485,12 @@ export async function removeClusterVolume(call: ClusterRequestContext): Promise<
 
 /** Returns the locations of a volume, including those where it holds data that was set aside. */
 function recordedPlaces(view: View | undefined, name: string): readonly VolumePlace[] {
-  const aside = (view?.all('volume-group') ?? [])
-    .flatMap(({ setAside }) => setAside.filter((each) => each.name === name))
+  if (view === undefined) return []
+  const aside = view
+    .all('node')
+    .flatMap(({ id }) => setAsideOn(view, id).filter((each) => each.name === name))
     .map(({ nodeId }) => ({ nodeId, slots: [], isMade: true }))
-  return [...(view?.get('volume', name)?.places ?? []), ...aside]
+  return [...(view.get('volume', name)?.places ?? []), ...aside]
 }
 
 /** A forced removal also ends the reservation of a copy that belongs to no group. */
@@ -509,15 +520,19 @@ async function releaseDirectory(call: ClusterRequestContext, name: string): Prom
   const { all, removed, view } = withoutCopies(await membersOf(call), name)
   const [only] = all
   const isAbandoned = only !== undefined && Boolean(call.query.get('node')) && isOn(call, 'force')
-  if (isAbandoned) {
-    const path = `/volumes/${encodeURIComponent(name)}?${abandoning}`
-    if (only.isOwn) await call.api.backend.localVolumes()?.unreserve(name)
-    // An unreachable node must not prevent the release of the directory.
-    else await askAll({ call, members: all }, () => ask(call, only, { method: 'DELETE', path }))
-  }
+  const path = `/volumes/${encodeURIComponent(name)}?${abandoning}`
+  // An unreachable node must not prevent the release of the directory.
+  const release = (members: readonly Member[]): Promise<unknown> =>
+    askAll({ call, members }, async (member) => {
+      if (member.isOwn) await releaseLocalDirectory(call, name)
+      else await ask(call, member, { method: 'DELETE', path })
+    })
   const ids = new Set([...all, ...removed].map(({ id }) => id))
   const places = recordedPlaces(view, name).filter(({ nodeId }) => ids.has(nodeId))
-  if (isAbandoned && places.length === 0) return sendNothing(call, 204)
+  if (isAbandoned && places.length === 0) {
+    await release(all)
+    return sendNothing(call, 204)
+  }
   if (view === undefined || places.length === 0) throw notFound(name, [])
   const user = places
     .flatMap(({ slots }) => slots)
@@ -527,7 +542,15 @@ async function releaseDirectory(call: ClusterRequestContext, name: string): Prom
     throw new CodedError('conflict', text)
   }
   const nodeId = (call.query.get('node') ?? '') === '' ? undefined : places[0]?.nodeId
-  await call.api.backend.submit({ type: 'volume.remove', name, ...defined({ nodeId }) })
+  await call.api.backend
+    .submit({ type: 'volume.remove', name, ...defined({ nodeId }) })
+    .catch((error: unknown) => {
+      // Only its node has a record of some data that was set aside.
+      if (!hasCode(error, 'not-found')) throw error
+    })
+  const isRecorded = ({ id }: Member): boolean =>
+    places.some((each) => each.nodeId === id) || dataOn(view, id, name)?.loss === 'moved'
+  await release(all.filter(isRecorded))
   sendNothing(call, 204)
 }
 
@@ -579,6 +602,7 @@ export async function pruneClusterVolumes(call: ClusterRequestContext): Promise<
     const kept = keptVolumes(view, member)
     const isGoing = (volume: PrunedVolume): boolean =>
       !(member.isOwn && isReserved(call, volume.name)) &&
+      isPrunable(volume.name, view !== undefined && hasCopies(view, member, volume.name)) &&
       isMeant(volume.labels) &&
       (isAll ? !kept.has(volume.name) : isAnonymousVolume(volume))
     const pruned = await pruneEach((question) => askAny(call, member, question), isGoing)
@@ -592,6 +616,10 @@ export async function pruneClusterVolumes(call: ClusterRequestContext): Promise<
     Missed: missed,
     UnavailableNodes: missed,
   })
+}
+
+function hasCopies(view: View, { id }: Member, name: string): boolean {
+  return (groupOn(view, id, [name])?.copies.length ?? 0) > 0
 }
 
 /**

@@ -103,7 +103,7 @@ async function askProgress(
   }
 }
 
-function volumeName(call: ClusterRequestContext): string {
+export function volumeName(call: ClusterRequestContext): string {
   const name = param(call)
   return isDirectoryName(name) ? cleanPath(name) : name
 }

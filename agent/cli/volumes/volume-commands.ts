@@ -22,6 +22,17 @@ const backupFlags: readonly Flag[] = [
 export const volumeCommands: readonly CliCommand[] = [
   {
     type: 'command',
+    name: 'accept',
+    usage: '[OPTIONS] VOLUME [VOLUME...]',
+    short: 'Continue with the files that have replaced the data of a volume',
+    arguments: atLeast(1),
+    flags: [
+      { name: 'node', kind: 'string', help: 'Node that has the volume, if there are several' },
+    ],
+    run: async (context) => (await import('./volumes.ts')).settleData(context, 'accept'),
+  },
+  {
+    type: 'command',
     name: 'backup',
     usage: '[OPTIONS] VOLUME',
     short: 'Back up a volume now',
@@ -71,6 +82,17 @@ export const volumeCommands: readonly CliCommand[] = [
       },
     ],
     run: async (context) => (await import('./volumes.ts')).createVolume(context),
+  },
+  {
+    type: 'command',
+    name: 'discard',
+    usage: '[OPTIONS] VOLUME [VOLUME...]',
+    short: 'Delete data that was set aside',
+    arguments: atLeast(1),
+    flags: [
+      { name: 'node', kind: 'string', help: 'Node that has the volume, if there are several' },
+    ],
+    run: async (context) => (await import('./volumes.ts')).settleData(context, 'discard'),
   },
   {
     type: 'command',

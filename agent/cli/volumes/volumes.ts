@@ -4,6 +4,7 @@
 import { hasCode } from '../../../core/base/error.ts'
 import { isId } from '../../../core/base/id.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
+import type { DataAction } from '../../../core/object/volume/data-report.ts'
 import { formatFilters, type Query } from '../api.ts'
 import type { NodeJson, VolumeJson } from '../api-json.ts'
 import { type CommandContext, exitError, forEachName } from '../command.ts'
@@ -35,12 +36,14 @@ const volumeForm: ListForm = {
     Size: 'SIZE',
     Node: 'NODE',
     Status: 'STATUS',
+    Protection: 'PROTECTION',
     Availability: 'AVAILABILITY',
     Group: 'GROUP',
   },
-  table: 'table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Status}}',
+  table: 'table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Status}}\t{{.Protection}}',
 }
-const sizesTable = 'table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Size}}\t{{.Status}}'
+const sizesTable =
+  'table {{.Driver}}\t{{.Name}}\t{{.Node}}\t{{.Size}}\t{{.Status}}\t{{.Protection}}'
 
 /** Resolves a flag that names a node to a query parameter with the node's ID. */
 export async function nodeQuery({ api, flags }: CommandContext, flag = 'node'): Promise<Query> {
@@ -120,6 +123,7 @@ function rowOf(volume: VolumeJson): ListRow {
       Size: size === undefined ? unknown : formatDecimalBytes(size, 4),
       Node: nodeOf(volume),
       Status: formatStatus(volume),
+      Protection: volume.Protection === undefined ? '' : volume.Protection.join(', ') || 'none',
       Availability: unknown,
       Group: unknown,
     },
@@ -199,6 +203,17 @@ export async function removeVolumes(context: CommandContext): Promise<undefined>
   const query = { ...(await nodeQuery(context)), force: flags.isOn('force') ? '1' : undefined }
   await forEachName(args, async (name) => {
     await api.delete(`/skep/volumes/${encodeURIComponent(name)}`, { query })
+    writeLine(io.stdout, name)
+  })
+  return undefined
+}
+
+/** Implements `volume accept` and `volume discard`. */
+export async function settleData(context: CommandContext, action: DataAction): Promise<undefined> {
+  const { api, args, io } = context
+  const query = await nodeQuery(context)
+  await forEachName(args, async (name) => {
+    await api.post(`/skep/volumes/${encodeURIComponent(name)}/${action}`, { query })
     writeLine(io.stdout, name)
   })
   return undefined

@@ -7,11 +7,14 @@ import { CodedError } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { dayMs } from '../../../core/base/time.ts'
 import { isWithin } from '../../../core/object/volume/task-storage.ts'
+import { formatBytes } from '../../../core/status/wording.ts'
 import { readXattrs, replaceXattrs } from '../../../net/linux/file-metadata.ts'
 import { mountPoints } from '../../../net/linux/mount-points.ts'
 import { runProgram } from '../../base/child.ts'
 import { realDisk } from '../../storage/disk.ts'
 import { isPortableXattr } from '../files/tree-entry.ts'
+import { weighDirectory } from '../sync/rounds.ts'
+import { spaceOf } from '../sync/state-files.ts'
 
 /** Moves all entries, and copies the directory's own metadata. It can be repeated after a crash. */
 export async function moveEntries(from: string, to: string): Promise<void> {
@@ -19,6 +22,7 @@ export async function moveEntries(from: string, to: string): Promise<void> {
   const names = await entriesOf(from)
   const isRenamed = await renameAll(names, { from, to })
   if (!isRenamed) {
+    await checkRoom(from, to)
     for (const command of [
       ['cp', '-a', `${from}/.`, to],
       ['sync', '-f', to],
@@ -34,6 +38,17 @@ export async function moveEntries(from: string, to: string): Promise<void> {
   replaceXattrs(Buffer.from(to), readXattrs(Buffer.from(from), isPortableXattr), isPortableXattr)
   await chmod(to, mode & 0o7777)
   for (const directory of [to, from]) await realDisk.syncDirectory(directory)
+}
+
+/** The other file system may be a small system disk, which a large volume must not fill. */
+async function checkRoom(from: string, to: string): Promise<void> {
+  const { signal } = new AbortController()
+  // The files of an interrupted attempt are overwritten.
+  const neededBytes = (await weighDirectory(from, signal)) - (await weighDirectory(to, signal))
+  const { freeBytes, reserveBytes } = spaceOf(to)
+  if (neededBytes <= Math.max(0, freeBytes - reserveBytes)) return
+  const text = `cannot move ${formatBytes(neededBytes)} from ${from} to ${to}, whose disk has ${formatBytes(freeBytes)} free and must keep ${formatBytes(reserveBytes)} free; free space on that disk`
+  throw new CodedError('failed-precondition', text)
 }
 
 /** Removes all entries. Symbolic links are not followed. */

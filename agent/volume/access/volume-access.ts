@@ -1,22 +1,26 @@
 // Implements `VolumeAccess` for named volumes and pinned directories, on either runtime.
 
-import { mkdir, readdir, rmdir } from 'node:fs/promises'
+import { mkdir, rmdir } from 'node:fs/promises'
 import { dirname } from 'node:path'
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
+import type { NodeId } from '../../../core/base/id.ts'
 import type { Task } from '../../../core/object/task.ts'
 import { isSourceOf } from '../../../core/object/volume/reservation.ts'
 import { describeVolume, isDirectoryName } from '../../../core/object/volume/volume.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Executor, MountingContainer, VolumeHost } from '../../containers/executor.ts'
-import { mountOf } from '../../containers/volume-keeper.ts'
+import { mountOf, type VolumeKeeper } from '../../containers/volume-keeper.ts'
 import { realDisk } from '../../storage/disk.ts'
 import type { VolumeAccess } from '../contracts.ts'
+import { weighDirectory } from '../sync/rounds.ts'
 import { moveEntries, removeEntries } from './directory-moves.ts'
-import { VolumeLocations } from './locations.ts'
+import { locate, requireDirectory } from './locations.ts'
 import { whileFrozen, whileStopped } from './pause.ts'
 
 export interface VolumeAccessOptions {
   readonly executor: Pick<Executor, 'volumeHost' | 'remove'>
+  readonly ownId: NodeId
   readonly clock: Clock
 }
 
@@ -28,73 +32,127 @@ export function openVolumeAccess(options: VolumeAccessOptions): VolumeAccess {
 class NodeVolumeAccess implements VolumeAccess {
   readonly #options: VolumeAccessOptions
   readonly #host: VolumeHost
-  readonly #locations: VolumeLocations
+  readonly #keeper: VolumeKeeper
 
   constructor(options: VolumeAccessOptions) {
     this.#options = options
     this.#host = options.executor.volumeHost()
-    this.#locations = new VolumeLocations(this.#host.keeper)
+    this.#keeper = this.#host.keeper
   }
 
   readonly open: VolumeAccess['open'] = async (names, work, signal) => {
     const directories: string[] = []
-    for (const name of names) directories.push(await this.#locations.require(name, signal))
+    for (const name of names) directories.push(await requireDirectory(this.#keeper, name, signal))
     const result = await work(directories)
-    // Record that a volume now has files, so that the loss of its disk will be detected.
-    for (const name of names) await this.#locations.find(name, signal).catch(() => undefined)
+    // The work may have read the empty mount point of a disk that has disappeared in the meantime.
+    for (const name of names) await requireDirectory(this.#keeper, name, signal)
     return result
   }
 
-  readonly inspect: VolumeAccess['inspect'] = async (name, signal) => {
-    const directory = await this.#locations.find(name, signal)
-    if (directory === undefined) return 'absent'
-    return (await readdir(directory)).some((entry) => entry !== 'lost+found') ? 'filled' : 'empty'
+  readonly inspect: VolumeAccess['inspect'] = async (name, signal) =>
+    (await locate(this.#keeper, name, signal)).content
+
+  readonly identify: VolumeAccess['identify'] = async (name, signal) => {
+    await requireDirectory(this.#keeper, name, signal)
+    return await this.#keeper.data.identify(name, this.#options.ownId)
   }
 
+  readonly identityOf: VolumeAccess['identityOf'] = (name) =>
+    this.#keeper.data.records.get(name)?.identity
+
+  readonly adopt: VolumeAccess['adopt'] = async (name, identity, signal) => {
+    await requireDirectory(this.#keeper, name, signal)
+    await this.#keeper.data.change(name, ({ identity: _old, isNew: _isNew, ...record }) => ({
+      ...record,
+      ...defined({ identity }),
+    }))
+  }
+
+  // The backup has succeeded even if this node's disk is full.
+  readonly markBackedUp: VolumeAccess['markBackedUp'] = (name) =>
+    this.#keeper.data
+      .change(name, (record) => ({ ...record, hasBackups: true }))
+      .catch(() => undefined)
+
+  readonly markMoved: VolumeAccess['markMoved'] = (name) =>
+    this.#keeper.data.change(name, (record) => ({ ...record, loss: 'moved' }))
+
+  readonly accept: VolumeAccess['accept'] = async (name, signal) => {
+    const keeper = this.#keeper
+    const isIntact = async (): Promise<boolean> =>
+      (await locate(keeper, name, signal)).directory !== undefined
+    const work = async (): Promise<void> => {
+      // A restore may have brought the data back while this call was waiting for its turn.
+      if (await isIntact()) return
+      const hostPath = keeper.hostPathOf(name)
+      if (hostPath !== undefined) await makeDirectory(hostPath)
+      // The next task creates a named volume that is missing, because only the task has its options.
+      await keeper.forget([name])
+      if (await isIntact()) await this.identify(name, signal)
+    }
+    if (await isIntact()) {
+      throw new CodedError(
+        'failed-precondition',
+        `${describeVolume(name)} is intact, so there is nothing to accept`,
+      )
+    }
+    await this.paused({ names: [name], policy: { type: 'stop' } }, work, signal)
+  }
+
+  readonly weigh: VolumeAccess['weigh'] = (name, signal) =>
+    this.open([name], ([directory = '']) => weighDirectory(directory, signal), signal)
+
+  readonly keptOf: VolumeAccess['keptOf'] = (from) =>
+    [...this.#keeper.data.records].flatMap(([name, { setAside, ageMs = 0 }]) =>
+      setAside?.from === from ? { ...setAside, name, ageMs } : [],
+    )
+
   readonly isHostDirectory: VolumeAccess['isHostDirectory'] = async (name, signal) =>
-    isDirectoryName(name) || (await this.#host.keeper.find(name, signal))?.device !== undefined
+    isDirectoryName(name) || (await this.#keeper.find(name, signal))?.device !== undefined
 
   readonly create: VolumeAccess['create'] = async (name, tasks, signal) => {
-    if ((await this.#locations.find(name, signal)) !== undefined) return
-    const { keeper } = this.#host
-    await this.#locations.forget(name)
+    const keeper = this.#keeper
+    if ((await locate(keeper, name, signal)).directory !== undefined) return
+    await keeper.data.end(name)
     const options = tasks.map((task) => optionsOf(task, name)).find(({ volume }) => volume)
     const directory = isDirectoryName(name)
       ? name
       : (await keeper.create({ name, ...options }, signal)).device
-    if (directory !== undefined) {
-      await mkdir(directory, { recursive: true })
-      await realDisk.syncDirectory(dirname(directory))
-    }
-    await this.#locations.require(name, signal)
+    if (directory !== undefined) await makeDirectory(directory)
+    await requireDirectory(this.#keeper, name, signal)
   }
 
-  readonly remove: VolumeAccess['remove'] = async (name, signal) => {
+  readonly remove: VolumeAccess['remove'] = async (name, _permit, signal) => {
     const users = await this.#usersOf([name], signal)
     const isNamed = !isDirectoryName(name)
     refuseUsers(
       name,
       users.filter(({ isRunning, taskId }) => isRunning || (isNamed && taskId === undefined)),
     )
-    const directory = await this.#locations.find(name, signal)
-    const found = isNamed ? await this.#host.keeper.find(name, signal) : undefined
+    const { content, directory } = await locate(this.#keeper, name, signal)
+    // The permit does not cover other files that have taken the volume's place.
+    if (content === 'foreign') return
+    const found = isNamed ? await this.#keeper.find(name, signal) : undefined
     // An engine keeps the files of a volume that is bound to a directory.
     if (directory !== undefined && found?.directory === undefined) await removeEntries(directory)
     if (isNamed) {
       for (const { taskId } of users)
         if (taskId) await this.#options.executor.remove(taskId, signal)
-      await this.#host.keeper.discard(name, signal)
+      await this.#keeper.discard(name, signal)
     } else if (directory !== undefined) {
       // A mount point cannot be removed, and remains as an empty directory.
       await rmdir(name).catch(() => undefined)
     }
-    await this.#locations.forget(name)
+    await this.#keeper.data.end(name)
   }
 
-  readonly setAside: VolumeAccess['setAside'] = async (name, suffix, signal) => {
+  readonly setAside: VolumeAccess['setAside'] = async (name, { suffix, cause }, signal) => {
     const aside = `${name}_${suffix}`
-    await this.#locations.require(name, signal)
+    const weightBytes = await this.weigh(name, signal)
     await this.create(aside, [], signal)
+    // A repetition keeps the first record, because some files have already left the volume.
+    const setAside = { from: name, cause, weightBytes }
+    await this.#keeper.data.change(aside, (record) => ({ setAside, ageMs: 0, ...record }))
     await this.moveFiles(name, aside, signal)
     return aside
   }
@@ -123,11 +181,11 @@ class NodeVolumeAccess implements VolumeAccess {
       const users = (): Promise<readonly MountingContainer[]> => this.#usersOf(names, signal)
       return await whileStopped({ ...common, writers, users }, work)
     }
-    return this.#host.keeper.gate.pause(names, run, signal)
+    return this.#keeper.gate.pause(names, run, signal)
   }
 
   readonly reserve: VolumeAccess['reserve'] = (names, reason, owner) =>
-    this.#host.keeper.gate.reserve(names, reason, owner)
+    this.#keeper.gate.reserve(names, reason, owner)
 
   readonly fetchImages: VolumeAccess['fetchImages'] = async (tasks, signal) => {
     for (const task of tasks) await this.#host.fetchImage(task, signal)
@@ -154,6 +212,11 @@ class NodeVolumeAccess implements VolumeAccess {
       ({ isRunning, mounts }) => isRunning && mounts.some(({ isReadOnly }) => !isReadOnly),
     )
   }
+}
+
+async function makeDirectory(path: string): Promise<void> {
+  await mkdir(path, { recursive: true })
+  await realDisk.syncDirectory(dirname(path))
 }
 
 /** Returns the options of the task's mount of a volume. The mount's source may be a template. */

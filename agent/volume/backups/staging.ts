@@ -10,6 +10,7 @@ import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { list, record, text } from '../../../core/base/loose-json.ts'
 import { formatTime } from '../../../core/base/time.ts'
 import type { Task } from '../../../core/object/task.ts'
+import { decideDestruction } from '../../../core/object/volume/destruction.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { DurableFiles } from '../../storage/durable-files.ts'
 import type { VolumeAccess } from '../contracts.ts'
@@ -105,7 +106,8 @@ export class Staging {
       await access.paused(request, () => this.#exchange(swap, []), closing)
     }
     await removeUsers(closing)
-    for (const name of names) await access.remove(name, closing)
+    for (const name of names)
+      await access.remove(name, decideDestruction({ type: 'temporary' }), closing)
     await files.remove(path)
     this.#record = undefined
   }
@@ -118,7 +120,9 @@ export class Staging {
     await access.reserve([name], 'a backup is being restored into it', owner)
     await access.create(name, tasks, closing)
     const hasOld = !swap.isSetAside && (await access.inspect(name, closing)) === 'filled'
-    const aside = hasOld ? await access.setAside(name, suffix, closing) : undefined
+    const aside = hasOld
+      ? await access.setAside(name, { suffix, cause: 'restored' }, closing)
+      : undefined
     await this.#save({ names, swap: { ...swap, isSetAside: true } })
     for (const staged of names) await access.moveFiles(staged, name, closing)
     await access.reserve([name], undefined, owner)

@@ -5,25 +5,27 @@
 import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { incidentMs, isBug } from '../../../core/base/bugs.ts'
+import { defined } from '../../../core/base/defined.ts'
 import { equal } from '../../../core/base/equal.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import {
   type LocalVolume,
+  needsPrimaryCheck,
   planOrder,
   planRestored,
-  recordAfterRound,
   type StorageStep,
 } from '../../../core/machine/volume/order-steps.ts'
-import type { CopyOrder, GroupOrder } from '../../../core/object/volume/storage-order.ts'
+import type { GroupOrder } from '../../../core/object/volume/storage-order.ts'
 import { untilAborted, withDeadline } from '../../../net/base/abort.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
-import { asDuplex } from '../../peers/stream-duplex.ts'
 import type { Progress } from '../contracts.ts'
-import { type CopyState, finishRound, receiveRound } from '../sync/rounds.ts'
+import { type CopyState, finishRound } from '../sync/rounds.ts'
 import type { CopiesContext } from './copies-context.ts'
+import { askPrimary } from './primary-check.ts'
 import type { RoundHeader } from './round-header.ts'
+import { type IncomingRound, receiveIntoCopy, unusedSuffix } from './round-receiver.ts'
 import { destinationsOf, isRefusal, RoundSender } from './round-sender.ts'
 
 const retryMsMin = 500
@@ -68,7 +70,7 @@ export class OrderRun {
 
   /** Adopts a newer order and returns true, unless the order needs other steps. */
   update(order: GroupOrder, isRestored: boolean): boolean {
-    const ignored = { tasks: [], backups: [] }
+    const ignored = { tasks: [], backups: [], identities: [], isCounted: false, isAhead: false }
     const isSame = equal({ ...order, ...ignored }, { ...this.#order, ...ignored })
     if (!isSame || isRestored !== this.#isRestored) return false
     const hasNewImages = !equal(imagesOf(order), imagesOf(this.#order))
@@ -78,14 +80,14 @@ export class OrderRun {
   }
 
   /** Answers a stream from the primary. The caller has compared the header with the order. */
-  async serve({ purpose }: RoundHeader, stream: MuxStream): Promise<void> {
+  async serve({ purpose, identities = [] }: RoundHeader, stream: MuxStream): Promise<void> {
     const order = this.#order
     if (order.type !== 'copy') return
     const signal = AbortSignal.any([this.#closing.signal, stream.signal])
     await untilAborted(this.#ready, signal)
     if (purpose === 'images') await this.#context.access.fetchImages(order.tasks, signal)
     await this.#mutex.run(async () => {
-      if (purpose === 'round') return await this.#receive(order, stream)
+      if (purpose === 'round') return await this.#receive({ order, identities, mux: stream })
       await stream.write(Uint8Array.of(this.#isComplete() ? 1 : 0))
       stream.end()
     }, signal)
@@ -161,13 +163,23 @@ export class OrderRun {
         return await this.#claim(step, signal)
       case 'set-aside': {
         const names: string[] = []
-        for (const name of step.names) names.push(await access.setAside(name, step.suffix, signal))
-        log('warn', 'volume.set-aside', { volumes: names.join(' ') })
+        for (const name of step.names) {
+          // An interrupted step may have moved all files without reporting them.
+          const isBegun = (await access.inspect(`${name}_${step.suffix}`, signal)) !== 'absent'
+          if (isBegun || (await access.inspect(name, signal)) === 'filled')
+            names.push(await access.setAside(name, step, signal))
+        }
+        if (names.length === 0) return
+        log('warn', 'volume.set-aside', { volumes: names.join(' '), cause: step.cause })
+        if (step.cause !== 'diverged') return
         const { id, epoch } = order
         return await reports.deliver({ type: 'set-aside', id, epoch, names }, signal)
       }
       case 'remove':
-        for (const name of step.names) await access.remove(name, signal)
+        for (const name of step.names) await access.remove(name, step.permit, signal)
+        return
+      case 'mark-moved':
+        for (const name of step.names) await access.markMoved(name)
         return
       case 'finish-round': {
         const stateDirectory = join(this.#directory, 'received')
@@ -214,7 +226,7 @@ export class OrderRun {
       await this.#waitForUsers(names, signal, 0)
       for (const name of names) {
         // A container may have written to the volume between the plan and the reservation.
-        if ((await access.inspect(name, signal)) === 'filled') {
+        if (['filled', 'foreign'].includes(await access.inspect(name, signal))) {
           throw new CodedError('forbidden', `the destination already has other data in ${name}`)
         }
       }
@@ -225,7 +237,12 @@ export class OrderRun {
     }
     // An engine completes an aborted request, so the volume could appear after a drop has missed it.
     await withDeadline({ clock, timeoutMs: createMsMax }, async (deadline) => {
-      for (const name of names) await access.create(name, tasks, deadline)
+      for (const name of names) {
+        await access.create(name, tasks, deadline)
+        // A new volume can be bound to a directory that has files. The first round sets them aside.
+        if ((await access.inspect(name, deadline)) === 'filled')
+          await access.identify(name, deadline)
+      }
     })
   }
 
@@ -247,8 +264,8 @@ export class OrderRun {
   }
 
   /** The stream's signal is not used, because a received round is applied even if its sender is gone. */
-  async #receive(order: CopyOrder, mux: MuxStream): Promise<void> {
-    const { access, records, roundsAtMs, clock } = this.#context
+  async #receive(round: Pick<IncomingRound, 'order' | 'identities' | 'mux'>): Promise<void> {
+    const { roundsAtMs, clock } = this.#context
     const { signal } = this.#closing
     const startedAtMs = clock.bootMs()
     if ((await this.#carryOut(signal)) !== 'receive') {
@@ -258,20 +275,11 @@ export class OrderRun {
       )
     }
     const stateDirectory = join(this.#directory, 'received')
-    const receive = async (directories: readonly string[]): Promise<boolean> => {
-      const stream = asDuplex(mux, new Uint8Array(0))
-      // The round's protocol passes a failure to the primary, which logs and reports it.
-      const round = receiveRound({ directories, stateDirectory, stream, signal })
-      const result = await round.catch(() => undefined)
-      stream.end()
-      return result?.isComplete === true
-    }
-    if (!(await access.open(order.names, receive, signal))) return
+    const wasComplete = this.#isComplete()
+    const isReceived = await receiveIntoCopy(this.#context, { ...round, stateDirectory, signal })
     // A first copy can take hours, so its start says little about its age.
-    if (this.#isComplete()) roundsAtMs.set(order.id, startedAtMs)
-    for (const { name, content } of await this.#inspect(signal)) {
-      await records.save([name], recordAfterRound(order, content), signal)
-    }
+    if (isReceived && wasComplete) roundsAtMs.set(round.order.id, startedAtMs)
+    else if (wasComplete && !this.#isComplete()) await this.#carryOut(signal)
   }
 
   #isComplete(): boolean {
@@ -285,7 +293,16 @@ export class OrderRun {
     const inspect = async (name: string): Promise<LocalVolume> => {
       const content = await access.inspect(name, signal)
       const isHostDirectory = await access.isHostDirectory(name, signal)
-      return { name, content, isHostDirectory, record: records.all.get(name) }
+      const volume = { name, content, isHostDirectory, record: records.all.get(name) }
+      const order = this.#order
+      if (order.type !== 'drop' || this.#isRestored || !needsPrimaryCheck(order, volume))
+        return volume
+      const weightBytes = await access.weigh(name, signal)
+      const copy = { weightBytes, ...defined({ identity: access.identityOf(name) }) }
+      const suffix = await unusedSuffix(this.#context, name, signal)
+      const primaryId = order.primaryId ?? volume.record?.peerId
+      const primary = primaryId && (await askPrimary(this.#context, { primaryId, name }, signal))
+      return { ...volume, drop: { copy, primary, suffix } }
     }
     return Promise.all(this.#order.names.map(inspect))
   }

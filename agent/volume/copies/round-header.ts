@@ -4,10 +4,14 @@
 import { CodedError } from '../../../core/base/error.ts'
 import type { NodeId, VolumeGroupId } from '../../../core/base/id.ts'
 import { limits } from '../../../core/base/limits.ts'
+import type { DataIdentity } from '../../../core/object/volume/data-identity.ts'
 import type { MemberPeer } from '../../../net/cluster/connection.ts'
-import { count, id, list, oneOf, struct, text } from '../../../net/wire/check.ts'
+import { count, id, list, oneOf, optional, struct, text } from '../../../net/wire/check.ts'
+import { readDataIdentity } from '../../../net/wire/data-messages.ts'
 
 export const roundKind = 'volume.round'
+/** A node that must drop its copy asks the primary to check its data (primary-check.ts). */
+export const checkKind = 'volume.check'
 
 export interface RoundHeader {
   readonly id: VolumeGroupId
@@ -19,6 +23,8 @@ export interface RoundHeader {
    * does the same after the copy's node has pulled the tasks' images.
    */
   readonly purpose: 'round' | 'state' | 'images'
+  /** The identity of each volume of a round. Released agents do not send it. */
+  readonly identities?: readonly DataIdentity[]
 }
 
 export const readRoundHeader = struct<RoundHeader>('header', {
@@ -27,6 +33,7 @@ export const readRoundHeader = struct<RoundHeader>('header', {
   names: list(text(4_096), limits.volumesPerNodeMax),
   primaryId: id,
   purpose: oneOf('round', 'state', 'images'),
+  identities: optional(list(readDataIdentity, limits.volumesPerNodeMax)),
 })
 
 /** Throws unless the peer is the primary that the header names. */

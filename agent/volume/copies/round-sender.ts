@@ -59,6 +59,9 @@ export class RoundSender {
   async run(): Promise<void> {
     const { order, directory, signal } = this.#run
     const destinations = destinationsOf(order)
+    // The epoch must increase even if no round follows. The rounds report data that is lost.
+    for (const name of order.names)
+      await this.#context.access.identify(name, signal).catch(() => undefined)
     for (const name of await readdir(directory).catch(() => [])) {
       if (destinations.some((id) => id === name)) continue
       await rm(join(directory, name), { recursive: true, force: true })
@@ -161,7 +164,8 @@ export class RoundSender {
     const paused = <T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> =>
       access.paused({ names: order.names, policy: order.pause }, work, signal)
     const send = async (directories: readonly string[]): Promise<RoundResult> => {
-      const stream = await this.#open(nodeId, 'round')
+      const identities = await Promise.all(order.names.map((name) => access.identify(name, signal)))
+      const stream = await this.#open(nodeId, { purpose: 'round', identities })
       try {
         return await sendRound({
           directories,
@@ -177,7 +181,11 @@ export class RoundSender {
         stream.reset()
       }
     }
-    const result = await access.open(order.names, send, signal)
+    const result = await access.open(order.names, send, signal).catch((error: unknown) => {
+      // The destination has set its copy aside, and accepts the next round.
+      if (hasCode(error, 'failed-precondition')) return access.open(order.names, send, signal)
+      throw error
+    })
     // The copy counts only after its node has recorded that it is complete.
     if (result.isComplete && !(await this.#ask(nodeId, 'state'))) {
       throw new CodedError('unavailable', 'the destination could not record the copy')
@@ -187,17 +195,17 @@ export class RoundSender {
 
   /** Reports whether the node has a complete copy. */
   async #ask(nodeId: NodeId, purpose: 'state' | 'images'): Promise<boolean> {
-    const stream = await this.#open(nodeId, purpose)
+    const stream = await this.#open(nodeId, { purpose })
     stream.end()
     const answer = await untilAborted(stream.read(), this.#run.signal).finally(() => stream.reset())
     return answer?.[0] === 1
   }
 
-  #open(nodeId: NodeId, purpose: RoundHeader['purpose']): Promise<MuxStream> {
+  #open(nodeId: NodeId, request: Pick<RoundHeader, 'purpose' | 'identities'>): Promise<MuxStream> {
     const { streams, ownId } = this.#context
     const { order, signal } = this.#run
     const { id, epoch, names } = order
-    const header: RoundHeader = { id, epoch, names, primaryId: ownId, purpose }
+    const header: RoundHeader = { id, epoch, names, primaryId: ownId, ...request }
     return streams.open(nodeId, { kind: roundKind, header, signal })
   }
 

@@ -16,6 +16,7 @@ import { DurableFiles } from '../../storage/durable-files.ts'
 import type { Progress } from '../contracts.ts'
 import type { CopiesContext, CopiesOptions } from './copies-context.ts'
 import { OrderRun } from './order-run.ts'
+import { answerCheck } from './primary-check.ts'
 import { checkRoundSender, readRoundHeader } from './round-header.ts'
 import { VolumeRecords } from './volume-records.ts'
 
@@ -33,7 +34,11 @@ export class VolumeCopies {
   constructor(options: CopiesOptions) {
     const { damages, log, recordsPath } = options
     const files = new DurableFiles({ disk: realDisk, damages, log })
-    const queues = { copies: createSemaphore(1), moves: createSemaphore(1) }
+    const queues = {
+      copies: createSemaphore(1),
+      moves: createSemaphore(1),
+      checks: createSemaphore(1),
+    }
     const records = new VolumeRecords(files, recordsPath)
     this.#context = { ...options, queues, records, roundsAtMs: new Map() }
   }
@@ -78,6 +83,10 @@ export class VolumeCopies {
     }
     const text = 'the managers have not ordered the destination to accept this copy'
     throw new CodedError('permission-denied', text)
+  }
+
+  async answerCheck(stream: MuxStream): Promise<void> {
+    await answerCheck(this.#context, stream)
   }
 
   progress(id: VolumeGroupId, toNodeId: NodeId): Progress | undefined {

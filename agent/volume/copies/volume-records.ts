@@ -2,9 +2,23 @@
 
 import { equal } from '../../../core/base/equal.ts'
 import type { NodeId } from '../../../core/base/id.ts'
-import { nextRecord, type VolumeRecord } from '../../../core/machine/volume/order-steps.ts'
+import {
+  type AsideTarget,
+  nextRecord,
+  type VolumeRecord,
+} from '../../../core/machine/volume/order-steps.ts'
+import { setAsideCauses } from '../../../core/object/volume/destruction.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
-import { count, flag, id, oneOf, optional, readFields, struct } from '../../../net/wire/check.ts'
+import {
+  count,
+  flag,
+  id,
+  oneOf,
+  optional,
+  readFields,
+  struct,
+  text,
+} from '../../../net/wire/check.ts'
 import type { DurableFiles } from '../../storage/durable-files.ts'
 
 const remedy = 'the volumes on this node keep their data, but its copies of volumes cannot be used'
@@ -17,6 +31,9 @@ const readRecord = struct<VolumeRecord>('record', {
   hadFiles: optional(flag),
   isOriginal: optional(flag),
   wasPrimary: optional(flag),
+  aside: optional(
+    struct<AsideTarget>('aside', { suffix: text(64), cause: oneOf(...setAsideCauses) }),
+  ),
 })
 
 export class VolumeRecords {

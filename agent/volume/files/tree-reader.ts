@@ -13,6 +13,7 @@ import {
 } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
+import { weightOf } from '../../../core/object/volume/destruction.ts'
 import { findData, readXattrs, startWriteback } from '../../../net/linux/file-metadata.ts'
 import { systemClock } from '../../base/clock.ts'
 import { openFile } from '../../containers/images/layer-directory.ts'
@@ -58,6 +59,20 @@ export function* scanTree(
   } finally {
     cursor.close()
   }
+}
+
+/** Returns the sum of `weightOf` for the files of a tree. A file with several names counts once. */
+export function weighTree(root: string): number {
+  const linked = new Set<bigint>()
+  let weightBytes = 0
+  const add = (path: string, stats: BigIntStats): true => {
+    if (stats.isFile())
+      weightBytes += weightOf(path, linked.has(stats.ino) ? 0 : Number(stats.size))
+    if (stats.nlink > 1n) linked.add(stats.ino)
+    return true
+  }
+  for (const _directory of scanTree(root, add));
+  return weightBytes
 }
 
 /** Returns the stamp that a file has, or will have once it is no longer recent. */

@@ -13,6 +13,7 @@ import {
   renameSync,
   rmSync,
 } from 'node:fs'
+import { weightOf } from '../../../core/object/volume/destruction.ts'
 import { type CipherName, tagBytes } from '../../../net/native/aead.ts'
 import { makeTagKey, type TagKey } from '../files/block-tags.ts'
 import type { EntryType } from '../files/tree-entry.ts'
@@ -86,6 +87,16 @@ export class CopyIndex {
 
   writeTags(tagsAt: number, block: number, tags: Uint8Array): void {
     if (!isZero(tags)) writeFully(this.#fd, tags, tagsAt + block * tagBytes)
+  }
+
+  /** Returns the sum of `weightOf` for the files of each volume. */
+  weigh(): readonly number[] {
+    return this.volumes.map((entries) =>
+      [...entries].reduce(
+        (sum, [path, { type, size }]) => sum + (type === 'file' ? weightOf(path, size) : 0),
+        0,
+      ),
+    )
   }
 
   async save(roundId: string): Promise<void> {

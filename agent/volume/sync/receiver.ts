@@ -2,9 +2,12 @@
 // from a journal that holds the whole round for all volumes. The stream is untrusted input.
 
 import { closeSync, fdatasyncSync, openSync, renameSync, rmSync } from 'node:fs'
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
+import { decideRound, type Overwrite } from '../../../core/object/volume/destruction.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
 import { realDisk } from '../../storage/disk.ts'
+import { weighTree } from '../files/tree-reader.ts'
 import { writeFully } from '../files/tree-writer.ts'
 import { failureOf } from '../job-messages.ts'
 import type { Job } from '../job-thread.ts'
@@ -18,21 +21,28 @@ import {
   unexpected,
   writeBytes,
 } from './records.ts'
-import type { RoundLocation } from './rounds.ts'
+import type { Received, RoundJob } from './rounds.ts'
 import { spaceOf } from './state-files.ts'
 
-interface Round extends RoundLocation {
+type ReceiveJob = Extract<RoundJob, { type: 'receive' }>
+
+interface Round extends ReceiveJob {
   readonly copy: Copy
   readonly records: RecordReader
   /** Throws unless the main thread allows the round to take effect. */
   readonly askPermission: () => Promise<void>
 }
 
-export async function receive(location: RoundLocation, job: Job): Promise<{ isComplete: boolean }> {
+export async function receive(location: ReceiveJob, job: Job): Promise<Received> {
   const { stream } = job
   const { directories } = location
   const records = new RecordReader(stream)
   let copy: Copy | undefined
+  const refuse = (received: Received): Received => {
+    const message = 'the destination is setting its previous copy aside'
+    stream.write(encodeRecord({ type: 'failed', code: 'failed-precondition', message }))
+    return received
+  }
   try {
     const hello = await records.expect('hello')
     if (hello.volumeCount !== directories.length) {
@@ -42,6 +52,8 @@ export async function receive(location: RoundLocation, job: Job): Promise<{ isCo
     copy = new Copy(location)
     // A journal that cannot be applied would block all rounds, so this round repairs the copy instead.
     await copy.finish().catch(() => copy?.markIncomplete())
+    const causes = decideRound(location.overwrites)
+    if (causes !== undefined) return refuse({ isComplete: false, causes })
     const { state, roundId } = copy.inspect()
     const isMatching = roundId === hello.roundId
     const isJournaled = state !== 'incomplete'
@@ -49,10 +61,11 @@ export async function receive(location: RoundLocation, job: Job): Promise<{ isCo
     const inventory = isMatching ? [] : listInventory(directories, hello)
     for (const batch of encodeRecords(inventory)) await writeBytes(stream, batch)
     const round = { ...location, copy, records, askPermission: () => job.paused(() => undefined) }
-    const isComplete = await (isJournaled ? receiveJournal(round, roundId) : receiveInPlace(round))
+    const received = await (isJournaled ? receiveJournal(round, roundId) : receiveInPlace(round))
+    if (received.causes !== undefined) return refuse(received)
     // The round has taken effect, even if the sender does not learn of it.
     await writeBytes(stream, encodeRecord({ type: 'done' })).catch(() => undefined)
-    return { isComplete }
+    return received
   } catch (error) {
     stream.write(encodeRecord({ type: 'failed', ...failureOf(error) }))
     throw error
@@ -66,7 +79,7 @@ async function receiveInPlace({
   records,
   directories,
   askPermission,
-}: Round): Promise<boolean> {
+}: Round): Promise<Received> {
   await copy.markIncomplete()
   const commit = await copy.readChanges(records, (change) => {
     checkSpace(directories[change.volume], growthOf(change))
@@ -74,10 +87,10 @@ async function receiveInPlace({
   })
   await askPermission()
   await copy.commit(commit)
-  return commit.isComplete
+  return { isComplete: commit.isComplete }
 }
 
-async function receiveJournal(round: Round, roundId: string | undefined): Promise<boolean> {
+async function receiveJournal(round: Round, roundId: string | undefined): Promise<Received> {
   const { copy, records, directories, stateDirectory } = round
   const path = `${stateDirectory}/journal.part`
   let fd: number | undefined
@@ -96,10 +109,13 @@ async function receiveJournal(round: Round, roundId: string | undefined): Promis
       append(encodeRecord(change))
     })
     if (!commit.isComplete) throw unexpected(commit)
+    const causes =
+      changed.size > 0 ? decideRound(withWeights(round, commit.weightsBytes)) : undefined
+    if (causes !== undefined) return { isComplete: false, causes }
     // A disk that fills up while the journal is applied would leave the copy unusable.
     for (const directory of changed) checkSpace(directory, growthBytes)
     await round.askPermission()
-    if (changed.size === 0 && commit.roundId === roundId) return true
+    if (changed.size === 0 && commit.roundId === roundId) return { isComplete: true }
     fdatasyncSync(append(encodeRecord(commit)))
     renameSync(path, copy.journalPath)
   } finally {
@@ -108,7 +124,18 @@ async function receiveJournal(round: Round, roundId: string | undefined): Promis
   }
   await realDisk.syncDirectory(stateDirectory)
   await copy.finish()
-  return true
+  return { isComplete: true }
+}
+
+function withWeights(
+  { overwrites, directories }: Round,
+  weightsBytes: readonly number[] = [],
+): readonly Overwrite[] {
+  return overwrites.map((each, at) => ({
+    ...each,
+    copy: { ...each.copy, weightBytes: weighTree(directories[at] ?? '') },
+    primary: { ...each.primary, ...defined({ weightBytes: weightsBytes[at] }) },
+  }))
 }
 
 /** Returns the disk space that a change can take. Changes that only remove entries need none. */

@@ -5,6 +5,7 @@
 import { type Duplex, Readable } from 'node:stream'
 import { constants, zstdCompressSync, zstdDecompressSync } from 'node:zlib'
 import { CodedError, type ErrorCode, errorCodes } from '../../../core/base/error.ts'
+import { limits } from '../../../core/base/limits.ts'
 import type { CipherName } from '../../../net/native/aead.ts'
 import {
   bytes,
@@ -13,6 +14,7 @@ import {
   invalid,
   list,
   oneOf,
+  optional,
   readFields,
   refine,
   shown,
@@ -76,7 +78,13 @@ export type RoundRecord =
     })
   /** The tags of the latest `present` file, starting at a block. Tags of holes are left out. */
   | { readonly type: 'tags'; readonly block: number; readonly data: Uint8Array }
-  | { readonly type: 'commit'; readonly roundId: string; readonly isComplete: boolean }
+  | {
+      readonly type: 'commit'
+      readonly roundId: string
+      readonly isComplete: boolean
+      /** The weight of each volume after the round. Released agents do not send it. */
+      readonly weightsBytes?: readonly number[]
+    }
   /** Whole records, compressed with zstd. `RecordReader` returns those records instead. */
   | { readonly type: 'compressed'; readonly data: Uint8Array }
   | { readonly type: 'done' }
@@ -126,7 +134,11 @@ const readRecord = union<RoundRecord>('record', {
   ready: { isMatching: flag, isJournaled: flag },
   present: { ...location, entryType, size: count(), links: text(64) },
   tags: { block: count(), data },
-  commit: { roundId: text(64), isComplete: flag },
+  commit: {
+    roundId: text(64),
+    isComplete: flag,
+    weightsBytes: optional(list(count(), limits.volumesPerNodeMax)),
+  },
   compressed: { data },
   done: {},
   failed: { code: oneOf(...(Object.keys(errorCodes) as ErrorCode[])), message: shown(1024) },

@@ -2,6 +2,7 @@
 // a thread. README.md describes the protocol.
 
 import type { Duplex } from 'node:stream'
+import type { Overwrite, SetAsideCause } from '../../../core/object/volume/destruction.ts'
 import { type JobOptions, runJob } from '../job.ts'
 
 const program = 'agent/volume/sync/round.worker.ts'
@@ -40,6 +41,14 @@ export interface ReceiveOptions extends RoundLocation, Pick<JobOptions, 'signal'
   readonly stream: Duplex
   /** Called when a round has arrived completely. If it throws, the round does not take effect. */
   readonly beforeApply?: () => Promise<void> | void
+  /** What is known about each volume before the round. The round adds the weights. */
+  readonly overwrites: readonly Overwrite[]
+}
+
+export interface Received {
+  readonly isComplete: boolean
+  /** Present if the round was refused. The volumes that have a cause must first be set aside. */
+  readonly causes?: readonly (SetAsideCause | undefined)[]
 }
 
 /**
@@ -51,13 +60,15 @@ export type CopyState = 'complete' | 'incomplete' | 'modified'
 export type RoundJob = RoundLocation &
   (
     | { readonly type: 'send'; readonly isRunning: boolean; readonly isPrecopy: boolean }
-    | { readonly type: 'receive' | 'finish' }
+    | { readonly type: 'receive'; readonly overwrites: readonly Overwrite[] }
+    | { readonly type: 'finish' }
   )
 
 /**
  * Sends a round, and resolves when the copy is on the other node's disk. Throws `timeout` if the
  * changes do not fit into the pause, `resource-exhausted` if this node has no space for them,
- * `disk-full` if the other node has none, and `unavailable` if the connection is lost.
+ * `disk-full` if the other node has none, `unavailable` if the connection is lost, and
+ * `failed-precondition` if the other node sets its copy aside, after which it accepts a new round.
  */
 export function sendRound(options: SendOptions): Promise<RoundResult> {
   const { directories, stateDirectory, paused, isPrecopy = false } = options
@@ -67,9 +78,10 @@ export function sendRound(options: SendOptions): Promise<RoundResult> {
 }
 
 /** Receives a round. The directories must exist, and their content is replaced. */
-export function receiveRound(options: ReceiveOptions): Promise<{ readonly isComplete: boolean }> {
-  const { directories, stateDirectory, stream, signal, onProgress, beforeApply } = options
-  const job: RoundJob = { type: 'receive', directories, stateDirectory }
+export function receiveRound(options: ReceiveOptions): Promise<Received> {
+  const { directories, stateDirectory, stream, signal, onProgress, beforeApply, overwrites } =
+    options
+  const job: RoundJob = { type: 'receive', directories, stateDirectory, overwrites }
   // The thread asks for permission by requesting a pause, because no container uses a copy.
   const paused: JobOptions['paused'] = async (work) => {
     await beforeApply?.()
@@ -88,4 +100,14 @@ export function finishRound(
   const { directories, stateDirectory, signal } = options
   const job: RoundJob = { type: 'finish', directories, stateDirectory }
   return runJob(program, job, { signal })
+}
+
+/** Returns the sum of `weightOf` for the files below a directory. */
+export function weighDirectory(directory: string, signal: AbortSignal): Promise<number> {
+  return runJob(program, { type: 'weigh', directory } satisfies WeighJob, { signal })
+}
+
+export interface WeighJob {
+  readonly type: 'weigh'
+  readonly directory: string
 }

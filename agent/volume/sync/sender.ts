@@ -86,7 +86,10 @@ class Sender {
     if (timeout !== undefined && isJournaled) throw timeout
     const isComplete = !needsPause || (isPausing && timeout === undefined)
     const roundId = isUnchanged ? index.roundId : Buffer.from(makeRandomBytes(16)).toString('hex')
-    await writeBytes(stream, encodeRecord({ type: 'commit', roundId, isComplete }))
+    await writeBytes(
+      stream,
+      encodeRecord({ type: 'commit', roundId, isComplete, weightsBytes: index.weigh() }),
+    )
     await done
     // The round has succeeded even if the index cannot be saved. The next round then rebuilds it.
     if (!isUnchanged) await index.save(roundId).catch(() => undefined)

@@ -2,6 +2,7 @@
 
 import { CodedError } from '../../base/error.ts'
 import { asId, type NodeId, type VolumeId } from '../../base/id.ts'
+import type { Random } from '../../base/random.ts'
 import { shellWord } from '../../base/shell-word.ts'
 import { moveObstacle } from '../../control/volume/destinations.ts'
 import { formGroup, retireGroup } from '../../control/volume/groups.ts'
@@ -13,23 +14,19 @@ import {
   startMove,
 } from '../../control/volume/moves.ts'
 import {
+  linkedNames,
   tasksOfGroup,
   usedPlaces,
   usesOfGroup,
   volumeUses,
 } from '../../control/volume/volume-uses.ts'
 import { putPlaces } from '../../control/volume/volumes.ts'
-import { isEnded } from '../../object/task.ts'
-import {
-  describeVolume,
-  missingVolumeError,
-  type Volume,
-  type VolumePlace,
-} from '../../object/volume/volume.ts'
+import { describeVolume, type Volume, type VolumePlace } from '../../object/volume/volume.ts'
 import type { StorageCommand, VolumeGroup } from '../../object/volume/volume-group.ts'
 import type { Draft } from '../../store/draft.ts'
 import { requireCapability } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
+import { dataOn, isPrimaryLost, isVolumeLost, newerHolder } from '../../store/volume-data.ts'
 import {
   groupOn,
   groupsOf,
@@ -57,7 +54,16 @@ export function moveVolume(
       `${describeVolume(name)} cannot be moved to ${to}: ${why}`,
     )
   if (primaryId === toNodeId) throw refuse('it is already on that node')
+  const old = groupOn(draft, primaryId, [name])
+  const hasCopy = old?.copies.some((copy) => copy.nodeId === toNodeId && copy.cutAtMs !== undefined)
   const all = volumeUses(draft)
+  if (isForced && !hasCopy && newerHolder(draft, { nodeId: primaryId, name })?.id === toNodeId) {
+    // The data is already there, so only the managers' records change.
+    const names = linkedNames(all, { primaryId, names: [name] })
+    for (const each of names)
+      giveSlots(draft, { name: each, fromNodeId: primaryId, toNodeId }, random)
+    return { id: name, warnings: [] }
+  }
   const group = formGroup(draft, { primaryId, names: [name] }, { uses: all, random })
   const others = group.names.filter((each) => each !== name)
   const warnings =
@@ -126,14 +132,15 @@ function sourceFault(
   { toNodeId, isForced }: Of<'volume.move'>,
 ): string | undefined {
   const from = nameOfNode(view, group.primaryId)
-  const isLost = isNodeLost(view, group.primaryId)
+  const isLost = isPrimaryLost(view, group)
   const copyIds = usableCopies(view, group).map(({ nodeId }) => nodeId)
   const holders = copyIds.map((id) => nameOfNode(view, id)).join(' or ')
   if (!isForced) {
     const force = `, or use --force to start from the copy on ${holders}, WITHOUT THE CHANGES since that copy was updated`
-    return isLost
-      ? `${from} has the data and is down; wait until it returns${holders && force}`
-      : undefined
+    const problem = isNodeLost(view, group.primaryId)
+      ? 'has the data and is down; wait until it returns'
+      : 'does not find the data; repair its disk'
+    return isLost ? `${from} ${problem}${holders && force}` : undefined
   }
   if (!copyIds.includes(toNodeId)) {
     return `--force needs a complete copy on that node, and ${holders ? `only ${holders}` : 'no reachable node'} has one`
@@ -173,25 +180,39 @@ export function adoptRestored(
   const { name, nodeId } = command
   const sources = checkRestored(draft, command)
   requireCapability(draft, 'volume-groups')
-  // Tasks are replaced for another node, so nothing here depends on the leader's timers.
-  const pass = { draft, random, wake: () => {}, isHeard: () => true, leadingSinceMs: draft.nowMs }
-  for (const fromNodeId of sources) {
-    const group = groupOn(draft, fromNodeId, [name])
-    // A complete copy on a lost node may be newer than the backup, so it is never deleted.
-    const copies = group?.copies.filter(
-      (copy) => copy.cutAtMs === undefined && copy.nodeId !== nodeId,
-    )
-    const dropIds = group?.dropIds?.filter((id) => id !== nodeId) ?? []
-    if (group && copies) retireGroup(draft, { ...group, copies, dropIds }, 'a backup was restored')
-    replaceTasks(pass, { primaryId: fromNodeId, names: [name] }, nodeId)
-    movePlace(draft, name, { fromNodeId, toNodeId: nodeId })
-  }
+  for (const fromNodeId of sources) giveSlots(draft, { name, fromNodeId, toNodeId: nodeId }, random)
   const volume = draft.get('volume', name)
   if (volume?.places.some((place) => place.nodeId === nodeId) !== true) {
     const places = [...(volume?.places ?? []), { nodeId, slots: [], isMade: true }]
     draft.put<Volume>({ kind: 'volume', id: asId<VolumeId>(name), name, places })
   }
   return { id: name, warnings: [] }
+}
+
+/** Makes the tasks use the data that another node already has. */
+function giveSlots(
+  draft: Draft,
+  {
+    name,
+    fromNodeId,
+    toNodeId,
+  }: { readonly name: string; readonly fromNodeId: NodeId; readonly toNodeId: NodeId },
+  random: Random,
+): void {
+  const group = groupOn(draft, fromNodeId, [name])
+  if (group !== undefined) {
+    // A complete copy may be newer than that data, and a released agent would delete it.
+    const copies = group.copies.filter(
+      ({ nodeId, cutAtMs }) =>
+        nodeId !== toNodeId && (cutAtMs === undefined || dataOn(draft, nodeId, name) !== undefined),
+    )
+    const dropIds = group.dropIds?.filter((id) => id !== toNodeId) ?? []
+    retireGroup(draft, { ...group, copies, dropIds }, 'the data was recovered on another node')
+  }
+  // Tasks are replaced for another node, so nothing here depends on the leader's timers.
+  const pass = { draft, random, wake: () => {}, isHeard: () => true, leadingSinceMs: draft.nowMs }
+  replaceTasks(pass, { primaryId: fromNodeId, names: [name] }, toNodeId)
+  movePlace(draft, name, { fromNodeId, toNodeId })
 }
 
 /**
@@ -237,18 +258,6 @@ export function checkRemoval(view: View, name: string, nodeIds: readonly NodeId[
       : isVolumeLost(view, nodeId, name) && copyAdvice(view, nodeId, name)
     if (why) throw new CodedError('conflict', `remove ${name}: ${why}`)
   }
-}
-
-/** Reports whether the node is lost, or has reported that the volume or directory is missing. */
-export function isVolumeLost(view: View, nodeId: NodeId, name: string): boolean {
-  const { found = [] } = view.get('node', nodeId)?.description?.paths ?? {}
-  return (
-    isNodeLost(view, nodeId) ||
-    found.some(({ path, kind }) => path === name && kind === 'missing') ||
-    view
-      .tasksOfNode(nodeId)
-      .some(({ status }) => !isEnded(status.state) && status.error === missingVolumeError(name))
-  )
 }
 
 function copyAdvice(view: View, primaryId: NodeId, name: string): string | undefined {

@@ -36,7 +36,7 @@ function fromPrimary(draft: Draft, group: VolumeGroup, report: GroupReport): Vol
   switch (report.type) {
     case 'copied': {
       const { nodeId, ageMs } = report
-      const copied = withCopy(group, nodeId, ({ cutAtMs = 0 }) => ({
+      const copied = withCopy(withoutAhead(group, nodeId), nodeId, ({ cutAtMs = 0 }) => ({
         nodeId,
         cutAtMs: Math.max(cutAtMs, draft.nowMs - ageMs),
       }))
@@ -81,8 +81,9 @@ function fromCopy(
   }
   if (report.epoch !== group.epoch) return group
   if (report.type === 'dropped' && dropIds.includes(nodeId)) {
-    return { ...group, dropIds: dropIds.filter((id) => id !== nodeId) }
+    return { ...withoutAhead(group, nodeId), dropIds: dropIds.filter((id) => id !== nodeId) }
   }
+  if (report.type === 'dropped') return withCopy(group, nodeId, () => ({ nodeId, isGone: true }))
   if (report.type !== 'sealed' || move?.phase !== 'promoting' || move.toNodeId !== nodeId)
     return group
   const { error, ageMs } = report
@@ -92,6 +93,13 @@ function fromCopy(
     withCopy(group, nodeId, () => ({ nodeId, error })),
     { error },
   )
+}
+
+function withoutAhead(group: VolumeGroup, nodeId: NodeId): VolumeGroup {
+  const { aheadIds } = group
+  return aheadIds === undefined
+    ? group
+    : { ...group, aheadIds: aheadIds.filter((id) => id !== nodeId) }
 }
 
 function withCopy(

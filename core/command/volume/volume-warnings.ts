@@ -1,9 +1,11 @@
 // Warns about the consequences of a service's volumes and pinned directories when the service is
 // created or updated.
 
+import { namespaceLabel } from '../../object/name-scope.ts'
 import { nodeName } from '../../object/node.ts'
 import type { ServiceSpec } from '../../object/service.ts'
 import { isEnded, slotName } from '../../object/task.ts'
+import { copiesLabel } from '../../object/volume/storage-labels.ts'
 import { cleanPath } from '../../object/volume/task-storage.ts'
 import {
   describeVolume,
@@ -21,6 +23,12 @@ export function volumeWarnings(view: View, spec: ServiceSpec): readonly string[]
   const { name, labels, task, update } = spec
   const owner = { spec: task, serviceLabels: labels }
   const warnings = [...sharedNodeWarnings(view, spec), ...anonymousDataWarnings(view, spec)]
+  const copies = Number(view.named('service', name)?.spec.labels[copiesLabel])
+  if (copies > 1 && !labels[copiesLabel] && labels[namespaceLabel]) {
+    warnings.push(
+      `Service ${name} no longer has the label ${copiesLabel}, but its volumes keep their copies. To delete the copies, set the label to 1.`,
+    )
+  }
   if (update?.order === 'start-first' && isSoleWriter(owner)) {
     warnings.push(
       `Service ${name} writes to volumes, so start-first is ignored and each task stops before its replacement starts. Set the label ${sharedVolumesLabel}=true to let both tasks write at the same time.`,

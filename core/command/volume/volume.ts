@@ -1,13 +1,15 @@
 // Implements the commands that track where volumes are stored. Nodes report their volumes, and
 // users remove them.
 
+import { equal } from '../../base/equal.ts'
 import { CodedError } from '../../base/error.ts'
 import { asId, type NodeId, type VolumeId } from '../../base/id.ts'
 import { limits } from '../../base/limits.ts'
 import { retireGroup } from '../../control/volume/groups.ts'
 import { mayMakeVolumes, putPlaces, trackVolumes } from '../../control/volume/volumes.ts'
-import { hasLeft, nodeName } from '../../object/node.ts'
+import { hasLeft, type Node, nodeName } from '../../object/node.ts'
 import { isEnded, isWanted, slotName, stateRank, type Task } from '../../object/task.ts'
+import type { DataReport } from '../../object/volume/data-report.ts'
 import {
   claimsOf,
   isDirectoryName,
@@ -20,7 +22,8 @@ import {
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import type { Draft } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
-import { groupOn, holdsCopy } from '../../store/volume-groups.ts'
+import { isVolumeLost } from '../../store/volume-data.ts'
+import { holdersOf, holdsCopy } from '../../store/volume-groups.ts'
 import type { Command, CommandAnswer } from '../command.ts'
 import { checkRemoval } from './move.ts'
 
@@ -47,13 +50,24 @@ export function reportVolumes(
   const { nodeId } = command
   const answer = { id: nodeId, warnings: [] }
   const present = (command.present ?? []).slice(0, limits.volumesPerNodeMax)
-  if (draft.get('node', nodeId) === undefined) return answer
+  const node = draft.get('node', nodeId)
+  if (node === undefined) return answer
+  putData(draft, node, command.data ?? [])
   if (present.length > 0 && !trackVolumes(draft)) return answer
   let count = reviewPlaces(draft, command)
   for (const volume of present) {
     if (putPresent(draft, nodeId, volume, count < limits.volumesPerNodeMax)) count++
   }
   return answer
+}
+
+function putData(draft: Draft, node: Node, data: readonly DataReport[]): void {
+  const { data: before = [], ...rest } = node
+  if (!equal(before, data)) draft.put<Node>(data.length === 0 ? rest : { ...rest, data })
+  for (const { name } of before.filter(({ setAside }) => setAside !== undefined)) {
+    const isKept = data.length === 0 || data.some((each) => each.name === name)
+    if (!isKept) forgetSetAside(draft, name, node.id)
+  }
 }
 
 /**
@@ -173,9 +187,7 @@ export function removeVolume(
     name,
     gone.map((place) => place.nodeId),
   )
-  for (const group of gone.flatMap((place) => groupOn(draft, place.nodeId, [name]) ?? [])) {
-    retireGroup(draft, group, 'one of the volumes was removed')
-  }
+  for (const place of gone) retireGroupsOf(draft, name, place.nodeId)
   // Allow the tasks that are waiting for the volume to create an empty volume, provided that their
   // node is reachable.
   const waiting = tasks.filter((task) => isWanted(task) && !isNodeDownOrRemoved(draft, task.nodeId))
@@ -187,6 +199,20 @@ export function removeVolume(
   })
   putPlaces(draft, volume, places)
   return { id: name, warnings: [] }
+}
+
+/** Ends the group of a removed volume, which the removal of another volume may already have retired. */
+function retireGroupsOf(draft: Draft, name: string, nodeId: NodeId): void {
+  for (const group of draft.all('volume-group')) {
+    const { primaryId, names, removedNames = [] } = group
+    if (primaryId !== nodeId || !names.includes(name)) continue
+    // A user who abandons lost data may not know of a copy on a node that is down.
+    const isKnown =
+      !isVolumeLost(draft, nodeId, name) &&
+      holdersOf(group).every((id) => draft.get('node', id)?.status.state === 'ready')
+    const removed = isKnown ? { removedNames: [...new Set([...removedNames, name])] } : {}
+    retireGroup(draft, { ...group, ...removed }, 'one of the volumes was removed')
+  }
 }
 
 /** Ends the warning about data that was set aside under this name. Returns true if there was one. */

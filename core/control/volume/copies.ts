@@ -7,6 +7,7 @@ import { compareInSlot } from '../../object/task.ts'
 import type { VolumeCopy, VolumeGroup } from '../../object/volume/volume-group.ts'
 import { isAvailable } from '../../schedule/filters.ts'
 import type { View } from '../../store/view.ts'
+import { isPrimaryLost } from '../../store/volume-data.ts'
 import { holdersOf } from '../../store/volume-groups.ts'
 import type { ControlPass } from '../controller.ts'
 import { copyObstacle, type UsedGroup } from './destinations.ts'
@@ -22,9 +23,12 @@ export function placeCopies(
   policy: GroupPolicy,
 ): VolumeGroup {
   const { draft } = pass
-  // Without the primary no new copy can be filled, and any existing copy may be the last one.
-  if (draft.get('node', group.primaryId)?.status.state !== 'ready') return group
   if (group.move !== undefined) return group
+  // Without the primary no new copy can be filled, and any existing copy may be the last one. A node
+  // that has lost its copy is released, so that a backup can be restored there.
+  if (!isReady(draft, { nodeId: group.primaryId }) || isPrimaryLost(draft, group)) {
+    return keepCopies(group, ({ isGone }) => isGone !== true)
+  }
   const used = { group, uses: policy.uses }
   const count = policy.copies - 1
   const suitable = group.copies.filter((copy) => isSuitable(pass, used, copy))
@@ -42,6 +46,10 @@ export function placeCopies(
   const isKept = (copy: VolumeCopy): boolean =>
     kept.includes(copy) ||
     (copy.nodeId === group.lastMove?.fromNodeId && !haveTasksRun(draft, used))
+  return keepCopies(group, isKept)
+}
+
+function keepCopies(group: VolumeGroup, isKept: (copy: VolumeCopy) => boolean): VolumeGroup {
   const dropped = group.copies.filter((copy) => !isKept(copy)).map(({ nodeId }) => nodeId)
   if (dropped.length === 0) return group
   return {

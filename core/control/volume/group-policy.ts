@@ -2,6 +2,7 @@
 
 import { defined } from '../../base/defined.ts'
 import { minuteMs } from '../../base/time.ts'
+import { namespaceLabel } from '../../object/name-scope.ts'
 import { trafficProfileLabel } from '../../object/traffic-profile.ts'
 import {
   backupScheduleLabel,
@@ -60,7 +61,8 @@ export function groupPolicyOf(
 
 /**
  * Returns the highest request for copies. The request of a service that was removed stays in force
- * until another service sets the label, because removing a stack must not delete data.
+ * until another service sets the label, because removing a stack must not delete data. The same holds
+ * for a label that a stack's service has lost, because deploying an unchanged file can remove it.
  */
 function wantedCopies(
   uses: readonly VolumeUse[],
@@ -71,7 +73,9 @@ function wantedCopies(
     copies: storagePolicyOf(serviceLabels).copies,
   }))
   const isDecided = uses.some(
-    ({ task }) => task.serviceName === before?.serviceName || task.serviceLabels[copiesLabel],
+    ({ task: { serviceName, serviceLabels } }) =>
+      serviceLabels[copiesLabel] ||
+      (serviceName === before?.serviceName && !serviceLabels[namespaceLabel]),
   )
   if (!isDecided) return before
   return requests.filter(({ copies }) => copies > 1).sort((a, b) => b.copies - a.copies)[0]

@@ -6,11 +6,13 @@ import { equal } from '../../base/equal.ts'
 import { makeId, type NodeId, type VolumeGroupId } from '../../base/id.ts'
 import type { Random } from '../../base/random.ts'
 import { hourMs, minuteMs } from '../../base/time.ts'
+import { groupIdentity } from '../../object/volume/data-identity.ts'
 import { wantsGroup } from '../../object/volume/storage-labels.ts'
 import { isDirectoryName } from '../../object/volume/volume.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import { type Draft, tryWrite } from '../../store/draft.ts'
 import type { View } from '../../store/view.ts'
+import { dataOn, isPrimaryLost } from '../../store/volume-data.ts'
 import { groupOn, holdersOf, isNodeLost } from '../../store/volume-groups.ts'
 import type { ControlPass } from '../controller.ts'
 import { placeCopies } from './copies.ts'
@@ -70,7 +72,16 @@ function controlGroup(
       stored.backups.find((each) => each.name === name) ?? { name, sinceMs: draft.nowMs },
   )
   const { wanted: _before, ...rest } = stored
-  let group: VolumeGroup = { ...rest, backups, ...(wanted && { wanted }) }
+  const identities = stored.names.flatMap((name) => {
+    const identity = dataOn(draft, stored.primaryId, name)?.identity ?? groupIdentity(stored, name)
+    return identity === undefined ? [] : { name, identity }
+  })
+  let group: VolumeGroup = {
+    ...rest,
+    backups,
+    ...(wanted && { wanted }),
+    ...(identities.length > 0 && { identities }),
+  }
   group = followLease(draft, group, policy)
   group = followFailover(pass, group, policy)
   group = placeCopies(pass, group, policy)
@@ -104,7 +115,8 @@ export function formGroup(
     })
   }
   // The copies are all that is left of a lost primary, so they stay valid until it returns.
-  if (isNodeLost(draft, primaryId)) return groupOn(draft, primaryId, members.names) ?? group
+  if (groups.some((each) => isPrimaryLost(draft, each)))
+    return groupOn(draft, primaryId, members.names) ?? group
   if (equal(names, group.names)) return group
   const error = 'a service has started to use these volumes together with other volumes'
   for (const other of others) retireGroup(draft, other, error)

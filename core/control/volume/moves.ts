@@ -195,8 +195,11 @@ export function completeMove(draft: Draft, group: VolumeGroup, ageMs = Infinity)
   for (const name of names) movePlace(draft, name, { fromNodeId, toNodeId })
   if (copyAgeMs !== undefined) noteCopyAge(draft, { names, toNodeId, copyAgeMs })
   const source = { nodeId: fromNodeId, ...(isLossy(move) ? {} : { cutAtMs: nowMs }) }
+  const ahead = isLossy(move) ? group.copies.filter((copy) => (copy.cutAtMs ?? 0) > cutAtMs) : []
+  const aheadIds = [...new Set([...(group.aheadIds ?? []), ...ahead.map(({ nodeId }) => nodeId)])]
   return {
     ...rest,
+    ...(aheadIds.length > 0 && { aheadIds }),
     primaryId: toNodeId,
     copies: [source, ...group.copies.filter(({ nodeId }) => nodeId !== toNodeId)],
     lastMove: { toNodeId, cause, fromNodeId, atMs: nowMs, ...defined({ copyAgeMs }) },

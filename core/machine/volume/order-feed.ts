@@ -27,6 +27,7 @@ import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import { directoryNodeOf } from '../../store/backup-targets.ts'
 import type { Applied } from '../../store/change.ts'
 import type { View } from '../../store/view.ts'
+import { knownIdentity } from '../../store/volume-data.ts'
 
 export class OrderFeed {
   readonly #view: View
@@ -120,7 +121,8 @@ function ordersOf(
   group: VolumeGroup,
   all: readonly VolumeUse[],
 ): readonly (readonly [NodeId, GroupOrder])[] {
-  const { id, epoch, names, primaryId, move, dropIds = [] } = group
+  const { id, epoch, names, primaryId, move, dropIds = [], removedNames, identities } = group
+  const aheadOf = (nodeId: NodeId) => group.aheadIds?.includes(nodeId) === true && { isAhead: true }
   const { uses, intervalMs, failoverMs, pause, backups } = groupPolicyOf(view, group, all)
   const copyIds = group.copies.map(({ nodeId }) => nodeId)
   const isPromoting = move?.phase === 'promoting'
@@ -128,8 +130,19 @@ function ordersOf(
     ...new Map(uses.map((use) => [`${use.task.serviceId} ${use.names}`, use.task])).values(),
   ]
   const orders = [
-    ...dropIds.map((nodeId): [NodeId, GroupOrder] => [nodeId, { type: 'drop', id, epoch, names }]),
-    ...copyIds.map((nodeId): [NodeId, GroupOrder] => [
+    ...dropIds.map((nodeId): [NodeId, GroupOrder] => [
+      nodeId,
+      {
+        type: 'drop',
+        id,
+        epoch,
+        names,
+        primaryId,
+        ...defined({ removedNames }),
+        ...aheadOf(nodeId),
+      },
+    ]),
+    ...group.copies.map(({ nodeId, cutAtMs }): [NodeId, GroupOrder] => [
       nodeId,
       {
         type: 'copy',
@@ -139,6 +152,8 @@ function ordersOf(
         primaryId,
         tasks: tasks.map((task) => withLogin(view, { ...task, nodeId })),
         isPromoting: isPromoting && move.toNodeId === nodeId,
+        ...(cutAtMs !== undefined && { isCounted: true }),
+        ...aheadOf(nodeId),
       },
     ]),
   ]
@@ -153,12 +168,15 @@ function ordersOf(
     copyIds,
     intervalMs,
     pause,
+    ...defined({ identities }),
     ...(failoverMs !== undefined && { hasFailover: true }),
     ...(move &&
       !isLossy(move) && {
         move: { toNodeId: move.toNodeId, isFlushing: isPromoting || move.phase === 'flushing' },
       }),
-    backups: backups.map(({ name, use }) => backupOrderOf(view, { name, task: use.task })),
+    backups: backups.map(({ name, use }) =>
+      backupOrderOf(view, { name, task: { ...use.task, nodeId: primaryId } }),
+    ),
   }
   return [[primaryId, primary], ...orders]
 }
@@ -184,6 +202,7 @@ export function backupOrderOf(
     repository: repositoryName(name, hostname),
     serviceName,
     policy,
+    ...defined({ identity: knownIdentity(view, task.nodeId, name) }),
     ...defined({ target, targetNodeId: directoryOf(view, target)?.nodeId }),
     ...(secret && !isOffline(view, secret) && { isMemoryOnly: true }),
   }

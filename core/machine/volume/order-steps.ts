@@ -7,13 +7,23 @@
 //                     |            '-------------------------|-------------'  the move succeeded
 //                     '--------------------------------------'  the data is set aside first
 
+import { present } from '../../base/assert.ts'
 import type { NodeId, VolumeGroupId } from '../../base/id.ts'
+import type { VolumeContent } from '../../object/volume/data-record.ts'
+import {
+  type DataFacts,
+  decideDestruction,
+  type Permit,
+  type SetAsideCause,
+} from '../../object/volume/destruction.ts'
 import type {
   CopyOrder,
+  DropOrder,
   GroupOrder,
   GroupReport,
   PrimaryOrder,
 } from '../../object/volume/storage-order.ts'
+import { describeVolume } from '../../object/volume/volume.ts'
 
 export interface VolumeRecord {
   readonly groupId: VolumeGroupId
@@ -30,14 +40,28 @@ export interface VolumeRecord {
   readonly isOriginal?: boolean
   /** True if this node has ever been the volume's primary. `nextRecord` maintains the field. */
   readonly wasPrimary?: boolean
+  /** Present while the files of a copy must be set aside, so that an interrupted step is finished. */
+  readonly aside?: AsideTarget
+}
+
+export interface AsideTarget {
+  /** The files go to the new volume NAME_SUFFIX. */
+  readonly suffix: string
+  readonly cause: SetAsideCause
 }
 
 export interface LocalVolume {
   readonly name: string
-  readonly content: 'absent' | 'empty' | 'filled'
+  readonly content: VolumeContent
   /** True for a pinned directory, and for a volume that is bound to a directory. */
   readonly isHostDirectory?: boolean
   readonly record: VolumeRecord | undefined
+  /** For a drop: what the node has found out about its copy and the primary, and an unused suffix. */
+  readonly drop?: {
+    readonly copy: DataFacts
+    readonly primary: DataFacts | undefined
+    readonly suffix: string
+  }
 }
 
 export type StorageStep =
@@ -54,9 +78,11 @@ export type StorageStep =
       readonly reason: string
       readonly record: VolumeRecord
     }
-  /** Moves the files to new volumes, and waits until the leader has accepted a report of that. */
-  | { readonly type: 'set-aside'; readonly names: readonly string[]; readonly suffix: string }
-  | { readonly type: 'remove'; readonly names: readonly string[] }
+  /** Moves any files to new volumes. For diverged data, it waits until the leader has a report. */
+  | ({ readonly type: 'set-aside'; readonly names: readonly string[] } & AsideTarget)
+  | { readonly type: 'remove'; readonly names: readonly string[]; readonly permit: Permit }
+  /** Leaves the files in place, but records that no task may start with them. */
+  | { readonly type: 'mark-moved'; readonly names: readonly string[] }
   /** Applies a round that was received completely, and fails if the copy has been modified. */
   | { readonly type: 'finish-round'; readonly isOriginal: boolean }
   /** Discards the journal and the indexes of earlier rounds. */
@@ -91,7 +117,23 @@ export function planOrder(
   }
   if (order.type === 'primary') return planPrimary(order, volumes)
   if (order.type === 'drop') return planDrop(order, volumes)
-  return order.isPromoting ? planSeal(order, volumes) : planCopy(order, volumes)
+  if (order.isPromoting) return planSeal(order, volumes)
+  const steps = planCopy(order, volumes)
+  if (order.isCounted !== true || volumes.every((volume) => isWhole(order, volume))) return steps
+  return [
+    { type: 'report', report: { type: 'dropped', id: order.id, epoch: order.epoch } },
+    ...steps,
+  ]
+}
+
+/** Returns the record of a copy that must be set aside before it is updated or dropped. */
+export function recordToSetAside(order: GroupOrder, aside: AsideTarget): VolumeRecord {
+  return { ...recordOf(order, 'partial'), aside }
+}
+
+/** Reports whether the node may vouch for the data to a node that is about to delete its copy. */
+export function isPrimaryRecord(record: VolumeRecord | undefined): boolean {
+  return record !== undefined && !isCopy(record)
 }
 
 /**
@@ -124,7 +166,9 @@ export function planRestored(
   if (order.type === 'primary') {
     return order.move?.isFlushing !== true && areAll('writing') ? [{ type: 'send' }] : []
   }
-  return order.type === 'copy' && areAll('partial', 'complete') ? planOrder(order, volumes) : []
+  return order.type === 'copy' && areAll('partial', 'complete')
+    ? planOrder({ ...order, isCounted: false }, volumes)
+    : []
 }
 
 /**
@@ -180,12 +224,13 @@ function planCopy(order: CopyOrder, volumes: readonly LocalVolume[]): readonly S
   const { names } = order
   for (const volume of volumes) {
     const { name, content } = volume
-    if (content === 'filled' && !isOf(order, volume)) {
+    if ((content === 'filled' || content === 'foreign') && !isOf(order, volume)) {
       const error = `the destination already has other data in ${name}, which a copy would overwrite; move or remove that data first`
       return refuse(order, error)
     }
-    if (content === 'absent' && hasOwnWrites(order, volume)) {
-      return refuse(order, `volume ${name} is missing there; check that its disk is mounted`)
+    if (content === 'foreign' || (content === 'absent' && hasOwnWrites(order, volume))) {
+      const error = `${describeVolume(name)} is missing or was replaced there; mount its disk, or run "agent volume accept" with --node to make a new copy in its place`
+      return refuse(order, error)
     }
   }
   if (volumes.every((volume) => isWhole(order, volume) && !hasOwnWrites(order, volume))) {
@@ -233,21 +278,19 @@ function planSeal(order: CopyOrder, volumes: readonly LocalVolume[]): readonly S
   ]
 }
 
-function planDrop(order: GroupOrder, volumes: readonly LocalVolume[]): readonly StorageStep[] {
+function planDrop(order: DropOrder, volumes: readonly LocalVolume[]): readonly StorageStep[] {
   const names = namesOf(volumes, (volume) => isOf(order, volume))
-  const present = volumes.filter((volume) => isOf(order, volume) && volume.content !== 'absent')
+  const held = volumes.filter((volume) => isOf(order, volume) && hasData(volume))
   const unused = namesOf(volumes, ({ record, content }) => !record && content !== 'filled')
-  // A host directory in which tasks have run may be the user's own, such as a project's sources.
-  const doomed = present.filter(
-    ({ isHostDirectory, record }) => !isHostDirectory || (isCopy(record) && !record?.wasPrimary),
-  )
-  const copies = namesOf(doomed, (volume) => !hasOwnWrites(order, volume))
   return [
     { type: 'reserve', names, reason: copyReason },
-    ...setAside(order, present),
-    // A copy that is partly deleted must never count as complete.
-    { type: 'save', names: copies, record: recordOf(order, 'partial') },
-    { type: 'remove', names: doomed.map(({ name }) => name) },
+    ...setAside(order, held),
+    ...held.flatMap((volume) => planDisposal(order, volume)),
+    // The outdated files of a disk that returns later must not be taken for the data.
+    {
+      type: 'mark-moved',
+      names: namesOf(volumes, (volume) => isOf(order, volume) && volume.content === 'foreign'),
+    },
     { type: 'reset-rounds' },
     { type: 'release', names: [...names, ...unused] },
     { type: 'save', names },
@@ -255,12 +298,55 @@ function planDrop(order: GroupOrder, volumes: readonly LocalVolume[]): readonly 
   ]
 }
 
+/** Reports whether the drop would delete files, so that `planOrder` needs the field `drop`. */
+export function needsPrimaryCheck(order: DropOrder, volume: LocalVolume): boolean {
+  if (volume.content !== 'filled' || !isOf(order, volume) || isUsersDirectory(volume)) return false
+  return asideOf(order, volume) === undefined && order.removedNames?.includes(volume.name) !== true
+}
+
+/** A host directory in which tasks have run may be the user's own, such as a project's sources. */
+function isUsersDirectory({ isHostDirectory, record }: LocalVolume): boolean {
+  return isHostDirectory === true && (!isCopy(record) || record?.wasPrimary === true)
+}
+
+function planDisposal(order: DropOrder, volume: LocalVolume): readonly StorageStep[] {
+  const names = [volume.name]
+  const isRemoved = order.removedNames?.includes(volume.name) === true
+  if (isUsersDirectory(volume)) return isRemoved ? [] : [{ type: 'mark-moved', names }]
+  const remove = (permit: Permit): readonly StorageStep[] => [
+    // A copy that is partly deleted must never count as complete.
+    { type: 'save', names, record: recordOf(order, 'partial') },
+    { type: 'remove', names, permit },
+  ]
+  if (!needsPrimaryCheck(order, volume)) {
+    return remove(decideDestruction({ type: isRemoved ? 'user-request' : 'temporary' }))
+  }
+  const { copy, primary, suffix } = present(volume.drop, 'the check of the primary')
+  const verdict = decideDestruction({ type: 'drop-copy', copy, primary })
+  if (verdict.type === 'destroy') return remove(verdict)
+  const aside = { suffix, cause: 'unconfirmed' } as const
+  return [
+    { type: 'save', names, record: recordToSetAside(order, aside) },
+    { type: 'set-aside', names, ...aside },
+    ...remove(decideDestruction({ type: 'temporary' })),
+  ]
+}
+
 function setAside(order: GroupOrder, volumes: readonly LocalVolume[]): readonly StorageStep[] {
-  const written = volumes.filter((volume) => hasOwnWrites(order, volume))
-  const epoch = written[0]?.record?.epoch
-  if (epoch === undefined) return []
-  const suffix = `diverged-${order.id.slice(0, 4)}-${epoch}`
-  return [{ type: 'set-aside', names: written.map(({ name }) => name), suffix }]
+  return volumes.filter(hasData).flatMap((volume): StorageStep[] => {
+    const aside = asideOf(order, volume)
+    return aside === undefined ? [] : [{ type: 'set-aside', names: [volume.name], ...aside }]
+  })
+}
+
+function asideOf(order: GroupOrder, volume: LocalVolume): AsideTarget | undefined {
+  const { record } = volume
+  if (!hasOwnWrites(order, volume)) return record?.aside
+  return { suffix: `diverged-${order.id.slice(0, 4)}-${record?.epoch}`, cause: 'diverged' }
+}
+
+function hasData({ content }: LocalVolume): boolean {
+  return content === 'filled' || content === 'empty'
 }
 
 function refuse(order: GroupOrder, error: string): readonly StorageStep[] {
@@ -273,7 +359,11 @@ function refuse(order: GroupOrder, error: string): readonly StorageStep[] {
  * if the next primary is the node that received it.
  */
 function hasOwnWrites(order: GroupOrder, { record }: LocalVolume): boolean {
-  if (record?.groupId !== order.id || isCopy(record)) return false
+  if (record?.groupId !== order.id) return false
+  if (isCopy(record)) {
+    const isAhead = order.type !== 'primary' && order.isAhead === true
+    return isAhead && record.state !== 'partial' && record.peerId !== order.primaryId
+  }
   if (record.state === 'writing' || order.epoch !== record.epoch + 1) return true
   return order.type === 'copy' && order.primaryId !== record.peerId
 }

@@ -2,6 +2,7 @@
 // because only the node can see that a volume's disk is not mounted. Without this check, the node
 // would create an empty directory, and a database would start without its data.
 
+import { defined } from '../../base/defined.ts'
 import { isWanted, type Task, taskName } from '../../object/task.ts'
 import { findReservation, type Reservation, sourcesOf } from '../../object/volume/reservation.ts'
 import {
@@ -19,7 +20,12 @@ import type { ListedVolumes } from '../worker-events.ts'
  * Returns a status message if the task must wait for a missing volume. Returns an empty string if
  * every volume of the task either exists or is allowed to be created on this node.
  */
-export function missingVolume({ volumes = [] }: Task, listed: ListedVolumes): string {
+export function missingVolume(task: Task, listed: ListedVolumes): string {
+  const { volumes = [] } = task
+  const lost = claimsOf(task).find(({ name }) =>
+    listed.data?.some((each) => each.name === name && each.loss !== undefined),
+  )
+  if (lost !== undefined) return missingVolumeError(lost.name)
   const there = new Set([...listed.names, ...(listed.remote ?? [])])
   const missing = new Set(listed.missing)
   const isDiskGone = listed.names.length === 0 && missing.size > 0
@@ -105,6 +111,7 @@ export function reportedVolumes({
   present = [],
   missing,
   remote = [],
+  data,
 }: ListedVolumes): NodeVolumes {
-  return { names: [...names, ...missing], present, remote }
+  return { names: [...names, ...missing], present, remote, ...defined({ data }) }
 }

@@ -19,6 +19,19 @@ export interface BackupOrigin extends Pick<DataIdentity, 'id' | 'epoch' | 'nodeI
   readonly clusterId: string
 }
 
+export interface NamedIdentity {
+  readonly name: string
+  readonly identity: DataIdentity
+}
+
+/** Returns the identity that a group or its order lists for the volume. */
+export function groupIdentity(
+  group: { readonly identities?: readonly NamedIdentity[] } | undefined,
+  name: string,
+): DataIdentity | undefined {
+  return group?.identities?.find((each) => each.name === name)?.identity
+}
+
 /** Returns the identity with which the node writes to data that it has received or already owns. */
 export function writtenBy(identity: DataIdentity, nodeId: NodeId): DataIdentity {
   return identity.nodeId === nodeId ? identity : { ...identity, nodeId, epoch: identity.epoch + 1 }

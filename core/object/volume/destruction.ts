@@ -2,7 +2,7 @@
 // functions that destroy data require a `Permit`, which only `decideDestruction` can issue.
 
 import { unreachable } from '../../base/assert.ts'
-import { dayMs } from '../../base/time.ts'
+import { dayMs, formatTime } from '../../base/time.ts'
 import type { BackupOrigin, DataIdentity } from './data-identity.ts'
 
 /** What a node knows about a volume's files. A released agent provides neither field. */
@@ -91,10 +91,13 @@ export function decideDestruction(step: { readonly type: 'user-request' | 'tempo
 export function decideDestruction(step: Destruction): Verdict
 export function decideDestruction(step: Destruction): Verdict {
   switch (step.type) {
-    case 'overwrite-copy':
-    case 'drop-copy': {
-      const cause = causeToKeep(step.copy, step.primary, 'keptBytes' in step ? step.keptBytes : [])
+    case 'overwrite-copy': {
+      const cause = causeToKeep(step.copy, step.primary, step.keptBytes)
       return cause === undefined ? permit : { type: 'set-aside', cause }
+    }
+    case 'drop-copy': {
+      const isIntact = step.primary !== undefined && !causeToKeep(step.copy, step.primary, [])
+      return isIntact ? permit : { type: 'set-aside', cause: 'unconfirmed' }
     }
     case 'expire-set-aside':
       return step.cause === 'shrunk' && step.ageMs >= shrinkKeepMs ? permit : keep
@@ -110,12 +113,32 @@ export function decideDestruction(step: Destruction): Verdict {
   }
 }
 
+export type Overwrite = Extract<Destruction, { type: 'overwrite-copy' }>
+
+/**
+ * Decides on all volumes of a round. Returns undefined if the round may proceed, and otherwise the
+ * cause for each volume that must be set aside. A group that shrinks as a whole is kept as a whole,
+ * because a database may need all of its volumes from the same moment.
+ */
+export function decideRound(
+  volumes: readonly Overwrite[],
+): readonly (SetAsideCause | undefined)[] | undefined {
+  const causes = volumes
+    .map(decideDestruction)
+    .map((each) => ('cause' in each ? each.cause : undefined))
+  const first = causes.find(Boolean)
+  if (first === undefined) return undefined
+  const sum = (side: 'copy' | 'primary'): number =>
+    volumes.reduce((bytes, each) => bytes + (each[side].weightBytes ?? 0), 0)
+  const isWhole = first !== 'shrunk' || hasShrunk(sum('copy'), sum('primary'))
+  return isWhole ? causes.map((cause) => cause ?? first) : causes
+}
+
 function causeToKeep(
   copy: DataFacts,
-  primary: DataFacts | undefined,
+  primary: DataFacts,
   keptBytes: readonly number[],
 ): SetAsideCause | undefined {
-  if (primary === undefined) return 'unconfirmed'
   if (copy.identity && primary.identity && !continues(primary.identity, copy.identity)) {
     return 'replaced'
   }
@@ -163,4 +186,9 @@ export function weightOf(path: string, sizeBytes: number): number {
 /** Reports whether Skep gave this name to data that it set aside. Released agents use the same forms. */
 export function isSetAsideName(name: string): boolean {
   return /_(diverged-[a-z0-9]{4}-\d+|before-\d{8}-\d{6})$/.test(name)
+}
+
+/** Returns the suffix for data that is set aside at this date. */
+export function datedSuffix(dateMs: number): string {
+  return `before-${formatTime(dateMs).slice(0, 19).replace(/[-:]/g, '').replace('T', '-')}`
 }

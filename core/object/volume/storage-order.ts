@@ -3,6 +3,7 @@
 
 import type { NodeId, VolumeGroupId } from '../../base/id.ts'
 import type { Task } from '../task.ts'
+import type { DataIdentity, NamedIdentity } from './data-identity.ts'
 import type { BackupPolicy, PausePolicy } from './storage-labels.ts'
 
 export interface StorageOrders {
@@ -33,6 +34,8 @@ export interface PrimaryOrder extends GroupKey {
   readonly move?: { readonly toNodeId: NodeId; readonly isFlushing: boolean }
   /** True if a copy may replace this node once its lease has ended. */
   readonly hasFailover?: boolean
+  /** The identities that the managers have last learned. */
+  readonly identities?: readonly NamedIdentity[]
   readonly backups: readonly BackupOrder[]
 }
 
@@ -44,11 +47,20 @@ export interface CopyOrder extends GroupKey {
   readonly tasks: readonly Task[]
   /** The node must refuse further rounds, finish a received round, and report `sealed`. */
   readonly isPromoting: boolean
+  /** True if the managers count the copy as complete. A node that lacks it reports `dropped`. */
+  readonly isCounted?: boolean
+  /** True if the primary has started from an older copy than this one. */
+  readonly isAhead?: boolean
 }
 
-/** The node deletes its copy. It never deletes data that its own tasks have written since a round. */
+/** The node gives up its copy. It deletes the copy only if the primary has the data. */
 export interface DropOrder extends GroupKey {
   readonly type: 'drop'
+  /** Absent from the orders of a released leader. */
+  readonly primaryId?: NodeId
+  /** The volumes that a user has removed while their data was intact. */
+  readonly removedNames?: readonly string[]
+  readonly isAhead?: boolean
 }
 
 export interface BackupOrder {
@@ -56,6 +68,8 @@ export interface BackupOrder {
   /** The name of the volume's repository below the target. */
   readonly repository: string
   readonly serviceName: string
+  /** The identity that the managers have last learned for the data that the tasks use. */
+  readonly identity?: DataIdentity
   readonly policy: BackupPolicy
   /** The contents of the target's secret. Absent if the secret is missing or must be withheld. */
   readonly target?: Uint8Array

@@ -15,6 +15,7 @@
 
 import type { NodeId, VolumeGroupId } from '../../base/id.ts'
 import type { Meta } from '../meta.ts'
+import type { NamedIdentity } from './data-identity.ts'
 import type { GroupReport } from './storage-order.ts'
 
 export interface VolumeGroup extends Meta<VolumeGroupId> {
@@ -27,6 +28,12 @@ export interface VolumeGroup extends Meta<VolumeGroupId> {
   readonly copies: readonly VolumeCopy[]
   /** The nodes that must still delete their copies. */
   readonly dropIds?: readonly NodeId[]
+  /** The nodes whose copies are newer than the copy from which the primary has started. */
+  readonly aheadIds?: readonly NodeId[]
+  /** The volumes whose intact data a user has removed, so that their copies may be deleted too. */
+  readonly removedNames?: readonly string[]
+  /** The identities that a primary has last reported. They outlast a lost primary. */
+  readonly identities?: readonly NamedIdentity[]
   /** The request for copies, which is kept after its service has been removed. */
   readonly wanted?: { readonly serviceName: string; readonly copies: number }
   /** Whether the primary knows that all writers need a lease. A failover requires `confirmed`. */
@@ -51,6 +58,8 @@ export interface VolumeCopy {
   readonly error?: string
   /** True if the node cannot take the copy, so that another node is chosen if there is one. */
   readonly isRefused?: boolean
+  /** True if the node has reported that it no longer has the copy. */
+  readonly isGone?: boolean
 }
 
 export interface VolumeMove {

@@ -5,6 +5,7 @@
 import type { NodeId, VolumeId } from '../../base/id.ts'
 import type { Labels, Meta } from '../meta.ts'
 import type { Mount, TaskSpec } from '../service.ts'
+import type { DataReport } from './data-report.ts'
 import { cleanPath, isSystemPath } from './task-storage.ts'
 
 /**
@@ -93,6 +94,8 @@ export interface NodeVolumes {
    * `local`, and `local` volumes on a network or in-memory file system.
    */
   readonly remote?: readonly string[]
+  /** The volumes and pinned directories about whose data there is something to report. */
+  readonly data?: readonly DataReport[]
 }
 
 export interface PresentVolume {

@@ -1,5 +1,5 @@
-// Finds the problems of volume groups: their copies, moves and failovers, and the data that was set
-// aside. backup-conditions.ts finds the problems of their backups.
+// Finds the problems of volume groups: their copies, moves and failovers.
+// backup-conditions.ts finds the problems of their backups.
 
 import { shellWord } from '../../base/shell-word.ts'
 import { dayMs, hourMs, minuteMs } from '../../base/time.ts'
@@ -8,7 +8,6 @@ import { planFailover } from '../../control/volume/failover.ts'
 import { groupPolicyOf } from '../../control/volume/group-policy.ts'
 import { volumeUses } from '../../control/volume/volume-uses.ts'
 import { nodeName } from '../../object/node.ts'
-import { isDirectoryName } from '../../object/volume/volume.ts'
 import type { VolumeCopy, VolumeGroup } from '../../object/volume/volume-group.ts'
 import type { View } from '../../store/view.ts'
 import { holdersOf, isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
@@ -20,6 +19,7 @@ import {
   aboutGroup,
   type GroupFacts,
   groupName,
+  lossId,
   nodeCauses,
   phaseWords,
   withNodeNames,
@@ -40,7 +40,7 @@ export function findGroupConditions(view: View, context: StatusContext): readonl
   const groups: GroupFacts[] = []
   const describe = ({ names }: VolumeGroup): string => `volume ${names[0]}`
   const found = checkEach(all, { context, describe }, (group) => {
-    if (group.isRetired === true) return setAsideData(view, group)
+    if (group.isRetired === true) return []
     const facts = { group, policy: groupPolicyOf(view, group, uses) }
     groups.push(facts)
     return [
@@ -48,7 +48,6 @@ export function findGroupConditions(view: View, context: StatusContext): readonl
       ...blockedFailover(view, facts),
       ...runningMove(view, group),
       ...endedMove(view, group, context),
-      ...setAsideData(view, group),
     ]
   })
   return [...found, ...findBackupConditions(view, groups, context)]
@@ -71,7 +70,10 @@ function copyConditions(
       id: `volume-copy:${group.id}:${nodeId}`,
       title: `${subject} has no current copy on ${node}`,
       sinceMs: cutAtMs ?? group.updatedAtMs,
-      causeIds: nodeCauses(group.primaryId, nodeId),
+      causeIds: [
+        ...nodeCauses(group.primaryId, nodeId),
+        ...group.names.map((name) => lossId(group.primaryId, name)),
+      ],
     }
     const age = cutAtMs === undefined ? 'incomplete' : `${formatAge(nowMs - cutAtMs)} old`
     if (error !== undefined && !isNodeLost(view, nodeId)) {
@@ -187,24 +189,4 @@ function endedMove(view: View, group: VolumeGroup, context: StatusContext): Foun
       help: `If ${from} returns, Skep sets its data aside in a separate volume. ${ends}`,
     },
   ]
-}
-
-function setAsideData(view: View, group: VolumeGroup): FoundCondition[] {
-  return group.setAside.map(({ nodeId, name }) => {
-    const node = nameOfNode(view, nodeId)
-    const remove = `"agent volume rm --node ${nodeId} ${shellWord(name)}"`
-    const discard = isDirectoryName(name)
-      ? `DELETE the directory on ${node}, and end this report with ${remove}`
-      : `DELETE it by running ${remove}`
-    return {
-      ...aboutGroup(group),
-      id: `volume-set-aside:${nodeId}:${name}`,
-      kind: 'volume-set-aside',
-      subject: name,
-      title: `${name} holds data that was set aside`,
-      message: `${name} on ${node} was set aside after a failover or a forced move of ${groupName(group)}. It may contain changes that exist nowhere else.`,
-      sinceMs: group.lastMove?.atMs ?? group.updatedAtMs,
-      help: `Copy the data that you need from ${name}. If you no longer need the rest, ${discard}.`,
-    }
-  })
 }

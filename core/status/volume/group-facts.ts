@@ -26,6 +26,11 @@ export function nodeCauses(...nodeIds: readonly NodeId[]): readonly string[] {
   return nodeIds.flatMap((id) => [`node:${id}`, `node-unknown:${id}`])
 }
 
+/** Returns the ID of the condition that reports the loss of a volume's data on a node. */
+export function lossId(nodeId: NodeId, name: string): string {
+  return `volume-data:${nodeId}:${name}`
+}
+
 /** Returns the fields that all conditions of a group have in common. */
 export function aboutGroup({
   names,

@@ -13,9 +13,10 @@ import type {
   VolumeGroup,
 } from '../../object/volume/volume-group.ts'
 import type { View } from '../../store/view.ts'
-import { groupsOf, nameOfNode } from '../../store/volume-groups.ts'
+import { dataOn, setAsideOn } from '../../store/volume-data.ts'
+import { groupOn, groupsOf, nameOfNode } from '../../store/volume-groups.ts'
 import { formatAge, formatNames } from '../wording.ts'
-import { groupName, phaseWords, withNodeNames } from './group-facts.ts'
+import { phaseWords, withNodeNames } from './group-facts.ts'
 
 interface NodeJson {
   readonly ID: string
@@ -59,11 +60,14 @@ export function storageJson(
     ...(succeededAtMs === undefined ? [] : [note(`${noun} ${age(succeededAtMs)} ago`)]),
     ...(error === undefined ? [] : [{ Text: `latest ${noun} failed`, IsProblem: true }]),
   ]
-  for (const group of view.all('volume-group')) {
-    if (group.setAside.some((each) => each.name === name && each.nodeId === nodeId)) {
-      const Text = `set aside from ${groupName(group)}`
-      return { Role: 'set-aside', Notes: [{ Text, IsProblem: true }] }
+  const aside = setAsideOn(view, nodeId).find((each) => each.name === name)
+  if (aside !== undefined) {
+    return {
+      Role: 'set-aside',
+      Notes: [{ Text: `set aside from ${aside.from}`, IsProblem: aside.cause !== 'restored' }],
     }
+  }
+  for (const group of view.all('volume-group')) {
     if (group.isRetired === true || !group.names.includes(name)) continue
     const { primaryId, copies, move } = group
     const status = group.backups.find((each) => each.name === name)
@@ -85,6 +89,19 @@ export function storageJson(
     return { Role: 'primary', Notes, Group: groupJson(view, group, status) }
   }
   return {}
+}
+
+/** Returns what protects the data on the node against the loss of its disk. */
+export function protectionOf(
+  view: View,
+  { name, nodeId }: { readonly name: string; readonly nodeId: NodeId | undefined },
+): readonly ('copy' | 'backup' | 'manual backup')[] {
+  const group = groupOn(view, nodeId, [name])
+  const hasCopy = group?.wanted && group.copies.some(({ cutAtMs }) => cutAtMs !== undefined)
+  const copy = hasCopy ? (['copy'] as const) : []
+  const scheduled = group?.backups.find((each) => each.name === name)?.backup
+  if (scheduled?.succeededAtMs !== undefined) return [...copy, 'backup']
+  return dataOn(view, nodeId, name)?.hasBackups ? [...copy, 'manual backup'] : copy
 }
 
 function note(Text: string): Note {

@@ -220,6 +220,8 @@ export function createMemoryBackend(): MemoryBackend {
     restore: async () => asId<NodeId>(''),
     volumeProgress: () => undefined,
     localVolumes: () => ({
+      data: { records: new Map(), follow: () => {} },
+      forget: async () => {},
       reservations: () => [...reserved].map(([name, reason]) => ({ name, reason })),
       unreserve: async (name) => void reserved.delete(name),
     }),

@@ -119,6 +119,8 @@ function makeExecutor(): Executor {
       forget: async () => {},
       reservations: () => [],
       unreserve: async () => {},
+      notice: async () => {},
+      data: { records: new Map(), follow: () => {} },
       wasFrozen: () => false,
     },
     volumeHost: () => {

@@ -94,7 +94,13 @@ export async function runThreads(
   const { signal } = new AbortController()
   const [left, right] = connect()
   const sending = sendRound({ ...pair.primary, stream: left, signal, ...sender })
-  const receiving = receiveRound({ ...pair.copy, stream: right, signal, ...receiver })
+  const receiving = receiveRound({
+    ...pair.copy,
+    overwrites: [],
+    stream: right,
+    signal,
+    ...receiver,
+  })
   await Promise.allSettled([
     sending.finally(() => left.destroy()),
     receiving.finally(() => right.destroy()),

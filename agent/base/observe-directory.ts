@@ -1,0 +1,41 @@
+// Looks at the directory that holds a volume's files, for core/object/volume/data-record.ts.
+
+import { opendir, realpath, stat } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { codeOf } from '../../core/base/system-faults.ts'
+import type { Observation } from '../../core/object/volume/data-record.ts'
+import { isWithin } from '../../core/object/volume/task-storage.ts'
+import { mountEntries } from '../../net/linux/mount-points.ts'
+
+/** Never throws, but waits for as long as the file system does. */
+export async function observeDirectory(given: string): Promise<Observation> {
+  try {
+    const path = await realpath(given)
+    // Opening the directory comes first, because `stat` does not trigger an automount.
+    const hasFiles = await hasEntries(path)
+    const { ino, birthtimeMs } = await stat(path)
+    const mounts = mountEntries('self').filter(({ point }) => isWithin(path, point))
+    const { point = '/', type = '' } =
+      mounts.sort((a, b) => a.point.length - b.point.length).at(-1) ?? {}
+    const directoryId = `${ino}-${Math.trunc(birthtimeMs)}`
+    return {
+      type: 'seen',
+      path,
+      hasFiles,
+      mark: { directoryId, fileSystem: type, mountPoint: point },
+    }
+  } catch (error) {
+    const code = codeOf(error)
+    if (code === 'ENOTDIR') return { type: 'file' }
+    // The engine may be able to mount a path that the agent may not read, and reports a bad path.
+    if (['EACCES', 'EPERM', 'ELOOP', 'ENAMETOOLONG'].includes(code)) return { type: 'absent' }
+    if (code !== 'ENOENT') return { type: 'unreadable' }
+    const parent = await observeDirectory(dirname(given))
+    return parent.type === 'seen' ? { type: 'absent', mountPoint: parent.mark.mountPoint } : parent
+  }
+}
+
+async function hasEntries(path: string): Promise<boolean> {
+  for await (const { name } of await opendir(path)) if (name !== 'lost+found') return true
+  return false
+}

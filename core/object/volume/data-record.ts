@@ -1,0 +1,173 @@
+// Decides whether the directory that a node sees is the data that it has recorded for a volume.
+//
+// The identity is stored in the node's state and is tied to the directory by its inode number and
+// creation time. A marker file would make `initdb` refuse the directory, device numbers change between
+// boots, and an extended attribute would follow `cp -a` into an outdated copy.
+
+import { defined } from '../../base/defined.ts'
+import type { NodeId } from '../../base/id.ts'
+import { type DataIdentity, groupIdentity, writtenBy } from './data-identity.ts'
+import type { DataLoss, DataReport } from './data-report.ts'
+import type { GroupOrder } from './storage-order.ts'
+
+export interface DataRecord extends Omit<DataReport, 'name'> {
+  /** The directory in which the data was last seen. */
+  readonly mark?: DirectoryMark
+  readonly hadFiles: boolean
+  /** What the node's latest orders say about the volume. */
+  readonly protection?: 'copies' | 'backups'
+  /** True if the files took the place of other data, so they must not inherit its identity. */
+  readonly isNew?: boolean
+  /** How long the agent has run since `setAside` or `wasReplaced` was set. No date affects this. */
+  readonly ageMs?: number
+}
+
+export interface DirectoryMark {
+  /** "INODE-BIRTHTIME". The time is 0 if the file system does not record it. */
+  readonly directoryId: string
+  /** Released agents recorded neither of these fields. */
+  readonly fileSystem?: string
+  readonly mountPoint?: string
+}
+
+export type Observation =
+  | {
+      readonly type: 'seen'
+      /** The path without symbolic links. */
+      readonly path: string
+      readonly mark: Required<DirectoryMark>
+      readonly hasFiles: boolean
+    }
+  /** `mountPoint` belongs to the nearest parent that exists. */
+  | { readonly type: 'absent' | 'file'; readonly mountPoint?: string }
+  | { readonly type: 'unreadable' }
+
+type Seen = Extract<Observation, { type: 'seen' }>
+
+const volatileTypes = /^(tmpfs|ramfs|rootfs)$/
+/** Other file systems, such as FAT, FUSE and overlayfs, may number their inodes anew at each mount. */
+const stableTypes = /^(ext[234]|xfs|btrfs|zfs|f2fs|bcachefs|ubifs|jfs)$/
+
+/**
+ * Returns the record after a look at the directory. `wasIntact` means that the same run of the agent
+ * found the data at its previous look.
+ */
+export function checkData(
+  before: DataRecord,
+  observed: Observation,
+  wasIntact: boolean,
+): DataRecord {
+  const { loss: previous, ...record } = before
+  if (previous === 'moved') return before
+  if (observed.type === 'unreadable') return { ...record, loss: 'unreadable' }
+  if (observed.type === 'seen' && isSameDirectory(record, observed, wasIntact)) {
+    return { ...record, mark: observed.mark, hadFiles: observed.hasFiles }
+  }
+  const loss = lossOf(record, observed)
+  if (loss !== undefined) return { ...record, loss }
+  if (observed.type !== 'seen') return record
+  const note = record.hadFiles ? { wasReplaced: true, ageMs: 0 } : {}
+  return { ...withoutData(record), mark: observed.mark, hadFiles: observed.hasFiles, ...note }
+}
+
+function isSameDirectory({ mark, hadFiles }: DataRecord, seen: Seen, wasIntact: boolean): boolean {
+  const { directoryId, fileSystem, mountPoint } = seen.mark
+  if (volatileTypes.test(fileSystem) && volatileTypes.test(mark?.fileSystem ?? fileSystem))
+    return true
+  if (mark === undefined) return !hadFiles
+  if (mark.fileSystem === undefined)
+    return seen.hasFiles || !hadFiles || mark.directoryId === directoryId
+  const [was, is] = [mark.directoryId.split('-'), directoryId.split('-')]
+  if (stableTypes.test(fileSystem)) {
+    if (was[1] !== '0' && is[1] !== '0') return mark.directoryId === directoryId
+    if (was[0] !== is[0]) return false
+  }
+  // Only the absence of the files distinguishes a new disk with such a file system from the old disk.
+  const isSameMount = mark.fileSystem === fileSystem && mark.mountPoint === mountPoint
+  return isSameMount && (seen.hasFiles || !hadFiles || wasIntact)
+}
+
+/** Returns the reason to wait for the recorded data, or undefined if its replacement is accepted. */
+function lossOf(
+  { mark, hadFiles, protection, hasBackups }: DataRecord,
+  observed: Exclude<Observation, { type: 'unreadable' }>,
+): DataLoss | undefined {
+  if (volatileTypes.test(mark?.fileSystem ?? '')) return undefined
+  const isProtected = hadFiles && (protection !== undefined || hasBackups === true)
+  const seen = observed.type === 'seen' ? observed : undefined
+  const mountPoint = observed.type === 'seen' ? observed.mark.mountPoint : observed.mountPoint
+  const isUnmounted = (mountPoint?.length ?? Infinity) < (mark?.mountPoint?.length ?? 0)
+  // Any other directory at the place of an unmounted disk was created on purpose.
+  const isBare = seen === undefined || (!seen.hasFiles && seen.path === mark?.mountPoint)
+  if (isUnmounted && (isProtected || isBare)) return 'unmounted'
+  if (!isProtected) return undefined
+  if (seen?.hasFiles !== true) return 'missing'
+  // Without a mark the files may be the right ones, so they are used, but with a new identity.
+  return mark === undefined ? undefined : 'replaced'
+}
+
+/** `foreign` means that other files are in the volume's place, or that its disk is not mounted. */
+export type VolumeContent = 'absent' | 'empty' | 'filled' | 'foreign'
+
+/** Summarizes a check. Nothing is lost if an `absent` volume is created again. */
+export function contentOf({ loss }: DataRecord, observed: Observation): VolumeContent {
+  const hasFiles = observed.type === 'seen' && observed.hasFiles
+  if (loss !== undefined) return hasFiles || loss === 'unmounted' ? 'foreign' : 'absent'
+  if (observed.type !== 'seen') return 'absent'
+  return hasFiles ? 'filled' : 'empty'
+}
+
+/** Returns the record of a name whose data has ended. The next files get a new identity. */
+export function withoutData({ protection }: DataRecord): DataRecord {
+  return { hadFiles: false, isNew: true, ...defined({ protection }) }
+}
+
+/** Returns the record after a change of the node's orders. `order` is the one that names the volume. */
+export function followOrder(
+  before: DataRecord | undefined,
+  { name, order, ownId }: OrderedVolume,
+): DataRecord {
+  const known = order?.type === 'primary' ? groupIdentity(order, name) : undefined
+  // The managers remember data that this node does not, as after the restore of a manager.
+  const first: DataRecord =
+    known?.nodeId === ownId ? { hadFiles: true, identity: known } : { hadFiles: false }
+  const { protection: _before, ...record } = before ?? first
+  if (order === undefined) return record
+  if (order.type !== 'primary' || order.copyIds.length > 0)
+    return { ...record, protection: 'copies' }
+  return order.backups.some((each) => each.name === name)
+    ? { ...record, protection: 'backups' }
+    : record
+}
+
+interface OrderedVolume {
+  readonly name: string
+  readonly order: GroupOrder | undefined
+  readonly ownId: NodeId
+}
+
+/**
+ * Returns the identity with which the node writes to intact data. Data without an identity takes the
+ * one that the managers know, or else its group's random ID, which also survives a released agent.
+ */
+export function identityToWrite(
+  { identity, isNew }: DataRecord,
+  { name, order, ownId }: OrderedVolume,
+  randomId: string,
+): DataIdentity {
+  const known = order?.type === 'primary' ? groupIdentity(order, name) : undefined
+  if (identity !== undefined) {
+    const isBehind = known?.id === identity.id && known.epoch > identity.epoch
+    return writtenBy(isBehind ? known : identity, ownId)
+  }
+  if (isNew === true || order === undefined) return { id: randomId, epoch: 1, nodeId: ownId }
+  return writtenBy(known ?? { id: order.id, epoch: order.epoch, nodeId: ownId }, ownId)
+}
+
+/** Returns what the managers need to know about a record, if anything. */
+export function reportOf(name: string, record: DataRecord): DataReport | undefined {
+  const { loss, hasBackups, wasReplaced, setAside } = record
+  const identity = record.hadFiles ? record.identity : undefined
+  const facts = defined({ identity, loss, hasBackups, wasReplaced, setAside })
+  return Object.keys(facts).length === 0 ? undefined : { name, ...facts }
+}

@@ -1,0 +1,104 @@
+// Reports data that has lost its identity, directories that were replaced, and data that was set aside.
+
+import { shellWord } from '../../base/shell-word.ts'
+import { volumeUses } from '../../control/volume/volume-uses.ts'
+import { type Node, nodeName } from '../../object/node.ts'
+import { lossTexts } from '../../object/volume/data-report.ts'
+import type { SetAsideCause } from '../../object/volume/destruction.ts'
+import type { View } from '../../store/view.ts'
+import { dataOn, newerHolder, type SetAsideVolume, setAsideOn } from '../../store/volume-data.ts'
+import { groupOn, nameOfNode } from '../../store/volume-groups.ts'
+import type { FoundCondition, StatusContext } from '../condition.ts'
+import { formatBytes } from '../wording.ts'
+import { lossId } from './group-facts.ts'
+import { recoveryAdvice } from './recovery-advice.ts'
+
+/** Each text follows "NAME on NODE". */
+const causeTexts: Readonly<Record<SetAsideCause, (from: string) => string>> = {
+  diverged: (from) =>
+    `was set aside after a failover or a forced move of ${from}. It may contain changes that exist nowhere else.`,
+  replaced: (from) =>
+    `is the last copy from before ${from} was replaced or restored. It may contain changes that exist nowhere else.`,
+  shrunk: (from) =>
+    `is the last copy from before ${from} shrank drastically, so a program may have deleted its data. Skep keeps this copy for a week.`,
+  unconfirmed: (from) =>
+    `is a copy of ${from} that was kept, because the primary could not confirm that it has the data.`,
+  restored: (from) => `holds the files that ${from} had before a restore.`,
+}
+
+export function findDataConditions(
+  view: View,
+  { nowMs }: StatusContext,
+): readonly FoundCondition[] {
+  return view
+    .all('node')
+    .flatMap((node) => [
+      ...(node.status.state === 'down' ? [] : lostData(view, node, nowMs)),
+      ...replacedData(node),
+      ...setAsideOn(view, node.id).map((volume) => setAsideData(view, volume)),
+    ])
+}
+
+function lostData(view: View, node: Node, nowMs: number): readonly FoundCondition[] {
+  const { id: nodeId } = node
+  const grouped = view
+    .all('volume-group')
+    .flatMap((group) => (group.primaryId === nodeId && !group.isRetired ? group.names : []))
+  const lost = (node.data ?? []).flatMap(({ name, loss }) => (loss === undefined ? [] : name))
+  const uses = lost.length === 0 ? [] : volumeUses(view).filter((use) => use.nodeId === nodeId)
+  const used = lost.filter((name) => uses.some(({ names }) => names.includes(name)))
+  return [...new Set([...grouped, ...used])].flatMap((name) => {
+    const isMoving = groupOn(view, nodeId, [name])?.move !== undefined
+    const loss =
+      !isMoving && newerHolder(view, { nodeId, name }) ? 'moved' : dataOn(view, nodeId, name)?.loss
+    if (loss === undefined) return []
+    return {
+      id: lossId(nodeId, name),
+      kind: 'volume-data',
+      subject: name,
+      nodeId,
+      title: `${name} does not have its data on ${nodeName(node)}`,
+      message: `${name} on ${nodeName(node)} ${lossTexts[loss]}.`,
+      help: recoveryAdvice(view, { nodeId, name, nowMs }),
+      sinceMs: node.updatedAtMs,
+      isUrgent: used.includes(name),
+      follows: [],
+    }
+  })
+}
+
+function replacedData(node: Node): readonly FoundCondition[] {
+  return (node.data ?? [])
+    .filter(({ wasReplaced }) => wasReplaced === true)
+    .map(({ name }) => ({
+      id: `${lossId(node.id, name)}:replaced`,
+      kind: 'volume-data',
+      subject: name,
+      title: `${name} was replaced`,
+      message: `${name} on ${nodeName(node)} was recently replaced by another directory. Skep uses the new directory, because the old one had no copies or backups.`,
+      sinceMs: node.updatedAtMs,
+      isUrgent: false,
+      follows: [],
+      isNote: true,
+    }))
+}
+
+function setAsideData(
+  view: View,
+  { nodeId, name, from, cause, weightBytes, sinceMs }: SetAsideVolume,
+): FoundCondition {
+  const node = nameOfNode(view, nodeId)
+  const size = weightBytes === undefined ? '' : ` (${formatBytes(weightBytes)})`
+  return {
+    id: `volume-set-aside:${nodeId}:${name}`,
+    kind: 'volume-set-aside',
+    subject: name,
+    title: `${name} holds data that was set aside`,
+    message: `${name} on ${node}${size} ${causeTexts[cause](from)}`,
+    help: `Copy the data that you need from it. If you no longer need the rest, DELETE it by running "agent volume discard --node ${shellWord(node)} ${shellWord(name)}".`,
+    sinceMs,
+    isUrgent: false,
+    follows: [],
+    isNote: cause === 'restored',
+  }
+}

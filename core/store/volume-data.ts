@@ -1,0 +1,107 @@
+// Answers questions about what the nodes have reported on their data (core/object/volume/data-report.ts).
+
+import type { NodeId } from '../base/id.ts'
+import type { Node } from '../object/node.ts'
+import { isEnded } from '../object/task.ts'
+import { type DataIdentity, groupIdentity } from '../object/volume/data-identity.ts'
+import type { DataReport, SetAsideData } from '../object/volume/data-report.ts'
+import { missingVolumeError } from '../object/volume/volume.ts'
+import type { VolumeGroup } from '../object/volume/volume-group.ts'
+import type { View } from './view.ts'
+import { groupOn, isNodeLost } from './volume-groups.ts'
+
+export function dataOn(
+  view: Pick<View, 'get'>,
+  nodeId: NodeId | undefined,
+  name: string,
+): DataReport | undefined {
+  return view.get('node', nodeId ?? '')?.data?.find((each) => each.name === name)
+}
+
+/** Returns the identity of the data that the tasks use, preferably of those on the given node. */
+export function knownIdentity(
+  view: View,
+  nodeId: NodeId | undefined,
+  name: string,
+): DataIdentity | undefined {
+  const used = view.get('volume', name)?.places.filter(({ isUnclaimed }) => !isUnclaimed) ?? []
+  const place = used.length === 1 ? used[0] : used.find((each) => each.nodeId === nodeId)
+  return (
+    dataOn(view, place?.nodeId, name)?.identity ??
+    groupIdentity(groupOn(view, place?.nodeId, [name]), name)
+  )
+}
+
+/**
+ * Returns the node that has written the same data in a later epoch than the given node. The managers
+ * have then forgotten a move or a restore, because their state was restored from a backup.
+ */
+export function newerHolder(
+  view: View,
+  { nodeId, name }: { readonly nodeId: NodeId; readonly name: string },
+): Node | undefined {
+  const own = knownIdentity(view, nodeId, name)
+  if (own === undefined) return undefined
+  const epochOn = (node: Node): number => {
+    const { identity, loss } = dataOn(view, node.id, name) ?? {}
+    return loss === undefined && identity?.id === own.id && identity.nodeId === node.id
+      ? identity.epoch
+      : 0
+  }
+  const isUsed = ({ id }: Node): boolean =>
+    view.get('volume', name)?.places.some((each) => each.nodeId === id && !each.isUnclaimed) ===
+    true
+  return view
+    .all('node')
+    .filter((node) => epochOn(node) > own.epoch && !isUsed(node))
+    .sort((a, b) => epochOn(b) - epochOn(a))[0]
+}
+
+/** Reports whether the node is lost, or has reported that it lacks the data. */
+export function isVolumeLost(view: View, nodeId: NodeId, name: string): boolean {
+  const { found = [] } = view.get('node', nodeId)?.description?.paths ?? {}
+  return (
+    isNodeLost(view, nodeId) ||
+    dataOn(view, nodeId, name)?.loss !== undefined ||
+    found.some(({ path, kind }) => path === name && kind === 'missing') ||
+    view
+      .tasksOfNode(nodeId)
+      .some(({ status }) => !isEnded(status.state) && status.error === missingVolumeError(name))
+  )
+}
+
+export function isPrimaryLost(view: View, { primaryId, names }: VolumeGroup): boolean {
+  return names.some((name) => isVolumeLost(view, primaryId, name))
+}
+
+export interface SetAsideVolume extends Pick<SetAsideData, 'from' | 'cause'> {
+  readonly nodeId: NodeId
+  readonly name: string
+  readonly sinceMs: number
+  /** Absent if a released agent has set the data aside. */
+  readonly weightBytes?: number
+}
+
+/** Returns the data that was set aside on the node. A released agent reports it only to its group. */
+export function setAsideOn(view: View, nodeId: NodeId | undefined): readonly SetAsideVolume[] {
+  const node = view.get('node', nodeId ?? '')
+  if (node === undefined) return []
+  const all = new Map<string, SetAsideVolume>()
+  for (const { setAside, lastMove, updatedAtMs } of view.all('volume-group')) {
+    for (const { name } of setAside.filter((each) => each.nodeId === node.id)) {
+      const from = name.slice(0, name.lastIndexOf('_'))
+      all.set(name, {
+        nodeId: node.id,
+        name,
+        from,
+        cause: 'diverged',
+        sinceMs: lastMove?.atMs ?? updatedAtMs,
+      })
+    }
+  }
+  for (const { name, setAside } of node.data ?? []) {
+    const sinceMs = all.get(name)?.sinceMs ?? node.updatedAtMs
+    if (setAside !== undefined) all.set(name, { ...setAside, nodeId: node.id, name, sinceMs })
+  }
+  return [...all.values()]
+}

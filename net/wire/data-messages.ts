@@ -1,0 +1,36 @@
+// Validates the identity of data, and what nodes report about their data.
+
+import type { DataIdentity } from '../../core/object/volume/data-identity.ts'
+import {
+  type DataReport,
+  dataLosses,
+  type SetAsideData,
+} from '../../core/object/volume/data-report.ts'
+import { setAsideCauses } from '../../core/object/volume/destruction.ts'
+import { count, flag, id, oneOf, optional, type Shape, shown, struct, text } from './check.ts'
+
+/** The name of a volume, or the path of a directory. */
+export const dataName = text(4_096)
+
+export const readDataIdentity = struct<DataIdentity>('identity', {
+  id: shown(64),
+  epoch: count(),
+  nodeId: id,
+  restoredEpoch: optional(count()),
+})
+
+export const dataFields: Shape<Omit<DataReport, 'name'>> = {
+  identity: optional(readDataIdentity),
+  loss: optional(oneOf(...dataLosses)),
+  hasBackups: optional(flag),
+  wasReplaced: optional(flag),
+  setAside: optional(
+    struct<SetAsideData>('setAside', {
+      from: dataName,
+      cause: oneOf(...setAsideCauses),
+      weightBytes: count(),
+    }),
+  ),
+}
+
+export const readDataReport = struct<DataReport>('data', { name: dataName, ...dataFields })
