@@ -116,6 +116,10 @@ export const testNeeds: readonly Need[] = [
   { program: 'sshd', debianPackage: 'openssh-server' },
   // restic checks and restores the backups, and writes backups that Skep must restore.
   { program: 'restic', debianPackage: 'restic' },
+  // These programs create the file systems on which the identity of data is tested.
+  { program: 'mkfs.xfs', debianPackage: 'xfsprogs' },
+  { program: 'mkfs.btrfs', debianPackage: 'btrfs-progs' },
+  { program: 'mkfs.vfat', debianPackage: 'dosfstools' },
   // age encrypts the secrets that Skep must decrypt.
   { program: 'age', debianPackage: 'age' },
   // getfattr and setfattr compare the extended attributes of copied files.

@@ -3,6 +3,7 @@
 //   node test/soak/volumes.soak.ts SEED
 
 import { copyFault } from '../core/machine/support/copy-story.ts'
+import { dataFault } from '../core/machine/support/data-story.ts'
 import { volumeFault } from '../core/machine/support/volume-story.ts'
 import { freshSeed } from '../support/seeds.ts'
 
@@ -13,7 +14,7 @@ const first = only === undefined ? freshSeed() : Number(only)
 
 let seed = first
 do {
-  const fault = volumeFault(seed) ?? copyFault(seed)
+  const fault = volumeFault(seed) ?? copyFault(seed) ?? dataFault(seed)
   if (fault !== undefined) {
     console.error(`${fault}\nrepeat: node test/soak/volumes.soak.ts ${seed}`)
     process.exit(1)

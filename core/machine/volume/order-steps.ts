@@ -242,7 +242,9 @@ function planCopy(order: CopyOrder, volumes: readonly LocalVolume[]): readonly S
   }
   const isKept = (volume: LocalVolume): boolean =>
     isOf(order, volume) && volume.content !== 'absent'
-  const isResumed = volumes.every((volume) => isKept(volume) && volume.record?.state === 'partial')
+  const isResumed = volumes.every(
+    (volume) => isKept(volume) && volume.record?.state === 'partial' && !volume.record.aside,
+  )
   return [
     {
       type: 'claim',

@@ -33,6 +33,7 @@ import { noOverlayChange } from '../../../core/dispatch/overlay.ts'
 import { WorkerMachine } from '../../../core/machine/worker.ts'
 import type { ContainerSpec } from '../../../core/object/service.ts'
 import { type Task, type TaskState, taskName } from '../../../core/object/task.ts'
+import { decideDestruction } from '../../../core/object/volume/destruction.ts'
 import { decideRestart } from '../../../core/schedule/restart-policy.ts'
 import { readTextIfAny } from '../../../net/linux/text-file.ts'
 import { testNode as nodeId } from '../../agent/containers/task.ts'
@@ -45,6 +46,8 @@ import { waitFor } from '../../support/wait.ts'
 import { type RuntimeName, sqliteImage } from './support.ts'
 
 t.setTimeout(600_000)
+const permit = decideDestruction({ type: 'user-request' })
+const old = { suffix: 'old', cause: 'restored' } as const
 const timeoutMs = 60_000
 const log = (): void => undefined
 const ignore = async (): Promise<void> => undefined
@@ -74,7 +77,7 @@ class TestNode {
     mkdirSync(this.directory)
     const executors = [this.#openExecutor()] as const
     this.executor = executors[0]
-    this.access = openVolumeAccess({ executor: this.executor, clock })
+    this.access = openVolumeAccess({ ownId: 'n1', executor: this.executor, clock })
     this.worker = this.#openWorker()
     t.teardown(async () => {
       this.worker.close()
@@ -87,7 +90,7 @@ class TestNode {
   restart(): void {
     this.worker.close()
     this.executor = this.#openExecutor()
-    this.access = openVolumeAccess({ executor: this.executor, clock })
+    this.access = openVolumeAccess({ ownId: 'n1', executor: this.executor, clock })
     this.worker = this.#openWorker()
     this.#assign()
   }
@@ -212,8 +215,8 @@ for (const runtime of ['embedded', 'docker'] as const) {
     await awaitGrowth(path)
     const late = node.freeze(() => awaitGrowth(path), 300)
     await t.rejects(late, { code: 'timeout', message: /skep\.volume\.pause/ })
-    await t.rejects(node.access.remove(node.name, soon()), { code: 'conflict' })
-    await t.rejects(node.access.setAside(node.name, 'old', soon()), { code: 'conflict' })
+    await t.rejects(node.access.remove(node.name, permit, soon()), { code: 'conflict' })
+    await t.rejects(node.access.setAside(node.name, old, soon()), { code: 'conflict' })
     t.notOk(existsSync(join(node.directory, 'frozen')))
   })
 
@@ -291,16 +294,16 @@ for (const runtime of ['embedded', 'docker'] as const) {
     const task = node.assignWriter({ args: ['sh', '-c', 'echo 1 >/data/a; chown 7:8 /data'] })
     await node.awaitStatus(task, 'complete')
     t.equal(await access.inspect(name, soon()), 'filled')
-    for (const _ of [1, 2]) t.equal(await access.setAside(name, 'old', soon()), `${name}_old`)
+    for (const _ of [1, 2]) t.equal(await access.setAside(name, old, soon()), `${name}_old`)
     const aside = await node.pathOf(`${name}_old`)
     t.equal(readFileSync(join(aside, 'a'), 'utf8'), '1\n')
     t.match(statSync(aside), { uid: 7, gid: 8 })
     t.equal(await access.inspect(name, soon()), 'empty')
     t.same((await executor.volumes.look(soon())).missing, [])
     writeFileSync(join(await node.pathOf(), 'a'), '2\n')
-    await t.rejects(access.setAside(name, 'old', soon()), { code: 'conflict' })
+    await t.rejects(access.setAside(name, old, soon()), { code: 'conflict' })
     t.equal(readFileSync(join(aside, 'a'), 'utf8'), '1\n', 'no file is overwritten')
-    await access.remove(name, soon())
+    await access.remove(name, permit, soon())
     t.equal(await access.inspect(name, soon()), 'absent')
     const { names, missing } = await executor.volumes.look(soon())
     t.notOk([...names, ...missing].includes(name))
@@ -321,7 +324,7 @@ for (const runtime of ['embedded', 'docker'] as const) {
     await access.create(name, [volumeWith({ type: 'none', o: 'bind', device })], soon())
     t.equal(await node.pathOf(), device)
     writeFileSync(join(device, 'a'), '')
-    await access.remove(name, soon())
+    await access.remove(name, permit, soon())
     t.same(readdirSync(device), [])
     const onDisk = volumeWith({ type: 'ext4', device: '/dev/absent' })
     await t.rejects(access.create(name, [onDisk], soon()), { code: 'not-supported' })
@@ -368,12 +371,14 @@ t.test('files move to another file system, and no link or mount is followed', as
     linkSync(join(path, 'a'), join(path, 'b'))
     symlinkSync(outside, join(path, 'link'))
     chmodSync(path, 0o750)
-    await t.rejects(node.access.remove(node.directory, soon()), { message: /is mounted at/ })
-    const aside = await node.access.setAside(path, 'old', soon())
+    await t.rejects(node.access.remove(node.directory, permit, soon()), {
+      message: /is mounted at/,
+    })
+    const aside = await node.access.setAside(path, old, soon())
     t.same(readdirSync(path), [])
     t.match(statSync(join(aside, 'b')), { uid: 7, gid: 8, nlink: 2, size: 4 })
     t.equal(statSync(aside).mode & 0o777, 0o750)
-    await node.access.remove(aside, soon())
+    await node.access.remove(aside, permit, soon())
     t.notOk(existsSync(aside))
     t.same(readdirSync(outside), ['kept'])
   } finally {

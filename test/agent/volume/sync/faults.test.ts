@@ -273,7 +273,11 @@ t.test('invalid records are refused, and change nothing outside the volume', asy
     for (const record of records)
       left.write(Buffer.isBuffer(record) ? record : encodeRecord(record))
     left.write(encodeRecord({ type: 'commit', roundId: 'a', isComplete: true }))
-    await t.rejects(receive(copy, jobOf(right)), { code: /^(invalid-argument|bad-request)$/ }, name)
+    await t.rejects(
+      receive({ ...copy, overwrites: [] }, jobOf(right)),
+      { code: /^(invalid-argument|bad-request)$/ },
+      name,
+    )
     t.equal(await finish(copy), 'incomplete')
   }
   t.same(describeTrees([outside]), before)

@@ -80,7 +80,9 @@ export async function runRound(pair: Pair, options: RoundOptions = {}): Promise<
     isPrecopy,
   } as const
   const sending = send(input, jobOf(left, paused)).finally(() => left.destroy())
-  const receiving = receive(pair.copy, jobOf(right, permit)).finally(() => right.destroy())
+  const receiving = receive({ ...pair.copy, overwrites: [] }, jobOf(right, permit)).finally(() =>
+    right.destroy(),
+  )
   await Promise.allSettled([sending, receiving])
   return await sending
 }

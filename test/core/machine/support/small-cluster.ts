@@ -228,6 +228,16 @@ export class SmallCluster {
     for (const worker of this.#workers.values()) if (!worker.isCut) this.#openSession(worker)
   }
 
+  /** Returns a function that takes the manager back to its current state, as a restored backup does. */
+  backUpState(): () => void {
+    const [hardState, log] = [this.#hardState, [...this.#log]]
+    return () => {
+      this.#hardState = hardState
+      this.#log.splice(0, Infinity, ...log)
+      this.changeLeader()
+    }
+  }
+
   worker(hostname: string): Worker {
     const found = [...this.#workers.values()].find((worker) => worker.hostname === hostname)
     if (found === undefined) throw new Error(`no worker ${hostname}`)
@@ -616,6 +626,7 @@ export class SmallCluster {
         return
       case 'storage':
         worker.storage = effect
+        worker.disk.follow(effect.orders.groups, worker.id)
         return
       case 'overlay':
         worker.overlay = effect.state
@@ -680,6 +691,7 @@ export class SmallCluster {
             return { type: 'failed', message, isEngineLost: false }
           }
           const volumes = volumeNames(worker, task)
+          if (worker.disk.hasLost(volumes)) return this.#refuseLost(worker)
           worker.containers.set(task.id, { task, volumes, state: 'created', exitCode: 0 })
           if (worker.disk.make(volumes)) {
             this.#at(this.nowMs, () => this.#listVolumes(worker))
@@ -705,6 +717,12 @@ export class SmallCluster {
     }
   }
 
+  /** Like the agent, the worker lists its volumes again, and then lets the task wait. */
+  #refuseLost(worker: Worker): OperationResult {
+    this.#at(this.nowMs + 100, () => this.#list(worker))
+    return { type: 'failed', message: 'the data is lost', isEngineLost: true }
+  }
+
   #started(worker: Worker, task: Task, behaviour: string, ms: number): OperationResult {
     const container = worker.containers.get(task.id)
     if (container === undefined) {
@@ -713,6 +731,7 @@ export class SmallCluster {
     if (container.volumes.some((name) => worker.disk.reserved.has(name))) {
       return { type: 'failed', message: 'a volume is reserved', isEngineLost: false }
     }
+    if (worker.disk.hasLost(container.volumes)) return this.#refuseLost(worker)
     worker.disk.make(container.volumes)
     container.state = 'running'
     worker.startCount++

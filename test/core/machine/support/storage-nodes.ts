@@ -4,21 +4,30 @@
 import { equal } from '../../../../core/base/equal.ts'
 import type { NodeId } from '../../../../core/base/id.ts'
 import {
+  isPrimaryRecord,
   type LocalVolume,
+  nextRecord,
   planOrder,
   planRestored,
   planUnordered,
   recordAfterRound,
+  recordToSetAside,
   type StorageStep,
   type VolumeRecord,
 } from '../../../../core/machine/volume/order-steps.ts'
+import type { DataIdentity } from '../../../../core/object/volume/data-identity.ts'
+import { identityToWrite } from '../../../../core/object/volume/data-record.ts'
+import { type DataFacts, decideRound } from '../../../../core/object/volume/destruction.ts'
 import type {
+  CopyOrder,
+  DropOrder,
   GroupOrder,
   GroupReport,
   PrimaryOrder,
 } from '../../../../core/object/volume/storage-order.ts'
 import { reportedFeatures } from '../../../../core/schedule/features.ts'
 import { SmallCluster } from './small-cluster.ts'
+import { type VolumeContent, weigh } from './volume-disk.ts'
 
 /** A defect that a test gives the nodes, to show that the property notices it. */
 export type PlantedFault =
@@ -27,6 +36,9 @@ export type PlantedFault =
   | 'no-lease'
   | 'no-release'
   | 'torn-round'
+  | 'no-identity'
+  | 'no-weight'
+  | 'no-primary-check'
 
 /** The value of a file that a first round has only partly written. */
 export const tornValue = -1
@@ -44,6 +56,11 @@ export class StorageNodes {
   readonly cluster = new SmallCluster()
   /** The nodes on which every round fails because the disk is full. */
   readonly full = new Set<string>()
+  /** Makes the volumes behave like pinned directories, which a former primary does not delete. */
+  areHostDirectories = false
+  /** Receives the content of each volume that has reached a copy. */
+  onCopied: (content: VolumeContent) => void = () => {}
+  #serial = 0
   readonly #names: readonly string[]
   readonly #planted: PlantedFault | undefined
   /** The durable records, by host name and volume. */
@@ -58,6 +75,8 @@ export class StorageNodes {
     this.cluster.isLeaseIgnored = planted === 'no-lease'
     this.cluster.restart('n1', { isReboot: false })
     for (const name of names.slice(1)) this.cluster.startWorker(name)
+    for (const name of names)
+      this.cluster.worker(name).disk.isIdentityIgnored = planted === 'no-identity'
     this.cluster.advance(500)
   }
 
@@ -77,9 +96,36 @@ export class StorageNodes {
   }
 
   #inspect(worker: Worker, name: string): LocalVolume {
-    const size = worker.disk.content(name)?.size
-    const content = size === undefined ? 'absent' : size === 0 ? 'empty' : 'filled'
-    return { name, content, record: this.#recordsOf(worker).get(name) }
+    const record = this.#recordsOf(worker).get(name)
+    return {
+      name,
+      content: worker.disk.check(name),
+      record,
+      isHostDirectory: this.areHostDirectories,
+    }
+  }
+
+  /** Returns the identity with which the node writes the volume, unless the data is lost. */
+  identify({ disk, storage, id: ownId }: Worker, name: string): DataIdentity | undefined {
+    if (!['empty', 'filled'].includes(disk.check(name))) return undefined
+    const record = disk.data.get(name) ?? { hadFiles: false }
+    const order = storage?.orders.groups.find(({ names }) => names.includes(name))
+    const identity = identityToWrite(record, { name, order, ownId }, `random-${++this.#serial}`)
+    disk.data.set(name, { ...record, identity })
+    return identity
+  }
+
+  #factsOf({ disk }: Worker, name: string): DataFacts {
+    const weightBytes = this.#planted === 'no-weight' ? 0 : weigh(disk.content(name))
+    return { identity: disk.data.get(name)?.identity, weightBytes }
+  }
+
+  #askPrimary(worker: Worker, { primaryId }: DropOrder, name: string): DataFacts | undefined {
+    if (this.#planted === 'no-primary-check') return {}
+    const primary = this.cluster.worker(primaryId ?? '')
+    const isAsked =
+      !worker.isCut && !primary.isCut && isPrimaryRecord(this.#recordsOf(primary).get(name))
+    return isAsked && this.identify(primary, name) ? this.#factsOf(primary, name) : undefined
   }
 
   #tick(worker: Worker): void {
@@ -87,7 +133,14 @@ export class StorageNodes {
     const before = this.#runs.get(worker)
     if (before?.from !== worker.storage) {
       const { orders, isRestored } = worker.storage
-      const plain = (order: GroupOrder): unknown => ({ ...order, tasks: [], backups: [] })
+      const plain = (order: GroupOrder): unknown => ({
+        ...order,
+        tasks: [],
+        backups: [],
+        identities: [],
+        isCounted: false,
+        isAhead: false,
+      })
       const all = orders.groups.map(
         (order) =>
           before?.all.find(
@@ -104,7 +157,12 @@ export class StorageNodes {
   }
 
   #plan(worker: Worker, order: GroupOrder, isRestored: boolean): readonly StorageStep[] {
-    const volumes = order.names.map((name) => this.#inspect(worker, name))
+    const volumes = order.names.map((name): LocalVolume => {
+      const volume = this.#inspect(worker, name)
+      if (order.type !== 'drop') return volume
+      const [copy, primary] = [this.#factsOf(worker, name), this.#askPrimary(worker, order, name)]
+      return { ...volume, drop: { copy, primary, suffix: `before-${++this.#serial}` } }
+    })
     return (isRestored ? planRestored : planOrder)(order, volumes)
   }
 
@@ -115,7 +173,7 @@ export class StorageNodes {
       const aside = this.#apply(worker, step)
       if (step.type === 'reserve' || step.type === 'claim')
         while (isInUse(worker, step.names)) yield
-      if (step.type === 'set-aside')
+      if (step.type === 'set-aside' && step.cause === 'diverged')
         yield* this.#deliver(worker, { type: 'set-aside', id, epoch, names: aside })
       if (step.type === 'report') yield* this.#deliver(worker, step.report)
       if (step.type === 'send' && order.type === 'primary') yield* this.#send(worker, order)
@@ -133,11 +191,18 @@ export class StorageNodes {
     if (!('names' in step)) return aside
     for (const name of step.names) {
       if (step.type === 'reserve' || step.type === 'claim') disk.reserved.add(name)
-      if (step.type === 'claim') disk.make([name])
+      if (step.type === 'claim' && disk.check(name) === 'absent') disk.accept(name)
+      if (step.type === 'mark-moved')
+        disk.data.set(name, { hadFiles: true, ...disk.data.get(name), loss: 'moved' })
+      // The agent leaves a directory alone if it was replaced after the plan.
+      if (disk.hasLost([name]) && (step.type === 'remove' || step.type === 'set-aside')) continue
       if (step.type === 'release' && this.#planted !== 'no-release') disk.reserved.delete(name)
       if (step.type === 'remove') disk.remove(name)
       if (step.type === 'save' && step.record !== undefined)
-        this.#recordsOf(worker).set(name, step.record)
+        this.#recordsOf(worker).set(
+          name,
+          nextRecord(this.#recordsOf(worker).get(name), step.record),
+        )
       if (step.type === 'save' && step.record === undefined) this.#recordsOf(worker).delete(name)
       if (step.type !== 'set-aside' || this.#planted === 'no-set-aside') continue
       const other = `${name}_${step.suffix}`
@@ -160,6 +225,8 @@ export class StorageNodes {
     const { id, epoch, copyIds, move, intervalMs } = order
     while (true) {
       const dueMs = this.cluster.nowMs + intervalMs
+      for (const name of order.names) this.identify(worker, name)
+      this.cluster.lookAtDisk(worker.hostname)
       let isDone = true
       for (const nodeId of copyIds) {
         if (!(yield* this.#round(worker, order, nodeId))) isDone = false
@@ -171,11 +238,29 @@ export class StorageNodes {
     }
   }
 
+  #mayOverwrite(peer: Worker, order: CopyOrder, facts: readonly DataFacts[]): boolean {
+    const causes = decideRound(
+      order.names.map((name, at) => ({
+        type: 'overwrite-copy',
+        copy: peer.disk.check(name) === 'empty' ? {} : this.#factsOf(peer, name),
+        primary: facts[at] ?? {},
+        keptBytes: [],
+      })),
+    )
+    for (const [at, cause] of causes?.entries() ?? []) {
+      const record = cause && recordToSetAside(order, { suffix: `before-${++this.#serial}`, cause })
+      if (record) this.#apply(peer, { type: 'save', names: order.names.slice(at, at + 1), record })
+    }
+    return causes === undefined
+  }
+
   /** Sends one round, and returns true if it has arrived. A first round is written in place. */
   *#round(worker: Worker, order: PrimaryOrder, nodeId: NodeId): Steps<boolean> {
     const { id, epoch, names } = order
     const cutAtMs = this.cluster.nowMs
     const cut = names.map((name) => new Map(worker.disk.content(name)))
+    if (!names.every((name) => this.identify(worker, name))) return false
+    const facts = names.map((name) => this.#factsOf(worker, name))
     for (const isLast of [false, true]) {
       const peer = this.#names
         .map((name) => this.cluster.worker(name))
@@ -192,7 +277,8 @@ export class StorageNodes {
       const copy = run.order
       if (copy.epoch !== epoch || copy.primaryId !== worker.id || copy.isPromoting) return false
       if (run.steps.next().done !== true) return false
-      const last = this.#plan(peer, copy, run.isRestored).at(-1)
+      const steps = this.#plan(peer, copy, run.isRestored)
+      const last = steps.at(-1)
       const error =
         last?.type === 'refuse'
           ? last.error
@@ -210,6 +296,9 @@ export class StorageNodes {
         })
       }
       if (error !== undefined || last?.type !== 'receive') return false
+      if (isInUse(peer, names)) return false
+      for (const step of steps) this.#apply(peer, step)
+      if (!this.#mayOverwrite(peer, copy, facts)) return false
       for (const [at, name] of names.entries()) {
         const isInPlace =
           this.#recordsOf(peer).get(name)?.state === 'partial' || this.#planted === 'torn-round'
@@ -217,8 +306,18 @@ export class StorageNodes {
         peer.disk.content(name)?.clear()
         for (const [slot, value] of cut[at] ?? [])
           peer.disk.content(name)?.set(slot, isLast ? value : tornValue)
-        if (isLast)
-          this.#recordsOf(peer).set(name, recordAfterRound(copy, this.#inspect(peer, name).content))
+        peer.disk.data.set(name, {
+          hadFiles: true,
+          ...peer.disk.data.get(name),
+          identity: facts[at]?.identity,
+        })
+        if (!isLast) continue
+        this.#apply(peer, {
+          type: 'save',
+          names: [name],
+          record: recordAfterRound(copy, peer.disk.check(name)),
+        })
+        this.onCopied(cut[at] ?? new Map())
       }
       if (!isLast) for (let ticks = 0; ticks < 3; ticks++) yield
     }

@@ -35,7 +35,8 @@ function volume(
   content: LocalVolume['content'] = 'filled',
 ): LocalVolume {
   const common = { groupId: id, epoch: 1, peerId: n1, hadFiles: true }
-  return { name: 'data', content, record: record && { ...common, ...record } }
+  const drop = { copy: {}, primary: {}, suffix: 'before' }
+  return { name: 'data', content, drop, record: record && { ...common, ...record } }
 }
 
 /** Lists the steps that have an effect. */
@@ -141,7 +142,43 @@ const cases: readonly (readonly [string, GroupOrder, LocalVolume, string])[] = [
     'a drop sets unflushed data aside',
     drop,
     volume({ state: 'writing' }),
-    'reserve set-aside remove reset-rounds release forget report-dropped',
+    'reserve set-aside partial remove reset-rounds release forget report-dropped',
+  ],
+  [
+    'a copy is set aside if its primary does not confirm the data',
+    drop,
+    { ...volume({ state: 'complete' }), drop: { copy: {}, primary: undefined, suffix: 'before' } },
+    'reserve partial set-aside partial remove reset-rounds release forget report-dropped',
+  ],
+  [
+    'files that have replaced a copy are not overwritten',
+    copy,
+    volume({ state: 'complete' }, 'foreign'),
+    'refuse',
+  ],
+  [
+    'a copy that is newer than the new primary is set aside',
+    { ...copy, isAhead: true },
+    volume({ state: 'complete', peerId: n2 }),
+    setAside,
+  ],
+  [
+    'an interrupted step that sets a copy aside is finished',
+    copy,
+    volume({ state: 'partial', aside: { suffix: 'before', cause: 'shrunk' } }),
+    setAside,
+  ],
+  [
+    'a new machine tells the managers that it lacks the copy',
+    { ...copy, isCounted: true },
+    volume(undefined, 'absent'),
+    'report-dropped claim reserve partial reset-rounds receive',
+  ],
+  [
+    'a directory that has moved away is marked as outdated',
+    drop,
+    { ...volume({ state: 'flushed' }), isHostDirectory: true },
+    'reserve mark-moved reset-rounds release forget report-dropped',
   ],
   ['a drop keeps files without a record', drop, volume(undefined), 'reset-rounds report-dropped'],
 ]

@@ -601,6 +601,7 @@ t.test(
 t.test('a pinned directory moves like a volume', async (t) => {
   const site = new Site({ sources: ['/srv/db'], labels: { 'skep.volume.pin': 'true' } })
   t.equal(site.state, 'n2 running')
+  site.cluster.worker('n2').disk.make(['/srv/db'])
   site.move('n4', { name: '/srv/db' })
   site.advance(6_000)
   t.equal(site.state, 'n4 running')

@@ -1,0 +1,25 @@
+// Runs the random scenarios of data-story.ts.
+
+import t from 'tap'
+import { seeds } from '../../../support/seeds.ts'
+import { dataFault, type PlantedDataFault } from '../support/data-story.ts'
+
+t.test('data that has reached a copy or a backup stays recoverable', async (t) => {
+  for (const seed of seeds(40)) {
+    t.equal(dataFault(seed), undefined, `repeat: node test/soak/volumes.soak.ts ${seed}`)
+  }
+})
+
+t.test('the scenarios notice a node that skips a check', async (t) => {
+  const cases: readonly (readonly [PlantedDataFault, RegExp])[] = [
+    ['no-identity', /without its data|last instance|last backup/],
+    ['no-weight', /last instance/],
+    ['no-primary-check', /last instance/],
+    ['no-cluster', /another cluster/],
+  ]
+  for (const [planted, pattern] of cases) {
+    let fault: string | undefined
+    for (let seed = 1; seed < 500 && fault === undefined; seed++) fault = dataFault(seed, planted)
+    t.match(fault, pattern, planted)
+  }
+})
