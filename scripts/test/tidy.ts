@@ -434,6 +434,18 @@ const nameRestrictions: readonly NameRestriction[] = [
     ],
   },
   {
+    // The functions that delete a user's data require a permit, so nothing else may create one.
+    pattern: /\bas Permit\b/,
+    what: 'a permit to destroy data',
+    doors: ['core/object/volume/destruction.ts'],
+  },
+  {
+    // These calls delete the files of a volume. Their only caller requires a permit.
+    pattern: /\bremoveEntries\(|keeper\.discard\(/,
+    what: 'deleting a volume without a permit',
+    doors: ['agent/volume/access/directory-moves.ts', 'agent/volume/access/volume-access.ts'],
+  },
+  {
     // A launcher resolves paths with the privileges of the host's root user, so only a few files
     // may make it do so. The first file opens container paths, including symbolic links, and the
     // other files open host paths. The last file replaces the mount of the agent's socket.

@@ -43,10 +43,16 @@ class NodeVolumeAccess implements VolumeAccess {
   readonly open: VolumeAccess['open'] = async (names, work, signal) => {
     const directories: string[] = []
     for (const name of names) directories.push(await requireDirectory(this.#keeper, name, signal))
+    const ids = names.map((name) => this.identityOf(name)?.id)
     const result = await work(directories)
     // The work may have read the empty mount point of a disk that has disappeared in the meantime.
     for (const name of names) await requireDirectory(this.#keeper, name, signal)
-    return result
+    const replaced = names.find((name, at) => ids[at] && ids[at] !== this.identityOf(name)?.id)
+    if (replaced === undefined) return result
+    throw new CodedError(
+      'not-found',
+      `${describeVolume(replaced)} was replaced while it was being read; try again`,
+    )
   }
 
   readonly inspect: VolumeAccess['inspect'] = async (name, signal) =>

@@ -349,6 +349,7 @@ t.test('an empty mount point is a missing directory, also after a restart', asyn
   const path = join(node.directory, 'pinned')
   await node.access.create(path, [], soon())
   await node.access.open([path], async () => writeFileSync(join(path, 'a'), ''), soon())
+  await node.access.markBackedUp(path)
   renameSync(path, `${path}.disk`)
   mkdirSync(path)
   node.restart()

@@ -63,13 +63,14 @@ const disks = [
   { name: 'bound-docker', place: n2, isBound: true },
   { name: 'bound-builtin', place: n3, isBound: true },
 ]
-for (const { name, place, isBound } of selectVariants(disks)) {
+for (const { name, place, isBound } of selectVariants(disks, disks.slice(0, 1))) {
   t.test(`a task waits for its disk, and can start from the copy (${name})`, async (t) => {
     const [path, other] = [`${root}/${name}`, n2 + n3 - place]
     const volume = isBound ? name : path
     const mount = `mount -o loop ${path}.image ${path}`
     const options = `src=${name},dst=/data,volume-opt=type=none,volume-opt=o=bind,volume-opt=device=${path}`
     await shell(place, `mkdir ${path}; mke2fs -q -t ext4 ${path}.image 32M; ${mount}`)
+    if (isBound) await shell(other, `mkdir ${path}`)
     await startCopied(name, place, path, isBound ? ['--mount', options] : pinned(path), volume)
     const loseDisk = async (): Promise<void> => {
       await shell(place, `umount --lazy ${path}`)
@@ -93,7 +94,7 @@ for (const { name, place, isBound } of selectVariants(disks)) {
   })
 }
 
-for (const place of selectVariants([n3, n2])) {
+for (const place of selectVariants([n3, n2], [n3])) {
   t.test(`accepting a replaced volume on n${place + 1} keeps the copy`, async (t) => {
     const name = `replaced${place}`
     await startCopied(name, place, name)
