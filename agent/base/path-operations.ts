@@ -4,12 +4,17 @@ import { realpath } from 'node:fs/promises'
 import { CodedError, type ErrorCode, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { libc } from '../../net/native/ffi.ts'
+import { listBelow, readBelow, removeBelow, writeBelow } from './path-files.ts'
 
 /**
  * The first argument of an operation is the path that the user supplied. The other arguments and
  * the result must survive `structuredClone`. An operation may block.
  */
 const operations = {
+  listBelow,
+  readBelow,
+  removeBelow,
+  writeBelow,
   realpath: (path: string): Promise<string> => realpath(path),
 }
 

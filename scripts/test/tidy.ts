@@ -401,6 +401,8 @@ const nameRestrictions: readonly NameRestriction[] = [
       ...['agent/daemon/run-daemon.ts', 'net/linux/sysctl.ts', 'net/linux/selinux.ts'],
       ...['agent/containers/runtime/cgroup.ts', 'agent/containers/runtime/network/network.ts'],
       ...['agent/containers/freezer.ts', 'agent/local/revision/child.ts'],
+      // This file writes atomically and syncs, in a child process.
+      'agent/base/path-files.ts',
       // This file writes data that is irrelevant after a reboot.
       'agent/base/volatile-file.ts',
       // These files write data that is recreated at each container start, and secrets, which stay

@@ -2,12 +2,13 @@
 
 import { defined } from '../../../core/base/defined.ts'
 import type { CodedError } from '../../../core/base/error.ts'
+import { targetWarning } from '../../../core/object/volume/backup-target.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { ObjectJson } from '../api-json.ts'
 import { type CommandContext, exitError, forEachName, messageOf } from '../command.ts'
 import { invalid } from '../flags/invalid.ts'
 import { filtersOf, recordOf } from '../flags/key-value.ts'
-import { writeLine } from '../messages.ts'
+import { writeLine, writeWarning } from '../messages.ts'
 import { inspectAll } from '../output/inspect.ts'
 import { formatLabels, type ListForm, listFormat, writeList } from '../output/list.ts'
 import { compareNatural } from '../output/natural-order.ts'
@@ -38,6 +39,8 @@ export async function createSecret(context: CommandContext): Promise<undefined> 
     ...defined({ Data: data }),
     ...(driver === '' ? {} : { Driver: { Name: driver } }),
   })
+  const warning = targetWarning(Buffer.from(data ?? '', 'base64'))
+  if (warning !== undefined) writeWarning(context.io, warning)
   return undefined
 }
 

@@ -7,7 +7,7 @@ import type { Store } from '../contracts.ts'
 import { openDirectoryStore } from './directory-store.ts'
 import { openRemoteStore } from './remote-store.ts'
 import { S3Store } from './s3-store.ts'
-import { SftpStore } from './sftp-store.ts'
+import { openSftpStore } from './sftp-reconnect.ts'
 
 export interface StoreOptions {
   /** The stream to the node that has the target's directory. Several stores may share a stream. */
@@ -26,7 +26,7 @@ export function openStore(
         ? openDirectoryStore(location.path, repository)
         : openRemoteStore(stream, repository, clock)
     case 'sftp':
-      return new SftpStore(location, repository, clock)
+      return openSftpStore(location, repository, clock)
     case 's3':
       return new S3Store(location, repository, clock)
   }

@@ -36,6 +36,10 @@ export class RequestChannel {
     this.#receive(options.bytesMax).catch((error: unknown) => this.close(error))
   }
 
+  get isClosed(): boolean {
+    return this.#failure !== undefined
+  }
+
   /** Rejects with `unavailable` or `timeout`, or with the stream's error, if the stream fails. */
   async request(type: number, parts: readonly Uint8Array[]): Promise<Packet> {
     if (this.#failure !== undefined) throw this.#failure

@@ -1,14 +1,16 @@
-// Stores a repository in an S3 bucket, with path-style requests. Proxies and CA certificates are
-// those of agent/outbound. The store never names an object's version, so in a bucket with object
-// lock a deletion only hides the object, and the bucket keeps the data.
+// Stores a repository in an S3 bucket. Proxies and CA certificates are those of agent/outbound. The
+// store never names an object's version, so in a bucket with versioning or object lock a deletion
+// only hides the object, and the bucket keeps the data.
 
 import type { IncomingHttpHeaders } from 'node:http'
-import { CodedError, type ErrorCode, hasCode } from '../../../core/base/error.ts'
+import { dirname } from 'node:path'
+import { CodedError, type ErrorCode, hasCode, shortReasonOf } from '../../../core/base/error.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
 import type { S3Location } from '../../../core/object/volume/backup-target.ts'
 import { readBytes } from '../../../net/base/streams.ts'
 import { legacyDigest } from '../../../net/secure/crypto.ts'
 import type { Clock } from '../../base/clock.ts'
+import { accessPath } from '../../base/path-process.ts'
 import { ConnectionPool, sendRequest } from '../../outbound/connections.ts'
 import { registryOptions } from '../../outbound/docker-settings.ts'
 import { explainRequestFailure } from '../../outbound/outbound-http.ts'
@@ -20,6 +22,7 @@ import {
   fileBytesMax,
   filesMax,
   pathBelow,
+  retryDelaysMs,
   silenceMsMax,
   tooLargeFile,
   tooManyFiles,
@@ -41,8 +44,9 @@ interface Response {
   readonly body: Buffer
 }
 
-/** The delays between the attempts of a request, which outlast the restart of a server. */
-const retryDelaysMs = [250, 1000, 2000, 4000, 8000, 15_000]
+/** A single connection can stall by accident, but a server that stalls twice is hanging. */
+const stallsMax = 2
+const certificateBytesMax = 1024 * 1024
 const retryAfterMsMax = 60_000
 /** Maps the status and the code of an S3 error to an error code. The first match applies. */
 const errorCodes: readonly (readonly [RegExp, ErrorCode])[] = [
@@ -51,7 +55,10 @@ const errorCodes: readonly (readonly [RegExp, ErrorCode])[] = [
   [/^404/, 'not-found'],
   [/^401|InvalidAccessKeyId|SignatureDoesNotMatch|ExpiredToken|InvalidToken/, 'unauthenticated'],
   [/^403|^405|Locked/, 'permission-denied'],
-  [/^5|^408|^429|RequestTimeout|BadDigest|OperationAborted/, 'unavailable'],
+  [
+    /^5|^408|^429|RequestTimeout|BadDigest|OperationAborted|IncompleteBody|ClientDisconnect/,
+    'unavailable',
+  ],
 ]
 
 export class S3Store implements Store {
@@ -59,8 +66,10 @@ export class S3Store implements Store {
   readonly #root: string
   readonly #clock: Clock
   readonly #proxies: ProxySettings
-  readonly #connections: ConnectionPool
   readonly #closing = new AbortController()
+  #connections: Promise<ConnectionPool> | undefined
+  /** Why RESTIC_CACERT is unusable. That matters only if the connection fails without it. */
+  #certificateProblem = ''
   #region: string
   /** The difference between the server's date and `steadyMs`, if this node's date was rejected. */
   #dateOffsetMs: number | undefined
@@ -71,9 +80,7 @@ export class S3Store implements Store {
     this.#clock = clock
     const around = { env: process.env, log: () => undefined }
     this.#proxies = registryOptions({ insecure: [], mirrors: [] }, around).proxies
-    const policy = { isKeptAlive: true, idleMsMax: 30_000 }
-    this.#connections = new ConnectionPool({ proxies: this.#proxies }, policy)
-    const regionOfHost = /\/\/s3\.([a-z]+-[a-z\d-]+)\.\w+\./.exec(location.origin)?.[1]
+    const regionOfHost = /\/\/(?:s3|cos)\.([a-z]+-[a-z\d-]+)\.\w+\./.exec(location.origin)?.[1]
     this.#region = location.region ?? regionOfHost ?? 'us-east-1'
   }
 
@@ -128,12 +135,29 @@ export class S3Store implements Store {
 
   async close(): Promise<void> {
     this.#closing.abort(new CodedError('failed-precondition', 'the store is closed'))
-    this.#connections.close()
+    await this.#connections?.then((pool) => pool.close())
+  }
+
+  async #openPool(): Promise<ConnectionPool> {
+    const path = this.#location.certificatePath
+    const settings = { proxies: this.#proxies }
+    const policy = { isKeptAlive: true, idleMsMax: 30_000 }
+    if (path === undefined) return new ConnectionPool(settings, policy)
+    try {
+      const part = { bytesMax: certificateBytesMax }
+      const bytes = await accessPath('readBelow', [dirname(path), path, part])
+      const trustedRoots = Buffer.from(bytes).toString()
+      return new ConnectionPool({ ...settings, trustedRoots }, policy)
+    } catch (error) {
+      this.#certificateProblem = ` (RESTIC_CACERT=${path} cannot be read on this node: ${shortReasonOf(error)})`
+      return new ConnectionPool(settings, policy)
+    }
   }
 
   /** Returns a successful response. Every request is idempotent, so any request can be repeated. */
   async #send(request: Request): Promise<Response> {
-    for (let attempt = 0; ; attempt++) {
+    for (let attempt = 0, stalls = 0; ; attempt++) {
+      const startMs = this.#clock.steadyMs()
       let delayMs = retryDelaysMs[attempt]
       try {
         const response = await this.#sendOnce(request)
@@ -143,6 +167,10 @@ export class S3Store implements Store {
         throw this.#errorOf(request, response)
       } catch (error) {
         if (delayMs === undefined || !hasCode(error, 'unavailable')) throw error
+        if (this.#clock.steadyMs() - startMs >= silenceMsMax && ++stalls === stallsMax) {
+          // This also fails the job's cleanup, which would wait just as long.
+          this.#closing.abort(new CodedError('timeout', error.message))
+        }
         await this.#clock.sleep(delayMs, this.#closing.signal)
       }
     }
@@ -158,12 +186,16 @@ export class S3Store implements Store {
       `//s3.${region}.amazonaws.com`,
     )
     const path = query ?? `/${key.split('/').map(encodeUri).join('/')}`
-    const url = new URL(`${origin}/${this.#location.bucket}${path}`)
+    const { bucket, isVirtualHost } = this.#location
+    const base = isVirtualHost ? origin.replace('//', `//${bucket}.`) : `${origin}/${bucket}`
+    const url = new URL(base + path)
     const atMs =
       this.#dateOffsetMs === undefined ? clock.nowMs() : clock.steadyMs() + this.#dateOffsetMs
     const signed = signRequest({ method, url, headers, body, region, atMs }, this.#location)
     try {
-      const connection = await this.#connections.get(url, signal)
+      signal.throwIfAborted()
+      this.#connections ??= this.#openPool()
+      const connection = await (await this.#connections).get(url, signal)
       const options = { method, headers: signed, body: request.body, silenceMsMax, signal }
       const response = await sendRequest(connection, url, options)
       const bytes = await readBytes(response, {
@@ -175,7 +207,8 @@ export class S3Store implements Store {
       signal.throwIfAborted()
       if (cause instanceof CodedError) throw cause
       const reason = explainRequestFailure(cause, url, { clock, proxies: this.#proxies }, 'node')
-      throw new CodedError('unavailable', `cannot reach ${url.host}: ${reason}`, { cause })
+      const text = `cannot reach ${url.host}: ${reason}${this.#certificateProblem}`
+      throw new CodedError('unavailable', text, { cause })
     }
   }
 
@@ -200,7 +233,9 @@ export class S3Store implements Store {
     const text = body.toString()
     const summary = sanitizeText(`${status} ${elementOf(text, 'Code')}`.trim(), 80)
     const message = sanitizeText(elementOf(text, 'Message'), 200)
-    const code = errorCodes.find(([pattern]) => pattern.test(summary))?.[1] ?? 'bad-request'
+    // Backblaze B2 reports its storage cap as AccessDenied.
+    const kind = /storage cap exceeded/i.test(message) ? 'CapExceeded' : summary
+    const code = errorCodes.find(([pattern]) => pattern.test(kind))?.[1] ?? 'bad-request'
     const reason = message === '' ? summary : `${summary} (${message})`
     return new CodedError(code, `${method} ${origin}/${bucket}/${key} failed with status ${reason}`)
   }

@@ -2,6 +2,7 @@
 // and OpenSSH's extensions. The machine's ssh makes the connection, so the keys, known hosts and
 // configuration of the agent's user apply.
 
+import { dirname } from 'node:path'
 import { CodedError, type ErrorCode, hasCode } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
@@ -26,7 +27,7 @@ const version = 3
 // biome-ignore format: the numbers are easier to compare in rows.
 const types = {
   init: 1, open: 3, close: 4, read: 5, write: 6, fstat: 8, opendir: 11, readdir: 12, remove: 13,
-  mkdir: 14, rename: 18, status: 101, extended: 200,
+  mkdir: 14, stat: 17, rename: 18, status: 101, extended: 200,
 } as const
 const statuses = { ok: 0, end: 1 } as const
 const errorCodes: Readonly<Record<number, ErrorCode>> = { 2: 'not-found', 3: 'permission-denied' }
@@ -39,6 +40,7 @@ const blockBytes = 32 * 1024
 const blocksMax = 64
 
 export class SftpStore implements Store {
+  wasConnected = false
   readonly #host: string
   readonly #root: string
   readonly #connect: () => RequestChannel
@@ -56,6 +58,10 @@ export class SftpStore implements Store {
         startSsh(location, () => this.#exit.resolve()),
         options,
       )
+  }
+
+  get isClosed(): boolean {
+    return this.#channel?.isClosed === true
   }
 
   async read(name: string, range?: ByteRange): Promise<Uint8Array> {
@@ -92,7 +98,8 @@ export class SftpStore implements Store {
       const isRenamed = await this.#callExtension(path, 'posix-rename@openssh.com', names)
       if (isRenamed === undefined) await this.#call(path, 'rename', names)
     } catch (error) {
-      const isFull = await this.#isFull(temporary).catch(() => false)
+      const isFull =
+        hasCode(error, 'unavailable') && (await this.#isFull(temporary).catch(() => false))
       await this.#call(path, 'remove', [encodeString(temporary)]).catch(() => undefined)
       if (!isFull) throw error
       throw new CodedError('disk-full', `cannot write ${this.#host}:${path}: the disk is full`)
@@ -151,20 +158,26 @@ export class SftpStore implements Store {
   async #makeParents(path: string): Promise<void> {
     for (let end = path.indexOf('/', 1); end > 0; end = path.indexOf('/', end + 1)) {
       const directory = path.slice(0, end)
-      // Version 3 has no status for a directory that exists. Other failures recur in the upload.
-      await this.#call(directory, 'mkdir', [encodeString(directory), encodeMode(0o700)]).catch(
-        (error: unknown) => {
-          if (hasCode(error, 'permission-denied') && end > this.#root.length) throw error
-        },
-      )
+      const name = encodeString(directory)
+      try {
+        await this.#call(directory, 'mkdir', [name, encodeMode(0o700)])
+      } catch (error) {
+        // Version 3 has no status for a directory that exists. A server may refuse to describe the
+        // directories above the user's own.
+        await this.#call(directory, 'stat', [name]).catch((cause: unknown) => {
+          if (hasCode(cause, 'not-found')) throw error
+        })
+      }
     }
   }
 
   /** Version 3 has no status for a full disk, so this asks for the free space. */
   async #isFull(path: string): Promise<boolean> {
-    const directory = encodeString(path.slice(0, path.lastIndexOf('/')))
-    const reply = await this.#callExtension(path, 'statvfs@openssh.com', [directory])
-    if (reply === undefined) return false
+    const directory = dirname(path)
+    const parts = [encodeString(directory)]
+    const reply = await this.#callExtension(path, 'statvfs@openssh.com', parts).catch(ignoreAbsent)
+    // A full disk may have had no room for the directory.
+    if (reply === undefined) return directory !== path && (await this.#isFull(directory))
     const [, unitBytes = 0, , , availableUnits = 0] = Array.from({ length: 5 }, () =>
       reply.uint64(),
     )
@@ -200,6 +213,7 @@ export class SftpStore implements Store {
     this.#channel ??= this.#connect()
     this.#extensions ??= negotiate(this.#channel)
     await this.#extensions
+    this.wasConnected = true
     const response = await this.#channel.request(types[type], parts)
     const body = new BodyReader(response.body)
     if (response.type !== types.status) return body
@@ -207,7 +221,8 @@ export class SftpStore implements Store {
     const isEnd = status === statuses.end && type.startsWith('read')
     if (status === statuses.ok || isEnd) return new BodyReader(Buffer.alloc(0))
     const reason = sanitizeText(body.string().toString(), 200)
-    const text = `the SFTP request "${type}" for ${this.#host}:${path} failed: ${reason}`
+    const place = `${this.#host}:${path}${path.startsWith('/') ? '' : ' (in the home directory)'}`
+    const text = `the SFTP request "${type}" for ${place} failed: ${reason}`
     throw new CodedError(errorCodes[status] ?? 'unavailable', text)
   }
 }
@@ -286,6 +301,6 @@ function encodeUint64(value: number): Buffer {
   return Buffer.concat([encodeUint32(Math.floor(value / 2 ** 32)), encodeUint32(value % 2 ** 32)])
 }
 
-function ignoreAbsent(error: unknown): void {
+function ignoreAbsent(error: unknown): undefined {
   if (!hasCode(error, 'not-found')) throw error
 }

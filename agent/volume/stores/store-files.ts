@@ -12,6 +12,8 @@ export const filesMax = 500_000
 export const depthMax = 4
 /** A connection is abandoned if a request is pending and no data has moved for this long. */
 export const silenceMsMax: number = 5 * 60_000
+/** The delays between the attempts of a request, which outlast the restart of a server. */
+export const retryDelaysMs = [250, 1000, 2000, 4000, 8000, 15_000]
 
 const abandonedMs = 24 * 3_600_000
 

@@ -42,9 +42,19 @@ export interface S3Location {
   readonly keyId: string
   readonly secretKey: string
   readonly sessionToken?: string
+  /** The bucket is a part of the host name instead of the path. */
+  readonly isVirtualHost?: true
+  /** A file on the node with additional CA certificates (RESTIC_CACERT). */
+  readonly certificatePath?: string
 }
 
 type Variables = ReadonlyMap<string, string>
+
+const knownNames = [
+  ...['RESTIC_REPOSITORY', 'RESTIC_PASSWORD', 'RESTIC_CACERT', 'SKEP_NODE', 'SKEP_BUCKET_LOOKUP'],
+  ...['AWS_ACCESS_KEY_ID', 'AWS_SECRET_ACCESS_KEY', 'AWS_SESSION_TOKEN'],
+  ...['AWS_DEFAULT_REGION', 'AWS_REGION'],
+]
 
 /** Throws `invalid-argument` with a message that follows the words "the target is invalid:". */
 export function parseTarget(secret: Uint8Array): BackupTarget {
@@ -62,6 +72,22 @@ export function describeTarget({ location }: Pick<BackupTarget, 'location'>): st
   if (type === 's3') return `s3:${location.origin}/${location.bucket}${path && `/${path}`}`
   if (type === 'sftp') return `sftp:${location.host}:${path}`
   return location.node === undefined ? path : `${path} on ${location.node}`
+}
+
+/** Returns a warning if the secret is a valid target with lines that Skep ignores. */
+export function targetWarning(secret: Uint8Array): string | undefined {
+  try {
+    parseTarget(secret)
+  } catch {
+    return undefined
+  }
+  const ignored = [...parseVariables(secret).keys()].filter((name) => !knownNames.includes(name))
+  if (ignored.length === 0) return undefined
+  // Any other name may be a part of a password.
+  const shown = ignored.map((name) =>
+    /^(RESTIC|AWS|B2|SKEP|HTTPS?|NO)_[A-Z_]{1,40}$/.test(name) ? name : 'an unknown variable',
+  )
+  return `The backup target sets ${[...new Set(shown)].slice(0, 10).join(' and ')}, which Skep ignores. For the supported variables, see docs/backup-targets.md.`
 }
 
 function parseVariables(secret: Uint8Array): Variables {
@@ -118,6 +144,12 @@ function parseS3(text: string, variables: Variables): S3Location {
       'an S3 repository must have the form s3:HOST/BUCKET/PATH or s3:http://HOST:PORT/BUCKET/PATH',
     )
   }
+  // Alibaba OSS and Tencent COS refuse requests that have the bucket in the path.
+  const usual = /\.(aliyuncs|myqcloud)\.com$/.test(host ?? '') ? 'dns' : 'path'
+  const lookup = variables.get('SKEP_BUCKET_LOOKUP') ?? usual
+  if (lookup !== 'path' && (lookup !== 'dns' || !URL.canParse(`${scheme}//${bucket}.${host}`))) {
+    throw invalid('SKEP_BUCKET_LOOKUP must be "path", or "dns" if the server has a host name')
+  }
   return {
     type: 's3',
     origin: `${scheme}//${host}`,
@@ -128,6 +160,8 @@ function parseS3(text: string, variables: Variables): S3Location {
     ...defined({
       region: variables.get('AWS_DEFAULT_REGION') ?? variables.get('AWS_REGION'),
       sessionToken: variables.get('AWS_SESSION_TOKEN'),
+      isVirtualHost: lookup === 'dns' ? (true as const) : undefined,
+      certificatePath: variables.get('RESTIC_CACERT'),
     }),
   }
 }

@@ -43,6 +43,7 @@ export async function startS3Server({ host = '127.0.0.1', port = 0, region = 'us
   return state
 }
 
+const writtenAt = new Map<string, string>()
 const hash = (data: string | Buffer) => createHash('sha256').update(data).digest('hex')
 const encode = (text: string) =>
   [...Buffer.from(text)]
@@ -111,6 +112,7 @@ function answer(
     const md5 = createHash('md5').update(data).digest('base64')
     if (headers['content-md5'] !== md5) return s3Error(400, 'InvalidDigest')
     objects.set(key, data)
+    writtenAt.set(key, new Date().toISOString())
     return { status: 200, headers: { etag: '"1"' } }
   }
   const data = objects.get(key)
@@ -132,7 +134,7 @@ function list(objects: Map<string, Buffer>, query: URLSearchParams): string {
   const page = keys.sort().slice(0, 3)
   const entries = page.map(
     (key) =>
-      `<Contents><Key>${key.replaceAll('&', '&amp;').replaceAll("'", '&#39;')}</Key><Size>${objects.get(key)?.length}</Size></Contents>`,
+      `<Contents><Key>${key.replaceAll('&', '&amp;').replaceAll("'", '&#39;')}</Key><Size>${objects.get(key)?.length}</Size><LastModified>${writtenAt.get(key) ?? new Date().toISOString()}</LastModified></Contents>`,
   )
   const token = Buffer.from(page.at(-1) ?? '').toString('base64')
   return `<ListBucketResult><IsTruncated>${keys.length > 3}</IsTruncated><NextContinuationToken>${token}</NextContinuationToken>${entries.join('')}</ListBucketResult>`

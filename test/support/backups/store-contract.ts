@@ -35,6 +35,10 @@ export async function checkStore(t: Test, open: (repository: string) => Store): 
     await store.write('database', Buffer.alloc(0))
     t.same(await list('data'), ['data/00/a 5000001', ...names.slice(1).map((name) => `${name} 9`)])
     t.equal((await list('')).length, names.length + 1, 'another repository is not listed')
+    t.ok(
+      (await store.list('data')).every(({ modifiedMs = 0 }) => modifiedMs > 1e12),
+      'files have times',
+    )
     t.ok(pack.equals(await store.read('data/00/a')), 'a write replaces the file')
     t.equal((await store.read('database')).length, 0)
     t.ok(pack.subarray(70_001, 170_001).equals(await read('data/00/a', 70_001, 100_000)))

@@ -29,7 +29,10 @@ t.test('the files of interrupted writes are hidden, and are removed after a day'
   const [recent, old] = ['b-tmp-0123456789abcdef', 'c-tmp-0123456789abcdef']
   for (const name of [recent, old]) writeFileSync(`${root}/db/index/${name}`, bytes)
   utimesSync(`${root}/db/index/${old}`, 1, 1)
-  t.same(await store.list('index'), [{ name: 'index/a', sizeBytes: 1 }])
+  t.same(
+    (await store.list('index')).map(({ name }) => name),
+    ['index/a'],
+  )
   t.same(readdirSync(`${root}/db/index`), ['a', recent])
 })
 

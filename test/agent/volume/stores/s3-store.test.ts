@@ -1,11 +1,17 @@
 // Tests the S3 store against a server that checks signatures, and against the examples of AWS.
 
+import dns from 'node:dns'
+import { once } from 'node:events'
+import { writeFileSync } from 'node:fs'
+import { createServer } from 'node:https'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
 import { openStore } from '../../../../agent/volume/stores/open-store.ts'
 import { encodeUri, signRequest } from '../../../../agent/volume/stores/s3-signature.ts'
 import { s3Credentials, s3Error, startS3Server } from '../../../support/backups/s3-server.ts'
 import { checkStore, targetAt } from '../../../support/backups/store-contract.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
+import { testAuthority, testServer } from '../../../support/web/certificates.ts'
 
 const bytes = Buffer.from('x')
 
@@ -83,6 +89,10 @@ t.test('permanent failures have their own codes and are not retried', async (t) 
   const { store, server, delaysMs } = await start(t)
   server.intercept = () => s3Error(403, 'AccessDenied')
   await t.rejects(store.remove('config'), { code: 'permission-denied' })
+  const body =
+    '<Code>AccessDenied</Code><Message>Cannot upload files, storage cap exceeded.</Message>'
+  server.intercept = () => ({ status: 403, body })
+  await t.rejects(store.write('config', bytes), { code: 'disk-full' })
   server.intercept = () => s3Error(507, 'XMinioStorageFull')
   await t.rejects(store.write('config', bytes), { code: 'disk-full' })
   t.same(delaysMs, [])
@@ -99,4 +109,43 @@ t.test('an incomplete listing is an error', async (t) => {
     server.intercept = () => ({ status: 200, body })
     await t.rejects(store.list('snapshots'), { message: /incomplete listing/ })
   }
+})
+
+t.test('a server that stalls twice fails this request and all later requests', async (t) => {
+  const { target, server } = await start(t)
+  let count = 0
+  server.intercept = () => {
+    count++
+    return 'reset'
+  }
+  const clock = { ...systemClock, steadyMs: () => count * 300_000 }
+  const store = openStore(target, 'db', { clock })
+  await t.rejects(store.read('config'), { code: 'timeout' })
+  await t.rejects(store.remove('locks/a'), { code: 'timeout' })
+  t.equal(count, 2)
+  await store.close()
+})
+
+t.test('a bucket can be a host name with a certificate from RESTIC_CACERT', async (t) => {
+  const server = createServer(testServer, ({ headers, url }, response) =>
+    response.end(`${headers.host}${url}`),
+  )
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => server.close())
+  t.capture(dns, 'lookup', (_name, _options, done) =>
+    process.nextTick(done, null, [{ address: '127.0.0.1', family: 4 }]),
+  )
+  // The request must not go to a proxy of the test machine.
+  process.env['NO_PROXY'] = process.env['no_proxy'] = '*'
+  const { port } = server.address() as { port: number }
+  const path = `${scratchDirectory(t)}/ca.pem`
+  const more = `${s3Credentials}SKEP_BUCKET_LOOKUP=dns\nRESTIC_CACERT=${path}`
+  const read = () => {
+    const clock = { ...systemClock, sleep: async () => undefined }
+    const store = openStore(targetAt(`s3:example:${port}/reg/site`, more), 'db', { clock })
+    return store.read('config').finally(() => store.close())
+  }
+  await t.rejects(read(), { message: /certificate.*RESTIC_CACERT=\S+ cannot be read/ })
+  writeFileSync(path, testAuthority)
+  t.equal(String(await read()), `reg.example:${port}/site/db/config`)
 })

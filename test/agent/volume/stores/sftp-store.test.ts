@@ -3,6 +3,7 @@
 import { readFileSync, statSync } from 'node:fs'
 import { userInfo } from 'node:os'
 import t from 'tap'
+import { systemClock } from '../../../../agent/base/clock.ts'
 import { openStore } from '../../../../agent/volume/stores/open-store.ts'
 import { checkStore, targetAt } from '../../../support/backups/store-contract.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
@@ -37,5 +38,36 @@ t.test('a missing ssh is reported', async (t) => {
   process.env['PATH'] = scratchDirectory(t)
   const store = openStore(targetAt('sftp:far:/b'), 'db')
   await t.rejects(store.list('keys'), { message: /ssh is not installed/ })
+  await store.close()
+})
+
+t.test('a dropped connection is opened again', async (t) => {
+  const store = openStore(targetAt(`sftp:far:${scratchDirectory(t)}`), 'db')
+  await store.write('a', bytes)
+  const count = ssh.servers().length
+  const large = Buffer.alloc(3_000_000, 'x')
+  const writes = ['b', 'c'].map((name) => store.write(name, large))
+  const children = readFileSync(`/proc/self/task/${process.pid}/children`, 'utf8').match(/\d+/g)
+  const client = children?.find((pid) => readFileSync(`/proc/${pid}/comm`, 'utf8') === 'ssh\n')
+  process.kill(Number(client), 'SIGKILL')
+  await Promise.all(writes)
+  t.ok(large.equals(await store.read('c')))
+  t.equal(ssh.servers().length, count + 1)
+  await store.close()
+})
+
+t.test('a silent server times out', async (t) => {
+  prepareSsh(t, 'cat 3>&1 >/dev/null')
+  const after = (ms: number, callback: () => void) => systemClock.after(ms / 1000, callback)
+  const store = openStore(targetAt('sftp:far:/b'), 'db', { clock: { ...systemClock, after } })
+  await t.rejects(store.write('config', bytes), { code: 'timeout' })
+  await store.close()
+})
+
+t.test('a directory that cannot be created is named with the reason', async (t) => {
+  prepareSsh(t, 'internal-sftp -P mkdir')
+  const store = openStore(targetAt(`sftp:far:${scratchDirectory(t)}/new`), 'db')
+  const message = /"mkdir" for far:\S+\/new failed: Permission denied/
+  await t.rejects(store.write('config', bytes), { code: 'permission-denied', message })
   await store.close()
 })

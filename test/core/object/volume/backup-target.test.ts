@@ -1,7 +1,11 @@
 // Tests the parser of backup targets.
 
 import t from 'tap'
-import { describeTarget, parseTarget } from '../../../../core/object/volume/backup-target.ts'
+import {
+  describeTarget,
+  parseTarget,
+  targetWarning,
+} from '../../../../core/object/volume/backup-target.ts'
 
 const keys = 'AWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=hunter2'
 const parse = (repository: string, more = keys) =>
@@ -53,4 +57,21 @@ t.test('an invalid target is explained without quoting the secret', async (t) =>
     t.throws(() => parse(repository, more), { message: /^(?!.*hunter2)/s })
   }
   t.throws(() => parseTarget(Buffer.from('RESTIC_REPOSITORY=/b')), /does not set RESTIC_PASSWORD/)
+})
+
+t.test('ignored variables are reported without quoting a possible password', async (t) => {
+  const warningOf = (text: string) => targetWarning(Buffer.from(text))
+  const valid = `RESTIC_REPOSITORY=/b\nRESTIC_PASSWORD=x\n${keys}\n`
+  t.equal(warningOf(valid), undefined)
+  t.equal(warningOf('OTHER=secret'), undefined)
+  t.match(
+    warningOf(`${valid}AWS_PROFILE=a\nhunter2==`),
+    'sets AWS_PROFILE and an unknown variable,',
+  )
+})
+
+t.test('the bucket is a host name only where that is required or requested', async (t) => {
+  t.match(parse('s3:oss-eu-west-1.aliyuncs.com/b').location, { isVirtualHost: true })
+  t.notOk('isVirtualHost' in parse('s3:s3.amazonaws.com/b').location)
+  t.throws(() => parse('s3:10.0.0.1/b', `${keys}\nSKEP_BUCKET_LOOKUP=dns`), /has a host name/)
 })

@@ -1,0 +1,100 @@
+// The operations of path-operations.ts on the files below a user's directory. Each takes that
+// directory and a full path, and throws `failed-precondition` if the directory does not exist.
+
+import { lstat, mkdir, open, readdir, rename, stat, unlink, writeFile } from 'node:fs/promises'
+import { dirname } from 'node:path'
+import { CodedError } from '../../core/base/error.ts'
+import { codeOf } from '../../core/base/system-faults.ts'
+
+export interface DirectoryEntry {
+  readonly name: string
+  readonly isDirectory: boolean
+  readonly sizeBytes: number
+  readonly modifiedMs: number
+}
+
+/** Reads a file or a part of it. Throws `too-large`. */
+export async function readBelow(
+  root: string,
+  path: string,
+  part: { readonly offset?: number; readonly sizeBytes?: number; readonly bytesMax: number },
+): Promise<Uint8Array> {
+  await checkRoot(root)
+  const file = await open(path)
+  try {
+    const { offset = 0, sizeBytes = (await file.stat()).size, bytesMax } = part
+    if (sizeBytes > bytesMax) {
+      throw new CodedError('too-large', `${path} is larger than the limit of ${bytesMax} bytes`)
+    }
+    const bytes = new Uint8Array(sizeBytes)
+    for (let filled = 0; filled < sizeBytes; ) {
+      const { bytesRead } = await file.read(bytes, filled, sizeBytes - filled, offset + filled)
+      if (bytesRead === 0) return bytes.subarray(0, filled)
+      filled += bytesRead
+    }
+    return bytes
+  } finally {
+    await file.close()
+  }
+}
+
+/** Writes a file atomically and durably, and creates its parents below the root. */
+export async function writeBelow(
+  root: string,
+  path: string,
+  { bytes, temporary }: { readonly bytes: Uint8Array; readonly temporary: string },
+): Promise<void> {
+  await checkRoot(root)
+  const directory = dirname(path)
+  const created = await mkdir(directory, { recursive: true, mode: 0o700 })
+  try {
+    await writeFile(temporary, bytes, { flag: 'wx', mode: 0o600, flush: true })
+    await rename(temporary, path)
+  } catch (error) {
+    await unlink(temporary).catch(() => undefined)
+    throw error
+  }
+  const top = created === undefined ? directory : dirname(created)
+  for (let at = directory; at.length >= top.length; at = dirname(at)) await syncDirectory(at)
+}
+
+/** Removes a file durably, if it exists. */
+export async function removeBelow(root: string, path: string): Promise<void> {
+  await checkRoot(root)
+  await unlink(path).then(() => syncDirectory(dirname(path)), ignoreAbsent)
+}
+
+/** Lists the regular files and subdirectories of a directory. A missing directory is empty. */
+export async function listBelow(root: string, path: string): Promise<DirectoryEntry[]> {
+  await checkRoot(root)
+  const entries: DirectoryEntry[] = []
+  for (const name of (await readdir(path).catch(ignoreAbsent)) ?? []) {
+    const stats = await lstat(`${path}/${name}`).catch(ignoreAbsent)
+    if (!stats?.isFile() && !stats?.isDirectory()) continue
+    const { size: sizeBytes, mtimeMs: modifiedMs } = stats
+    entries.push({ name, isDirectory: stats.isDirectory(), sizeBytes, modifiedMs })
+  }
+  return entries
+}
+
+async function checkRoot(root: string): Promise<void> {
+  if ((await stat(root).catch(() => undefined))?.isDirectory()) return
+  const text = `the directory ${root} does not exist: mount its disk, or create the directory`
+  throw new CodedError('failed-precondition', text)
+}
+
+async function syncDirectory(path: string): Promise<void> {
+  const directory = await open(path)
+  try {
+    await directory.sync()
+  } catch (error) {
+    // Some network file systems cannot sync a directory.
+    if (!['EINVAL', 'ENOTSUP'].includes(codeOf(error))) throw error
+  } finally {
+    await directory.close()
+  }
+}
+
+function ignoreAbsent(error: unknown): undefined {
+  if (!['ENOENT', 'ENOTDIR'].includes(codeOf(error))) throw error
+}
