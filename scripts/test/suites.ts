@@ -56,6 +56,7 @@ export const variantTests: readonly string[] = [
   'test/e2e/containers/engines.test.ts',
   'test/e2e/examples.test.ts',
   'test/e2e/volumes/move-faults.test.ts',
+  'test/e2e/volumes/hung-target.test.ts',
 ]
 
 export const phases: Readonly<Record<string, Phase>> = {
@@ -135,6 +136,7 @@ export const unitTestsWithPrograms: readonly string[] = [
 /** Unit tests that need too much CPU time for the short suite. */
 export const slowUnitTests: readonly string[] = [
   'test/agent/storage/raft-storage.test.ts',
+  'test/agent/volume/restic/damage.test.ts',
   'test/agent/volume/restic/forget.test.ts',
   'test/agent/volume/sync/faults.test.ts',
   'test/core/machine/address-failover.test.ts',

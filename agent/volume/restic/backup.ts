@@ -7,6 +7,7 @@ import type { Progress } from '../contracts.ts'
 import { BlockTagger, makeTagKey } from '../files/block-tags.ts'
 import { blockBytesMin, chunkBytesMax, contentCutter } from './chunks.ts'
 import { type Item, readContents, syntheticEntry, writeContents } from './contents.ts'
+import { prepareForBackup } from './damage.ts'
 import { Lock, withLock } from './lock.ts'
 import { Packs } from './packs.ts'
 import { type KnownItem, type KnownItems, type PassOptions, runPass } from './passes.ts'
@@ -60,6 +61,7 @@ export async function backUp(options: BackupOptions): Promise<Snapshot[]> {
         known: await readParent(packs, snapshots),
       })
     }
+    for (const { packs } of sources) await prepareForBackup(packs)
     return await new Backup(options, sources, tagger).run()
   } finally {
     tagger.close()
@@ -78,6 +80,7 @@ export async function backUpStream(options: {
   return withLock(repository, 'append', async (lock) => {
     const timeMs = repository.clock.nowMs()
     const packs = await Packs.open(lock)
+    await prepareForBackup(packs)
     const cutter = contentCutter(repository.key)
     const window = Buffer.allocUnsafe(chunkBytesMax)
     const rows: number[] = []

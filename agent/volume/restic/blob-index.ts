@@ -2,17 +2,18 @@
 // million blobs, so the table is a flat array with about 60 bytes for each blob. Other files refer
 // to a blob by its row number.
 
-import { count, field, list, oneOf, optional, struct } from '../../../net/wire/check.ts'
+import { hasCode } from '../../../core/base/error.ts'
+import { field, list, struct } from '../../../net/wire/check.ts'
+import type { Lock } from './lock.ts'
 import {
-  damaged,
-  listFiles,
-  plainBytesMax,
-  type Repository,
-  readId,
-  readJsonFile,
-} from './repository.ts'
-
-export type BlobType = 'data' | 'tree'
+  type BlobType,
+  type IndexedBlob,
+  overheadBytes,
+  packBytesOf,
+  readBlob,
+  readHeader,
+} from './pack-header.ts'
+import { damaged, listFiles, type Repository, readId, readJsonFile } from './repository.ts'
 
 /** A pack as an index file lists it. The field names are restic's. */
 export interface IndexedPack {
@@ -20,28 +21,10 @@ export interface IndexedPack {
   readonly blobs: readonly IndexedBlob[]
 }
 
-export interface IndexedBlob {
-  readonly id: string
-  readonly type: BlobType
-  readonly offset: number
-  readonly length: number
-  /** Present if the blob is compressed. */
-  readonly uncompressed_length?: number
-}
-
-/** The bytes that encryption adds to a blob. */
-const overheadBytes = 32
 const itemsMax = 1 << 24
 /** A row holds the ID in 8 words, then the type, pack, offset, length and uncompressed length. */
 const rowWords = 13
 
-const readBlob = struct<IndexedBlob>('blob', {
-  id: readId,
-  type: oneOf('data', 'tree'),
-  offset: count(0, 2 ** 32 - 1),
-  length: count(overheadBytes, plainBytesMax + overheadBytes),
-  uncompressed_length: optional(count(0, plainBytesMax)),
-})
 const readPack = struct<IndexedPack>('pack', { id: readId, blobs: list(readBlob, itemsMax) })
 
 export function readIndexFile(
@@ -59,6 +42,14 @@ export class BlobIndex {
   readonly files = new Map<string, readonly string[]>()
   /** The sizes of the packs that the store held when the index was loaded. */
   readonly storedBytes = new Map<string, number>()
+  /** The IDs of the packs that are missing, truncated or marked as damaged. */
+  readonly damagedPacks = new Set<string>()
+  /** The names of the index files that cannot be read. */
+  readonly damagedFiles: string[] = []
+  /** The readable packs that no index file listed, because of damage or an interrupted job. */
+  readonly unindexed: IndexedPack[] = []
+  /** The rows of the blobs that more than one pack holds. */
+  readonly duplicates = new Set<number>()
   rowCount = 0
   #rows = new Uint32Array(1024 * rowWords)
   /** A hash table with linear probing. A slot holds a row number plus one, or zero if it is free. */
@@ -67,27 +58,45 @@ export class BlobIndex {
   readonly #sought = new Uint32Array(9)
   readonly #soughtId = Buffer.from(this.#sought.buffer, 0, 32)
 
-  /** Blobs in missing or truncated packs are left out, so that the next backup stores them again. */
-  static async load(repository: Repository): Promise<BlobIndex> {
+  /** Skips damaged index files, and reads the header of each pack that no other file lists. */
+  static async load(lock: Lock): Promise<BlobIndex> {
+    const { repository } = lock
     const index = new BlobIndex()
     const files = await listFiles(repository.store, 'index')
     for (const { id, sizeBytes } of await listFiles(repository.store, 'data')) {
       index.storedBytes.set(id, sizeBytes)
     }
+    for (const { id } of await listFiles(repository.store, 'damaged')) {
+      if (index.storedBytes.has(id)) index.damagedPacks.add(id)
+    }
     for (const { name } of files) {
-      const packs = await readIndexFile(repository, name)
-      index.files.set(
-        name,
-        packs.map(({ id }) => id),
-      )
-      for (const { id, blobs } of packs) {
-        const sizeBytes = index.storedBytes.get(id) ?? 0
-        if (blobs.some((blob) => blob.offset + blob.length > sizeBytes)) continue
-        const pack = index.packIds.push(id) - 1
-        for (const blob of blobs) index.put(blob, pack)
+      await lock.renew()
+      const packs = await readIndexFile(repository, name).catch(ignoreDamage)
+      if (packs === undefined) index.damagedFiles.push(name)
+      else
+        index.files.set(
+          name,
+          packs.map(({ id }) => id),
+        )
+      for (const pack of packs ?? []) index.#addPack(pack)
+    }
+    const listed = new Set(index.packIds)
+    for (const [id, sizeBytes] of index.storedBytes) {
+      if (listed.has(id)) continue
+      await lock.renew()
+      const blobs = await readHeader(repository, id, sizeBytes).catch(ignoreDamage)
+      if (blobs === undefined) index.damagedPacks.add(id)
+      else {
+        index.unindexed.push({ id, blobs })
+        index.#addPack({ id, blobs })
       }
     }
     return index
+  }
+
+  /** Reports whether the blob's pack is damaged. A restore tries such a blob, but a backup must not reuse it. */
+  isDamaged(row: number): boolean {
+    return this.damagedPacks.size > 0 && this.damagedPacks.has(this.positionOf(row).packId)
   }
 
   find(type: BlobType, id: string): number | undefined {
@@ -130,6 +139,18 @@ export class BlobIndex {
     }
   }
 
+  #addPack({ id, blobs }: IndexedPack): void {
+    const sizeBytes = this.storedBytes.get(id) ?? 0
+    if (sizeBytes < packBytesOf(blobs)) this.damagedPacks.add(id)
+    const pack = this.packIds.push(id) - 1
+    for (const blob of blobs) {
+      if (blob.offset + blob.length > sizeBytes) continue
+      const row = this.find(blob.type, blob.id)
+      if (row !== undefined && this.positionOf(row).packId !== id) this.duplicates.add(row)
+      if (row === undefined || this.isDamaged(row)) this.put(blob, pack)
+    }
+  }
+
   /** Returns the slot that holds the blob, or the free slot where the blob belongs. */
   #slotOf(type: BlobType, id: string): number {
     this.#soughtId.write(id, 'hex')
@@ -155,6 +176,11 @@ export class BlobIndex {
       this.#slots[this.#probe(rows.subarray(start, start + this.#sought.length))] = row + 1
     }
   }
+}
+
+/** Rethrows any error other than that of a damaged or missing file. */
+export function ignoreDamage(error: unknown): undefined {
+  if (!hasCode(error, 'damaged-data', 'not-found')) throw error
 }
 
 export interface BlobPosition {

@@ -1,12 +1,19 @@
 // Implements restic's locks. Backups and restores share a repository, and pruning needs it alone.
 //
-// A lock is stale if it has not been renewed for 30 minutes, or if an earlier job of this node left
-// it. A writer removes a stale lock before it proceeds, as "restic unlock" does. A holder that was
-// merely slow therefore notices the loss by checking that its file still exists.
+// A lock is stale if an earlier job of this node left it, or if it has not been renewed for 30 minutes
+// by the store's clock. A writer removes a stale lock that is in its way. A holder that was merely
+// slow therefore notices the loss by checking that its file still exists.
+//
+// A full store accepts no lock from any process, and only pruning can make room. An exclusive lock
+// then starts without its file. Until that file fits, each `confirm` checks that the store still
+// refuses it, that no other lock exists, and that no snapshot has been added.
 
+import { readFile } from 'node:fs/promises'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
-import { formatTime, minuteMs, parseTime } from '../../../core/base/time.ts'
-import { flag, shown, struct, text, withDefault } from '../../../net/wire/check.ts'
+import { formatTime, minuteMs } from '../../../core/base/time.ts'
+import { count, flag, shown, struct, text, withDefault } from '../../../net/wire/check.ts'
+import type { StoredFile } from '../contracts.ts'
+import { idOf } from './keys.ts'
 import {
   listFiles,
   type Repository,
@@ -21,37 +28,43 @@ type Mode = 'read' | 'append' | 'exclusive'
 const renewMs = 5 * minuteMs
 const staleMs = 30 * minuteMs
 
-const readLock = struct<{ time: string; exclusive: boolean; hostname: string; username: string }>(
-  'lock',
-  {
-    time: text(64),
-    exclusive: withDefault(flag, false),
-    hostname: withDefault(shown(256), ''),
-    username: withDefault(text(256), ''),
-  },
-)
+interface Holder {
+  readonly exclusive: boolean
+  readonly hostname: string
+  readonly username: string
+  readonly pid: number
+}
+
+const readHolder = struct<Holder>('lock', {
+  exclusive: withDefault(flag, false),
+  hostname: withDefault(shown(256), ''),
+  username: withDefault(text(256), ''),
+  pid: withDefault(count(), 0),
+})
 
 export class Lock {
   readonly repository: Repository
   readonly #mode: Mode
   #name: string | undefined
   #writtenAtMs = 0
+  /** The snapshots that existed when an exclusive lock started without its file. */
+  #snapshots: ReadonlySet<string> | undefined
 
   constructor(repository: Repository, mode: Mode) {
     this.repository = repository
     this.#mode = mode
   }
 
+  get isWritten(): boolean {
+    return this.#name !== undefined
+  }
+
   /** Throws `conflict`. Call `close` in any case. */
   async acquire(): Promise<void> {
+    // An exclusive lock that cannot be removed would block restic, so this tests the permission.
+    if (this.#mode === 'exclusive') await this.repository.store.remove('locks/probe')
     await this.#checkOthers()
-    try {
-      await this.#write()
-    } catch (error) {
-      if (this.#mode !== 'read' || !hasCode(error, 'disk-full', 'permission-denied')) throw error
-    }
-    // Of two processes that lock at the same time, at least one now sees the other's file.
-    await this.#checkOthers()
+    await this.#take()
   }
 
   /** Renews the lock if that is due. Call this regularly. Throws `conflict`. */
@@ -60,22 +73,43 @@ export class Lock {
     if (old === undefined || this.repository.clock.steadyMs() - this.#writtenAtMs < renewMs) return
     await this.#write()
     await this.#checkExists(old)
-    await removeIfAllowed(this.repository.store, old)
+    await this.#release(old).catch(ignoreRefusal)
   }
 
   /** Call this before a step that is safe only under the lock. Throws `conflict`. */
   async confirm(): Promise<void> {
     await this.renew()
     if (this.#name !== undefined) await this.#checkExists(this.#name)
+    else if (this.#mode === 'exclusive') await this.#take()
   }
 
   async close(): Promise<void> {
     // A lock that cannot be removed becomes stale, so the failure must not hide the job's result.
-    if (this.#name !== undefined) await this.repository.store.remove(this.#name).catch(() => {})
+    if (this.#name !== undefined) await this.#release(this.#name).catch(() => {})
   }
 
   get #username(): string {
     return `skep-${this.repository.nodeId}`
+  }
+
+  async #take(): Promise<void> {
+    await this.#write().catch((error: unknown) => {
+      if (this.#mode === 'read') ignoreRefusal(error)
+      else if (this.#mode === 'append' || !hasCode(error, 'disk-full')) throw error
+    })
+    // Of two processes that lock at the same time, at least one now sees the other's file.
+    await this.#checkOthers()
+    if (this.#mode !== 'exclusive' || (this.isWritten && this.#snapshots === undefined)) return
+    const ids = (await listFiles(this.repository.store, 'snapshots')).map(({ id }) => id)
+    this.#snapshots ??= new Set(ids)
+    if (ids.every((id) => this.#snapshots?.has(id))) return
+    throw new CodedError('conflict', 'another process has just added a backup; try again')
+  }
+
+  /** Empties a lock that the store forbids deleting, because restic and Skep ignore empty locks. */
+  async #release(name: string): Promise<void> {
+    const { store } = this.repository
+    if (!(await removeIfAllowed(store, name))) await store.write(name, new Uint8Array(0))
   }
 
   async #write(): Promise<void> {
@@ -92,33 +126,57 @@ export class Lock {
   }
 
   async #checkExists(name: string): Promise<void> {
-    if ((await this.repository.store.list('locks')).some((file) => file.name === name)) return
+    const files = await this.repository.store.list('locks')
+    if (files.some((file) => file.name === name && file.sizeBytes > 0)) return
     throw new CodedError('conflict', "another process removed this job's lock; try again")
   }
 
   async #checkOthers(): Promise<void> {
-    const { store, clock } = this.repository
-    const nowMs = clock.nowMs()
-    for (const { name, sizeBytes } of await listFiles(store, 'locks')) {
-      // Restic also ignores empty files, which some stores leave after a failed upload.
-      if (name === this.#name || sizeBytes === 0) continue
-      const lock = await readJsonFile(this.repository, name, readLock).catch((error: unknown) => {
-        if (hasCode(error, 'damaged-data')) throw lockedBy(`the damaged file ${name}`)
-        if (!hasCode(error, 'not-found')) throw error
-      })
-      // The holder may have renewed its lock under a name that is not in this listing.
-      if (lock === undefined) {
-        if ((await store.list('locks')).some((file) => file.name === name)) continue
-        return this.#checkOthers()
+    const { store } = this.repository
+    for (const file of await listFiles(store, 'locks')) {
+      const { name } = file
+      if (name === this.#name || file.sizeBytes === 0) continue
+      let holder: Holder | undefined
+      try {
+        holder = await readJsonFile(this.repository, name, readHolder)
+      } catch (error) {
+        if (!hasCode(error, 'not-found', 'damaged-data')) throw error
+        // The holder may have renewed its lock under a name that is not in this listing.
+        const isListed = (await store.list('locks')).some((each) => each.name === name)
+        if (!isListed) return this.#checkOthers()
+        if (error.code === 'not-found') continue
       }
-      if (lock.username === this.#username || nowMs - (parseTime(lock.time) ?? 0) > staleMs) {
-        // An exclusive lock that cannot be removed would block restic permanently.
-        if (this.#mode === 'exclusive') await store.remove(name)
-        if (this.#mode === 'append') await removeIfAllowed(store, name)
-      } else if (lock.exclusive || this.#mode === 'exclusive') {
-        throw lockedBy(`a process on ${lock.hostname}`)
+      if (holder?.username !== this.#username) {
+        if (holder?.exclusive === false && this.#mode !== 'exclusive') continue
+        if (!(await this.#isStale(file, holder))) {
+          throw lockedBy(holder ? `a process on ${holder.hostname}` : `the damaged file ${name}`)
+        }
       }
+      if (this.#mode === 'exclusive') await store.remove(name)
+      if (this.#mode === 'append') await this.#release(name).catch(ignoreRefusal)
     }
+  }
+
+  async #isStale({ modifiedMs }: StoredFile, holder: Holder | undefined): Promise<boolean> {
+    // A local directory has this machine's clock, which may have been stepped while restic runs.
+    if (holder?.hostname === this.repository.hostname) {
+      const program = await readFile(`/proc/${holder.pid}/comm`, 'utf8').catch(() => '')
+      if (program.startsWith('restic')) return false
+    }
+    const storeMs = await this.#readStoreClock()
+    // A reader removes nothing and checks every hash, so a wrong clock can only fail its own job.
+    const nowMs = storeMs ?? (this.#mode === 'read' ? this.repository.clock.nowMs() : undefined)
+    return nowMs !== undefined && modifiedMs !== undefined && nowMs - modifiedMs > staleMs
+  }
+
+  /** Returns the modification time of a new, empty lock, which usually fits even on a full disk. */
+  async #readStoreClock(): Promise<number | undefined> {
+    const { store, clock } = this.repository
+    const name = `locks/${idOf(clock.randomBytes(32))}`
+    await store.write(name, new Uint8Array(0)).catch(ignoreRefusal)
+    const probe = (await store.list('locks')).find((file) => file.name === name)
+    if (probe !== undefined) await removeIfAllowed(store, name)
+    return probe?.modifiedMs
   }
 }
 
@@ -134,6 +192,10 @@ export async function withLock<T>(
   } finally {
     await lock.close()
   }
+}
+
+function ignoreRefusal(error: unknown): void {
+  if (!hasCode(error, 'disk-full', 'permission-denied')) throw error
 }
 
 function lockedBy(holder: string): CodedError {

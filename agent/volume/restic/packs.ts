@@ -1,16 +1,12 @@
 // Writes blobs into packs, and reads them back. A pack holds either data or trees.
-//
-//   +------+-----+------+------------------+------------------+
-//   | blob | ... | blob | encrypted header | header length, 4 |
-//   +------+-----+------+------------------+------------------+
-//
-// The header has one entry for each blob: type, length, uncompressed length (if compressed) and ID.
 
 import { defined } from '../../../core/base/defined.ts'
+import { reasonOf } from '../../../core/base/error.ts'
 import { noteBuffer } from '../../../net/native/gc-pressure.ts'
-import { BlobIndex, type BlobType, type IndexedBlob, type IndexedPack } from './blob-index.ts'
+import { BlobIndex, type IndexedPack, ignoreDamage } from './blob-index.ts'
 import { decrypt, encrypt, idOf } from './keys.ts'
 import type { Lock } from './lock.ts'
+import { type BlobType, encodeHeader, type IndexedBlob } from './pack-header.ts'
 import { compress, damaged, decompress, fileName, parsing, writeJsonFile } from './repository.ts'
 
 /** A pack is built in memory, and is written when it reaches either limit. */
@@ -18,7 +14,7 @@ const packBytes = 8 * 1024 * 1024
 const packBlobs = 10_000
 /**
  * An index file is written when it reaches either limit. The limits keep the file below restic's
- * 8 MiB, and let a backup that was interrupted reuse most of its packs.
+ * 8 MiB, and leave few pack headers to read after an interruption.
  */
 const indexBlobs = 20_000
 const indexPacks = 16
@@ -57,14 +53,15 @@ export class Packs {
   }
 
   static async open(lock: Lock): Promise<Packs> {
-    return new Packs(lock, await BlobIndex.load(lock.repository))
+    return new Packs(lock, await BlobIndex.load(lock))
   }
 
-  /** Adds a blob unless the repository has it, and returns its row. `flush` makes it durable. */
+  /** Adds a blob unless the repository has it intact, and returns its row. `flush` makes it durable. */
   async add(type: BlobType, plain: Uint8Array): Promise<number> {
     await this.lock.renew()
     const id = idOf(plain)
-    return this.index.find(type, id) ?? this.append(type, id, plain)
+    const row = this.index.find(type, id)
+    return row === undefined || this.index.isDamaged(row) ? this.append(type, id, plain) : row
   }
 
   /** Adds a blob even if another pack has it. */
@@ -102,7 +99,7 @@ export class Packs {
     if (this.#unlisted.length > 0) await this.#writeIndex()
   }
 
-  /** Yields the contents of the blobs in the given order. Throws `damaged-data`. */
+  /** Yields the contents of the blobs in the given order. Marks a damaged pack, and throws `damaged-data`. */
   async *read(rows: readonly number[]): AsyncGenerator<Buffer, void> {
     for (let next = 0; next < rows.length; ) {
       const first = next
@@ -113,18 +110,49 @@ export class Packs {
       const sealed = await this.#fetch(batch)
       for (const row of batch) {
         await this.lock.renew()
-        yield this.#decode(row, sealed.get(row) ?? Buffer.alloc(0))
+        const plain = await this.#decode(row, sealed.get(row)).catch(async (error: unknown) => {
+          await this.#markDamaged(this.index.positionOf(row).packId)
+          throw error
+        })
+        yield plain
       }
     }
   }
 
+  /** Reads the blobs, marks every damaged pack among them, and reports whether all are intact. */
+  async check(rows: readonly number[]): Promise<boolean> {
+    let isIntact = true
+    for (const group of Map.groupBy(rows, (row) => this.index.positionOf(row).packId).values()) {
+      try {
+        for await (const _ of this.read(group));
+      } catch (error) {
+        ignoreDamage(error)
+        isIntact = false
+      }
+    }
+    return isIntact
+  }
+
+  async #markDamaged(packId: string): Promise<void> {
+    if (this.index.damagedPacks.has(packId)) return
+    this.index.damagedPacks.add(packId)
+    const { store, warn } = this.lock.repository
+    await store.write(fileName('damaged', packId), new Uint8Array(0)).catch((error: unknown) => {
+      warn?.(
+        `New backups may reuse a damaged pack, because it cannot be marked: ${reasonOf(error)}.`,
+      )
+    })
+  }
+
   async #fetch(rows: readonly number[]): Promise<ReadonlyMap<number, Uint8Array>> {
+    const { store } = this.lock.repository
     const sealed = new Map<number, Uint8Array>()
     const ranges = this.#rangesOf(rows).values()
     const readRanges = async (): Promise<void> => {
       for (const { packId, offset, end, rows } of ranges) {
         const range = { offset, sizeBytes: end - offset }
-        const bytes = await this.lock.repository.store.read(fileName('data', packId), range)
+        const bytes = await store.read(fileName('data', packId), range).catch(ignoreDamage)
+        if (bytes === undefined) continue
         for (const row of rows) {
           const blob = this.index.positionOf(row)
           const start = blob.offset - offset
@@ -154,9 +182,10 @@ export class Packs {
     return ranges
   }
 
-  #decode(row: number, sealed: Uint8Array): Buffer {
+  async #decode(row: number, sealed: Uint8Array | undefined): Promise<Buffer> {
     const { packId, plainBytes, isCompressed } = this.index.positionOf(row)
     const subject = `a blob in pack ${packId}`
+    if (sealed === undefined) throw damaged(`${subject} cannot be read`)
     const opened = decrypt(this.lock.repository.key, sealed)
     const plain =
       opened && isCompressed ? parsing(subject, () => decompress(opened, plainBytes)) : opened
@@ -173,8 +202,7 @@ export class Packs {
 
   async #write(type: BlobType, { number, blobs, parts }: OpenPack): Promise<void> {
     const { store, key } = this.lock.repository
-    const header = encrypt(key, Buffer.concat(blobs.flatMap(headerEntryOf)))
-    const bytes = Buffer.concat([...parts, header, uint32(header.length)])
+    const bytes = Buffer.concat([...parts, encodeHeader(key, blobs)])
     const id = idOf(bytes)
     this.#open.delete(type)
     await store.write(fileName('data', id), bytes)
@@ -191,16 +219,4 @@ export class Packs {
     this.index.files.set(fileName('index', id), packIds)
     this.#unlisted = []
   }
-}
-
-function headerEntryOf({ id, type, length, uncompressed_length }: IndexedBlob): Buffer[] {
-  const lengths = uncompressed_length === undefined ? [length] : [length, uncompressed_length]
-  const code = (type === 'tree' ? 1 : 0) + (uncompressed_length === undefined ? 0 : 2)
-  return [Buffer.of(code), ...lengths.map(uint32), Buffer.from(id, 'hex')]
-}
-
-function uint32(value: number): Buffer {
-  const bytes = Buffer.allocUnsafe(4)
-  bytes.writeUInt32LE(value)
-  return bytes
 }

@@ -35,6 +35,8 @@ export interface PassOptions {
 }
 
 const holeTag = 'hole'
+/** Restic restores the holes of a file only if the file has a blob of exactly this many zeros. */
+const resticHoleBytes = 512 * 1024
 const none: readonly never[] = []
 
 export async function runPass(options: PassOptions): Promise<KnownItems> {
@@ -44,6 +46,7 @@ export async function runPass(options: PassOptions): Promise<KnownItems> {
   const isUnchanged: Parameters<typeof scanTree>[1] = (path, stats) => {
     const old = known.get(path)
     if (old?.stamp === undefined || old.stamp !== stampOf(stats)) return false
+    if (phase === 'first' && old.rows.some((row) => options.index.isDamaged(row))) return false
     // The identity of a hard link includes a device number, which may have changed at a reboot.
     const linkId = old.entry.linkId && `${stats.dev} ${stats.ino}`
     items.set(path, linkId === old.entry.linkId ? old : { ...old, entry: { ...old.entry, linkId } })
@@ -93,6 +96,7 @@ class FileContent {
   /** The rows of the blobs that consist of zeros, by length. */
   readonly #zeroRows: Map<number, number>
   #offset = 0
+  #hasResticHole = false
 
   constructor(pass: PassOptions, file: OpenFile, size: number, zeroRows: Map<number, number>) {
     this.#pass = pass
@@ -123,15 +127,20 @@ class FileContent {
     while (this.#offset < end) {
       const lengthMax = cutter ? chunkBytesMax : blockBytes - (this.#offset % blockBytes)
       const { bytes, tag } = this.#load(Math.min(lengthMax, end - this.#offset), cutter)
-      const row = tag === holeTag ? await this.#addZeros(bytes) : await this.#pass.add(bytes)
-      this.#push(row, tag, bytes.length)
+      if (tag === holeTag) await this.#addHole(bytes.length, end)
+      else this.#push(await this.#pass.add(bytes), tag, bytes.length)
     }
   }
 
-  async #addZeros(bytes: Uint8Array): Promise<number> {
-    const row = this.#zeroRows.get(bytes.length) ?? (await this.#pass.add(bytes.fill(0)))
-    this.#zeroRows.set(bytes.length, row)
-    return row
+  async #addHole(usualBytes: number, end: number): Promise<void> {
+    const isResticHole =
+      !this.#hasResticHole &&
+      Math.min(end, this.#file.findData(this.#offset)) >= this.#offset + resticHoleBytes
+    this.#hasResticHole ||= isResticHole
+    const length = isResticHole ? resticHoleBytes : usualBytes
+    const row = this.#zeroRows.get(length) ?? (await this.#pass.add(new Uint8Array(length)))
+    this.#zeroRows.set(length, row)
+    this.#push(row, holeTag, length)
   }
 
   /** Reads the next blob into the tagger's buffer. A hole is not read, so its bytes are arbitrary. */

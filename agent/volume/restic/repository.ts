@@ -7,6 +7,7 @@
 //   index/       The position of each blob in the packs (blob-index.ts).
 //   snapshots/   One file for each backup, which names its root tree (snapshots.ts, tree.ts).
 //   locks/       The processes that are using the repository (lock.ts).
+//   damaged/, checked/   Skep's own records of damaged packs (damage.ts).
 //
 // Packs are written before the index that lists them, and the index before the snapshot. Deletions
 // follow the opposite order. An interruption at any point therefore leaves a valid repository.
@@ -36,10 +37,11 @@ export interface Repository extends RepositoryAccess {
   readonly version: number
 }
 
-type Directory = 'keys' | 'data' | 'index' | 'snapshots' | 'locks'
+type Directory = 'keys' | 'data' | 'index' | 'snapshots' | 'locks' | 'damaged' | 'checked'
 
 /** The limit for a blob or a JSON file. The tree of a directory with 600,000 files reaches it. */
 export const plainBytesMax = 256 * 1024 * 1024
+export const repairAdvice = 'see "Repair a repository" in docs/backup-targets.md'
 /** Each attempt to open a key takes a fraction of a second. Restic has the same limit. */
 const keysMax = 20
 /** A compressed JSON file starts with this byte. */
@@ -184,6 +186,6 @@ export function parsing<T>(subject: string, parse: () => T): T {
 }
 
 export function damaged(problem: string): CodedError {
-  const message = `the repository is damaged: ${problem}; examine it with "restic check --read-data"`
+  const message = `the repository is damaged: ${problem}; ${repairAdvice}`
   return new CodedError('damaged-data', message)
 }

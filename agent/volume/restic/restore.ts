@@ -2,11 +2,14 @@
 
 import { readdirSync } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
+import { formatBytes } from '../../../core/status/wording.ts'
 import { paddingOf } from '../../containers/images/tar/tar-reader.ts'
 import { tarEnd, tarHeader } from '../../containers/images/tar/tar-writer.ts'
 import type { Progress } from '../contracts.ts'
 import { TreeWriter } from '../files/tree-writer.ts'
+import { spaceOf } from '../sync/state-files.ts'
 import { type Item, readContents } from './contents.ts'
+import { reportDamage } from './damage.ts'
 import { withLock } from './lock.ts'
 import { Packs } from './packs.ts'
 import { openRepository, type RepositoryAccess } from './repository.ts'
@@ -21,12 +24,23 @@ interface ReadOptions {
 interface Member extends Item {
   /** The path of an earlier member, if this member is a hard link to it. */
   readonly linkedPath: string | undefined
+  /** An estimate of the disk space for the member's contents. */
+  readonly diskBytes: number
 }
 
 /** Returns the next blob of the members' contents. */
 type NextBlob = () => Promise<Buffer>
 
-/** Restores a snapshot durably into an empty directory, which is incomplete after a failure. */
+/** The free space is checked again after this much, because other programs use the disk too. */
+const spaceCheckBytes = 1024 * 1024
+const blockBytes = 4096
+/** A blob that compresses by this factor is almost certainly a hole, which needs no space. */
+const holeRatio = 500
+
+/**
+ * Restores a snapshot durably into an empty directory, which is incomplete after a failure. Throws
+ * `disk-full` instead of using the disk's reserve.
+ */
 export async function restore(
   options: ReadOptions & { readonly directory: string },
 ): Promise<void> {
@@ -36,11 +50,19 @@ export async function restore(
   const writer = new TreeWriter(options.directory)
   try {
     await readSnapshot(options, async (members, nextBlob) => {
+      const totalBytes = members.reduce((sum, { diskBytes }) => sum + diskBytes, 0)
+      let allowedBytes = checkSpace(options.directory, totalBytes)
+      const claim = (sizeBytes: number): void => {
+        if (sizeBytes > allowedBytes) allowedBytes = checkSpace(options.directory, sizeBytes)
+        allowedBytes -= sizeBytes
+      }
       for (const { entry, rows, linkedPath } of members) {
+        claim(blockBytes)
         if (linkedPath === undefined) writer.create(entry)
         else writer.link(entry.path, linkedPath)
         for (let offset = 0, left = rows.length; left > 0; left--) {
           const bytes = await nextBlob()
+          claim(bytes.length)
           writer.write(entry.path, offset, bytes)
           offset += bytes.length
         }
@@ -81,6 +103,17 @@ export function dump(
   })
 }
 
+/** Throws `disk-full`, or returns how much may be written before the next check. */
+function checkSpace(directory: string, neededBytes: number): number {
+  const { freeBytes, reserveBytes } = spaceOf(directory)
+  // Some FUSE file systems report no size at all.
+  if (reserveBytes === 0) return Infinity
+  const spareBytes = freeBytes - reserveBytes
+  if (spareBytes >= neededBytes) return Math.min(spareBytes, spaceCheckBytes)
+  const text = `the restore needs another ${formatBytes(neededBytes)}, but the disk of ${directory} has ${formatBytes(freeBytes)} free and must keep ${formatBytes(reserveBytes)} free; free space on that disk, or save the backup elsewhere with --output`
+  throw new CodedError('disk-full', text)
+}
+
 async function readSnapshot(
   { access, snapshotId, onProgress }: ReadOptions,
   work: (members: readonly Member[], nextBlob: NextBlob, isFile: boolean) => Promise<void>,
@@ -100,6 +133,7 @@ async function readSnapshot(
       return bytes
     }
     await work(members, nextBlob, members.length === 1 && members[0]?.entry.type === 'file')
+    reportDamage(packs, 'This backup is intact, but other backups may be affected')
   })
 }
 
@@ -112,7 +146,13 @@ function membersOf({ index }: Packs, items: readonly Item[]): Member[] {
     const linkedPath = link && firstPaths.get(link)
     if (link && linkedPath === undefined) firstPaths.set(link, entry.path)
     const rows = linkedPath === undefined ? item.rows : []
-    const size = rows.reduce((sum, row) => sum + index.positionOf(row).plainBytes, 0)
-    return { entry: size === entry.size ? entry : { ...entry, size }, rows, linkedPath }
+    let [size, dataBytes] = [0, 0]
+    for (const row of rows) {
+      const { plainBytes, sizeBytes } = index.positionOf(row)
+      size += plainBytes
+      if (plainBytes < holeRatio * sizeBytes) dataBytes += plainBytes
+    }
+    const diskBytes = Math.ceil(dataBytes / blockBytes) * blockBytes
+    return { entry: size === entry.size ? entry : { ...entry, size }, rows, linkedPath, diskBytes }
   })
 }

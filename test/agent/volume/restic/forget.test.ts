@@ -102,15 +102,12 @@ t.test('a store that forbids deletion keeps its backups, and gets no exclusive l
   t.equal((await listSnapshots(access)).length, 3)
 })
 
-t.test('no pack is deleted while a snapshot or an index is unusable', async (t) => {
-  for (const directory of ['index', 'snapshots']) {
-    const site = await twoBackups(t)
-    const sizeBytes = await site.packBytes()
-    for (const { name } of await site.access.store.list(directory)) {
-      if (directory === 'index') fs.rmSync(`${site.repository}/${name}`)
-      else fs.truncateSync(`${site.repository}/${name}`, 50)
-    }
-    await t.rejects(forget({ access: site.access, keep }), { code: 'damaged-data' })
-    t.equal(await site.packBytes(), sizeBytes)
+t.test('no pack is deleted while a snapshot is unusable', async (t) => {
+  const site = await twoBackups(t)
+  const sizeBytes = await site.packBytes()
+  for (const { name } of await site.access.store.list('snapshots')) {
+    fs.truncateSync(`${site.repository}/${name}`, 50)
   }
+  await t.rejects(forget({ access: site.access, keep }), { code: 'damaged-data' })
+  t.equal(await site.packBytes(), sizeBytes)
 })

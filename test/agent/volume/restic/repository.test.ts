@@ -146,14 +146,38 @@ t.test('locks', async (t) => {
     await t.rejects(withLock(ours, 'append', nothing), { code: 'conflict', message: /unlock/ })
   })
 
+  await t.test("a holder's wrong clock does not make its lock stale", async (t) => {
+    const { ours, theirs } = await open(t)
+    await withLock({ ...theirs, clock: { ...theirs.clock, nowMs: () => 0 } }, 'append', () =>
+      t.rejects(withLock(ours, 'exclusive', nothing), { code: 'conflict' }),
+    )
+  })
+
+  await t.test('pruning a full store stops when another process uses the store', async (t) => {
+    const { site, ours, theirs } = await open(t)
+    const write = () => Promise.reject(new CodedError('disk-full', 'the disk is full'))
+    await withLock({ ...ours, ...site.through({ write }) }, 'exclusive', async (lock) => {
+      await lock.confirm()
+      await withLock(theirs, 'append', () => t.rejects(lock.confirm(), { code: 'conflict' }))
+      await site.backUp()
+      await t.rejects(lock.confirm(), { code: 'conflict' })
+    })
+  })
+
   await t.test('a lock lasts while it is renewed, and its holder notices a loss', async (t) => {
     const { site, ours, theirs } = await open(t)
+    const pass = async (ms: number) => {
+      site.time.aheadMs += ms
+      for (const { name, modifiedMs = 0 } of await ours.store.list('locks')) {
+        fs.utimesSync(`${site.repository}/${name}`, 1, new Date(modifiedMs - ms))
+      }
+    }
     await withLock(theirs, 'append', async (lock) => {
-      site.time.aheadMs += 20 * minuteMs
+      await pass(20 * minuteMs)
       await lock.renew()
-      site.time.aheadMs += 20 * minuteMs
+      await pass(20 * minuteMs)
       await t.rejects(withLock(ours, 'exclusive', nothing), { code: 'conflict' })
-      site.time.aheadMs += 20 * minuteMs
+      await pass(20 * minuteMs)
       await withLock(ours, 'exclusive', nothing)
       await t.rejects(lock.confirm(), { code: 'conflict', message: /removed this job's lock/ })
     })

@@ -6,8 +6,15 @@ import type { Test } from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
 import type { Store } from '../../../../agent/volume/contracts.ts'
 import { type BackupOptions, backUp } from '../../../../agent/volume/restic/backup.ts'
-import type { RepositoryAccess } from '../../../../agent/volume/restic/repository.ts'
+import { withLock } from '../../../../agent/volume/restic/lock.ts'
+import { Packs } from '../../../../agent/volume/restic/packs.ts'
+import { prune } from '../../../../agent/volume/restic/prune.ts'
+import {
+  openRepository,
+  type RepositoryAccess,
+} from '../../../../agent/volume/restic/repository.ts'
 import { restore } from '../../../../agent/volume/restic/restore.ts'
+import { readSnapshots } from '../../../../agent/volume/restic/snapshots.ts'
 import { openDirectoryStore } from '../../../../agent/volume/stores/directory-store.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
@@ -24,12 +31,14 @@ export function openSite(t: Test) {
     steadyMs: () => systemClock.steadyMs() + time.aheadMs,
   }
   const store = openDirectoryStore(root, 'repository')
+  const warnings: string[] = []
   const access: RepositoryAccess = {
     store,
     password: 'pässword',
     nodeId: 'a',
     hostname: 'n1',
     clock,
+    warn: (message) => void warnings.push(message),
   }
   const source = { access, directory, name: 'data' }
   return {
@@ -39,6 +48,7 @@ export function openSite(t: Test) {
     access,
     source,
     time,
+    warnings,
     /** Returns the access with some of the store's methods replaced. */
     through: (methods: Partial<Store>) => ({ ...access, store: { ...store, ...methods } }),
     backUp: async (options: Partial<BackupOptions> = {}) => {
@@ -52,6 +62,12 @@ export function openSite(t: Test) {
       await restore({ access: from, snapshotId, directory: restored })
       return restored
     },
+    /** Removes the given snapshots, and then the data that the others do not need. */
+    prune: async (...ids: string[]) =>
+      withLock(await openRepository(access), 'exclusive', async (lock) => {
+        for (const id of ids) await store.remove(`snapshots/${id}`)
+        await prune(await Packs.open(lock), await readSnapshots(lock.repository))
+      }),
     packBytes: async () =>
       (await store.list('data')).reduce((sum, file) => sum + file.sizeBytes, 0),
   }
