@@ -4,6 +4,7 @@ import { realpath } from 'node:fs/promises'
 import { CodedError, type ErrorCode, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { libc } from '../../net/native/ffi.ts'
+import { observeDirectory } from './observe-directory.ts'
 import { listBelow, readBelow, removeBelow, writeBelow } from './path-files.ts'
 
 /**
@@ -15,6 +16,7 @@ const operations = {
   readBelow,
   removeBelow,
   writeBelow,
+  observeDirectory,
   realpath: (path: string): Promise<string> => realpath(path),
 }
 
