@@ -79,7 +79,7 @@ export async function listBelow(root: string, path: string): Promise<DirectoryEn
 
 async function checkRoot(root: string): Promise<void> {
   if ((await stat(root).catch(() => undefined))?.isDirectory()) return
-  const text = `the directory ${root} does not exist: mount its disk, or create the directory`
+  const text = `the directory ${root} does not exist`
   throw new CodedError('failed-precondition', text)
 }
 

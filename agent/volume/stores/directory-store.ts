@@ -36,6 +36,10 @@ export function openDirectoryStore(root: string, repository: string): Store {
     const path = pathBelow(root, repository, name)
     return await work(path).catch((cause: unknown) => {
       if (hasCode(cause, 'timeout')) timeout = cause
+      if (hasCode(cause, 'failed-precondition')) {
+        const text = `the backup directory ${root} does not exist: mount its disk, or create the directory`
+        throw new CodedError('failed-precondition', text)
+      }
       if (cause instanceof CodedError) throw cause
       const isDamaged = verb === 'read' && damageCodes.includes(codeOf(cause))
       const code = isDamaged ? 'damaged-data' : (errorCodes[codeOf(cause)] ?? 'unavailable')
