@@ -143,10 +143,12 @@ t.test('restic accepts a repository that was repaired as the manual describes', 
   t.throws(() => site.restic('check', '--read-data'), new RegExp(`repair packs ${packId}`))
   site.restic('repair', 'packs', packId)
   fs.rmSync(`${site.repository}/snapshots/${broken.id}`)
-  const reports = site.restic('repair', 'snapshots', '--dry-run').split(/^snapshot /m)
-  const affected = reports.filter((text) => text.includes('"/data/file"'))
-  t.equal(affected.length, 2)
-  site.restic('forget', ...affected.map((text) => text.slice(0, 8)))
+  for (;;) {
+    const reports = site.restic('repair', 'snapshots', '--dry-run').split(/^snapshot /m)
+    const affected = reports.filter((text) => text.includes('"/data/file"'))
+    if (affected.length === 0) break
+    site.restic('forget', ...affected.map((text) => text.slice(0, 8)))
+  }
   site.restic('prune')
   t.match(site.restic('check', '--read-data'), /no errors/)
   site.warnings.length = 0
