@@ -5,6 +5,7 @@ import { lstat, mkdir, open, readdir, rename, stat, unlink, writeFile } from 'no
 import { dirname } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
+import { noteBuffer } from '../../net/native/gc-pressure.ts'
 
 export interface DirectoryEntry {
   readonly name: string
@@ -26,6 +27,7 @@ export async function readBelow(
     if (sizeBytes > bytesMax) {
       throw new CodedError('too-large', `${path} is larger than the limit of ${bytesMax} bytes`)
     }
+    noteBuffer(3 * sizeBytes)
     const bytes = new Uint8Array(sizeBytes)
     for (let filled = 0; filled < sizeBytes; ) {
       const { bytesRead } = await file.read(bytes, filled, sizeBytes - filled, offset + filled)
@@ -42,9 +44,11 @@ export async function readBelow(
 export async function writeBelow(
   root: string,
   path: string,
-  { bytes, temporary }: { readonly bytes: Uint8Array; readonly temporary: string },
+  bytes: Uint8Array,
+  temporary: string,
 ): Promise<void> {
   await checkRoot(root)
+  noteBuffer(3 * bytes.length)
   const directory = dirname(path)
   const created = await mkdir(directory, { recursive: true, mode: 0o700 })
   try {

@@ -68,8 +68,8 @@ export function openDirectoryStore(root: string, repository: string): Store {
       }),
     write: (name, bytes) =>
       run('write', name, (path) => {
-        const file = { bytes, temporary: temporaryNameOf(path) }
-        return accessPath('writeBelow', [root, path, file], deadlineFor(bytes.length))
+        const temporary = temporaryNameOf(path)
+        return accessPath('writeBelow', [root, path, bytes, temporary], deadlineFor(bytes.length))
       }),
     list: async (name) => withoutTemporaryFiles(await list(name, []), remove),
     remove,
