@@ -15,11 +15,8 @@ const [agent, host] = [cluster.agent(0), cluster.lab.host(0)]
 for (const name of ['hung', 'good']) {
   const path = `${cluster.lab.directory}/${name}`
   mkdirSync(path)
-  const text = `RESTIC_REPOSITORY=${path}\nRESTIC_PASSWORD=pw\nSKEP_NODE=n1\nAWS_PROFILE=x`
-  t.match(await agent.cliWith(text, 'secret', 'create', name, '-'), {
-    code: 0,
-    stderr: /AWS_PROFILE/,
-  })
+  const text = `RESTIC_REPOSITORY=${path}\nRESTIC_PASSWORD=pw\nSKEP_NODE=n1\n`
+  await agent.cliWith(text, 'secret', 'create', name, '-')
 }
 for (const [at, node] of ['n1', 'n2'].entries()) {
   await agent.mustCli(
@@ -44,6 +41,12 @@ function awaitBlockedChild(): Promise<string> {
     readFileSync(list, 'utf8').match(/\d+/g)?.find(isBlocked),
   )
 }
+
+t.test('creating a target with an ignored variable prints a warning', async (t) => {
+  const text = 'RESTIC_REPOSITORY=/b\nRESTIC_PASSWORD=pw\nAWS_PROFILE=x'
+  const result = await agent.cliWith(text, 'secret', 'create', 'other', '-')
+  t.match(result, { code: 0, stderr: /AWS_PROFILE/ })
+})
 
 const commands = [
   ['volume', 'backup', '--target', 'hung', 'on-n1'],
