@@ -5,7 +5,7 @@ import type { Node } from '../object/node.ts'
 import { isEnded } from '../object/task.ts'
 import { type DataIdentity, groupIdentity } from '../object/volume/data-identity.ts'
 import type { DataReport, SetAsideData } from '../object/volume/data-report.ts'
-import { missingVolumeError } from '../object/volume/volume.ts'
+import { claimsOf, missingVolumeError } from '../object/volume/volume.ts'
 import type { VolumeGroup } from '../object/volume/volume-group.ts'
 import type { View } from './view.ts'
 import { groupOn, isNodeLost } from './volume-groups.ts'
@@ -60,10 +60,17 @@ export function newerHolder(
 /** Reports whether the node is lost, or has reported that it lacks the data. */
 export function isVolumeLost(view: View, nodeId: NodeId, name: string): boolean {
   const { found = [] } = view.get('node', nodeId)?.description?.paths ?? {}
+  // The report on a path may be older than the task that has created the directory.
+  const isUsed = view
+    .tasksOfNode(nodeId)
+    .some(
+      (task) =>
+        task.status.state === 'running' && claimsOf(task).some((each) => each.name === name),
+    )
   return (
     isNodeLost(view, nodeId) ||
     dataOn(view, nodeId, name)?.loss !== undefined ||
-    found.some(({ path, kind }) => path === name && kind === 'missing') ||
+    (!isUsed && found.some(({ path, kind }) => path === name && kind === 'missing')) ||
     view
       .tasksOfNode(nodeId)
       .some(({ status }) => !isEnded(status.state) && status.error === missingVolumeError(name))

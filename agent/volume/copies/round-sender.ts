@@ -182,8 +182,9 @@ export class RoundSender {
       }
     }
     const result = await access.open(order.names, send, signal).catch((error: unknown) => {
-      // The destination has set its copy aside, and accepts the next round.
-      if (hasCode(error, 'failed-precondition')) return access.open(order.names, send, signal)
+      // The destination has set its copy aside, and a move is abandoned if its last round fails.
+      if (kind === 'last' && hasCode(error, 'failed-precondition'))
+        return access.open(order.names, send, signal)
       throw error
     })
     // The copy counts only after its node has recorded that it is complete.

@@ -23,8 +23,8 @@ export function volumeWarnings(view: View, spec: ServiceSpec): readonly string[]
   const { name, labels, task, update } = spec
   const owner = { spec: task, serviceLabels: labels }
   const warnings = [...sharedNodeWarnings(view, spec), ...anonymousDataWarnings(view, spec)]
-  const copies = Number(view.named('service', name)?.spec.labels[copiesLabel])
-  if (copies > 1 && !labels[copiesLabel] && labels[namespaceLabel]) {
+  const hasCopies = view.all('volume-group').some(({ wanted }) => wanted?.serviceName === name)
+  if (hasCopies && !labels[copiesLabel] && labels[namespaceLabel]) {
     warnings.push(
       `Service ${name} no longer has the label ${copiesLabel}, but its volumes keep their copies. To delete the copies, set the label to 1.`,
     )

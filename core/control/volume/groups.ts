@@ -6,7 +6,7 @@ import { equal } from '../../base/equal.ts'
 import { makeId, type NodeId, type VolumeGroupId } from '../../base/id.ts'
 import type { Random } from '../../base/random.ts'
 import { hourMs, minuteMs } from '../../base/time.ts'
-import { groupIdentity } from '../../object/volume/data-identity.ts'
+import { caughtUp, groupIdentity } from '../../object/volume/data-identity.ts'
 import { wantsGroup } from '../../object/volume/storage-labels.ts'
 import { isDirectoryName } from '../../object/volume/volume.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
@@ -73,7 +73,10 @@ function controlGroup(
   )
   const { wanted: _before, ...rest } = stored
   const identities = stored.names.flatMap((name) => {
-    const identity = dataOn(draft, stored.primaryId, name)?.identity ?? groupIdentity(stored, name)
+    const identity = caughtUp(
+      dataOn(draft, stored.primaryId, name)?.identity,
+      groupIdentity(stored, name),
+    )
     return identity === undefined ? [] : { name, identity }
   })
   let group: VolumeGroup = {

@@ -32,6 +32,14 @@ export function groupIdentity(
   return group?.identities?.find((each) => each.name === name)?.identity
 }
 
+/** Returns a primary's own identity, unless the managers know a later epoch of the same data. */
+export function caughtUp(
+  own: DataIdentity | undefined,
+  known: DataIdentity | undefined,
+): DataIdentity | undefined {
+  return own === undefined || (known?.id === own.id && known.epoch > own.epoch) ? known : own
+}
+
 /** Returns the identity with which the node writes to data that it has received or already owns. */
 export function writtenBy(identity: DataIdentity, nodeId: NodeId): DataIdentity {
   return identity.nodeId === nodeId ? identity : { ...identity, nodeId, epoch: identity.epoch + 1 }

@@ -6,7 +6,7 @@
 
 import { defined } from '../../base/defined.ts'
 import type { NodeId } from '../../base/id.ts'
-import { type DataIdentity, groupIdentity, writtenBy } from './data-identity.ts'
+import { caughtUp, type DataIdentity, groupIdentity, writtenBy } from './data-identity.ts'
 import type { DataLoss, DataReport } from './data-report.ts'
 import type { GroupOrder } from './storage-order.ts'
 
@@ -156,10 +156,7 @@ export function identityToWrite(
   randomId: string,
 ): DataIdentity {
   const known = order?.type === 'primary' ? groupIdentity(order, name) : undefined
-  if (identity !== undefined) {
-    const isBehind = known?.id === identity.id && known.epoch > identity.epoch
-    return writtenBy(isBehind ? known : identity, ownId)
-  }
+  if (identity !== undefined) return writtenBy(caughtUp(identity, known) ?? identity, ownId)
   if (isNew === true || order === undefined) return { id: randomId, epoch: 1, nodeId: ownId }
   return writtenBy(known ?? { id: order.id, epoch: order.epoch, nodeId: ownId }, ownId)
 }

@@ -24,8 +24,8 @@ async function replaceAgent(place: number, command: readonly string[]): Promise<
 
 async function moveTo(place: number): Promise<void> {
   await cluster.must(n1, 'volume', 'mv', '--detach', path, lab.host(place).name)
-  await site.until('the move', async () =>
-    (await site.inVolume(place, path, 'tail -n 1 log')).endsWith(lab.host(place).name),
+  await site.until('a round from the new primary', async () =>
+    (await site.inVolume(n1 + n2 - place, path, 'tail -n 1 log')).endsWith(lab.host(place).name),
   )
   await site.awaitStatus(/no problems/)
 }
