@@ -5,6 +5,7 @@
 import { type JsonRecord, record } from '../../core/base/loose-json.ts'
 import { nodeName } from '../../core/object/node.ts'
 import type { ServiceSpec } from '../../core/object/service.ts'
+import { keepsImageVolumes } from '../../core/object/volume/replica-volumes.ts'
 import { matchesNode, parseConstraints } from '../../core/spec/constraint.ts'
 import {
   adviseUnkept,
@@ -17,9 +18,11 @@ import type { View } from '../../core/store/view.ts'
 /** `image` is the engine's description of the service's image. */
 export function imageVolumeWarnings(
   view: View,
-  { name, task }: ServiceSpec,
+  spec: ServiceSpec,
   image: JsonRecord,
 ): readonly string[] {
+  if (keepsImageVolumes(spec)) return []
+  const { name, task } = spec
   const paths = Object.keys(record(record(image['Config'])['Volumes']))
   const unkept = findUnkeptVolumes(task.container, paths)
   if (unkept.length === 0) return []

@@ -1,6 +1,8 @@
 // Finds out where a container stores data outside named volumes, for the status of its task.
 
 import { lstatSync, readlinkSync } from 'node:fs'
+import { text } from '../../core/base/loose-json.ts'
+import { isReplicaMount } from '../../core/object/volume/replica-volumes.ts'
 import {
   type AnonymousVolume,
   cleanPath,
@@ -20,12 +22,15 @@ const sharedTypes =
 /** The kernel's limit on the symbolic links in one path. */
 const linksMax = 40
 
-/** Returns a container's storage, or undefined if it has neither local binds nor anonymous volumes. */
+/** Returns a container's storage, or undefined if there is nothing to report. */
 export function describeStorage(
   mounts: {
     /** The sources of the writable bind mounts. */
     readonly binds: readonly string[]
     readonly anonymous: readonly AnonymousVolume[]
+    /** The container's labels and all its volumes, among which the replica volumes are found. */
+    readonly labels?: Readonly<Record<string, unknown>>
+    readonly volumes?: readonly { readonly name: string; readonly target: string }[]
   },
   readFileSystems: () => readonly FileSystem[] = () => mountEntries('self'),
 ): TaskStorage | undefined {
@@ -44,6 +49,13 @@ export function describeStorage(
     .filter(({ target }) => fits(target))
     .sort((a, b) => (a.target < b.target ? -1 : 1))
     .slice(0, storagePathsMax)
+  const serviceName = text(mounts.labels?.['com.docker.swarm.service.name'])
+  const replicaPaths = (mounts.volumes ?? [])
+    .filter(({ name, target }) => isReplicaMount(serviceName, { source: name, target }))
+    .map(({ target }) => cleanPath(target))
+    .sort()
+    .slice(0, storagePathsMax)
+  if (replicaPaths.length > 0) return { localBinds, anonymous, replicaPaths }
   return localBinds.length + anonymous.length === 0 ? undefined : { localBinds, anonymous }
 }
 

@@ -2,7 +2,7 @@
 // Docker would mount an anonymous volume there, which hides that part of the named volume and is
 // deleted with the task.
 //
-// A VOLUME path below a bind mount keeps its anonymous volume, and the managers report it
+// Under Swarm's rules, a VOLUME path below a bind mount keeps its anonymous volume, which is reported
 // (core/spec/image-volumes.ts). Projects use such a volume on purpose to hide a part of a source
 // directory, and Docker cannot mount a subdirectory of a bind mount without following links that a
 // container has created.

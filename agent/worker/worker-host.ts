@@ -476,7 +476,7 @@ export class WorkerHost {
         await this.#stop(task, signal)
         return { type: 'stopped' }
       case 'remove':
-        await executor.remove(task.id, signal)
+        await executor.remove(task.id, signal, task)
         return { type: 'removed' }
       default:
         return operation satisfies never

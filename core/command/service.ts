@@ -12,6 +12,7 @@ import { formatTime } from '../base/time.ts'
 import { findCycle } from '../control/dependencies.ts'
 import { withImageRollback, withoutStaleCheck } from '../control/image-rollback.ts'
 import { newJob } from '../control/jobs.ts'
+import { withLeftVolumes } from '../control/replica-volumes.ts'
 import { isHealthy, putSpec } from '../control/spec-change.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
 import { imageScheduleLabel } from '../object/image-policy.ts'
@@ -19,19 +20,24 @@ import { namespaceLabel } from '../object/name-scope.ts'
 import { nextRunDateMs, scheduleLabel } from '../object/schedule.ts'
 import type { JobStatus, Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
+import { replicaPaths, withImpliedMounts } from '../object/volume/replica-volumes.ts'
 import { backupScheduleLabel, backupVerifyLabel } from '../object/volume/storage-labels.ts'
 import { staysWithData } from '../object/volume/volume.ts'
 import { openingWarnings, portsOf } from '../spec/bound-ports.ts'
 import { isNodeKey } from '../spec/constraint.ts'
 import { imagePolicyObstacle } from '../spec/image-policy.ts'
 import { labelRowAt } from '../spec/label-table.ts'
-import { misplacedLabelWarnings } from '../spec/own-labels.ts'
+import { liftLabels, writtenLabels } from '../spec/lifted-labels.ts'
+import { misplacedLabelWarnings, serviceLabelFault } from '../spec/own-labels.ts'
 import { validateReferences } from '../spec/references.ts'
 import { makeServiceName } from '../spec/service-name.ts'
 import { checkSupported } from '../spec/supported.ts'
 import { validateService, validateServiceChange } from '../spec/validate-service.ts'
 import type { Draft } from '../store/draft.ts'
 import { requireCapability } from '../store/level.ts'
+import { formatGrants, missingGrants } from './access/grants.ts'
+import { serviceNeeds } from './access/needs.ts'
+import { delegatedStacks, grantsOfStack } from './access/stack.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { checkHosts, hostWarnings } from './domains/hosts.ts'
@@ -43,7 +49,8 @@ export function createService(
   command: Extract<Command, { type: 'service.create' }>,
   context: CommandContext,
 ): CommandAnswer {
-  const spec = withShmSize(named(draft, command.spec, context))
+  const asked = withLeftVolumes(draft, withShmSize(named(draft, command.spec, context)))
+  const { spec, warnings } = withLiftedLabels(draft, asked)
   validateService(spec)
   checkSupported(spec)
   checkReferences(draft, spec)
@@ -64,7 +71,7 @@ export function createService(
     ...defined({ job, registryAuth: command.registryAuth }),
     ...imageIdsOf([spec], { [spec.task.container.image]: command.imageId }),
   })
-  return { id, warnings: warningsOf(draft, spec, job) }
+  return { id, warnings: [...warnings, ...warningsOf(draft, spec, job)] }
 }
 
 /** Returns warnings about a valid spec that may not behave as the user expects. */
@@ -105,7 +112,9 @@ export function updateService(
   const service = serviceOf(draft, command.id)
   checkVersion(service, command.version)
   if (command.rollback) return rollBack(draft, service)
-  const spec = withShmSize(command.spec, service.spec)
+  const paths = replicaPaths(service.spec.name, service.spec.task)
+  const asked = withImpliedMounts(withShmSize(command.spec, service.spec), paths)
+  const { spec, warnings: ofLabels } = withLiftedLabels(draft, asked)
   validateServiceChange(service.spec, spec)
   checkSupported(spec)
   checkReferences(draft, spec)
@@ -132,8 +141,35 @@ export function updateService(
     previousSpec: service.spec,
     unattended: isFollowed ? 'stack' : undefined,
   })
-  const warnings = [...warningsOf(draft, spec), ...openingWarnings(service.spec, spec)]
+  const warnings = [...ofLabels, ...warningsOf(draft, spec), ...openingWarnings(service.spec, spec)]
   return { id: service.id, warnings }
+}
+
+/** Applies the labels for copies and backups that are on the service's container or volumes. */
+function withLiftedLabels(draft: Draft, asked: ServiceSpec): ReturnType<typeof liftLabels> {
+  const written = { ...asked, labels: writtenLabels(asked.labels) }
+  return liftLabels(written, (spec, label) => {
+    try {
+      const fault = serviceLabelFault(spec, label) ?? grantFault(draft, written, spec)
+      if (fault !== undefined) return fault
+      checkTimeZone(draft, spec)
+      checkLabelLevels(draft, spec)
+      return undefined
+    } catch (error) {
+      if (error instanceof CodedError) return error.message
+      throw error
+    }
+  })
+}
+
+/** A lifted label must not take a service beyond its grants, or its stack could not deploy it. */
+function grantFault(view: Draft, written: ServiceSpec, lifted: ServiceSpec): string | undefined {
+  const stack = written.labels[namespaceLabel] ?? ''
+  if (!delegatedStacks(view).includes(stack)) return undefined
+  const had = [...grantsOfStack(view, stack), ...serviceNeeds(written, { view, stack })]
+  const missing = missingGrants(serviceNeeds(lifted, { view, stack }), had)
+  if (missing.length === 0) return undefined
+  return `the stack lacks a grant; run "agent stack allow ${stack} ${formatGrants(missing)}", and deploy again`
 }
 
 /**

@@ -6,8 +6,12 @@
 import { CodedError } from '../base/error.ts'
 import { memoized } from '../base/maps.ts'
 import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
+import type { ServiceSpec } from '../object/service.ts'
+import { hostPathsLabel, pinLabel } from '../object/volume/volume.ts'
 import { imageFault, parseImage } from '../spec/image.ts'
+import { liftLabels } from '../spec/lifted-labels.ts'
 import { isClusterNetwork, parseNetworkSpec } from '../spec/network-json.ts'
+import { serviceLabelFault } from '../spec/own-labels.ts'
 import type { Problem } from '../spec/problem.ts'
 import { parseConfigSpec, parseSecretSpec } from '../spec/secret-json.ts'
 import { parseServiceSpec } from '../spec/service-json.ts'
@@ -97,6 +101,13 @@ export function trialService(key: string, { stack, file, data }: Stack): Json {
   })
 }
 
+/** Adds the labels that the plan for the bind mounts and the leader will add. */
+function withLaterLabels(spec: ServiceSpec, { rules }: ComposeFile): ServiceSpec {
+  const isUnplanned = rules === 'compose' && spec.labels[hostPathsLabel] === undefined
+  const labels = isUnplanned ? { [pinLabel]: 'true', ...spec.labels } : spec.labels
+  return liftLabels({ ...spec, labels }, serviceLabelFault).spec
+}
+
 function* checkService(key: string, { stack, file, data }: Stack): Findings {
   const place = ['services', key]
   const image = file.services[key]?.image ?? ''
@@ -108,7 +119,7 @@ function* checkService(key: string, { stack, file, data }: Stack): Findings {
   let problems: readonly Problem[] = []
   yield* checkObject(place, () => {
     const spec = parseServiceSpec(trialService(key, { stack, file, data }))
-    problems = [...findProblems(spec)]
+    problems = [...findProblems(withLaterLabels(spec, file))]
     checkSupported(spec)
   })
   for (const { path, message } of problems) {

@@ -44,6 +44,12 @@ function isBuildOnly(service: unknown): boolean {
   return isMapping(service) && 'build' in service && !('image' in service)
 }
 
+/** Asking for copies or backups does not show that a file was written for Swarm. */
+function hasOnlyStorageLabels(labels: unknown): boolean {
+  const names = isMapping(labels) ? Object.keys(labels) : Array.isArray(labels) ? labels : []
+  return names.length > 0 && names.every(matches(/^skep\.(backup|volume)\./))
+}
+
 function serviceKeys(...keys: readonly string[]): readonly Sign[] {
   return keys.map((key) => [`services.*.${key}`])
 }
@@ -56,7 +62,8 @@ const templateSigns = [
 
 const clusterSigns: readonly Sign[] = [
   ...serviceKeys('deploy.placement', 'deploy.mode', 'deploy.update_config'),
-  ...serviceKeys('deploy.rollback_config', 'deploy.endpoint_mode', 'deploy.labels'),
+  ...serviceKeys('deploy.rollback_config', 'deploy.endpoint_mode'),
+  ['services.*.deploy.labels', (labels) => !hasOnlyStorageLabels(labels)],
   ...serviceKeys('deploy.resources.reservations.generic_resources'),
   ['networks.*.driver', matches(/^overlay$/), 'overlay'],
   ['secrets.*.external', isOn],

@@ -2,6 +2,8 @@
 // of one of them. The rules are stored in a label of the stack's services, and rules-choice.ts
 // chooses the rules of a new stack.
 
+import { rulesLabel } from '../object/stack.ts'
+
 type Labels = Readonly<Record<string, string>>
 
 export const stackRules = ['compose', 'swarm'] as const
@@ -16,12 +18,6 @@ export const rulesTitles: Readonly<Record<StackRules, string>> = {
 
 /** The top-level key with which a Compose file states its rules. */
 export const rulesKey = 'x-skep-rules'
-
-/**
- * The service label that records the rules of a stack, as `RULES` or `RULES:REVISION`. The name does
- * not start with "skep.", because older leaders reject such labels if they do not know them.
- */
-export const rulesLabel = 'io.skep.stack.rules'
 
 /**
  * The rules of a deployed stack. The revision increases whenever the stack switches its rules, so

@@ -2,6 +2,7 @@
 
 import { defined } from '../base/defined.ts'
 import { parseMemoryBytes } from '../base/quantity.ts'
+import { replicaPrefix, slotSuffix } from '../object/volume/replica-volumes.ts'
 import { cleanPath } from '../object/volume/task-storage.ts'
 import type { ComposeFile, ComposeService, ServiceVolume } from './compose-file.ts'
 import { type DocumentPath, errorAt } from './place.ts'
@@ -11,9 +12,6 @@ interface MountContext {
   readonly stack: string
   readonly file: ComposeFile
 }
-
-/** Ends the name of an anonymous volume under Compose's rules, so that replicas do not share it. */
-export const slotSuffix = '.{{.Task.Slot}}'
 
 const mountTypes = ['volume', 'bind', 'tmpfs', 'image', 'cluster', 'npipe']
 
@@ -120,11 +118,7 @@ function composeMount(written: ServiceVolume, place: DocumentPath, around: Mount
   if (type === 'bind') return mount({ ...common, ...defined({ bind }) }, place, around)
   const volume = { ...common, ...defined({ volume: options }) }
   if (type !== 'volume' || source !== '') return mount(volume, place, around)
-  // A dot separates the parts of the target, and other characters are written as their codes.
-  const word = (text: string): string =>
-    text.replace(/[^a-z0-9_/]/gi, (each) => `-${each.charCodeAt(0).toString(16)}`)
-  const path = word(cleanPath(target)).replaceAll('/', '.')
-  const name = `${volumeName(around.stack, String(place[1]))}${path}${slotSuffix}`
+  const name = `${replicaPrefix(volumeName(around.stack, String(place[1])), target)}${slotSuffix}`
   const file = { ...around.file, volumes: { [name]: { name } } }
   return mount({ ...volume, type, source: name }, place, { ...around, file })
 }

@@ -17,8 +17,10 @@ import { handOver } from './handover.ts'
 import { followIngress } from './ingress.ts'
 import { runJob, runSchedule } from './jobs.ts'
 import { haltOnFailedDependency } from './order.ts'
+import { followHome } from './project-home.ts'
 import { reapTasks } from './reap.ts'
 import { rebalanceTasks } from './rebalance.ts'
+import { claimReplicaVolumes, followImageVolumes } from './replica-volumes.ts'
 import { scaleReplicas } from './replicated.ts'
 import { restartTasks } from './restart.ts'
 import { watchDeployment } from './stack-deployment.ts'
@@ -30,6 +32,8 @@ import { followPins } from './volume/pinned-directories.ts'
 import { endOtherWriters, followVolumes } from './volume/volumes.ts'
 
 const controllers: readonly ((pass: ControlPass, service: Service) => void)[] = [
+  followHome,
+  followImageVolumes,
   followPins,
   followVolumes,
   followFailoverLabel,
@@ -44,6 +48,7 @@ const controllers: readonly ((pass: ControlPass, service: Service) => void)[] = 
   rebalanceTasks,
   handOver,
   endOtherWriters,
+  claimReplicaVolumes,
   recordBindOrigins,
   followIngress,
   followNetworks,

@@ -24,6 +24,7 @@ import {
   type Task,
   type TaskHold,
 } from '../object/task.ts'
+import { keepsImageVolumes } from '../object/volume/replica-volumes.ts'
 import { fitsAfterPredecessor } from '../schedule/scheduler.ts'
 import { portsOf } from '../spec/bound-ports.ts'
 import { isSameHostAccess, isSamePorts, isSameTask } from '../spec/same-task.ts'
@@ -167,6 +168,7 @@ export function putTask(
     specVersion: from?.specVersion ?? service.specVersion,
     ports: service.endpoint.ports,
     networks: [],
+    ...(keepsImageVolumes(service.spec) && { keepsImageVolumes: true }),
     status: {
       state: 'pending',
       atMs: pass.draft.nowMs,

@@ -16,8 +16,8 @@ import { asId, type SecretId } from '../base/id.ts'
 import type { Mount, TaskSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 
-/** Labels that Docker and the agent set and read themselves. */
-const ownLabels = /^(com\.docker|skep)\./
+/** Labels that Docker and the agent set and read themselves, except a command with its credentials. */
+const ownLabels = /^(com\.docker|skep)\.(?!backup\.command$)/
 /** The agent's service labels, except those whose header values, URL or command may hold a credential. */
 const ownServiceLabels =
   /^(com\.docker|skep)\.(?!(host\.(request-headers|forward-auth)|backup\.command)$)/
@@ -117,6 +117,7 @@ const rules: Rules<Task> = {
   genericResources: clear,
   volumes: clear,
   directories: clear,
+  keepsImageVolumes: clear,
   status: {
     state: clear,
     atMs: clear,

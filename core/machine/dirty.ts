@@ -12,6 +12,7 @@ import type { ClusterObject } from '../object/object.ts'
 import { isRebalanced } from '../object/rebalance.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded } from '../object/task.ts'
+import { homeOf } from '../spec/project-home.ts'
 import type { Change } from '../store/change.ts'
 import { isInUse } from '../store/level.ts'
 import type { View } from '../store/view.ts'
@@ -75,6 +76,8 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
       // The tasks of a drained node are evicted if their move is abandoned.
       if (view.get('volume-group', object.id)?.move !== undefined && object.move === undefined) {
         for (const task of view.tasksOfNode(object.primaryId)) dirty.add(task.serviceId)
+        // The home of a Compose project follows a completed move.
+        for (const { id, spec } of view.all('service')) if (homeOf(spec.labels)) dirty.add(id)
       }
       return
     case 'task':

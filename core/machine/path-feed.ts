@@ -1,6 +1,6 @@
 // Tells each node which of its paths the scheduler needs to know about (core/schedule/host-paths.ts).
 // A node is asked only about the services whose constraints allow that node, so it learns nothing
-// about a service that it could not be given.
+// about a service that it could not be given. The home of a Compose project can move to any such node.
 
 import { equal } from '../base/equal.ts'
 import type { NodeId, ServiceId } from '../base/id.ts'
@@ -12,6 +12,7 @@ import { isWanted, type Task } from '../object/task.ts'
 import { hasPathTemplates } from '../schedule/host-paths.ts'
 import { isAllowedOn } from '../schedule/placement-check.ts'
 import { askedPathsOf, hasAskedPaths } from '../schedule/requirements.ts'
+import { withoutHome } from '../spec/project-home.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 
@@ -80,7 +81,10 @@ export class PathFeed {
       if (!isCurrent || !hasAskedPaths(task)) continue
       const slot = hasPathTemplates(task) ? task.slot : 0
       const waiting = isWaiting(task) ? (task.nodeId ?? 'any') : ''
-      samples.set(JSON.stringify([task.specVersion, task.serviceLabels, slot, waiting]), task)
+      samples.set(
+        JSON.stringify([task.specVersion, task.serviceLabels, slot, waiting]),
+        withoutHome(task),
+      )
     }
     const before = this.#samples.get(id) ?? new Map()
     if (samples.size === 0) this.#samples.delete(id)

@@ -19,3 +19,9 @@ export interface Stack extends Meta<StackId> {
 export function belongsTo({ name, labels }: Annotations, stack: string): boolean {
   return labels[namespaceLabel] === stack && name.startsWith(`${stack}_`)
 }
+
+/**
+ * The service label that records the rules of a stack, as `RULES` or `RULES:REVISION`. The name does
+ * not start with "skep.", because older leaders reject such labels if they do not know them.
+ */
+export const rulesLabel = 'io.skep.stack.rules'

@@ -267,6 +267,11 @@ export interface Task extends Meta<TaskId> {
    * `volumes`, because an older worker would wait for named volumes with those names.
    */
   readonly directories?: readonly TaskVolume[]
+  /**
+   * Tells the node to mount replica volumes at the image's VOLUME paths. A released leader does not
+   * set it, because it would let two tasks write to such a volume.
+   */
+  readonly keepsImageVolumes?: true
   readonly status: TaskStatus
   readonly desiredState: DesiredState
   /** The earliest time at which a waiting task (desired state `ready`) may be started. */

@@ -18,7 +18,12 @@ import { asId, type NodeId, type TaskId, type VolumeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import type { Node } from '../object/node.ts'
 import type { Mount, TaskSpec } from '../object/service.ts'
-import { isEnded, slotKey, type Task } from '../object/task.ts'
+import { compareInSlot, isEnded, slotKey, type Task } from '../object/task.ts'
+import {
+  replicaPaths,
+  replicaVolumeName,
+  unadoptedVolumes,
+} from '../object/volume/replica-volumes.ts'
 import { cleanPath } from '../object/volume/task-storage.ts'
 import {
   claimsOf,
@@ -249,8 +254,27 @@ function claim(
     putPlace(draft, { name: volume.name, nodeId: node.id, slot, isMade })
     // If no task has used the volume yet, the node is allowed to create the volume, which a user
     // might have just removed. No task's data can be lost in this case.
-    return [{ ...volume, isNew: !isMade || place.isUnclaimed === true }]
+    return [
+      {
+        ...volume,
+        isNew: !isMade || place.isUnclaimed === true || awaitsAdoption(draft, task, volume.name),
+      },
+    ]
   })
+}
+
+/** Reports whether the data of a replica volume is still in an earlier task's anonymous volume. */
+function awaitsAdoption(view: View, task: Task, name: string): boolean {
+  if (replicaPaths(task.serviceName, task.spec).length === 0) return false
+  const last = view
+    .tasksOfService(task.serviceId)
+    .filter((each) => slotKey(each) === slotKey(task) && each.status.container !== undefined)
+    .sort(compareInSlot)
+    .at(-1)
+  return (
+    last !== undefined &&
+    unadoptedVolumes(last).some(({ target }) => replicaVolumeName(last, target) === name)
+  )
 }
 
 /**

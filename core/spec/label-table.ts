@@ -194,6 +194,7 @@ const rows: Readonly<Record<string, LabelRow>> = {
 
   // Older leaders reject an unknown label that begins with "skep.", but accept these.
   'io.skep.host-paths': service({ grant: 'recorded-paths', isInternal: true }),
+  'io.skep.lifted-labels': service({ grant: 'free', isInternal: true }),
   'io.skep.stack.rules': service({ grant: 'free', isInternal: true }),
   'io.skep.stack.image-id': { places: ['container', 'service'], grant: 'free', isInternal: true },
 

@@ -15,6 +15,7 @@ import {
   labelRowAt,
   labelsWhere,
 } from './label-table.ts'
+import { liftable } from './lifted-labels.ts'
 import { invalid, type Problem } from './problem.ts'
 
 type Problems = Generator<Problem, void, undefined>
@@ -29,20 +30,27 @@ export function* checkServiceLabels(spec: ServiceSpec): Problems {
   yield* checkGuardLabels(spec)
 }
 
+/** Returns the reason why one of the service's known labels is invalid. */
+export function serviceLabelFault(spec: ServiceSpec, label: string): string | undefined {
+  const row = labelRowAt(label, 'service')
+  return row && faultOf(row, { label, value: spec.labels[label] ?? '', spec })
+}
+
 /** Validates the `skep.` labels of a secret, a config or the cluster. */
 export function checkOwnLabels(kind: 'secret' | 'config' | 'cluster', labels: Labels): Problems {
   return check(kind, labels, undefined)
 }
 
 /**
- * Returns a warning for each `skep.` label on the service's container or volumes, where it has no
- * effect. Released agents accept such labels, so they are not rejected.
+ * Returns a warning for each `skep.` label on the service's container or volumes that has no effect
+ * there. Released agents accept such labels, so they are not rejected.
  */
 export function misplacedLabelWarnings({ name, labels, task }: ServiceSpec): readonly string[] {
   const { labels: ofContainer = {}, mounts = [] } = task.container
-  const warnings = (place: string, misplaced: Labels): readonly string[] =>
+  const warnings = (place: keyof typeof liftable, misplaced: Labels): readonly string[] =>
     Object.keys(misplaced)
       .filter((label) => label.startsWith(ownPrefix) && (labels[label] ?? '') === '')
+      .filter((label) => !liftable[place].includes(label))
       .filter((label) => labelRowAt(label, 'container', 'engine') === undefined)
       .map((label) => {
         const remedy =

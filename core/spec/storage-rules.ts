@@ -60,7 +60,7 @@ export function cronFault(value: string): string | undefined {
 function dataFault({ labels, task }: ServiceSpec): string | undefined {
   return staysWithData({ spec: task, serviceLabels: labels })
     ? undefined
-    : `the service has no named volume on a local disk: mount one, or pin a bind mount with the label ${pinLabel}`
+    : `the service has no named volume on a local disk: mount one (also for a VOLUME of the image), or pin a bind mount with the label ${pinLabel}`
 }
 
 function needs(isMet: boolean, label: string): string | undefined {

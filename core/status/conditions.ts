@@ -29,6 +29,7 @@ import { findSourceConditions } from './source-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
 import { findTokenConditions } from './token-conditions.ts'
 import { findTrustConditions } from './trust-conditions.ts'
+import { findUnprotectedConditions } from './unprotected-conditions.ts'
 import { findUpgradeConditions } from './upgrade-conditions.ts'
 import { findVerdictConditions } from './verdict.ts'
 import { findGroupConditions } from './volume/group-conditions.ts'
@@ -65,6 +66,7 @@ const finders: readonly Finder[] = [
   { area: 'followed stacks', kinds: ['stack-source'], find: findSourceConditions },
   { area: 'volumes', kinds: ['volume'], find: findVolumeConditions },
   { area: 'mounts', kinds: ['volume'], find: findStorageConditions },
+  { area: 'storage labels', kinds: ['volume'], find: findUnprotectedConditions },
   {
     area: 'volume copies and backups',
     kinds: ['volume-copy', 'volume-failover', 'volume-move', 'volume-set-aside', 'volume-backup'],

@@ -458,6 +458,7 @@ const taskStorage = struct<TaskStorage>('storage', {
     struct<AnonymousVolume>('anonymous', { name: shown(nameMax), target: storagePath }),
     storagePathsMax,
   ),
+  replicaPaths: optional(list(storagePath, storagePathsMax)),
 })
 
 const imageDownload = struct<ImageDownload>('download', {

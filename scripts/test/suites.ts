@@ -55,6 +55,7 @@ export const variantTests: readonly string[] = [
   'test/e2e/cluster/upgrade.test.ts',
   'test/e2e/containers/engines.test.ts',
   'test/e2e/examples.test.ts',
+  'test/e2e/volumes/compose-data.test.ts',
   'test/e2e/volumes/move-faults.test.ts',
 ]
 

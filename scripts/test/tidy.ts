@@ -421,6 +421,7 @@ const nameRestrictions: readonly NameRestriction[] = [
       'agent/containers/runtime/volume-fill.ts',
       // A directory is moved into a volume relative to an open directory, which is then synced.
       'agent/containers/nested-volumes.ts',
+      'agent/containers/replica-volumes.ts',
       'agent/volume/access/directory-moves.ts',
       'agent/daemon/log-file.ts',
       // Copies and restores are synced before they count as complete.

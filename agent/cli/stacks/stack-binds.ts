@@ -2,13 +2,12 @@
 // and the deployed services, and applies the plan to a stack that follows Compose's rules.
 
 import { hasCode } from '../../../core/base/error.ts'
-import { trialService } from '../../../core/compose/check.ts'
+import { findStackProblems, trialService } from '../../../core/compose/check.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { absolutePath } from '../../../core/compose/resolve.ts'
 import {
   type DeployedBinds,
   type HostNode,
-  parseHostPaths,
   possibleSources,
 } from '../../../core/compose/service/bind-home.ts'
 import { planBinds } from '../../../core/compose/service/bind-plan.ts'
@@ -20,7 +19,9 @@ import {
 import { scopedName } from '../../../core/compose/stack-json.ts'
 import type { PathKind } from '../../../core/object/node.ts'
 import { isCreatablePath, isDockerSocket } from '../../../core/object/volume/task-storage.ts'
-import { hostPathsLabel, pinLabel } from '../../../core/object/volume/volume.ts'
+import { hostPathsLabel } from '../../../core/object/volume/volume.ts'
+import { liftable } from '../../../core/spec/lifted-labels.ts'
+import { parseHostPaths } from '../../../core/spec/project-home.ts'
 import { defaultSocket } from '../../base/daemon-flags.ts'
 import type { InfoJson, ServiceJson } from '../api-json.ts'
 import type { CommandContext } from '../command.ts'
@@ -77,7 +78,13 @@ export async function withPlannedBinds(
   for (const warning of plan.warnings) writeWarning(io, refuse([warning]).message)
   if (loaded.hasRelabelling) writeWarning(io, relabelWarning)
   const planned = { ...loaded, file: plan.file }
-  return { loaded: planned, contents: await readContents(io, planned) }
+  const all = await readContents(io, planned)
+  // Only the plan shows whether a service that asks for copies or backups has a pinned directory.
+  const problems = [
+    ...findStackProblems({ stack, file: plan.file, data: (key) => all.get(key) ?? '' }),
+  ]
+  if (problems.length > 0) throw refuse(problems)
+  return { loaded: planned, contents: all }
 }
 
 const relabelWarning =
@@ -116,14 +123,18 @@ function deployedBinds(
   return new Map(entries)
 }
 
-/** Removes the bind mounts that the plan can provide on any node, and the label that names them. */
+/** Removes the bind mounts that the plan can provide on any node, and the labels that need them. */
 function trialFile(file: ComposeFile): ComposeFile {
   const services = Object.entries(file.services).map(([key, service]) => {
     const volumes = (service.volumes ?? []).filter(
       ({ type, source = '' }) =>
         type !== 'bind' || !(isCreatablePath(absolutePath('/', source)) || isDockerSocket(source)),
     )
-    const labels = { ...service.deploy?.labels, [pinLabel]: '' }
+    const labels = Object.fromEntries(
+      Object.entries(service.deploy?.labels ?? {}).filter(
+        ([label]) => !liftable.container.includes(label),
+      ),
+    )
     return [key, { ...service, volumes, deploy: { ...service.deploy, labels } }] as const
   })
   return { ...file, services: Object.fromEntries(services) }

@@ -35,6 +35,7 @@ import { releaseRoutes } from './stack-hosts.ts'
 import { checkStackName, removeAll, stackFilter, stackServices } from './stack-list.ts'
 import { checkPlacement } from './stack-placement.ts'
 import { labelsOfRules, withLabels } from './stack-rules.ts'
+import { writtenSpec } from './written-spec.ts'
 
 /**
  * The values of --resolve-image, which controls when a registry is queried for an image's digest.
@@ -304,7 +305,7 @@ async function deployService(
  */
 async function latestVersion({ api }: CommandContext, old: ServiceJson): Promise<ServiceJson> {
   const now = await api.get<ServiceJson>(`/services/${old.ID}`)
-  return equal(now.Spec, old.Spec) ? now : old
+  return equal(writtenSpec(now.Spec), writtenSpec(old.Spec)) ? now : old
 }
 
 /**

@@ -17,6 +17,7 @@ import {
   stackService,
 } from '../../../core/compose/stack.ts'
 import { imageLabel, scopedName } from '../../../core/compose/stack-json.ts'
+import { writtenLabels } from '../../../core/spec/lifted-labels.ts'
 import type { NetworkJson, ObjectJson, ServiceJson } from '../api-json.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
 import { type CommandContext, messageOf } from '../command.ts'
@@ -39,6 +40,7 @@ import { withImageIds } from './stack-builds.ts'
 import { checkStack } from './stack-check.ts'
 import { checkStackName, stackObjects } from './stack-list.ts'
 import { labelsOfRules, withLabels } from './stack-rules.ts'
+import { writtenSpec } from './written-spec.ts'
 
 /** One object that would be added, changed or removed. `details` lists the changed fields. */
 interface Change {
@@ -238,7 +240,12 @@ function diffServices(
     const hasReplicas = before?.Mode?.Replicated !== undefined
     const after = withLabels(stackService(key, { ...plan, image, hasReplicas }), plan.labels)
     if (before === undefined) return [{ sign: '+', what: `service ${name}` }]
-    const details = differences(comparable(before, networks), comparable(after, networks))
+    // A switch to Swarm's rules really removes the mounts for the image's VOLUME paths.
+    const written =
+      plan.file.rules === 'compose'
+        ? writtenSpec(before)
+        : { ...before, Labels: writtenLabels(before.Labels ?? {}) }
+    const details = differences(comparable(written, networks), comparable(after, networks))
     return details.length === 0 ? [] : [{ sign: '~', what: `service ${name}`, details }]
   })
   const left = [...old.keys()].filter((name) => !wanted.includes(name)).sort()

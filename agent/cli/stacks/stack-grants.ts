@@ -10,7 +10,9 @@ import {
   stackNetworks,
   stackService,
 } from '../../../core/compose/stack.ts'
+import { liftLabels } from '../../../core/spec/lifted-labels.ts'
 import { parseNetworkSpec } from '../../../core/spec/network-json.ts'
+import { serviceLabelFault } from '../../../core/spec/own-labels.ts'
 import { parseConfigSpec, parseSecretSpec } from '../../../core/spec/secret-json.ts'
 import { parseServiceSpec } from '../../../core/spec/service-json.ts'
 import { Store } from '../../../core/store/store.ts'
@@ -44,6 +46,7 @@ export async function checkGrants(
 export function neededGrants(
   { stack, file, refuse }: LoadedFiles,
   contents: Contents,
+  { isLifting = false } = {},
 ): readonly string[] {
   const data = (key: string): string => contents.get(key) ?? ''
   const filesOf = (kind: 'secrets' | 'configs'): readonly StackObject[] =>
@@ -78,9 +81,10 @@ export function neededGrants(
   }
   const scope = { stack, view: new Store().committed }
   const needs = [
-    ...Object.entries(file.services).flatMap(([key, { image = '' }]) =>
-      serviceNeeds(parseServiceSpec(stackService(key, { ...around, image })), scope),
-    ),
+    ...Object.entries(file.services).flatMap(([key, { image = '' }]) => {
+      const spec = parseServiceSpec(stackService(key, { ...around, image }))
+      return serviceNeeds(isLifting ? liftLabels(spec, serviceLabelFault).spec : spec, scope)
+    }),
     ...own.networks.flatMap(({ body }) => networkNeeds(parseNetworkSpec(body))),
     ...own.secrets.flatMap(({ body }) => dataNeeds(parseSecretSpec(body))),
     ...own.configs.flatMap(({ body }) => dataNeeds(parseConfigSpec(body))),

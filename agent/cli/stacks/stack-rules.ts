@@ -6,7 +6,6 @@ import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { isMapping } from '../../../core/compose/reader.ts'
 import {
   rulesKey,
-  rulesLabel,
   rulesLabels,
   rulesTitles,
   type StackRules,
@@ -16,6 +15,7 @@ import {
 } from '../../../core/compose/rules.ts'
 import { chooseRules, type RulesChoice } from '../../../core/compose/rules-choice.ts'
 import type { Json } from '../../../core/compose/stack-json.ts'
+import { rulesLabel } from '../../../core/object/stack.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import type { FlagValues } from '../flags/flags.ts'

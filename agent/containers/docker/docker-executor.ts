@@ -11,6 +11,7 @@ import type { Log } from '../../../core/base/log-record.ts'
 import { list as array, record, text } from '../../../core/base/loose-json.ts'
 import { hostAccessOf } from '../../../core/object/host-access.ts'
 import { type Task, taskName } from '../../../core/object/task.ts'
+import type { Verdict } from '../../../core/object/volume/destruction.ts'
 import { createAsyncQueue } from '../../../net/base/async-queue.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -22,11 +23,12 @@ import type { Executor, ExecutorEvent, Exit, LogEntry, LogOptions, Started } fro
 import { createImagePulls, type ImagePulls, missingImage } from '../image-pulls.ts'
 import { nodeLabel, taskLabel } from '../labels.ts'
 import type { Neighbors } from '../neighbor-images.ts'
-import { makeNestedDirectories, moveEarlierData } from '../nested-volumes.ts'
+import { makeNestedDirectories, moveEarlierData, type NestedVolume } from '../nested-volumes.ts'
 import type { PullResult } from '../pull-source.ts'
+import { ReplicaVolumes } from '../replica-volumes.ts'
 import { configOfTask, imageOf, slotLabelsOf, type TaskFiles } from '../task-container.ts'
 import { explainUlimitError } from '../ulimits.ts'
-import { VolumeKeeper, type VolumeMemory } from '../volume-keeper.ts'
+import { type PlacedVolumes, VolumeKeeper, type VolumeMemory } from '../volume-keeper.ts'
 import { ContainerRecord, identifyEngineRun } from './container-record.ts'
 import { defaultGatewaysOf } from './default-gateway.ts'
 import { requestBuilderFor } from './docker-cdi.ts'
@@ -49,8 +51,10 @@ import { createDockerStandaloneRuntime } from './docker-standalone.ts'
 import {
   findEarlierVolumes,
   findMountableNested,
+  slotContainers,
   storageOf,
   subpathMount,
+  volumePathsOf,
 } from './docker-storage.ts'
 import { dockerVolumes, listMounting } from './docker-volumes.ts'
 import { bypassResolvConf, hasResolverBug } from './resolver-bug.ts'
@@ -108,6 +112,7 @@ class DockerExecutor {
   readonly #images: ImagePulls
   readonly #networks: HelperNetworks
   readonly #volumes: VolumeKeeper
+  readonly #replicas: ReplicaVolumes
   readonly #starts = createSemaphore(startsMax)
   readonly #removals = createSemaphore(removalsMax)
   readonly #inspects = createSemaphore(inspectsMax)
@@ -127,6 +132,12 @@ class DockerExecutor {
     const memory = options.volumeMemory
     const source = dockerVolumes(client)
     this.#volumes = new VolumeKeeper({ source, clock: options.clock, ...defined({ memory }) })
+    this.#replicas = new ReplicaVolumes({
+      keeper: this.#volumes,
+      containersOf: (task, signal) =>
+        slotContainers(client, slotLabelsOf(task, options.nodeId), signal),
+      log: options.log,
+    })
     this.#record = new ContainerRecord({ path: options.recordPath, log: options.log })
     this.#reclaimer = createDockerReclaimer({
       client,
@@ -155,7 +166,7 @@ class DockerExecutor {
       stop: (task, graceNs, signal) => this.#stop(task, graceNs, signal),
       stopAll: (signal) => this.#stopAll(signal),
       release: async (id) => this.#options.files?.remove(id),
-      remove: (id, signal) => this.#remove(id, signal),
+      remove: (id, signal, task) => this.#remove(id, signal, task),
       health: (id, signal) =>
         this.#inspects.run(
           async () => this.#mustInspect(id, await this.#idOf(id, signal), signal),
@@ -227,21 +238,16 @@ class DockerExecutor {
     const pulled = await this.#images.ensure(task, signal)
     // Volumes are created only after the image has been pulled. A volume that was created earlier
     // would be unused during a long pull, and might be removed.
-    const volumes = await this.#volumes.place(task, signal)
-    const { mounts = [] } = config
     const image = pulled.name ?? config.image
-    const nested = await findMountableNested(
-      this.#client,
-      { image, mounts, placed: volumes },
-      signal,
-    )
+    const { whole, volumes, nested } = await this.#placeVolumes(task, image, signal)
+    const { mounts = [] } = configOfTask(whole, { nodeId: this.#options.nodeId, files })
     const extended = { ...config, mounts: [...mounts, ...nested.map(subpathMount)] }
-    const complete =
-      nested.length === 0 ? request : requestOf(extended, { engineVersion, endpoints })
+    const isExtended = whole !== task || nested.length > 0
+    const complete = isExtended ? requestOf(extended, { engineVersion, endpoints }) : request
     const named = pulled.name === undefined ? complete : withImage(complete, pulled.name)
     const create = (): Promise<string> =>
       this.#starts.run(() => this.#create(task, named, pulled), signal)
-    const containerId = await this.#volumes.gate.admit(task, create, signal)
+    const containerId = await this.#volumes.gate.admit(whole, create, signal)
     this.#containerIds.set(task.id, containerId)
     try {
       await this.#volumes.confirm(volumes)
@@ -261,6 +267,26 @@ class DockerExecutor {
     }
     await this.#awaitSwarmContainers(task, signal)
     return { containerId }
+  }
+
+  /** Creates the task's volumes. `whole` is the task with the replica volumes of its image. */
+  async #placeVolumes(
+    task: Task,
+    image: string,
+    signal: AbortSignal,
+  ): Promise<{
+    readonly whole: Task
+    readonly volumes: PlacedVolumes
+    readonly nested: readonly NestedVolume[]
+  }> {
+    const placed = await this.#volumes.place(task, signal)
+    const { mounts = [] } = task.spec.container
+    const hasVolumes = task.keepsImageVolumes || mounts.some(({ type }) => type === 'volume')
+    const paths = hasVolumes ? await volumePathsOf(this.#client, image, signal) : []
+    const nested = await findMountableNested(this.#client, { paths, mounts, placed }, signal)
+    const whole = await this.#replicas.mount(task, { paths, nested }, signal)
+    const volumes = whole === task ? placed : await this.#volumes.place(whole, signal)
+    return { whole, volumes, nested }
   }
 
   async #fetchImage(task: Task, signal: AbortSignal): Promise<void> {
@@ -388,6 +414,7 @@ class DockerExecutor {
     // The task's secrets and configs are written again, because the machine may have rebooted since
     // `prepare` ran. A reboot clears in-memory files and can leave disks unmounted.
     await this.#placeFiles(task, signal)
+    await this.#replicas.beforeStart(task, signal)
     const placed = await this.#volumes.place(task, signal)
     if (placed.size > 0) {
       const { nodeId, log } = this.#options
@@ -436,22 +463,21 @@ class DockerExecutor {
     )
   }
 
-  async #remove(taskId: TaskId, signal: AbortSignal): Promise<void> {
+  async #remove(taskId: TaskId, signal: AbortSignal, task?: Task): Promise<void> {
+    const verdict = await this.#replicas.beforeRemoval(task, signal)
     await this.#ignoring('not-found', async () => {
       const id = await this.#idOf(taskId, signal)
-      await this.#removals.run(() => this.#removeContainer(id, signal), signal)
+      await this.#removals.run(() => this.#removeContainer(id, verdict, signal), signal)
     })
     this.#record.forget(taskId, this.#containerIds.get(taskId))
     this.#containerIds.delete(taskId)
     await this.#options.files?.remove(taskId)
   }
 
-  async #removeContainer(id: string, signal: AbortSignal): Promise<void> {
+  async #removeContainer(id: string, volumes: Verdict, signal: AbortSignal): Promise<void> {
+    const query = { force: true, v: volumes.type === 'destroy' }
     try {
-      await this.#client.slowCall(
-        { method: 'DELETE', path: `/containers/${id}`, query: { force: true, v: true } },
-        signal,
-      )
+      await this.#client.slowCall({ method: 'DELETE', path: `/containers/${id}`, query }, signal)
     } catch (error) {
       // A `conflict` error means that an earlier call was aborted, and Docker is still removing the
       // container as that call requested.

@@ -6,13 +6,14 @@ import { lstat } from 'node:fs/promises'
 import { hasCode } from '../../../core/base/error.ts'
 import type { TaskId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
-import { type JsonRecord, list, number, record, text } from '../../../core/base/loose-json.ts'
+import { type JsonRecord, number, record, text } from '../../../core/base/loose-json.ts'
 import { type Task, taskName } from '../../../core/object/task.ts'
 import type { Clock } from '../../base/clock.ts'
 import { DiskReclaimer, reclaimedBytesMin, spaceAt } from '../disk-reclaimer.ts'
 import type { ContainerRecord } from './container-record.ts'
 import type { DockerClient } from './docker-client.ts'
 import { parseInspect } from './docker-inspect.ts'
+import { anonymousOf } from './docker-storage.ts'
 
 export interface DockerSpaceOptions {
   readonly client: DockerClient
@@ -53,7 +54,10 @@ async function removeContainer(task: Task, options: DockerSpaceOptions): Promise
     const path = `/containers/${name}/json`
     const answer = record(await client.slowCall({ method: 'GET', path, query }, signal))
     const { id, taskId, state } = parseInspect(answer)
-    if (taskId !== task.id || state !== 'ended' || hasAnonymousVolume(task, answer)) return false
+    if (taskId !== task.id || state !== 'ended') return false
+    // An anonymous volume must not be deleted early, and without its container it would never be
+    // adopted or deleted.
+    if (anonymousOf(answer).length > 0) return false
     if (await isSmall(answer)) return false
     await client.slowCall({ method: 'DELETE', path: `/containers/${id}` }, signal)
   } catch (error) {
@@ -63,18 +67,6 @@ async function removeContainer(task: Task, options: DockerSpaceOptions): Promise
   options.record.noteReclaimed(task.id, task.status.atMs)
   log('info', 'task.log-removed', { container: name })
   return true
-}
-
-/**
- * Reports whether the container has an anonymous volume. Such a container is kept, because the
- * volume must not be deleted early, and nothing would delete it once the container is gone.
- */
-function hasAnonymousVolume({ spec }: Task, answer: JsonRecord): boolean {
-  const named = (spec.container.mounts ?? []).filter(({ source = '' }) => source !== '')
-  return list(answer['Mounts'])
-    .map(record)
-    .filter((mount) => mount['Type'] === 'volume')
-    .some((mount) => !named.some(({ target }) => target === mount['Destination']))
 }
 
 /** Reports whether the writable layer and the log are known to be too small to matter. */

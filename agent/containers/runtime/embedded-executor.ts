@@ -34,6 +34,7 @@ import type {
 } from '../executor.ts'
 import { joinedLabel, nodeLabel, taskLabel } from '../labels.ts'
 import { findNestedVolumes, makeNestedDirectories } from '../nested-volumes.ts'
+import { ReplicaVolumes } from '../replica-volumes.ts'
 import { configOfTask, type TaskFiles } from '../task-container.ts'
 import { VolumeKeeper, type VolumeMemory } from '../volume-keeper.ts'
 import type { ContainerState } from './container.ts'
@@ -44,7 +45,7 @@ import { namedVolumesOf } from './named-volumes.ts'
 import { resolveConfig } from './resolve-config.ts'
 import type { Runtime } from './runtime.ts'
 import { createStandaloneRuntime } from './standalone-containers.ts'
-import { inheritNestedData, storageOf, withoutNested } from './task-storage.ts'
+import { inheritNestedData, slotContainers, storageOf, withoutNested } from './task-storage.ts'
 
 export interface EmbeddedExecutorOptions {
   readonly runtime: Runtime
@@ -79,6 +80,7 @@ export function createEmbeddedExecutor(options: EmbeddedExecutorOptions): Execut
 class EmbeddedExecutor {
   readonly #options: EmbeddedExecutorOptions
   readonly #volumes: VolumeKeeper
+  readonly #replicas: ReplicaVolumes
   readonly #creations = createSemaphore(startsMax)
   readonly #starts = createSemaphore(startsMax)
 
@@ -87,6 +89,11 @@ class EmbeddedExecutor {
     this.#options = options
     const source = namedVolumesOf(runtime, clock)
     this.#volumes = new VolumeKeeper({ source, clock, ...defined({ memory }) })
+    this.#replicas = new ReplicaVolumes({
+      keeper: this.#volumes,
+      containersOf: async (task) => slotContainers(options, task),
+      log: options.log,
+    })
   }
 
   port(): Executor {
@@ -106,9 +113,10 @@ class EmbeddedExecutor {
       },
       stopAll: (signal) => containers.stopAll(signal),
       release: async (id) => files?.remove(id),
-      remove: async (taskId, signal) => {
+      remove: async (taskId, signal, task) => {
+        const hasVolumes = (await this.#replicas.beforeRemoval(task, signal)).type === 'destroy'
         const id = this.#find(taskId)?.config.id
-        if (id !== undefined) await containers.remove(id, signal, { hasVolumes: true })
+        if (id !== undefined) await containers.remove(id, signal, { hasVolumes })
         await files?.remove(taskId)
       },
       health: async (id) => this.#existingOf(this.#containerOf(id)),
@@ -150,10 +158,13 @@ class EmbeddedExecutor {
     const { runtime, reclaimer } = this.#options
     const image = await runtime.images.ensure(task, signal)
     await runtime.checkVolumes(task.spec.container.mounts ?? [], signal)
+    const paths = image.config.volumes
+    const nested = findNestedVolumes(task.spec.container.mounts ?? [], paths)
+    const whole = await this.#replicas.mount(task, { paths, nested }, signal)
     const create = (): Promise<{ readonly containerId: string }> =>
-      this.#creations.run(() => this.#create(task, image, signal), signal)
+      this.#creations.run(() => this.#create(whole, image, signal), signal)
     const { gate } = this.#volumes
-    return await gate.admit(task, () => reclaimer?.withRoom(0, create) ?? create(), signal)
+    return await gate.admit(whole, () => reclaimer?.withRoom(0, create) ?? create(), signal)
   }
 
   async #create(
@@ -212,6 +223,7 @@ class EmbeddedExecutor {
     // The task's secrets, configs and volumes are set up again, because the machine may have
     // rebooted since `prepare` ran. A reboot clears in-memory files and can leave disks unmounted.
     await this.#placeFiles(task)
+    await this.#replicas.beforeStart(task, signal)
     await inheritNestedData(this.#options, task, await this.#volumes.place(task, signal))
     const options = { isAtMostOnce: task.spec.restart?.condition === 'none' }
     try {

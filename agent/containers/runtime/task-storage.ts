@@ -9,7 +9,9 @@ import {
   type TaskStorage,
 } from '../../../core/object/volume/task-storage.ts'
 import { describeStorage } from '../container-storage.ts'
+import { taskLabel } from '../labels.ts'
 import { moveEarlierData, type NestedVolume } from '../nested-volumes.ts'
+import type { SlotContainer } from '../replica-volumes.ts'
 import { slotLabelsOf } from '../task-container.ts'
 import type { PlacedVolumes } from '../volume-keeper.ts'
 import type { ResolvedConfig } from './container.ts'
@@ -23,6 +25,8 @@ export function storageOf(config: ResolvedConfig): TaskStorage | undefined {
       mount.type === 'bind' && !mount.isReadOnly ? mount.source : [],
     ),
     anonymous: anonymousOf(config),
+    labels: config.labels,
+    volumes: mounts.filter((mount) => mount.type === 'volume'),
   })
 }
 
@@ -33,30 +37,44 @@ function anonymousOf({ id, mounts }: ResolvedConfig): readonly AnonymousVolume[]
   )
 }
 
-/** Moves the data of the slot's previous container into the task's named volumes. */
-export async function inheritNestedData(
-  {
-    runtime,
-    nodeId,
-    log,
-  }: { readonly runtime: Runtime; readonly nodeId: NodeId; readonly log: Log },
+interface SlotHost {
+  readonly runtime: Runtime
+  readonly nodeId: NodeId
+  readonly log: Log
+}
+
+/** Lists the containers of the task's slot that were ever started, newest first. */
+export function slotContainers(
+  { runtime, nodeId }: SlotHost,
   task: Task,
-  placed: PlacedVolumes,
-): Promise<void> {
-  if (placed.size === 0) return
+): readonly SlotContainer[] {
   const labels = Object.entries(slotLabelsOf(task, nodeId))
-  const [previous] = runtime.containers
+  return runtime.containers
     .list()
     .filter(({ state }) => state.status !== 'created')
     .filter(({ config }) => labels.every(([label, value]) => config.labels[label] === value))
     .sort((a, b) => b.config.createdAtMs - a.config.createdAtMs)
-  if (previous?.state.status !== 'ended') return
-  const earlier = anonymousOf(previous.config).map(({ name, target }) => ({
-    name,
-    target,
-    directory: runtime.volumes.directoryOf(name),
-  }))
-  await moveEarlierData(task, earlier, { placed, log })
+    .map(({ config, state }) => ({
+      taskId: config.labels[taskLabel] ?? '',
+      isRunning: state.status !== 'ended',
+      anonymous: anonymousOf(config).map(({ name, target }) => ({
+        name,
+        target,
+        directory: runtime.volumes.directoryOf(name),
+      })),
+    }))
+}
+
+/** Moves the data of the slot's previous container into the task's named volumes. */
+export async function inheritNestedData(
+  host: SlotHost,
+  task: Task,
+  placed: PlacedVolumes,
+): Promise<void> {
+  if (placed.size === 0) return
+  const [previous] = slotContainers(host, task)
+  if (previous?.isRunning !== false) return
+  await moveEarlierData(task, previous.anonymous, { placed, log: host.log })
 }
 
 /** Returns the image without the VOLUME paths whose data a named volume keeps. */

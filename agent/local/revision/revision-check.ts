@@ -44,5 +44,7 @@ export async function checkRevision(context: CommandContext): Promise<readonly s
       })),
   )
   if (problems.length > 0) throw loaded.refuse(problems)
-  return neededGrants(loaded, contents)
+  // A deployed stack may have backup labels that an earlier release ignored. It must keep following
+  // its repository without their grants, so the leader only reports such labels.
+  return neededGrants(loaded, contents, { isLifting: loaded.deployed.stored === undefined })
 }

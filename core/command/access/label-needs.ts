@@ -19,6 +19,7 @@ import { traefikContainer } from '../../proxy-labels/traefik-arguments.ts'
 import { sortTraefikLabels } from '../../proxy-labels/traefik-labels.ts'
 import { parseBoundPorts } from '../../spec/bound-ports.ts'
 import { type GrantRule, type LabelPlace, labelRowAt } from '../../spec/label-table.ts'
+import { liftable } from '../../spec/lifted-labels.ts'
 import { type Grant, plainPath } from './grants.ts'
 import { isOwnName, type ServiceScope } from './scope.ts'
 
@@ -28,7 +29,7 @@ export function serviceLabelNeeds(labels: Labels, scope: ServiceScope): readonly
   return [...needsOf(labels, ['service'], scope), ...proxyNeeds(labels, scope), ...settings]
 }
 
-/** The labels for services have no effect on a container, but a reverse proxy may read its labels. */
+/** A service label on a container counts only once it is lifted, but a proxy may read any label. */
 export function containerLabelNeeds(labels: Labels, scope: ServiceScope): readonly Grant[] {
   const others = Object.entries(labels).filter(
     ([label]) => !labelRowAt(label, 'service', 'container'),
@@ -46,7 +47,13 @@ export function dataLabelNeeds(labels: Labels): readonly Grant[] {
   return needsOf(labels, ['secret', 'config'], undefined)
 }
 
-/** Returns the needs of the labels of a network or volume, for which Skep defines no labels. */
+/** The labels for copies and backups need their grants when they are lifted to the service. */
+export function volumeLabelNeeds(labels: Labels): readonly Grant[] {
+  const others = Object.entries(labels).filter(([label]) => !liftable.volume.includes(label))
+  return plainLabelNeeds(Object.fromEntries(others))
+}
+
+/** Returns the needs of labels in a place for which Skep defines none, such as a network. */
 export function plainLabelNeeds(labels: Labels): readonly Grant[] {
   return needsOf(labels, [], undefined)
 }

@@ -33,6 +33,7 @@ import {
   plainLabelNeeds,
   portNeeds,
   serviceLabelNeeds,
+  volumeLabelNeeds,
 } from './label-needs.ts'
 import { free, isOwnName, type Rule, type Scope, type ServiceScope } from './scope.ts'
 
@@ -204,7 +205,7 @@ const bindRules: Rules<NonNullable<Mount['bind']>> = {
 
 const volumeRules: Rules<NonNullable<Mount['volume']>> = {
   noCopy: free,
-  labels: plainLabelNeeds,
+  labels: volumeLabelNeeds,
   subpath: free,
   // The options of the local driver can mount any directory or device of the node.
   driver: ({ name, options }) => [

@@ -3,7 +3,7 @@
 
 import type { PathKind } from '../../object/node.ts'
 import { isWithin } from '../../object/volume/task-storage.ts'
-import { isMapping } from '../reader.ts'
+import { type HostPathsRecord, sent } from '../../spec/project-home.ts'
 import { type BindUse, hasContent, isLocalFile, parentsOf } from './bind-uses.ts'
 import { isDatabaseFile, type LocalTree } from './sent-files.ts'
 
@@ -28,13 +28,6 @@ export interface HostNode {
   readonly suitable: ReadonlySet<string>
 }
 
-/** The value of `hostPathsLabel` (core/object/volume/volume.ts). */
-export interface HostPathsRecord {
-  readonly node?: string
-  /** The source on the node for each name of a project's path, or `sent`. */
-  readonly paths: Readonly<Record<string, string>>
-}
-
 /** What an earlier deployment of a service has left in its spec. */
 export interface DeployedBinds {
   readonly record: HostPathsRecord
@@ -42,24 +35,6 @@ export interface DeployedBinds {
   readonly sources: ReadonlyMap<string, boolean>
   /** The paths of the container's configs and secrets. */
   readonly fileTargets: readonly string[]
-}
-
-export const sent = 'sent'
-
-/** Parses a value of `hostPathsLabel`, and leaves out whatever is invalid. */
-export function parseHostPaths(text = ''): HostPathsRecord {
-  try {
-    const value: unknown = JSON.parse(text)
-    const { node, paths } = isMapping(value) ? value : {}
-    const valid = Object.entries(isMapping(paths) ? paths : {}).flatMap(([name, source]) =>
-      typeof source === 'string' && (source === sent || source.startsWith('/'))
-        ? [[name, source] as const]
-        : [],
-    )
-    return { ...(typeof node === 'string' ? { node } : {}), paths: Object.fromEntries(valid) }
-  } catch {
-    return { paths: {} }
-  }
 }
 
 /** This directory is outside the agent's state directory, so that it outlives an installation. */
@@ -124,12 +99,16 @@ export function chooseHome(
   const sources = unsent.flatMap((use) => possibleSources(use, around))
   const hasLocalState = uses.some((use) => isState(use) && hasContent(use))
   const hasLocalFiles = uses.some((use) => use.name !== undefined && hasContent(use))
+  const states = uses.filter(isState).flatMap((use) => possibleSources(use, around))
+  const hasData = ({ recorded }: HostNode): boolean => states.some((path) => recorded.has(path))
   const scoreOf = (node: HostNode): readonly (boolean | number)[] => {
     const isPrevious =
       previous.size > 0 ? previous.has(node.id) : keys.some((key) => node.running.has(key))
     const isSuitable = keys.every((key) => node.suitable.has(key))
     const isUsable = isSuitable && node.state === ''
     return [
+      // A move leaves outdated files on the previous node, and a released leader leaves the home there.
+      hasData(node) && (previous.size > 0 || isPrevious),
       isPrevious && sources.some((path) => node.kinds.get(path) !== 'missing'),
       sources.filter((path) => node.recorded.has(path)).length,
       around.isLocal && node.isSelf && (hasLocalState || (hasLocalFiles && isUsable)),
@@ -168,6 +147,8 @@ export interface Placed {
 
 export interface DeliveryContext extends HomeContext {
   readonly home: HostNode | undefined
+  /** True if the group's data has copies, so that its tasks must be able to start on other nodes. */
+  readonly hasCopies: boolean
   /** Returns the files at a path of the deploying machine, or why they cannot be sent. */
   readonly readTree: (path: string) => LocalTree | string
 }
@@ -193,7 +174,8 @@ export function deliveriesOf(
       aboveStates.has(use.path) ||
       states.has(use.path) ||
       (!isLocalFile(use) && parents.some((each) => states.has(each)))
-    const delivery = deliveryOf(use, { outer, isChanged }, around)
+    const sharing = { outer, isChanged }
+    const delivery = portableDelivery(use, sharing, around) ?? deliveryOf(use, sharing, around)
     if (use.name !== undefined) byPath.set(use.path, delivery)
     deliveries.set(use, delivery)
   }
@@ -205,6 +187,19 @@ interface Sharing {
   readonly outer: string | undefined
   /** True if a container of the group keeps state in the path. */
   readonly isChanged: boolean
+}
+
+/** Sends the read-only files of a group with copies, even if its home has the project. */
+function portableDelivery(
+  use: BindUse,
+  sharing: Sharing,
+  around: DeliveryContext,
+): Delivery | undefined {
+  const isInsideMount = (sharing.outer ?? sent) !== sent
+  if (!around.hasCopies || use.name === undefined || !hasContent(use)) return undefined
+  if (use.isWritable || sharing.isChanged || isInsideMount) return undefined
+  const delivery = sendable(use, use.name, sharing, around)
+  return delivery.type === 'sent' ? delivery : undefined
 }
 
 function deliveryOf(use: BindUse, sharing: Sharing, around: DeliveryContext): Delivery {

@@ -2,7 +2,8 @@
 //
 // Under Compose, all paths are on one machine. Here, each group of services that share paths
 // (bind-uses.ts) gets one node, its home (bind-home.ts), by a placement constraint. The home is the
-// node that has the data, or else the manager that receives the deployment.
+// node that has the data, or else the manager that receives the deployment. The leader changes the
+// home when the data moves (core/control/project-home.ts).
 //
 //   path of the node, such as /srv/data     mounted as written, and created if it is missing
 //   path of the project, home has it        mounted in place
@@ -14,6 +15,7 @@
 
 import { defined } from '../../base/defined.ts'
 import { shellWord } from '../../base/shell-word.ts'
+import { copiesLabel, wantsGroup } from '../../object/volume/storage-labels.ts'
 import {
   cleanPath,
   isCreatablePath,
@@ -21,6 +23,7 @@ import {
   isWithin,
 } from '../../object/volume/task-storage.ts'
 import { hostPathsLabel, pinLabel } from '../../object/volume/volume.ts'
+import { type HostPathsRecord, homeConstraint, sent } from '../../spec/project-home.ts'
 import type { ComposeFile, ComposeObject, ComposeService, ServiceVolume } from '../compose-file.ts'
 import { type Finding, formatPlace } from '../place.ts'
 import { overriddenVolumes } from '../service-mounts.ts'
@@ -30,23 +33,25 @@ import {
   type DeployedBinds,
   deliveriesOf,
   type HostNode,
-  type HostPathsRecord,
   hasPath,
   type Placed,
-  sent,
 } from './bind-home.ts'
-import { deliveryFindings, summaryOf } from './bind-texts.ts'
+import { deliveryFindings, summaryOf, uncopiedWarnings } from './bind-texts.ts'
 import {
   type BindUse,
   bridgingServices,
+  hasContent,
   isGlobal,
   isLocalFile,
   sharingGroups,
+  storageLabelsOf,
 } from './bind-uses.ts'
 import { escapeBraces } from './literal-braces.ts'
 import { type SentFile, type SentMount, sentDirectories, sentFiles } from './sent-files.ts'
 
-export interface BindContext extends Omit<DeliveryContext, 'home'>, Pick<SentMount, 'digest'> {
+export interface BindContext
+  extends Omit<DeliveryContext, 'home' | 'hasCopies'>,
+    Pick<SentMount, 'digest'> {
   readonly uses: readonly BindUse[]
   readonly nodes: readonly HostNode[]
   readonly deployed: ReadonlyMap<string, DeployedBinds>
@@ -80,7 +85,17 @@ export function planBinds(file: ComposeFile, around: BindContext): BindPlan {
   const byKey = Map.groupBy(placed, ({ use }) => use.key)
   const rewritten = Object.entries(file.services).map(([key, service]) => ({
     key,
-    ...rewrite(service, { key, placed: byKey.get(key) ?? [], home: homes.get(key), notes }, around),
+    ...rewrite(
+      service,
+      {
+        key,
+        placed: byKey.get(key) ?? [],
+        home: homes.get(key),
+        isProtected: storageLabelsOf(file, key).some(wantsGroup),
+        notes,
+      },
+      around,
+    ),
   }))
   const files = rewritten.flatMap((each) => each.files)
   const objects = (kind: SentFile['kind']): Record<string, ComposeObject> | undefined => {
@@ -129,7 +144,10 @@ function placeGroups(
     const volumes = keys.flatMap((key) => file.services[key]?.volumes ?? [])
     const needsDocker = volumes.some(({ source = '' }) => isDockerSocket(source))
     const home = chooseHome(allowedFor(keys), { keys, uses, previous, needsDocker }, around)
-    const all = [...deliveriesOf(uses, { ...around, home })]
+    const hasCopies = keys
+      .flatMap((key) => storageLabelsOf(file, key))
+      .some((labels) => Number(labels[copiesLabel]) > 1)
+    const all = [...deliveriesOf(uses, { ...around, home, hasCopies })]
     const [held] = all.find(([, each]) => 'source' in each) ?? []
     const isBridged =
       keys.some((key) => bridging.has(key)) && keys.every((key) => home?.suitable.has(key))
@@ -140,7 +158,9 @@ function placeGroups(
       else if (home.state !== '')
         warnings.push(finding(held.key, held.index, waitText(keys, held, home)))
     }
-    return all.map(([use, delivery]) => ({ use, delivery, home }))
+    const group = all.map(([use, delivery]) => ({ use, delivery, home }))
+    if (hasCopies) warnings.push(...uncopiedWarnings(group))
+    return group
   })
   return { placed, homes, summary: [summaryOf(placed), ...together].join(' ').trim() }
 }
@@ -149,7 +169,7 @@ function waitText(keys: readonly string[], use: BindUse, { name, state }: HostNo
   const remedy = ['drained', 'paused'].includes(state)
     ? `Run "agent node update --availability active ${shellWord(name)}"`
     : `Bring ${name} back`
-  return `New tasks of ${keys.join(', ')} stay pending, because ${name} keeps ${use.name ?? use.path} and is ${state}. ${remedy}, or copy the data to another node, write its absolute path as the source, and add a placement constraint for that node.`
+  return `New tasks of ${keys.join(', ')} stay pending, because ${name} keeps ${use.name ?? use.path} and is ${state}. ${remedy}, or move the data to another node with "agent volume mv".`
 }
 
 function finding(key: string, index: number | undefined, text: string): Finding {
@@ -161,6 +181,8 @@ interface ServicePlan {
   readonly key: string
   readonly placed: readonly Placed[]
   readonly home: HostNode | undefined
+  /** True if the service asks for copies or scheduled backups. */
+  readonly isProtected: boolean
   readonly notes: Notes
 }
 
@@ -217,24 +239,36 @@ function rewrite(
 function withCreation(
   volume: ServiceVolume,
   { use, plan }: { readonly use: BindUse; readonly plan: ServicePlan },
-  { deployed, nodes, isLocal }: BindContext,
+  { deployed, nodes, isLocal, uses }: BindContext,
 ): ServiceVolume {
   const { source = '', bind } = volume
-  const { key, home, notes } = plan
+  const { key, home, isProtected, notes } = plan
   const before = deployed.get(key)?.sources.get(source)
   const isLost = home?.recorded.has(source) === true && home.kinds.get(source) === 'missing'
   if (isLost) {
-    const text = `Tasks have used ${source} on ${home.name}, but it is gone, so new tasks stay pending. Restore it or mount its disk. To start WITHOUT THE EXISTING DATA, run "mkdir -p ${shellWord(source)}" on ${home.name}.`
+    const remedy = isProtected
+      ? 'Mount its disk, or run "agent status" to see how to use its copy or backup'
+      : `Restore it or mount its disk. To start WITHOUT THE EXISTING DATA, run "mkdir -p ${shellWord(source)}" on ${home.name}`
+    const text = `Tasks have used ${source} on ${home.name}, but it is gone, so new tasks stay pending. ${remedy}.`
     notes.warnings.push(finding(key, use.index, text))
   }
   const isKnownFile =
     nodes.some(({ kinds }) => kinds.get(source) === 'file') ||
     ((isLocal || use.name !== undefined) && (isLocalFile(use) || use.local === 'special'))
+  // A created directory is pinned. Files that the project supplies must not count as protected data,
+  // or a new checkout would make the task wait.
+  const isSupplied =
+    isProtected &&
+    !use.isWritable &&
+    use.name !== undefined &&
+    hasContent(use) &&
+    !uses.some((each) => each.isWritable && isWithin(use.path, each.path))
   // A source that the service already mounts keeps its setting, because a change replaces the tasks.
   const isCreated =
     bind?.create_host_path !== false &&
     !isLost &&
     !isKnownFile &&
+    !isSupplied &&
     (use.name === undefined ? isCreatablePath(source) : !/\.sock(et)?$/.test(source)) &&
     (before ?? !hasPath(home, source))
   return { ...volume, bind: { ...bind, create_host_path: isCreated } }
@@ -291,7 +325,7 @@ function deployOf(
     [hostPathsLabel]: JSON.stringify(record),
   }
   if (home === undefined) return { ...deploy, labels }
-  const constraints = [...(deploy.placement?.constraints ?? []), `node.id==${home.id}`]
+  const constraints = [...(deploy.placement?.constraints ?? []), homeConstraint(home.id)]
   return { ...deploy, labels, placement: { ...deploy.placement, constraints } }
 }
 

@@ -2,9 +2,10 @@
 
 import { shellWord } from '../../base/shell-word.ts'
 import { cleanPath, isWithin } from '../../object/volume/task-storage.ts'
+import { sent } from '../../spec/project-home.ts'
 import { type Finding, formatPlace } from '../place.ts'
-import { type DeployedBinds, type HomeContext, hasPath, type Placed, sent } from './bind-home.ts'
-import { isLocalFile } from './bind-uses.ts'
+import { type DeployedBinds, type HomeContext, hasPath, type Placed } from './bind-home.ts'
+import { hasContent, isLocalFile } from './bind-uses.ts'
 
 interface TextContext extends HomeContext {
   readonly deployed: ReadonlyMap<string, DeployedBinds>
@@ -34,7 +35,11 @@ export function deliveryFindings(
   const findings = (texts: readonly string[]): readonly Finding[] =>
     texts.map((text) => ({ place, message: `${formatPlace(place)}: ${text}` }))
   return {
-    warnings: findings([...keptWarnings(placed), ...sentWarnings(placed, around)]),
+    warnings: findings([
+      ...keptWarnings(placed, around),
+      ...switchWarnings(placed, around),
+      ...sentWarnings(placed, around),
+    ]),
     problems: findings(problemsOf(placed, around)),
   }
 }
@@ -65,10 +70,19 @@ function copyAdvice({ use: { path }, home }: Placed, stack: string): string {
 const fileNames =
   /\.(conf|cfg|cnf|ini|json|ya?ml|toml|xml|env|sh|sql|pem|crt|key|txt)$|\/[A-Z][a-z]+file$/
 
-function keptWarnings({ use, delivery, home }: Placed): readonly string[] {
+function keptWarnings(
+  { use, delivery, home }: Placed,
+  { isLocal }: TextContext,
+): readonly string[] {
   if (delivery.type !== 'kept') return []
   const { source, isCopyIgnored = false } = delivery
   const node = home?.name ?? 'NODE'
+  // A move leaves the old files in the project. They must not be offered as a replacement.
+  if (isCopyIgnored && isLocal && source === use.path && home?.recorded.has(source)) {
+    return [
+      `The current data of ${use.name} is on ${node}. The service does not use this machine's files at that path.`,
+    ]
+  }
   if (isCopyIgnored) {
     const slash = isLocalFile(use) ? '' : '/'
     const command = `rsync -a ${shellWord(`${use.path}${slash}`)} ${shellWord(`root@${node}:${source}${slash}`)}`
@@ -82,6 +96,31 @@ function keptWarnings({ use, delivery, home }: Placed): readonly string[] {
   return [
     `${use.name ?? source} does not exist, so it is created as a directory, as under Compose. If the service expects a file, remove the stack and ${source} on ${node}, create the file, and deploy again.`,
   ]
+}
+
+/** Warns if a deployment from another directory gives a service other data than it had. */
+function switchWarnings({ use, delivery, home }: Placed, { remembered }: TextContext): string[] {
+  const old = remembered.get(use.name ?? '') ?? sent
+  if (delivery.type !== 'kept' || delivery.source === old || !use.isWritable) return []
+  if (home === undefined || !home.recorded.has(old)) return []
+  return [
+    `${use.name} is now ${delivery.source}, but tasks have kept their data in ${old} on ${home.name}. That data, its copies and its backups are no longer used. To return to them, deploy from the previous directory.`,
+  ]
+}
+
+/** Names the project's paths that a group with copies mounts from its home, but does not copy. */
+export function uncopiedWarnings(group: readonly Placed[]): readonly Finding[] {
+  const data = group.filter(({ use }) => use.isWritable && !isLocalFile(use))
+  return group.flatMap(({ use, delivery }) => {
+    if (delivery.type !== 'kept' || use.name === undefined || !hasContent(use)) return []
+    if (data.some((each) => isWithin(use.path, each.use.path))) return []
+    const place = ['services', use.key, 'volumes', use.index]
+    const remedy = use.isWritable
+      ? 'If the container only reads the file, add ":ro". Otherwise, keep it in a mounted directory.'
+      : 'Copy it to the other nodes yourself.'
+    const message = `${formatPlace(place)}: ${use.name} is neither copied nor sent, so the service can move or fail over only to a node that has ${delivery.source}. ${remedy}`
+    return [{ place, message }]
+  })
 }
 
 function sentWarnings(placed: Placed, { stack, remembered, deployed }: TextContext): string[] {

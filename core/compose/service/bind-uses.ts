@@ -1,6 +1,7 @@
 // Lists the host paths that the services of a Compose file mount, and groups the services that must
 // therefore share a node. bind-plan.ts describes how the paths are deployed.
 
+import type { Labels } from '../../object/meta.ts'
 import { cleanPath, isSystemPath, isWithin } from '../../object/volume/task-storage.ts'
 import { isPinned, isRemoteVolume, pinLabel } from '../../object/volume/volume.ts'
 import type { ComposeFile, ComposeService, ComposeVolume, ServiceVolume } from '../compose-file.ts'
@@ -135,6 +136,19 @@ export function hasContent(use: BindUse): boolean {
 
 export function isGlobal({ deploy }: ComposeService): boolean {
   return deploy?.mode?.startsWith('global') === true
+}
+
+/** Returns the label sets in which a service can ask for copies and backups. */
+export function storageLabelsOf(
+  { services, volumes }: ComposeFile,
+  key: string,
+): readonly Labels[] {
+  const { deploy, labels, volumes: mounts = [] } = services[key] ?? {}
+  const ofVolumes = mounts.map(({ source = '', volume }) => ({
+    ...volumes?.[source]?.labels,
+    ...volume?.labels,
+  }))
+  return [{ ...labels, ...deploy?.labels }, ...ofVolumes]
 }
 
 function nodeVolumes({ volumes = {} }: ComposeFile, service: ComposeService): readonly string[] {

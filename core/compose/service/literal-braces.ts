@@ -9,11 +9,11 @@
 // not a valid template and does not mention .Service, .Node or .Task. A misspelled field of those
 // three is therefore still an error.
 
+import { slotSuffix } from '../../object/volume/replica-volumes.ts'
 import { isExpandable } from '../../template/expand.ts'
 import type { ComposeFile } from '../compose-file.ts'
 import { type DocumentPath, type Finding, formatPlace } from '../place.ts'
 import { isMapping } from '../reader.ts'
-import { slotSuffix } from '../service-mounts.ts'
 import type { Json } from '../stack-json.ts'
 
 /** The fields of a mount in which nodes expand templates. */

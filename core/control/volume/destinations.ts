@@ -5,13 +5,17 @@ import type { NodeId } from '../../base/id.ts'
 import { supports } from '../../object/agent-capability.ts'
 import { type Node, nodeName } from '../../object/node.ts'
 import type { Task } from '../../object/task.ts'
+import { unadoptedVolumes } from '../../object/volume/replica-volumes.ts'
 import { describeVolume, isPinned } from '../../object/volume/volume.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import { filters, ownerFilter, unavailableState } from '../../schedule/filters.ts'
 import { usageOf, withTask } from '../../schedule/node-usage.ts'
 import { volumesOn } from '../../schedule/volumes.ts'
+import { homeOf, withoutHome } from '../../spec/project-home.ts'
 import type { View } from '../../store/view.ts'
-import { holdersOf, holdsCopy, nameOfNode } from '../../store/volume-groups.ts'
+import { holdersOf, holdsCopy, isNodeLost, nameOfNode } from '../../store/volume-groups.ts'
+import { homeObstacle } from '../project-home.ts'
+import { currentTasks } from '../replica-volumes.ts'
 import { isActive } from '../slots.ts'
 import type { VolumeUse } from './volume-uses.ts'
 
@@ -46,7 +50,7 @@ export function copyObstacle(
       return `${name} already has a separate ${describeVolume(each)}, which would be overwritten`
     }
   }
-  for (const { task } of uses) {
+  for (const task of uses.map((use) => withoutHome(use.task))) {
     if (task.slot === 0)
       return `the global service ${task.serviceName} has its own data on each node`
     if (primary !== undefined && !equal(volumesOn(primary, task), volumesOn(node, task))) {
@@ -73,7 +77,10 @@ export function moveObstacle(view: View, used: UsedGroup, nodeId: NodeId): strin
   const node = view.get('node', nodeId)
   if (node === undefined) return `node ${nameOfNode(view, nodeId)} was removed`
   if (node.spec.availability !== 'active') return `${nodeName(node)} is ${unavailableState(node)}`
-  const lasting = copyObstacle(view, used, node)
+  const lasting =
+    copyObstacle(view, used, node) ??
+    homeObstacle(view, used.group, node) ??
+    adoptionObstacle(view, used)
   if (lasting !== undefined) return lasting
   const others = filters.filter(
     (each) => each !== ownerFilter && !['volume', 'ready', ...lastingFilters].includes(each.name),
@@ -91,9 +98,30 @@ export function moveObstacle(view: View, used: UsedGroup, nodeId: NodeId): strin
   return undefined
 }
 
-/** A pinned directory need not exist on the destination, because the copy creates it. */
+/** A move would leave an anonymous volume behind. Only the loss of the primary justifies that. */
+function adoptionObstacle(view: View, { group, uses }: UsedGroup): string | undefined {
+  if (isNodeLost(view, group.primaryId)) return undefined
+  for (const {
+    task: { serviceId: id, serviceName, slot },
+  } of uses) {
+    const [volume] = currentTasks(view, { id })
+      .filter((task) => task.slot === slot && task.nodeId === group.primaryId)
+      .flatMap(unadoptedVolumes)
+    if (volume === undefined) continue
+    return `service ${serviceName} still keeps ${volume.target} in an anonymous volume, which would stay behind; first run "agent service update --force ${serviceName}" while its node is active`
+  }
+  return undefined
+}
+
+/**
+ * A pinned directory need not exist on the destination, because the copy creates it. The other paths
+ * of a Compose project are needed only for a move (see `homeObstacle`).
+ */
 function withoutPins(task: Task): Task {
   const { container } = task.spec
-  const mounts = (container.mounts ?? []).filter((mount) => !isPinned(mount, task.serviceLabels))
+  const hasHome = homeOf(task.serviceLabels) !== undefined
+  const mounts = (container.mounts ?? []).filter((mount) =>
+    hasHome ? mount.type !== 'bind' : !isPinned(mount, task.serviceLabels),
+  )
   return { ...task, spec: { ...task.spec, container: { ...container, mounts } } }
 }

@@ -11,6 +11,8 @@ import {
   storagePolicyOf,
 } from '../../object/volume/storage-labels.ts'
 import type { VolumeGroup } from '../../object/volume/volume-group.ts'
+import { volumesOn } from '../../schedule/volumes.ts'
+import { labelsOfVolume, liftedLabel } from '../../spec/lifted-labels.ts'
 import type { View } from '../../store/view.ts'
 import { usesOfGroup, type VolumeUse, volumeUses } from './volume-uses.ts'
 
@@ -50,9 +52,10 @@ export function groupPolicyOf(
     }),
     pause: pauseOf(uses),
     backups: group.names.flatMap((name) => {
-      const use = uses.find(
-        ({ names, task }) => names.includes(name) && task.serviceLabels[backupScheduleLabel],
-      )
+      const use = uses
+        .filter(({ names }) => names.includes(name))
+        .map((each) => withVolumeLabels(view, each, name))
+        .find(({ task }) => task.serviceLabels[backupScheduleLabel])
       return use === undefined ? [] : [{ name, use }]
     }),
   }
@@ -85,4 +88,17 @@ export function pauseOf(uses: readonly VolumeUse[]): PausePolicy {
     .map(({ task }) => storagePolicyOf(task.serviceLabels).pause)
     .sort((a, b) => limitOf(a) - limitOf(b))
   return strictest ?? storagePolicyOf({}).pause
+}
+
+/** Returns the use with the service's labels as they apply to the backups of one volume. */
+function withVolumeLabels(view: View, use: VolumeUse, name: string): VolumeUse {
+  const { task, nodeId } = use
+  const node = view.get('node', nodeId)
+  if (node === undefined || task.serviceLabels[liftedLabel] === undefined) return use
+  const { container } = task.spec
+  const mounts = (container.mounts ?? []).filter((mount) => {
+    const spec = { ...task.spec, container: { ...container, mounts: [mount] } }
+    return volumesOn(node, { ...task, spec })[0]?.name === name
+  })
+  return { ...use, task: { ...task, serviceLabels: labelsOfVolume(task.serviceLabels, mounts) } }
 }

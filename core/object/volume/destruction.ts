@@ -41,6 +41,12 @@ export type Destruction =
       /** How long ago the next backup showed that the data had shrunk drastically, if it did. */
       readonly shrankAgoMs: number | undefined
     }
+  /** A task's container is removed, which normally deletes its anonymous volumes. */
+  | {
+      readonly type: 'remove-task'
+      /** True if such a volume may have files that belong to the replica and were not adopted. */
+      readonly hasReplicaData: boolean
+    }
   /** A user prunes volumes without naming them. */
   | { readonly type: 'prune'; readonly name: string; readonly hasCopies: boolean }
   /** A user has named the volume, the backups or the set-aside data in a command that deletes them. */
@@ -100,6 +106,8 @@ export function decideDestruction(step: Destruction): Verdict {
       return step.cause === 'shrunk' && step.ageMs >= shrinkKeepMs ? permit : keep
     case 'expire-backup':
       return isOwnHistory(step) && (step.shrankAgoMs ?? Infinity) >= shrinkKeepMs ? permit : keep
+    case 'remove-task':
+      return step.hasReplicaData ? keep : permit
     case 'prune':
       return step.hasCopies || isSetAsideName(step.name) ? keep : permit
     case 'user-request':

@@ -9,6 +9,8 @@ export interface TaskStorage {
   readonly localBinds: readonly string[]
   /** The container's anonymous volumes, including those for the VOLUME paths of its image. */
   readonly anonymous: readonly AnonymousVolume[]
+  /** The paths at which the container has replica volumes (replica-volumes.ts). */
+  readonly replicaPaths?: readonly string[]
 }
 
 export interface AnonymousVolume {

@@ -4,11 +4,7 @@ import t from 'tap'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { readComposeFile } from '../../../core/compose/read.ts'
 import { resolveFile } from '../../../core/compose/resolve.ts'
-import {
-  type HostNode,
-  parseHostPaths,
-  possibleSources,
-} from '../../../core/compose/service/bind-home.ts'
+import { type HostNode, possibleSources } from '../../../core/compose/service/bind-home.ts'
 import { type BindPlan, planBinds } from '../../../core/compose/service/bind-plan.ts'
 import {
   bindUses,
@@ -18,6 +14,7 @@ import {
 import { mounts } from '../../../core/compose/service-mounts.ts'
 import type { PathKind } from '../../../core/object/node.ts'
 import { hostPathsLabel } from '../../../core/object/volume/volume.ts'
+import { parseHostPaths } from '../../../core/spec/project-home.ts'
 import { fc } from '../../support/fast-check.ts'
 
 interface Given {
@@ -30,6 +27,7 @@ interface Given {
   readonly before?: BindPlan
   readonly isLarge?: boolean
   readonly volumes?: unknown
+  readonly labels?: unknown
 }
 
 const data = '/var/lib/skep-projects/shop/data'
@@ -38,7 +36,9 @@ const data = '/var/lib/skep-projects/shop/data'
 function plan(lists: Readonly<Record<string, readonly unknown[]>>, given: Given = {}): BindPlan {
   const { directory = '/p/shop', isLocal = true, local = {}, before } = given
   const keys = new Set(Object.keys(lists))
-  const services = Object.fromEntries([...keys].map((key) => [key, { volumes: lists[key] }]))
+  const services = Object.fromEntries(
+    [...keys].map((key) => [key, { volumes: lists[key], labels: given.labels ?? {} }]),
+  )
   const { file: read } = readComposeFile({ services, volumes: given.volumes ?? {} }, {})
   const file = resolveFile(read, { directory, env: { HOME: '/home/ann' }, envFiles: new Map() })
   const around = { directory, home: '/home/ann', others: [] }
@@ -185,4 +185,36 @@ t.test("an anonymous volume gets a lasting name only under Compose's rules", asy
     return mounts(service, ['services', 'db'], { stack: 'shop', file })[0]?.['Source']
   })
   t.strictSame(sources, ['shop_db.var.my-2ddb.{{.Task.Slot}}', undefined])
+})
+
+t.test('a deployment follows data that has moved, although its old files remain', async (t) => {
+  const [app, local] = [['./d:/d'], { d: 'directory' } as const]
+  const n2 = { has: { '/p/shop/d': 'directory' }, recorded: new Set(['/p/shop/d']) } as const
+  const moved = plan({ app }, { local, n2, before: plan({ app }, { local }) })
+  t.equal(shown(moved), 'n2 /p/shop/d')
+  t.match(moved.warnings, [{ message: 'The current data of ./d is on n2.' }])
+})
+
+t.test('a service with copies gets its read-only files on any node', async (t) => {
+  const local = { c: 'directory', f: 'file', w: 'file' } as const
+  const labels = { 'skep.volume.copies': '2' }
+  const planned = plan({ app: ['./d:/d', './c:/c:ro', './f:/f:ro', './w:/w'] }, { local, labels })
+  t.equal(shown(planned), 'n1 /p/shop/d+ tmpfs /p/shop/w config:/c/a config:/f')
+  t.match(planned.warnings, [{ message: './w is neither copied nor sent' }])
+})
+
+t.test('backups cover no read-only files, and a lost directory is not created', async (t) => {
+  const [app, labels] = [['./d:/d', './c:/c:ro'], { 'skep.backup.schedule': '@daily' }]
+  const n1 = { recorded: new Set(['/p/shop/d']) }
+  const next = plan({ app }, { labels, n1, local: { c: 'directory' }, before: plan({ app }) })
+  t.equal(shown(next), 'n1 /p/shop/d /p/shop/c')
+  t.equal(next.file.services['app']?.deploy?.labels?.['skep.volume.pin'], '/d')
+  t.match(next.warnings, [{ message: /it is gone.*its copy or backup/ }])
+})
+
+t.test('a deployment from another checkout says that it leaves the data', async (t) => {
+  const [app, n1] = [['./d:/d'], { recorded: new Set(['/p/shop/d']) }]
+  const given = { n1, directory: '/q/shop', before: plan({ app }) }
+  const { warnings } = plan({ app }, { ...given, local: { d: 'directory' } })
+  t.match(warnings, [{ message: 'tasks have kept their data in /p/shop/d on n1' }])
 })

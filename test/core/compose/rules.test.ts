@@ -66,3 +66,13 @@ t.test('the last deployment decides, whichever older services remain', async (t)
     t.equal(storedRules(services.toReversed()).rules, rules)
   }
 })
+
+t.test('labels for copies and backups do not change the rules', async (t) => {
+  const rulesWith = (labels: unknown): string => {
+    const data = { services: { app: { deploy: { labels } } } }
+    return chooseRules([{ path: 'compose.yaml', data }], { isDiscovered: false }).rules
+  }
+  t.equal(rulesWith({ 'skep.backup.schedule': '@daily' }), 'compose')
+  t.equal(rulesWith(['skep.volume.copies=2']), 'compose')
+  t.equal(rulesWith(['skep.volume.copies=2', 'traefik.enable=true']), 'swarm')
+})

@@ -107,7 +107,7 @@ t.test('a dependency is a service name with an optional condition', async (t) =>
 })
 
 t.test('a label on a container or a volume is accepted with a warning', async (t) => {
-  const volume = { labels: { 'skep.backup.schedule': '@daily' } }
+  const volume = { labels: { 'skep.backup.command': '@daily' } }
   const container = {
     image: 'a',
     labels: {
@@ -125,6 +125,6 @@ t.test('a label on a container or a volume is accepted with a warning', async (t
   t.strictSame(misplacedLabelWarnings(spec), [
     'skep.pull has no effect as a container label. Set it on service a instead (--label, or deploy.labels in a stack).',
     'skep.colour has no effect as a container label. It is not a service label either, so correct its name or remove it from service a.',
-    'skep.backup.schedule has no effect as a volume label. Set it on service a instead (--label, or deploy.labels in a stack).',
+    'skep.backup.command has no effect as a volume label. Set it on service a instead (--label, or deploy.labels in a stack).',
   ])
 })

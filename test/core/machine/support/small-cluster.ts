@@ -789,8 +789,15 @@ function startedFacts(task: Task): {
     .filter((mount) => mount.type === 'bind' && isDataMount(mount))
     .map(({ source = '' }) => source)
     .filter((source) => !source.startsWith('/nfs/'))
+  // The image "volume" declares a VOLUME, which is anonymous unless the spec mounts it.
+  const { image, mounts = [] } = task.spec.container
+  const target = '/var/my-db'
+  const anonymous =
+    image === 'volume' && !mounts.some((each) => each.target === target)
+      ? [{ name: task.id, target }]
+      : []
   return {
-    ...(localBinds.length === 0 ? {} : { storage: { localBinds, anonymous: [] } }),
+    ...(localBinds.length + anonymous.length === 0 ? {} : { storage: { localBinds, anonymous } }),
     container: { id: task.id, pid: 1, exitCode: 0 },
     ports: [],
     addresses: [`172.17.0.${task.slot + 1}`],

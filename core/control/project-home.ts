@@ -1,0 +1,106 @@
+// Moves the home of a Compose project's services (core/spec/project-home.ts) after their data has
+// moved. The stored specs change, so the next deployment and a released leader see the new home too.
+
+import { defined } from '../base/defined.ts'
+import { type Node, nodeName } from '../object/node.ts'
+import type { Service } from '../object/service.ts'
+import type { Task } from '../object/task.ts'
+import { isSourceOf } from '../object/volume/reservation.ts'
+import { copiesLabel } from '../object/volume/storage-labels.ts'
+import { describeVolume } from '../object/volume/volume.ts'
+import type { VolumeGroup } from '../object/volume/volume-group.ts'
+import { hostPathsOf, kindAt } from '../schedule/host-paths.ts'
+import { isAllowedOn, trialTask } from '../schedule/placement-check.ts'
+import { volumesOn } from '../schedule/volumes.ts'
+import { homeOf, withHome, withoutHome } from '../spec/project-home.ts'
+import type { View } from '../store/view.ts'
+import type { ControlPass } from './controller.ts'
+import { usedPlaces } from './volume/volume-uses.ts'
+
+export function followHome({ draft }: ControlPass, service: Service): void {
+  const { id, spec, previousSpec, healthySpec } = service
+  const from = homeOf(spec.labels)
+  if (from === undefined) return
+  const to = draft.all('volume-group').find((group) => hasLeft(draft, group, service))?.primaryId
+  if (to === undefined) return
+  const move = { from, to }
+  draft.put<Service>({
+    ...service,
+    spec: withHome(spec, move),
+    ...defined({
+      previousSpec: previousSpec && withHome(previousSpec, move),
+      healthySpec: healthySpec && withHome(healthySpec, move),
+    }),
+  })
+  // A task that only reads the directory still runs on the old home, and is now evicted from there.
+  for (const task of draft.tasksOfService(id)) {
+    const moved = withHome({ labels: task.serviceLabels, task: task.spec }, move)
+    draft.put<Task>({ ...task, serviceLabels: moved.labels, spec: moved.task })
+  }
+}
+
+/** Reports whether the group has taken the service's data to a node other than its home. */
+function hasLeft(
+  view: View,
+  { primaryId, names, lastMove, isRetired }: VolumeGroup,
+  service: Service,
+): boolean {
+  const home = homeOf(service.spec.labels)
+  const node = view.get('node', primaryId)
+  if (node === undefined || lastMove === undefined || isRetired || primaryId === home) return false
+  const task = withoutHome(trialTask(service.spec, service.id))
+  const own = dataOf(service, node)
+  if (!isAllowedOn(node, task) || [...names, ...own].some((name) => isOn(view, name, home)))
+    return false
+  // A deployment may have chosen another home while the data was on a removed node.
+  if (own.length > 0) return own.some((name) => names.includes(name))
+  return lastMove.fromNodeId === home && mountsAny(service, names)
+}
+
+/** Returns the reason why a service whose home has the group could not follow it to the node. */
+export function homeObstacle(
+  view: View,
+  { primaryId, names }: VolumeGroup,
+  node: Node,
+): string | undefined {
+  for (const service of view.all('service')) {
+    const { name, labels } = service.spec
+    if (homeOf(labels) !== primaryId) continue
+    const own = dataOf(service, node)
+    if (!mountsAny(service, names) && !own.some((each) => names.includes(each))) continue
+    const left = own.find((each) => !names.includes(each) && isOn(view, each, primaryId))
+    if (left !== undefined) {
+      return `service ${name} uses this data together with ${describeVolume(left)}, which would stay behind; mount both in one task, without ":ro", so that they move together`
+    }
+    const task = withoutHome(trialTask(service.spec, service.id))
+    if (!isAllowedOn(node, task)) {
+      return `service ${name} also mounts this data, but its constraints or its platform exclude ${nodeName(node)}`
+    }
+    const absent = hostPathsOf(task, node)
+      .filter(
+        ({ path, isOptional }) => !isOptional && !names.some((each) => isSourceOf(path, each)),
+      )
+      .find(({ path }) => (kindAt(node.description?.paths, path) ?? 'missing') === 'missing')
+    if (absent !== undefined) {
+      return `service ${name} also needs ${absent.path}, which does not move and was not found on ${nodeName(node)}; copy it to the same path there, or mount the project's files with ":ro" and deploy with ${copiesLabel}=2, which sends them to any node`
+    }
+  }
+  return undefined
+}
+
+/** Returns the volumes and pinned directories of two replicas, which show whether replicas differ. */
+function dataOf({ id, spec }: Service, node: Node): readonly string[] {
+  const slots = spec.mode.type === 'replicated' && spec.mode.replicas > 1 ? [1, 2] : [1]
+  return slots
+    .flatMap((slot) => volumesOn(node, { ...trialTask(spec, id), slot }))
+    .map(({ name }) => name)
+}
+
+function mountsAny({ spec }: Service, names: readonly string[]): boolean {
+  const { mounts = [] } = spec.task.container
+  return mounts.some(({ source = '' }) => names.some((name) => isSourceOf(source, name)))
+}
+
+function isOn(view: View, name: string, id: string | undefined): boolean {
+  return usedPlaces(view, name).some(({ nodeId }) => nodeId === id)
+}

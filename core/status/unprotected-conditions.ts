@@ -1,0 +1,66 @@
+// Reports data that lacks the copies or backups that a service asks for, although no job has failed.
+
+import type { Service } from '../object/service.ts'
+import { isUp } from '../object/task.ts'
+import { unadoptedVolumes } from '../object/volume/replica-volumes.ts'
+import { backupScheduleLabel, copiesLabel, wantsGroup } from '../object/volume/storage-labels.ts'
+import type { View } from '../store/view.ts'
+import { checkEach, describeService } from './check.ts'
+import type { FoundCondition, StatusContext } from './condition.ts'
+
+type Explanation = Required<Pick<FoundCondition, 'message' | 'help'>>
+
+export function findUnprotectedConditions(
+  view: View,
+  context: StatusContext,
+): readonly FoundCondition[] {
+  return checkEach(
+    view.all('service'),
+    { context, describe: describeService },
+    (service): FoundCondition[] => {
+      const found = ignoredLabel(service) ?? unadoptedData(view, service)
+      if (found === undefined) return []
+      return [
+        {
+          id: `volume:unprotected:${service.id}`,
+          kind: 'volume',
+          subject: service.spec.name,
+          serviceId: service.id,
+          title: `${service.spec.name} lacks the copies or backups that it asks for`,
+          message: found.message,
+          sinceMs: service.updatedAtMs,
+          isUrgent: false,
+          follows: [],
+          help: found.help,
+        },
+      ]
+    },
+  )
+}
+
+/** Finds a label that was not lifted (core/spec/lifted-labels.ts), or that a released leader stored. */
+function ignoredLabel({ spec: { name, labels, task } }: Service): Explanation | undefined {
+  const { labels: ofContainer, mounts = [] } = task.container
+  const places = [ofContainer, ...mounts.map(({ volume }) => volume?.labels)]
+  const label = [backupScheduleLabel, copiesLabel].find(
+    (each) => !labels[each] && places.some((place) => place?.[each] && place[each] !== '1'),
+  )
+  if (label === undefined) return undefined
+  return {
+    message: `${name} has the label ${label} on its container or on a volume, but the label is not in effect.`,
+    help: `Run "agent service update ${name}", which applies the label or prints the reason why it is ignored.`,
+  }
+}
+
+function unadoptedData(
+  view: View,
+  { id, spec: { name, labels } }: Service,
+): Explanation | undefined {
+  if (!wantsGroup(labels)) return undefined
+  const [volume] = view.tasksOfService(id).filter(isUp).flatMap(unadoptedVolumes)
+  if (volume === undefined) return undefined
+  return {
+    message: `${name} still keeps ${volume.target} in an anonymous volume, which is not copied or backed up.`,
+    help: `The data moves into a named volume when the task is replaced. Upgrade the agent of its node if necessary, and then run "agent service update --force ${name}".`,
+  }
+}
