@@ -268,7 +268,9 @@ function awaitsAdoption(view: View, task: Task, name: string): boolean {
   if (replicaPaths(task.serviceName, task.spec).length === 0) return false
   const last = view
     .tasksOfService(task.serviceId)
-    .filter((each) => slotKey(each) === slotKey(task) && each.status.container !== undefined)
+    .filter((each) => slotKey(each) === slotKey(task))
+    // A task that a reboot has ended reports its storage, but no container.
+    .filter(({ status }) => (status.storage ?? status.container) !== undefined)
     .sort(compareInSlot)
     .at(-1)
   return (

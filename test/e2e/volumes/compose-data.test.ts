@@ -57,7 +57,7 @@ async function startAgents(command: readonly string[]): Promise<void> {
 /** Returns a service that appends a word to /data/log at each start, and crashes on SIGUSR1. */
 function service(image: string, word: string, more: object = {}): object {
   const script = `trap 'exit 0' TERM; trap 'exit 1' USR1; echo -n " ${word}" >>/data/log; sleep 9999 & wait`
-  return { image, command: ['sh', '-c', script], restart: 'always', ...more }
+  return { image, command: ['sh', '-c', script], restart: 'always', pull_policy: 'never', ...more }
 }
 
 /** Returns a service with a VOLUME for each node. Only that node has the service's image. */
@@ -66,7 +66,7 @@ function databases(word: string): object {
     service(`db-${node}:1`, word, {
       deploy: {
         placement: { constraints: [`node.hostname==${node}`] },
-        restart_policy: { delay: '100ms' },
+        restart_policy: { condition: 'any', delay: '100ms' },
       },
     })
   return { 'x-skep-rules': 'compose', services: { n1: on('n1'), n2: on('n2') } }
@@ -159,7 +159,10 @@ await t.test("a release's project moves, and the next deployment leaves it there
   t.equal(await nodeOf('notes_app'), 'n2')
 })
 
-const [schedule, copies] = [{ 'skep.backup.schedule': '0 3 1 1 *' }, { 'skep.volume.copies': '2' }]
+const [schedule, copies] = [
+  { 'skep.backup.schedule': '0 3 1 1 *' },
+  { 'skep.volume.copies': '2', 'skep.volume.interval': '2s' },
+]
 const volumes = ['./data:/data', './motd:/motd:ro', './conf:/conf:ro']
 const shop = {
   services: {
@@ -198,7 +201,15 @@ if (parts.includes('followed')) {
     const program = join(import.meta.dirname, '../../support/programs/git-server.program.ts')
     const server = lab.host(n1).start('git', [process.execPath, program, directory, '3000'])
     await site.until('the git server', async () => server.log().includes('listening'))
-    await site.must(n1, 'stack', 'follow', '--yes', 'blog', 'http://127.0.0.1:3000/blog')
+    await site.must(
+      n1,
+      'stack',
+      'follow',
+      '--yes',
+      '--allow-host-access',
+      'blog',
+      'http://127.0.0.1:3000/blog',
+    )
     await awaitLog('a', 'blog_app')
     const data = '/var/lib/skep-projects/blog/data/data'
     const format = '{{index .Spec.Labels "skep.backup.schedule"}}'

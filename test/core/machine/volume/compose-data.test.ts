@@ -210,3 +210,9 @@ t.test('a group moves only after its anonymous volume was adopted', async (t) =>
   t.match(site.cluster.view.all('volume-group'), [{ names: ['a', 'shop_db.var.my-2ddb.1'] }])
   t.notMatch(site.status(), 'anonymous')
 })
+
+t.test('a task with an anonymous volume returns after a reboot', async (t) => {
+  const site = new Site({ image: 'volume' })
+  site.cluster.restart('n2', { isReboot: true })
+  t.equal(site.settle(), 'n2')
+})
