@@ -82,7 +82,7 @@ export async function withPlannedBinds(
   // Only the plan shows whether a service that asks for copies or backups has a pinned directory.
   const problems = [
     ...findStackProblems({ stack, file: plan.file, data: (key) => all.get(key) ?? '' }),
-  ]
+  ].filter(({ place }) => place.at(-1) === 'labels')
   if (problems.length > 0) throw refuse(problems)
   return { loaded: planned, contents: all }
 }

@@ -5,6 +5,7 @@ import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { type Agent, agentCommand, startAgent } from '../../support/agent.ts'
+import { mustDocker } from '../../support/docker-cli.ts'
 import { startEngine } from '../../support/engine.ts'
 import { createRepository } from '../../support/git-server.ts'
 import { importImage, shellImage } from '../../support/images/images.ts'
@@ -19,7 +20,7 @@ if (skipReason !== undefined) {
   process.exit(0)
 }
 t.setTimeout(900_000)
-const parts = selectVariants(['deployed', 'followed', 'power cut'], ['deployed'])
+const parts = selectVariants(['deployed', 'docker', 'followed', 'power cut'], ['deployed'])
 const released = [await releasedExecutable('2ebe45ec')]
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
@@ -174,13 +175,13 @@ await t.test('./data is restored, copied and moved beside read-only files', asyn
   const data = join(disk, 'shop/data')
   await deploy('shop', shop)
   await awaitLog('a', 'shop_app')
-  await site.awaitCopy(n2, data)
   await site.must(n1, 'volume', 'backup', data)
   await site.inVolume(n1, data, 'echo damaged >log')
   await site.must(n1, 'volume', 'restore', data)
   await awaitLog('a a', 'shop_app')
   await site.must(n1, 'volume', 'mv', data, 'n2')
   await awaitLog('a a a', 'shop_app')
+  await site.awaitCopy(n1, data)
   t.equal(await site.must(n1, 'exec', 'shop_app.1', 'cat', '/motd', '/conf/a'), 'motdconf/a')
   t.match(await deploy('shop', shop), 'Unchanged services: shop_app')
   t.match(
@@ -189,6 +190,36 @@ await t.test('./data is restored, copied and moved beside read-only files', asyn
   )
   t.equal(await nodeOf('shop_app'), 'n2')
 })
+
+if (parts.includes('docker')) {
+  await t.test("the schedule on a volume takes effect with Docker's CLI", async (t) => {
+    const path = join(lab.directory, 'stack.json')
+    const app = {
+      image: 'plain:1',
+      volumes: ['a:/a', 'b:/b'],
+      deploy: { labels: { 'skep.pull': 'never' } },
+    }
+    const a = { labels: { 'skep.backup.schedule': '* * * * *' } }
+    writeFileSync(
+      path,
+      JSON.stringify({ version: '3.8', services: { app }, volumes: { a, b: {} } }),
+    )
+    await mustDocker(
+      { host: site.agent(n1).url },
+      'stack',
+      'deploy',
+      '--resolve-image=never',
+      '-c',
+      path,
+      'wiki',
+    )
+    const listed = await site.until('a scheduled backup', async () => {
+      const text = await site.must(n1, 'volume', 'ls')
+      return / wiki_a .*backup .* ago/.test(text) && text
+    })
+    t.notMatch(listed, / wiki_b .*backup/)
+  })
+}
 
 if (parts.includes('followed')) {
   await t.test('./data of a followed stack is backed up, copied and moved', async (t) => {

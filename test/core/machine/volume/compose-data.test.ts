@@ -7,6 +7,7 @@ import type { Labels } from '../../../../core/object/meta.ts'
 import type { Mount, ServiceSpec } from '../../../../core/object/service.ts'
 import { backupPolicyOf } from '../../../../core/object/volume/storage-labels.ts'
 import { conditionsOf } from '../../../../core/status/conditions.ts'
+import { by, keyAuthor, keyCommand, socket } from '../../command/access/support.ts'
 import { create, running, service, setNode, update } from '../support/one-service.ts'
 import { StorageNodes } from '../support/storage-nodes.ts'
 
@@ -158,6 +159,7 @@ function homed({ labels, mounts = [], constraints = [], ...given }: Given = {}):
 t.test('a project follows a drain and a failover, with a service that only reads', async (t) => {
   const labels = { [copies]: '2', 'skep.volume.interval': '2s', 'skep.volume.failover': '1s' }
   const site = new Site(homed({ labels }))
+  site.cluster.worker('n2').disk.accept('/p/data')
   const mounts = [{ type: 'bind', source: '/p/data/www', target: '/www', readOnly: true }] as const
   const reader = create(
     site.cluster,
@@ -215,4 +217,21 @@ t.test('a task with an anonymous volume returns after a reboot', async (t) => {
   const site = new Site({ image: 'volume' })
   site.cluster.restart('n2', { isReboot: true })
   t.equal(site.settle(), 'n2')
+})
+
+t.test('a label is lifted only within the grants of a stack with a deploy key', async (t) => {
+  const site = new Site({ mounts: [volume('shop_a')] })
+  const { cluster, id } = site
+  const key = cluster.submit(by(socket, keyCommand('ci', { role: 'deploy', stack: 'shop' })))
+  const wanted = spec({ mounts: [volume('shop_a', { [schedule]: '@daily' })] })
+  const deploy = (): readonly string[] => {
+    const { version } = service(cluster, id)
+    const command = { type: 'service.update', id, version, spec: wanted, rollback: false } as const
+    return cluster.submit(by(keyAuthor(key.id), command)).warnings
+  }
+  t.match(deploy(), ['agent stack allow shop backup:backup'])
+  t.equal(site.stored.labels[schedule], undefined)
+  cluster.submit(by(socket, { type: 'stack.allow', stack: 'shop', grants: ['backup:backup'] }))
+  t.strictSame(deploy(), [])
+  t.equal(site.stored.labels[schedule], '@daily')
 })
