@@ -196,13 +196,13 @@ if (parts.includes('docker')) {
     const path = join(lab.directory, 'stack.json')
     const app = {
       image: 'plain:1',
-      volumes: ['a:/a', 'b:/b'],
+      volumes: ['pages:/a', 'cache:/b'],
       deploy: { labels: { 'skep.pull': 'never' } },
     }
-    const a = { labels: { 'skep.backup.schedule': '* * * * *' } }
+    const pages = { labels: { 'skep.backup.schedule': '* * * * *' } }
     writeFileSync(
       path,
-      JSON.stringify({ version: '3.8', services: { app }, volumes: { a, b: {} } }),
+      JSON.stringify({ version: '3.8', services: { app }, volumes: { pages, cache: {} } }),
     )
     await mustDocker(
       { host: site.agent(n1).url },
@@ -215,9 +215,9 @@ if (parts.includes('docker')) {
     )
     const listed = await site.until('a scheduled backup', async () => {
       const text = await site.must(n1, 'volume', 'ls')
-      return / wiki_a .*backup .* ago/.test(text) && text
+      return / wiki_pages .*backup .* ago/.test(text) && text
     })
-    t.notMatch(listed, / wiki_b .*backup/)
+    t.notMatch(listed, / wiki_cache .*backup/)
   })
 }
 
