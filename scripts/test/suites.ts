@@ -58,6 +58,7 @@ export const variantTests: readonly string[] = [
   'test/e2e/volumes/compose-data.test.ts',
   'test/e2e/volumes/identity.test.ts',
   'test/e2e/volumes/move-faults.test.ts',
+  'test/e2e/volumes/hung-target.test.ts',
 ]
 
 export const phases: Readonly<Record<string, Phase>> = {
@@ -137,6 +138,7 @@ export const unitTestsWithPrograms: readonly string[] = [
 /** Unit tests that need too much CPU time for the short suite. */
 export const slowUnitTests: readonly string[] = [
   'test/agent/storage/raft-storage.test.ts',
+  'test/agent/volume/restic/damage.test.ts',
   'test/agent/volume/restic/forget.test.ts',
   'test/agent/volume/sync/faults.test.ts',
   'test/core/machine/address-failover.test.ts',

@@ -402,6 +402,8 @@ const nameRestrictions: readonly NameRestriction[] = [
       ...['agent/daemon/run-daemon.ts', 'net/linux/sysctl.ts', 'net/linux/selinux.ts'],
       ...['agent/containers/runtime/cgroup.ts', 'agent/containers/runtime/network/network.ts'],
       ...['agent/containers/freezer.ts', 'agent/local/revision/child.ts'],
+      // This file writes atomically and syncs, in a child process.
+      'agent/base/path-files.ts',
       // This file writes data that is irrelevant after a reboot.
       'agent/base/volatile-file.ts',
       // These files write data that is recreated at each container start, and secrets, which stay
@@ -433,6 +435,18 @@ const nameRestrictions: readonly NameRestriction[] = [
       ...['agent/cli/process-io.ts', 'agent/daemon/service-unit.ts', 'agent/local/selinux.ts'],
       'agent/daemon/init-script.ts',
     ],
+  },
+  {
+    // The functions that delete a user's data require a permit, so nothing else may create one.
+    pattern: /\bas Permit\b/,
+    what: 'a permit to destroy data',
+    doors: ['core/object/volume/destruction.ts'],
+  },
+  {
+    // These calls delete the files of a volume. Their only caller requires a permit.
+    pattern: /\bremoveEntries\(|keeper\.discard\(/,
+    what: 'deleting a volume without a permit',
+    doors: ['agent/volume/access/directory-moves.ts', 'agent/volume/access/volume-access.ts'],
   },
   {
     // A launcher resolves paths with the privileges of the host's root user, so only a few files
