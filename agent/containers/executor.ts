@@ -70,9 +70,9 @@ export interface Executor {
   /**
    * Removes the container and its anonymous volumes, killing the container if it is running. A
    * missing container is not an error. If the task is given, the data that belongs to its replica is
-   * kept (replica-volumes.ts).
+   * kept (replica-volumes.ts). With `unknown`, any anonymous volume may hold such data, and is kept.
    */
-  readonly remove: (id: TaskId, signal: AbortSignal, task?: Task) => Promise<void>
+  readonly remove: (id: TaskId, signal: AbortSignal, task?: Task | 'unknown') => Promise<void>
   /** Returns the current health of the task's container. Throws `not-found`. */
   readonly health: (id: TaskId, signal: AbortSignal) => Promise<CheckState>
   /** Lists the running and stopped containers that have this node's label. */

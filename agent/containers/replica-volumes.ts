@@ -92,7 +92,8 @@ export class ReplicaVolumes {
   }
 
   /** Adopts the slot's data, and decides whether the task's anonymous volumes may be deleted. */
-  async beforeRemoval(task: Task | undefined, signal: AbortSignal): Promise<Verdict> {
+  async beforeRemoval(task: Task | 'unknown' | undefined, signal: AbortSignal): Promise<Verdict> {
+    if (task === 'unknown') return decideDestruction({ type: 'remove-task', hasReplicaData: true })
     const all = task === undefined ? [] : await this.#containersOf(task, signal)
     const [newest] = all
     if (task !== undefined && newest?.isRunning === false) await this.#adopt(task, newest, signal)

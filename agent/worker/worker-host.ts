@@ -531,7 +531,7 @@ export class WorkerHost {
   async #removeStray(taskId: TaskId): Promise<void> {
     this.#options.log('info', 'task.stray-removed', { task: taskId })
     try {
-      await this.#options.executor.remove(taskId, this.#closing.signal)
+      await this.#options.executor.remove(taskId, this.#closing.signal, 'unknown')
     } catch (error) {
       this.#options.log('warn', 'task.stray-kept', { task: taskId, error: reasonOf(error) })
     }

@@ -2,6 +2,8 @@
 // moved. The stored specs change, so the next deployment and a released leader see the new home too.
 
 import { defined } from '../base/defined.ts'
+import type { NodeId } from '../base/id.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
@@ -21,7 +23,7 @@ export function followHome({ draft }: ControlPass, service: Service): void {
   const { id, spec, previousSpec, healthySpec } = service
   const from = homeOf(spec.labels)
   if (from === undefined) return
-  const to = draft.all('volume-group').find((group) => hasLeft(draft, group, service))?.primaryId
+  const to = newHomeOf(draft, service, from)
   if (to === undefined) return
   const move = { from, to }
   draft.put<Service>({
@@ -39,22 +41,24 @@ export function followHome({ draft }: ControlPass, service: Service): void {
   }
 }
 
-/** Reports whether the group has taken the service's data to a node other than its home. */
-function hasLeft(
-  view: View,
-  { primaryId, names, lastMove, isRetired }: VolumeGroup,
-  service: Service,
-): boolean {
-  const home = homeOf(service.spec.labels)
-  const node = view.get('node', primaryId)
-  if (node === undefined || lastMove === undefined || isRetired || primaryId === home) return false
+/** Returns the node to which a move, a failover or a restore has taken all of the service's data. */
+function newHomeOf(view: View, service: Service, home: string): NodeId | undefined {
+  const stack = service.spec.labels[namespaceLabel]
   const task = withoutHome(trialTask(service.spec, service.id))
-  const own = dataOf(service, node)
-  if (!isAllowedOn(node, task) || [...names, ...own].some((name) => isOn(view, name, home)))
-    return false
-  // A deployment may have chosen another home while the data was on a removed node.
-  if (own.length > 0) return own.some((name) => names.includes(name))
-  return lastMove.fromNodeId === home && mountsAny(service, names)
+  const [anyNode] = view.all('node')
+  const own = anyNode === undefined ? [] : dataOf(service, anyNode)
+  // A service without data of its own follows the directories that it reads.
+  const names =
+    own.length > 0
+      ? own
+      : view.all('volume').flatMap(({ name }) => (mountsAny(service, [name]) ? name : []))
+  if (names.some((name) => isOn(view, name, home))) return undefined
+  const places = names
+    .flatMap((name) => usedPlaces(view, name))
+    .filter(({ slots }) => slots.some((slot) => slot.startsWith(`${stack}_`)))
+  const [id, other] = new Set(places.map(({ nodeId }) => nodeId))
+  const node = other === undefined ? view.get('node', id ?? '') : undefined
+  return node !== undefined && isAllowedOn(node, task) ? node.id : undefined
 }
 
 /** Returns the reason why a service whose home has the group could not follow it to the node. */

@@ -67,7 +67,14 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
       if (view.get('service', object.id)?.endpoint.virtualIps.length) markPending(view, dirty)
       return
     // A task that waits for a volume or an address may now be schedulable.
-    case 'volume':
+    case 'volume': {
+      markPending(view, dirty)
+      const { places = [] } = view.get('volume', object.id) ?? {}
+      if (places.every(({ nodeId }) => object.places.some((each) => each.nodeId === nodeId))) return
+      // The home of a Compose project follows data that has left its node.
+      for (const { id, spec } of view.all('service')) if (homeOf(spec.labels)) dirty.add(id)
+      return
+    }
     case 'attachment':
       markPending(view, dirty)
       return
@@ -76,8 +83,6 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
       // The tasks of a drained node are evicted if their move is abandoned.
       if (view.get('volume-group', object.id)?.move !== undefined && object.move === undefined) {
         for (const task of view.tasksOfNode(object.primaryId)) dirty.add(task.serviceId)
-        // The home of a Compose project follows a completed move.
-        for (const { id, spec } of view.all('service')) if (homeOf(spec.labels)) dirty.add(id)
       }
       return
     case 'task':

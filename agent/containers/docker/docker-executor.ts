@@ -464,7 +464,7 @@ class DockerExecutor {
     )
   }
 
-  async #remove(taskId: TaskId, signal: AbortSignal, task?: Task): Promise<void> {
+  async #remove(taskId: TaskId, signal: AbortSignal, task?: Task | 'unknown'): Promise<void> {
     const verdict = await this.#replicas.beforeRemoval(task, signal)
     await this.#ignoring('not-found', async () => {
       const id = await this.#idOf(taskId, signal)

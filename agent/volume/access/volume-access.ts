@@ -142,8 +142,10 @@ class NodeVolumeAccess implements VolumeAccess {
     // An engine keeps the files of a volume that is bound to a directory.
     if (directory !== undefined && found?.directory === undefined) await removeEntries(directory)
     if (isNamed) {
+      // A failover leaves the anonymous volumes of the old tasks behind too.
+      const task = this.keptOf(name).length > 0 ? 'unknown' : undefined
       for (const { taskId } of users)
-        if (taskId) await this.#options.executor.remove(taskId, signal)
+        if (taskId) await this.#options.executor.remove(taskId, signal, task)
       await this.#keeper.discard(name, signal)
     } else if (directory !== undefined) {
       // A mount point cannot be removed, and remains as an empty directory.

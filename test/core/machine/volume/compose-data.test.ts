@@ -156,6 +156,14 @@ function homed({ labels, mounts = [], constraints = [], ...given }: Given = {}):
   }
 }
 
+t.test('a project follows a backup that is restored on another node', async (t) => {
+  const site = new Site(homed({ labels: { [schedule]: '@daily' } }))
+  site.cluster.cut('n2')
+  site.settle()
+  site.cluster.submit({ type: 'volume.restored', name: '/p/data', nodeId: asId<NodeId>('n3') })
+  t.equal(site.settle(), 'n3')
+})
+
 t.test('a project follows a drain and a failover, with a service that only reads', async (t) => {
   const labels = { [copies]: '2', 'skep.volume.interval': '2s', 'skep.volume.failover': '1s' }
   const site = new Site(homed({ labels }))
