@@ -30,6 +30,7 @@ import type { StackIdentity } from '../stack-source/age.ts'
 import type { AgentFiles } from '../upgrade/files/agent-files.ts'
 import type { ClusterUsage } from '../usage/cluster-usage.ts'
 import type { BackupClient, BackupRequest } from '../volume/backups/messages.ts'
+import type { StateBackups } from '../volume/cluster/state-backups.ts'
 import type { Progress } from '../volume/contracts.ts'
 
 export interface ControlApi {
@@ -104,8 +105,8 @@ export interface ControlApi {
   }>
   /** Checks the source of a followed stack for a new revision. Throws if the check fails. */
   readonly pollSource: (stack: string) => Promise<void>
-  /** Implements POST /skep/backup/run, and returns the ID of the stored backup. */
-  readonly storeBackup: () => Promise<string>
+  /** Implements POST /skep/backup/run and /skep/backup/forget. */
+  readonly stateBackups: () => Promise<Pick<StateBackups, 'run' | 'forget'>>
   /**
    * Implements POST /skep/restore. This node takes the identity of the manager that is saved in the
    * backup, and becomes the only manager. The cluster starts a new epoch, as it does after every

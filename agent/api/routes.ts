@@ -100,6 +100,7 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'POST /skep/backup/schedule', lazy(backupSchedule, 'setSchedule')),
   route('admin', 'DELETE /skep/backup/schedule', lazy(backupSchedule, 'removeSchedule')),
   route('admin', 'POST /skep/backup/run', lazy(backupSchedule, 'runBackup')),
+  route('admin', 'POST /skep/backup/forget', lazy(backupSchedule, 'forgetBackups')),
   route('admin', 'POST /skep/restore', restoreSwarm),
   route('read', 'GET /skep/metrics', showMetrics),
   route('read', 'GET /skep/usage', lazy(usage, 'showUsage')),

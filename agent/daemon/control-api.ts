@@ -229,8 +229,8 @@ export class LocalControlApi implements ControlApi {
     return { bytes: makeBackup(parts, key), ...(isNew ? { unlockKey: formatUnlockKey(key) } : {}) }
   }
 
-  async storeBackup(): Promise<string> {
-    return (await this.#local.member().jobs.stateBackups.load()).run()
+  async stateBackups(): ReturnType<ControlApi['stateBackups']> {
+    return await this.#local.member().jobs.stateBackups.load()
   }
 
   async previewSource(

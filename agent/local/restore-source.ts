@@ -8,48 +8,59 @@ import { formatTime } from '../../core/base/time.ts'
 import { describeTarget, parseTarget } from '../../core/object/volume/backup-target.ts'
 import { stateRepository } from '../../core/object/volume/state-backup.ts'
 import { attempt, type CommandContext } from '../cli/command.ts'
-import type { JobInput, JobStep } from '../volume/backups/backup.worker.ts'
-import { type JobOptions, runJob } from '../volume/job.ts'
+import { type Catalog, originOf } from '../volume/backups/catalog.ts'
+import { Repositories } from '../volume/backups/repositories.ts'
 import type { Snapshot } from '../volume/restic/snapshots.ts'
-
-type Run = (step: JobStep, readOutput?: JobOptions['readOutput']) => Promise<readonly Snapshot[]>
 
 const targetBytesMax = 64 * 1024
 
 /** Returns the backup file that the argument names, or else the newest one. */
 export async function readStoredBackup(call: CommandContext): Promise<Uint8Array> {
-  const { run } = await openBackups(call)
+  const { repositories, catalog } = await openBackups(call)
+  const snapshot = await repositories.choose(catalog, call.args[0])
   let bytes = new Uint8Array()
-  const snapshots = await run({ type: 'download', backupId: call.args[0] }, async (output) => {
+  const readOutput = async (output: AsyncIterable<Uint8Array>): Promise<void> => {
     bytes = await buffer(output)
-  })
-  for (const each of snapshots) call.io.stdout.write(`Read the backup ${describeSnapshot(each)}.\n`)
+  }
+  await repositories.run({ type: 'download', snapshotId: snapshot.id }, { readOutput })
+  call.io.stdout.write(`Read the backup ${describeSnapshot(snapshot)}.\n`)
   return bytes
 }
 
 export async function listStoredBackups(call: CommandContext): Promise<undefined> {
-  const { snapshots } = await openBackups(call)
-  for (const snapshot of snapshots) call.io.stdout.write(`${describeSnapshot(snapshot)}\n`)
+  for (const each of (await openBackups(call)).catalog.snapshots) {
+    call.io.stdout.write(
+      `${describeSnapshot(each)} (origin ${originOf(each)}, node ${each.hostname})\n`,
+    )
+  }
 }
 
 /** Throws `not-found` if the target has no backup of the cluster state. */
 async function openBackups({
   flags,
   io,
-}: CommandContext): Promise<{ readonly run: Run; readonly snapshots: readonly Snapshot[] }> {
+}: CommandContext): Promise<{ readonly repositories: Repositories; readonly catalog: Catalog }> {
   const path = flags.text('target')
   const secret = await io.readFile(path, targetBytesMax)
   const target = await attempt(`${path} is not a valid backup target`, async () =>
     parseTarget(secret),
   )
-  const volumes = [{ name: stateRepository, repository: stateRepository }]
-  const { signal } = new AbortController()
-  const run: Run = (step, readOutput) => {
-    const input: JobInput = { step, target, isRemote: false, nodeId: 'restore', volumes }
-    return runJob('agent/volume/backups/backup.worker.ts', input, { signal, readOutput })
+  const subject = {
+    name: stateRepository,
+    repository: stateRepository,
+    asker: {},
+    isExpected: false,
   }
-  const snapshots = await run({ type: 'list' })
-  if (snapshots.length > 0) return { run, snapshots }
+  const repositories = new Repositories({
+    input: { target, nodeId: 'restore', subjects: [subject] },
+    send: async ({ Message, Warning }) => {
+      if (Message !== undefined) io.stdout.write(`${Message}\n`)
+      if (Warning !== undefined) io.stderr.write(`WARNING: ${Warning}\n`)
+    },
+    signal: new AbortController().signal,
+  })
+  const [catalog] = await repositories.list()
+  if (catalog.snapshots.length + catalog.damagedIds.length > 0) return { repositories, catalog }
   const text = `${describeTarget(target)} contains no backup of the cluster state: check RESTIC_REPOSITORY in ${path}`
   throw new CodedError('not-found', text)
 }

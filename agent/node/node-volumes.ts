@@ -21,6 +21,7 @@ import type { PeerServices } from './peer-services.ts'
 
 export interface NodeStorageParts {
   readonly ownId: NodeId
+  readonly clusterId: string
   readonly services: Pick<PeerServices, 'streams' | 'storageReports' | 'isManager'>
   readonly executor: Executor
   readonly isLeaseOver: () => boolean
@@ -143,7 +144,8 @@ export class NodeStorage {
     if (this.#hasCopies()) await (await this.#openCopies(this.#options)).release()
   }
 
-  readonly #assignBackups = (backups: NodeBackups): void => backups.assign(this.#orders.groups)
+  readonly #assignBackups = (backups: NodeBackups): void =>
+    backups.assign(this.#orders.groups, this.#from)
 
   #hasCopies(): boolean {
     return this.#copies.isUsed || existsSync(this.#recordsPath)
@@ -171,6 +173,8 @@ export class NodeStorage {
     ])
     const backups = new NodeBackups({
       ownId: this.#parts.ownId,
+      clusterId: this.#parts.clusterId,
+      repositoriesPath: join(stateDirectory, 'worker', 'volume-repositories.json'),
       schedulePath: join(stateDirectory, 'worker', 'volume-backups.json'),
       isLeaseOver: this.#parts.isLeaseOver,
       stagingPath: this.#stagingPath,

@@ -124,6 +124,7 @@ export class NodeWorker {
     this.storage = new NodeStorage(options, {
       isLeaseOver: () => this.lease.overMs() > 0,
       ownId,
+      clusterId: parts.identity().clusterId,
       services,
       executor,
     })

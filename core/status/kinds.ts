@@ -214,6 +214,11 @@ export const conditionKinds = {
       was: 'had a backup problem',
     },
   },
+  /** A backup had a warning, its data has shrunk drastically, or no retention covers some backups. */
+  'backup-repository': {
+    summary: 'stored backups need attention',
+    alert: { delayMs: 0, over: 'no longer has a backup warning', was: 'had a backup warning' },
+  },
   backup: {
     summary: 'the last backup is out of date',
     alert: {

@@ -3,6 +3,11 @@
 import { limits } from '../../core/base/limits.ts'
 import type { GroupReport } from '../../core/object/volume/storage-order.ts'
 import {
+  type BackupSurvey,
+  originsMax,
+  warningsMax,
+} from '../../core/object/volume/volume-group.ts'
+import {
   count,
   field,
   flag,
@@ -11,6 +16,7 @@ import {
   optional,
   refine,
   shown,
+  struct,
   text,
   timeMs,
   union,
@@ -21,7 +27,30 @@ const error = shown(1_024)
 /** The name of a volume, or the path of a directory. */
 const name = text(4_096)
 const ageMs = refine(timeMs, (ms) => Math.max(0, Math.round(ms)))
-const job = { ...key, name, ageMs, error: optional(error), sizeBytes: optional(count()) }
+
+export const readSurvey = struct<BackupSurvey>('survey', {
+  location: text(16_384),
+  beforeShrink: optional(shown(64)),
+  others: list(
+    struct<BackupSurvey['others'][number]>('origin', {
+      origin: shown(64),
+      count: count(),
+      sizeBytes: count(),
+    }),
+    originsMax,
+  ),
+  isDeletionForbidden: optional(flag),
+})
+
+const job = {
+  ...key,
+  name,
+  ageMs,
+  error: optional(error),
+  sizeBytes: optional(count()),
+  warnings: optional(list(error, warningsMax)),
+  survey: optional(readSurvey),
+}
 
 const report = union<GroupReport>('report', {
   copied: { ...key, nodeId: id, ageMs },
@@ -33,6 +62,7 @@ const report = union<GroupReport>('report', {
   'set-aside': { ...key, names: list(name, limits.volumesPerNodeMax) },
   'backed-up': job,
   verified: job,
+  surveyed: { ...key, name, survey: readSurvey },
 })
 
 /** Reads the message `{ reports }`. A group has at most one report for each copy and each job. */

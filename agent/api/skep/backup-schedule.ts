@@ -1,5 +1,6 @@
 // Manages the scheduled backups of the cluster state: GET, POST and DELETE /skep/backup/schedule,
-// and POST /skep/backup/run. The encryption key is returned only by the request that generates it.
+// and POST /skep/backup/run and /skep/backup/forget. The encryption key is returned only by the
+// request that generates it.
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -12,6 +13,7 @@ import { formatUnlockKey, parseUnlockKey } from '../../storage/keystore.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
+import { readAcceptance } from './volume-backups.ts'
 
 export async function showSchedule(call: ClusterRequestContext): Promise<void> {
   const backup = (await readView(call)).cluster()?.stateBackup
@@ -57,5 +59,11 @@ export async function removeSchedule(call: ClusterRequestContext): Promise<void>
 }
 
 export async function runBackup(call: ClusterRequestContext): Promise<void> {
-  sendJson(call, 200, { ID: await call.api.backend.storeBackup() })
+  const backups = await call.api.backend.stateBackups()
+  sendJson(call, 200, await backups.run(readAcceptance(call)))
+}
+
+export async function forgetBackups(call: ClusterRequestContext): Promise<void> {
+  const backups = await call.api.backend.stateBackups()
+  sendJson(call, 200, await backups.forget(call.query.get('backup') ?? ''))
 }

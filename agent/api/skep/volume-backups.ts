@@ -1,12 +1,13 @@
 // Serves the routes for the backups of a volume. The manager looks up the volume's node, service and
-// target, and the node does the work. All routes accept `node` and `target`, and the last three
+// target, and the node does the work. All routes accept `node` and `target`, and the last four
 // accept `backup`, which is a backup's ID.
 //
-//   GET  /skep/volumes/{name}/backups     a JSON array
+//   GET  /skep/volumes/{name}/backups     a JSON array; the header Skep-Warnings has any warnings
 //   POST /skep/volumes/{name}/backup      lines of JSON (BackupMessage); if the job
 //   POST /skep/volumes/{name}/download    fails after the first line, the last line is {"Error": ...}
 //   POST /skep/volumes/{name}/restore
 //   POST /skep/volumes/{name}/verify
+//   POST /skep/volumes/{name}/forget      `backup` is required, and may be an origin
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
@@ -28,22 +29,32 @@ import { claimsOf, describeVolume, isDirectoryName } from '../../../core/object/
 import { trialTask } from '../../../core/schedule/placement-check.ts'
 import { directoryNodeOf, targetOf } from '../../../core/store/backup-targets.ts'
 import type { View } from '../../../core/store/view.ts'
-import { nameOfNode } from '../../../core/store/volume-groups.ts'
+import { groupOn, nameOfNode } from '../../../core/store/volume-groups.ts'
 import { drained } from '../../base/drained.ts'
-import type { BackupJson, BackupRequest } from '../../volume/backups/messages.ts'
+import type {
+  Acceptance,
+  BackupJson,
+  BackupMessage,
+  BackupRequest,
+} from '../../volume/backups/messages.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { param, sendJson } from '../http/request-context.ts'
+import { param, readFlag, sendJson } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 
-const jobs = ['backup', 'download', 'restore', 'verify'] as const
+const jobs = ['backup', 'download', 'restore', 'verify', 'forget'] as const
 
 export async function listBackups(call: ClusterRequestContext): Promise<void> {
   const { nodeId, request } = plan(call, await readView(call), 'list')
   const backups: BackupJson[] = []
+  const warnings = new URLSearchParams()
   await call.api.backend.runBackupRequest(nodeId, request, {
-    send: async ({ Backup }) => void (Backup && backups.push(Backup)),
+    send: async ({ Backup, Warning }) => {
+      if (Backup !== undefined) backups.push(Backup)
+      if (Warning !== undefined) warnings.append('warning', Warning)
+    },
     signal: call.signal,
   })
+  if (warnings.size > 0) call.response.setHeader('Skep-Warnings', warnings.toString())
   sendJson(call, 200, backups)
 }
 
@@ -51,26 +62,41 @@ export async function runBackupJob(call: ClusterRequestContext): Promise<void> {
   const type = jobs.find((each) => each === param(call, 1))
   if (type === undefined) throw new CodedError('not-found', 'page not found')
   const { api, response, signal } = call
-  const view = type === 'restore' ? await api.backend.read() : await readView(call)
+  const view =
+    type === 'restore' || type === 'forget' ? await api.backend.read() : await readView(call)
   const { name, nodeId, request } = plan(call, view, type)
   const restored = { type: 'volume.restored', name, nodeId } as const
   if (type === 'restore') {
     checkRestored(view, restored)
     checkSoleVolume(view, restored)
   }
-  const send = async (message: object): Promise<void> => {
-    if (response.writableEnded) return
+  let survey: BackupMessage['Survey']
+  const send = async (message: BackupMessage & { readonly Error?: string }): Promise<void> => {
+    survey ??= message.Survey
+    if (response.writableEnded || message.Survey !== undefined) return
     if (!response.headersSent) response.writeHead(200, { 'Content-Type': 'application/x-ndjson' })
     if (!response.write(`${JSON.stringify(message)}\n`)) await drained(response)
   }
   try {
     await api.backend.runBackupRequest(nodeId, request, { send, signal })
     if (type === 'restore') await api.backend.submit(restored)
+    const group = groupOn(view, nodeId, [name])
+    if (survey !== undefined && group !== undefined) {
+      const report = { type: 'surveyed', id: group.id, epoch: group.epoch, name, survey } as const
+      await api.backend.submit({ type: 'storage.report', nodeId, reports: [report] })
+    }
   } catch (error) {
     if (!response.headersSent) throw error
     await send({ Error: `the job on ${nameOfNode(view, nodeId)} failed: ${reasonOf(error)}` })
   }
   response.end()
+}
+
+export function readAcceptance(call: ClusterRequestContext): Acceptance {
+  return {
+    isShrinkAccepted: readFlag(call, 'accept-shrink'),
+    isRepositoryNew: readFlag(call, 'new-repository'),
+  }
 }
 
 /** Chooses the node that does the work, and builds its request. */
@@ -83,7 +109,8 @@ function plan(
   const [asked, backupId] = [call.query.get('node'), call.query.get('backup') ?? undefined]
   const target = call.query.get('target') ?? undefined
   if (target === '') throw new CodedError('invalid-argument', 'the name of the target is empty')
-  if (backupId !== undefined && !/^([0-9a-f]{4,64}|latest)$/.test(backupId)) {
+  const form = type === 'forget' ? /^[\w-]{4,64}$/ : /^([0-9a-f]{4,64}|latest)$/
+  if (backupId !== undefined && !form.test(backupId)) {
     const text = `"${backupId}" is not the ID of a backup; see "agent volume backups ${name}"`
     throw new CodedError('invalid-argument', text)
   }
@@ -122,6 +149,7 @@ function plan(
     isPruning: schedule === undefined && (labels[backupKeepLabel] ?? '') !== '',
     tasks: user === undefined ? [] : [user],
     ...defined({ backupId }),
+    ...readAcceptance(call),
   }
   const refusal = refusalOf(view, nodeId)
   if (refusal !== undefined && type !== 'list' && type !== 'download') throw refusal

@@ -1,11 +1,18 @@
 // Implements the flags of `backup` that manage the scheduled backups of the cluster state.
 
 import { type CommandContext, exitError } from '../command.ts'
+import { acceptanceQuery } from '../flags/acceptance-flags.ts'
 import { readKeyFile } from './backup.ts'
 
 type ScheduleJson = Partial<
   Readonly<Record<'Schedule' | 'Target' | 'Keep' | 'SucceededAt' | 'DueAt' | 'Error', string>>
 >
+
+interface JobJson {
+  readonly ID?: string
+  readonly Messages?: readonly string[]
+  readonly Warnings?: readonly string[]
+}
 
 const path = '/skep/backup/schedule'
 
@@ -13,10 +20,12 @@ export async function scheduleBackups(context: CommandContext): Promise<undefine
   const { api, args, flags, io } = context
   const isChange = flags.isSet('schedule', 'target', 'keep')
   const isEnd = flags.text('schedule') === 'off'
+  const isRun =
+    isChange || (flags.isSet('accept-shrink', 'new-repository') && !flags.isSet('show', 'key-file'))
   const isAlone = flags.given().length === 1
-  if (args.length > 0 || ((isEnd || !isChange) && !isAlone)) {
+  if (args.length > 0 || ((isEnd || !isRun || flags.isSet('forget')) && !isAlone)) {
     const text =
-      '--schedule, --target and --keep cannot be combined with FILE, and --now, --show and "--schedule off" must be used alone'
+      '--schedule, --target and --keep cannot be combined with FILE, and --forget, --now, --show and "--schedule off" must be used alone'
     throw exitError(text, 1)
   }
   if (flags.isSet('show')) return await showSchedule(context)
@@ -26,8 +35,13 @@ export async function scheduleBackups(context: CommandContext): Promise<undefine
     return undefined
   }
   if (isChange) await setSchedule(context)
-  const { ID } = await api.post<{ readonly ID: string }>('/skep/backup/run')
-  io.stdout.write(`Stored the cluster state as backup ${ID.slice(0, 8)}.\n`)
+  const [action, query] = flags.isSet('forget')
+    ? ['forget', { backup: flags.text('forget') }]
+    : ['run', acceptanceQuery(context)]
+  const { ID, Messages, Warnings } = await api.post<JobJson>(`/skep/backup/${action}`, { query })
+  for (const warning of Warnings ?? []) io.stderr.write(`WARNING: ${warning}\n`)
+  for (const message of Messages ?? []) io.stdout.write(`${message}\n`)
+  if (ID !== undefined) io.stdout.write(`Stored the cluster state as backup ${ID.slice(0, 8)}.\n`)
   return undefined
 }
 

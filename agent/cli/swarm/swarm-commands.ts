@@ -3,6 +3,7 @@
 // agent/local/local-commands.ts.
 
 import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
+import { acceptanceFlags } from '../flags/acceptance-flags.ts'
 import { quietProgressFlag } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
 import {
@@ -198,6 +199,12 @@ export const clusterCommands: readonly CliCommand[] = [
     short: 'Save the cluster state (not volume data) to a file or a backup target',
     arguments: between(0, 1),
     flags: [
+      ...acceptanceFlags,
+      {
+        name: 'forget',
+        kind: 'string',
+        help: 'Delete the stored backup or the origin of this name',
+      },
       { name: 'keep', kind: 'string', help: 'Scheduled backups to keep (initially "7d 4w 6m")' },
       keyFileFlag,
       { name: 'now', kind: 'bool', help: 'Make a scheduled backup now' },
@@ -210,7 +217,16 @@ export const clusterCommands: readonly CliCommand[] = [
       },
     ],
     run: async (context) =>
-      context.flags.isSet('keep', 'now', 'schedule', 'show', 'target')
+      context.flags.isSet(
+        'accept-shrink',
+        'forget',
+        'keep',
+        'new-repository',
+        'now',
+        'schedule',
+        'show',
+        'target',
+      )
         ? (await import('./backup-schedule.ts')).scheduleBackups(context)
         : (await import('./backup.ts')).backupSwarm(context),
   },

@@ -1,8 +1,10 @@
-// Implements `volume backup`, `volume backups` and `volume restore`.
+// Implements `volume backup`, `volume backups`, `volume forget` and `volume restore`.
 
-import { formatHumanDuration, parseTime } from '../../../core/base/time.ts'
+import { formatHumanDuration, minuteMs, parseTime } from '../../../core/base/time.ts'
+import { readBytes } from '../../../net/base/streams.ts'
 import type { Query } from '../api.ts'
 import { type CommandContext, exitError } from '../command.ts'
+import { acceptanceQuery } from '../flags/acceptance-flags.ts'
 import { readJsonLines } from '../json-lines.ts'
 import { type ListForm, type ListRow, listFormat, writeList } from '../output/list.ts'
 import { progressWriter } from '../output/progress-lines.ts'
@@ -15,6 +17,7 @@ interface MessageJson {
   readonly Current?: number
   readonly Total?: number
   readonly Message?: string
+  readonly Warning?: string
   readonly Data?: string
   readonly Error?: string
 }
@@ -25,6 +28,8 @@ interface BackupJson {
   readonly Hostname: string
   readonly Type: string
   readonly Size?: number
+  readonly Origin?: string
+  readonly Current?: boolean
 }
 
 const backupForm: ListForm = {
@@ -36,27 +41,49 @@ const backupForm: ListForm = {
     Node: 'NODE',
     Type: 'TYPE',
     Size: 'SIZE',
+    Origin: 'ORIGIN',
   },
-  table: 'table {{.ID}}\t{{.CreatedAt}}\t{{.CreatedSince}}\t{{.Node}}\t{{.Type}}\t{{.Size}}',
+  table:
+    'table {{.ID}}\t{{.CreatedAt}}\t{{.CreatedSince}}\t{{.Node}}\t{{.Type}}\t{{.Size}}\t{{.Origin}}',
 }
 
 export async function backUpVolume(context: CommandContext): Promise<undefined> {
-  for await (const _ of follow(context, 'backup'));
+  for await (const _ of follow(context, 'backup', acceptanceQuery(context)));
+  return undefined
+}
+
+export async function forgetBackups(context: CommandContext): Promise<undefined> {
+  for await (const _ of follow(context, 'forget'));
   return undefined
 }
 
 export async function listBackups(context: CommandContext): Promise<undefined> {
   const { api, flags, io } = context
   const query = await queryOf(context)
-  const backups = await api.get<readonly BackupJson[]>(pathOf(context, 'backups'), { query })
-  const rowOf = ({ ID, CreatedAt, Hostname, Type, Size }: BackupJson): ListRow => ({
+  const { headers, body } = await api.stream('GET', pathOf(context, 'backups'), { query })
+  const backups: readonly BackupJson[] = JSON.parse(Buffer.from(await readBytes(body)).toString())
+  for (const warning of new URLSearchParams(headers['skep-warnings']).values()) {
+    io.stderr.write(`WARNING: ${warning}\n`)
+  }
+  const ageOf = (ms: number): string =>
+    ms < -minuteMs ? 'In the future' : `${formatHumanDuration(ms)} ago`
+  const rowOf = ({
+    ID,
+    CreatedAt,
+    Hostname,
+    Type,
+    Size,
+    Origin = 'N/A',
+    Current,
+  }: BackupJson): ListRow => ({
     fields: {
       ID: ID.slice(0, 8),
       CreatedAt: `${CreatedAt.slice(0, 19).replace('T', ' ')} UTC`,
-      CreatedSince: `${formatHumanDuration(io.now() - (parseTime(CreatedAt) ?? 0))} ago`,
+      CreatedSince: ageOf(io.now() - (parseTime(CreatedAt) ?? 0)),
       Node: Hostname,
       Type,
       Size: Size === undefined ? 'N/A' : formatDecimalBytes(Size),
+      Origin: Current === true ? `${Origin} (current)` : Origin,
     },
   })
   const how = { format: flags.text('format'), isQuiet: flags.isOn('quiet') }
@@ -85,16 +112,21 @@ export async function restoreVolume(context: CommandContext): Promise<undefined>
 }
 
 /** Starts a job, prints its messages, and yields its data. Progress is shown only on a terminal. */
-async function* follow(context: CommandContext, action: string): AsyncGenerator<Uint8Array> {
+async function* follow(
+  context: CommandContext,
+  action: string,
+  more: Query = {},
+): AsyncGenerator<Uint8Array> {
   const { api, args, io } = context
   const output = action === 'download' ? io.stderr : io.stdout
   const write = progressWriter(output, { isQuiet: false })
-  const query = { ...(await queryOf(context)), backup: args[1] }
+  const query = { ...(await queryOf(context)), ...more, backup: args[1] }
   const { body } = await api.stream('POST', pathOf(context, action), { query })
   for await (const { value } of readJsonLines<MessageJson>(body)) {
     const { Status, Current = 0, Total = 0, Message, Data } = value
     if (value.Error !== undefined) throw exitError(value.Error, 1)
     if (Data !== undefined) yield Buffer.from(Data, 'base64')
+    if (value.Warning !== undefined) io.stderr.write(`WARNING: ${value.Warning}\n`)
     if (Message !== undefined) write({ id: '', message: Message })
     if (Status === undefined || !output.isTty) continue
     const sizes = [Current, Total]

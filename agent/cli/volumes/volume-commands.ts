@@ -1,6 +1,7 @@
 // The command table of `agent volume`. The commands match Docker's, but apply to all nodes.
 
 import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
+import { acceptanceFlags } from '../flags/acceptance-flags.ts'
 import { filterFlag, inspectFormatFlag, listFormatFlag } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
 
@@ -26,7 +27,7 @@ export const volumeCommands: readonly CliCommand[] = [
     usage: '[OPTIONS] VOLUME',
     short: 'Back up a volume now',
     arguments: exactly(1),
-    flags: backupFlags,
+    flags: [...acceptanceFlags, ...backupFlags],
     run: async (context) => (await import('./volume-backups.ts')).backUpVolume(context),
   },
   {
@@ -71,6 +72,15 @@ export const volumeCommands: readonly CliCommand[] = [
       },
     ],
     run: async (context) => (await import('./volumes.ts')).createVolume(context),
+  },
+  {
+    type: 'command',
+    name: 'forget',
+    usage: '[OPTIONS] VOLUME BACKUP|ORIGIN',
+    short: 'Delete one backup of a volume, or all backups of another origin',
+    arguments: exactly(2),
+    flags: backupFlags,
+    run: async (context) => (await import('./volume-backups.ts')).forgetBackups(context),
   },
   {
     type: 'command',

@@ -1,37 +1,44 @@
 // The thread of a backup job. It joins the stores of a target with the code for restic's format.
 
 import { hostname } from 'node:os'
+import { assert, present } from '../../../core/base/assert.ts'
 import { CodedError } from '../../../core/base/error.ts'
-import type { BackupTarget } from '../../../core/object/volume/backup-target.ts'
+import { backupCommand } from '../../../core/object/volume/backup-commands.ts'
+import { type BackupTarget, describeTarget } from '../../../core/object/volume/backup-target.ts'
+import type { BackupOrigin } from '../../../core/object/volume/data-identity.ts'
+import { expiredOf } from '../../../core/object/volume/retention.ts'
 import type { Retention } from '../../../core/object/volume/storage-labels.ts'
-import { describeVolume } from '../../../core/object/volume/volume.ts'
 import { systemClock as clock } from '../../base/clock.ts'
 import { DockerClient } from '../../containers/docker/docker-client.ts'
+import type { Store } from '../contracts.ts'
 import { type Job, serveJob } from '../job-thread.ts'
 import { backUp, backUpStream } from '../restic/backup.ts'
-import { forget } from '../restic/forget.ts'
-import type { RepositoryAccess } from '../restic/repository.ts'
+import { forget, type Removal } from '../restic/forget.ts'
+import { listFiles, type RepositoryAccess } from '../restic/repository.ts'
 import { dump, restore } from '../restic/restore.ts'
-import { findSnapshot, listSnapshots, type Snapshot } from '../restic/snapshots.ts'
+import { type Listing, listBackups, type Snapshot } from '../restic/snapshots.ts'
 import { openStore } from '../stores/open-store.ts'
+import { describeSubject, type Subject } from './catalog.ts'
 import { commandOutput } from './task-containers.ts'
 
-/** Every step results in a list of snapshots. Directories are in the order of the volumes. */
+/** Directories and snapshots are in the order of the subjects. */
 export type JobStep =
   | { readonly type: 'list' }
-  | { readonly type: 'download'; readonly backupId: string | undefined }
-  | { readonly type: 'forget'; readonly keep: Retention }
+  | { readonly type: 'expire'; readonly keep: Retention; readonly isConfirmed: boolean }
+  | { readonly type: 'forget'; readonly removals: readonly Removal[] }
   | { readonly type: 'files'; readonly directories: readonly string[]; readonly spool: string }
+  | { readonly type: 'state'; readonly bytes: Uint8Array }
   | {
       readonly type: 'command'
       readonly command: string
       readonly containerId: string
       readonly socketPath: string
     }
-  /** A test reads and checks the output of a command, whereas a restore refuses it. */
+  | { readonly type: 'download'; readonly snapshotId: string }
+  /** The output of a command is only read and checked. */
   | {
-      readonly type: 'restore' | 'test'
-      readonly backupId: string | undefined
+      readonly type: 'restore'
+      readonly snapshots: readonly Snapshot[]
       readonly directories: readonly string[]
     }
 
@@ -41,38 +48,61 @@ export interface JobInput {
   /** Whether the job's stream leads to the node that has the target's directory. */
   readonly isRemote: boolean
   readonly nodeId: string
-  readonly volumes: readonly { readonly name: string; readonly repository: string }[]
+  readonly subjects: readonly Subject[]
+  /** The repositories that the target is known to have had. A new one needs any of them to exist. */
+  readonly known?: readonly string[]
+  readonly isShrinkAccepted?: boolean | undefined
 }
 
-interface Source {
-  readonly name: string
-  readonly access: RepositoryAccess
+/** The result of a step for one subject. */
+export interface StepResult {
+  readonly listing?: Listing
+  readonly created?: Snapshot
+  readonly isDeletionForbidden?: boolean
 }
 
-/** The name of the file that holds a command's output in a snapshot. */
-const outputName = 'output'
+export interface JobResult {
+  readonly results: readonly StepResult[]
+  readonly warnings: readonly { readonly name: string; readonly message: string }[]
+}
 
-serveJob(async (input: JobInput, job): Promise<readonly Snapshot[]> => {
-  const { step, target, isRemote, nodeId, volumes } = input
-  const sources = volumes.map(({ name, repository }): Source => {
-    const store = openStore(target, repository, { stream: isRemote ? job.stream : undefined })
-    const access = { store, password: target.password, nodeId, hostname: hostname(), clock }
-    return { name, access }
-  })
+type Source = Subject & Pick<JobInput, 'isShrinkAccepted'> & { readonly access: RepositoryAccess }
+type Open = (repository: string) => Store
+
+/** The entries of a restic repository. */
+const resticNames = ['config', 'data', 'index', 'keys', 'locks', 'snapshots']
+
+serveJob(async (input: JobInput, job): Promise<JobResult> => {
+  const { step, target, isRemote, nodeId, isShrinkAccepted } = input
+  const open: Open = (repository) =>
+    openStore(target, repository, { stream: isRemote ? job.stream : undefined })
+  const common = { password: target.password, nodeId, hostname: hostname(), clock }
+  const warnings: JobResult['warnings'][number][] = []
+  const sources: Source[] = []
   try {
+    for (const subject of input.subjects) {
+      const store = open(await locate(subject.repository, open))
+      const warn = (message: string): void => void warnings.push({ name: subject.name, message })
+      const source = { ...subject, isShrinkAccepted, access: { ...common, store, warn } }
+      sources.push(source)
+      await checkPresent(source, input, open)
+    }
     if (step.type === 'files') {
-      return await backUp({
-        sources: sources.map((each, at) => ({ ...each, directory: step.directories[at] ?? '' })),
+      const snapshots = await backUp({
+        sources: sources.map((each, at) => ({
+          ...each,
+          origin: ownOrigin(each),
+          directory: step.directories[at] ?? '',
+        })),
         spoolDirectory: step.spool,
         paused: job.paused,
         onProgress: job.progress,
       })
+      return { results: snapshots.map((created) => ({ created })), warnings }
     }
-    const snapshots: Snapshot[] = []
-    for (const [at, source] of sources.entries()) {
-      snapshots.push(...(await runStep(step, { source, at, first: snapshots[0] }, job)))
-    }
-    return snapshots
+    const results: StepResult[] = []
+    for (const [at, source] of sources.entries()) results.push(await runStep(step, source, at, job))
+    return { results, warnings }
   } finally {
     await Promise.allSettled(sources.map(({ access }) => access.store.close()))
   }
@@ -80,44 +110,85 @@ serveJob(async (input: JobInput, job): Promise<readonly Snapshot[]> => {
 
 async function runStep(
   step: Exclude<JobStep, { readonly type: 'files' }>,
-  volume: { readonly source: Source; readonly at: number; readonly first: Snapshot | undefined },
-  { progress: onProgress }: Job,
-): Promise<readonly Snapshot[]> {
-  const { access, name } = volume.source
-  if (step.type === 'list') return await listSnapshots(access)
-  if (step.type === 'forget') return await forget({ access, keep: step.keep }).then(() => [])
-  if (step.type === 'command') {
-    const client = new DockerClient(step.socketPath)
-    const stream = commandOutput(client, step, clock)
-    const backup = backUpStream({ access, fileName: outputName, stream, onProgress })
-    return [await backup.finally(() => client.close())]
+  source: Source,
+  at: number,
+  { progress: onProgress, paused }: Job,
+): Promise<StepResult> {
+  const { access } = source
+  const store = async (fileName: string, stream: AsyncIterable<Uint8Array> | Uint8Array[]) => {
+    const origin = ownOrigin(source)
+    return { created: await backUpStream({ ...source, origin, fileName, stream, onProgress }) }
   }
-  const snapshot = await choose(volume.source, volume.first ?? step.backupId)
-  const common = { access, snapshotId: snapshot.id, onProgress }
-  if (step.type === 'download') {
-    const write = (bytes: Uint8Array): Promise<void> =>
-      new Promise((resolve) => process.stdout.write(new Uint8Array(bytes), () => resolve()))
-    await dump({ ...common, write })
-  } else if (!snapshot.isStream) {
-    await restore({ ...common, directory: step.directories[volume.at] ?? '' })
-  } else if (step.type === 'test') await dump({ ...common, write: () => undefined })
-  else {
-    const text = `backup ${snapshot.id.slice(0, 8)} holds the output of a command, not the files of ${describeVolume(name)}; save it with --output FILE and load it with the application's own tools`
-    throw new CodedError('invalid-argument', text)
+  switch (step.type) {
+    case 'list':
+      return { listing: await listBackups(access) }
+    case 'expire': {
+      const policy = { ...step, own: ownOrigin(source) }
+      // A damaged snapshot may be the record of a shrink.
+      return forget({
+        access,
+        select: (all, hasDamage) => (hasDamage ? [] : expiredOf(all, policy)),
+      })
+    }
+    case 'forget':
+      return forget({ access, select: () => step.removals })
+    case 'state':
+      return store('cluster.backup', [step.bytes])
+    case 'command': {
+      const client = new DockerClient(step.socketPath)
+      const output = async function* (): AsyncGenerator<Uint8Array> {
+        yield* commandOutput(client, step, access)
+        // This pauses no container. The main thread only checks the identity of the data.
+        await paused(() => undefined)
+      }
+      return store('output', output()).finally(() => client.close())
+    }
+    case 'download': {
+      const write = (bytes: Uint8Array): Promise<void> =>
+        new Promise((resolve) => process.stdout.write(new Uint8Array(bytes), () => resolve()))
+      await dump({ access, snapshotId: step.snapshotId, onProgress, write })
+      return {}
+    }
+    case 'restore': {
+      const { id: snapshotId, isStream } = present(step.snapshots[at], 'the chosen snapshot')
+      if (isStream) await dump({ access, snapshotId, onProgress, write: () => undefined })
+      else await restore({ access, snapshotId, onProgress, directory: step.directories[at] ?? '' })
+      return {}
+    }
   }
-  return [snapshot]
 }
 
-/** Finds a snapshot by its ID, or the snapshot that was made together with another volume's. */
-async function choose(
-  { access, name }: Source,
-  wanted: Snapshot | string | undefined,
-): Promise<Snapshot> {
-  const snapshots = await listSnapshots(access)
-  if (snapshots.length === 0) {
-    throw new CodedError('not-found', `the target has no backup of ${describeVolume(name)}`)
+/** Avoids restic's own names if the target is itself a repository, but keeps an existing choice. */
+async function locate(repository: string, open: Open): Promise<string> {
+  if (!resticNames.includes(repository)) return repository
+  const escaped = `_volume_${repository}`
+  if (await exists(escaped, open)) return escaped
+  return (await exists('', open)) && !(await exists(repository, open)) ? escaped : repository
+}
+
+/** An empty mount point or an emptied bucket must not pass for a new target. */
+async function checkPresent(source: Source, input: JobInput, open: Open): Promise<void> {
+  const { name, isExpected, access } = source
+  const { target, known = [] } = input
+  if ((!isExpected && known.length === 0) || (await hasKeys(access.store))) return
+  for (const other of isExpected ? [] : known) {
+    if (await exists(await locate(other, open), open)) return
   }
-  if (typeof wanted !== 'object') return findSnapshot(snapshots, wanted)
-  const distanceMs = ({ timeMs }: Snapshot): number => Math.abs(timeMs - wanted.timeMs)
-  return snapshots.reduce((best, each) => (distanceMs(each) < distanceMs(best) ? each : best))
+  const lost = isExpected ? `the backups of ${describeSubject(name)}` : 'any of its earlier backups'
+  const text = `the target ${describeTarget(target)} no longer has ${lost}; check that its disk is mounted, or accept the empty target with "${backupCommand(name, '--new-repository')}"`
+  throw new CodedError('failed-precondition', text)
+}
+
+function exists(repository: string, open: Open): Promise<boolean> {
+  const store = open(repository)
+  return hasKeys(store).finally(() => store.close())
+}
+
+async function hasKeys(store: Store): Promise<boolean> {
+  return (await listFiles(store, 'keys')).length > 0
+}
+
+function ownOrigin({ asker }: Subject): BackupOrigin {
+  assert(asker.id !== undefined, 'only data with an identity is backed up')
+  return asker
 }

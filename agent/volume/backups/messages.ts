@@ -6,6 +6,7 @@ import { limits } from '../../../core/base/limits.ts'
 import type { Task } from '../../../core/object/task.ts'
 import type { PausePolicy } from '../../../core/object/volume/storage-labels.ts'
 import type { BackupOrder } from '../../../core/object/volume/storage-order.ts'
+import type { BackupSurvey } from '../../../core/object/volume/volume-group.ts'
 import {
   count,
   flag,
@@ -18,13 +19,21 @@ import {
   text,
   trusted,
 } from '../../../net/wire/check.ts'
+import { readSurvey } from '../../../net/wire/storage-messages.ts'
 
-export interface BackupRequest {
-  readonly type: 'backup' | 'list' | 'download' | 'restore' | 'verify'
+/** What a user has confirmed with the flags of a backup command. */
+export interface Acceptance {
+  readonly isShrinkAccepted?: boolean
+  /** A missing repository is created even if the target had one before. */
+  readonly isRepositoryNew?: boolean
+}
+
+export interface BackupRequest extends Acceptance {
+  readonly type: 'backup' | 'list' | 'download' | 'restore' | 'verify' | 'forget'
   /** The requested volume, followed by the volumes that its service uses together with it. */
   readonly backups: readonly BackupOrder[]
   readonly pause: PausePolicy
-  /** The ID of a backup, or its beginning. The default is the latest backup. */
+  /** The ID of a backup, or its beginning. The default is the latest. `forget` also takes an origin. */
   readonly backupId?: string
   /** Whether the backups that the retention policy does not keep are removed. */
   readonly isPruning: boolean
@@ -39,6 +48,10 @@ export interface BackupMessage {
   readonly Total?: number
   /** A sentence about the result. */
   readonly Message?: string
+  /** A sentence about a problem that does not fail the job. */
+  readonly Warning?: string
+  /** The manager records this, and does not pass it on. */
+  readonly Survey?: BackupSurvey
   /** One entry of a list. */
   readonly Backup?: BackupJson
   /** A part of a download, in base64. */
@@ -51,6 +64,9 @@ export interface BackupJson {
   readonly Hostname: string
   readonly Type: 'files' | 'command'
   readonly Size?: number
+  readonly Origin?: string
+  /** True if the origin is the volume's present data in this cluster. */
+  readonly Current?: boolean
 }
 
 export type SendMessage = (message: BackupMessage) => Promise<void>
@@ -66,11 +82,13 @@ export const messageCharactersMax = 4 * dataBytesMax
 
 /** Only managers may send a request, so its orders and tasks are trusted like assignments. */
 export const readBackupRequest = struct<BackupRequest>('request', {
-  type: oneOf('backup', 'list', 'download', 'restore', 'verify'),
+  type: oneOf('backup', 'list', 'download', 'restore', 'verify', 'forget'),
   backups: list(trusted(readFields), limits.volumesPerNodeMax),
   pause: trusted(readFields),
   backupId: optional(text(64)),
   isPruning: flag,
+  isShrinkAccepted: optional(flag),
+  isRepositoryNew: optional(flag),
   tasks: list(trusted(readFields), 1),
 })
 
@@ -79,6 +97,8 @@ export const readBackupMessage = struct<BackupMessage>('message', {
   Current: optional(count()),
   Total: optional(count()),
   Message: optional(shown(16_384)),
+  Warning: optional(shown(16_384)),
+  Survey: optional(readSurvey),
   Backup: optional(
     struct<BackupJson>('backup', {
       ID: shown(64),
@@ -86,6 +106,8 @@ export const readBackupMessage = struct<BackupMessage>('message', {
       Hostname: shown(256),
       Type: oneOf('files', 'command'),
       Size: optional(count()),
+      Origin: optional(shown(64)),
+      Current: optional(flag),
     }),
   ),
   Data: optional(text(messageCharactersMax)),

@@ -7,6 +7,7 @@ import { defined } from '../../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { minuteMs } from '../../../core/base/time.ts'
+import { locationOf } from '../../../core/object/volume/backup-target.ts'
 import type { GroupOrder } from '../../../core/object/volume/storage-order.ts'
 import { describeVolume } from '../../../core/object/volume/volume.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
@@ -15,16 +16,17 @@ import type { Damages } from '../../storage/damage.ts'
 import { realDisk } from '../../storage/disk.ts'
 import { DurableFiles } from '../../storage/durable-files.ts'
 import type { ReportSender } from '../report-sender.ts'
-import type { Snapshot } from '../restic/snapshots.ts'
-import type { BackupClient, BackupRequest, SendMessage } from './messages.ts'
-import { Operation, type OperationParts } from './operations.ts'
+import { KnownRepositories } from './known-repositories.ts'
+import type { BackupClient, BackupRequest } from './messages.ts'
+import { type OperationParts, type Outcome, runOperation, targetOf } from './operations.ts'
 import { BackupSchedule } from './schedule.ts'
 import { Staging } from './staging.ts'
 import { removeTestContainer } from './test-container.ts'
 
 export interface NodeBackupsOptions
-  extends Pick<OperationParts, 'ownId' | 'access' | 'directories' | 'clock'> {
+  extends Pick<OperationParts, 'ownId' | 'clusterId' | 'access' | 'directories' | 'clock'> {
   readonly schedulePath: string
+  readonly repositoriesPath: string
   readonly stagingPath: string
   readonly spool: string
   readonly socketPath: string
@@ -32,6 +34,11 @@ export interface NodeBackupsOptions
   readonly isLeaseOver: () => boolean
   readonly damages: Damages
   readonly log: Log
+}
+
+interface Run {
+  readonly request: BackupRequest
+  readonly isScheduled: boolean
 }
 
 /** The schedule is checked at least this often, because the date can be stepped at any time. */
@@ -47,12 +54,13 @@ export class NodeBackups {
   readonly #turns = createSemaphore(1)
   readonly #closing = new AbortController()
   #groups: readonly GroupOrder[] = []
-  #running: { readonly request: BackupRequest; readonly abort: AbortController } | undefined
+  #areOrdersRestored = true
+  #running: (Run & { readonly abort: AbortController }) | undefined
   #isChecking = false
   #cancelCheck: (() => void) | undefined
 
   constructor(options: NodeBackupsOptions) {
-    const { ownId, access, directories, spool, clock, damages, log } = options
+    const { ownId, clusterId, access, directories, spool, clock, damages, log } = options
     const files = new DurableFiles({ disk: realDisk, damages, log })
     const client = new DockerClient(options.socketPath)
     const testName = `skep-test-restore-${ownId}`
@@ -65,15 +73,29 @@ export class NodeBackups {
       closing: this.#closing.signal,
     })
     this.#options = options
-    this.#parts = { ownId, access, directories, staging, client, spool, testName, clock }
+    const known = new KnownRepositories(files, options.repositoriesPath)
+    this.#parts = {
+      ownId,
+      clusterId,
+      known,
+      access,
+      directories,
+      staging,
+      client,
+      spool,
+      testName,
+      clock,
+    }
     this.#schedule = new BackupSchedule(clock, files, options.schedulePath)
     this.#checkAfter(0)
   }
 
-  assign(groups: readonly GroupOrder[]): void {
+  assign(groups: readonly GroupOrder[], { isRestored }: { readonly isRestored: boolean }): void {
     this.#groups = groups
+    this.#areOrdersRestored = isRestored
     this.#schedule.setOrders(groups)
-    const refusal = this.#running && this.#refusalOf(this.#running.request)
+    this.#noteReleasedBackups()
+    const refusal = this.#running && this.#refusalOf(this.#running)
     if (refusal !== undefined) this.#running?.abort.abort(refusal)
     this.#checkAfter(0)
   }
@@ -82,11 +104,11 @@ export class NodeBackups {
   async serve(request: BackupRequest, { send, signal: caller }: BackupClient): Promise<void> {
     const signal = AbortSignal.any([caller, this.#closing.signal])
     if (request.type === 'list') {
-      await new Operation(this.#parts, request, { send, signal }).run()
+      await runOperation(this.#parts, request, { send, signal, isConfirmed: () => false })
       return
     }
     if (this.#running !== undefined) await send({ Status: 'Waiting for another job on the node' })
-    const work = (): Promise<void> => this.#run(request, send, signal)
+    const work = (): Promise<void> => this.#run({ request, isScheduled: false }, { send, signal })
     await this.#turns.run(work, signal).finally(() => this.#checkAfter(0))
   }
 
@@ -95,6 +117,20 @@ export class NodeBackups {
     this.#closing.abort(new CodedError('unavailable', 'the agent is stopping'))
     this.#cancelCheck?.()
     await this.#turns.run(() => this.#parts.client.close(), new AbortController().signal)
+  }
+
+  /** A released agent has recorded that its backups succeeded, but not where it stored them. */
+  #noteReleasedBackups(): void {
+    const { known, ownId } = this.#parts
+    for (const { backups } of this.#schedule.succeeded()) {
+      if (backups.some(({ repository }) => known.has(repository))) continue
+      try {
+        for (const each of backups) known.add(locationOf(targetOf(each), ownId, each.repository))
+      } catch (error) {
+        // The next backup reports the unusable target.
+        if (!(error instanceof CodedError)) throw error
+      }
+    }
   }
 
   #checkAfter(ms: number): void {
@@ -121,22 +157,29 @@ export class NodeBackups {
     }
     const { type, backups, pause } = job
     const request = { type, backups, pause, isPruning: true, tasks: [] }
-    await this.#run(request, async () => undefined, this.#closing.signal)
+    const client = { send: async () => undefined, signal: this.#closing.signal }
+    await this.#run({ request, isScheduled: true }, client)
     return 0
   }
 
-  async #run(request: BackupRequest, send: SendMessage, caller: AbortSignal): Promise<void> {
-    const refusal = this.#refusalOf(request)
+  async #run(run: Run, { send, signal: caller }: BackupClient): Promise<void> {
+    const { request, isScheduled } = run
+    const refusal = this.#refusalOf(run)
     if (refusal !== undefined) throw refusal
     const abort = new AbortController()
     const signal = AbortSignal.any([caller, abort.signal])
-    this.#running = { request, abort }
+    const isConfirmed = (): boolean =>
+      !this.#options.isLeaseOver() && !(isScheduled && this.#areOrdersRestored)
+    this.#running = { ...run, abort }
+    let outcome: Outcome = {}
     try {
       await this.#settle()
-      this.#report(request, await new Operation(this.#parts, request, { send, signal }).run())
+      outcome = await runOperation(this.#parts, request, { send, signal, isConfirmed })
+      if (outcome.error !== undefined) throw new CodedError('unavailable', outcome.error)
+      this.#report(request, outcome)
     } catch (error) {
       if (signal.aborted) throw signal.reason
-      this.#report(request, [], reasonOf(error))
+      this.#report(request, { ...outcome, error: reasonOf(error) })
       throw error
     } finally {
       await this.#settle().catch(() => undefined)
@@ -155,19 +198,23 @@ export class NodeBackups {
     }
   }
 
-  /** Returns an error if a volume of the request is a copy, or is about to leave this node. */
-  #refusalOf({ type, backups }: BackupRequest): CodedError | undefined {
+  /** Returns an error if the job has lost its order, or if a volume is a copy or is about to leave this node. */
+  #refusalOf({ request: { type, backups }, isScheduled }: Run): CodedError | undefined {
+    const isJob = type === 'backup' || type === 'verify'
+    if (isScheduled && isJob && !this.#schedule.has({ type, backups })) {
+      return new CodedError('conflict', 'the managers no longer ask this node for the job')
+    }
     const taken = this.#groups
       .filter((order) => order.type !== 'primary' || order.move?.isFlushing === true)
       .flatMap(({ names }) => names)
     const found = backups.find(({ name }) => taken.includes(name))
-    if (found === undefined || type === 'download') return undefined
+    if (found === undefined || type === 'download' || type === 'forget') return undefined
     const text = `${describeVolume(found.name)} is being moved or is a copy on this node; see "agent volume ls"`
     return new CodedError('conflict', text)
   }
 
   /** Reports the result of a job that a schedule requires, even if a user has started it. */
-  #report(request: BackupRequest, snapshots: readonly Snapshot[], error?: string): void {
+  #report(request: BackupRequest, { snapshots, surveys, warnings, error }: Outcome): void {
     const { reports, log } = this.#options
     const { type, backups, backupId } = request
     const volumes = backups.map(({ name }) => name).join(',')
@@ -180,8 +227,13 @@ export class NodeBackups {
       )
       if (own.length > 0) this.#schedule.finish({ type, backups }, error === undefined)
       for (const { name } of own) {
-        const sizeBytes = snapshots[backups.findIndex((each) => each.name === name)]?.sizeBytes
-        const result = { name, ageMs: 0, ...defined({ error, sizeBytes }) }
+        const at = backups.findIndex((each) => each.name === name)
+        const found = {
+          sizeBytes: snapshots?.[at]?.sizeBytes,
+          survey: surveys?.[at],
+          warnings: warnings?.[at],
+        }
+        const result = { name, ageMs: 0, ...defined({ ...found, error }) }
         const kind = type === 'backup' ? 'backed-up' : 'verified'
         reports.report(
           { id: order.id, epoch: order.epoch, type: kind, ...result },

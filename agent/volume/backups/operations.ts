@@ -1,34 +1,52 @@
-// Carries out one request on the node: a backup, a listing, a download, a restore or a test restore.
+// Carries out one request on the node: a backup, a listing, a download, a restore, a test restore or
+// a deletion.
 
-import { assert } from '../../../core/base/assert.ts'
+import { present } from '../../../core/base/assert.ts'
 import { defined } from '../../../core/base/defined.ts'
-import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
+import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
+import { shellWord } from '../../../core/base/shell-word.ts'
 import { formatTime } from '../../../core/base/time.ts'
-import { type BackupTarget, parseTarget } from '../../../core/object/volume/backup-target.ts'
+import {
+  type BackupTarget,
+  locationOf,
+  parseTarget,
+} from '../../../core/object/volume/backup-target.ts'
+import { type DataIdentity, restoredIdentity } from '../../../core/object/volume/data-identity.ts'
 import type { BackupOrder } from '../../../core/object/volume/storage-order.ts'
 import { isWithin } from '../../../core/object/volume/task-storage.ts'
-import { describeVolume } from '../../../core/object/volume/volume.ts'
+import { describeVolume, isDirectoryName } from '../../../core/object/volume/volume.ts'
 import type { Clock } from '../../base/clock.ts'
 import { accessPath } from '../../base/path-process.ts'
 import type { DockerClient } from '../../containers/docker/docker-client.ts'
 import type { VolumeAccess } from '../contracts.ts'
-import { type JobOptions, runJob } from '../job.ts'
 import type { Snapshot } from '../restic/snapshots.ts'
 import type { BackupDirectories } from '../stores/directory-streams.ts'
-import type { JobInput, JobStep } from './backup.worker.ts'
+import type { StepResult } from './backup.worker.ts'
+import {
+  type Catalog,
+  chooseCompanion,
+  describeBackup,
+  isCurrent,
+  originOf,
+  type Subject,
+} from './catalog.ts'
+import type { KnownRepositories } from './known-repositories.ts'
 import {
   type BackupClient,
   type BackupRequest,
   dataBytesMax,
   type SendMessage,
 } from './messages.ts'
+import { Repositories, type StoredBackups } from './repositories.ts'
 import type { Staging } from './staging.ts'
 import { findContainer } from './task-containers.ts'
 import { runTestContainer } from './test-container.ts'
 
 export interface OperationParts {
   readonly ownId: NodeId
+  readonly clusterId: string
+  readonly known: KnownRepositories
   readonly access: VolumeAccess
   readonly directories: BackupDirectories
   readonly staging: Staging
@@ -39,71 +57,135 @@ export interface OperationParts {
   readonly clock: Clock
 }
 
-export class Operation {
+export interface OperationClient extends BackupClient {
+  /** Reports whether a manager that the node can still reach has asked for the job. */
+  readonly isConfirmed: () => boolean
+}
+
+/** The lists are in the order of the volumes. */
+export interface Outcome extends Partial<StoredBackups> {
+  readonly warnings?: readonly (readonly string[])[]
+}
+
+export async function runOperation(
+  parts: OperationParts,
+  request: BackupRequest,
+  client: OperationClient,
+): Promise<Outcome> {
+  const { ownId, clusterId, access, known } = parts
+  const subjects: Subject[] = []
+  for (const order of request.backups) {
+    const { name, repository, storedAt } = order
+    const target = targetOf(order)
+    const identity =
+      request.type === 'backup'
+        ? await access.identify(name, client.signal)
+        : identityInUse(access.identityOf(name), order.identity, request.tasks[0]?.nodeId === ownId)
+    const isKnown =
+      storedAt === locationOf(target, ownId, repository) ||
+      known.at(locationOf(target, ownId)).includes(repository)
+    const asker = identity === undefined ? { clusterId } : { ...identity, clusterId }
+    subjects.push({ name, repository, asker, isExpected: isKnown && !request.isRepositoryNew })
+  }
+  return await new Operation(parts, request, subjects, client).run()
+}
+
+/** A node that does not run the volume's task may have an unrelated or outdated volume of that name. */
+function identityInUse(
+  recorded: DataIdentity | undefined,
+  ordered: DataIdentity | undefined,
+  hasTask: boolean,
+): DataIdentity | undefined {
+  return hasTask ? (recorded ?? ordered) : (ordered ?? recorded)
+}
+
+class Operation {
   readonly #parts: OperationParts
   readonly #request: BackupRequest
+  readonly #subjects: readonly Subject[]
   readonly #send: SendMessage
   readonly #signal: AbortSignal
+  readonly #isConfirmed: () => boolean
   readonly #first: BackupOrder
   readonly #names: readonly string[]
   readonly #target: BackupTarget
+  readonly #repositories: Repositories
 
-  /** Throws if the target's secret is missing or invalid. */
-  constructor(parts: OperationParts, request: BackupRequest, { send, signal }: BackupClient) {
-    const [first] = request.backups
-    assert(first !== undefined, 'a request names a volume')
+  constructor(
+    parts: OperationParts,
+    request: BackupRequest,
+    subjects: readonly Subject[],
+    { send, signal, isConfirmed }: OperationClient,
+  ) {
+    const { ownId: nodeId, directories } = parts
+    const { type, backups, isShrinkAccepted, isRepositoryNew } = request
+    const first = present(backups[0], 'the volume of a request')
+    const target = targetOf(first)
+    const known =
+      type === 'backup' && !isRepositoryNew ? parts.known.at(locationOf(target, nodeId)) : []
     this.#parts = parts
     this.#request = request
+    this.#subjects = subjects
     this.#send = send
     this.#signal = signal
+    this.#isConfirmed = isConfirmed
     this.#first = first
-    this.#names = request.backups.map(({ name }) => name)
-    this.#target = targetOf(first)
+    this.#names = backups.map(({ name }) => name)
+    this.#target = target
+    this.#repositories = new Repositories({
+      input: { target, nodeId, subjects, known, isShrinkAccepted },
+      connect: () => directories.connect(target, first.targetNodeId, signal),
+      send,
+      signal,
+    })
   }
 
-  /** Returns the new snapshots of a backup, in the order of the volumes. */
-  async run(): Promise<readonly Snapshot[]> {
-    const { type } = this.#request
-    if (type === 'backup') return await this.#backUp()
+  async run(): Promise<Outcome> {
+    const { type, backupId = '' } = this.#request
+    const stored = type === 'backup' ? await this.#backUp() : {}
     if (type === 'list') await this.#list()
     else if (type === 'download') await this.#download()
     else if (type === 'restore') await this.#restore()
-    else await this.#verify()
-    return []
+    else if (type === 'verify') await this.#verify()
+    else if (type === 'forget')
+      await this.#send({ Survey: await this.#repositories.forget(backupId) })
+    return { ...stored, warnings: this.#names.map((name) => this.#repositories.warningsOf(name)) }
   }
 
-  async #backUp(): Promise<readonly Snapshot[]> {
-    const { isPruning } = this.#request
-    const forget = (): Promise<unknown> =>
-      this.#run('Removing old backups', { type: 'forget', keep: this.#first.policy.keep })
-    const snapshots = await this.#store().catch(async (error: unknown) => {
-      if (!isPruning || !hasCode(error, 'disk-full')) throw error
-      // This also removes the data of the failed attempt, which would keep the target full.
-      await forget().catch(() => Promise.reject(error))
-      return await this.#store()
-    })
-    for (const [at, { id }] of snapshots.entries()) {
-      const volume = describeVolume(this.#names[at] ?? '')
-      await this.#send({ Message: `Created backup ${id.slice(0, 8)} of ${volume}.` })
+  #backUp(): Promise<StoredBackups> {
+    const store = async (): Promise<readonly StepResult[]> => {
+      const results = await this.#store()
+      await this.#remember()
+      for (const [at, { created }] of results.entries()) {
+        const volume = describeVolume(this.#names[at] ?? '')
+        await this.#send({ Message: `Created backup ${created?.id.slice(0, 8)} of ${volume}.` })
+      }
+      return results
     }
-    if (!isPruning) return snapshots
-    await forget().catch((cause: unknown) => {
-      const text = `the backup was stored, but old backups could not be removed: ${reasonOf(cause)}`
-      throw new CodedError('unavailable', text, { cause })
-    })
-    return snapshots
+    const retention = { keep: this.#first.policy.keep, isConfirmed: this.#isConfirmed }
+    return this.#repositories.backUp(store, this.#request.isPruning ? retention : undefined)
   }
 
-  async #store(): Promise<readonly Snapshot[]> {
+  async #store(): Promise<readonly StepResult[]> {
     const { access, client, spool } = this.#parts
     const { policy, serviceName, name } = this.#first
     const { command } = policy
+    const [names, signal] = [this.#names, this.#signal]
+    // The thread reads nothing after its pause, and writes no snapshot if the pause fails.
+    const paused = async <T>(work: (signal: AbortSignal) => Promise<T>): Promise<T> => {
+      const pause = { names, policy: this.#request.pause }
+      const result = await (command === undefined
+        ? access.paused(pause, work, signal)
+        : work(signal))
+      await this.#checkIdentities()
+      return result
+    }
     if (command === undefined) {
-      const work = async (directories: readonly string[]): Promise<readonly Snapshot[]> => {
+      const work = async (directories: readonly string[]): Promise<readonly StepResult[]> => {
         await this.#checkOutside(directories)
-        return this.#run('Backing up', { type: 'files', directories, spool })
+        return this.#repositories.run({ type: 'files', directories, spool }, { paused })
       }
-      return await access.open(this.#names, work, this.#signal)
+      return await access.open(names, work, signal)
     }
     const containerId = await this.#findContainer()
     if (containerId === undefined) {
@@ -111,47 +193,112 @@ export class Operation {
       throw new CodedError('failed-precondition', text)
     }
     const step = { type: 'command', command, containerId, socketPath: client.socketPath } as const
-    return await this.#run('Backing up', step)
+    return await this.#repositories.run(step, { paused })
+  }
+
+  async #checkIdentities(): Promise<void> {
+    for (const { name, asker } of this.#subjects) {
+      if ((await this.#parts.access.identify(name, this.#signal)).id === asker.id) continue
+      const text = `${describeVolume(name)} was replaced during the backup, so no backup was stored; try again`
+      throw new CodedError('conflict', text)
+    }
+  }
+
+  /** Records that the volumes have backups at the target. */
+  async #remember(): Promise<void> {
+    const { access, known, ownId } = this.#parts
+    for (const { name, repository } of this.#subjects) {
+      known.add(locationOf(this.#target, ownId, repository))
+      await access.markBackedUp(name)
+    }
   }
 
   async #list(): Promise<void> {
-    for (const snapshot of await this.#run('Listing', { type: 'list' })) {
-      const { id: ID, timeMs, hostname: Hostname, isStream, sizeBytes: Size } = snapshot
-      const [CreatedAt, Type] = [formatTime(timeMs), isStream ? 'command' : 'files'] as const
-      await this.#send({ Backup: { ID, CreatedAt, Hostname, Type, ...defined({ Size }) } })
+    const [{ snapshots, asker }] = await this.#repositories.list()
+    const { current = [], other = [] } = Object.groupBy(snapshots, (each) =>
+      isCurrent(each, asker) ? 'current' : 'other',
+    )
+    for (const snapshot of [...other, ...current]) {
+      const Backup = {
+        ID: snapshot.id,
+        CreatedAt: formatTime(snapshot.timeMs),
+        Hostname: snapshot.hostname,
+        Type: snapshot.isStream ? 'command' : 'files',
+        ...defined({ Size: snapshot.sizeBytes }),
+        Origin: originOf(snapshot),
+        Current: isCurrent(snapshot, asker),
+      } as const
+      await this.#send({ Backup })
     }
   }
 
   async #download(): Promise<void> {
-    const step = { type: 'download', backupId: this.#request.backupId } as const
-    await this.#run('Downloading', step, async (output: AsyncIterable<Uint8Array>) => {
+    const [catalog] = await this.#repositories.list()
+    const { id: snapshotId } = await this.#repositories.choose(catalog, this.#request.backupId)
+    const readOutput = async (output: AsyncIterable<Uint8Array>): Promise<void> => {
       for await (const chunk of output) {
         for (let at = 0; at < chunk.length; at += dataBytesMax) {
           const part = Buffer.from(chunk.subarray(at, at + dataBytesMax))
           await this.#send({ Data: part.toString('base64') })
         }
       }
-    })
+    }
+    await this.#repositories.run({ type: 'download', snapshotId }, { readOutput })
   }
 
   async #restore(): Promise<void> {
-    const { access, staging } = this.#parts
-    const { name } = this.#first
-    if ((await access.inspect(name, this.#signal)) !== 'absent') {
-      await access.open([name], async (found) => this.#checkOutside(found), this.#signal)
+    const { access, staging, clusterId } = this.#parts
+    const { backupId, tasks } = this.#request
+    const [{ name }, signal] = [this.#first, this.#signal]
+    const isIntact = ['empty', 'filled'].includes(await access.inspect(name, signal))
+    if (isIntact) await access.open([name], (found) => this.#checkOutside(found), signal)
+    else if (isDirectoryName(name)) await this.#checkOutside([name])
+    const [catalog] = await this.#repositories.list()
+    const snapshot = await this.#repositories.choose(catalog, backupId)
+    if (snapshot.isStream) {
+      const text = `backup ${snapshot.id.slice(0, 8)} holds the output of a command, not the files of ${describeVolume(name)}; save it with --output FILE and load it with the application's own tools`
+      const remedy = `, after "agent volume accept ${shellWord(name)}" has started the task without its data`
+      throw new CodedError('invalid-argument', isIntact ? text : text + remedy)
     }
-    const { snapshot } = await this.#fetch('restore')
-    await this.#send({ Status: 'Replacing the files' })
-    const aside = await staging.swap(name, { tasks: this.#request.tasks, signal: this.#signal })
-    await this.#send({ Message: `Restored ${describe(snapshot)} into ${describeVolume(name)}.` })
+    const identity = this.#identityAfter(catalog, snapshot, isIntact)
+    const fill = async (staged: readonly string[]): Promise<void> => {
+      await this.#fetch([snapshot], staged)
+      await this.#send({ Status: 'Replacing the files' })
+    }
+    const aside = await staging.replace(name, { identity, tasks, fill, signal })
+    await this.#remember()
+    await this.#send({
+      Message: `Restored ${describeBackup(snapshot)} into ${describeVolume(name)}.`,
+    })
+    const asker = { ...identity, clusterId }
+    await this.#send({ Survey: this.#repositories.survey({ ...catalog, asker }, snapshot) })
     if (aside === undefined) return
     await this.#send({ Message: `The previous files are now in ${describeVolume(aside)}.` })
   }
 
+  /** A backup without a stamp counts as an earlier state of the volume's data. */
+  #identityAfter(
+    { name, snapshots, asker }: Catalog,
+    { id: backupId, stamp }: Snapshot,
+    isIntact: boolean,
+  ): DataIdentity {
+    const { access, ownId: nodeId } = this.#parts
+    const id = stamp?.origin.id ?? asker.id ?? backupId.slice(0, 25)
+    const epoch = [this.#first.identity, ...snapshots.map((each) => each.stamp?.origin)].reduce(
+      (most, each) => (each?.id === id ? Math.max(most, each.epoch) : most),
+      0,
+    )
+    const current = access.identityOf(name)
+    return restoredIdentity({ backup: { id, epoch }, current, isIntact, nodeId })
+  }
+
   async #verify(): Promise<void> {
-    const { client, testName: name, clock } = this.#parts
-    const { snapshot, staged } = await this.#fetch('test')
-    await this.#send({ Message: `The data of ${describe(snapshot)} is intact.` })
+    const { client, staging, testName: name, clock } = this.#parts
+    const [catalog, ...others] = await this.#repositories.list()
+    const snapshot = await this.#repositories.choose(catalog, this.#request.backupId)
+    const staged = await staging.create(this.#names, this.#signal)
+    await this.#fetch([snapshot, ...others.map((each) => chooseCompanion(each, snapshot))], staged)
+    await this.#send({ Message: `The data of ${describeBackup(snapshot)} is intact.` })
     if (snapshot.isStream) return
     const originalId = await this.#findContainer()
     if (originalId === undefined) {
@@ -165,19 +312,12 @@ export class Operation {
   }
 
   /** Restores the volumes' backups into temporary volumes. */
-  async #fetch(
-    type: 'restore' | 'test',
-  ): Promise<{ readonly snapshot: Snapshot; readonly staged: readonly string[] }> {
-    const { access, staging } = this.#parts
-    const { backupId } = this.#request
-    const staged = await staging.create(this.#names, this.#signal)
-    const [snapshot] = await access.open(
+  async #fetch(snapshots: readonly Snapshot[], staged: readonly string[]): Promise<void> {
+    await this.#parts.access.open(
       staged,
-      (directories) => this.#run('Restoring', { type, backupId, directories }),
+      (directories) => this.#repositories.run({ type: 'restore', snapshots, directories }),
       this.#signal,
     )
-    assert(snapshot !== undefined, 'a restore returns its snapshot')
-    return { snapshot, staged }
   }
 
   #findContainer(): Promise<string | undefined> {
@@ -197,32 +337,6 @@ export class Operation {
     const text = `the backup target ${location.path} is inside ${describeVolume(this.#names[at] ?? '')}, so it would be lost together with that data; move the target to another disk`
     throw new CodedError('invalid-argument', text)
   }
-
-  async #run(
-    Status: string,
-    step: JobStep,
-    readOutput?: JobOptions['readOutput'],
-  ): Promise<readonly Snapshot[]> {
-    const { ownId: nodeId, access, directories } = this.#parts
-    const [target, signal] = [this.#target, this.#signal]
-    const volumes = this.#request.backups.map(({ name, repository }) => ({ name, repository }))
-    const pause = { names: this.#names, policy: this.#request.pause }
-    await this.#send({ Status })
-    const stream = await directories.connect(target, this.#first.targetNodeId, signal)
-    const input: JobInput = { step, target, isRemote: stream !== undefined, nodeId, volumes }
-    try {
-      return await runJob('agent/volume/backups/backup.worker.ts', input, {
-        signal,
-        stream,
-        readOutput,
-        paused: (work) => access.paused(pause, work, signal),
-        onProgress: ({ readBytes: Current, totalBytes: Total }) =>
-          void this.#send({ Status, Current, Total }).catch(() => undefined),
-      })
-    } finally {
-      stream?.destroy()
-    }
-  }
 }
 
 export function targetOf({ target, policy: { targetName } }: BackupOrder): BackupTarget {
@@ -236,10 +350,6 @@ export function targetOf({ target, policy: { targetName } }: BackupOrder): Backu
     const text = `the secret "${targetName}" is not a valid backup target: ${reasonOf(error)}`
     throw new CodedError('invalid-argument', text)
   }
-}
-
-function describe({ id, timeMs }: Snapshot): string {
-  return `backup ${id.slice(0, 8)} from ${formatTime(timeMs).slice(0, 19).replace('T', ' ')} UTC`
 }
 
 /** Resolves the symbolic links in a path. The store reports a path that does not exist. */

@@ -3,7 +3,7 @@
 // A failed run is repeated after a growing delay, or immediately if its orders have changed.
 //
 // If the date is stepped back, scheduled times can occur twice, because an extra backup is harmless.
-// Nothing runs until the date has been set, because retention would remove such backups first.
+// Nothing runs until the date has been set, because retention counts periods by their dates.
 
 import { nextTime, parseCron } from '../../../core/base/cron.ts'
 import { equal } from '../../../core/base/equal.ts'
@@ -81,6 +81,18 @@ export class BackupSchedule {
         waitMs: isLeaseOver && each.hasFailover ? Infinity : this.#waitMs(each, dateMs),
       }))
       .sort((one, other) => one.waitMs - other.waitMs)[0]
+  }
+
+  /** Returns the backup jobs that have succeeded on this node. */
+  succeeded(): readonly ScheduledJob[] {
+    return this.#jobs.filter(
+      (job) => job.type === 'backup' && this.#marks.get(keyOf(job))?.hasSucceeded,
+    )
+  }
+
+  /** Reports whether the orders still ask for the job. */
+  has(job: Pick<ScheduledJob, 'type' | 'backups'>): boolean {
+    return this.#jobs.some((each) => keyOf(each) === keyOf(job))
   }
 
   /** Records the end of a run, which may also have been requested by a user. */

@@ -2,24 +2,29 @@
 // can make a backup on demand. The schedule's progress is part of the cluster state, so a new leader
 // continues it, and makes one backup for all the times that were missed.
 
-import { hostname } from 'node:os'
 import { isBug } from '../../../core/base/bugs.ts'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
-import type { NodeId } from '../../../core/base/id.ts'
+import { asId, type NodeId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { hourMs, minuteMs } from '../../../core/base/time.ts'
 import type { Command } from '../../../core/command/command.ts'
-import type { BackupTarget } from '../../../core/object/volume/backup-target.ts'
-import { type StateBackup, stateBackupDueMs } from '../../../core/object/volume/state-backup.ts'
-import { parseRetention, type Retention } from '../../../core/object/volume/storage-labels.ts'
+import type { Cluster } from '../../../core/object/cluster.ts'
+import { locationOf } from '../../../core/object/volume/backup-target.ts'
+import {
+  type StateBackup,
+  stateBackupDueMs,
+  stateRepository,
+} from '../../../core/object/volume/state-backup.ts'
+import { parseRetention } from '../../../core/object/volume/storage-labels.ts'
 import { directoryNodeOf, targetOf } from '../../../core/store/backup-targets.ts'
 import type { View } from '../../../core/store/view.ts'
 import { withDeadline } from '../../../net/base/abort.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { Clock } from '../../base/clock.ts'
 import { zoneOffset } from '../../base/time-zones.ts'
-import { runJob } from '../job.ts'
+import type { Acceptance } from '../backups/messages.ts'
+import { Repositories, type StoredBackups } from '../backups/repositories.ts'
 import type { BackupDirectories } from '../stores/directory-streams.ts'
 
 export interface StateBackupsOptions {
@@ -40,20 +45,21 @@ export interface StateBackupsOptions {
   readonly signal: AbortSignal
 }
 
-export interface StateBackupInput {
-  readonly target: BackupTarget
-  readonly isRemote: boolean
-  readonly bytes: Uint8Array
-  readonly keep: Retention
-  readonly nodeId: NodeId
-  readonly hostname: string
+/** What a user's command prints. */
+export interface StateBackupJson {
+  readonly ID?: string
+  readonly Messages: string[]
+  readonly Warnings: string[]
 }
 
-export interface StoredState {
-  readonly id: string
-  readonly error?: string
+interface Settings {
+  readonly view: View
+  readonly cluster: Cluster
+  readonly backup: StateBackup
 }
 
+/** The managers of one epoch agree on the state, so they count as one writer. */
+const stateIdentity = { id: 'state', nodeId: asId<NodeId>('managers') }
 const retryMs = 5 * minuteMs
 const timeoutMs = hourMs
 
@@ -84,9 +90,25 @@ export class StateBackups {
     this.#isFollowing = false
   }
 
-  /** Makes a backup now, and returns the ID of its snapshot. */
-  run(): Promise<string> {
-    return this.#mutex.run(() => this.#run(), this.#options.signal)
+  /** Makes a backup now. */
+  run(acceptance: Acceptance = {}): Promise<StateBackupJson> {
+    return this.#mutex.run(() => this.#run(acceptance), this.#options.signal)
+  }
+
+  /** Deletes the backup or the origin that a user has named. */
+  forget(word: string): Promise<StateBackupJson> {
+    const work = async (): Promise<StateBackupJson> => {
+      const settings = await this.#read()
+      const json: StateBackupJson = { Messages: [], Warnings: [] }
+      const survey = await this.#use(settings, {}, json, (repositories) =>
+        repositories.forget(word),
+      )
+      const { error, warnings } = settings.backup
+      const ended = { isStored: false, survey, ...defined({ error, warnings }) }
+      await this.#options.leaderClient().submit({ type: 'state-backup.ended', ...ended })
+      return json
+    }
+    return this.#mutex.run(work, this.#options.signal)
   }
 
   #waitMs(): number {
@@ -99,20 +121,24 @@ export class StateBackups {
     return Math.max((dueMs ?? Number.POSITIVE_INFINITY) - nowMs, retryInMs)
   }
 
-  async #run(): Promise<string> {
-    const { leaderClient, clock, log, signal } = this.#options
-    const view = await leaderClient().read()
-    const backup = view.cluster()?.stateBackup
-    if (backup === undefined) {
-      const text =
-        'the cluster state has no backup schedule: set one with "agent backup --schedule CRON"'
-      throw new CodedError('failed-precondition', text)
+  async #run(acceptance: Acceptance = {}): Promise<StateBackupJson> {
+    const { leaderClient, makeFile, clock, log, signal } = this.#options
+    const settings = await this.#read()
+    const { backup } = settings
+    const json: StateBackupJson = { Messages: [], Warnings: [] }
+    let warnings: readonly string[] = []
+    const work = async (repositories: Repositories): Promise<Partial<StoredBackups>> => {
+      const step = { type: 'state', bytes: makeFile(backup.key) } as const
+      // A quorum has just confirmed the settings.
+      const retention = { keep: parseRetention(backup.keep), isConfirmed: () => true }
+      const stored = await repositories.backUp(() => repositories.run(step), retention)
+      warnings = repositories.warningsOf(stateRepository)
+      return stored
     }
-    const reason = new CodedError('timeout', 'the backup did not finish within an hour')
-    const { id, error }: Partial<StoredState> = await withDeadline(
-      { clock, timeoutMs, reason },
-      (deadline) => this.#store(view, backup, AbortSignal.any([signal, deadline])),
-    ).catch((cause: unknown) => ({ error: reasonOf(cause) }))
+    const { snapshots, surveys, error } = await this.#use(settings, acceptance, json, work).catch(
+      (cause: unknown): Partial<StoredBackups> => ({ error: reasonOf(cause) }),
+    )
+    const id = snapshots?.[0]?.id
     signal.throwIfAborted()
     // A result that cannot be recorded counts as a failure, because the backup would remain due.
     this.#failedAtMs = clock.steadyMs()
@@ -121,30 +147,58 @@ export class StateBackups {
     await leaderClient().submit({
       type: 'state-backup.ended',
       isStored: id !== undefined,
-      ...defined({ error }),
+      ...defined({ error, warnings, survey: surveys?.[0] }),
     })
     if (id === undefined || error !== undefined) {
       throw new CodedError('unavailable', `the backup of the cluster state failed: ${error}`)
     }
     this.#failedAtMs = Number.NEGATIVE_INFINITY
-    return id
+    return { ...json, ID: id }
   }
 
-  async #store(view: View, backup: StateBackup, signal: AbortSignal): Promise<StoredState> {
-    const { nodeId, makeFile, directories } = this.#options
+  async #read(): Promise<Settings> {
+    const view = await this.#options.leaderClient().read()
+    const cluster = view.cluster()
+    if (cluster?.stateBackup !== undefined) return { view, cluster, backup: cluster.stateBackup }
+    const text =
+      'the cluster state has no backup schedule: set one with "agent backup --schedule CRON"'
+    throw new CodedError('failed-precondition', text)
+  }
+
+  /** Runs `work` on the repository with a deadline, and adds its messages to `json`. */
+  async #use<T>(
+    { view, cluster, backup }: Settings,
+    { isRepositoryNew, isShrinkAccepted }: Acceptance,
+    json: StateBackupJson,
+    work: (repositories: Repositories) => Promise<T>,
+  ): Promise<T> {
+    const { nodeId, directories, clock } = this.#options
     const target = targetOf(view, backup.targetName)
-    const bytes = makeFile(backup.key)
-    const stream = await (await directories()).connect(
-      target,
-      directoryNodeOf(view, target),
-      signal,
-    )
-    const isRemote = stream !== undefined
-    const keep = parseRetention(backup.keep)
-    const input: StateBackupInput = { target, isRemote, bytes, keep, nodeId, hostname: hostname() }
-    const program = 'agent/volume/cluster/state-backup.worker.ts'
-    return await runJob<StoredState>(program, input, { signal, stream }).finally(() =>
-      stream?.destroy(),
-    )
+    // A released leader records no location, but a change of the target resets `succeededAtMs`.
+    const isKnown =
+      backup.survey === undefined
+        ? backup.succeededAtMs !== undefined
+        : backup.survey.location === locationOf(target, nodeId, stateRepository)
+    const subject = {
+      name: stateRepository,
+      repository: stateRepository,
+      asker: { ...stateIdentity, clusterId: cluster.id, epoch: cluster.epoch?.counter ?? 1 },
+      isExpected: isKnown && !isRepositoryNew,
+    }
+    const reason = new CodedError('timeout', 'the job did not finish within an hour')
+    return await withDeadline({ clock, timeoutMs, reason }, (deadline) => {
+      const signal = AbortSignal.any([this.#options.signal, deadline])
+      const repositories = new Repositories({
+        input: { target, nodeId, subjects: [subject], isShrinkAccepted },
+        connect: async () =>
+          (await directories()).connect(target, directoryNodeOf(view, target), signal),
+        send: async ({ Message, Warning }) => {
+          if (Message !== undefined) json.Messages.push(Message)
+          if (Warning !== undefined) json.Warnings.push(Warning)
+        },
+        signal,
+      })
+      return work(repositories)
+    })
   }
 }

@@ -3,6 +3,10 @@
 // consistent: it holds what the directories would hold after a crash at that moment.
 
 import { hasCode } from '../../../core/base/error.ts'
+import type { BackupOrigin } from '../../../core/object/volume/data-identity.ts'
+import { weightOf } from '../../../core/object/volume/destruction.ts'
+import { historyOf, nextStamp } from '../../../core/object/volume/retention.ts'
+import { bootId } from '../../base/boot-id.ts'
 import type { Progress } from '../contracts.ts'
 import { BlockTagger, makeTagKey } from '../files/block-tags.ts'
 import { blockBytesMin, chunkBytesMax, contentCutter } from './chunks.ts'
@@ -11,26 +15,38 @@ import { Lock, withLock } from './lock.ts'
 import { Packs } from './packs.ts'
 import { type KnownItem, type KnownItems, type PassOptions, runPass } from './passes.ts'
 import { openOrCreateRepository, type RepositoryAccess } from './repository.ts'
-import { readSnapshots, type Snapshot, writeSnapshot } from './snapshots.ts'
+import { pathOf, readListing, type Snapshot, writeSnapshot } from './snapshots.ts'
 import { Spool } from './spool.ts'
+
+export interface Author {
+  readonly origin: BackupOrigin
+  /** True if the user has confirmed that the data was meant to shrink. */
+  readonly isShrinkAccepted?: boolean | undefined
+}
 
 export interface BackupOptions {
   /** Each directory has its own repository. `name` becomes the path of the snapshot. */
-  readonly sources: readonly {
+  readonly sources: readonly (Author & {
     readonly access: RepositoryAccess
     readonly directory: string
     readonly name: string
-  }[]
+  })[]
   readonly spoolDirectory: string
   /** Runs `work` while nothing writes to the directories. Throws `timeout` if that took too long. */
   readonly paused?: <T>(work: () => Promise<T> | T) => Promise<T>
   readonly onProgress?: (progress: Progress) => void
 }
 
-interface Source {
+interface Destination {
+  readonly author: Author
+  readonly packs: Packs
+  /** The snapshots that the repository already has. */
+  readonly snapshots: readonly Snapshot[]
+}
+
+interface Source extends Destination {
   readonly directory: string
   readonly path: string
-  readonly packs: Packs
   known: KnownItems
 }
 
@@ -47,17 +63,19 @@ export async function backUp(options: BackupOptions): Promise<Snapshot[]> {
   const sources: Source[] = []
   const tagger = new BlockTagger(makeTagKey(), blockBytesMin, chunkBytesMax / blockBytesMin)
   try {
-    for (const { access, directory, name } of options.sources) {
+    for (const { access, directory, name, ...author } of options.sources) {
       const lock = new Lock(await openOrCreateRepository(access), 'append')
       locks.push(lock)
       await lock.acquire()
-      const snapshots = await readSnapshots(lock.repository)
+      const { snapshots } = await readListing(lock.repository)
       const packs = await Packs.open(lock)
       sources.push({
         directory,
         path: pathOf(name),
+        author,
         packs,
-        known: await readParent(packs, snapshots),
+        snapshots,
+        known: await readParent({ author, packs, snapshots }),
       })
     }
     return await new Backup(options, sources, tagger).run()
@@ -68,12 +86,14 @@ export async function backUp(options: BackupOptions): Promise<Snapshot[]> {
 }
 
 /** Stores a stream as a snapshot with one file. No snapshot is written if the stream throws. */
-export async function backUpStream(options: {
-  readonly access: RepositoryAccess
-  readonly fileName: string
-  readonly stream: AsyncIterable<Uint8Array> | Iterable<Uint8Array>
-  readonly onProgress?: (progress: Progress) => void
-}): Promise<Snapshot> {
+export async function backUpStream(
+  options: Author & {
+    readonly access: RepositoryAccess
+    readonly fileName: string
+    readonly stream: AsyncIterable<Uint8Array> | Iterable<Uint8Array>
+    readonly onProgress?: (progress: Progress) => void
+  },
+): Promise<Snapshot> {
   const repository = await openOrCreateRepository(options.access)
   return withLock(repository, 'append', async (lock) => {
     const timeMs = repository.clock.nowMs()
@@ -102,7 +122,9 @@ export async function backUpStream(options: {
     const path = pathOf(options.fileName)
     const entry = syntheticEntry('file', timeMs, readBytes)
     const tree = await writeContents(packs, path, [{ entry, rows }])
-    return writeSnapshot(packs, { timeMs, path, tree, sizeBytes: readBytes, isStream: true })
+    const { snapshots } = await readListing(repository)
+    const fields = { timeMs, path, tree, sizeBytes: readBytes, isStream: true }
+    return writeStamped({ author: options, packs, snapshots }, fields, readBytes)
   })
 }
 
@@ -185,18 +207,21 @@ class Backup {
     timeMs: number,
     itemsOf: (source: Source) => Promise<Item[]> | Item[],
   ): Promise<Snapshot[]> {
-    const pending: Parameters<typeof writeSnapshot>[] = []
+    const pending: Parameters<typeof writeStamped>[] = []
     for (const source of this.#sources) {
       const { packs, path } = source
       const items = await itemsOf(source)
       const tree = await writeContents(packs, path, items)
       await packs.flush()
       const sizeBytes = items.reduce((sum, { entry }) => sum + entry.size, 0)
-      pending.push([packs, { timeMs, path, tree, sizeBytes, isStream: false }])
+      const weightBytes = items
+        .filter(({ entry }) => entry.type === 'file')
+        .reduce((sum, { entry }) => sum + weightOf(entry.path, entry.size), 0)
+      pending.push([source, { timeMs, path, tree, sizeBytes, isStream: false }, weightBytes])
       this.#count(0, 0)
     }
     const snapshots: Snapshot[] = []
-    for (const [packs, fields] of pending) snapshots.push(await writeSnapshot(packs, fields))
+    for (const each of pending) snapshots.push(await writeStamped(...each))
     return snapshots
   }
 
@@ -212,9 +237,11 @@ class Backup {
 }
 
 /** Returns the files of the previous snapshot. If that snapshot is damaged, all files are read. */
-async function readParent(packs: Packs, snapshots: readonly Snapshot[]): Promise<KnownItems> {
+async function readParent({ author, packs, snapshots }: Destination): Promise<KnownItems> {
   const nowMs = packs.lock.repository.clock.nowMs()
-  const parent = snapshots.findLast((each) => each.isOwn && !each.isStream && each.timeMs <= nowMs)
+  const parent = historyOf(snapshots, author.origin).findLast(
+    (each) => !each.isStream && each.timeMs <= nowMs,
+  )
   const known = new Map<string, KnownItem>()
   if (parent === undefined) return known
   const settledNs = BigInt(parent.timeMs - racyMs) * 1_000_000n
@@ -230,6 +257,12 @@ async function readParent(packs: Packs, snapshots: readonly Snapshot[]): Promise
   return known
 }
 
-function pathOf(name: string): string {
-  return name.startsWith('/') ? name : `/${name}`
+function writeStamped(
+  { author: { origin, isShrinkAccepted }, packs, snapshots }: Destination,
+  fields: Parameters<typeof writeSnapshot>[1],
+  weightBytes: number,
+): Promise<Snapshot> {
+  const bootMs = packs.lock.repository.clock.bootMs()
+  const next = { ...fields, origin, isShrinkAccepted, weightBytes, bootId: bootId(), bootMs }
+  return writeSnapshot(packs, fields, nextStamp(snapshots, next))
 }

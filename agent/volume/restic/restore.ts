@@ -10,7 +10,7 @@ import { type Item, readContents } from './contents.ts'
 import { withLock } from './lock.ts'
 import { Packs } from './packs.ts'
 import { openRepository, type RepositoryAccess } from './repository.ts'
-import { findSnapshot, readSnapshots } from './snapshots.ts'
+import { findSnapshot, readListing } from './snapshots.ts'
 
 interface ReadOptions {
   readonly access: RepositoryAccess
@@ -87,7 +87,7 @@ async function readSnapshot(
 ): Promise<void> {
   const repository = await openRepository(access)
   await withLock(repository, 'read', async (lock) => {
-    const snapshot = findSnapshot(await readSnapshots(repository), snapshotId, access.clock.nowMs())
+    const snapshot = findSnapshot((await readListing(repository)).snapshots, snapshotId)
     const packs = await Packs.open(lock)
     const members = membersOf(packs, await readContents(packs, snapshot))
     const totalBytes = members.reduce((sum, { entry }) => sum + entry.size, 0)

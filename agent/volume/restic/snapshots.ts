@@ -2,9 +2,13 @@
 
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
-import { dayMs, formatTime, parseTime } from '../../../core/base/time.ts'
+import { formatTime, parseTime } from '../../../core/base/time.ts'
+import {
+  type Backup,
+  type BackupStamp,
+  compareBackups,
+} from '../../../core/object/volume/retention.ts'
 import * as check from '../../../net/wire/check.ts'
-import { systemClock } from '../../base/clock.ts'
 import { version } from '../../base/version.ts'
 import type { Packs } from './packs.ts'
 import {
@@ -16,46 +20,42 @@ import {
   readJsonFile,
   writeJsonFile,
 } from './repository.ts'
+import { stampOf, tagsOf } from './tags.ts'
 
-export interface Snapshot {
-  readonly id: string
-  readonly timeMs: number
+export interface Snapshot extends Backup {
   readonly hostname: string
   readonly paths: readonly string[]
   readonly tree: string
   /** The total size of the files. Restic records it only since version 0.17. */
   readonly sizeBytes?: number
-  /** The snapshot holds the output of a command. */
-  readonly isStream: boolean
   /** Skep made the snapshot. */
   readonly isOwn: boolean
 }
 
-const ownTag = 'skep'
+export interface Listing {
+  /** The readable snapshots, oldest first. */
+  readonly snapshots: Snapshot[]
+  readonly damagedIds: readonly string[]
+}
+
+/** Agents without stamps expire every snapshot that has this tag, so new snapshots must not have it. */
+const releasedTag = 'skep'
 const streamTag = 'stream'
 const texts = check.list(check.text(4096), 100_000)
 const readTotal = check.field('summary', 'total_bytes_processed', check.optional(check.count()))
 
-/** Returns the snapshots, oldest first. A store without a repository has none. */
-export async function listSnapshots(access: RepositoryAccess): Promise<Snapshot[]> {
+/** A store without a repository has no backups. */
+export async function listBackups(access: RepositoryAccess): Promise<Listing> {
   const repository = await findRepository(access)
-  return repository === undefined ? [] : readSnapshots(repository)
+  return repository === undefined ? { snapshots: [], damagedIds: [] } : readListing(repository)
 }
 
-/**
- * Selects a snapshot by a prefix of its ID. Throws `not-found`. The default is the newest snapshot,
- * but one that is dated more than a day ahead comes from a wrong clock, and is the last choice.
- */
-export function findSnapshot(
-  snapshots: readonly Snapshot[],
-  prefix = 'latest',
-  nowMs: number = systemClock.nowMs(),
-): Snapshot {
-  const plausible = snapshots.filter(({ timeMs }) => timeMs <= nowMs + dayMs)
-  const matches =
-    prefix === 'latest'
-      ? (plausible.length > 0 ? plausible : snapshots).slice(-1)
-      : snapshots.filter(({ id }) => id.startsWith(prefix))
+/** Selects a snapshot by a prefix of its ID. Throws `not-found` or `invalid-argument`. */
+export function findSnapshot<T extends Pick<Snapshot, 'id'>>(
+  snapshots: readonly T[],
+  prefix: string,
+): T {
+  const matches = snapshots.filter(({ id }) => id.startsWith(prefix))
   const [match] = matches
   if (match === undefined) {
     const problem = snapshots.length === 0 ? 'there are no backups' : `no such backup: ${prefix}`
@@ -66,29 +66,30 @@ export function findSnapshot(
   throw new CodedError('invalid-argument', problem)
 }
 
-/**
- * Skips damaged files, so that they do not block other backups. Pruning must set `isStrict`, because
- * it would otherwise delete the data of those snapshots.
- */
-export async function readSnapshots(
-  repository: Repository,
-  { isStrict } = { isStrict: false },
-): Promise<Snapshot[]> {
+export async function readListing(repository: Repository): Promise<Listing> {
   const snapshots: Snapshot[] = []
+  const damagedIds: string[] = []
   for (const { id, name } of await listFiles(repository.store, 'snapshots')) {
     try {
       snapshots.push(await readJsonFile(repository, name, (value) => parseSnapshot(id, value)))
     } catch (error) {
-      if (isStrict || !hasCode(error, 'not-found', 'damaged-data')) throw error
+      if (hasCode(error, 'damaged-data')) damagedIds.push(id)
+      else if (!hasCode(error, 'not-found')) throw error
     }
   }
-  return snapshots.sort((a, b) => a.timeMs - b.timeMs)
+  return { snapshots: snapshots.sort(compareBackups), damagedIds }
+}
+
+/** Returns the path that the snapshots of a volume, a directory or a single file have. */
+export function pathOf(name: string): string {
+  return name.startsWith('/') ? name : `/${name}`
 }
 
 /** Makes the added blobs durable, and then writes their snapshot. */
 export async function writeSnapshot(
   packs: Packs,
   fields: { timeMs: number; path: string; tree: string; sizeBytes: number; isStream: boolean },
+  stamp: BackupStamp,
 ): Promise<Snapshot> {
   const { repository } = packs.lock
   await packs.flush()
@@ -98,7 +99,7 @@ export async function writeSnapshot(
     tree: fields.tree,
     paths: [fields.path],
     hostname: repository.hostname,
-    tags: fields.isStream ? [ownTag, streamTag] : [ownTag],
+    tags: [...(fields.isStream ? [streamTag] : []), ...tagsOf(stamp)],
     program_version: `skep ${version}`,
     summary: { total_bytes_processed: fields.sizeBytes },
   }
@@ -110,14 +111,15 @@ function parseSnapshot(id: string, value: unknown): Snapshot {
   const timeMs = parseTime(check.text(64)(time, 'time'))
   if (timeMs === undefined) throw check.invalid('time', 'is not an RFC 3339 time')
   const tagList = texts(tags ?? [], 'tags')
+  const stamp = stampOf(tagList)
   return {
     id,
     timeMs,
     hostname: check.shown(256)(hostname ?? '', 'hostname'),
     paths: texts(paths ?? [], 'paths'),
     tree: readId(tree, 'tree'),
-    ...defined({ sizeBytes: readTotal(summary ?? {}) }),
+    ...defined({ sizeBytes: readTotal(summary ?? {}), stamp }),
     isStream: tagList.includes(streamTag),
-    isOwn: tagList.includes(ownTag),
+    isOwn: stamp !== undefined || tagList.includes(releasedTag),
   }
 }

@@ -30,7 +30,7 @@ export function reportStorage(
 
 function fromPrimary(draft: Draft, group: VolumeGroup, report: GroupReport): VolumeGroup {
   const { move } = group
-  if (report.type === 'backed-up' || report.type === 'verified')
+  if (report.type === 'backed-up' || report.type === 'verified' || report.type === 'surveyed')
     return withJob(draft, group, report)
   if (report.epoch !== group.epoch) return group
   switch (report.type) {
@@ -109,13 +109,19 @@ function withCopy(
 function withJob(
   { nowMs }: Draft,
   group: VolumeGroup,
-  { type, name, ageMs, error, sizeBytes }: Extract<GroupReport, { readonly name: string }>,
+  report: Extract<GroupReport, { readonly type: 'backed-up' | 'verified' | 'surveyed' }>,
 ): VolumeGroup {
-  const key = type === 'verified' ? 'verify' : 'backup'
   const backups = group.backups.map((status) => {
-    if (status.name !== name) return status
+    if (status.name !== report.name) return status
+    if (report.type === 'surveyed') {
+      const isSame = status.survey?.location === report.survey.location
+      return isSame ? { ...status, survey: report.survey } : status
+    }
+    const { type, ageMs, error, warnings, sizeBytes, survey } = report
+    const key = type === 'verified' ? 'verify' : 'backup'
     const succeededAtMs = error === undefined ? nowMs - ageMs : status[key]?.succeededAtMs
-    return { ...status, [key]: defined({ succeededAtMs, error }), ...defined({ sizeBytes }) }
+    const outcome = defined({ succeededAtMs, error, warnings })
+    return { ...status, [key]: outcome, ...defined({ sizeBytes, survey }) }
   })
   return { ...group, backups }
 }

@@ -38,8 +38,12 @@ export function setStateBackup(
     directoryNodeOf(draft, targetOf(draft, targetName))
     requireCapability(draft, 'state-backups')
   }
-  const { stateBackup: _before, ...cluster } = present(draft.cluster(), 'the cluster')
-  const stateBackup = settings && { ...settings, sinceMs: draft.nowMs }
+  const { stateBackup: before, ...cluster } = present(draft.cluster(), 'the cluster')
+  const stateBackup = settings && {
+    ...settings,
+    sinceMs: draft.nowMs,
+    ...defined({ survey: before?.survey }),
+  }
   draft.put<Cluster>({ ...cluster, ...defined({ stateBackup }) })
   return { id: cluster.id, warnings: [] }
 }
@@ -47,14 +51,19 @@ export function setStateBackup(
 /** A backup can be stored and still have an error, if the old backups could not be removed. */
 export function endStateBackup(
   draft: Draft,
-  { isStored, error }: Extract<StateBackupCommand, { type: 'state-backup.ended' }>,
+  {
+    isStored,
+    error,
+    warnings,
+    survey,
+  }: Extract<StateBackupCommand, { type: 'state-backup.ended' }>,
 ): CommandAnswer {
   const cluster = present(draft.cluster(), 'the cluster')
   if (cluster.stateBackup !== undefined) {
-    const { error: _before, ...rest } = cluster.stateBackup
+    const { error: _error, warnings: _warnings, ...rest } = cluster.stateBackup
     const atMs = isStored ? draft.nowMs : undefined
     const outcome = { succeededAtMs: atMs, error: error && sanitizeText(error, errorCharactersMax) }
-    const stateBackup = { ...rest, ...defined(outcome) }
+    const stateBackup = { ...rest, ...defined({ ...outcome, warnings, survey }) }
     draft.put<Cluster>({ ...cluster, ...defined({ lastBackupMs: atMs }), stateBackup })
   }
   return { id: cluster.id, warnings: [] }

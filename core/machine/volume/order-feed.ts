@@ -14,7 +14,7 @@ import { meshNode } from '../../dispatch/mesh-changes.ts'
 import { supports } from '../../object/agent-capability.ts'
 import type { ClusterObject } from '../../object/object.ts'
 import type { Task } from '../../object/task.ts'
-import { parseTarget } from '../../object/volume/backup-target.ts'
+import { locationOf, parseTarget } from '../../object/volume/backup-target.ts'
 import { backupPolicyOf, repositoryName } from '../../object/volume/storage-labels.ts'
 import {
   type BackupOrder,
@@ -27,6 +27,7 @@ import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import { directoryNodeOf } from '../../store/backup-targets.ts'
 import type { Applied } from '../../store/change.ts'
 import type { View } from '../../store/view.ts'
+import { groupsOf } from '../../store/volume-groups.ts'
 
 export class OrderFeed {
   readonly #view: View
@@ -179,25 +180,53 @@ export function backupOrderOf(
   const secret = view.named('secret', policy.targetName)
   const target = secret?.spec.data
   const hostname = slot === 0 ? view.get('node', nodeId)?.description?.hostname : undefined
+  const repository = repositoryName(name, hostname)
+  const groups = groupsOf(view, name).filter(({ isRetired }) => !isRetired)
+  const group =
+    groups.find(({ primaryId }) => primaryId === nodeId) ?? (slot === 0 ? undefined : groups[0])
+  const storedAt = group && storedLocationOf(view, group, { name, repository, serviceName })
   return {
     name,
-    repository: repositoryName(name, hostname),
+    repository,
     serviceName,
     policy,
-    ...defined({ target, targetNodeId: directoryOf(view, target)?.nodeId }),
+    ...defined({ storedAt, target, targetNodeId: directoryOf(view, target)?.nodeId }),
     ...(secret && !isOffline(view, secret) && { isMemoryOnly: true }),
   }
 }
 
-/** Returns the directory that a target with SKEP_NODE names. The node reports an invalid target. */
+/** A released agent reports no location, so its backup is assumed to be at the service's target. */
+function storedLocationOf(
+  view: View,
+  { backups, primaryId, lastMove }: VolumeGroup,
+  { name, repository, serviceName }: Pick<BackupOrder, 'name' | 'repository' | 'serviceName'>,
+): string | undefined {
+  const { survey, backup } = backups.find((each) => each.name === name) ?? {}
+  const atMs = backup?.succeededAtMs
+  if (survey !== undefined || atMs === undefined) return survey?.location
+  const { targetName } = backupPolicyOf(view.named('service', serviceName)?.spec.labels ?? {})
+  const secret = view.named('secret', targetName)
+  if (secret === undefined || secret.createdAtMs > atMs) return undefined
+  const nodeId = lastMove !== undefined && lastMove.atMs > atMs ? lastMove.fromNodeId : primaryId
+  return ifValid(() => locationOf(parseTarget(secret.spec.data), nodeId, repository))
+}
+
+/** Returns the directory that a target with SKEP_NODE names. */
 function directoryOf(
   view: View,
   secret: Uint8Array | undefined,
 ): { readonly nodeId: NodeId; readonly path: string } | undefined {
-  try {
+  return ifValid(() => {
     const target = secret && parseTarget(secret)
     const nodeId = target && directoryNodeOf(view, target)
     return target && nodeId && { nodeId, path: target.location.path }
+  })
+}
+
+/** Ignores an invalid target, which the node reports. */
+function ifValid<T>(read: () => T): T | undefined {
+  try {
+    return read()
   } catch (error) {
     if (error instanceof CodedError) return undefined
     throw error

@@ -64,6 +64,18 @@ export function describeTarget({ location }: Pick<BackupTarget, 'location'>): st
   return location.node === undefined ? path : `${path} on ${location.node}`
 }
 
+/** Identifies the place where a node finds a repository. Without a name, it returns their prefix. */
+export function locationOf(
+  { location }: Pick<BackupTarget, 'location'>,
+  nodeId: string,
+  repository = '',
+): string {
+  const { type, path } = location
+  if (type === 's3') return `${location.origin}/${location.bucket}/${path}/${repository}`
+  if (type === 'directory') return `${location.node ?? nodeId}:${path}/${repository}`
+  return `${location.user ?? ''}@${location.host}:${location.port ?? ''}:${path}/${repository}`
+}
+
 function parseVariables(secret: Uint8Array): Variables {
   const text = decodeText(secret)
   if (text === undefined || text.includes('\0')) throw invalid('it is not UTF-8 text')

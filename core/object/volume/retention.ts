@@ -149,7 +149,11 @@ export function latestOf<T extends Backup>(
   }
   const tiers = [all.filter(ofData), ofCluster, hasBackedUp ? [] : all]
   const related = tiers.find((tier) => tier.length > 0)
-  if (related !== undefined) return headsOf(related)
+  if (related !== undefined) {
+    // If an earlier epoch wrote last, the later epoch may have been only a rehearsal.
+    const written = related.reduce((last, each) => (precedes(last, each) ? each : last))
+    return [...new Set([...headsOf(related), written])]
+  }
   const untagged = backups.filter(({ stamp }) => stamp === undefined)
   return untagged.sort((a, b) => a.timeMs - b.timeMs).slice(-1)
 }

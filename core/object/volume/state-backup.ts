@@ -2,7 +2,7 @@
 
 import { nextTime, parseCron } from '../../base/cron.ts'
 import type { ZoneOffset } from '../../base/time-zone.ts'
-import type { JobOutcome } from './volume-group.ts'
+import type { BackupSurvey, JobOutcome } from './volume-group.ts'
 
 /** The repository below the target. The repository of a volume never has this name. */
 export const stateRepository = '_cluster'
@@ -23,12 +23,19 @@ export interface StateBackupSettings {
 export interface StateBackup extends StateBackupSettings, JobOutcome {
   /** When the settings were last changed. */
   readonly sinceMs: number
+  readonly survey?: BackupSurvey
 }
 
 export type StateBackupCommand =
   /** Without settings, the command ends the scheduled backups. */
   | { readonly type: 'state-backup.set'; readonly settings?: StateBackupSettings }
-  | { readonly type: 'state-backup.ended'; readonly isStored: boolean; readonly error?: string }
+  | {
+      readonly type: 'state-backup.ended'
+      readonly isStored: boolean
+      readonly error?: string
+      readonly warnings?: readonly string[]
+      readonly survey?: BackupSurvey
+    }
 
 /** Returns when the next backup is due. The times of `backup` must be times of day. */
 export function stateBackupDueMs(backup: StateBackup, zoneOffset?: ZoneOffset): number | undefined {

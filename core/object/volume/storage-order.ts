@@ -4,6 +4,7 @@
 import type { NodeId, VolumeGroupId } from '../../base/id.ts'
 import type { Task } from '../task.ts'
 import type { BackupPolicy, PausePolicy } from './storage-labels.ts'
+import type { BackupSurvey } from './volume-group.ts'
 
 export interface StorageOrders {
   readonly groups: readonly GroupOrder[]
@@ -61,6 +62,8 @@ export interface BackupOrder {
   readonly target?: Uint8Array
   /** The node that has the target's directory (SKEP_NODE), if that node exists. */
   readonly targetNodeId?: NodeId
+  /** Where the latest scheduled backup was stored (`locationOf`). */
+  readonly storedAt?: string
   /** True if the node must not store `target` on disk. */
   readonly isMemoryOnly?: boolean
 }
@@ -95,5 +98,12 @@ export type GroupReport = { readonly id: VolumeGroupId; readonly epoch: number }
       readonly ageMs: number
       readonly error?: string
       readonly sizeBytes?: number
+      readonly warnings?: readonly string[]
+      readonly survey?: BackupSurvey
     }
+  /**
+   * A restore or a deletion has changed the survey. The manager that asked for the job submits this
+   * for the primary, because a released manager rejects a node's report of an unknown type.
+   */
+  | { readonly type: 'surveyed'; readonly name: string; readonly survey: BackupSurvey }
 )

@@ -79,9 +79,31 @@ export interface BackupStatus {
   readonly backup?: JobOutcome
   readonly verify?: JobOutcome
   readonly sizeBytes?: number
+  readonly survey?: BackupSurvey
 }
 
+/** What a job found in a repository. */
+export interface BackupSurvey {
+  /** The result of `locationOf`. A later job fails if it finds no repository there. */
+  readonly location: string
+  /** The ID of the backup that precedes a drastic shrink. */
+  readonly beforeShrink?: string
+  /** The origins that the retention does not cover, each with the size of its largest backup. */
+  readonly others: readonly {
+    readonly origin: string
+    readonly count: number
+    readonly sizeBytes: number
+  }[]
+  readonly isDeletionForbidden?: boolean
+}
+
+/** These limits keep the cluster state and the output of `agent status` small. */
+export const originsMax = 16
+export const warningsMax = 4
+
 export interface JobOutcome {
+  /** The problems that did not fail the latest attempt. */
+  readonly warnings?: readonly string[]
   readonly succeededAtMs?: number
   /** Why the latest attempt failed. Absent if it succeeded. */
   readonly error?: string

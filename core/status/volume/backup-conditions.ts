@@ -3,8 +3,8 @@
 
 import { nextTime, parseCron } from '../../base/cron.ts'
 import { CodedError } from '../../base/error.ts'
-import { shellWord } from '../../base/shell-word.ts'
 import { hourMs } from '../../base/time.ts'
+import { volumeCommand } from '../../object/volume/backup-commands.ts'
 import { parseTarget } from '../../object/volume/backup-target.ts'
 import { type BackupPolicy, backupPolicyOf } from '../../object/volume/storage-labels.ts'
 import type { BackupStatus, VolumeGroup } from '../../object/volume/volume-group.ts'
@@ -13,6 +13,7 @@ import { nameOfNode } from '../../store/volume-groups.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
 import { asSentence, formatAge, formatClock, formatNames } from '../wording.ts'
 import { type GroupFacts, nodeCauses } from './group-facts.ts'
+import { findRepositoryConditions } from './repository-conditions.ts'
 
 /** A run is overdue after one period of its schedule, within these limits. */
 const graceMsMin = hourMs
@@ -45,7 +46,26 @@ export function findBackupConditions(
   return [
     ...[...byTarget].flatMap(([name, users]) => unusableTarget(view, name, users)),
     ...volumes.flatMap((volume) => jobs.flatMap((job) => failedJob(view, volume, job, context))),
+    ...volumes.flatMap(({ group, status: { name, survey, backup, verify, sinceMs }, policy }) => {
+      // A later backup repeats the warnings of a test restore that still apply.
+      const isTestNewer = (verify?.succeededAtMs ?? 0) > (backup?.succeededAtMs ?? 0)
+      const outcomes = isTestNewer ? [backup, verify] : [backup]
+      return findRepositoryConditions({
+        name,
+        node: selectorOf(view, group, name),
+        isDump: policy.command !== undefined,
+        survey,
+        warnings: [...new Set(outcomes.flatMap((each) => each?.warnings ?? []))],
+        sinceMs: backup?.succeededAtMs ?? sinceMs,
+      })
+    }),
   ]
+}
+
+/** Returns the value for --node, if several nodes have a volume of this name. */
+function selectorOf(view: View, { primaryId }: VolumeGroup, name: string): string | undefined {
+  const isOnSeveral = (view.get('volume', name)?.places.length ?? 0) > 1
+  return isOnSeveral ? nameOfNode(view, primaryId) : undefined
 }
 
 function unusableTarget(
@@ -104,7 +124,6 @@ function failedJob(
   // These errors can quote the output of the user's program, which must stay out of alerts.
   const isQuoted = policy.command !== undefined || job.key === 'verify'
   const reason = error === undefined || isQuoted ? '.' : `: ${asSentence(error)}`
-  const isOnSeveral = (view.get('volume', name)?.places.length ?? 0) > 1
   return {
     id: `volume-backup:${job.key}:${group.primaryId}:${name}`,
     kind: 'volume-backup',
@@ -116,7 +135,7 @@ function failedJob(
     isUrgent: false,
     follows: [],
     help: 'Correct the cause, and then try again:',
-    command: `agent volume ${job.command} ${isOnSeveral ? `--node ${shellWord(node)} ` : ''}${shellWord(name)}`,
+    command: volumeCommand(job.command, name, selectorOf(view, group, name)),
     causeIds: [`volume-backup:target:${policy.targetName}`, ...nodeCauses(group.primaryId)],
   }
 }

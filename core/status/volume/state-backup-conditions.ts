@@ -1,10 +1,15 @@
 // Reports backups of the cluster state that have failed, are overdue or are old.
 
 import { dayMs, formatDay, hourMs } from '../../base/time.ts'
-import { type StateBackup, stateBackupDueMs } from '../../object/volume/state-backup.ts'
+import {
+  type StateBackup,
+  stateBackupDueMs,
+  stateRepository,
+} from '../../object/volume/state-backup.ts'
 import type { View } from '../../store/view.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
 import { formatAge, formatClock } from '../wording.ts'
+import { findRepositoryConditions } from './repository-conditions.ts'
 
 type Problem = Pick<FoundCondition, 'title' | 'message' | 'sinceMs' | 'help' | 'command'>
 
@@ -17,9 +22,14 @@ export function findStateBackupConditions(
 ): readonly FoundCondition[] {
   const { stateBackup, lastBackupMs } = view.cluster() ?? {}
   const problem = stateBackup ? findFailure(stateBackup, context) : findOld(lastBackupMs, context)
-  if (problem === undefined) return []
+  const { survey, warnings = [], succeededAtMs: sinceMs = context.nowMs } = stateBackup ?? {}
+  const found = findRepositoryConditions({ name: stateRepository, survey, warnings, sinceMs })
+  if (problem === undefined) return found
   const subject = 'the last backup'
-  return [{ id: 'backup', kind: 'backup', subject, isUrgent: false, follows: [], ...problem }]
+  return [
+    { id: 'backup', kind: 'backup', subject, isUrgent: false, follows: [], ...problem },
+    ...found,
+  ]
 }
 
 function findFailure(backup: StateBackup, context: StatusContext): Problem | undefined {

@@ -132,6 +132,7 @@ t.test('the latest backup belongs to the data of the cluster that asks', async (
     ['a new cluster', [undefined, {}, {}], fresh, [2]],
     ['a new cluster with an empty backup', [{}, { ...small, origin: fresh }], fresh, [1, 0]],
     ['a new cluster and two sites', [{}, other], fresh, [0, 1]],
+    ['a rebuild after a rehearsal', [{}, { origin: moved }, {}], fresh, [1, 2]],
     ['a second rebuild', [{}, rebuilt], fresh, [1]],
     ['two sites with the same data', [{}, rebuilt, {}], fresh, [2, 1]],
   ] as const

@@ -1,0 +1,170 @@
+// Runs the steps of one job on the repositories of some volumes, or of the cluster state, and
+// collects their warnings. Each step has its own thread (backup.worker.ts).
+
+import type { Duplex } from 'node:stream'
+import { present } from '../../../core/base/assert.ts'
+import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
+import { forgetCommand } from '../../../core/object/volume/backup-commands.ts'
+import { locationOf } from '../../../core/object/volume/backup-target.ts'
+import { decideDestruction } from '../../../core/object/volume/destruction.ts'
+import type { Retention } from '../../../core/object/volume/storage-labels.ts'
+import { type BackupSurvey, warningsMax } from '../../../core/object/volume/volume-group.ts'
+import { formatCount } from '../../../core/status/wording.ts'
+import { type JobOptions, runJob } from '../job.ts'
+import type { Snapshot } from '../restic/snapshots.ts'
+import type { JobInput, JobResult, JobStep, StepResult } from './backup.worker.ts'
+import { type Catalog, chooseBackup, describeSubject, findNamed, surveyOf } from './catalog.ts'
+import type { BackupClient } from './messages.ts'
+
+export interface RepositoriesOptions extends BackupClient {
+  readonly input: Omit<JobInput, 'step' | 'isRemote'>
+  /** Opens a stream to the node that has the target's directory, if that is another node. */
+  readonly connect?: () => Promise<Duplex | undefined>
+}
+
+/** The lists are in the order of the subjects. */
+export interface StoredBackups {
+  readonly snapshots: readonly Snapshot[]
+  readonly surveys: readonly BackupSurvey[]
+  /** Why the old backups could not be removed. */
+  readonly error?: string
+}
+
+const statuses: Readonly<Record<JobStep['type'], string>> = {
+  list: 'Listing',
+  expire: 'Removing old backups',
+  forget: 'Removing backups',
+  files: 'Backing up',
+  state: 'Backing up',
+  command: 'Backing up',
+  download: 'Downloading',
+  restore: 'Restoring',
+}
+
+export class Repositories {
+  readonly #options: RepositoriesOptions
+  readonly #warnings = new Map<string, readonly string[]>()
+
+  constructor(options: RepositoriesOptions) {
+    this.#options = options
+  }
+
+  warningsOf(name: string): readonly string[] {
+    return this.#warnings.get(name) ?? []
+  }
+
+  /** Runs `store`, and then applies the retention if there is one. */
+  async backUp(
+    store: () => Promise<readonly StepResult[]>,
+    retention: { readonly keep: Retention; readonly isConfirmed: () => boolean } | undefined,
+  ): Promise<StoredBackups> {
+    const { send, signal } = this.#options
+    const expire = async (): Promise<readonly StepResult[]> =>
+      retention === undefined
+        ? []
+        : this.run({ type: 'expire', keep: retention.keep, isConfirmed: retention.isConfirmed() })
+    const stored = await store().catch(async (error: unknown) => {
+      if (retention === undefined || !hasCode(error, 'disk-full')) throw error
+      // This also removes the data of the failed attempt, which would keep the target full.
+      await expire().catch(() => Promise.reject(error))
+      return await store()
+    })
+    const [expired] = await Promise.allSettled([expire()])
+    signal.throwIfAborted()
+    const isDeletionForbidden =
+      expired.status === 'fulfilled' && expired.value.some((each) => each.isDeletionForbidden)
+    if (isDeletionForbidden) {
+      await send({ Warning: 'The target forbids deletions, so old backups were not removed.' })
+    }
+    const surveys = (await this.list()).map((each) => this.survey(each))
+    for (const { beforeShrink: id } of surveys.filter((each) => each.beforeShrink)) {
+      await send({ Warning: `The data has shrunk drastically since backup ${id}.` })
+    }
+    return {
+      snapshots: stored.flatMap(({ created }) => created ?? []),
+      surveys: surveys.map((each) => ({ ...each, isDeletionForbidden })),
+      ...(expired.status === 'rejected' && {
+        error: `the backup was stored, but old backups could not be removed: ${reasonOf(expired.reason)}`,
+      }),
+    }
+  }
+
+  /** Returns a catalog for each subject, and warns about damaged snapshot files. */
+  async list(): Promise<readonly [Catalog, ...Catalog[]]> {
+    const catalogs = await this.#read()
+    for (const { name, damagedIds } of catalogs) {
+      for (const id of damagedIds.map((each) => each.slice(0, 8))) {
+        const text = `Backup ${id} is damaged and cannot be restored. No backup expires until you delete it with "${forgetCommand(name, id)}".`
+        await this.#warn(name, text)
+      }
+    }
+    return catalogs
+  }
+
+  /** Chooses a backup, and tells the user about the choice. */
+  async choose(catalog: Catalog, backupId: string | undefined): Promise<Snapshot> {
+    const { snapshot, remarks } = chooseBackup(catalog, backupId)
+    for (const Message of remarks) await this.#options.send({ Message })
+    return snapshot
+  }
+
+  /** Deletes the backup or the origin of the first subject that a user has named. */
+  async forget(word: string): Promise<BackupSurvey> {
+    const [catalog] = await this.#read()
+    const ids = findNamed(catalog, word)
+    const permit = decideDestruction({ type: 'user-request' })
+    const removals = ids.map((id) => ({ backup: { id }, permit }))
+    const [result] = await this.run({ type: 'forget', removals })
+    if (result?.isDeletionForbidden === true) {
+      const text = 'the target forbids deletions; use credentials that allow them'
+      throw new CodedError('permission-denied', text)
+    }
+    const Message = `Deleted ${formatCount(ids.length, 'backup')} of ${describeSubject(catalog.name)}.`
+    await this.#options.send({ Message })
+    const snapshots = catalog.snapshots.filter(({ id }) => !ids.includes(id))
+    return this.survey({ ...catalog, snapshots })
+  }
+
+  survey(catalog: Catalog, restored?: Snapshot): BackupSurvey {
+    const { target, nodeId } = this.#options.input
+    const location = locationOf(target, nodeId, catalog.repository)
+    return { location, ...surveyOf(catalog, restored) }
+  }
+
+  async run(
+    step: JobStep,
+    hooks: Pick<JobOptions, 'paused' | 'readOutput'> = {},
+  ): Promise<readonly StepResult[]> {
+    const { connect, send, signal } = this.#options
+    const Status = statuses[step.type]
+    await send({ Status })
+    const stream = await connect?.()
+    const input: JobInput = { ...this.#options.input, step, isRemote: stream !== undefined }
+    const job = runJob<JobResult>('agent/volume/backups/backup.worker.ts', input, {
+      ...hooks,
+      signal,
+      stream,
+      onProgress: ({ readBytes: Current, totalBytes: Total }) =>
+        void send({ Status, Current, Total }).catch(() => undefined),
+    })
+    const { results, warnings } = await job.finally(() => stream?.destroy())
+    for (const { name, message } of warnings) await this.#warn(name, message)
+    return results
+  }
+
+  async #read(): Promise<readonly [Catalog, ...Catalog[]]> {
+    const results = await this.run({ type: 'list' })
+    const [first, ...rest] = this.#options.input.subjects.map((subject, at) => ({
+      ...subject,
+      ...present(results[at]?.listing, 'a listing'),
+    }))
+    return [present(first, 'a subject'), ...rest]
+  }
+
+  async #warn(name: string, Warning: string): Promise<void> {
+    const earlier = this.warningsOf(name)
+    if (earlier.includes(Warning) || earlier.length === warningsMax) return
+    this.#warnings.set(name, [...earlier, Warning])
+    await this.#options.send({ Warning })
+  }
+}
