@@ -261,11 +261,11 @@ class Operation {
       throw new CodedError('invalid-argument', isIntact ? text : text + remedy)
     }
     const identity = this.#identityAfter(catalog, snapshot, isIntact)
-    const fill = async (staged: readonly string[]): Promise<void> => {
-      await this.#fetch([snapshot], staged)
+    const fill = async (staged: string): Promise<void> => {
+      await this.#fetch([snapshot], [staged])
       await this.#send({ Status: 'Replacing the files' })
     }
-    const aside = await staging.replace(name, { identity, tasks, fill, signal })
+    const aside = await staging.replace(name, { identity, isIntact, tasks, fill, signal })
     await this.#remember()
     await this.#send({
       Message: `Restored ${describeBackup(snapshot)} into ${describeVolume(name)}.`,

@@ -22,6 +22,9 @@ const script = `#!/bin/sh
 trap 'exit 0' TERM
 httpd -f -p 80 -h / & wait
 `
+const ledger = `#!/bin/sh
+if [ "$1" = dump ]; then cat /data/id; else cat > /data/id; fi
+`
 
 t.setTimeout(600_000)
 const agentPath = await freshAgent()
@@ -36,7 +39,7 @@ const run = (machine: number, text: string, ...shown: string[]) =>
 async function readSite(machine: number): Promise<readonly string[]> {
   const curl =
     'curl -fsS --noproxy "*" --cacert root.crt --connect-to ::127.0.0.1: -w "\\n%{certs}"'
-  const urls = ['notes.lan/data/id', 'photos.lan/data/id', 'notes.lan/run/secrets/recipe']
+  const urls = ['notes.lan/data/id', 'photos.lan/data/id', 'ledger.lan/data/id', 'notes.lan/run/secrets/recipe']
   return await Promise.all(urls.map((url) => run(machine, `${curl} https://${url}`)))
 }
 
@@ -67,7 +70,7 @@ async function deploySite(): Promise<void> {
   const origin = await waitFor({ what: 'S3 server' }, () => /http:\S+/.exec(server.log())?.[0])
   const target = `RESTIC_REPOSITORY=s3:${origin}/bucket/site\nRESTIC_PASSWORD=pw\n${s3Credentials}`
   writeFileSync(fileOn(1, 'target.env'), target)
-  const files = [{ path: 'site', mode: 0o755, content: script }]
+  const files = [{ path: 'site', mode: 0o755, content: script }, { path: 'bin/ledger', mode: 0o755, content: ledger }]
   const layers = [imageArchive({ name: 'site', tag: '', command: [], files })]
   const image = savedImage({ layers, names: ['localhost/site:1'], config: { Cmd: ['/site'] } })
   writeFileSync(fileOn(1, 'site.tar'), image)
@@ -88,6 +91,9 @@ async function deploySite(): Promise<void> {
     'worker',
     '--label skep.volume.pin=true --mount type=bind,src=/srv/photos,dst=/data',
   )
+  await create('ledger', 'worker', '--mount src=ledger-data,dst=/data')
+  await run(1, 'agent service update -q --constraint-rm node.role==worker --label-add skep.volume.copies=2 photos')
+  await run(1, 'agent volume ls', '.../srv/photos n1 ...copy... old...')
   await run(1, 'agent host ca > root.crt')
 }
 
@@ -105,7 +111,7 @@ t.test('a destroyed site is rebuilt from its backup target and its keys', async 
     if (!text.startsWith('agent node ls')) return
     await run(3, 'agent service ps --no-trunc notes', '...notes-data...')
     const replicas = await run(3, 'agent service ls --format {{.Replicas}}')
-    t.equal(replicas, '0/1\n0/1\n', 'no task starts without its data')
+    t.equal(replicas, '0/1\n0/1\n0/1\n', 'no task starts without its data')
   })
   t.same(
     await readSite(3),
