@@ -12,7 +12,7 @@
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { asId, type NodeId } from '../../../core/base/id.ts'
-import { checkRestored, isVolumeLost } from '../../../core/command/volume/move.ts'
+import { checkRestored } from '../../../core/command/volume/move.ts'
 import { pauseOf } from '../../../core/control/volume/group-policy.ts'
 import { volumeUses } from '../../../core/control/volume/volume-uses.ts'
 import { backupOrderOf } from '../../../core/machine/volume/order-feed.ts'
@@ -29,6 +29,7 @@ import { claimsOf, describeVolume, isDirectoryName } from '../../../core/object/
 import { trialTask } from '../../../core/schedule/placement-check.ts'
 import { directoryNodeOf, targetOf } from '../../../core/store/backup-targets.ts'
 import type { View } from '../../../core/store/view.ts'
+import { isVolumeLost } from '../../../core/store/volume-data.ts'
 import { groupOn, nameOfNode } from '../../../core/store/volume-groups.ts'
 import { drained } from '../../base/drained.ts'
 import type {

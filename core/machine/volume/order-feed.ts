@@ -27,6 +27,7 @@ import type { VolumeGroup } from '../../object/volume/volume-group.ts'
 import { directoryNodeOf } from '../../store/backup-targets.ts'
 import type { Applied } from '../../store/change.ts'
 import type { View } from '../../store/view.ts'
+import { knownIdentity } from '../../store/volume-data.ts'
 import { groupsOf } from '../../store/volume-groups.ts'
 
 export class OrderFeed {
@@ -121,7 +122,8 @@ function ordersOf(
   group: VolumeGroup,
   all: readonly VolumeUse[],
 ): readonly (readonly [NodeId, GroupOrder])[] {
-  const { id, epoch, names, primaryId, move, dropIds = [] } = group
+  const { id, epoch, names, primaryId, move, dropIds = [], removedNames, identities } = group
+  const aheadOf = (nodeId: NodeId) => group.aheadIds?.includes(nodeId) === true && { isAhead: true }
   const { uses, intervalMs, failoverMs, pause, backups } = groupPolicyOf(view, group, all)
   const copyIds = group.copies.map(({ nodeId }) => nodeId)
   const isPromoting = move?.phase === 'promoting'
@@ -129,8 +131,19 @@ function ordersOf(
     ...new Map(uses.map((use) => [`${use.task.serviceId} ${use.names}`, use.task])).values(),
   ]
   const orders = [
-    ...dropIds.map((nodeId): [NodeId, GroupOrder] => [nodeId, { type: 'drop', id, epoch, names }]),
-    ...copyIds.map((nodeId): [NodeId, GroupOrder] => [
+    ...dropIds.map((nodeId): [NodeId, GroupOrder] => [
+      nodeId,
+      {
+        type: 'drop',
+        id,
+        epoch,
+        names,
+        primaryId,
+        ...defined({ removedNames }),
+        ...aheadOf(nodeId),
+      },
+    ]),
+    ...group.copies.map(({ nodeId, cutAtMs }): [NodeId, GroupOrder] => [
       nodeId,
       {
         type: 'copy',
@@ -140,6 +153,8 @@ function ordersOf(
         primaryId,
         tasks: tasks.map((task) => withLogin(view, { ...task, nodeId })),
         isPromoting: isPromoting && move.toNodeId === nodeId,
+        ...(cutAtMs !== undefined && { isCounted: true }),
+        ...aheadOf(nodeId),
       },
     ]),
   ]
@@ -154,12 +169,15 @@ function ordersOf(
     copyIds,
     intervalMs,
     pause,
+    ...defined({ identities }),
     ...(failoverMs !== undefined && { hasFailover: true }),
     ...(move &&
       !isLossy(move) && {
         move: { toNodeId: move.toNodeId, isFlushing: isPromoting || move.phase === 'flushing' },
       }),
-    backups: backups.map(({ name, use }) => backupOrderOf(view, { name, task: use.task })),
+    backups: backups.map(({ name, use }) =>
+      backupOrderOf(view, { name, task: { ...use.task, nodeId: primaryId } }),
+    ),
   }
   return [[primaryId, primary], ...orders]
 }
@@ -190,6 +208,7 @@ export function backupOrderOf(
     repository,
     serviceName,
     policy,
+    ...defined({ identity: knownIdentity(view, task.nodeId, name) }),
     ...defined({ storedAt, target, targetNodeId: directoryOf(view, target)?.nodeId }),
     ...(secret && !isOffline(view, secret) && { isMemoryOnly: true }),
   }

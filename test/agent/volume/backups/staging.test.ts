@@ -13,6 +13,7 @@ import { CodedError } from '../../../../core/base/error.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
 const { signal } = new AbortController()
+const identity = { id: 'data', epoch: 2, nodeId: 'n'.repeat(25) }
 const [oldFiles, newFiles] = [
   { both: 'old', old: 'old' },
   { both: 'new', new: 'new' },
@@ -34,6 +35,7 @@ function setUp(t: Test) {
   const [root, path] = [scratchDirectory(t), join(scratchDirectory(t), 'record')]
   const volume = join(root, 'data')
   const reserved = new Set<string>()
+  const adopted = new Map<string, unknown>()
   fill(volume, oldFiles)
   /** Starts an agent. `onStep` runs before and after each change, and may throw. */
   const start = (onStep: (name: string) => void = () => undefined): Staging => {
@@ -44,6 +46,8 @@ function setUp(t: Test) {
       return result
     }
     const access: StagingOptions['access'] = {
+      adopt: (name, given) => step('adopt', () => void adopted.set(name, given)),
+      open: (names, work) => work(names),
       create: (name) => step('create', () => fill(name, {})),
       inspect: async (name) =>
         !existsSync(name) ? 'absent' : readdirSync(name).length === 0 ? 'empty' : 'filled',
@@ -52,7 +56,7 @@ function setUp(t: Test) {
       remove: (name) => step('remove', () => rmSync(name, { recursive: true, force: true })),
       reserve: ([name = ''], reason) =>
         step('reserve', () => void (reason ? reserved.add(name) : reserved.delete(name))),
-      setAside: async (name, suffix) => {
+      setAside: async (name, { suffix }) => {
         fill(`${name}_${suffix}`, {})
         await step('setAside', () => moveEntries(name, `${name}_${suffix}`))
         return `${name}_${suffix}`
@@ -64,19 +68,18 @@ function setUp(t: Test) {
     return new Staging({ access, files, path, clock: systemClock, removeUsers, closing: signal })
   }
   const restore = async (staging: Staging): Promise<void> => {
-    const [staged = ''] = await staging.create([volume], signal)
-    fill(staged, newFiles)
-    await staging.swap(volume, { tasks: [], signal })
+    const common = { identity, isIntact: true, tasks: [], signal }
+    await staging.replace(volume, { ...common, fill: async (staged) => fill(staged, newFiles) })
     await staging.settle()
   }
   const all = (): readonly object[] => readdirSync(root).map((name) => read(join(root, name)))
-  return { volume, reserved, start, restore, all }
+  return { volume, reserved, adopted, start, restore, all }
 }
 
 t.test('after a crash at any step, a task sees only the old or the restored files', async (t) => {
   const outcomes = new Set<number>()
   for (let crashAt = 0, isDone = false; !isDone; crashAt++) {
-    const { volume, reserved, start, restore, all } = setUp(t)
+    const { volume, reserved, adopted, start, restore, all } = setUp(t)
     let steps = 0
     const crash = (): void => {
       if (steps++ >= crashAt) throw new Error('crash')
@@ -87,7 +90,9 @@ t.test('after a crash at any step, a task sees only the old or the restored file
     )
     const visible = reserved.has(volume) ? undefined : read(volume)
     if (visible) t.same(visible, 'new' in visible ? newFiles : oldFiles, `before step ${crashAt}`)
+    if (visible) t.equal(adopted.has(volume), 'new' in visible)
     await start().settle()
+    t.same(adopted.get(volume), all().length === 1 ? undefined : identity)
     t.same(all(), all().length === 1 ? [oldFiles] : [newFiles, oldFiles], `after step ${crashAt}`)
     t.same([...reserved], [])
     outcomes.add(all().length)
