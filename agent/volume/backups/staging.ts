@@ -109,7 +109,8 @@ export class Staging {
       })
     }
     if (isIntact || isDirectoryName(name)) {
-      const check = ([from = '', to = name]: readonly string[]): Promise<void> => checkSwapRoom(to, from, signal)
+      const check = ([from = '', to = name]: readonly string[]): Promise<void> =>
+        checkSwapRoom(to, from, signal)
       await access.open(isIntact ? [staged, name] : [staged], check, signal)
     }
     return await whileStopped(() => this.#swap(name, replacement))
@@ -140,7 +141,10 @@ export class Staging {
   }
 
   /** Restores onto an empty disk whose parent file system is too small for the temporary files. */
-  async #fillWithin(name: string, { identity, tasks, fill, signal }: Replacement): Promise<undefined> {
+  async #fillWithin(
+    name: string,
+    { identity, tasks, fill, signal }: Replacement,
+  ): Promise<undefined> {
     await this.#save({ names: [], within: name })
     await this.#options.access.reserve([name], reason, owner)
     const [staged = ''] = await this.create([`${name}/.skep`], signal)
@@ -150,7 +154,10 @@ export class Staging {
     await this.settle()
   }
 
-  async #swap(name: string, { identity, isIntact, tasks, signal }: Replacement): Promise<string | undefined> {
+  async #swap(
+    name: string,
+    { identity, isIntact, tasks, signal }: Replacement,
+  ): Promise<string | undefined> {
     const { access, clock, closing } = this.#options
     const suffix = datedSuffix(clock.nowMs())
     if ((await access.inspect(`${name}_${suffix}`, closing)) !== 'absent') {
@@ -177,7 +184,9 @@ export class Staging {
     await access.reserve([name], reason, owner)
     await access.create(name, tasks, closing)
     const hasOld = !swap.isSetAside && (await access.inspect(name, closing)) === 'filled'
-    const aside = hasOld ? await access.setAside(name, { suffix, cause: 'restored' }, closing) : undefined
+    const aside = hasOld
+      ? await access.setAside(name, { suffix, cause: 'restored' }, closing)
+      : undefined
     await this.#save({ ...rest, swap: { ...swap, isSetAside: true } })
     for (const staged of rest.names) await access.moveFiles(staged, name, closing)
     if (identity !== undefined) await access.adopt(name, identity, closing)

@@ -14,7 +14,11 @@ export function isMountPoint(path: string): boolean {
 }
 
 /** Throws `disk-full` unless both disks have room, because a swap cannot be undone halfway. */
-export async function checkSwapRoom(directory: string, staged: string, signal: AbortSignal): Promise<void> {
+export async function checkSwapRoom(
+  directory: string,
+  staged: string,
+  signal: AbortSignal,
+): Promise<void> {
   const [own, other] = [await stat(directory).catch(() => undefined), await stat(staged)]
   if (own === undefined || (own.dev === other.dev && !isMountPoint(directory))) return
   const oldBytes = await weighDirectory(directory, signal)

@@ -10,6 +10,7 @@ import { systemClock } from '../../../agent/base/clock.ts'
 import { backUp } from '../../../agent/volume/restic/backup.ts'
 import { restore } from '../../../agent/volume/restic/restore.ts'
 import { openDirectoryStore } from '../../../agent/volume/stores/directory-store.ts'
+import { listSnapshots, origin } from '../../agent/volume/restic/support.ts'
 import { type Measurement, printMeasurements } from '../support/measurements.ts'
 
 const scale = Number(process.env['SCALE'] ?? 1)
@@ -55,7 +56,7 @@ function openSubject(name: string) {
     const budget = words[0] === 'backup' ? ({ budget: { of: 'ratio', max: 1 } } as const) : {}
     measurements.push({ what: `${name}: ${what}, CPU`, value, unit: 's', beside, ...budget })
   }
-  const sources = [{ access, directory, name }]
+  const sources = [{ access, directory, name, origin }]
   return {
     directory,
     sources,
@@ -63,8 +64,9 @@ function openSubject(name: string) {
       await systemClock.sleep(settleMs)
       await compareCpu(what, () => backUp({ sources, spoolDirectory: root }), ['backup', directory])
     },
-    restore: () => {
-      const options = { access, snapshotId: 'latest', directory: fs.mkdtempSync(`${root}/out-`) }
+    restore: async () => {
+      const snapshotId = (await listSnapshots(access)).at(-1)?.id ?? ''
+      const options = { access, snapshotId, directory: fs.mkdtempSync(`${root}/out-`) }
       const words = ['restore', 'latest', '--target', `${options.directory}-restic`]
       return compareCpu('restore', () => restore(options), words)
     },

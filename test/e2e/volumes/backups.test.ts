@@ -120,19 +120,32 @@ t.test('PostgreSQL is backed up under load, tested and restored', async (t) => {
 t.test("the manual's recipe restores a dump into a database that has its tables", async (t) => {
   const page = readFileSync(join(import.meta.dirname, '../../../docs/volume-backups.md'), 'utf8')
   const setCommand = (command = '') =>
-    manager.mustCli('service', 'update', '-d', '--label-add', `skep.backup.command=${command}`, 'postgres')
+    manager.mustCli(
+      'service',
+      'update',
+      '-d',
+      '--label-add',
+      `skep.backup.command=${command}`,
+      'postgres',
+    )
   await postgres.stopLoad()
   await postgres.query('CREATE TABLE keyless AS SELECT 1 AS id;')
   const { ids } = await postgres.contents()
   await setCommand(/skep.backup.command: (.*)/.exec(page)?.[1])
   await backUp('postgres-data')
   await setCommand('pg_dump -U wrong | gzip')
-  t.match(await manager.cli('volume', 'backup', 'postgres-data'), { code: 1, stderr: /"wrong" does not exist/ })
+  t.match(await manager.cli('volume', 'backup', 'postgres-data'), {
+    code: 1,
+    stderr: /"wrong" does not exist/,
+  })
   await postgres.query('DELETE FROM writes; UPDATE accounts SET balance = 7;')
   const dump = await volume('restore', '--output', '-', 'postgres-data')
   const load = /^agent exec -i shop_pg.1 (.*) < dump.sql$/m.exec(page)?.[1]?.split(' ') ?? []
   t.match(await manager.cliWith(dump, 'exec', '-i', 'postgres.1', ...load), { code: 0 })
-  await postgres.check(t, [...ids].map((id) => ({ id, atMs: 0 })))
+  await postgres.check(
+    t,
+    [...ids].map((id) => ({ id, atMs: 0 })),
+  )
   t.equal(await postgres.query('SELECT count(*) FROM keyless;'), '1')
   t.equal(restic('postgres-data', 'dump', 'latest', 'output').trim(), dump)
   t.match(await volume('restore', '--verify', 'postgres-data'), /is intact.$/)

@@ -39,7 +39,12 @@ const run = (machine: number, text: string, ...shown: string[]) =>
 async function readSite(machine: number): Promise<readonly string[]> {
   const curl =
     'curl -fsS --noproxy "*" --cacert root.crt --connect-to ::127.0.0.1: -w "\\n%{certs}"'
-  const urls = ['notes.lan/data/id', 'photos.lan/data/id', 'ledger.lan/data/id', 'notes.lan/run/secrets/recipe']
+  const urls = [
+    'notes.lan/data/id',
+    'photos.lan/data/id',
+    'ledger.lan/data/id',
+    'notes.lan/run/secrets/recipe',
+  ]
   return await Promise.all(urls.map((url) => run(machine, `${curl} https://${url}`)))
 }
 
@@ -70,7 +75,10 @@ async function deploySite(): Promise<void> {
   const origin = await waitFor({ what: 'S3 server' }, () => /http:\S+/.exec(server.log())?.[0])
   const target = `RESTIC_REPOSITORY=s3:${origin}/bucket/site\nRESTIC_PASSWORD=pw\n${s3Credentials}`
   writeFileSync(fileOn(1, 'target.env'), target)
-  const files = [{ path: 'site', mode: 0o755, content: script }, { path: 'bin/ledger', mode: 0o755, content: ledger }]
+  const files = [
+    { path: 'site', mode: 0o755, content: script },
+    { path: 'bin/ledger', mode: 0o755, content: ledger },
+  ]
   const layers = [imageArchive({ name: 'site', tag: '', command: [], files })]
   const image = savedImage({ layers, names: ['localhost/site:1'], config: { Cmd: ['/site'] } })
   writeFileSync(fileOn(1, 'site.tar'), image)
@@ -92,7 +100,10 @@ async function deploySite(): Promise<void> {
     '--label skep.volume.pin=true --mount type=bind,src=/srv/photos,dst=/data',
   )
   await create('ledger', 'worker', '--mount src=ledger-data,dst=/data')
-  await run(1, 'agent service update -q --constraint-rm node.role==worker --label-add skep.volume.copies=2 photos')
+  await run(
+    1,
+    'agent service update -q --constraint-rm node.role==worker --label-add skep.volume.copies=2 photos',
+  )
   await run(1, 'agent volume ls', '.../srv/photos n1 ...copy... old...')
   await run(1, 'agent host ca > root.crt')
 }

@@ -6,15 +6,16 @@ import { once } from 'node:events'
 import * as fs from 'node:fs'
 import t, { type Test } from 'tap'
 import { backUpStream } from '../../../agent/volume/restic/backup.ts'
-import { forget } from '../../../agent/volume/restic/forget.ts'
 import { withLock } from '../../../agent/volume/restic/lock.ts'
 import { openRepository } from '../../../agent/volume/restic/repository.ts'
-import { listSnapshots } from '../../../agent/volume/restic/snapshots.ts'
 import {
   describeTree,
+  expire,
   fillTree,
   keepNothing,
+  listSnapshots,
   openSite,
+  origin,
   writeAt,
 } from '../../agent/volume/restic/support.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -58,8 +59,13 @@ t.test('restic checks, restores, continues and prunes a repository of Skep', asy
       return work()
     },
   })
-  const stream = await backUpStream({ access, fileName: 'dump.sql', stream: [Buffer.from('rows')] })
-  t.same(await forget({ access, keep }), { removedCount: 1, isDeletionForbidden: false })
+  const stream = await backUpStream({
+    origin,
+    access,
+    fileName: 'dump.sql',
+    stream: [Buffer.from('rows')],
+  })
+  t.same(await expire({ access, keep }), { removedCount: 1, isDeletionForbidden: false })
   t.notMatch(restic('check', '--read-data'), /several indexes|not referenced|additional files/)
   restic('restore', id, '--target', 'out')
   t.same(describe(`${site.root}/out/data`), describe(directory))
@@ -85,7 +91,7 @@ for (const version of ['1', '2']) {
       await site.backUp()
       writeAt(`${directory}/sub/video`, 0, randomBytes(4_000_000))
       await site.backUp()
-      t.match(await forget({ access, keep }), { removedCount: 1 })
+      t.match(await expire({ access, keep }), { removedCount: 1 })
       t.equal((await listSnapshots(access)).length, 2)
       t.match(restic('check', '--read-data'), /no errors/)
     },
@@ -119,8 +125,8 @@ t.test("restic and Skep respect each other's locks", async (t) => {
   await waitFor({ what: 'the lock of restic', timeoutMs: 60_000 }, async () =>
     (await access.store.list('locks')).some(({ name }) => /\/[\da-f]{64}$/.test(name)),
   )
-  await t.rejects(forget({ access, keep }), { code: 'conflict' })
+  await t.rejects(expire({ access, keep }), { code: 'conflict' })
   child.stdin.end('rows')
   t.same(await exited, [0, null])
-  await t.resolves(forget({ access, keep }))
+  await t.resolves(expire({ access, keep }))
 })

@@ -8,9 +8,9 @@ import { systemClock } from '../../../agent/base/clock.ts'
 import type { Store } from '../../../agent/volume/contracts.ts'
 import { backUpStream } from '../../../agent/volume/restic/backup.ts'
 import { dump } from '../../../agent/volume/restic/restore.ts'
-import { listSnapshots } from '../../../agent/volume/restic/snapshots.ts'
 import { openStore } from '../../../agent/volume/stores/open-store.ts'
 import { type BackupTarget, parseTarget } from '../../../core/object/volume/backup-target.ts'
+import { listSnapshots, origin } from '../../agent/volume/restic/support.ts'
 
 export function targetAt(repository: string, more = ''): BackupTarget {
   return parseTarget(Buffer.from(`RESTIC_REPOSITORY=${repository}\nRESTIC_PASSWORD=pw\n${more}`))
@@ -70,7 +70,12 @@ export async function checkWithRestic(t: Test, repository: string, more = ''): P
   const access = { store, password: 'pw', nodeId: 'n1', hostname: 'n1', clock: systemClock }
   try {
     const text = randomBytes(1_500_000).toString('hex')
-    const ours = await backUpStream({ access, fileName: 'ours', stream: [Buffer.from(text)] })
+    const ours = await backUpStream({
+      origin,
+      access,
+      fileName: 'ours',
+      stream: [Buffer.from(text)],
+    })
     t.ok((await restic(['dump', ours.id, 'ours'])) === text, 'restic reads the backup')
     await restic(['backup', '--stdin'], 'from restic')
     t.match(await restic(['check', '--read-data']), 'no errors were found')

@@ -20,7 +20,10 @@ function openNode(t: Test, { hasSucceeded = false, name = 'db' } = {}) {
   t.setTimeout(300_000)
   const root = scratchDirectory(t)
   for (const each of ['target', 'volume']) mkdirSync(`${root}/${each}`)
-  writeFileSync(`${root}/schedule`, JSON.stringify({ [`backup ${name}`]: { servedMs: Date.now(), hasSucceeded } }))
+  writeFileSync(
+    `${root}/schedule`,
+    JSON.stringify({ [`backup ${name}`]: { servedMs: Date.now(), hasSucceeded } }),
+  )
   const state = { id: 'data', epoch: 1, nowMs: Date.now(), isLeaseOver: false, onPause: () => {} }
   const reports: GroupReport[] = []
   const log = (): void => undefined
@@ -58,7 +61,8 @@ function openNode(t: Test, { hasSucceeded = false, name = 'db' } = {}) {
     order(options)
     return waitFor({ what: 'a report', timeoutMs: 120_000 }, () => reports.shift())
   }
-  const count = (repository = name): number => readdirSync(`${root}/target/${repository}/snapshots`).length
+  const count = (repository = name): number =>
+    readdirSync(`${root}/target/${repository}/snapshots`).length
   return { root, node, state, order, run, count }
 }
 
@@ -108,11 +112,16 @@ t.test('a repository that the node or the managers know must not be missing', as
 })
 
 t.test("a volume avoids restic's names in a target that is a repository", async (t) => {
-  for (const [name, expected] of [['config', '_volume_config'], ['data', '_volume_data'], ['index', 'index']]) {
+  for (const [name, expected] of [
+    ['config', '_volume_config'],
+    ['data', '_volume_data'],
+    ['index', 'index'],
+  ]) {
     const { root, run, count } = openNode(t, { name })
     if (expected === name) await run()
     mkdirSync(`${root}/target/keys`)
-    for (const file of ['config', `keys/${'0'.repeat(64)}`]) writeFileSync(`${root}/target/${file}`, 'x')
+    for (const file of ['config', `keys/${'0'.repeat(64)}`])
+      writeFileSync(`${root}/target/${file}`, 'x')
     t.notOk('error' in (await run()))
     t.equal(count(expected), 1)
     t.equal(readdirSync(`${root}/target`).length, 3)

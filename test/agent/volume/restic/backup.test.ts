@@ -6,9 +6,9 @@ import * as fs from 'node:fs'
 import t from 'tap'
 import { backUp, backUpStream } from '../../../../agent/volume/restic/backup.ts'
 import { dump } from '../../../../agent/volume/restic/restore.ts'
-import { findSnapshot, listSnapshots } from '../../../../agent/volume/restic/snapshots.ts'
+import { findSnapshot } from '../../../../agent/volume/restic/snapshots.ts'
 import { CodedError } from '../../../../core/base/error.ts'
-import { describeTree, fillTree, openSite, writeAt } from './support.ts'
+import { describeTree, fillTree, listSnapshots, openSite, origin, writeAt } from './support.ts'
 
 // Each opening of a repository runs scrypt, which is slow on a loaded machine.
 t.setTimeout(300_000)
@@ -136,9 +136,12 @@ t.test('a stream becomes a snapshot only if it ends without an error', async (t)
     yield* parts
     throw new Error('the command failed')
   }
-  await t.rejects(backUpStream({ access, fileName: 'dump', stream: failing() }), /command failed/)
+  await t.rejects(
+    backUpStream({ origin, access, fileName: 'dump', stream: failing() }),
+    /command failed/,
+  )
   t.same(await listSnapshots(access), [])
-  const snapshot = await backUpStream({ access, fileName: 'dump', stream: parts })
+  const snapshot = await backUpStream({ origin, access, fileName: 'dump', stream: parts })
   const expected = Buffer.concat(parts)
   t.match(snapshot, { isStream: true, sizeBytes: expected.length })
   const output: Uint8Array[] = []

@@ -8,14 +8,11 @@ import { Lock, withLock } from '../../../../agent/volume/restic/lock.ts'
 import { Packs } from '../../../../agent/volume/restic/packs.ts'
 import { openOrCreateRepository } from '../../../../agent/volume/restic/repository.ts'
 import { restore } from '../../../../agent/volume/restic/restore.ts'
-import {
-  findSnapshot,
-  listSnapshots,
-  writeSnapshot,
-} from '../../../../agent/volume/restic/snapshots.ts'
+import { listBackups, writeSnapshot } from '../../../../agent/volume/restic/snapshots.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { dayMs, minuteMs } from '../../../../core/base/time.ts'
-import { describeTree, openSite, writeAt } from './support.ts'
+import { nextStamp } from '../../../../core/object/volume/retention.ts'
+import { describeTree, openSite, origin, writeAt } from './support.ts'
 
 // Each opening of a repository runs scrypt, which is slow on a loaded machine.
 t.setTimeout(300_000)
@@ -49,7 +46,7 @@ t.test('a damaged snapshot does not hide the others', async (t) => {
   const site = openSite(t)
   const [first, second] = [await site.backUp(), await site.backUp()]
   fs.truncateSync(`${site.repository}/snapshots/${second.id}`, 10)
-  t.same(await listSnapshots(site.access), [first])
+  t.same(await listBackups(site.access), { snapshots: [first], damagedIds: [second.id] })
 })
 
 t.test('a snapshot from a clock that was far ahead is not the latest', async (t) => {
@@ -58,9 +55,7 @@ t.test('a snapshot from a clock that was far ahead is not the latest', async (t)
   const future = await site.backUp()
   site.time.aheadMs = 5 * minuteMs
   const present = await site.backUp()
-  const snapshots = await listSnapshots(site.access)
-  t.same(findSnapshot(snapshots), present)
-  t.same(findSnapshot(snapshots, 'latest', 0), future, 'unless this machine has no date')
+  t.same((await listBackups(site.access)).snapshots, [future, present])
 })
 
 t.test('a restore needs an empty directory, but no writable store', async (t) => {
@@ -100,7 +95,9 @@ t.test('an invalid tree is refused, and nothing is written outside the directory
     const { id } = await withLock(repository, 'append', async (lock) => {
       const packs = await Packs.open(lock)
       const tree = await addTree(packs, nodes)
-      return writeSnapshot(packs, { timeMs: 0, path: '/data', tree, sizeBytes: 0, isStream: false })
+      const fields = { timeMs: 0, path: '/data', tree, sizeBytes: 0, isStream: false }
+      const stamp = nextStamp([], { ...fields, origin, weightBytes: 0, bootId: '', bootMs: 0 })
+      return writeSnapshot(packs, fields, stamp)
     })
     await t.rejects(site.restore(id), { code: 'damaged-data' }, name)
   }

@@ -6,12 +6,30 @@ import type { Test } from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
 import type { Store } from '../../../../agent/volume/contracts.ts'
 import { type BackupOptions, backUp } from '../../../../agent/volume/restic/backup.ts'
+import { forget } from '../../../../agent/volume/restic/forget.ts'
 import type { RepositoryAccess } from '../../../../agent/volume/restic/repository.ts'
 import { restore } from '../../../../agent/volume/restic/restore.ts'
+import { listBackups, type Snapshot } from '../../../../agent/volume/restic/snapshots.ts'
 import { openDirectoryStore } from '../../../../agent/volume/stores/directory-store.ts'
+import { asId, type NodeId } from '../../../../core/base/id.ts'
+import { expiredOf } from '../../../../core/object/volume/retention.ts'
+import type { Retention } from '../../../../core/object/volume/storage-labels.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
 export const keepNothing = { last: 0, hourly: 0, daily: 0, weekly: 0, monthly: 0, yearly: 0 }
+export const origin = { clusterId: 'site', id: 'data', epoch: 1, nodeId: asId<NodeId>('a') }
+
+/** Lists the readable snapshots of all origins by their dates. */
+export async function listSnapshots(access: RepositoryAccess): Promise<Snapshot[]> {
+  return (await listBackups(access)).snapshots.sort((a, b) => a.timeMs - b.timeMs)
+}
+
+export function expire({ access, keep }: { access: RepositoryAccess; keep: Retention }) {
+  return forget({
+    access,
+    select: (all) => expiredOf(all, { keep, own: origin, isConfirmed: true }),
+  })
+}
 
 export function openSite(t: Test) {
   const root = scratchDirectory(t)
@@ -31,7 +49,7 @@ export function openSite(t: Test) {
     hostname: 'n1',
     clock,
   }
-  const source = { access, directory, name: 'data' }
+  const source = { access, directory, origin, name: 'data' }
   return {
     root,
     directory,
@@ -47,7 +65,8 @@ export function openSite(t: Test) {
       return snapshot
     },
     /** Restores a snapshot into a new directory, and returns that directory. */
-    restore: async (snapshotId = 'latest', from = access) => {
+    restore: async (id = 'latest', from = access) => {
+      const snapshotId = id === 'latest' ? ((await listSnapshots(from)).at(-1)?.id ?? id) : id
       const restored = fs.mkdtempSync(`${root}/restored-`)
       await restore({ access: from, snapshotId, directory: restored })
       return restored
