@@ -1,12 +1,12 @@
 // Validates the reports that a node sends about its volume groups.
 
 import { limits } from '../../core/base/limits.ts'
-import type { GroupReport } from '../../core/object/volume/storage-order.ts'
 import {
   type BackupSurvey,
   originsMax,
   warningsMax,
-} from '../../core/object/volume/volume-group.ts'
+} from '../../core/object/volume/backup-survey.ts'
+import type { GroupReport } from '../../core/object/volume/storage-order.ts'
 import {
   count,
   field,

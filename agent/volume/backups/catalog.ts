@@ -3,6 +3,7 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import { formatTime } from '../../../core/base/time.ts'
+import { type BackupSurvey, originsMax } from '../../../core/object/volume/backup-survey.ts'
 import {
   type Asker,
   backupBeforeShrink,
@@ -11,7 +12,6 @@ import {
 } from '../../../core/object/volume/retention.ts'
 import { stateRepository } from '../../../core/object/volume/state-backup.ts'
 import { describeVolume } from '../../../core/object/volume/volume.ts'
-import { type BackupSurvey, originsMax } from '../../../core/object/volume/volume-group.ts'
 import { formatBytes, formatNames } from '../../../core/status/wording.ts'
 import { findSnapshot, type Listing, pathOf, type Snapshot } from '../restic/snapshots.ts'
 

@@ -4,9 +4,9 @@
 
 import { limits } from '../../../core/base/limits.ts'
 import type { Task } from '../../../core/object/task.ts'
+import type { BackupSurvey } from '../../../core/object/volume/backup-survey.ts'
 import type { PausePolicy } from '../../../core/object/volume/storage-labels.ts'
 import type { BackupOrder } from '../../../core/object/volume/storage-order.ts'
-import type { BackupSurvey } from '../../../core/object/volume/volume-group.ts'
 import {
   count,
   flag,

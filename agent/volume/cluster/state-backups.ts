@@ -59,7 +59,7 @@ interface Settings {
 }
 
 /** The managers of one epoch agree on the state, so they count as one writer. */
-const stateIdentity = { id: 'state', nodeId: asId<NodeId>('managers') }
+const writerId = asId<NodeId>('managers')
 const retryMs = 5 * minuteMs
 const timeoutMs = hourMs
 
@@ -182,7 +182,12 @@ export class StateBackups {
     const subject = {
       name: stateRepository,
       repository: stateRepository,
-      asker: { ...stateIdentity, clusterId: cluster.id, epoch: cluster.epoch?.counter ?? 1 },
+      asker: {
+        clusterId: cluster.id,
+        id: cluster.id,
+        nodeId: writerId,
+        epoch: cluster.epoch?.counter ?? 1,
+      },
       isExpected: isKnown && !isRepositoryNew,
     }
     const reason = new CodedError('timeout', 'the job did not finish within an hour')

@@ -129,7 +129,10 @@ function withJob(
     const key = type === 'verified' ? 'verify' : 'backup'
     const succeededAtMs = error === undefined ? nowMs - ageMs : status[key]?.succeededAtMs
     const outcome = defined({ succeededAtMs, error, warnings })
-    return { ...status, [key]: outcome, ...defined({ sizeBytes, survey }) }
+    // A released agent sends no survey, and its backup outdates the previous survey.
+    const { survey: _outdated, ...rest } = status
+    const kept = key === 'backup' && error === undefined ? rest : status
+    return { ...kept, [key]: outcome, ...defined({ sizeBytes, survey }) }
   })
   return { ...group, backups }
 }

@@ -124,7 +124,7 @@ export function nextStamp(
 
 /**
  * Returns the backup that a restore without an ID uses. If the result has several backups, the user
- * must choose. A cluster that `hasBackedUp` to this repository never gets another cluster's backup.
+ * must choose. A cluster that `hasBackedUp` to this repository never gets unrelated data.
  */
 export function latestOf<T extends Backup>(
   backups: readonly T[],

@@ -2,7 +2,8 @@
 
 import { nextTime, parseCron } from '../../base/cron.ts'
 import type { ZoneOffset } from '../../base/time-zone.ts'
-import type { BackupSurvey, JobOutcome } from './volume-group.ts'
+import type { BackupSurvey } from './backup-survey.ts'
+import type { JobOutcome } from './volume-group.ts'
 
 /** The repository below the target. The repository of a volume never has this name. */
 export const stateRepository = '_cluster'

@@ -3,9 +3,9 @@
 
 import type { NodeId, VolumeGroupId } from '../../base/id.ts'
 import type { Task } from '../task.ts'
+import type { BackupSurvey } from './backup-survey.ts'
 import type { DataIdentity, NamedIdentity } from './data-identity.ts'
 import type { BackupPolicy, PausePolicy } from './storage-labels.ts'
-import type { BackupSurvey } from './volume-group.ts'
 
 export interface StorageOrders {
   readonly groups: readonly GroupOrder[]

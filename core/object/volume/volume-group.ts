@@ -15,6 +15,7 @@
 
 import type { NodeId, VolumeGroupId } from '../../base/id.ts'
 import type { Meta } from '../meta.ts'
+import type { BackupSurvey } from './backup-survey.ts'
 import type { NamedIdentity } from './data-identity.ts'
 import type { GroupReport } from './storage-order.ts'
 
@@ -90,25 +91,6 @@ export interface BackupStatus {
   readonly sizeBytes?: number
   readonly survey?: BackupSurvey
 }
-
-/** What a job found in a repository. */
-export interface BackupSurvey {
-  /** The result of `locationOf`. A later job fails if it finds no repository there. */
-  readonly location: string
-  /** The ID of the backup that precedes a drastic shrink. */
-  readonly beforeShrink?: string
-  /** The origins that the retention does not cover, each with the size of its largest backup. */
-  readonly others: readonly {
-    readonly origin: string
-    readonly count: number
-    readonly sizeBytes: number
-  }[]
-  readonly isDeletionForbidden?: boolean
-}
-
-/** These limits keep the cluster state and the output of `agent status` small. */
-export const originsMax = 16
-export const warningsMax = 4
 
 export interface JobOutcome {
   /** The problems that did not fail the latest attempt. */

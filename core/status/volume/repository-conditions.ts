@@ -2,8 +2,8 @@
 // a drastic shrink, and backups that no retention removes.
 
 import { backupCommand, forgetCommand, volumeCommand } from '../../object/volume/backup-commands.ts'
+import type { BackupSurvey } from '../../object/volume/backup-survey.ts'
 import { stateRepository } from '../../object/volume/state-backup.ts'
-import type { BackupSurvey } from '../../object/volume/volume-group.ts'
 import type { FoundCondition } from '../condition.ts'
 import { asSentence, formatBytes, formatCount, formatNames } from '../wording.ts'
 

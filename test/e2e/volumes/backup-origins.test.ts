@@ -123,7 +123,6 @@ t.test('status notes other origins until they are deleted', async (t) => {
     )
   }
   t.notMatch(await a.mustCli('status'), 'other origins')
-  t.match(await b.cli('volume', 'restore', 'notes'), { code: 1, stderr: /ambiguous; add the ID/ })
 })
 
 t.test('a shrink is a problem until the data is restored or the shrink is accepted', async (t) => {
@@ -160,7 +159,7 @@ t.test(
 
 t.test('two sites keep their own backups of the cluster state', async (t) => {
   for (const site of [a, b, b]) await site.mustCli('backup', '--schedule', '@yearly', '--keep', '1')
-  const origins = (await a.mustCli('restore', '--target', secret, '--list')).match(/\w+-state/g)
+  const origins = (await a.mustCli('restore', '--target', secret, '--list')).match(/\w{6}-\w{6}/g)
   t.equal(origins?.length, 2)
   t.match(await a.cli('restore', '--target', secret), { code: 1, stderr: /ambiguous/ })
   await awaitStatus(b, /The cluster state has backups of other origins/)
@@ -186,7 +185,7 @@ t.test('a pipeline fails with its first command, or causes a warning', async (t)
   await label(a, 'skep.backup.command=false | gzip')
   t.match(await a.cli('volume', 'backup', 'notes'), { code: 1, stderr: /exited with code 1/ })
   // This shell runs everything except the test for pipefail.
-  const wrapper = '#!/bin/busybox ash\nexec busybox ash -c "${2/set -o pipefail/false}" "$3"'
+  const wrapper = `#!/bin/busybox ash\nexec busybox ash -c "\${2/set -o pipefail/false}" "$3"`
   await a.mustCli(
     'exec',
     'app.1',

@@ -106,7 +106,11 @@ t.test('a repository that the node or the managers know must not be missing', as
   t.match(await openNode(t, { hasSucceeded: true }).run(), missing, 'after an upgrade')
   const { root, run } = openNode(t)
   t.match(await run({ storedAt: `n1:${root}/target/db` }), missing, 'after a move')
-  t.match(await run({ storedAt: 'n1:/elsewhere/db' }), { survey: { others: [] } }, 'a new location')
+  t.match(
+    await run({ storedAt: 'n1:/elsewhere/db' }),
+    { survey: { others: { length: 0 } } },
+    'a new location',
+  )
   rmSync(`${root}/target/db`, { recursive: true })
   t.match(await run(), missing, 'under a released leader')
 })
