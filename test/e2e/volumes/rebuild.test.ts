@@ -104,7 +104,7 @@ async function deploySite(): Promise<void> {
     1,
     'agent service update -q --constraint-rm node.role==worker --label-add skep.volume.copies=2 photos',
   )
-  await run(1, 'agent volume ls', '.../srv/photos n1 ...copy... old...')
+  await run(1, 'agent volume ls', '.../srv/photos n1 Copy ... old...')
   await run(1, 'agent host ca > root.crt')
 }
 

@@ -15,7 +15,11 @@ import {
   type RepositoryAccess,
 } from '../../../../agent/volume/restic/repository.ts'
 import { restore } from '../../../../agent/volume/restic/restore.ts'
-import { listBackups, readListing, type Snapshot } from '../../../../agent/volume/restic/snapshots.ts'
+import {
+  listBackups,
+  readListing,
+  type Snapshot,
+} from '../../../../agent/volume/restic/snapshots.ts'
 import { openDirectoryStore } from '../../../../agent/volume/stores/directory-store.ts'
 import { asId, type NodeId } from '../../../../core/base/id.ts'
 import { expiredOf } from '../../../../core/object/volume/retention.ts'

@@ -3,6 +3,7 @@
 import t from 'tap'
 import { present } from '../../../../core/base/assert.ts'
 import { asId, type NodeId, type ServiceId } from '../../../../core/base/id.ts'
+import { backupOrderOf } from '../../../../core/machine/volume/order-feed.ts'
 import type { Mount, ServiceSpec } from '../../../../core/object/service.ts'
 import { compareInSlot, type Task } from '../../../../core/object/task.ts'
 import type { GroupReport } from '../../../../core/object/volume/storage-order.ts'
@@ -160,6 +161,26 @@ t.test(
     ])
   },
 )
+
+t.test('a backup order names the location of the last backup, also after a move', async (t) => {
+  const site = new Site({ labels: schedule })
+  site.addTarget('RESTIC_REPOSITORY=/b\nRESTIC_PASSWORD=pw\nSKEP_NODE=n1')
+  const storedAt = () =>
+    backupOrderOf(site.cluster.view, { name: 'data', task: site.task }).storedAt
+  const report = (more = {}): void => {
+    const { id, epoch, primaryId: nodeId } = site.group
+    const reports = [{ type: 'backed-up', id, epoch, name: 'data', ageMs: 0, ...more } as const]
+    site.cluster.submit({ type: 'storage.report', nodeId, reports })
+  }
+  t.equal(storedAt(), undefined)
+  report()
+  site.move('n4')
+  site.until(() => site.state === 'n4 running')
+  t.equal(storedAt(), 'n1:/b/data', 'a released agent reports no location')
+  report({ survey: { location: 'n1:/other/data', others: [] } })
+  report({ error: 'the disk is not mounted' })
+  t.equal(storedAt(), 'n1:/other/data')
+})
 
 t.test('the source keeps its data until the task has run on the destination', async (t) => {
   const site = new Site({ image: 'well:4000' })
