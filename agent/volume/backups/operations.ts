@@ -295,7 +295,11 @@ class Operation {
   async #verify(): Promise<void> {
     const { client, staging, testName: name, clock } = this.#parts
     const [catalog, ...others] = await this.#repositories.list()
-    const snapshot = await this.#repositories.choose(catalog, this.#request.backupId)
+    const { backupId } = this.#request
+    // A scheduled test must check the present data's backup, even if a restore would offer a choice.
+    const current = catalog.snapshots.filter((each) => isCurrent(each, catalog.asker))
+    const snapshots = backupId === undefined && current.length > 0 ? current : catalog.snapshots
+    const snapshot = await this.#repositories.choose({ ...catalog, snapshots }, backupId)
     const staged = await staging.create(this.#names, this.#signal)
     await this.#fetch([snapshot, ...others.map((each) => chooseCompanion(each, snapshot))], staged)
     await this.#send({ Message: `The data of ${describeBackup(snapshot)} is intact.` })

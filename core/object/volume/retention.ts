@@ -240,6 +240,7 @@ function replacedBy<T extends Stamped<Backup>>(own: readonly T[], all: readonly 
         precedes(head, each) &&
         head.isStream === each.isStream &&
         each.stamp.elapsedMs < shrinkKeepMs &&
+        each.stamp.acceptedSequence === 0 &&
         hasShrunk(head.stamp.weightBytes, each.stamp.weightBytes),
     ),
   )

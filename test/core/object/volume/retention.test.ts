@@ -128,6 +128,7 @@ t.test('the latest backup belongs to the data of the cluster that asks', async (
     ['an unknown identity', [{}, other], { clusterId: 'a' }, [0]],
     ['accepted files', [{}, other], replaced, [0]],
     ['a dump of accepted files', [dump, emptyDump], replaced, [0]],
+    ['an intended empty dump', [dump, { ...emptyDump, isShrinkAccepted: true }], replaced, [1]],
     ['a loaded dump', [dump, emptyDump, { ...dump, origin: replaced }], replaced, [2]],
     ['a new cluster', [undefined, {}, {}], fresh, [2]],
     ['a new cluster with an empty backup', [{}, { ...small, origin: fresh }], fresh, [1, 0]],
