@@ -114,6 +114,8 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Installs a new executable on all nodes, one node at a time and workers first. Run this command on a manager, with one executable or .deb package for each platform. Containers keep running. A node whose new agent fails returns to its old executable, and the upgrade pauses. Nodes that are down or join later are upgraded when they connect. Without a file, the command shows the progress.',
   'volume backup':
     "Stores a snapshot in a restic repository, together with snapshots of the task's other volumes. The containers are paused briefly, so that all files are from the same moment.",
+  'volume forget':
+    'DELETES BACKUPS from the target, without asking for confirmation. "agent volume backups" lists their IDs and origins. Another origin may belong to another cluster that still needs its backups.',
   'volume mv':
     'Copies a volume or a pinned directory while its tasks run, stops the tasks briefly, and starts them on NODE. Volumes that the same tasks use move too. The move continues after Ctrl-C; repeat the command to see its progress. Use --force only if the old node is lost.',
   'volume prune':

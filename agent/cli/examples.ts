@@ -226,6 +226,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'volume backup': ['volume backup shop_pgdata', 'volume backup --target offsite /srv/photos'],
   'volume backups': ['volume backups shop_pgdata'],
   'volume create': ['volume create --node n2 --label app=shop shop_pgdata'],
+  'volume forget': ['volume forget shop_pgdata c3e4c775', 'volume forget shop_pgdata untagged'],
   'volume inspect': ['volume inspect shop_pgdata'],
   'volume ls': ['volume ls --size', 'volume ls --node n2 --quiet'],
   'volume mv': ['volume mv shop_pgdata n3', 'volume mv --cancel shop_pgdata'],
