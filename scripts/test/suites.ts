@@ -130,6 +130,7 @@ export const unitTestsWithPrograms: readonly string[] = [
   'test/agent/stack-source/git/packfile.test.ts', // git
   'test/agent/stack-source/git/source.test.ts', // git
   'test/agent/stack-source/age.test.ts', // age
+  'test/agent/volume/backups/locate-repository.test.ts', // sshd
   'test/agent/volume/stores/sftp-store.test.ts', // sshd
   'test/net/web/http2/proxied.test.ts', // h2load
 ]

@@ -10,15 +10,15 @@ import { expiredOf } from '../../../core/object/volume/retention.ts'
 import type { Retention } from '../../../core/object/volume/storage-labels.ts'
 import { systemClock as clock } from '../../base/clock.ts'
 import { DockerClient } from '../../containers/docker/docker-client.ts'
-import type { Store } from '../contracts.ts'
 import { type Job, serveJob } from '../job-thread.ts'
 import { backUp, backUpStream } from '../restic/backup.ts'
 import { forget, type Removal } from '../restic/forget.ts'
-import { listFiles, type RepositoryAccess } from '../restic/repository.ts'
+import type { RepositoryAccess } from '../restic/repository.ts'
 import { dump, restore } from '../restic/restore.ts'
 import { type Listing, listBackups, type Snapshot } from '../restic/snapshots.ts'
 import { openStore } from '../stores/open-store.ts'
 import { describeSubject, type Subject } from './catalog.ts'
+import { hasKeys, hasRepository, locateRepository, type Place } from './locate-repository.ts'
 import { commandOutput } from './task-containers.ts'
 
 /** Directories and snapshots are in the order of the subjects. */
@@ -67,25 +67,20 @@ export interface JobResult {
 }
 
 type Source = Subject & Pick<JobInput, 'isShrinkAccepted'> & { readonly access: RepositoryAccess }
-type Open = (repository: string) => Store
-
-/** The entries of a restic repository. */
-const resticNames = ['config', 'data', 'index', 'keys', 'locks', 'snapshots']
 
 serveJob(async (input: JobInput, job): Promise<JobResult> => {
   const { step, target, isRemote, nodeId, isShrinkAccepted } = input
-  const open: Open = (repository) =>
-    openStore(target, repository, { stream: isRemote ? job.stream : undefined })
+  const place = { location: target.location, stream: isRemote ? job.stream : undefined }
   const common = { password: target.password, nodeId, hostname: hostname(), clock }
   const warnings: JobResult['warnings'][number][] = []
   const sources: Source[] = []
   try {
     for (const subject of input.subjects) {
-      const store = open(await locate(subject.repository, open))
+      const store = openStore(target, await locateRepository(place, subject.repository), place)
       const warn = (message: string): void => void warnings.push({ name: subject.name, message })
       const source = { ...subject, isShrinkAccepted, access: { ...common, store, warn } }
       sources.push(source)
-      await checkPresent(source, input, open)
+      await checkPresent(source, input, place)
     }
     if (step.type === 'files') {
       const snapshots = await backUp({
@@ -158,34 +153,17 @@ async function runStep(
   }
 }
 
-/** Avoids restic's own names if the target is itself a repository, but keeps an existing choice. */
-async function locate(repository: string, open: Open): Promise<string> {
-  if (!resticNames.includes(repository)) return repository
-  const escaped = `_volume_${repository}`
-  if (await exists(escaped, open)) return escaped
-  return (await exists('', open)) && !(await exists(repository, open)) ? escaped : repository
-}
-
 /** An empty mount point or an emptied bucket must not pass for a new target. */
-async function checkPresent(source: Source, input: JobInput, open: Open): Promise<void> {
+async function checkPresent(source: Source, input: JobInput, place: Place): Promise<void> {
   const { name, isExpected, access } = source
   const { target, known = [] } = input
   if ((!isExpected && known.length === 0) || (await hasKeys(access.store))) return
   for (const other of isExpected ? [] : known) {
-    if (await exists(await locate(other, open), open)) return
+    if (await hasRepository(place, await locateRepository(place, other))) return
   }
   const lost = isExpected ? `the backups of ${describeSubject(name)}` : 'any of its earlier backups'
   const text = `the target ${describeTarget(target)} no longer has ${lost}; check that its disk is mounted, or accept the empty target with "${backupCommand(name, '--new-repository')}"`
   throw new CodedError('failed-precondition', text)
-}
-
-function exists(repository: string, open: Open): Promise<boolean> {
-  const store = open(repository)
-  return hasKeys(store).finally(() => store.close())
-}
-
-async function hasKeys(store: Store): Promise<boolean> {
-  return (await listFiles(store, 'keys')).length > 0
 }
 
 function ownOrigin({ asker }: Subject): BackupOrigin {

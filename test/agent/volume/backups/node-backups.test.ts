@@ -116,18 +116,10 @@ t.test('a repository that the node or the managers know must not be missing', as
 })
 
 t.test("a volume avoids restic's names in a target that is a repository", async (t) => {
-  for (const [name, expected] of [
-    ['config', '_volume_config'],
-    ['data', '_volume_data'],
-    ['index', 'index'],
-  ]) {
-    const { root, run, count } = openNode(t, { name })
-    if (expected === name) await run()
-    mkdirSync(`${root}/target/keys`)
-    for (const file of ['config', `keys/${'0'.repeat(64)}`])
-      writeFileSync(`${root}/target/${file}`, 'x')
-    t.notOk('error' in (await run()))
-    t.equal(count(expected), 1)
-    t.equal(readdirSync(`${root}/target`).length, 3)
-  }
+  const { root, run, count } = openNode(t, { name: 'config' })
+  mkdirSync(`${root}/target/keys`)
+  for (const file of ['config', `keys/${'0'.repeat(64)}`])
+    writeFileSync(`${root}/target/${file}`, 'x')
+  t.notOk('error' in (await run()))
+  t.equal(count('_volume_config'), 1)
 })
