@@ -11,11 +11,11 @@ import { openLab } from '../../support/lab.ts'
 import { releasedExecutable } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 
+t.setTimeout(900_000)
 const timeoutMs = 120_000
 const released = [await releasedExecutable('2ebe45ec')]
 const lab = await openLab({ hosts: 2 })
 t.teardown(() => lab.close())
-t.setTimeout(900_000)
 const target = `${lab.directory}/target`
 const secret = `${lab.directory}/target.env`
 fs.mkdirSync(target)
