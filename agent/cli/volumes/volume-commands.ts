@@ -1,6 +1,7 @@
 // The command table of `agent volume`. The commands match Docker's, but apply to all nodes.
 
 import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
+import { acceptanceFlags } from '../flags/acceptance-flags.ts'
 import { filterFlag, inspectFormatFlag, listFormatFlag } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
 
@@ -37,7 +38,7 @@ export const volumeCommands: readonly CliCommand[] = [
     usage: '[OPTIONS] VOLUME',
     short: 'Back up a volume now',
     arguments: exactly(1),
-    flags: backupFlags,
+    flags: [...acceptanceFlags, ...backupFlags],
     run: async (context) => (await import('./volume-backups.ts')).backUpVolume(context),
   },
   {
@@ -93,6 +94,15 @@ export const volumeCommands: readonly CliCommand[] = [
       { name: 'node', kind: 'string', help: 'Node that has the volume, if there are several' },
     ],
     run: async (context) => (await import('./volumes.ts')).settleData(context, 'discard'),
+  },
+  {
+    type: 'command',
+    name: 'forget',
+    usage: '[OPTIONS] VOLUME BACKUP|ORIGIN',
+    short: 'Delete one backup of a volume, or all backups of another origin',
+    arguments: exactly(2),
+    flags: backupFlags,
+    run: async (context) => (await import('./volume-backups.ts')).forgetBackups(context),
   },
   {
     type: 'command',

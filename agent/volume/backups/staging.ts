@@ -4,19 +4,24 @@
 //   record                    after a crash
 //   temporary volumes         They are removed. The real volume has not been touched.
 //   + swap                    The volume is reserved, so no task starts. Its old files are set aside,
-//   + swap.isSetAside         and the restored files are moved in.
+//   + swap.isSetAside         and the restored files are moved in and get their identity.
 
-import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { defined } from '../../../core/base/defined.ts'
+import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { list, record, text } from '../../../core/base/loose-json.ts'
-import { formatTime } from '../../../core/base/time.ts'
 import type { Task } from '../../../core/object/task.ts'
-import { decideDestruction } from '../../../core/object/volume/destruction.ts'
+import type { DataIdentity } from '../../../core/object/volume/data-identity.ts'
+import { datedSuffix, decideDestruction } from '../../../core/object/volume/destruction.ts'
+import { isDirectoryName } from '../../../core/object/volume/volume.ts'
+import { optional } from '../../../net/wire/check.ts'
+import { readDataIdentity } from '../../../net/wire/data-messages.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { DurableFiles } from '../../storage/durable-files.ts'
 import type { VolumeAccess } from '../contracts.ts'
+import { checkSwapRoom, isMountPoint, yieldLostAndFound } from './swap-room.ts'
 
 export interface StagingOptions {
-  readonly access: Omit<VolumeAccess, 'open' | 'users' | 'fetchImages'>
+  readonly access: VolumeAccess
   readonly files: DurableFiles
   readonly path: string
   readonly clock: Pick<Clock, 'nowMs' | 'randomBytes'>
@@ -26,8 +31,21 @@ export interface StagingOptions {
   readonly closing: AbortSignal
 }
 
+export interface Replacement {
+  readonly identity: DataIdentity
+  /** False if the volume is absent or has lost its data. */
+  readonly isIntact: boolean
+  readonly tasks: readonly Task[]
+  /** Writes the new files into the temporary volume. Throws `disk-full`. */
+  readonly fill: (staged: string) => Promise<void>
+  /** Has no effect once the swap has begun. */
+  readonly signal: AbortSignal
+}
+
 interface StagingRecord {
   readonly names: readonly string[]
+  /** The directory that contains the temporary volume, and is reserved until that is removed. */
+  readonly within?: string
   readonly swap?: Swap
 }
 
@@ -35,9 +53,12 @@ interface Swap {
   readonly name: string
   readonly suffix: string
   readonly isSetAside: boolean
+  /** Absent if a released agent began the swap. */
+  readonly identity?: DataIdentity
 }
 
 const owner = 'restore'
+const reason = 'a backup is being restored into it'
 const stop = { type: 'stop' } as const
 
 export class Staging {
@@ -61,72 +82,116 @@ export class Staging {
     const { access, clock } = this.#options
     const suffix = Buffer.from(clock.randomBytes(4)).toString('hex')
     const names = volumes.map((name) => `${name}_restoring-${suffix}`)
-    await this.#save({ names })
+    await this.#save({ ...this.#record, names })
     for (const name of names) await access.create(name, [], signal)
     return names
   }
 
   /**
-   * Replaces the files of a volume with those of the temporary volume. Returns the name of the volume
-   * that holds the old files, if there were any. The signal has no effect once the swap has begun.
+   * Replaces the files of a volume. Returns the name of the volume that holds the old files, if there
+   * were any. Call `settle` before and afterwards.
    */
-  async swap(
-    name: string,
-    { tasks, signal }: { readonly tasks: readonly Task[]; readonly signal: AbortSignal },
-  ): Promise<string | undefined> {
-    const { access, clock, closing } = this.#options
-    const date = formatTime(clock.nowMs()).slice(0, 19).replace(/[-:]/g, '').replace('T', '-')
-    const work = async (): Promise<string | undefined> => {
-      if ((await access.inspect(`${name}_before-${date}`, closing)) !== 'absent') {
-        throw new CodedError('conflict', `${name}_before-${date} already exists; try again`)
-      }
-      signal.throwIfAborted()
-      const swap = { name, suffix: `before-${date}`, isSetAside: false }
-      try {
-        return await this.#exchange(swap, tasks)
-      } catch (error) {
-        // With these codes, no file has left the volume, so its tasks can continue.
-        const isRefused = hasCode(error, 'conflict', 'failed-precondition')
-        if (!isRefused || this.#record?.swap?.isSetAside !== false) throw error
-        await access.reserve([name], undefined, owner)
-        await this.#save({ names: [...this.#record.names, `${name}_${swap.suffix}`] })
-        throw error
-      }
+  async replace(name: string, replacement: Replacement): Promise<string | undefined> {
+    const { access, closing } = this.#options
+    const { isIntact, fill, signal } = replacement
+    const whileStopped = (work: () => Promise<string | undefined>): Promise<string | undefined> =>
+      access.paused({ names: [name], policy: stop }, work, closing)
+    const [staged = ''] = await this.create([name], signal)
+    try {
+      await fill(staged)
+    } catch (error) {
+      if (!hasCode(error, 'disk-full') || !isMountPoint(name)) throw error
+      await this.settle()
+      await this.#requireEmpty(name, error)
+      return await whileStopped(async () => {
+        await this.#requireEmpty(name, error)
+        return await this.#fillWithin(name, replacement)
+      })
     }
-    return await access.paused({ names: [name], policy: stop }, work, closing)
+    if (isIntact || isDirectoryName(name)) {
+      const check = ([from = '', to = name]: readonly string[]): Promise<void> =>
+        checkSwapRoom(to, from, signal)
+      await access.open(isIntact ? [staged, name] : [staged], check, signal)
+    }
+    return await whileStopped(() => this.#swap(name, replacement))
   }
 
   /** Finishes an interrupted swap, and removes the temporary volumes. */
   async settle(): Promise<void> {
     const { access, files, path, removeUsers, closing } = this.#options
     if (this.#record === undefined) return
-    const { names, swap } = this.#record
+    const { names, within, swap } = this.#record
     if (swap !== undefined) {
       const request = { names: [swap.name], policy: stop }
       await access.paused(request, () => this.#exchange(swap, []), closing)
     }
     await removeUsers(closing)
-    for (const name of names)
-      await access.remove(name, decideDestruction({ type: 'temporary' }), closing)
+    const permit = decideDestruction({ type: 'temporary' })
+    for (const name of names) await access.remove(name, permit, closing)
+    if (within !== undefined) await access.reserve([within], undefined, owner)
     await files.remove(path)
     this.#record = undefined
   }
 
+  async #requireEmpty(name: string, cause: unknown): Promise<void> {
+    const { access, closing } = this.#options
+    if (['absent', 'empty'].includes(await access.inspect(name, closing))) return
+    const text = `${reasonOf(cause)}; to restore directly onto the disk at ${name}, first stop its service and move its files elsewhere`
+    throw new CodedError('disk-full', text)
+  }
+
+  /** Restores onto an empty disk whose parent file system is too small for the temporary files. */
+  async #fillWithin(
+    name: string,
+    { identity, tasks, fill, signal }: Replacement,
+  ): Promise<undefined> {
+    await this.#save({ names: [], within: name })
+    await this.#options.access.reserve([name], reason, owner)
+    const [staged = ''] = await this.create([`${name}/.skep`], signal)
+    await fill(staged)
+    await yieldLostAndFound(name, staged)
+    await this.#exchange({ name, suffix: '', isSetAside: true, identity }, tasks)
+    await this.settle()
+  }
+
+  async #swap(
+    name: string,
+    { identity, isIntact, tasks, signal }: Replacement,
+  ): Promise<string | undefined> {
+    const { access, clock, closing } = this.#options
+    const suffix = datedSuffix(clock.nowMs())
+    if ((await access.inspect(`${name}_${suffix}`, closing)) !== 'absent') {
+      throw new CodedError('conflict', `${name}_${suffix} already exists; try again`)
+    }
+    signal.throwIfAborted()
+    try {
+      return await this.#exchange({ name, suffix, isSetAside: false, identity }, tasks)
+    } catch (error) {
+      // With these codes, no file has left the volume, so its tasks can continue with intact data.
+      const isRefused = isIntact && hasCode(error, 'conflict', 'failed-precondition')
+      if (!isRefused || this.#record?.swap?.isSetAside !== false) throw error
+      await access.reserve([name], undefined, owner)
+      await this.#save({ names: [...this.#record.names, `${name}_${suffix}`] })
+      throw error
+    }
+  }
+
   async #exchange(swap: Swap, tasks: readonly Task[]): Promise<string | undefined> {
     const { access, closing } = this.#options
-    const { name, suffix } = swap
-    const names = this.#record?.names ?? []
-    await this.#save({ names, swap })
-    await access.reserve([name], 'a backup is being restored into it', owner)
+    const { name, suffix, identity } = swap
+    const { swap: _before, ...rest }: StagingRecord = this.#record ?? { names: [] }
+    await this.#save({ ...rest, swap })
+    await access.reserve([name], reason, owner)
     await access.create(name, tasks, closing)
     const hasOld = !swap.isSetAside && (await access.inspect(name, closing)) === 'filled'
     const aside = hasOld
       ? await access.setAside(name, { suffix, cause: 'restored' }, closing)
       : undefined
-    await this.#save({ names, swap: { ...swap, isSetAside: true } })
-    for (const staged of names) await access.moveFiles(staged, name, closing)
-    await access.reserve([name], undefined, owner)
-    await this.#save({ names })
+    await this.#save({ ...rest, swap: { ...swap, isSetAside: true } })
+    for (const staged of rest.names) await access.moveFiles(staged, name, closing)
+    if (identity !== undefined) await access.adopt(name, identity, closing)
+    if (rest.within === undefined) await access.reserve([name], undefined, owner)
+    await this.#save(rest)
     return aside
   }
 
@@ -137,12 +202,13 @@ export class Staging {
 }
 
 function parse(json: string): StagingRecord {
-  const value = record(JSON.parse(json))
-  const names = list(value['names']).map(text)
-  if (value['swap'] === undefined) return { names }
-  const { name, suffix, isSetAside } = record(value['swap'])
+  const { names, within, swap } = record(JSON.parse(json))
+  const rest = { names: list(names).map(text), ...defined({ within: text(within) || undefined }) }
+  if (swap === undefined) return rest
+  const { name, suffix, isSetAside, identity } = record(swap)
+  const adopted = defined({ identity: optional(readDataIdentity)(identity, 'identity') })
   return {
-    names,
-    swap: { name: text(name), suffix: text(suffix), isSetAside: isSetAside === true },
+    ...rest,
+    swap: { name: text(name), suffix: text(suffix), isSetAside: isSetAside === true, ...adopted },
   }
 }

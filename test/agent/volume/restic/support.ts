@@ -6,6 +6,7 @@ import type { Test } from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
 import type { Store } from '../../../../agent/volume/contracts.ts'
 import { type BackupOptions, backUp } from '../../../../agent/volume/restic/backup.ts'
+import { forget } from '../../../../agent/volume/restic/forget.ts'
 import { withLock } from '../../../../agent/volume/restic/lock.ts'
 import { Packs } from '../../../../agent/volume/restic/packs.ts'
 import { prune } from '../../../../agent/volume/restic/prune.ts'
@@ -14,11 +15,31 @@ import {
   type RepositoryAccess,
 } from '../../../../agent/volume/restic/repository.ts'
 import { restore } from '../../../../agent/volume/restic/restore.ts'
-import { readSnapshots } from '../../../../agent/volume/restic/snapshots.ts'
+import {
+  listBackups,
+  readListing,
+  type Snapshot,
+} from '../../../../agent/volume/restic/snapshots.ts'
 import { openDirectoryStore } from '../../../../agent/volume/stores/directory-store.ts'
+import { asId, type NodeId } from '../../../../core/base/id.ts'
+import { expiredOf } from '../../../../core/object/volume/retention.ts'
+import type { Retention } from '../../../../core/object/volume/storage-labels.ts'
 import { scratchDirectory } from '../../../support/scratch.ts'
 
 export const keepNothing = { last: 0, hourly: 0, daily: 0, weekly: 0, monthly: 0, yearly: 0 }
+export const origin = { clusterId: 'site', id: 'data', epoch: 1, nodeId: asId<NodeId>('a') }
+
+/** Lists the readable snapshots of all origins by their dates. */
+export async function listSnapshots(access: RepositoryAccess): Promise<Snapshot[]> {
+  return (await listBackups(access)).snapshots.sort((a, b) => a.timeMs - b.timeMs)
+}
+
+export function expire({ access, keep }: { access: RepositoryAccess; keep: Retention }) {
+  return forget({
+    access,
+    select: (all) => expiredOf(all, { keep, own: origin, isConfirmed: true }),
+  })
+}
 
 export function openSite(t: Test) {
   const root = scratchDirectory(t)
@@ -40,7 +61,7 @@ export function openSite(t: Test) {
     clock,
     warn: (message) => void warnings.push(message),
   }
-  const source = { access, directory, name: 'data' }
+  const source = { access, directory, origin, name: 'data' }
   return {
     root,
     directory,
@@ -57,7 +78,8 @@ export function openSite(t: Test) {
       return snapshot
     },
     /** Restores a snapshot into a new directory, and returns that directory. */
-    restore: async (snapshotId = 'latest', from = access) => {
+    restore: async (id = 'latest', from = access) => {
+      const snapshotId = id === 'latest' ? ((await listSnapshots(from)).at(-1)?.id ?? id) : id
       const restored = fs.mkdtempSync(`${root}/restored-`)
       await restore({ access: from, snapshotId, directory: restored })
       return restored
@@ -66,7 +88,7 @@ export function openSite(t: Test) {
     prune: async (...ids: string[]) =>
       withLock(await openRepository(access), 'exclusive', async (lock) => {
         for (const id of ids) await store.remove(`snapshots/${id}`)
-        await prune(await Packs.open(lock), await readSnapshots(lock.repository))
+        await prune(await Packs.open(lock), (await readListing(lock.repository)).snapshots)
       }),
     packBytes: async () =>
       (await store.list('data')).reduce((sum, file) => sum + file.sizeBytes, 0),
