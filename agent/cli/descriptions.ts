@@ -112,8 +112,12 @@ export const descriptions: Readonly<Record<string, string>> = {
   unlock,
   upgrade:
     'Installs a new executable on all nodes, one node at a time and workers first. Run this command on a manager, with one executable or .deb package for each platform. Containers keep running. A node whose new agent fails returns to its old executable, and the upgrade pauses. Nodes that are down or join later are upgraded when they connect. Without a file, the command shows the progress.',
+  'volume accept':
+    'Starts the tasks with whatever is in the place of a missing or replaced volume, WITHOUT THE EXISTING DATA. Copies of that data are set aside, and its backups are kept. "agent status" lists the safer choices.',
   'volume backup':
     "Stores a snapshot in a restic repository, together with snapshots of the task's other volumes. The containers are paused briefly, so that all files are from the same moment.",
+  'volume discard':
+    'DELETES THE FILES of a volume or directory that Skep has set aside, without asking for confirmation.',
   'volume forget':
     'DELETES BACKUPS from the target, without asking for confirmation. "agent volume backups" lists their IDs and origins. Another origin may belong to another cluster that still needs its backups.',
   'volume mv':

@@ -42,8 +42,8 @@ export interface VolumeAccess {
   readonly keptOf: (
     name: string,
   ) => readonly (SetAsideData & { readonly name: string; readonly ageMs: number })[]
-  /** Reports whether the name is a pinned directory, or a volume that is bound to a directory. */
-  readonly isHostDirectory: (name: string, signal: AbortSignal) => Promise<boolean>
+  /** Returns the path of a pinned directory, or of the directory to which an inspected volume is bound. */
+  readonly hostPathOf: (name: string) => string | undefined
   /**
    * Creates an empty volume unless it exists, with the options of the tasks' mounts. Reserve the
    * volume first, because a task that waits for a missing volume would start with the empty one.

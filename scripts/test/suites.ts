@@ -180,6 +180,7 @@ export const longestTests: readonly string[] = [
   'test/e2e/services/updates.test.ts',
   'test/e2e/services/volumes.test.ts',
   'test/e2e/volumes/backups.test.ts',
+  'test/e2e/volumes/identity.test.ts',
   'test/e2e/volumes/copies.test.ts',
 ]
 

@@ -113,8 +113,7 @@ class NodeVolumeAccess implements VolumeAccess {
       setAside?.from === from ? { ...setAside, name, ageMs } : [],
     )
 
-  readonly isHostDirectory: VolumeAccess['isHostDirectory'] = async (name, signal) =>
-    isDirectoryName(name) || (await this.#keeper.find(name, signal))?.device !== undefined
+  readonly hostPathOf: VolumeAccess['hostPathOf'] = (name) => this.#keeper.hostPathOf(name)
 
   readonly create: VolumeAccess['create'] = async (name, tasks, signal) => {
     const keeper = this.#keeper

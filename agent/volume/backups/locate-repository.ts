@@ -14,7 +14,7 @@ const resticNames = ['config', 'data', 'index', 'keys', 'locks', 'snapshots']
 export async function locateRepository(place: Place, name: string): Promise<string> {
   if (!resticNames.includes(name) || (await hasRepository(place, name))) return name
   const escaped = `_volume_${name}`
-  return (await hasRepository(place, escaped)) || (await mayBeRepository(place)) ? escaped : name
+  return (await hasRepository(place, escaped)) || (await hasRepository(place, '')) ? escaped : name
 }
 
 export function hasRepository(place: Place, directory: string): Promise<boolean> {
@@ -24,13 +24,4 @@ export function hasRepository(place: Place, directory: string): Promise<boolean>
 
 export async function hasKeys(store: Store): Promise<boolean> {
   return (await listFiles(store, 'keys')).length > 0
-}
-
-/** A store on a server needs a directory name, which a whole bucket or a home directory lacks. */
-async function mayBeRepository(place: Place): Promise<boolean> {
-  const { location } = place
-  if (location.type === 'directory') return await hasRepository(place, '')
-  const [, path = '', name = ''] = /^(\/?)(.*)$/.exec(location.path) ?? []
-  if (name === '' || name === '.') return true
-  return await hasRepository({ ...place, location: { ...location, path } }, name)
 }

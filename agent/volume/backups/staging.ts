@@ -94,22 +94,23 @@ export class Staging {
   async replace(name: string, replacement: Replacement): Promise<string | undefined> {
     const { access, closing } = this.#options
     const { isIntact, fill, signal } = replacement
+    const path = access.hostPathOf(name) ?? name
     const whileStopped = (work: () => Promise<string | undefined>): Promise<string | undefined> =>
       access.paused({ names: [name], policy: stop }, work, closing)
     const [staged = ''] = await this.create([name], signal)
     try {
       await fill(staged)
     } catch (error) {
-      if (!hasCode(error, 'disk-full') || !isMountPoint(name)) throw error
+      if (!hasCode(error, 'disk-full') || !isMountPoint(path)) throw error
       await this.settle()
       await this.#requireEmpty(name, error)
       return await whileStopped(async () => {
         await this.#requireEmpty(name, error)
-        return await this.#fillWithin(name, replacement)
+        return await this.#fillWithin({ name, path }, replacement)
       })
     }
-    if (isIntact || isDirectoryName(name)) {
-      const check = ([from = '', to = name]: readonly string[]): Promise<void> =>
+    if (isIntact || isDirectoryName(path)) {
+      const check = ([from = '', to = path]: readonly string[]): Promise<void> =>
         checkSwapRoom(to, from, signal)
       await access.open(isIntact ? [staged, name] : [staged], check, signal)
     }
@@ -142,14 +143,14 @@ export class Staging {
 
   /** Restores onto an empty disk whose parent file system is too small for the temporary files. */
   async #fillWithin(
-    name: string,
+    { name, path }: { readonly name: string; readonly path: string },
     { identity, tasks, fill, signal }: Replacement,
   ): Promise<undefined> {
     await this.#save({ names: [], within: name })
     await this.#options.access.reserve([name], reason, owner)
-    const [staged = ''] = await this.create([`${name}/.skep`], signal)
+    const [staged = ''] = await this.create([`${path}/.skep`], signal)
     await fill(staged)
-    await yieldLostAndFound(name, staged)
+    await yieldLostAndFound(path, staged)
     await this.#exchange({ name, suffix: '', isSetAside: true, identity }, tasks)
     await this.settle()
   }

@@ -292,7 +292,7 @@ export class OrderRun {
     const { access, records } = this.#context
     const inspect = async (name: string): Promise<LocalVolume> => {
       const content = await access.inspect(name, signal)
-      const isHostDirectory = await access.isHostDirectory(name, signal)
+      const isHostDirectory = access.hostPathOf(name) !== undefined
       const volume = { name, content, isHostDirectory, record: records.all.get(name) }
       const order = this.#order
       if (order.type !== 'drop' || this.#isRestored || !needsPrimaryCheck(order, volume))

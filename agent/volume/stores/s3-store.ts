@@ -76,7 +76,7 @@ export class S3Store implements Store {
 
   constructor(location: S3Location, repository: string, clock: Clock) {
     this.#location = location
-    this.#root = pathBelow(location.path, repository)
+    this.#root = repository === '' ? location.path : pathBelow(location.path, repository)
     this.#clock = clock
     const around = { env: process.env, log: () => undefined }
     this.#proxies = registryOptions({ insecure: [], mirrors: [] }, around).proxies
@@ -117,7 +117,7 @@ export class S3Store implements Store {
       for (const entry of page.split('<Contents>').slice(1)) {
         const found = elementOf(entry, 'Key')
         if (!found.startsWith(key) || found.endsWith('/')) continue
-        const name = found.slice(this.#root.length + 1)
+        const name = this.#root === '' ? found : found.slice(this.#root.length + 1)
         const modifiedMs = Date.parse(elementOf(entry, 'LastModified')) || undefined
         files.push({ name, sizeBytes: Number(elementOf(entry, 'Size')), modifiedMs })
       }

@@ -50,7 +50,7 @@ export class SftpStore implements Store {
 
   constructor(location: SftpLocation, repository: string, clock: Clock) {
     this.#host = location.host
-    this.#root = pathBelow(location.path, repository)
+    this.#root = repository === '' ? location.path : pathBelow(location.path, repository)
     // INIT and VERSION have the protocol version in the position of the request ID.
     const options = { bytesMax: 256 * 1024, firstId: version, clock }
     this.#connect = () =>

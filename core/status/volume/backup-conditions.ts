@@ -12,7 +12,7 @@ import type { View } from '../../store/view.ts'
 import { nameOfNode } from '../../store/volume-groups.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
 import { asSentence, formatAge, formatClock, formatNames } from '../wording.ts'
-import { type GroupFacts, nodeCauses } from './group-facts.ts'
+import { type GroupFacts, lossId, nodeCauses } from './group-facts.ts'
 import { findRepositoryConditions } from './repository-conditions.ts'
 
 /** A run is overdue after one period of its schedule, within these limits. */
@@ -136,7 +136,11 @@ function failedJob(
     follows: [],
     help: 'Correct the cause, and then try again:',
     command: volumeCommand(job.command, name, selectorOf(view, group, name)),
-    causeIds: [`volume-backup:target:${policy.targetName}`, ...nodeCauses(group.primaryId)],
+    causeIds: [
+      `volume-backup:target:${policy.targetName}`,
+      ...nodeCauses(group.primaryId),
+      ...group.names.map((each) => lossId(group.primaryId, each)),
+    ],
   }
 }
 

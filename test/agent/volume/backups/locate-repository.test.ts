@@ -32,6 +32,14 @@ for (const [kind, parent] of Object.entries(parents)) {
   })
 }
 
-t.test('a new repository directly in a bucket is always renamed', async (t) => {
-  t.equal(await locateRepository(targetAt(parents.S3, s3Credentials), 'data'), '_volume_data')
-})
+t.test(
+  'a new repository directly in a bucket is renamed only if the bucket is a repository',
+  async (t) => {
+    const target = targetAt(parents.S3, s3Credentials)
+    const store = openStore(target, '')
+    t.teardown(() => store.close())
+    t.equal(await locateRepository(target, 'data'), 'data')
+    await store.write(key, Buffer.from('x'))
+    t.equal(await locateRepository(target, 'data'), '_volume_data')
+  },
+)

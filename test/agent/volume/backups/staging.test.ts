@@ -46,6 +46,7 @@ function setUp(t: Test) {
       return result
     }
     const access: StagingOptions['access'] = {
+      hostPathOf: () => undefined,
       adopt: (name, given) => step('adopt', () => void adopted.set(name, given)),
       open: (names, work) => work(names),
       create: (name) => step('create', () => fill(name, {})),
