@@ -151,7 +151,9 @@ export interface ControlApi {
    */
   readonly giveUpVolumes: (names: readonly string[]) => Promise<void>
   /** Returns this node's reserved volumes, or undefined outside a cluster. */
-  readonly localVolumes: () => Pick<NamedVolumes, 'reservations' | 'unreserve'> | undefined
+  readonly localVolumes: () =>
+    | Pick<NamedVolumes, 'reservations' | 'unreserve' | 'freezer'>
+    | undefined
   /** Lets a node carry out a request about a volume's backups, and passes its messages on. */
   readonly runBackupRequest: (
     nodeId: NodeId,

@@ -21,6 +21,7 @@ import { answerRequest, type Failure, type HttpApi, statusOf } from './http/requ
 import { checkPath, removeStale, setSocketPermissions } from './http/socket-file.ts'
 import { checkVersion, offeredVersion, pathOf, splitVersion } from './http/version.ts'
 import { EngineProxy } from './proxy/engine.ts'
+import { forwardWhenThawed } from './proxy/exec-turns.ts'
 import { passThrough, passUpgrade, refuseUpgrade } from './proxy/pass-through.ts'
 import { createRemoteContainers } from './proxy/remote-containers.ts'
 import { findClusterRoute, isForEngine } from './routes.ts'
@@ -133,7 +134,7 @@ function httpApi(api: ApiContext, gate: Gate): HttpApi<{ readonly api: ApiContex
         throw new CodedError('not-found', 'page not found')
       }
       addLogin(api.backend, request)
-      await passThrough(await api.remote.engineFor(path), request, response)
+      await forwardWhenThawed(api, path, (owner) => passThrough(owner, request, response))
     },
     setHeaders: (response) => setHeaders(api, response),
     formatError: errorText,
@@ -202,7 +203,7 @@ async function upgradeToEngine(
   try {
     const { version: asked, rest } = splitVersion(request.url ?? '/')
     await negotiateVersion(api, asked)
-    await passUpgrade(await api.remote.engineFor(pathOf(rest)), request, client)
+    await forwardWhenThawed(api, pathOf(rest), (owner) => passUpgrade(owner, request, client))
   } catch (error) {
     if (error instanceof AssertionError) throw error
     refuseUpgrade(client.socket, { status: statusOf(error), message: errorText(error) })

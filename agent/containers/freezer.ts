@@ -16,6 +16,12 @@ export interface FrozenContainer {
   readonly taskId: TaskId | undefined
 }
 
+interface Turn {
+  readonly type: 'freeze' | 'exec'
+  readonly containerIds: readonly string[]
+  readonly ended: Promise<void>
+}
+
 /** A health check that a pause has disturbed reports its failure within this time after the pause. */
 const aftermathMs = 5_000
 
@@ -24,6 +30,7 @@ export class Freezer {
   readonly #clock: Pick<Clock, 'steadyMs'>
   readonly #frozen = new Set<FrozenContainer>()
   readonly #thawedAtMs = new Map<TaskId | undefined, number>()
+  readonly #turns = new Set<Turn>()
   #isClosed = false
 
   /** Thaws the containers that an earlier agent has left frozen. */
@@ -36,6 +43,24 @@ export class Freezer {
       this.#frozen.add({ cgroup, taskId: asId<TaskId>(id) })
     }
     this.thaw([...this.#frozen])
+  }
+
+  /**
+   * Keeps freezes and the starts of processes in a container apart. Waits for the earlier turns of
+   * the other type, and returns a function that ends this turn. Every turn must have a time limit.
+   */
+  async takeTurn(type: Turn['type'], containerIds: readonly string[]): Promise<() => void> {
+    const earlier = [...this.#turns].filter(
+      (turn) => turn.type !== type && turn.containerIds.some((id) => containerIds.includes(id)),
+    )
+    const { promise, resolve } = Promise.withResolvers<void>()
+    const turn = { type, containerIds, ended: promise }
+    this.#turns.add(turn)
+    await Promise.all(earlier.map(({ ended }) => ended))
+    return () => {
+      this.#turns.delete(turn)
+      resolve()
+    }
   }
 
   /** Asks the kernel to freeze the containers. Call `thaw` afterwards, even if this method throws. */

@@ -3,6 +3,7 @@
 import type { TaskId } from '../../core/base/id.ts'
 import type { Reservation } from '../../core/object/volume/reservation.ts'
 import type { NodeVolumes } from '../../core/object/volume/volume.ts'
+import type { Freezer } from './freezer.ts'
 
 /**
  * The named volumes on this node's disks. volume-keeper.ts describes how `prepare` and `start` use
@@ -24,6 +25,7 @@ export interface NamedVolumes {
   readonly unreserve: (name: string) => Promise<void>
   /** Reports whether a pause for a copy or backup may have just failed the task's health check. */
   readonly wasFrozen: (id: TaskId) => boolean
+  readonly freezer: Pick<Freezer, 'takeTurn'>
 }
 
 export interface ListedVolumes extends NodeVolumes {

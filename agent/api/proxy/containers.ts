@@ -15,8 +15,9 @@ import { requireFields } from '../../containers/docker/field-versions.ts'
 import { taskLabel } from '../../containers/labels.ts'
 import { type ConnectedEndpoint, readEndpointConfig } from '../../containers/standalone-endpoint.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { readBody, sendJson, sendJsonText } from '../http/request-context.ts'
+import { param, readBody, sendJson, sendJsonText } from '../http/request-context.ts'
 import { engineErrorOf, parseObject } from './engine.ts'
+import { forwardWhenThawed } from './exec-turns.ts'
 import { passBody, passThrough, type RelayedResponse } from './pass-through.ts'
 import { refuseReserved } from './volumes.ts'
 
@@ -126,11 +127,13 @@ export async function createContainer(call: ClusterRequestContext): Promise<void
 /** POST /containers/{id}/exec forwards the request, and records which node owns the new exec ID. */
 export async function createExec(call: ClusterRequestContext): Promise<void> {
   const { remote, engine } = call.api
-  const owner = await remote.engineFor(`/containers/${call.params[0]}/exec`)
-  if (owner === engine) return passThrough(engine, call.request, call.response)
-  const { status, body } = await passBody(owner, call, await readBody(call))
-  const id = parseObject(body)?.['Id']
-  if (status === 201 && typeof id === 'string') remote.noteExec(id, owner)
+  const path = `/containers/${encodeURIComponent(param(call))}/exec`
+  await forwardWhenThawed(call.api, path, async (owner) => {
+    if (owner === engine) return passThrough(engine, call.request, call.response)
+    const { status, body } = await passBody(owner, call, await readBody(call))
+    const id = parseObject(body)?.['Id']
+    if (status === 201 && typeof id === 'string') remote.noteExec(id, owner)
+  })
 }
 
 async function attach(

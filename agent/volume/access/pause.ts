@@ -47,9 +47,14 @@ export async function whileFrozen<T>(
   const { freezer } = host.keeper
   const text = `the changes to ${names.join(', ')} could not be read within a pause of ${formatDuration(limitMs * nsPerMs)}; set the label ${pauseLabel} to a longer duration or to "stop"`
   const reason = new CodedError('timeout', text)
+  const containerIds = writers.map(({ id }) => id)
+  const endTurn = await freezer.takeTurn('freeze', containerIds)
   return await withDeadline({ clock, timeoutMs: limitMs, reason }, async (deadline) => {
     const ended = AbortSignal.any([signal, deadline])
-    const thaw = (): void => freezer.thaw(own)
+    const thaw = (): void => {
+      endTurn()
+      freezer.thaw(own)
+    }
     try {
       ended.throwIfAborted()
       ended.addEventListener('abort', thaw)

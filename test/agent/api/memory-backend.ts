@@ -220,6 +220,7 @@ export function createMemoryBackend(): MemoryBackend {
     restore: async () => asId<NodeId>(''),
     volumeProgress: () => undefined,
     localVolumes: () => ({
+      freezer: { takeTurn: async () => () => undefined },
       reservations: () => [...reserved].map(([name, reason]) => ({ name, reason })),
       unreserve: async (name) => void reserved.delete(name),
     }),

@@ -120,6 +120,7 @@ function makeExecutor(): Executor {
       reservations: () => [],
       unreserve: async () => {},
       wasFrozen: () => false,
+      freezer: { takeTurn: async () => () => undefined },
     },
     volumeHost: () => {
       throw new Error('a simulated worker has no volumes')
