@@ -16,9 +16,11 @@ import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import { asId, type NodeId, type TaskId, type VolumeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
+import { minuteMs, nsPerMs } from '../base/time.ts'
 import type { Node } from '../object/node.ts'
 import type { Mount, TaskSpec } from '../object/service.ts'
 import { isEnded, slotKey, type Task } from '../object/task.ts'
+import { timingOf } from '../object/traffic-profile.ts'
 import { cleanPath } from '../object/volume/task-storage.ts'
 import {
   claimsOf,
@@ -144,8 +146,12 @@ export function findAmbiguous(
   return nodeIds.length > 1 ? { name: unclaimed.name, nodeIds } : undefined
 }
 
-/** The maximum time until an unreachable node is marked as down. */
-const silenceMsMax = 60_000
+/** Returns the maximum time until an unreachable node is marked as down. */
+function silenceMsMaxOf(view: Pick<View, 'all'>): number {
+  const [cluster] = view.all('cluster')
+  const heartbeatMs = (cluster?.spec.dispatcher.heartbeatPeriodNs ?? 0) / nsPerMs
+  return Math.max(minuteMs, (timingOf(cluster).graceHeartbeats + 1) * heartbeatMs)
+}
 
 /**
  * Returns the new location of a volume whose machine has rejoined the cluster as a new node. A
@@ -156,7 +162,7 @@ const silenceMsMax = 60_000
  * successor only at its own address, because a running clone has another address.
  */
 export function successorOf(
-  view: Pick<View, 'get'>,
+  view: Pick<View, 'get' | 'all'>,
   { places }: Pick<Volume, 'places'>,
   place: VolumePlace,
 ): VolumePlace | undefined {
@@ -172,7 +178,7 @@ export function successorOf(
     view.get('node', each.nodeId)?.status.address !== address ||
     joinedAtMs(each) <= node.createdAtMs
   const isCopy = (each: VolumePlace): boolean =>
-    state === 'ready' ? isElsewhere(each) : joinedAtMs(each) < downAtMs - silenceMsMax
+    state === 'ready' ? isElsewhere(each) : joinedAtMs(each) < downAtMs - silenceMsMaxOf(view)
   const isCopied = others.some(isCopy) || others.filter(isReady).length > 1
   // The machine may have rejoined more than once, so the newest node is used.
   return isCopied ? undefined : others.sort((a, b) => joinedAtMs(b) - joinedAtMs(a))[0]
@@ -261,6 +267,8 @@ function claim(
 export function reclaimVolumes(draft: Draft, task: Task): void {
   const { nodeId } = task
   if (nodeId === undefined || task.slot === 0) return
+  // The task of a removed node still counts as running, but its volumes may have a successor.
+  if (draft.get('node', nodeId) === undefined) return
   const slot = slotOf(task)
   for (const { name, isReadOnly } of claimsOf(task)) {
     const own = draft.get('volume', name)?.places.find(({ slots }) => slots.includes(slot))

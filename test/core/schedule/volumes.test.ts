@@ -9,6 +9,7 @@ import {
   type TaskId,
   type VolumeId,
 } from '../../../core/base/id.ts'
+import { defaultClusterSpec } from '../../../core/object/defaults.ts'
 import type { Node } from '../../../core/object/node.ts'
 import type { ClusterObject } from '../../../core/object/object.ts'
 import type { Mount } from '../../../core/object/service.ts'
@@ -115,7 +116,13 @@ function ofOneDisk(one: Volume, other: Volume): Volume {
 /** Runs the scheduler on the objects and returns the resulting store. */
 function scheduled(objects: readonly ClusterObject[], stateLevel = 2): Store {
   const store = new Store()
-  const cluster = { kind: 'cluster', id: 'c', ...times, stateLevel } as unknown as ClusterObject
+  const cluster = {
+    kind: 'cluster',
+    id: 'c',
+    ...times,
+    stateLevel,
+    spec: defaultClusterSpec,
+  } as unknown as ClusterObject
   const all = [cluster, ...objects]
   store.apply(
     1,

@@ -356,6 +356,39 @@ t.test('a machine that leaves and joins again gets its tasks back', async (t) =>
   }
 })
 
+t.test('a rejoined machine gets its volume whenever its old node is removed', async (t) => {
+  const rows = [
+    { name: 'before the new node reports', heartbeatSeconds: 20, waitMs: undefined },
+    { name: 'while the old node counts as ready', heartbeatSeconds: 20, waitMs: 4_000 },
+    { name: 'after the old node is down', heartbeatSeconds: 20, waitMs: 200_000 },
+    { name: 'after a grace period of minutes', heartbeatSeconds: 60, waitMs: 400_000 },
+  ]
+  for (const { name, heartbeatSeconds, waitMs } of rows) {
+    const cluster = open()
+    const { version, spec } = present(cluster.view.cluster(), 'the cluster')
+    cluster.submit({
+      type: 'cluster.update',
+      version,
+      spec: { ...spec, dispatcher: { heartbeatPeriodNs: heartbeatSeconds * 1e9 } },
+      rotate: {},
+      isUnlockKeyRotated: false,
+      freshUnlockKey: new Uint8Array(32),
+    })
+    const id = create(cluster)
+    cluster.advance(2_000)
+    const removal = { type: 'node.remove', id: cluster.worker('n2').id, force: true } as const
+    cluster.cut('n2')
+    if (waitMs === undefined) cluster.submit(removal)
+    cluster.rejoin('n2')
+    if (waitMs !== undefined) {
+      cluster.advance(waitMs)
+      cluster.submit(removal)
+    }
+    cluster.advance(20_000)
+    t.equal(state(cluster, id), `${cluster.worker('n2').id} running`, name)
+  }
+})
+
 t.test(
   "a task of a removed node does not switch to another node's volume of the same name",
   async (t) => {
