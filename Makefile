@@ -11,7 +11,7 @@ FILES ?=
 KINDS ?= all
 VERSION ?=
 
-.PHONY: help setup check unit test test-rest test-full sim chaos soak e2e machines mutants bench build package docs demo node clean
+.PHONY: help setup check unit test test-rest test-full sim chaos site soak e2e machines mutants bench build package docs demo node clean
 .DEFAULT_GOAL := help
 
 help: ## list these tasks
@@ -44,14 +44,18 @@ sim: setup ## simulate clusters with faults (SEED=n sets the first seed, MINUTES
 chaos: setup ## inject power cuts, clock steps and new addresses into a real cluster (needs root; SEED=n, MINUTES=n; see test/chaos)
 	@SEED=$(SEED) MINUTES=$(MINUTES) $(NODE) scripts/test/chaos.ts
 
+site: setup ## let disks, nodes and backup targets fail under a real database, and restore its backups (needs root; SEED=n, MINUTES=n; see test/chaos)
+	@SEED=$(SEED) MINUTES=$(MINUTES) $(NODE) scripts/test/chaos.ts site
+
 machines: setup ## test deployment, reboot, power failure and upgrade on virtual machines (needs root; KINDS=... selects machines)
 	@MACHINES="$(KINDS)" $(NODE) scripts/test/test.ts machines
 
-soak: setup ## run the long cluster and virtual machine tests, the variants that CI leaves out, the simulator and fuzzers for SECONDS=n, and 20 minutes of the chaos test
+soak: setup ## run the long cluster and virtual machine tests, the variants that CI leaves out, the simulator and fuzzers for SECONDS=n, and 20 minutes each of the chaos and site tests
 	@MACHINES=all VARIANTS=all $(NODE) scripts/test/test.ts long machines
 	@SURFACES_SEED=$$(date +%s) SURFACES_SECONDS=60 $(NODE) scripts/test/test.ts test/e2e/api/wrong-input.test.ts
 	@$(NODE) scripts/test/soak.ts --seconds $(SECONDS)
 	@SEED=$(SEED) MINUTES=20 $(NODE) scripts/test/chaos.ts
+	@SEED=$(SEED) MINUTES=20 $(NODE) scripts/test/chaos.ts site
 
 mutants: setup ## inject classic Raft bugs one at a time, and check that the simulator finds each
 	@$(NODE) scripts/test/mutants.ts

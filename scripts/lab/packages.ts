@@ -67,12 +67,15 @@ const architecture = process.arch === 'arm64' ? 'aarch64' : 'x86_64'
 /** This library shifts the wall clock of a single process. */
 export const faketimeLibrary = `/usr/lib/${architecture}-linux-gnu/faketime/libfaketimeMT.so.1`
 
-/** The programs that the chaos test needs. */
+/** The programs that the chaos test and the site test need. */
 export const chaosNeeds: readonly Need[] = [
   { program: 'strip', debianPackage: 'binutils' },
   { program: 'mke2fs', debianPackage: 'e2fsprogs' },
   { program: 'losetup', debianPackage: 'mount' },
   { program: faketimeLibrary, debianPackage: 'libfaketime' },
+  { program: 'git', debianPackage: 'git' },
+  // restic checks and restores the backups, and writes backups that Skep must restore.
+  { program: 'restic', debianPackage: 'restic' },
 ]
 
 const arm64Libraries = '/usr/aarch64-linux-gnu/lib'
@@ -94,7 +97,6 @@ export const testNeeds: readonly Need[] = [
   ...shortNeeds,
   ...machineNeeds,
   ...chaosNeeds,
-  { program: 'git', debianPackage: 'git' },
   // Image archives can also be compressed with xz and bzip2.
   { program: 'xz', debianPackage: 'xz-utils' },
   { program: 'bzip2', debianPackage: 'bzip2' },
@@ -114,8 +116,6 @@ export const testNeeds: readonly Need[] = [
   { program: 'prometheus', debianPackage: 'prometheus' },
   // sshd is the server for --host ssh://.
   { program: 'sshd', debianPackage: 'openssh-server' },
-  // restic checks and restores the backups, and writes backups that Skep must restore.
-  { program: 'restic', debianPackage: 'restic' },
   // age encrypts the secrets that Skep must decrypt.
   { program: 'age', debianPackage: 'age' },
   // getfattr and setfattr compare the extended attributes of copied files.

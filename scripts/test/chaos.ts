@@ -1,30 +1,43 @@
-// Runs the chaos test for a given time and prints a report. test/chaos/README.md describes the test
-// and the environment variables that this script reads.
+// Runs the chaos test, or the site test with the argument "site", and prints a report.
+// test/chaos/README.md describes the tests and the environment variables that this script reads.
 
 import { reasonOf } from '../../core/base/error.ts'
-import { drawPlan, selectFaults } from '../../test/chaos/plan.ts'
-import { runChaos } from '../../test/chaos/run.ts'
+import { drawPlan, faultKinds, selectFaults } from '../../test/chaos/plan.ts'
+import { chaosScenario } from '../../test/chaos/round.ts'
+import { type Numbered, runChaos, type Scenario } from '../../test/chaos/run.ts'
+import { actionKinds, drawAction, shopScenario } from '../../test/chaos/shop/round.ts'
 import { freshSeed } from '../../test/support/seeds.ts'
 import { freshAgent } from '../build/fresh-agent.ts'
 import { chaosNeeds, installMissing } from '../lab/packages.ts'
 
-async function main(): Promise<void> {
+interface Test<Kind, Plan> {
+  /** The task in the Makefile. */
+  readonly task: string
+  readonly scenario: Scenario<Plan>
+  readonly kinds: readonly Kind[]
+  readonly draw: (seed: number, round: number, kinds: readonly Kind[]) => Plan
+}
+
+async function main<Kind extends string, Plan extends Numbered>(
+  test: Test<Kind, Plan>,
+): Promise<void> {
   const { FAULTS = '', WITHOUT = '' } = process.env
-  const kinds = selectFaults(FAULTS, WITHOUT)
+  const kinds = selectFaults(test.kinds, FAULTS, WITHOUT)
   const seed = wholeNumber('SEED') ?? freshSeed()
   const minutes = wholeNumber('MINUTES') ?? 1
   const onlyRound = wholeNumber('ROUND')
-  if (process.getuid?.() !== 0) throw new Error('the test needs root; run "sudo make chaos"')
+  if (process.getuid?.() !== 0) throw new Error(`the test needs root; run "sudo make ${test.task}"`)
   await installMissing(console.log, chaosNeeds)
   process.env['AGENT_BIN'] ||= await freshAgent()
   const selection = `${FAULTS && ` FAULTS=${FAULTS}`}${WITHOUT && ` WITHOUT=${WITHOUT}`}`
-  const repeat = `To repeat a round, run: make chaos SEED=${seed}${selection} ROUND=n`
+  const repeat = `To repeat a round, run: make ${test.task} SEED=${seed}${selection} ROUND=n`
   console.log(`Testing ${process.env['AGENT_BIN']} with seed ${seed}.`)
   const endMs = performance.now() + minutes * 60_000
   const report = await runChaos({
+    scenario: test.scenario,
     nextPlan: ({ rounds }) => {
       const isOver = rounds > 0 && (onlyRound !== undefined || performance.now() > endMs)
-      return isOver ? undefined : drawPlan(seed, onlyRound ?? rounds + 1, kinds)
+      return isOver ? undefined : test.draw(seed, onlyRound ?? rounds + 1, kinds)
     },
     print: console.log,
   })
@@ -40,7 +53,9 @@ function wholeNumber(name: string): number | undefined {
 }
 
 try {
-  await main()
+  if (process.argv[2] === 'site') {
+    await main({ task: 'site', scenario: shopScenario, kinds: actionKinds, draw: drawAction })
+  } else await main({ task: 'chaos', scenario: chaosScenario, kinds: faultKinds, draw: drawPlan })
 } catch (error) {
   console.error(`chaos: ${reasonOf(error)}`)
   process.exitCode = 2

@@ -7,12 +7,11 @@ import { checked, libc } from '../../net/native/ffi.ts'
 import { run } from '../../scripts/process.ts'
 import { waitFor } from '../support/wait.ts'
 
-const size = '512M'
 const timeoutMs = 60_000
 const EXT4_IOC_SHUTDOWN = 0x8004587dn
 const EXT4_GOING_FLAGS_NOLOGFLUSH = 2
 
-export async function createDisk(image: string): Promise<void> {
+export async function createDisk(image: string, size: string): Promise<void> {
   await mustRun('mke2fs', '-q', '-t', 'ext4', '-b', '4096', '-m', '0', image, size)
 }
 
@@ -54,7 +53,7 @@ async function loopDevicesOf(image: string): Promise<readonly number[]> {
   })
 }
 
-async function mustRun(program: string, ...args: readonly string[]): Promise<string> {
+export async function mustRun(program: string, ...args: readonly string[]): Promise<string> {
   const ended = await run(program, args, { timeoutMs })
   if (ended.code !== 0) throw new Error(`${program} ${args.join(' ')}: ${ended.stderr.trim()}`)
   return ended.stdout

@@ -13,12 +13,13 @@ import { type ProcessResult, run } from '../../scripts/process.ts'
 import { agentCommand } from '../support/agent.ts'
 import { type Daemon, tail } from '../support/daemon.ts'
 import type { Host } from '../support/lab.ts'
+import { thawAll } from '../support/lab-cleanup.ts'
 import { type Answer, type Ask, request } from '../support/unix-http.ts'
 import { waitFor } from '../support/wait.ts'
 import { awaitRelease, dropUnsyncedData } from './disk.ts'
 
 /** All machines use the same paths, so that a copy of a disk can boot on another machine. */
-const mountPath = '/run/disk'
+export const mountPath = '/run/disk'
 const socketPath = '/run/skep/agent.sock'
 const startTimeoutMs = 90_000
 const stopTimeoutMs = 90_000
@@ -30,6 +31,10 @@ export class Machine {
   readonly name: string
   readonly image: string
   readonly logPath: string
+  /** The images of the data disks that the next boot mounts, by their mount points. */
+  readonly dataDisks = new Map<string, string>()
+  /** A script that runs at each boot, before the data disks are mounted. */
+  bootHook = ''
   readonly #clockPath: string
   #address: string
   #agent: Daemon | undefined
@@ -61,7 +66,10 @@ export class Machine {
     this.#isOn = true
     const cgroup = `${this.host.lab.label}/${this.name}-${this.host.boots}`
     const mac = `02:00:00:00:00:${this.name.slice(1).padStart(2, '0')}`
-    await this.#shell(bootScript, this.image, cgroup, mac)
+    await this.shell(bootScript + this.bootHook, this.image, cgroup, mac)
+    for (const [path, image] of this.dataDisks) {
+      await this.shell('mkdir -p "$2"; mount -o loop,noinit_itable "$1" "$2"', image, path)
+    }
     await this.lease(this.#address)
     await this.startAgent()
   }
@@ -71,16 +79,18 @@ export class Machine {
     this.#isOn = false
     this.host.cut()
     await this.killAgent()
-    await dropUnsyncedData(this.image, this.host.pathOf(mountPath))
+    const disks = new Map(this.dataDisks).set(mountPath, this.image)
+    for (const [path, image] of disks) await dropUnsyncedData(image, this.host.pathOf(path))
+    thawAll(`${this.host.lab.label}/${this.name}-${this.host.boots}`)
     await this.host.powerOff()
-    await awaitRelease(this.image)
+    for (const image of disks.values()) await awaitRelease(image)
   }
 
   /** Shuts the machine down as an init system does. The marker tells the agent about the shutdown. */
   async shutDown(): Promise<void> {
     writeFileSync(this.host.pathOf(`${socketPath}.stop`), '')
     await this.stopAgent()
-    await this.#shell(`sync --file-system ${mountPath}`)
+    await this.shell('sync --file-system "$@"', mountPath, ...this.dataDisks.keys())
     await this.cutPower()
   }
 
@@ -115,7 +125,7 @@ export class Machine {
   /** Replaces the address and announces it, as a DHCP client does. The machine may be off. */
   async lease(address: string): Promise<void> {
     this.#address = address
-    if (this.#isOn) await this.#shell(leaseScript, address)
+    if (this.#isOn) await this.shell(leaseScript, address)
   }
 
   /**
@@ -128,19 +138,19 @@ export class Machine {
   }
 
   async fillDisk(): Promise<void> {
-    await this.#shell(fillScript)
+    await this.shell(fillScript)
   }
 
   async freeDisk(): Promise<void> {
     // Without the sync, a power cut in the next round would bring the files back.
-    await this.#shell(`rm ${mountPath}/filler-* && sync --file-system ${mountPath}`)
+    await this.shell(`rm ${mountPath}/filler-* && sync --file-system ${mountPath}`)
   }
 
   /** Runs `agent ARGS` on this machine. Throws if the machine is off. */
-  async cli(args: readonly string[], input = ''): Promise<ProcessResult> {
+  async cli(args: readonly string[], input = '', timeoutMs = 30_000): Promise<ProcessResult> {
     const [program = '', ...rest] = [...this.host.enter, ...this.#command(), ...args]
     const env = { ...process.env, AGENT_HOST: `unix://${socketPath}`, NO_COLOR: '1' }
-    return run(program, rest, { timeoutMs: 30_000, env, input })
+    return run(program, rest, { timeoutMs, env, input })
   }
 
   async request(ask: Omit<Ask, 'socket'>): Promise<Answer> {
@@ -171,7 +181,7 @@ export class Machine {
     renameSync(`${this.#clockPath}.new`, this.#clockPath)
   }
 
-  async #shell(script: string, ...args: readonly string[]): Promise<void> {
+  async shell(script: string, ...args: readonly string[]): Promise<void> {
     const ended = await this.host.run(['sh', '-ec', script, 'sh', ...args], 60_000)
     if (ended.code !== 0) throw new Error(`a script on ${this.name} failed: ${ended.stderr.trim()}`)
   }
@@ -193,6 +203,9 @@ for tree in $(awk '$3 ~ /^cgroup2?$/ && $2 ~ "^/sys/fs/cgroup" { print $2 }' /pr
     done
   done
   mount --bind "$tree/$cgroup" "$tree"
+  # /proc/PID/cgroup still shows the full path, with which the agent finds a container's freezer.
+  mkdir -p "$tree/$cgroup"
+  mount --bind "$tree" "$tree/$cgroup"
 done
 cat /proc/sys/kernel/random/uuid >/run/boot_id
 mount --bind /run/boot_id /proc/sys/kernel/random/boot_id

@@ -55,20 +55,24 @@ export function drawPlan(seed: number, round: number, kinds: readonly FaultKind[
 /**
  * Returns the kinds of fault that the comma-separated lists select. An empty `only` means all kinds.
  */
-export function selectFaults(only: string, without: string): readonly FaultKind[] {
-  const [wanted, unwanted] = [parseKinds(only), parseKinds(without)]
-  const kinds = (wanted.length > 0 ? wanted : faultKinds).filter((kind) => !unwanted.includes(kind))
+export function selectFaults<Kind extends string>(
+  all: readonly Kind[],
+  only: string,
+  without: string,
+): readonly Kind[] {
+  const [wanted, unwanted] = [parseKinds(all, only), parseKinds(all, without)]
+  const kinds = (wanted.length > 0 ? wanted : all).filter((kind) => !unwanted.includes(kind))
   if (kinds.length === 0) throw new Error('FAULTS and WITHOUT leave no kind of fault to inject')
   return kinds
 }
 
-function parseKinds(list: string): readonly FaultKind[] {
+function parseKinds<Kind extends string>(all: readonly Kind[], list: string): readonly Kind[] {
   return list
     .split(',')
     .filter((name) => name !== '')
     .map((name) => {
-      const kind = faultKinds.find((each) => each === name)
+      const kind = all.find((each) => each === name)
       if (kind !== undefined) return kind
-      throw new Error(`"${name}" is not a kind of fault; the kinds are ${faultKinds.join(', ')}`)
+      throw new Error(`"${name}" is not a kind of fault; the kinds are ${all.join(', ')}`)
     })
 }

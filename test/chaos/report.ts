@@ -17,6 +17,8 @@ export class Report {
   commandsAcknowledged = 0
   writesChecked = 0
   jobRuns = 0
+  restores = 0
+  copiesRead = 0
   statusSamples = 0
   statusSamplesDuringProblems = 0
   /** The times from the start of the repairs until all checks had passed. */
@@ -33,7 +35,9 @@ export class Report {
       ...Object.fromEntries(faults.map(([kind, count]) => [`  ${kind}`, count])),
       Commands: `${this.commands} (${this.commandsAcknowledged} acknowledged)`,
       'Acknowledged writes checked': this.writesChecked,
-      'Job runs checked': this.jobRuns,
+      ...(this.jobRuns > 0 && { 'Job runs checked': this.jobRuns }),
+      ...(this.restores > 0 && { 'Backups restored and read': this.restores }),
+      ...(this.copiesRead > 0 && { 'Copies read': this.copiesRead }),
       'Status samples': `${this.statusSamples} (${this.statusSamplesDuringProblems} had to report a problem)`,
       'Recovery time': this.#formatRecoveries(),
       Failures: this.failures.length,

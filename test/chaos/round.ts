@@ -2,17 +2,33 @@
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { waitFor } from '../support/wait.ts'
+import { startClients } from './clients.ts'
 import { type Fault, faults, type Repair } from './faults.ts'
 import type { Machine } from './machine.ts'
 import { operations } from './operations.ts'
 import type { Plan, Step } from './plan.ts'
 import { awaitRecovery } from './recovery.ts'
 import type { Report } from './report.ts'
-import { pick, type Site } from './site.ts'
+import type { Scenario } from './run.ts'
+import { insist, pick, type Site } from './site.ts'
+import { deployCommands, secretText } from './workloads.ts'
 import { auditWrites } from './writes.ts'
 
+export const chaosScenario: Scenario<Plan> = {
+  shape: { nodeCount: 5, managerCount: 3, diskSize: '512M' },
+  start: async (site, report) => {
+    await site.install()
+    for (const args of deployCommands()) await insist(pick(site.machines, 0), args, secretText)
+    return {
+      stopClients: startClients(site, report),
+      awaitReady: () => awaitRecovery(site),
+      runRound: (plan) => runRound(site, plan, report),
+    }
+  },
+}
+
 /** Throws if the cluster does not recover. Other violations are added to the site's problems. */
-export async function runRound(site: Site, plan: Plan, report: Report): Promise<void> {
+async function runRound(site: Site, plan: Plan, report: Report): Promise<void> {
   const managers = site.managers.map(({ name }) => name).join(', ')
   site.say(`round ${plan.round}: the managers are ${managers}, and ${leaderOf(site)?.name} leads`)
   report.rounds += 1

@@ -1,4 +1,4 @@
-// A site is a cluster of three managers and two workers on one link, and a spare machine for clones.
+// A site is a cluster on one link, and a spare machine for a clone or a second cluster.
 // It also holds what the test knows about the cluster, which the faults and operations update and the
 // checks read.
 
@@ -12,10 +12,14 @@ import { JobHistory } from './job-history.ts'
 import { Ledger } from './ledger.ts'
 import { Machine } from './machine.ts'
 import type { State } from './state.ts'
-import { deployCommands, image, secretText } from './workloads.ts'
+import { image } from './workloads.ts'
 
-const managerCount = 3
-const nodeCount = 5
+export interface Shape {
+  readonly nodeCount: number
+  readonly managerCount: number
+  /** The size of each machine's disk, in the notation of mke2fs. */
+  readonly diskSize: string
+}
 
 /** A fault that `agent status` must report from `dueMs` (monotonic) until the fault is repaired. */
 export interface Alarm {
@@ -43,16 +47,22 @@ export class Site {
   drained: readonly Machine[] = []
   /** The cluster state after the last recovery. */
   state: State = { nodes: [], services: [], tasks: [] }
+  readonly #diskSize: string
   readonly #print: (line: string) => void
   readonly #stopCleaner: () => void
 
   /** Opens the lab. The machines stay off until `install` is called. */
-  static async open(print: (line: string) => void): Promise<Site> {
-    return new Site(await openLab({ hosts: nodeCount + 1 }), print)
+  static async open(shape: Shape, print: (line: string) => void): Promise<Site> {
+    return new Site(await openLab({ hosts: shape.nodeCount + 1 }), shape, print)
   }
 
-  constructor(lab: Lab, print: (line: string) => void) {
+  constructor(
+    lab: Lab,
+    { nodeCount, managerCount, diskSize }: Shape,
+    print: (line: string) => void,
+  ) {
     this.lab = lab
+    this.#diskSize = diskSize
     this.#print = print
     this.#stopCleaner = startCleaner(lab.label)
     this.machines = lab.hosts.slice(0, nodeCount).map((host) => new Machine(host))
@@ -60,20 +70,19 @@ export class Site {
     this.managers = this.machines.slice(0, managerCount)
   }
 
-  /** Boots the machines, forms the cluster and creates the workloads. */
-  async install(): Promise<void> {
-    await inParallel(this.machines, async (machine) => {
-      await createDisk(machine.image)
+  /** Boots the machines with new disks, and forms a cluster of them. */
+  async install(machines = this.machines): Promise<void> {
+    await inParallel(machines, async (machine) => {
+      await createDisk(machine.image, this.#diskSize)
       await machine.boot()
       await importImage(machine, image)
     })
-    const first = pick(this.machines, 0)
+    const first = pick(machines, 0)
     await insist(first, ['swarm', 'init'])
-    for (const machine of this.machines.slice(1)) {
+    for (const machine of machines.slice(1)) {
       const role = this.managers.includes(machine) ? 'manager' : 'worker'
       await insist(machine, ['join', await insist(first, ['token', role, '--quiet'])])
     }
-    for (const command of deployCommands()) await insist(first, command, secretText)
   }
 
   /** Returns the machine of a node in `state`. */
@@ -130,7 +139,11 @@ export async function inParallel(
 }
 
 /** Repeats a command until it has taken effect, because a busy machine can cause an election. */
-async function insist(machine: Machine, args: readonly string[], input = ''): Promise<string> {
+export async function insist(
+  machine: Machine,
+  args: readonly string[],
+  input = '',
+): Promise<string> {
   const what = `success of "agent ${args.slice(0, 2).join(' ')}" on ${machine.name}`
   return waitFor({ what, timeoutMs: 90_000, everyMs: 1_000 }, async () => {
     const { code, stdout, stderr } = await machine.cli(args, input)

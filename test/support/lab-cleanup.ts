@@ -11,9 +11,17 @@
 // All functions are synchronous, because they also run while the process exits.
 
 import { spawnSync } from 'node:child_process'
-import { existsSync, readdirSync, readFileSync, rmdirSync, rmSync, statSync } from 'node:fs'
+import {
+  existsSync,
+  readdirSync,
+  readFileSync,
+  rmdirSync,
+  rmSync,
+  statSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
-import { join } from 'node:path'
+import { basename, join } from 'node:path'
 
 const netnsDirectory = '/run/netns'
 const cgroupDirectory = '/sys/fs/cgroup'
@@ -97,6 +105,7 @@ function killProcesses(label: string): void {
       const names = pids.map((pid) => `${pid} (${commandOf(pid)})`)
       throw new Error(`processes of ${label} survived SIGKILL: ${names.join(', ')}`)
     }
+    thawAll(label)
     for (const pid of pids) {
       try {
         process.kill(pid, 'SIGKILL')
@@ -149,6 +158,14 @@ function cgroupRoots(): string[] {
     .map((name) => join(cgroupDirectory, name))
     .filter((path) => existsSync(join(path, 'cgroup.procs')))
   return [cgroupDirectory, ...controllers]
+}
+
+/** Thaws a cgroup and its descendants, because cgroup v1 does not let a frozen process be killed. */
+export function thawAll(cgroup: string): void {
+  const path = join(cgroupDirectory, 'freezer', cgroup)
+  const statePath = join(path, 'freezer.state')
+  if (read(statePath).startsWith('FR')) writeFileSync(statePath, 'THAWED')
+  for (const child of subdirectories(path)) thawAll(join(cgroup, basename(child)))
 }
 
 function cgroupNames(): string[] {

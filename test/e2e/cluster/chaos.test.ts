@@ -5,6 +5,7 @@ import t from 'tap'
 import type { FaultKind } from '../../chaos/faults.ts'
 import { drawPlan, type Plan } from '../../chaos/plan.ts'
 import { formatFailure } from '../../chaos/report.ts'
+import { chaosScenario } from '../../chaos/round.ts'
 import { runChaos } from '../../chaos/run.ts'
 
 t.setTimeout(20 * 60_000)
@@ -34,6 +35,7 @@ const plans = rounds.map(({ kind, holdMs }, index): Plan => {
 t.test('a cluster recovers from power cuts, a clock step and a new lease', async (t) => {
   t.setTimeout(20 * 60_000)
   const report = await runChaos({
+    scenario: chaosScenario,
     nextPlan: ({ rounds, failures }) => (failures.length > 0 ? undefined : plans[rounds]),
     print: (text) => t.comment(text),
   })

@@ -71,11 +71,14 @@ t.test('a plan depends only on the seed and the round', async (t) => {
 })
 
 t.test('plans use all enabled kinds of fault and no others', async (t) => {
-  const kinds = selectFaults('', 'clone,lease')
+  const kinds = selectFaults(faultKinds, '', 'clone,lease')
   const steps = Array.from({ length: 300 }, (_, round) => drawPlan(1, round, kinds).steps).flat()
   const used = new Set(steps.flatMap((step) => (step.type === 'fault' ? [step.kind] : [])))
   const unused = faultKinds.filter((kind) => !used.has(kind))
   t.same(unused, ['lease', 'clone'])
-  t.throws(() => selectFaults('leases', ''), /"leases" is not a kind of fault; the kinds are power/)
-  t.throws(() => selectFaults('lease', 'lease'), /no kind of fault/)
+  t.throws(
+    () => selectFaults(faultKinds, 'leases', ''),
+    /"leases" is not a kind of fault; the kinds are power/,
+  )
+  t.throws(() => selectFaults(faultKinds, 'lease', 'lease'), /no kind of fault/)
 })

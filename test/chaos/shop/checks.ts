@@ -1,0 +1,92 @@
+// The checks that follow every round of the site test. A check throws if its property is violated.
+
+import { pick } from '../site.ts'
+import type { RoundContext } from './context.ts'
+import { domain, floatingAddress, password } from './project.ts'
+import { awaitCopy, listSnapshots, readLatest, readService, readWithRestic } from './saved-data.ts'
+import { requireRows, type Store } from './stores.ts'
+
+export interface Check {
+  /** True if the check needs no working cluster, and therefore also follows a failed action. */
+  readonly isOffline?: boolean
+  readonly ofStore?: (context: RoundContext, store: Store) => Promise<void>
+  readonly ofSite?: (context: RoundContext) => Promise<void>
+}
+
+/** The default retention must keep at least this many of the latest backups of the last two days. */
+const keptCount = 40
+
+export const checks: Readonly<Record<string, Check>> = {
+  'No acknowledged row is lost': {
+    ofStore: async ({ shop }, store) => {
+      const rows = new Set(store.rows)
+      requireRows(store.service, await readService(shop, store), rows)
+      shop.report.writesChecked += [...rows].filter((row) => !store.checked.has(row)).length
+      store.checked = rows
+    },
+  },
+
+  "The latest backup has this site's current data": {
+    ofStore: async ({ shop }, store) => {
+      const { rows } = store.lastBackup
+      requireRows(`the latest backup of ${store.volume}`, await readLatest(shop, store), rows)
+    },
+  },
+
+  'The copies follow their volumes': {
+    ofStore: async ({ shop }, store) => {
+      if (store.hasCopy) await awaitCopy(shop, store)
+    },
+  },
+
+  'The retention keeps recent backups': {
+    isOffline: true,
+    ofStore: async ({ shop }, store) => {
+      const found = listSnapshots(shop, store)
+      const lost = [...store.snapshots].slice(-keptCount).filter((id) => !found.includes(id))
+      if (lost.length > 0)
+        throw new Error(`${store.volume} has lost the backups ${lost.join(', ')}`)
+    },
+  },
+
+  'Restic restores the rows of earlier backups': {
+    isOffline: true,
+    ofStore: async ({ shop, choice, backupsBefore }, store) => {
+      const recent = [...store.snapshots].slice(-keptCount)
+      const kept = store.backups.filter(({ id }) => recent.includes(id))
+      const chosen = kept.filter(
+        (each) => backupsBefore.includes(each) || each === pick(kept, choice),
+      )
+      for (const { id, rows } of chosen) {
+        requireRows(`backup ${id} of ${store.volume}`, await readWithRestic(shop, store, id), rows)
+      }
+    },
+  },
+
+  'The domain requires its password at the floating address': {
+    ofSite: async ({ shop }) => {
+      const curl = ['curl', '-si', '--noproxy', '*', '-m', '5', '-H', `Host: ${domain}`]
+      const get = async (...flags: readonly string[]): Promise<string> =>
+        (await shop.site.lab.runOnSwitch([...curl, ...flags, `http://${floatingAddress}/name`]))
+          .stdout
+      await shop.until('page', async () => /^\S+ 200/.test(await get('-u', `ann:${password}`)))
+      const refusal = await shop.until('response', async () => (await get()) || undefined)
+      if (!/^\S+ 401/.test(refusal)) throw new Error(`a client without a password got ${refusal}`)
+    },
+  },
+
+  'The status is quiet after the repair': {
+    ofSite: async ({ shop, action }) => {
+      await shop.until('quiet status', async () => {
+        const aside = (await shop.volumes()).filter(({ Role }) => Role === 'set-aside')
+        for (const { Name, Node } of aside) {
+          if (action.setsDataAside !== true) throw new Error(`${Name} was set aside needlessly`)
+          await shop.run('volume', 'discard', '--node', Node.Hostname, Name)
+        }
+        const { isQuiet, text } = await shop.status()
+        if (!isQuiet) throw new Error(text)
+        return aside.length === 0
+      })
+    },
+  },
+}

@@ -1,0 +1,21 @@
+// Defines what the actions and checks of the site test know about their round.
+
+import type { Shop } from './shop.ts'
+import type { Backup } from './stores.ts'
+
+export interface RoundContext {
+  readonly shop: Shop
+  readonly action: Action
+  /** A random number from 0 to 1 that selects the variant. */
+  readonly choice: number
+  /** The backups that were made directly before the action. */
+  readonly backupsBefore: readonly Backup[]
+}
+
+export interface Action {
+  readonly run: (context: RoundContext) => Promise<void>
+  /** True if Skep may set data aside, which the operator discards after the checks. */
+  readonly setsDataAside?: boolean
+  /** True if an open connection to the database must survive the action. */
+  readonly keepsConnections?: boolean
+}

@@ -1,0 +1,92 @@
+// Sets up the shop's machines, cluster and project.
+
+import { mkdirSync } from 'node:fs'
+import { join } from 'node:path'
+import { reasonOf } from '../../../core/base/error.ts'
+import { applicationsOf, loadApplications } from '../../support/images/applications.ts'
+import { createDisk, mustRun } from '../disk.ts'
+import { mountPath } from '../machine.ts'
+import type { Report } from '../report.ts'
+import { inParallel, insist, type Site } from '../site.ts'
+import { read } from '../state.ts'
+import { detached } from '../workloads.ts'
+import {
+  copyLabels,
+  dataPath,
+  floatingAddress,
+  targetPath,
+  targetText,
+  usersText,
+} from './project.ts'
+import { Shop } from './shop.ts'
+
+const gitProgram = join(import.meta.dirname, '../../support/programs/git-server.program.ts')
+const gitPort = '8000'
+
+export async function installShop(site: Site, report: Report): Promise<Shop> {
+  const applications = await applicationsOf('  image: postgres:17')
+  const shop = new Shop(site, report, applications.client)
+  const { manager, workers, target } = shop
+  mkdirSync(target)
+  for (const machine of [...site.machines, site.spare]) {
+    machine.bootHook = `mkdir -p ${mountPath}/lib; mount --bind ${mountPath}/lib /var/lib
+      mkdir -p ${targetPath}; mount --bind '${target}' ${targetPath}`
+  }
+  await fitNewDisk(shop)
+  const server = site.lab.startOnSwitch('git', [
+    process.execPath,
+    gitProgram,
+    site.lab.directory,
+    gitPort,
+  ])
+  await site.install()
+  await inParallel(workers, (worker) =>
+    loadApplications(
+      { request: (ask) => worker.request({ ...ask, timeoutMs: 120_000 }) },
+      applications,
+    ),
+  )
+  await insist(manager, ['secret', 'create', 'backup', '-'], targetText)
+  await insist(manager, ['secret', 'create', 'users', '-'], usersText)
+  await shop.run('swarm', 'update', '--autolock=true')
+  shop.unlockKey = await shop.run('swarm', 'unlock-key', '--quiet')
+  await shop.run('address', 'add', floatingAddress)
+  await shop.until('git server', async () => server.log().includes('listening'))
+  await follow(shop, true).catch(async (error: unknown) => {
+    // Only an executable that the caller has chosen may be a release.
+    const isRelease = process.env['AGENT_BIN']?.endsWith('dist/agent') === false
+    if (!isRelease || !reasonOf(error).includes('has no named volume')) throw error
+    site.say('  this agent refuses storage labels for ./data, so they are added by hand')
+    await follow(shop, false)
+    await labelByHand(shop)
+  })
+  return shop
+}
+
+/** Gives the worker an empty data disk at its next boot. The machine must be off. */
+export async function fitNewDisk({ diskWorker }: Shop): Promise<void> {
+  const image = join(diskWorker.host.directory, 'data.img')
+  await mustRun('rm', '-f', image)
+  await createDisk(image, '1G')
+  // initdb refuses a directory that is not empty.
+  await mustRun('debugfs', '-w', '-R', 'rmdir lost+found', image)
+  diskWorker.dataDisks.set(dataPath, image)
+}
+
+async function follow(shop: Shop, hasDatabaseLabels: boolean): Promise<void> {
+  const commit = shop.commit({ hasDatabaseLabels })
+  const url = `http://${shop.manager.address.replace(/\d+$/, '1')}:${gitPort}/shop`
+  await shop.run('stack', 'follow', '--yes', '--allow-host-access', 'shop', url)
+  await shop.awaitCommit(commit)
+}
+
+async function labelByHand(shop: Shop): Promise<void> {
+  const { service } = shop.db
+  const json = JSON.stringify(await read(shop.manager, `/services/${service}`))
+  const pins = json.match(/node\.id==\w+/) ?? []
+  const flags = [
+    ...pins.map((pin) => `--constraint-rm=${pin}`),
+    ...copyLabels.map((label) => `--label-add=${label}`),
+  ]
+  await shop.run('service', 'update', ...detached, ...flags, service)
+}

@@ -1,0 +1,99 @@
+// Runs one round of the site test: a backup of each volume, one action, and then all checks.
+
+import { setTimeout as sleep } from 'node:timers/promises'
+import { reasonOf } from '../../../core/base/error.ts'
+import { numberedRandom } from '../../../core/base/random.ts'
+import type { Numbered, Scenario } from '../run.ts'
+import { pick } from '../site.ts'
+import { type ActionKind, actions } from './actions.ts'
+import { checks } from './checks.ts'
+import type { RoundContext } from './context.ts'
+import { installShop } from './install.ts'
+import { awaitCopy, backUp, listSnapshots } from './saved-data.ts'
+import type { Shop } from './shop.ts'
+
+export interface ActionPlan extends Numbered {
+  readonly kind: ActionKind
+  readonly choice: number
+}
+
+export const actionKinds = Object.keys(actions) as readonly ActionKind[]
+const writePauseMs = 400
+
+export const shopScenario: Scenario<ActionPlan> = {
+  shape: { nodeCount: 3, managerCount: 1, diskSize: '2G' },
+  start: async (site, report) => {
+    const shop = await installShop(site, report)
+    return {
+      stopClients: startWriters(shop),
+      awaitReady: async () => {
+        await shop.awaitWrites()
+        for (const store of shop.stores) if (store.hasCopy) await awaitCopy(shop, store)
+      },
+      runRound: (plan) => runRound(shop, plan),
+    }
+  },
+}
+
+/** Draws the actions in a random order, and repeats none until all have been drawn. */
+export function drawAction(seed: number, round: number, kinds: readonly ActionKind[]): ActionPlan {
+  const random = numberedRandom(Math.ceil(round / kinds.length) * 2 ** 32 + seed)
+  const deck = kinds
+    .map((kind) => ({ kind, rank: random.uint32(), choice: random.uint32() / 2 ** 32 }))
+    .sort((a, b) => a.rank - b.rank)
+  const { kind, choice } = pick(deck.slice((round - 1) % kinds.length), 0)
+  return { seed, round, kind, choice }
+}
+
+async function runRound(shop: Shop, { round, kind, choice }: ActionPlan): Promise<void> {
+  const { site, report, stores } = shop
+  site.say(`round ${round}: ${kind}`)
+  report.rounds += 1
+  report.faults.set(kind, (report.faults.get(kind) ?? 0) + 1)
+  for (const store of stores) await backUp(shop, store)
+  const backupsBefore = stores.map(({ lastBackup }) => lastBackup)
+  const context = { shop, action: actions[kind], choice, backupsBefore }
+  await act(context).catch((error: unknown) => site.problems.add(reasonOf(error)))
+  const startMs = performance.now()
+  for (const [property, { isOffline, ofSite, ofStore }] of Object.entries(checks)) {
+    if (site.problems.size > 0 && isOffline !== true) continue
+    site.say(`  check: ${property}`)
+    const runs = [ofSite?.(context), ...stores.map((store) => ofStore?.(context, store))]
+    for (const run of await Promise.allSettled(runs)) {
+      if (run.status === 'rejected')
+        site.problems.add(`The check "${property}" failed: ${reasonOf(run.reason)}`)
+    }
+  }
+  if (site.problems.size === 0) report.recoveries.push({ round, ms: performance.now() - startMs })
+}
+
+async function act(context: RoundContext): Promise<void> {
+  const { shop, action } = context
+  const command = [
+    ...shop.db.psql,
+    "SET client_connection_check_interval = '1s'; SELECT pg_sleep(3600)",
+  ]
+  const session = action.keepsConnections && shop.site.lab.startOnSwitch('session', command)
+  await action.run(context)
+  await shop.awaitWrites()
+  if (!session) return
+  if (!session.isRunning) throw new Error(`A connection to the database ended: ${session.log()}`)
+  await session.kill()
+}
+
+/** Starts one writer for each store, and returns a function that stops them. */
+function startWriters(shop: Shop): () => Promise<void> {
+  let isStopped = false
+  const writers = shop.stores.map(async (store) => {
+    for (let row = 1; !isStopped; row++) {
+      // Writes are expected to fail during faults.
+      await store.write(row).catch(() => undefined)
+      listSnapshots(shop, store)
+      await sleep(writePauseMs)
+    }
+  })
+  return async () => {
+    isStopped = true
+    await Promise.all(writers)
+  }
+}
