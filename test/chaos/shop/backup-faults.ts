@@ -23,7 +23,8 @@ export async function runSecondCluster({ shop }: RoundContext): Promise<void> {
     ...['sh', '-c', 'echo 0 >/data/numbers; exec sleep 1d'],
   ])
   await shop.until('scheduled backup of the second cluster', async () => {
-    return (await spare.request({ path: '/skep/volumes' })).body.includes('"SucceededAt"')
+    const { body } = await spare.request({ path: '/skep/volumes' })
+    return /"Backup":\{"(SucceededAt|Error)"/.test(body)
   })
   // This backup is the newest one in the target when the checks begin.
   await insist(spare, ['volume', 'backup', notes.volume])

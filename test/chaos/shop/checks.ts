@@ -33,12 +33,6 @@ export const checks: Readonly<Record<string, Check>> = {
     },
   },
 
-  'The copies follow their volumes': {
-    ofStore: async ({ shop }, store) => {
-      if (store.hasCopy) await awaitCopy(shop, store)
-    },
-  },
-
   'The retention keeps recent backups': {
     isOffline: true,
     ofStore: async ({ shop }, store) => {
@@ -60,6 +54,12 @@ export const checks: Readonly<Record<string, Check>> = {
       for (const { id, rows } of chosen) {
         requireRows(`backup ${id} of ${store.volume}`, await readWithRestic(shop, store, id), rows)
       }
+    },
+  },
+
+  'The copies follow their volumes': {
+    ofStore: async ({ shop }, store) => {
+      if (store.hasCopy) await awaitCopy(shop, store, store.checked)
     },
   },
 

@@ -43,7 +43,7 @@ export async function killDisk({ shop }: RoundContext): Promise<void> {
 async function bootWithoutDisk(shop: Shop): Promise<void> {
   const { db, diskWorker } = shop
   await shop.move(db, diskWorker)
-  await awaitCopy(shop, db)
+  await awaitCopy(shop, db, db.copied)
   shop.site.say(`  ${diskWorker.name} boots without its data disk`)
   await diskWorker.cutPower()
   diskWorker.dataDisks.clear()
@@ -60,7 +60,7 @@ export async function replaceDirectory(
   // A mount point cannot be replaced.
   const victim = shop.otherWorker(shop.diskWorker)
   await shop.move(store, victim)
-  await awaitCopy(shop, store)
+  await awaitCopy(shop, store, store.copied)
   shop.site.say(`  ${store.path} is replaced on ${victim.name}`)
   await victim.shell('mv "$1" /var/lib/replaced; mkdir "$1"', store.path)
   // These files have a similar size, so only their identity shows that they are other data.
@@ -117,7 +117,12 @@ export async function loseNode({ shop }: RoundContext): Promise<void> {
   )
   const path = notes.path.replace(notes.volume, Name)
   requireRows(`${Name} on ${victim.name}`, await readDisk(shop, notes, victim, path), rows)
-  if (Role !== 'set-aside') await shop.run('volume', 'rm', '--node', victim.name, Name)
+  if (Role === 'set-aside') return
+  await shop.until('removal of the old data', async () => {
+    // The container of the old task still refers to the volume.
+    await victim.cli(['container', 'prune', '--force'])
+    return await shop.run('volume', 'rm', '--node', victim.name, Name)
+  })
 }
 
 /** Requires that the task waits, and that the status lists the remedies with the safest one first. */

@@ -12,6 +12,7 @@ import { read } from '../state.ts'
 import { detached } from '../workloads.ts'
 import {
   copyLabels,
+  databaseImage,
   dataPath,
   floatingAddress,
   targetPath,
@@ -24,7 +25,7 @@ const gitProgram = join(import.meta.dirname, '../../support/programs/git-server.
 const gitPort = '8000'
 
 export async function installShop(site: Site, report: Report): Promise<Shop> {
-  const applications = await applicationsOf('  image: postgres:17')
+  const applications = await applicationsOf(`  image: ${databaseImage}`)
   const shop = new Shop(site, report, applications.client)
   const { manager, workers, target } = shop
   mkdirSync(target)

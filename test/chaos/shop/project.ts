@@ -8,6 +8,7 @@ import { createHash } from 'node:crypto'
 import { imageName } from '../workloads.ts'
 
 export const password = 'swordfish'
+export const databaseImage = 'localhost/postgres:17'
 export const domain = 'shop.example'
 export const floatingAddress = '10.99.0.200'
 export const ports = { db: 5432, uploads: 8081, notes: 8082 } as const
@@ -46,7 +47,7 @@ export function composeFile({ version, hasUploads, hasDatabaseLabels }: Edition)
   return `x-skep-rules: compose
 services:
   db:
-    image: postgres:17
+    image: ${databaseImage}
     ports: ["${ports.db}:5432"]
     volumes: ["./data:/var/lib/postgresql/data"]
     ${service(hasDatabaseLabels ? copyLabels : [])}

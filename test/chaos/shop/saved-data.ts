@@ -89,9 +89,12 @@ export function readDisk(
   return readFilled(shop, store, (path) => machine.shell('cp -a "$1/." "$2"', from, path))
 }
 
-/** Waits until the copy has all rows that have been acknowledged so far. */
-export async function awaitCopy(shop: Shop, store: Store): Promise<void> {
-  const rows = new Set(store.rows)
+/** Waits until the copy has the rows, by default all that have been acknowledged so far. */
+export async function awaitCopy(
+  shop: Shop,
+  store: Store,
+  rows: Rows = new Set(store.rows),
+): Promise<void> {
   const holder = shop.otherWorker(await shop.primaryOf(store))
   store.copied = await shop.until(`current copy of ${store.volume}`, async () => {
     requireRows(`the copy on ${holder.name}`, await readDisk(shop, store, holder), rows)

@@ -63,7 +63,7 @@ export class Shop {
   }
 
   until<T>(what: string, ask: () => Promise<T | undefined | false>): Promise<T> {
-    return waitFor({ what, timeoutMs, everyMs: 700 }, ask)
+    return waitFor({ what, timeoutMs, everyMs: 1_500 }, ask)
   }
 
   async status(): Promise<{ readonly isQuiet: boolean; readonly text: string }> {

@@ -87,7 +87,7 @@ export async function applicationsOf(text: string): Promise<Applications> {
   const members = [{ path: 'base.tar', content: base }]
   const manifest = []
   for (const name of new Set(text.match(/(?<=^ +image: )\S+/gm))) {
-    const image = images[name.replace(/:.*/, '')]
+    const image = images[name.replace(/^localhost\/|:.*/g, '')]
     if (image === undefined) throw new Error(`the tests have no image that can replace ${name}`)
     const [layer, config] = [`${image.layer}.tar`, `${image.layer}.json`]
     const content = read(image.layer)
