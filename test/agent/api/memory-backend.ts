@@ -221,6 +221,8 @@ export function createMemoryBackend(): MemoryBackend {
     volumeProgress: () => undefined,
     localVolumes: () => ({
       freezer: { takeTurn: async () => () => undefined },
+      data: { records: new Map(), follow: () => {} },
+      forget: async () => {},
       reservations: () => [...reserved].map(([name, reason]) => ({ name, reason })),
       unreserve: async (name) => void reserved.delete(name),
     }),

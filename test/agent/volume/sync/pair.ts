@@ -80,7 +80,9 @@ export async function runRound(pair: Pair, options: RoundOptions = {}): Promise<
     isPrecopy,
   } as const
   const sending = send(input, jobOf(left, paused)).finally(() => left.destroy())
-  const receiving = receive(pair.copy, jobOf(right, permit)).finally(() => right.destroy())
+  const receiving = receive({ ...pair.copy, overwrites: [] }, jobOf(right, permit)).finally(() =>
+    right.destroy(),
+  )
   await Promise.allSettled([sending, receiving])
   return await sending
 }
@@ -94,7 +96,13 @@ export async function runThreads(
   const { signal } = new AbortController()
   const [left, right] = connect()
   const sending = sendRound({ ...pair.primary, stream: left, signal, ...sender })
-  const receiving = receiveRound({ ...pair.copy, stream: right, signal, ...receiver })
+  const receiving = receiveRound({
+    ...pair.copy,
+    overwrites: [],
+    stream: right,
+    signal,
+    ...receiver,
+  })
   await Promise.allSettled([
     sending.finally(() => left.destroy()),
     receiving.finally(() => right.destroy()),
