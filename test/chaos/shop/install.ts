@@ -61,6 +61,8 @@ export async function installShop(site: Site, report: Report): Promise<Shop> {
     await follow(shop, false)
     await labelByHand(shop)
   })
+  await shop.until('database', () => shop.db.read())
+  await shop.db.dropTemplates()
   return shop
 }
 

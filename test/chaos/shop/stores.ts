@@ -108,6 +108,13 @@ export class Database extends Store {
     this.#programs = pick(client.slice(-1), 0)
   }
 
+  /** Removes two thirds of the files, which shortens every restore. */
+  async dropTemplates(): Promise<void> {
+    await this.query('UPDATE pg_database SET datistemplate = false')
+    const drops = ['DROP DATABASE template0', '-c', 'DROP DATABASE template1']
+    await this.#site.lab.runOnSwitch([...this.psql, ...drops])
+  }
+
   /** Like a real application, the client creates its table if the database is empty. */
   async query(sql: string): Promise<string> {
     const schema = 'CREATE TABLE IF NOT EXISTS orders (id integer PRIMARY KEY);'
