@@ -32,6 +32,7 @@ export async function killDisk({ shop }: RoundContext): Promise<void> {
   db.rewind(db.copied)
   await shop.run('volume', 'mv', '--force', db.volume, shop.otherWorker(diskWorker).name)
   await shop.awaitWrites()
+  await backUp(shop, db)
   await diskWorker.shutDown()
   await fitNewDisk(shop)
   await diskWorker.boot()
