@@ -154,7 +154,7 @@ export interface ControlApi {
   readonly giveUpVolumes: (names: readonly string[]) => Promise<void>
   /** Returns this node's reserved volumes, or undefined outside a cluster. */
   readonly localVolumes: () =>
-    | Pick<NamedVolumes, 'reservations' | 'unreserve' | 'forget' | 'data'>
+    | Pick<NamedVolumes, 'reservations' | 'unreserve' | 'forget' | 'data' | 'freezer'>
     | undefined
   /** Accepts the files in the place of this node's lost data, or deletes data that was set aside. */
   readonly settleData: (action: DataAction, name: string, signal: AbortSignal) => Promise<void>

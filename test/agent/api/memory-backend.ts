@@ -220,6 +220,7 @@ export function createMemoryBackend(): MemoryBackend {
     restore: async () => asId<NodeId>(''),
     volumeProgress: () => undefined,
     localVolumes: () => ({
+      freezer: { takeTurn: async () => () => undefined },
       data: { records: new Map(), follow: () => {} },
       forget: async () => {},
       reservations: () => [...reserved].map(([name, reason]) => ({ name, reason })),

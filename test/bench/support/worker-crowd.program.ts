@@ -122,6 +122,7 @@ function makeExecutor(): Executor {
       notice: async () => {},
       data: { records: new Map(), follow: () => {} },
       wasFrozen: () => false,
+      freezer: { takeTurn: async () => () => undefined },
     },
     volumeHost: () => {
       throw new Error('a simulated worker has no volumes')
