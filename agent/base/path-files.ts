@@ -40,14 +40,15 @@ export async function readBelow(
   }
 }
 
-/** Writes a file atomically and durably, and creates its parents below the root. */
+/** Writes a file atomically and durably, and creates its parents below the existing directory `base`. */
 export async function writeBelow(
   root: string,
   path: string,
   bytes: Uint8Array,
-  temporary: string,
+  { temporary, base }: { readonly temporary: string; readonly base: string },
 ): Promise<void> {
   await checkRoot(root)
+  await checkRoot(base)
   noteBuffer(3 * bytes.length)
   const directory = dirname(path)
   const created = await mkdir(directory, { recursive: true, mode: 0o700 })

@@ -19,6 +19,7 @@
 // engines report is not used. That value is really the time of the last change, in whole seconds,
 // so it could be equal on two nodes.
 
+import { mkdir } from 'node:fs/promises'
 import { dirname, join } from 'node:path'
 import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
@@ -252,7 +253,11 @@ export class VolumeKeeper implements NamedVolumes {
   async create(volume: NewVolume, signal: AbortSignal): Promise<FoundVolume> {
     return await this.#changing(volume.name, signal, async () => {
       const found = await this.#options.source.make(volume, signal)
-      if (found.directory !== undefined) await this.#sync(found.directory)
+      if (found.directory === undefined) return found
+      // An engine does not repair a listed volume whose directory was deleted.
+      if ((await inspectDirectory(found.directory)).type === 'absent')
+        await mkdir(found.directory, { recursive: true })
+      await this.#sync(found.directory)
       return found
     })
   }
@@ -295,6 +300,10 @@ export class VolumeKeeper implements NamedVolumes {
       (name) => this.hostPathOf(name) !== undefined || this.data.records.has(name),
     )
     await Promise.all(checked.map((name) => this.data.check(name)))
+  }
+
+  isListed(name: string): boolean {
+    return this.#listed.has(name)
   }
 
   /** Returns the path of a pinned directory, or of the directory to which a listed volume is bound. */

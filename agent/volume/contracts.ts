@@ -4,7 +4,7 @@ import type { AsideTarget } from '../../core/machine/volume/order-steps.ts'
 import type { Task } from '../../core/object/task.ts'
 import type { DataIdentity } from '../../core/object/volume/data-identity.ts'
 import type { VolumeContent } from '../../core/object/volume/data-record.ts'
-import type { SetAsideData } from '../../core/object/volume/data-report.ts'
+import type { DataLoss, SetAsideData } from '../../core/object/volume/data-report.ts'
 import type { Permit } from '../../core/object/volume/destruction.ts'
 import type { PausePolicy } from '../../core/object/volume/storage-labels.ts'
 
@@ -22,6 +22,8 @@ export interface VolumeAccess {
   readonly inspect: (name: string, signal: AbortSignal) => Promise<VolumeContent>
   /** Returns the identity with which this node writes to the data. Throws `not-found` if it is lost. */
   readonly identify: (name: string, signal: AbortSignal) => Promise<DataIdentity>
+  /** Returns why the latest check did not find the data. */
+  readonly lossOf: (name: string) => DataLoss | undefined
   /** Returns the recorded identity, even if the data is lost. */
   readonly identityOf: (name: string) => DataIdentity | undefined
   /** Records the identity of the files that a round or a restore brings. */

@@ -5,6 +5,7 @@ import { nextTime, parseCron } from '../base/cron.ts'
 import { CodedError } from '../base/error.ts'
 import { nsPerMs, parseDuration } from '../base/time.ts'
 import { isJob, type ServiceSpec } from '../object/service.ts'
+import { keepsImageVolumes } from '../object/volume/replica-volumes.ts'
 import { backupScheduleLabel, copiesLabel, copiesMax } from '../object/volume/storage-labels.ts'
 import { pinLabel, staysWithData } from '../object/volume/volume.ts'
 
@@ -57,8 +58,9 @@ export function cronFault(value: string): string | undefined {
     : undefined
 }
 
-function dataFault({ labels, task }: ServiceSpec): string | undefined {
-  return staysWithData({ spec: task, serviceLabels: labels })
+/** Only a node can tell whether the image has a VOLUME, so `agent status` reports if it has none. */
+function dataFault(spec: ServiceSpec): string | undefined {
+  return keepsImageVolumes(spec) || staysWithData({ spec: spec.task, serviceLabels: spec.labels })
     ? undefined
     : `the service has no named volume on a local disk: mount one (also for a VOLUME of the image), or pin a bind mount with the label ${pinLabel}`
 }

@@ -4,6 +4,7 @@ import type { Service } from '../object/service.ts'
 import { isUp } from '../object/task.ts'
 import { unadoptedVolumes } from '../object/volume/replica-volumes.ts'
 import { backupScheduleLabel, copiesLabel, wantsGroup } from '../object/volume/storage-labels.ts'
+import { staysWithData } from '../object/volume/volume.ts'
 import type { View } from '../store/view.ts'
 import { checkEach, describeService } from './check.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
@@ -18,7 +19,8 @@ export function findUnprotectedConditions(
     view.all('service'),
     { context, describe: describeService },
     (service): FoundCondition[] => {
-      const found = ignoredLabel(service) ?? unadoptedData(view, service)
+      const found =
+        ignoredLabel(service) ?? unadoptedData(view, service) ?? absentData(view, service)
       if (found === undefined) return []
       return [
         {
@@ -62,5 +64,21 @@ function unadoptedData(
   return {
     message: `${name} still keeps ${volume.target} in an anonymous volume, which is not copied or backed up.`,
     help: `The data moves into a named volume when the task is replaced. Upgrade the agent of its node if necessary, and then run "agent service update --force ${name}".`,
+  }
+}
+
+function absentData(
+  view: View,
+  { id, spec: { name, labels, task } }: Service,
+): Explanation | undefined {
+  if (
+    !wantsGroup(labels) ||
+    staysWithData({ spec: task, serviceLabels: labels }) ||
+    !view.tasksOfService(id).some(isUp)
+  )
+    return undefined
+  return {
+    message: `${name} asks for copies or backups, but it mounts no volume or writable directory, and its image has no VOLUME.`,
+    help: 'Mount its data in the Compose file, or remove the labels.',
   }
 }

@@ -20,10 +20,24 @@ export function groupOn(
 }
 
 /** Reports whether the node has a copy of the volume, which includes a copy that it must delete. */
-export function holdsCopy(view: Pick<View, 'all'>, nodeId: NodeId, name: string): boolean {
+export function holdsCopy(view: Pick<View, 'all' | 'get'>, nodeId: NodeId, name: string): boolean {
   return view
     .all('volume-group')
-    .some((group) => holdersOf(group).includes(nodeId) && group.names.includes(name))
+    .some(
+      (group) => holdersOf(group).includes(nodeId) && heldNames(view, group, nodeId).includes(name),
+    )
+}
+
+/** The primary of a retired group gives up only the volumes that its tasks no longer use. */
+export function heldNames(
+  view: Pick<View, 'get'>,
+  { primaryId, names }: VolumeGroup,
+  nodeId: NodeId,
+): readonly string[] {
+  const isUsed = (name: string): boolean =>
+    view.get('volume', name)?.places.some((each) => each.nodeId === nodeId && !each.isUnclaimed) ===
+    true
+  return nodeId === primaryId ? names.filter((name) => !isUsed(name)) : names
 }
 
 /** Returns the nodes that have a copy, which includes those that must delete their copies. */
@@ -31,10 +45,19 @@ export function holdersOf({ copies, dropIds = [] }: VolumeGroup): readonly NodeI
   return [...copies.map(({ nodeId }) => nodeId), ...dropIds]
 }
 
+/** Returns the copies that have had a complete round, unless their node reports that it has lost them. */
+export function completeCopies(
+  view: Pick<View, 'get'>,
+  { copies, names }: VolumeGroup,
+): readonly VolumeCopy[] {
+  const isLost = (id: NodeId): boolean =>
+    view.get('node', id)?.data?.some(({ name, loss }) => loss && names.includes(name)) === true
+  return copies.filter(({ nodeId, cutAtMs }) => cutAtMs !== undefined && !isLost(nodeId))
+}
+
 /** Returns the complete copies on nodes that are ready, starting with the newest copy. */
 export function usableCopies(view: Pick<View, 'get'>, group: VolumeGroup): readonly VolumeCopy[] {
-  return group.copies
-    .filter(({ cutAtMs }) => cutAtMs !== undefined)
+  return completeCopies(view, group)
     .filter(({ nodeId }) => view.get('node', nodeId)?.status.state === 'ready')
     .sort((a, b) => (b.cutAtMs ?? 0) - (a.cutAtMs ?? 0))
 }

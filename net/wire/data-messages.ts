@@ -17,6 +17,7 @@ export const readDataIdentity = struct<DataIdentity>('identity', {
   epoch: count(),
   nodeId: id,
   restoredEpoch: optional(count()),
+  wipeCount: optional(count()),
 })
 
 export const dataFields: Shape<Omit<DataReport, 'name'>> = {

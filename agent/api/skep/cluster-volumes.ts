@@ -273,11 +273,13 @@ function withStorage(
   const storage = storageJson(view, { name, nodeId: member.id, nowMs })
   const isLost =
     volume['State'] !== 'unreachable' && dataOn(view, member.id, name)?.loss !== undefined
+  const isRunning = tasksWith(view, member, name).some(({ status }) => status.state === 'running')
+  const Notes = [{ Text: 'missing or replaced', IsProblem: true }, ...(storage.Notes ?? [])]
   const isPrimary = (storage.Role ?? 'primary') === 'primary'
   return {
     ...volume,
     ...storage,
-    ...(isLost && { State: 'missing' }),
+    ...(isLost && (isRunning ? { Notes } : { State: 'missing' })),
     ...(isPrimary && { Protection: protectionOf(view, { name, nodeId: member.id }) }),
   }
 }

@@ -63,6 +63,8 @@ class NodeVolumeAccess implements VolumeAccess {
     return await this.#keeper.data.identify(name, this.#options.ownId)
   }
 
+  readonly lossOf: VolumeAccess['lossOf'] = (name) => this.#keeper.data.records.get(name)?.loss
+
   readonly identityOf: VolumeAccess['identityOf'] = (name) =>
     this.#keeper.data.records.get(name)?.identity
 
@@ -90,10 +92,9 @@ class NodeVolumeAccess implements VolumeAccess {
     const work = async (): Promise<void> => {
       // A restore may have brought the data back while this call was waiting for its turn.
       if (await isIntact()) return
-      const hostPath = keeper.hostPathOf(name)
-      if (hostPath !== undefined) await makeDirectory(hostPath)
-      // The next task creates a named volume that is missing, because only the task has its options.
-      await keeper.forget([name])
+      // The next task creates a volume that the engine has lost, because only the task has its options.
+      if (isDirectoryName(name) || keeper.isListed(name)) await this.create(name, [], signal)
+      else await keeper.forget([name])
       if (await isIntact()) await this.identify(name, signal)
     }
     if (await isIntact()) {

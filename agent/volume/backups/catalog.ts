@@ -88,7 +88,7 @@ export function surveyOf(
   restored?: Snapshot,
 ): Pick<BackupSurvey, 'beforeShrink' | 'others'> {
   const latest = asker.id === undefined ? undefined : historyOf(snapshots, asker).at(-1)
-  const larger = backupBeforeShrink(snapshots, latest, restored?.stamp?.weightBytes)
+  const larger = backupBeforeShrink(snapshots, latest, restored)
   const foreign = snapshots.filter((each) => each.isOwn && !isCurrent(each, asker))
   const others = [...Map.groupBy(foreign, originOf)].map(([origin, all]) => ({
     origin,

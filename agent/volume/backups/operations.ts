@@ -200,7 +200,7 @@ class Operation {
     for (const { name, asker } of this.#subjects) {
       if ((await this.#parts.access.identify(name, this.#signal)).id === asker.id) continue
       const text = `${describeVolume(name)} was replaced during the backup, so no backup was stored; try again`
-      throw new CodedError('conflict', text)
+      throw new CodedError('not-found', text)
     }
   }
 
@@ -259,6 +259,10 @@ class Operation {
       const text = `backup ${snapshot.id.slice(0, 8)} holds the output of a command, not the files of ${describeVolume(name)}; save it with --output FILE and load it with the application's own tools`
       const remedy = `, after "agent volume accept ${shellWord(name)}" has started the task without its data`
       throw new CodedError('invalid-argument', isIntact ? text : text + remedy)
+    }
+    if (access.lossOf(name) === 'unmounted') {
+      const Warning = `The disk of ${describeVolume(name)} is not mounted, so the files go to the file system that contains its mount point. A disk that is mounted there later hides them.`
+      await this.#send({ Warning })
     }
     const identity = this.#identityAfter(catalog, snapshot, isIntact)
     const fill = async (staged: string): Promise<void> => {

@@ -10,6 +10,7 @@ import { locationOf } from '../../../core/object/volume/backup-target.ts'
 import { decideDestruction } from '../../../core/object/volume/destruction.ts'
 import type { Retention } from '../../../core/object/volume/storage-labels.ts'
 import { formatCount } from '../../../core/status/wording.ts'
+import { systemClock } from '../../base/clock.ts'
 import { type JobOptions, runJob } from '../job.ts'
 import type { Snapshot } from '../restic/snapshots.ts'
 import type { JobInput, JobResult, JobStep, StepResult } from './backup.worker.ts'
@@ -41,6 +42,8 @@ const statuses: Readonly<Record<JobStep['type'], string>> = {
   restore: 'Restoring',
 }
 
+const lockWaitsMs = [4_000, 8_000, 16_000]
+
 export class Repositories {
   readonly #options: RepositoriesOptions
   readonly #warnings = new Map<string, readonly string[]>()
@@ -63,13 +66,13 @@ export class Repositories {
       retention === undefined
         ? []
         : this.run({ type: 'expire', keep: retention.keep, isConfirmed: retention.isConfirmed() })
-    const stored = await store().catch(async (error: unknown) => {
+    const stored = await this.#inTurn(store).catch(async (error: unknown) => {
       if (retention === undefined || !hasCode(error, 'disk-full')) throw error
       // This also removes the data of the failed attempt, which would keep the target full.
       await expire().catch(() => Promise.reject(error))
       return await store()
     })
-    const [expired] = await Promise.allSettled([expire()])
+    const [expired] = await Promise.allSettled([this.#inTurn(expire)])
     signal.throwIfAborted()
     const isDeletionForbidden =
       expired.status === 'fulfilled' && expired.value.some((each) => each.isDeletionForbidden)
@@ -150,6 +153,20 @@ export class Repositories {
     const { results, warnings } = await job.finally(() => stream?.destroy())
     for (const { name, message } of warnings) await this.#warn(name, message)
     return results
+  }
+
+  /** Two sites with the same schedule and target meet each other's locks at every backup. */
+  async #inTurn<T>(work: () => Promise<T>): Promise<T> {
+    for (const waitMsMax of lockWaitsMs) {
+      try {
+        return await work()
+      } catch (error) {
+        if (!hasCode(error, 'conflict')) throw error
+        const [share = 0] = systemClock.randomBytes(1)
+        await systemClock.sleep((waitMsMax * share) / 255, this.#options.signal)
+      }
+    }
+    return await work()
   }
 
   async #read(): Promise<readonly [Catalog, ...Catalog[]]> {

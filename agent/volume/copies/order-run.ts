@@ -301,7 +301,10 @@ export class OrderRun {
       const copy = { weightBytes, ...defined({ identity: access.identityOf(name) }) }
       const suffix = await unusedSuffix(this.#context, name, signal)
       const primaryId = order.primaryId ?? volume.record?.peerId
-      const primary = primaryId && (await askPrimary(this.#context, { primaryId, name }, signal))
+      const isOther = primaryId !== undefined && primaryId !== this.#context.ownId
+      const primary = isOther
+        ? await askPrimary(this.#context, { primaryId, name }, signal)
+        : undefined
       return { ...volume, drop: { copy, primary, suffix } }
     }
     return Promise.all(this.#order.names.map(inspect))

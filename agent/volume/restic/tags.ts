@@ -1,4 +1,4 @@
-// Converts the stamp of a backup to and from restic's tags, such as "skep.epoch=2".
+// Converts the stamp of a backup to and from restic's tags.
 
 import { defined } from '../../../core/base/defined.ts'
 import { asId, type NodeId } from '../../../core/base/id.ts'
@@ -10,6 +10,7 @@ export function tagsOf(stamp: BackupStamp): string[] {
     data: stamp.origin.id,
     epoch: stamp.origin.epoch,
     node: stamp.origin.nodeId,
+    wipes: stamp.origin.wipeCount,
     sequence: stamp.sequence,
     weight: stamp.weightBytes,
     elapsed: stamp.elapsedMs,
@@ -29,7 +30,13 @@ export function stampOf(tags: readonly string[]): BackupStamp | undefined {
   const [clusterId, id, nodeId] = ['cluster', 'data', 'node'].map((key) => values.get(key))
   if (clusterId === undefined || id === undefined || nodeId === undefined) return undefined
   return {
-    origin: { clusterId, id, epoch: count('epoch'), nodeId: asId<NodeId>(nodeId) },
+    origin: {
+      clusterId,
+      id,
+      epoch: count('epoch'),
+      nodeId: asId<NodeId>(nodeId),
+      ...defined({ wipeCount: count('wipes') || undefined }),
+    },
     sequence: count('sequence'),
     weightBytes: count('weight'),
     elapsedMs: count('elapsed'),

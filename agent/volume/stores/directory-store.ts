@@ -31,13 +31,15 @@ const damageCodes = ['EIO', 'EBADMSG']
 export function openDirectoryStore(root: string, repository: string): Store {
   /** After a timeout, the job's cleanup must not wait for the same directory again. */
   let timeout: CodedError | undefined
+  /** A repository that a job has used is not created again, because its disk may have been unmounted. */
+  let base = root
   const run = async <T>(verb: string, name: string, work: (path: string) => Promise<T>) => {
     if (timeout !== undefined) throw timeout
     const path = pathBelow(root, repository, name)
-    return await work(path).catch((cause: unknown) => {
+    const result = await work(path).catch((cause: unknown) => {
       if (hasCode(cause, 'timeout')) timeout = cause
       if (hasCode(cause, 'failed-precondition')) {
-        const text = `the backup directory ${root} does not exist: mount its disk, or create the directory`
+        const text = `the backup directory ${base} does not exist: mount its disk, or create the directory`
         throw new CodedError('failed-precondition', text)
       }
       if (cause instanceof CodedError) throw cause
@@ -45,6 +47,8 @@ export function openDirectoryStore(root: string, repository: string): Store {
       const code = isDamaged ? 'damaged-data' : (errorCodes[codeOf(cause)] ?? 'unavailable')
       throw new CodedError(code, `cannot ${verb} ${path}: ${shortReasonOf(cause)}`, { cause })
     })
+    if (verb === 'read' && repository !== '') base = pathBelow(root, repository)
+    return result
   }
   const remove: Store['remove'] = (name) =>
     run('remove', name, (path) => accessPath('removeBelow', [root, path], deadlineFor(0)))
@@ -69,7 +73,11 @@ export function openDirectoryStore(root: string, repository: string): Store {
     write: (name, bytes) =>
       run('write', name, (path) => {
         const temporary = temporaryNameOf(path)
-        return accessPath('writeBelow', [root, path, bytes, temporary], deadlineFor(bytes.length))
+        return accessPath(
+          'writeBelow',
+          [root, path, bytes, { temporary, base }],
+          deadlineFor(bytes.length),
+        )
       }),
     list: async (name) => withoutTemporaryFiles(await list(name, []), remove),
     remove,

@@ -206,7 +206,8 @@ function giveSlots(
       ({ nodeId, cutAtMs }) =>
         nodeId !== toNodeId && (cutAtMs === undefined || dataOn(draft, nodeId, name) !== undefined),
     )
-    const dropIds = group.dropIds?.filter((id) => id !== toNodeId) ?? []
+    // The former primary sets its data aside when it returns.
+    const dropIds = [...(group.dropIds ?? []), fromNodeId].filter((id) => id !== toNodeId)
     retireGroup(draft, { ...group, copies, dropIds }, 'the data was recovered on another node')
   }
   // Tasks are replaced for another node, so nothing here depends on the leader's timers.

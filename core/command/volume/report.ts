@@ -20,7 +20,7 @@ export function reportStorage(
     const group = draft.get('volume-group', report.id)
     if (group === undefined) continue
     const next =
-      nodeId === group.primaryId
+      nodeId === group.primaryId && !group.isRetired
         ? fromPrimary(draft, group, report)
         : fromCopy(draft, group, { nodeId, report })
     if (!equal(next, group)) draft.put<VolumeGroup>(next)

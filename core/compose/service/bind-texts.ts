@@ -17,8 +17,9 @@ export function summaryOf(placed: readonly Placed[]): string {
     if (delivery.type === 'sent') return [{ lead: 'Sent as read-only copies', text: name ?? path }]
     if (delivery.type !== 'kept') return []
     const { source } = delivery
-    const isNew = home?.kinds.get(source) === 'missing'
-    const text = `${name ?? path}${source === path ? '' : ` at ${source}`}${isNew ? ' (new)' : ''}`
+    const isAbsent = home?.kinds.get(source) === 'missing'
+    const state = home?.recorded.has(source) ? ' (missing)' : ' (new)'
+    const text = `${name ?? path}${source === path ? '' : ` at ${source}`}${isAbsent ? state : ''}`
     return [{ lead: `Kept on ${home?.name ?? 'the node of each task'}`, text }]
   })
   return [...Map.groupBy(items, ({ lead }) => lead)]

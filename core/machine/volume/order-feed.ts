@@ -28,7 +28,7 @@ import { directoryNodeOf } from '../../store/backup-targets.ts'
 import type { Applied } from '../../store/change.ts'
 import type { View } from '../../store/view.ts'
 import { knownIdentity } from '../../store/volume-data.ts'
-import { groupsOf } from '../../store/volume-groups.ts'
+import { groupsOf, heldNames } from '../../store/volume-groups.ts'
 
 export class OrderFeed {
   readonly #view: View
@@ -137,7 +137,7 @@ function ordersOf(
         type: 'drop',
         id,
         epoch,
-        names,
+        names: heldNames(view, group, nodeId),
         primaryId,
         ...defined({ removedNames }),
         ...aheadOf(nodeId),

@@ -119,7 +119,10 @@ export function planOrder(
   if (order.type === 'drop') return planDrop(order, volumes)
   if (order.isPromoting) return planSeal(order, volumes)
   const steps = planCopy(order, volumes)
-  if (order.isCounted !== true || volumes.every((volume) => isWhole(order, volume))) return steps
+  // A disk may be mounted again. Until then, the node's report on its data excludes the copy.
+  const isHeld = (volume: LocalVolume): boolean =>
+    isWhole(order, volume) || volume.content === 'foreign'
+  if (order.isCounted !== true || volumes.every(isHeld)) return steps
   return [
     { type: 'report', report: { type: 'dropped', id: order.id, epoch: order.epoch } },
     ...steps,

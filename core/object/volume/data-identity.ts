@@ -12,10 +12,12 @@ export interface DataIdentity {
   readonly nodeId: NodeId
   /** The epoch in which a backup replaced lost data. An earlier copy may be newer than that backup. */
   readonly restoredEpoch?: number
+  /** How often the directory was found emptied. A database may refill it before any round sees that. */
+  readonly wipeCount?: number
 }
 
 /** The data from which a backup was made. */
-export interface BackupOrigin extends Pick<DataIdentity, 'id' | 'epoch' | 'nodeId'> {
+export interface BackupOrigin extends Pick<DataIdentity, 'id' | 'epoch' | 'nodeId' | 'wipeCount'> {
   readonly clusterId: string
 }
 

@@ -61,7 +61,9 @@ export function checkData(
   if (previous === 'moved') return before
   if (observed.type === 'unreadable') return { ...record, loss: 'unreadable' }
   if (observed.type === 'seen' && isSameDirectory(record, observed, wasIntact)) {
-    return { ...record, mark: observed.mark, hadFiles: observed.hasFiles }
+    const wiped = record.hadFiles && !observed.hasFiles ? record.identity : undefined
+    const identity = wiped && { ...wiped, wipeCount: (wiped.wipeCount ?? 0) + 1 }
+    return { ...record, mark: observed.mark, hadFiles: observed.hasFiles, ...defined({ identity }) }
   }
   const loss = lossOf(record, observed)
   if (loss !== undefined) return { ...record, loss }
@@ -89,11 +91,12 @@ function isSameDirectory({ mark, hadFiles }: DataRecord, seen: Seen, wasIntact: 
 
 /** Returns the reason to wait for the recorded data, or undefined if its replacement is accepted. */
 function lossOf(
-  { mark, hadFiles, protection, hasBackups }: DataRecord,
+  { mark, hadFiles, identity, protection, hasBackups }: DataRecord,
   observed: Exclude<Observation, { type: 'unreadable' }>,
 ): DataLoss | undefined {
   if (volatileTypes.test(mark?.fileSystem ?? '')) return undefined
-  const isProtected = hadFiles && (protection !== undefined || hasBackups === true)
+  const hasHistory = hadFiles || identity?.wipeCount !== undefined
+  const isProtected = hasHistory && (protection !== undefined || hasBackups === true)
   const seen = observed.type === 'seen' ? observed : undefined
   const mountPoint = observed.type === 'seen' ? observed.mark.mountPoint : observed.mountPoint
   const isUnmounted = (mountPoint?.length ?? Infinity) < (mark?.mountPoint?.length ?? 0)

@@ -112,7 +112,11 @@ export function decideDestruction(step: Destruction): Verdict {
     case 'remove-task':
       return step.hasReplicaData ? keep : permit
     case 'prune':
-      return step.hasCopies || isSetAsideName(step.name) ? keep : permit
+      return step.hasCopies ||
+        isSetAsideName(step.name) ||
+        /_restoring-[0-9a-f]{8}$/.test(step.name)
+        ? keep
+        : permit
     case 'user-request':
     case 'temporary':
       return permit
@@ -151,7 +155,8 @@ function causeToKeep(
     return 'replaced'
   }
   const { weightBytes = 0 } = copy
-  if (!hasShrunk(weightBytes, primary.weightBytes ?? weightBytes)) return undefined
+  const afterBytes = wasWiped(copy.identity, primary.identity) ? 0 : primary.weightBytes
+  if (!hasShrunk(weightBytes, afterBytes ?? weightBytes)) return undefined
   const similar = keptBytes.filter((each) => !hasShrunk(weightBytes, each))
   return similar.length < keptCopiesMax ? 'shrunk' : undefined
 }
@@ -176,6 +181,14 @@ export function isOwnHistory({
 }: Omit<Extract<Destruction, { type: 'expire-backup' }>, 'type' | 'shrankAgoMs'>): boolean {
   if (origin?.clusterId !== own.clusterId || !isSameOrLater(own, origin)) return false
   return isConfirmed || origin.epoch === own.epoch
+}
+
+/** Reports whether the directory was found emptied between two states of the same data. */
+export function wasWiped(
+  before: DataIdentity | undefined,
+  after: DataIdentity | undefined,
+): boolean {
+  return before !== undefined && (after?.wipeCount ?? 0) > (before.wipeCount ?? 0)
 }
 
 /** Reports whether data has lost so much of its weight that a program may have wiped it. */

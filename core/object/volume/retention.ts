@@ -11,6 +11,7 @@ import {
   isOwnHistory,
   type Permit,
   shrinkKeepMs,
+  wasWiped,
 } from './destruction.ts'
 import { defaultRetention, parseRetention, type Retention } from './storage-labels.ts'
 
@@ -117,7 +118,11 @@ export function nextStamp(
     elapsedMs: (last?.stamp.elapsedMs ?? 0) + Math.max(0, Math.round(gapMs)),
     bootId,
     bootMs: Math.round(bootMs),
-    ...(alike && hasShrunk(alike.stamp.weightBytes, weightBytes) && { shrankFromId: alike.id }),
+    ...(alike &&
+      hasShrunk(
+        alike.stamp.weightBytes,
+        wasWiped(alike.stamp.origin, origin) ? 0 : weightBytes,
+      ) && { shrankFromId: alike.id }),
     acceptedSequence: next.isShrinkAccepted ? sequence : (last?.stamp.acceptedSequence ?? 0),
   }
 }
@@ -165,13 +170,18 @@ export function latestOf<T extends Backup>(
 export function backupBeforeShrink<T extends Backup>(
   backups: readonly T[],
   latest: Backup | undefined,
-  weightBytes = latest?.stamp?.weightBytes ?? 0,
+  restored?: Backup,
 ): T | undefined {
+  const weightBytes = (restored?.stamp ?? latest?.stamp)?.weightBytes ?? 0
   return shrinksOf(backups, latest).find(
     ({ before, after }) =>
       after.stamp.sequence > (latest?.stamp?.acceptedSequence ?? 0) &&
       before.isStream === latest?.isStream &&
-      hasShrunk(before.stamp.weightBytes, weightBytes),
+      (hasShrunk(before.stamp.weightBytes, weightBytes) ||
+        // The weight says nothing about a refilled directory, so only a restore ends its report.
+        (restored === undefined &&
+          wasWiped(before.stamp.origin, after.stamp.origin) &&
+          after.stamp.origin.epoch === latest.stamp?.origin.epoch)),
   )?.before
 }
 

@@ -16,11 +16,11 @@ import { recoveryAdvice } from './recovery-advice.ts'
 /** Each text follows "NAME on NODE". */
 const causeTexts: Readonly<Record<SetAsideCause, (from: string) => string>> = {
   diverged: (from) =>
-    `was set aside after a failover or a forced move of ${from}. It may contain changes that exist nowhere else.`,
+    `was set aside after a failover, a forced move or a restore of ${from}. It may contain changes that exist nowhere else.`,
   replaced: (from) =>
     `is the last copy from before ${from} was replaced or restored. It may contain changes that exist nowhere else.`,
   shrunk: (from) =>
-    `is the last copy from before ${from} shrank drastically, so a program may have deleted its data. Skep keeps this copy for a week.`,
+    `is the last copy from before ${from} shrank drastically or was emptied, so a program may have deleted its data. Skep keeps this copy for a week.`,
   unconfirmed: (from) =>
     `is a copy of ${from} that was kept, because the primary could not confirm that it has the data.`,
   restored: (from) => `holds the files that ${from} had before a restore.`,

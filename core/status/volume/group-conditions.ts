@@ -8,8 +8,10 @@ import { planFailover } from '../../control/volume/failover.ts'
 import { groupPolicyOf } from '../../control/volume/group-policy.ts'
 import { volumeUses } from '../../control/volume/volume-uses.ts'
 import { nodeName } from '../../object/node.ts'
+import { lossTexts } from '../../object/volume/data-report.ts'
 import type { VolumeCopy, VolumeGroup } from '../../object/volume/volume-group.ts'
 import type { View } from '../../store/view.ts'
+import { dataOn } from '../../store/volume-data.ts'
 import { holdersOf, isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
 import { checkEach } from '../check.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
@@ -79,6 +81,11 @@ function copyConditions(
     if (error !== undefined && !isNodeLost(view, nodeId)) {
       const message = `${subject} cannot be copied from ${primary} to ${node}: ${asSentence(withNodeNames(view, group, error))} The copy is ${age}.`
       return { ...common, message, help: 'Correct the cause. Skep retries automatically.' }
+    }
+    const [loss] = group.names.flatMap((name) => dataOn(view, nodeId, name)?.loss ?? [])
+    if (loss !== undefined && cutAtMs !== undefined) {
+      const message = `${subject} has a copy on ${node} that ${lossTexts[loss]}.`
+      return { ...common, message, help: `Check the disk on ${node}.` }
     }
     const help = `Run "agent node logs ${shellWord(primary)}" to see the attempts to update the copy.`
     if (cutAtMs === undefined && isNodeLost(view, nodeId)) {

@@ -5,7 +5,13 @@ import { shellWord } from '../../base/shell-word.ts'
 import { nodeName } from '../../object/node.ts'
 import type { View } from '../../store/view.ts'
 import { dataOn, newerHolder } from '../../store/volume-data.ts'
-import { groupOn, isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
+import {
+  completeCopies,
+  groupOn,
+  isNodeLost,
+  nameOfNode,
+  usableCopies,
+} from '../../store/volume-groups.ts'
 import { formatAge } from '../wording.ts'
 
 interface LostVolume {
@@ -21,9 +27,13 @@ export function recoveryAdvice(view: View, volume: LostVolume): string {
   const data = dataOn(view, nodeId, name)
   const { copy, backupAge } = sourcesOf(view, volume)
   const newer = newerHolder(view, volume)
+  const repair =
+    data?.loss === 'replaced'
+      ? `put the original directory back on ${node}, or unmount a disk that hides it`
+      : `mount or repair the disk on ${node}, or put the original directory back`
   const choices = [
     newer === undefined
-      ? `If you can, mount or repair the disk on ${node}, or put the original directory back. Nothing is lost, and the tasks start automatically.`
+      ? `If you can, ${repair}. Nothing is lost, and the tasks start automatically.`
       : `${nodeName(newer)} has the newer data. To use it, run "agent volume mv --force ${word} ${shellWord(nodeName(newer))}".`,
   ]
   if (copy !== undefined && copy.nodeId !== newer?.id) {
@@ -70,9 +80,7 @@ function sourcesOf(
   readonly backupAge: string | undefined
 } {
   const group = groupOn(view, nodeId, [name])
-  const copy =
-    group &&
-    [...usableCopies(view, group), ...group.copies].find(({ cutAtMs }) => cutAtMs !== undefined)
+  const copy = group && [...usableCopies(view, group), ...completeCopies(view, group)][0]
   const backupAtMs = group?.backups.find((each) => each.name === name)?.backup?.succeededAtMs
   return {
     copy: copy && {

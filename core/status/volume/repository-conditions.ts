@@ -40,7 +40,7 @@ const checks: Readonly<Record<string, Check>> = {
         : volumeCommand(isDump ? 'restore --output FILE' : 'restore', name, node)
     return {
       title: `${subject} has shrunk drastically`,
-      message: `${subject} has shrunk drastically since backup ${id}, which is kept for a week.`,
+      message: `${subject} was emptied or has shrunk drastically since backup ${id}, which is kept for a week.`,
       help: `If data was lost, get it back with "${restore} ${id}". If the change was intended, dismiss this problem with "${backupCommand(name, '--accept-shrink', node)}".`,
     }
   },

@@ -14,7 +14,7 @@ import type {
 } from '../../object/volume/volume-group.ts'
 import type { View } from '../../store/view.ts'
 import { dataOn, setAsideOn } from '../../store/volume-data.ts'
-import { groupOn, groupsOf, nameOfNode } from '../../store/volume-groups.ts'
+import { completeCopies, groupOn, groupsOf, nameOfNode } from '../../store/volume-groups.ts'
 import { formatAge, formatNames } from '../wording.ts'
 import { phaseWords, withNodeNames } from './group-facts.ts'
 
@@ -97,7 +97,7 @@ export function protectionOf(
   { name, nodeId }: { readonly name: string; readonly nodeId: NodeId | undefined },
 ): readonly ('copy' | 'backup' | 'manual backup')[] {
   const group = groupOn(view, nodeId, [name])
-  const hasCopy = group?.wanted && group.copies.some(({ cutAtMs }) => cutAtMs !== undefined)
+  const hasCopy = group?.wanted && completeCopies(view, group).length > 0
   const copy = hasCopy ? (['copy'] as const) : []
   const scheduled = group?.backups.find((each) => each.name === name)?.backup
   if (scheduled?.succeededAtMs !== undefined) return [...copy, 'backup']

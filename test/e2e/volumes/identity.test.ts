@@ -105,6 +105,13 @@ for (const place of selectVariants([n3, n2], [n3])) {
     await site.awaitCounting(place, name)
     await discardKept(n2 + n3 - place, 'was replaced')
     await site.awaitStatus(/no problems/)
+    await site.inVolume(place, name, 'seq 200000 >rows')
+    await site.until('the rows in the copy', () => hasRows(n2 + n3 - place, name))
+    await site.inVolume(place, name, 'mv "$0" "$0.gone"')
+    await site.awaitStatus(/is missing/)
+    await site.must(n1, 'volume', 'accept', name)
+    await site.awaitCounting(place, name)
+    await discardKept(n2 + n3 - place, 'was replaced')
     await site.must(n1, 'service', 'rm', name)
   })
 }

@@ -128,6 +128,11 @@ class DataStory {
         disk.content(name)?.clear()
         disk.content(name)?.set('database', ++this.#serial)
       },
+      'empty the directory and reboot': () => {
+        if (isWriting(this.#site, node) && disk.content(name)?.has('bulk'))
+          disk.content(name)?.clear()
+        reboot()
+      },
       [isCut ? 'repair' : 'cut']: () =>
         node === 'n1' || (isCut ? cluster.repair(node) : cluster.cut(node)),
       'step the clock of': () =>

@@ -158,10 +158,22 @@ function homed({ labels, mounts = [], constraints = [], ...given }: Given = {}):
 
 t.test('a project follows a backup that is restored on another node', async (t) => {
   const site = new Site(homed({ labels: { [schedule]: '@daily' } }))
+  const { disk } = site.cluster.worker('n2')
+  disk.accept('/p/data')
+  disk.content('/p/data')?.set('row', 1)
   site.cluster.cut('n2')
   site.settle()
   site.cluster.submit({ type: 'volume.restored', name: '/p/data', nodeId: asId<NodeId>('n3') })
   t.equal(site.settle(), 'n3')
+  site.cluster.repair('n2')
+  t.equal(site.settle(), 'n3')
+  t.match(site.status(), /data_diverged\S+ on n2 was set aside/)
+})
+
+t.test('a service may ask for backups before its image is known', async (t) => {
+  const site = new Site({ ofContainer: { [schedule]: '@daily' } })
+  t.equal(site.stored.labels[schedule], '@daily')
+  t.match(site.status(), /its image has no VOLUME/)
 })
 
 t.test('a project follows a drain and a failover, with a service that only reads', async (t) => {

@@ -143,7 +143,7 @@ const problems: readonly (readonly [string, Plan, ...(string | RegExp)[]])[] = [
   [
     'set-aside data is reported even after its group has ended',
     { group: { isRetired: true, setAside: [{ nodeId: 'n3', name: 'data_diverged' }] } },
-    /^- data_diverged on n3 was set aside after a failover or a forced move of data\./,
+    /^- data_diverged on n3 was set aside after a failover, a forced move or a restore of data\./,
   ],
   [
     'a backup that is just running is no problem',
