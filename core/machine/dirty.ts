@@ -12,6 +12,7 @@ import type { ClusterObject } from '../object/object.ts'
 import { isRebalanced } from '../object/rebalance.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded } from '../object/task.ts'
+import { homeOf } from '../spec/project-home.ts'
 import type { Change } from '../store/change.ts'
 import { isInUse } from '../store/level.ts'
 import type { View } from '../store/view.ts'
@@ -66,7 +67,14 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
       if (view.get('service', object.id)?.endpoint.virtualIps.length) markPending(view, dirty)
       return
     // A task that waits for a volume or an address may now be schedulable.
-    case 'volume':
+    case 'volume': {
+      markPending(view, dirty)
+      const { places = [] } = view.get('volume', object.id) ?? {}
+      if (places.every(({ nodeId }) => object.places.some((each) => each.nodeId === nodeId))) return
+      // The home of a Compose project follows data that has left its node.
+      for (const { id, spec } of view.all('service')) if (homeOf(spec.labels)) dirty.add(id)
+      return
+    }
     case 'attachment':
       markPending(view, dirty)
       return

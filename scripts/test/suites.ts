@@ -55,8 +55,10 @@ export const variantTests: readonly string[] = [
   'test/e2e/cluster/upgrade.test.ts',
   'test/e2e/containers/engines.test.ts',
   'test/e2e/examples.test.ts',
+  'test/e2e/volumes/compose-data.test.ts',
   'test/e2e/volumes/identity.test.ts',
   'test/e2e/volumes/move-faults.test.ts',
+  'test/e2e/volumes/hung-target.test.ts',
 ]
 
 export const phases: Readonly<Record<string, Phase>> = {
@@ -129,6 +131,7 @@ export const unitTestsWithPrograms: readonly string[] = [
   'test/agent/stack-source/git/packfile.test.ts', // git
   'test/agent/stack-source/git/source.test.ts', // git
   'test/agent/stack-source/age.test.ts', // age
+  'test/agent/volume/backups/locate-repository.test.ts', // sshd
   'test/agent/volume/stores/sftp-store.test.ts', // sshd
   'test/net/web/http2/proxied.test.ts', // h2load
 ]
@@ -136,6 +139,7 @@ export const unitTestsWithPrograms: readonly string[] = [
 /** Unit tests that need too much CPU time for the short suite. */
 export const slowUnitTests: readonly string[] = [
   'test/agent/storage/raft-storage.test.ts',
+  'test/agent/volume/restic/damage.test.ts',
   'test/agent/volume/restic/forget.test.ts',
   'test/agent/volume/sync/faults.test.ts',
   'test/core/machine/address-failover.test.ts',

@@ -15,6 +15,7 @@
 
 import type { NodeId, VolumeGroupId } from '../../base/id.ts'
 import type { Meta } from '../meta.ts'
+import type { BackupSurvey } from './backup-survey.ts'
 import type { NamedIdentity } from './data-identity.ts'
 import type { GroupReport } from './storage-order.ts'
 
@@ -88,9 +89,12 @@ export interface BackupStatus {
   readonly backup?: JobOutcome
   readonly verify?: JobOutcome
   readonly sizeBytes?: number
+  readonly survey?: BackupSurvey
 }
 
 export interface JobOutcome {
+  /** The problems that did not fail the latest attempt. */
+  readonly warnings?: readonly string[]
   readonly succeededAtMs?: number
   /** Why the latest attempt failed. Absent if it succeeded. */
   readonly error?: string

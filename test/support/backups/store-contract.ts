@@ -8,9 +8,9 @@ import { systemClock } from '../../../agent/base/clock.ts'
 import type { Store } from '../../../agent/volume/contracts.ts'
 import { backUpStream } from '../../../agent/volume/restic/backup.ts'
 import { dump } from '../../../agent/volume/restic/restore.ts'
-import { listSnapshots } from '../../../agent/volume/restic/snapshots.ts'
 import { openStore } from '../../../agent/volume/stores/open-store.ts'
 import { type BackupTarget, parseTarget } from '../../../core/object/volume/backup-target.ts'
+import { listSnapshots, origin } from '../../agent/volume/restic/support.ts'
 
 export function targetAt(repository: string, more = ''): BackupTarget {
   return parseTarget(Buffer.from(`RESTIC_REPOSITORY=${repository}\nRESTIC_PASSWORD=pw\n${more}`))
@@ -35,6 +35,10 @@ export async function checkStore(t: Test, open: (repository: string) => Store): 
     await store.write('database', Buffer.alloc(0))
     t.same(await list('data'), ['data/00/a 5000001', ...names.slice(1).map((name) => `${name} 9`)])
     t.equal((await list('')).length, names.length + 1, 'another repository is not listed')
+    t.ok(
+      (await store.list('data')).every(({ modifiedMs = 0 }) => modifiedMs > 1e12),
+      'files have times',
+    )
     t.ok(pack.equals(await store.read('data/00/a')), 'a write replaces the file')
     t.equal((await store.read('database')).length, 0)
     t.ok(pack.subarray(70_001, 170_001).equals(await read('data/00/a', 70_001, 100_000)))
@@ -70,7 +74,12 @@ export async function checkWithRestic(t: Test, repository: string, more = ''): P
   const access = { store, password: 'pw', nodeId: 'n1', hostname: 'n1', clock: systemClock }
   try {
     const text = randomBytes(1_500_000).toString('hex')
-    const ours = await backUpStream({ access, fileName: 'ours', stream: [Buffer.from(text)] })
+    const ours = await backUpStream({
+      origin,
+      access,
+      fileName: 'ours',
+      stream: [Buffer.from(text)],
+    })
     t.ok((await restic(['dump', ours.id, 'ours'])) === text, 'restic reads the backup')
     await restic(['backup', '--stdin'], 'from restic')
     t.match(await restic(['check', '--read-data']), 'no errors were found')

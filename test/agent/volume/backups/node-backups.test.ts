@@ -1,0 +1,125 @@
+// Tests a node's scheduled jobs with real threads and a real repository. The test plays the managers,
+// and decides on the identity of the data.
+
+import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import t, { type Test } from 'tap'
+import { systemClock } from '../../../../agent/base/clock.ts'
+import { Damages } from '../../../../agent/storage/damage.ts'
+import { realDisk as disk } from '../../../../agent/storage/disk.ts'
+import { NodeBackups } from '../../../../agent/volume/backups/node-backups.ts'
+import { BackupDirectories } from '../../../../agent/volume/stores/directory-streams.ts'
+import { dayMs } from '../../../../core/base/time.ts'
+import { backupPolicyOf } from '../../../../core/object/volume/storage-labels.ts'
+import type { GroupReport } from '../../../../core/object/volume/storage-order.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
+import { waitFor } from '../../../support/wait.ts'
+
+t.setTimeout(300_000)
+
+function openNode(t: Test, { hasSucceeded = false, name = 'db' } = {}) {
+  t.setTimeout(300_000)
+  const root = scratchDirectory(t)
+  for (const each of ['target', 'volume']) mkdirSync(`${root}/${each}`)
+  writeFileSync(
+    `${root}/schedule`,
+    JSON.stringify({ [`backup ${name}`]: { servedMs: Date.now(), hasSucceeded } }),
+  )
+  const state = { id: 'data', epoch: 1, nowMs: Date.now(), isLeaseOver: false, onPause: () => {} }
+  const reports: GroupReport[] = []
+  const log = (): void => undefined
+  const node = new NodeBackups({
+    ownId: 'n1',
+    clusterId: 'site',
+    access: {
+      identify: async () => ({ id: state.id, epoch: state.epoch, nodeId: 'n1' }),
+      open: (_, work) => work([`${root}/volume`]),
+      paused: (_, work, signal) => work(signal).finally(state.onPause),
+      markBackedUp: async () => undefined,
+    },
+    directories: new BackupDirectories({}),
+    clock: { ...systemClock, nowMs: () => state.nowMs },
+    schedulePath: `${root}/schedule`,
+    repositoriesPath: `${root}/repositories`,
+    stagingPath: `${root}/staging`,
+    spool: `${root}/spool`,
+    socketPath: `${root}/socket`,
+    reports: { report: (report) => void reports.push(report) },
+    isLeaseOver: () => state.isLeaseOver,
+    damages: new Damages({ disk, log }),
+    log,
+  })
+  t.teardown(() => node.close())
+  const policy = backupPolicyOf({ 'skep.backup.schedule': '@daily', 'skep.backup.keep': '1' })
+  const target = Buffer.from(`RESTIC_REPOSITORY=${root}/target\nRESTIC_PASSWORD=pw`)
+  /** Lets a day pass, and sends the order. */
+  const order = ({ isRestored = false, ...more } = {}): void => {
+    const backups = [{ name, repository: name, serviceName: 'db', policy, target, ...more }]
+    state.nowMs += dayMs
+    node.assign([{ type: 'primary', id: 'g', epoch: 1, names: [name], backups }], { isRestored })
+  }
+  const run = (options = {}): Promise<GroupReport> => {
+    order(options)
+    return waitFor({ what: 'a report', timeoutMs: 120_000 }, () => reports.shift())
+  }
+  const count = (repository = name): number =>
+    readdirSync(`${root}/target/${repository}/snapshots`).length
+  return { root, node, state, order, run, count }
+}
+
+t.test('an earlier epoch expires only under a fresh order from a reachable manager', async (t) => {
+  const { state, run, count } = openNode(t)
+  await run()
+  state.epoch = 2
+  await run({ isRestored: true })
+  t.equal(count(), 2)
+  state.isLeaseOver = true
+  await run()
+  t.equal(count(), 2)
+  state.isLeaseOver = false
+  await run()
+  t.equal(count(), 1)
+})
+
+t.test('no snapshot is written if the data or the order is lost during the backup', async (t) => {
+  const { root, node, state, order, run, count } = openNode(t)
+  await run()
+  state.onPause = () => {
+    state.id = 'replaced'
+  }
+  t.match(await run(), { error: /was replaced during the backup/ })
+  let isWithdrawn = false
+  state.onPause = () => {
+    node.assign([], { isRestored: false })
+    isWithdrawn = true
+  }
+  order()
+  await waitFor({ what: 'the pause', timeoutMs: 120_000 }, () => isWithdrawn)
+  // The next job begins only after the withdrawn job has ended.
+  state.onPause = () => {}
+  const target = Buffer.from(`RESTIC_REPOSITORY=${root}/absent\nRESTIC_PASSWORD=pw`)
+  t.match(await run({ target }), { error: /does not exist/ })
+  t.equal(count(), 1)
+})
+
+t.test('a repository that the node or the managers know must not be missing', async (t) => {
+  const missing = { error: /no longer has .*--new-repository db/ }
+  t.match(await openNode(t, { hasSucceeded: true }).run(), missing, 'after an upgrade')
+  const { root, run } = openNode(t)
+  t.match(await run({ storedAt: `n1:${root}/target/db` }), missing, 'after a move')
+  t.match(
+    await run({ storedAt: 'n1:/elsewhere/db' }),
+    { survey: { others: { length: 0 } } },
+    'a new location',
+  )
+  rmSync(`${root}/target/db`, { recursive: true })
+  t.match(await run(), missing, 'under a released leader')
+})
+
+t.test("a volume avoids restic's names in a target that is a repository", async (t) => {
+  const { root, run, count } = openNode(t, { name: 'config' })
+  mkdirSync(`${root}/target/keys`)
+  for (const file of ['config', `keys/${'0'.repeat(64)}`])
+    writeFileSync(`${root}/target/${file}`, 'x')
+  t.notOk('error' in (await run()))
+  t.equal(count('_volume_config'), 1)
+})
