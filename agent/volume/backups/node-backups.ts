@@ -206,10 +206,12 @@ export class NodeBackups {
     }
     const taken = this.#groups
       .filter((order) => order.type !== 'primary' || order.move?.isFlushing === true)
+      // The manager allows such a restore only if the primary is lost and this copy is unusable.
+      .filter((order) => !(type === 'restore' && order.type === 'copy' && !order.isPromoting))
       .flatMap(({ names }) => names)
     const found = backups.find(({ name }) => taken.includes(name))
     if (found === undefined || type === 'download' || type === 'forget') return undefined
-    const text = `${describeVolume(found.name)} is being moved or is a copy on this node; see "agent volume ls"`
+    const text = `${describeVolume(found.name)} is being moved or is a copy on this node; see "agent status", or choose another node with --node`
     return new CodedError('conflict', text)
   }
 

@@ -293,7 +293,8 @@ export class OrderRun {
     const inspect = async (name: string): Promise<LocalVolume> => {
       const content = await access.inspect(name, signal)
       const isHostDirectory = access.hostPathOf(name) !== undefined
-      const volume = { name, content, isHostDirectory, record: records.all.get(name) }
+      const isUnmounted = access.lossOf(name) === 'unmounted'
+      const volume = { name, content, isHostDirectory, isUnmounted, record: records.all.get(name) }
       const order = this.#order
       if (order.type !== 'drop' || this.#isRestored || !needsPrimaryCheck(order, volume))
         return volume

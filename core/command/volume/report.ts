@@ -127,7 +127,9 @@ function withJob(
     }
     const { type, ageMs, error, warnings, sizeBytes, survey } = report
     const key = type === 'verified' ? 'verify' : 'backup'
-    const succeededAtMs = error === undefined ? nowMs - ageMs : status[key]?.succeededAtMs
+    // A survey shows that the backup was stored, even if old backups could not be removed.
+    const succeededAtMs =
+      error === undefined || survey !== undefined ? nowMs - ageMs : status[key]?.succeededAtMs
     const outcome = defined({ succeededAtMs, error, warnings })
     // A released agent sends no survey, and its backup outdates the previous survey.
     const { survey: _outdated, ...rest } = status

@@ -55,6 +55,7 @@ export interface LocalVolume {
   readonly content: VolumeContent
   /** True for a pinned directory, and for a volume that is bound to a directory. */
   readonly isHostDirectory?: boolean
+  readonly isUnmounted?: boolean
   readonly record: VolumeRecord | undefined
   /** For a drop: what the node has found out about its copy and the primary, and an unused suffix. */
   readonly drop?: {
@@ -285,13 +286,17 @@ function planSeal(order: CopyOrder, volumes: readonly LocalVolume[]): readonly S
 
 function planDrop(order: DropOrder, volumes: readonly LocalVolume[]): readonly StorageStep[] {
   const names = namesOf(volumes, (volume) => isOf(order, volume))
+  // The disk may return with data that must be set aside, or with a copy that nothing would delete.
+  const away = volumes.find((volume) => isOf(order, volume) && volume.isUnmounted === true)
+  if (away !== undefined)
+    return refuse(order, `the disk of ${describeVolume(away.name)} is not mounted`)
   const held = volumes.filter((volume) => isOf(order, volume) && hasData(volume))
   const unused = namesOf(volumes, ({ record, content }) => !record && content !== 'filled')
   return [
     { type: 'reserve', names, reason: copyReason },
     ...setAside(order, held),
     ...held.flatMap((volume) => planDisposal(order, volume)),
-    // The outdated files of a disk that returns later must not be taken for the data.
+    // Files that have replaced the volume must not be taken for the data.
     {
       type: 'mark-moved',
       names: namesOf(volumes, (volume) => isOf(order, volume) && volume.content === 'foreign'),

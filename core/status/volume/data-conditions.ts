@@ -35,6 +35,7 @@ export function findDataConditions(
     .flatMap((node) => [
       ...(node.status.state === 'down' ? [] : lostData(view, node, nowMs)),
       ...replacedData(node),
+      ...awaitedDisks(view, node),
       ...setAsideOn(view, node.id).map((volume) => setAsideData(view, volume)),
     ])
 }
@@ -76,6 +77,27 @@ function replacedData(node: Node): readonly FoundCondition[] {
       subject: name,
       title: `${name} was replaced`,
       message: `${name} on ${nodeName(node)} was recently replaced by another directory. Skep uses the new directory, because the old one had no copies or backups.`,
+      sinceMs: node.updatedAtMs,
+      isUrgent: false,
+      follows: [],
+      isNote: true,
+    }))
+}
+
+/** A node gives up a volume only after it has seen the volume's disk again. */
+function awaitedDisks(view: View, node: Node): readonly FoundCondition[] {
+  return view
+    .all('volume-group')
+    .filter(({ dropIds }) => dropIds?.includes(node.id))
+    .flatMap(({ names }) => names)
+    .filter((name) => dataOn(view, node.id, name)?.loss === 'unmounted')
+    .map((name) => ({
+      id: `${lossId(node.id, name)}:awaited`,
+      kind: 'volume-data',
+      subject: name,
+      title: `${name} has old data on a missing disk`,
+      message: `${name} has old data on a disk of ${nodeName(node)} that is not mounted, so that node cannot hold the volume.`,
+      help: `Mount the disk. If the disk is permanently lost, run "agent volume accept --node ${shellWord(nodeName(node))} ${shellWord(name)}".`,
       sinceMs: node.updatedAtMs,
       isUrgent: false,
       follows: [],

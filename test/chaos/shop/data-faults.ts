@@ -111,19 +111,14 @@ export async function loseNode({ shop }: RoundContext): Promise<void> {
   await victim.boot()
   await shop.awaitWrites()
   requireRows('the latest backup', await readLatest(shop, notes), notes.lastBackup.rows)
-  const { Name, Role } = await shop.until(`old data on ${victim.name}`, async () =>
+  const { Name } = await shop.until(`old data on ${victim.name}`, async () =>
     (await shop.volumes()).find(
-      ({ Name, Node }) => Name.startsWith(notes.volume) && Node.Hostname === victim.name,
+      ({ Name, Node, Role }) =>
+        Role === 'set-aside' && Name.startsWith(notes.volume) && Node.Hostname === victim.name,
     ),
   )
   const path = notes.path.replace(notes.volume, Name)
   requireRows(`${Name} on ${victim.name}`, await readDisk(shop, notes, victim, path), rows)
-  if (Role === 'set-aside') return
-  await shop.until('removal of the old data', async () => {
-    // The container of the old task still refers to the volume.
-    await victim.cli(['container', 'prune', '--force'])
-    return await shop.run('volume', 'rm', '--node', victim.name, Name)
-  })
 }
 
 /** Requires that the task waits, and that the status lists the remedies with the safest one first. */

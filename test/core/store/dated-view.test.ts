@@ -10,12 +10,18 @@ import { Store } from '../../../core/store/store.ts'
 const core = join(import.meta.dirname, '../../../core')
 
 /** The files and the fields that hold durations, times of day, or times that no user sees. */
-const otherFiles = ['domains/certificate.ts', 'node-clock.ts', 'schedule.ts', 'timeline.ts']
+const otherFiles = [
+  'domains/certificate.ts',
+  'node-clock.ts',
+  'schedule.ts',
+  'timeline.ts',
+  'volume/retention.ts',
+]
 const otherFields = [
   ...['monitorMs', 'turnMs', 'startsMs', 'goneAtMs', 'againAtMs'],
   ...['connectTimeoutMs', 'idleTimeoutMs', 'drainTimeoutMs', 'tickMs', 'fromMs', 'toMs'],
   ...['lifetimeMs', 'removeAfterMs', 'retryAfterMs'],
-  ...['intervalMs', 'failoverMs', 'limitMs', 'ageMs', 'copyAgeMs'],
+  ...['intervalMs', 'failoverMs', 'limitMs', 'ageMs', 'copyAgeMs', 'shrankAgoMs'],
 ]
 
 t.test('the dated view converts every time field of the stored objects', async (t) => {

@@ -50,7 +50,7 @@ async function hasRows(place: number, volume: string): Promise<boolean> {
 /** Waits until the status reports a copy with the rows, and deletes that copy as the status advises. */
 async function discardKept(place: number, reason: string): Promise<void> {
   const [, name = ''] = await site.awaitStatus(
-    new RegExp(`(\\S+_before-\\S+) on n${place + 1} [^"]*${reason}`),
+    new RegExp(`(\\S+_(?:before|diverged)-\\S+) on n${place + 1} [^"]*${reason}`),
   )
   await site.until('the rows in the kept copy', () => hasRows(place, name))
   await site.must(n1, 'volume', 'discard', name)
@@ -89,7 +89,9 @@ for (const { name, place, isBound } of selectVariants(disks, disks.slice(0, 1)))
     await site.must(n1, 'volume', 'mv', '--force', volume, lab.host(other).name)
     await site.awaitCounting(other, path)
     t.ok(await hasRows(other, path))
-    await site.awaitStatus(/no problems/)
+    await site.awaitStatus(/no problems.*old data on a disk/)
+    await shell(place, mount)
+    await discardKept(place, 'was set aside')
     await site.must(n1, 'service', 'rm', name)
   })
 }

@@ -102,6 +102,7 @@ export class StorageNodes {
       content: worker.disk.check(name),
       record,
       isHostDirectory: this.areHostDirectories,
+      isUnmounted: worker.disk.data.get(name)?.loss === 'unmounted',
     }
   }
 

@@ -180,6 +180,12 @@ const cases: readonly (readonly [string, GroupOrder, LocalVolume, string])[] = [
     { ...volume({ state: 'flushed' }), isHostDirectory: true },
     'reserve mark-moved reset-rounds release forget report-dropped',
   ],
+  [
+    'a drop waits for a disk that is not mounted',
+    drop,
+    { ...volume({ state: 'writing' }, 'foreign'), isUnmounted: true },
+    'refuse',
+  ],
   ['a drop keeps files without a record', drop, volume(undefined), 'reset-rounds report-dropped'],
 ]
 
