@@ -5,6 +5,7 @@ import { dirname } from 'node:path'
 import { codeOf } from '../../core/base/system-faults.ts'
 import type { Observation } from '../../core/object/volume/data-record.ts'
 import { isWithin } from '../../core/object/volume/task-storage.ts'
+import { fileSystemId } from '../../net/linux/file-metadata.ts'
 import { mountEntries } from '../../net/linux/mount-points.ts'
 
 /** Never throws, but waits for as long as the file system does. */
@@ -17,12 +18,13 @@ export async function observeDirectory(given: string): Promise<Observation> {
     const mounts = mountEntries('self').filter(({ point }) => isWithin(path, point))
     const { point = '/', type = '' } =
       mounts.sort((a, b) => a.point.length - b.point.length).at(-1) ?? {}
+    const diskId = (birthtimeMs % 1000 === 0 && fileSystemId(Buffer.from(path))) || ''
     const directoryId = `${ino}-${Math.trunc(birthtimeMs)}`
     return {
       type: 'seen',
       path,
       hasFiles,
-      mark: { directoryId, fileSystem: type, mountPoint: point },
+      mark: { directoryId, diskId, fileSystem: type, mountPoint: point },
     }
   } catch (error) {
     const code = codeOf(error)

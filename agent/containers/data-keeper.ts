@@ -42,6 +42,7 @@ export class DataKeeper {
   #agedAtMs: number
   #lostAtMs: number
   #isWatching = false
+  #isUnsaved = false
   #cancelReview: (() => void) | undefined
 
   constructor(options: DataKeeperOptions) {
@@ -158,13 +159,16 @@ export class DataKeeper {
     return orders.find(({ type }) => type !== 'drop') ?? orders[0]
   }
 
-  /** A full disk must not prevent a start, a move or a backup. The next change saves the record too. */
+  /** A full disk must not prevent a start, a move or a backup. The next check saves the record too. */
   async #putIfPossible(name: string, record: DataRecord): Promise<void> {
     await this.#put(name, record).catch(() => undefined)
   }
 
   async #put(name: string, record: DataRecord): Promise<void> {
-    if (equal(record, this.#records.get(name) ?? { hadFiles: false })) return
+    if (equal(record, this.#records.get(name) ?? { hadFiles: false })) {
+      if (this.#isUnsaved) await this.#save()
+      return
+    }
     if (equal(record, { hadFiles: false })) this.#records.delete(name)
     else this.#records.set(name, record)
     if (this.#records.size > limits.volumesPerNodeMax) {
@@ -172,7 +176,13 @@ export class DataKeeper {
       this.#records.delete(oldest)
     }
     this.#scheduleReview()
+    await this.#save()
+  }
+
+  async #save(): Promise<void> {
+    this.#isUnsaved = true
     await this.#options.save()
+    this.#isUnsaved = false
   }
 }
 

@@ -33,6 +33,7 @@ const readDataRecord = struct<DataRecord>('data', {
   mark: optional(
     struct<DirectoryMark>('mark', {
       directoryId: dataName,
+      diskId: optional(dataName),
       fileSystem: optional(dataName),
       mountPoint: optional(dataName),
     }),

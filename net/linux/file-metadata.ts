@@ -12,6 +12,7 @@ const signatures = {
   setxattr: { arguments: ['pointer', 'pointer', 'pointer', 'uint64', 'int32'], return: 'int32' },
   removexattr: { arguments: ['pointer', 'pointer'], return: 'int32' },
   utimensat: { arguments: ['int32', 'pointer', 'pointer', 'int32'], return: 'int32' },
+  statfs: { arguments: ['pointer', 'pointer'], return: 'int32' },
   lseek: { arguments: ['int32', 'int64', 'int32'], return: 'int64' },
   fallocate: { arguments: ['int32', 'int32', 'int64', 'int64'], return: 'int32' },
   sync_file_range: { arguments: ['int32', 'int64', 'int64', 'uint32'], return: 'int32' },
@@ -54,6 +55,11 @@ export function replaceXattrs(
     const result = calls.setxattr(file, nameOf(name), terminated(value), BigInt(value.length), 0)
     succeeded(`setting the attribute ${name}`, result)
   }
+}
+
+/** Returns the field f_fsid of statfs(2), which follows seven 64-bit fields. */
+export function fileSystemId(path: Uint8Array): string | undefined {
+  return calls.statfs(terminated(path), scratch) === 0 ? scratch.toString('hex', 56, 64) : undefined
 }
 
 export function setModificationTime(path: Uint8Array, timeNs: bigint): void {

@@ -173,7 +173,11 @@ export class NodeBackups {
     this.#running = { ...run, abort }
     let outcome: Outcome = {}
     try {
-      await this.#settle()
+      await this.#settle().catch((error: unknown) => {
+        // A restore that is stuck must not stop the backups of other volumes.
+        const isAffected = request.backups.some(({ name }) => this.#parts.staging.isChanging(name))
+        if (request.type !== 'backup' || isAffected) throw error
+      })
       outcome = await runOperation(this.#parts, request, { send, signal, isConfirmed })
       if (outcome.error !== undefined) throw new CodedError('unavailable', outcome.error)
       this.#report(request, outcome)

@@ -107,6 +107,8 @@ export class BackupSchedule {
   }
 
   #waitMs(job: ScheduledJob, dateMs: number): number {
+    // A locked manager has no secrets yet. The managers report a secret that does not exist.
+    if (job.backups.some(({ target }) => target === undefined)) return Infinity
     // A test restore waits for the first scheduled backup.
     const backup = this.#marks.get(keyOf({ type: 'backup', backups: job.backups }))
     if (job.type === 'verify' && backup?.hasSucceeded === false) return Infinity

@@ -77,6 +77,11 @@ export class Staging {
     return this.#record !== undefined
   }
 
+  /** Reports whether an unfinished restore may have changed the volume's files. */
+  isChanging(name: string): boolean {
+    return name === this.#record?.swap?.name || name === this.#record?.within
+  }
+
   /** Creates an empty temporary volume for each name. Call `settle` before and afterwards. */
   async create(volumes: readonly string[], signal: AbortSignal): Promise<readonly string[]> {
     const { access, clock } = this.#options

@@ -25,7 +25,9 @@ export interface DataRecord extends Omit<DataReport, 'name'> {
 export interface DirectoryMark {
   /** "INODE-BIRTHTIME". The time is 0 if the file system does not record it. */
   readonly directoryId: string
-  /** Released agents recorded neither of these fields. */
+  // Released agents recorded none of the following fields.
+  /** Tells the roots of two disks apart that were formatted in the same second. Otherwise it is empty. */
+  readonly diskId?: string
   readonly fileSystem?: string
   readonly mountPoint?: string
 }
@@ -73,7 +75,7 @@ export function checkData(
 }
 
 function isSameDirectory({ mark, hadFiles }: DataRecord, seen: Seen, wasIntact: boolean): boolean {
-  const { directoryId, fileSystem, mountPoint } = seen.mark
+  const { directoryId, diskId, fileSystem, mountPoint } = seen.mark
   if (volatileTypes.test(fileSystem) && volatileTypes.test(mark?.fileSystem ?? fileSystem))
     return true
   if (mark === undefined) return !hadFiles
@@ -81,6 +83,9 @@ function isSameDirectory({ mark, hadFiles }: DataRecord, seen: Seen, wasIntact: 
     return seen.hasFiles || !hadFiles || mark.directoryId === directoryId
   const [was, is] = [mark.directoryId.split('-'), directoryId.split('-')]
   if (stableTypes.test(fileSystem)) {
+    // Only ext4 and its predecessors derive this ID from their UUID alone. Others may use the device.
+    const isOtherDisk = Boolean(mark.diskId && diskId) && mark.diskId !== diskId
+    if (isOtherDisk && (fileSystem.startsWith('ext') || (hadFiles && !seen.hasFiles))) return false
     if (was[1] !== '0' && is[1] !== '0') return mark.directoryId === directoryId
     if (was[0] !== is[0]) return false
   }

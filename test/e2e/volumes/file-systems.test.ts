@@ -26,7 +26,9 @@ for (const type of ['ext4', 'xfs', 'btrfs', 'vfat', 'tmpfs'].filter((each) =>
     const cwd = scratchDirectory(t)
     const isVolatile = type === 'tmpfs'
     const mount = isVolatile ? 'mount -t tmpfs tmpfs disk' : 'mount -o loop image disk'
-    const format = isVolatile ? ':' : `rm -f image; truncate -s 320M image; mkfs.${type} image`
+    const format = isVolatile
+      ? ':'
+      : `for disk in image spare; do truncate -s 320M $disk; E2FSPROGS_FAKE_TIME=1700000000 mkfs.${type} $disk; done`
     let records: DataRecord[] = [0, 1].map(() => ({ hadFiles: false, protection: 'copies' }))
     /** Runs a script with mounts of its own, and returns the losses of the disk's root and a subdirectory. */
     const boot = (script: string): readonly (string | undefined)[] => {
@@ -53,11 +55,16 @@ for (const type of ['ext4', 'xfs', 'btrfs', 'vfat', 'tmpfs'].filter((each) =>
     if (isVolatile) return
     t.strictSame(boot(':'), ['unmounted', 'unmounted'])
     t.strictSame(
-      boot(`cp --sparse=always image clone; mount -o loop clone disk`),
+      boot(
+        `cp --sparse=always image clone; mount --mkdir -o loop spare other; mount -o loop clone disk`,
+      ),
       intact,
       'on another device',
     )
-    // Some file systems record the creation of their root in whole seconds.
-    t.strictSame(boot(`sleep 1; ${format}; ${mount}`), ['missing', 'missing'], 'on a new disk')
+    t.strictSame(
+      boot('mount -o loop spare disk'),
+      ['missing', 'missing'],
+      'on a disk that was formatted at the same time',
+    )
   })
 }

@@ -162,6 +162,36 @@ t.test('an unwanted copy is kept if the primary has lost its data unnoticed', as
   await site.must(n1, 'service', 'rm', 'dropped')
 })
 
+t.test(
+  'a backup can replace a deleted copy, and the returning primary keeps its data',
+  async (t) => {
+    mkdirSync(`${lab.directory}/target`)
+    await site
+      .agent(n1)
+      .cliWith(
+        `RESTIC_REPOSITORY=${lab.directory}/target\nRESTIC_PASSWORD=pw`,
+        'secret',
+        'create',
+        'backup',
+        '-',
+      )
+    await startCopied('restored', n2, 'restored')
+    await site.must(n1, 'volume', 'backup', 'restored')
+    await site.agent(n2).kill()
+    await site.awaitStatus(/mv --force restored n3.*The copy of restored on n3 is .* old/)
+    await site.inVolume(n3, 'restored', 'rm -r "$0"')
+    t.not((await site.cli(n1, 'volume', 'mv', '--force', 'restored', 'n3')).code, 0)
+    await site.until('the restore', () =>
+      site.must(n1, 'volume', 'restore', '--node', 'n3', 'restored'),
+    )
+    t.equal(await site.awaitCounting(n3, 'restored'), 'n2 n3')
+    await site.agent(n2).start()
+    await discardKept(n2, 'was set aside')
+    await site.awaitCopy(n2, 'restored')
+    await site.must(n1, 'service', 'rm', 'restored')
+  },
+)
+
 t.test('a replaced directory without copies or backups is accepted with a note', async () => {
   const path = `${root}/checkout`
   await shell(n3, `mkdir ${path}; touch ${path}/old`)

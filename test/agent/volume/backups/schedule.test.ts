@@ -27,7 +27,13 @@ function orderOf(labels: Readonly<Record<string, string>> = {}): PrimaryOrder {
     copyIds: [],
     intervalMs: minuteMs,
     pause: { type: 'stop' },
-    backups: names.map((name) => ({ name, repository: name, serviceName: 'db', policy })),
+    backups: names.map((name) => ({
+      name,
+      repository: name,
+      serviceName: 'db',
+      policy,
+      target: new Uint8Array(),
+    })),
   }
 }
 
