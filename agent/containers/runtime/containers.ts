@@ -568,7 +568,10 @@ export class Containers {
   async setWanted(id: string, isWanted: boolean): Promise<void> {
     const held = this.#require(id)
     held.isWanted = isWanted
-    await this.#files.setWanted(id, isWanted)
+    await this.#files.setWanted(id, isWanted).catch((error: unknown) => {
+      // On a slow disk, a short container with --rm can be removed before this write has ended.
+      if (held.removing === undefined) throw error
+    })
   }
 
   #checkName(name: string): void {
