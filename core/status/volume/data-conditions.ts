@@ -110,13 +110,13 @@ function setAsideData(
   { nodeId, name, from, cause, weightBytes, sinceMs }: SetAsideVolume,
 ): FoundCondition {
   const node = nameOfNode(view, nodeId)
-  const size = weightBytes === undefined ? '' : ` (${formatBytes(weightBytes)})`
+  const size = weightBytes === undefined ? '' : ` Its size is about ${formatBytes(weightBytes)}.`
   return {
     id: `volume-set-aside:${nodeId}:${name}`,
     kind: 'volume-set-aside',
     subject: name,
     title: `${name} holds data that was set aside`,
-    message: `${name} on ${node}${size} ${causeTexts[cause](from)}`,
+    message: `${name} on ${node} ${causeTexts[cause](from)}${size}`,
     help: `Copy the data that you need from it. If you no longer need the rest, DELETE it by running "agent volume discard --node ${shellWord(node)} ${shellWord(name)}".`,
     sinceMs,
     isUrgent: false,

@@ -166,7 +166,7 @@ t.test('agent volume prints the same output as docker volume', async (t) => {
   const list = await cluster.must(0, 'volume', 'ls', '--size')
   t.match(
     list,
-    /local +bare-data +n2 +[\d.]+k?B +In use by bare.1\nlocal +dock-data +n3 +[\d.]+k?B +In use by dock.1/,
+    /local +bare-data +n2 +[\d.]+k?B +In use by bare.1 +none\nlocal +dock-data +n3 +[\d.]+k?B +In use by dock.1/,
   )
 })
 
