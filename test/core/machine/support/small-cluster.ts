@@ -255,11 +255,14 @@ export class SmallCluster {
     return answer
   }
 
-  /** Runs a command after a delay, and ignores its answer. */
-  submitLater(delayMs: number, command: Command): void {
+  /** Runs a command after a delay, and returns a function that reports whether it has succeeded. */
+  submitLater(delayMs: number, command: Command): () => boolean {
+    const requestId = ++this.#requestId
     this.#at(this.nowMs + delayMs, () => {
-      this.#step({ type: 'submitted', nowMs: this.nowMs, requestId: ++this.#requestId, command })
+      this.#step({ type: 'submitted', nowMs: this.nowMs, requestId, command })
     })
+    return () =>
+      this.#answers.has(requestId) && !(this.#answers.get(requestId) instanceof CodedError)
   }
 
   /** Runs all commands before any of them is committed. */

@@ -218,8 +218,17 @@ export class StorageNodes {
 
   /** A report takes a moment, so it can arrive after the group has changed. */
   *#deliver(worker: Worker, report: GroupReport): Steps {
-    while (worker.isCut) yield
-    this.cluster.submitLater(50, { type: 'storage.report', nodeId: worker.id, reports: [report] })
+    // Like the agent, the node repeats a report that no leader has accepted.
+    for (let isAccepted = false; !isAccepted; ) {
+      while (worker.isCut) yield
+      const wasAccepted = this.cluster.submitLater(50, {
+        type: 'storage.report',
+        nodeId: worker.id,
+        reports: [report],
+      })
+      yield
+      isAccepted = wasAccepted()
+    }
   }
 
   *#send(worker: Worker, order: PrimaryOrder): Steps {
