@@ -304,7 +304,11 @@ export class OrderRun {
       const primaryId = order.primaryId ?? volume.record?.peerId
       const isOther = primaryId !== undefined && primaryId !== this.#context.ownId
       const primary = isOther
-        ? await askPrimary(this.#context, { primaryId, name }, signal)
+        ? await askPrimary(
+            this.#context,
+            { primaryId, name, id: copy.identity?.id ?? order.id },
+            signal,
+          )
         : undefined
       return { ...volume, drop: { copy, primary, suffix } }
     }

@@ -61,7 +61,15 @@ export function reportVolumes(
   return answer
 }
 
-function putData(draft: Draft, node: Node, data: readonly DataReport[]): void {
+/** The names in a node's object may take as much room as those of its volumes, although paths are longer. */
+const dataCharactersMax = limits.volumesPerNodeMax * limits.volumeNameCharactersMax
+
+function putData(draft: Draft, node: Node, reported: readonly DataReport[]): void {
+  let characters = 0
+  const data = reported.filter(({ name, setAside }) => {
+    characters += name.length + (setAside?.from.length ?? 0)
+    return characters <= dataCharactersMax
+  })
   const { data: before = [], ...rest } = node
   if (!equal(before, data)) draft.put<Node>(data.length === 0 ? rest : { ...rest, data })
   for (const { name } of before.filter(({ setAside }) => setAside !== undefined)) {
