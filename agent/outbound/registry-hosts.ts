@@ -88,8 +88,10 @@ export async function secureContextFor(
         ca: [...authorities, ...ca, ...(trustedRoots === undefined ? [] : [trustedRoots])],
         ...(cert.length === 0 ? {} : { cert: [...cert], key: [...key] }),
       })
-    if (!contexts.has(inputs) && contexts.size >= contextsMax) contexts.clear()
+    // The map is in the order of use, so only the least recently used context is dropped.
+    contexts.delete(inputs)
     contexts.set(inputs, context)
+    for (const old of [...contexts.keys()].slice(0, -contextsMax)) contexts.delete(old)
     return context
   } catch (cause) {
     const text = `the certificates in ${directory}/${url.host} cannot be used: ${reasonOf(cause)}`

@@ -20,4 +20,10 @@ t.test('hosts share a TLS context only if they trust the same certificates', asy
   writeFileSync(join(directory, 'a.example/ca.crt'), rootCertificates[0] ?? '')
   t.not(await contextOf('a.example'), first, 'a new file takes effect')
   t.equal(await contextOf('b.example'), first, 'the file does not affect another host')
+
+  for (const certificate of rootCertificates.slice(1, 6)) {
+    writeFileSync(join(directory, 'a.example/ca.crt'), certificate)
+    await contextOf('a.example')
+    t.equal(await contextOf('b.example'), first, 'a full cache keeps a context that is in use')
+  }
 })
