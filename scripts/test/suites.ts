@@ -45,6 +45,7 @@ export const soakTests: readonly string[] = [
   'test/e2e/cluster/wrong-clocks.test.ts', // cluster/stepped-clocks and cluster/chaos
   'test/e2e/hosts/browser.test.ts', // hosts/certificates
   'test/e2e/network/browser.test.ts', // network/ingress-mesh and network/published-ports
+  'test/e2e/volumes/hung-target.test.ts', // agent/base/path-process
   'test/sim/more-seeds.test.ts', // sim/sim
 ]
 
@@ -58,7 +59,6 @@ export const variantTests: readonly string[] = [
   'test/e2e/volumes/compose-data.test.ts',
   'test/e2e/volumes/identity.test.ts',
   'test/e2e/volumes/move-faults.test.ts',
-  'test/e2e/volumes/hung-target.test.ts',
 ]
 
 export const phases: Readonly<Record<string, Phase>> = {

@@ -41,7 +41,7 @@ async function boot(host: Host): Promise<void> {
 }
 
 for (const host of lab.hosts.slice(1)) {
-  await createDisk(imageOf(host))
+  await createDisk(imageOf(host), '512M')
   await boot(host)
 }
 const cluster = await formVolumeCluster(lab, ['embedded', 'embedded', 'embedded'])
