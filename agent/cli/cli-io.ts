@@ -48,10 +48,14 @@ export interface LocalFile {
 
 /** Reads and writes local files as tar archives. All failures are reported as invalid-argument. */
 export interface LocalFiles {
+  /** True if the files are those of a followed repository, which exist on no disk. */
+  readonly isRepository: boolean
   /** Classifies the source of a bind mount. */
-  readonly kindAt: (path: string) => LocalKind
+  readonly kindAt: (path: string) => Promise<LocalKind>
   /** Lists the files at the source of a bind mount, or returns why they cannot be sent. */
-  readonly readTree: (path: string) => LocalTree | string
+  readonly readTree: (path: string) => Promise<LocalTree | string>
+  /** Reports whether a process of this machine has mounted something that is no longer at `source`. */
+  readonly isReplaced: (pid: number, source: string, target: string) => boolean
   /** Returns the type of the file at a path, or undefined if the path does not exist. */
   readonly find: (path: string, isFollowed: boolean) => LocalFile | undefined
   /**

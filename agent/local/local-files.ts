@@ -11,13 +11,15 @@ import { LayerWriter } from '../containers/images/layer-writer.ts'
 import { TarReader } from '../containers/images/tar/tar-reader.ts'
 import { packTree } from '../containers/images/tar/tar-tree.ts'
 import { tarEnd } from '../containers/images/tar/tar-writer.ts'
-import { kindAt, readTree } from './project-tree.ts'
+import { isReplaced, kindAt, readTree } from './project-tree.ts'
 
 const bytesOf = (text: string): string => Buffer.from(text).toString('latin1')
 
 export const localFiles: LocalFiles = {
-  kindAt,
-  readTree,
+  isRepository: false,
+  kindAt: async (path) => kindAt(path),
+  readTree: async (path) => readTree(path),
+  isReplaced,
 
   find: (path, isFollowed) => {
     const stat = (isFollowed ? statSync : lstatSync)(path, { throwIfNoEntry: false })

@@ -1,19 +1,19 @@
 // Examines the files of a Compose project that its services mount.
 
 import { accessSync, constants, readdirSync, realpathSync, statSync } from 'node:fs'
+import { basename, join, relative } from 'node:path'
 import { limits } from '../../core/base/limits.ts'
 import { codeOf, describeErrorCode } from '../../core/base/system-faults.ts'
 import type { LocalKind } from '../../core/compose/service/bind-uses.ts'
 import {
   kindOfFile,
   type LocalTree,
+  placeholders,
   type TreeFile,
   treeLimits,
 } from '../../core/compose/service/sent-files.ts'
 import { isWithin } from '../../core/object/volume/task-storage.ts'
-
-/** The files that only keep an empty directory in a repository, or that a desktop leaves behind. */
-export const placeholders = ['.gitkeep', '.keep', '.gitignore', '.DS_Store']
+import { mountEntries } from '../../net/linux/mount-points.ts'
 
 export function kindAt(path: string): LocalKind {
   try {
@@ -63,4 +63,25 @@ export function readTree(root: string): LocalTree | string {
   const totalBytes = files.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
   if (totalBytes <= treeLimits.bytesMax) return { files, emptyDirectories }
   return `it is larger than ${treeLimits.bytesMax / 2 ** 20} MiB`
+}
+
+/**
+ * Reports whether a process has mounted something other than what is now at `source`. The kernel's
+ * mount table follows a source that was renamed or deleted, and every user may read it.
+ */
+export function isReplaced(pid: number, source: string, target: string): boolean {
+  try {
+    const path = realpathSync(source)
+    const current = mountEntries('self')
+      .filter(({ point }) => isWithin(path, point))
+      .map(({ device, root, point }) => `${device} ${join(root, relative(point, path))}`)
+    // The target's directory may be a link in the image, as /var/run is.
+    const mounted = mountEntries(pid).filter(({ point }) => basename(point) === basename(target))
+    if (current.length === 0 || mounted.length === 0) return false
+    return !mounted.some(({ device, root }) => current.includes(`${device} ${root}`))
+  } catch (error) {
+    // The process may have ended, or may be hidden from this user.
+    if (codeOf(error) === '') throw error
+    return false
+  }
 }

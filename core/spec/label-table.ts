@@ -197,6 +197,7 @@ const rows: Readonly<Record<string, LabelRow>> = {
   'io.skep.lifted-labels': service({ grant: 'free', isInternal: true }),
   'io.skep.stack.rules': service({ grant: 'free', isInternal: true }),
   'io.skep.stack.image-id': { places: ['container', 'service'], grant: 'free', isInternal: true },
+  'io.skep.stack.remounted': { places: ['container'], grant: 'free', isInternal: true },
 
   'skep.node': engine,
   'skep.slot': engine,

@@ -56,6 +56,7 @@ export const variantTests: readonly string[] = [
   'test/e2e/cluster/upgrade.test.ts',
   'test/e2e/containers/engines.test.ts',
   'test/e2e/examples.test.ts',
+  'test/e2e/services/replaced-mounts.test.ts',
   'test/e2e/volumes/compose-data.test.ts',
   'test/e2e/volumes/identity.test.ts',
   'test/e2e/volumes/move-faults.test.ts',
@@ -129,6 +130,7 @@ export const unitTestsWithPrograms: readonly string[] = [
   'test/agent/containers/runtime/launcher/syscall-program.test.ts', // qemu
   'test/agent/stack-source/git/deploy-revision.test.ts', // git
   'test/agent/stack-source/git/packfile.test.ts', // git
+  'test/agent/stack-source/git/revision-files.test.ts', // git
   'test/agent/stack-source/git/source.test.ts', // git
   'test/agent/stack-source/age.test.ts', // age
   'test/agent/volume/backups/locate-repository.test.ts', // sshd

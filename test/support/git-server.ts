@@ -58,6 +58,8 @@ export interface GitServerOptions {
   /** The `USER:PASSWORD` that every request must send. */
   readonly password?: string | undefined
   readonly tls?: { readonly cert: string; readonly key: string }
+  /** With version 0, the server also requires multi_ack, as Azure Repos does. */
+  readonly version?: 0 | 2
   /** Sees each request first, and returns true if it has taken over the response. */
   readonly intercept?: (request: IncomingMessage, response: ServerResponse) => boolean
 }
@@ -71,11 +73,12 @@ export interface GitServer {
 
 export async function startGitServer(
   directory: string,
-  { host = '127.0.0.1', port = 0, password, tls, intercept }: GitServerOptions = {},
+  { host = '127.0.0.1', port = 0, password, tls, version, intercept }: GitServerOptions = {},
 ): Promise<GitServer> {
   const requests: string[] = []
   const handle = (request: IncomingMessage, response: ServerResponse): void => {
     requests.push(`${request.method} ${request.url}`)
+    if (version === 0) delete request.headers['git-protocol']
     if (intercept?.(request, response) === true) return
     if (password !== undefined && request.headers.authorization !== `Basic ${btoa(password)}`) {
       response.writeHead(401, { 'WWW-Authenticate': 'Basic realm="git"' }).end()
@@ -107,8 +110,10 @@ async function runBackend(directory: string, request: IncomingMessage, response:
     CONTENT_TYPE: request.headers['content-type'],
     HTTP_GIT_PROTOCOL: request.headers['git-protocol']?.toString(),
   }
+  const body = await buffer(request)
+  if (/^....want (?!.* multi_ack)/.test(body.toString())) return void response.writeHead(400).end()
   const child = spawn('git', ['http-backend'], { env, stdio: ['pipe', 'pipe', 'ignore'] })
-  request.pipe(child.stdin.on('error', () => undefined))
+  child.stdin.on('error', () => undefined).end(body)
   const output = await buffer(child.stdout)
   const end = output.indexOf('\r\n\r\n')
   const lines = output.toString('latin1', 0, end).split('\r\n')

@@ -20,6 +20,7 @@ import { mergeAsCompose } from '../../../core/compose/service/overrides.ts'
 import type { CliIo } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { writeWarning } from '../messages.ts'
+import { watchSettingsFiles } from './file-checks.ts'
 import { findProject } from './find-project.ts'
 import { ProjectFiles } from './project-files.ts'
 import { warnOfFileVariables, withServiceVariables } from './project-variables.ts'
@@ -71,10 +72,11 @@ export async function loadFiles(
   context: CommandContext,
   options: { readonly isInterpolating: boolean; readonly isForCluster: boolean },
 ): Promise<LoadedFiles> {
-  const { flags, io } = context
+  const { flags } = context
+  const { io, refuseCiphertext } = watchSettingsFiles(context.io)
   const asked = askedRules(flags)
   const { paths, sources, directory, readVariables, found, stack, isDiscovered } =
-    await findProject(context)
+    await findProject({ ...context, io })
   const deployed = options.isForCluster ? await readDeployed(context, stack) : {}
   const subject = options.isForCluster && stack !== '' ? `Stack ${stack}` : 'The stack'
   const rules = decideRules(io, subject, { sources, isDiscovered, asked, stored: deployed.stored })
@@ -104,6 +106,7 @@ export async function loadFiles(
     const { file: enabled, leftOut } = applyProfiles(merged, profiles)
     const isPruning = rules === 'compose' && options.isInterpolating
     const file = isPruning ? await withoutNeedlessObjects(io, enabled, merged) : enabled
+    refuseCiphertext(file, values)
     if (rules === 'swarm') warnOfFileVariables(io, new Map([...found, ...project.found]))
     warnOfSkippedServices(io, leftOut)
     const refuse = (problems: readonly Finding[]): CodedError =>

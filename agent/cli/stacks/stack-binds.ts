@@ -1,6 +1,7 @@
 // Gathers what core/compose/service/bind-plan.ts needs to know about the project's files, the nodes
 // and the deployed services, and applies the plan to a stack that follows Compose's rules.
 
+import { present } from '../../../core/base/assert.ts'
 import { hasCode } from '../../../core/base/error.ts'
 import { findStackProblems, trialService } from '../../../core/compose/check.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
@@ -10,12 +11,14 @@ import {
   type HostNode,
   possibleSources,
 } from '../../../core/compose/service/bind-home.ts'
-import { planBinds } from '../../../core/compose/service/bind-plan.ts'
+import { type BindContext, planBinds } from '../../../core/compose/service/bind-plan.ts'
 import {
   type BindUse,
   bindUses,
   bridgingServices,
+  hasContent,
 } from '../../../core/compose/service/bind-uses.ts'
+import type { LocalTree } from '../../../core/compose/service/sent-files.ts'
 import { scopedName } from '../../../core/compose/stack-json.ts'
 import type { PathKind } from '../../../core/object/node.ts'
 import { isCreatablePath, isDockerSocket } from '../../../core/object/volume/task-storage.ts'
@@ -24,10 +27,13 @@ import { liftable } from '../../../core/spec/lifted-labels.ts'
 import { parseHostPaths } from '../../../core/spec/project-home.ts'
 import { defaultSocket } from '../../base/daemon-flags.ts'
 import type { InfoJson, ServiceJson } from '../api-json.ts'
+import type { LocalFiles } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import type { LoadedFiles } from './compose-files.ts'
-import { type Contents, readContents } from './secret-versions.ts'
+import { checkContents } from './file-checks.ts'
+import { withRemounts } from './replaced-mounts.ts'
+import { type Contents, findObjects, readContents } from './secret-versions.ts'
 import { stackServices } from './stack-list.ts'
 import { inBatches, type TrialService } from './stack-placement.ts'
 import { versionDigest } from './version-digest.ts'
@@ -45,11 +51,13 @@ export async function withPlannedBinds(
   const { stack, file, refuse, projectPaths } = loaded
   const volumes = Object.values(file.services).flatMap((service) => service.volumes ?? [])
   const hasPaths = projectPaths.devices.size > 0 || volumes.some(({ type }) => type === 'bind')
-  if (file.rules !== 'compose' || (!hasPaths && bridgingServices(file).length === 0))
+  if (file.rules !== 'compose' || (!hasPaths && bridgingServices(file).length === 0)) {
+    checkContents(io, file, contents)
     return { loaded, contents }
-  const { kindAt, readTree } = await io.localFiles()
-  const uses = bindUses(file, projectPaths, kindAt)
-  const deployed = deployedBinds(loaded, await stackServices(api, stack))
+  }
+  const { uses, readTree, isRepository } = await examineMounts(await io.localFiles(), loaded)
+  const services = await stackServices(api, stack)
+  const deployed = deployedBinds(loaded, services)
   const records = [...deployed.values()].flatMap(({ record }) => Object.entries(record.paths))
   const known = { stack, remembered: new Map(records) }
   const sockets = volumes.map(({ source = '' }) => source).filter(isDockerSocket)
@@ -62,6 +70,10 @@ export async function withPlannedBinds(
   ]
   const data = (key: string): string => contents.get(key) ?? ''
   const { nodes, canPin } = await findNodes(context, { stack, file: trialFile(file), data, paths })
+  const isLocal =
+    !isRepository &&
+    api.host.startsWith('unix://') &&
+    seesProject(nodes, uses, projectPaths.directory)
   const plan = planBinds(file, {
     ...known,
     uses,
@@ -70,21 +82,60 @@ export async function withPlannedBinds(
     canPin,
     agentSockets,
     readTree,
-    isLocal: api.host.startsWith('unix://') && seesProject(nodes, uses, projectPaths.directory),
+    isLocal,
+    isRepository,
     digest: (name) => versionDigest('config', { name, data: Buffer.from(name) }),
   })
   if (plan.problems.length > 0) throw refuse(plan.problems)
   if (plan.summary !== '') writeLine(io.stderr, plan.summary)
   for (const warning of plan.warnings) writeWarning(io, refuse([warning]).message)
   if (loaded.hasRelabelling) writeWarning(io, relabelWarning)
-  const planned = { ...loaded, file: plan.file }
+  const nodeId = isLocal ? nodes.find(({ isSelf }) => isSelf)?.id : undefined
+  const planned = {
+    ...loaded,
+    file: await withRemounts(context, plan.file, { stack, services, uses, nodeId }),
+  }
   const all = await readContents(io, planned)
   // Only the plan shows whether a service that asks for copies or backups has a pinned directory.
   const problems = [
     ...findStackProblems({ stack, file: plan.file, data: (key) => all.get(key) ?? '' }),
   ].filter(({ place }) => place.at(-1) === 'labels')
   if (problems.length > 0) throw refuse(problems)
+  checkContents(io, plan.file, all)
+  await warnOfFormerConfigs(context, file, plan.file)
   return { loaded: planned, contents: all }
+}
+
+/** Reads ahead whatever the plan may ask for, because a repository's files need a download. */
+async function examineMounts(
+  { kindAt, readTree, isRepository }: LocalFiles,
+  { file, projectPaths }: LoadedFiles,
+): Promise<Pick<BindContext, 'uses' | 'readTree' | 'isRepository'>> {
+  const uses = await Promise.all(
+    bindUses(file, projectPaths).map(async (use) => ({ ...use, local: await kindAt(use.path) })),
+  )
+  const trees = new Map<string, LocalTree | string>()
+  for (const { name, path } of uses.filter(hasContent)) {
+    if (name !== undefined && !trees.has(path)) trees.set(path, await readTree(path))
+  }
+  return { uses, isRepository, readTree: (path) => present(trees.get(path), `the tree ${path}`) }
+}
+
+/** Names the configs that still hold a mounted file which is now sent as a secret. */
+async function warnOfFormerConfigs(
+  context: CommandContext,
+  written: ComposeFile,
+  { secrets = {} }: ComposeFile,
+): Promise<void> {
+  const names = Object.entries(secrets).flatMap(([key, { name = key }]) =>
+    written.secrets?.[key] === undefined ? [name] : [],
+  )
+  const configs = (await findObjects(context, 'config', names)).map(({ Spec }) => Spec?.Name)
+  if (configs.length === 0) return
+  writeWarning(
+    context.io,
+    `An earlier deployment stored private files as configs, which a key with the role read can print. After this deployment, run "agent config rm ${configs.join(' ')}", and replace the credentials in these files.`,
+  )
 }
 
 const relabelWarning =

@@ -36,19 +36,27 @@ export async function runChild(): Promise<never> {
 async function runJob(job: Job, channel: Channel): Promise<RevisionResult> {
   // The child inherits the daemon's protection from the OOM killer, but must die before a container.
   writeFileSync('/proc/self/oom_score_adj', '1000')
+  const failure = Promise.withResolvers<unknown>()
   const context = {
     settings: job.settings,
     clock: systemClock,
     signal: new AbortController().signal,
+    // The step never continues, because it might ignore the file or blame the commit.
+    onFailure: (error: unknown) => new Promise<never>(() => failure.resolve(error)),
   }
   let root: Entry
   try {
     root = await fetchCommit(job.source, job.revision, job.auth, context)
   } catch (error) {
-    if (!(error instanceof CodedError)) throw error
-    const { message: reason, detail } = error
-    if (hasCode(error, 'too-large')) return { type: 'refused', reason, missingGrants: [] }
-    return { type: detail['isGone'] === true ? 'gone' : 'unreachable', reason }
+    return failedDownload(error)
   }
-  return await runStep(job, root, async () => channel.open())
+  const step = runStep(job, root, async () => channel.open())
+  return await Promise.race([step, failure.promise.then(failedDownload)])
+}
+
+function failedDownload(error: unknown): RevisionResult {
+  if (!(error instanceof CodedError)) throw error
+  const { message: reason, detail } = error
+  if (hasCode(error, 'too-large')) return { type: 'refused', reason, missingGrants: [] }
+  return { type: detail['isGone'] === true ? 'gone' : 'unreachable', reason }
 }

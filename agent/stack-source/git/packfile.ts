@@ -105,8 +105,9 @@ function hashOf(format: ObjectFormat, ...parts: readonly Uint8Array[]): string {
 }
 
 function tooLarge(limit: string): CodedError {
-  const remedy = "move the stack's files to a smaller repository"
-  return new CodedError('too-large', `the commit has more than ${limit}; ${remedy}`)
+  const remedy =
+    "keep large files out of the stack's mounts, and enable partial clones on the server (uploadpack.allowFilter) or use a smaller repository"
+  return new CodedError('too-large', `the download has more than ${limit}; ${remedy}`)
 }
 
 class Reader {

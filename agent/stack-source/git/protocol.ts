@@ -1,5 +1,6 @@
-// Speaks version 2 of Git's protocol over HTTP (gitprotocol-v2 and gitprotocol-http in Git's
-// manual). A GET request returns the server's capabilities, and each command is one POST request.
+// Speaks Git's protocol over HTTP (gitprotocol-http in Git's manual). A GET request returns the
+// server's capabilities, and each command is one POST request. A server without version 2
+// (gitprotocol-v2) responds in version 0 (gitprotocol-pack), and lists its references at once.
 //
 //   packet = four hexadecimal digits with the length of the whole packet, then the payload
 //   0000 ends a message, and 0001 separates its sections
@@ -13,16 +14,35 @@ export type ObjectFormat = 'sha1' | 'sha256'
 
 export interface GitServer {
   readonly format: ObjectFormat
-  /** Runs a command, and returns the payloads of the response. */
-  readonly run: (
-    command: 'ls-refs' | 'fetch',
+  /** True if the server can leave out the files of a commit, and send single files later. */
+  readonly canFilter: boolean
+  /** Lists at least the references with these names, as lines of the command `ls-refs`. */
+  readonly listRefs: (names: readonly string[]) => Promise<readonly string[]>
+  /** Requests objects with arguments such as "deepen 1", and returns the payloads of the response. */
+  readonly fetch: (
+    ids: readonly string[],
     args: readonly string[],
     responseBytesMax: number,
   ) => Promise<Iterable<Buffer>>
 }
 
-/** An older server lists all its references here, and must still get the right error. */
-const capabilitiesBytesMax = 4 * 2 ** 20
+type Post = (body: string, responseBytesMax: number) => Promise<Iterable<Buffer>>
+
+/** This size leaves room for 40,000 references. */
+const refsBytesMax = 4 * 2 ** 20
+/** A server that predates SHA-256 rejects the capability object-format, so SHA-1 is never named. */
+const sha256Capability = 'object-format=sha256'
+/** Azure Repos requires multi_ack, which changes nothing for a client that has no objects. */
+const version0Capabilities = [
+  'multi_ack',
+  'multi_ack_detailed',
+  'side-band-64k',
+  'ofs-delta',
+  'shallow',
+  'no-progress',
+  'filter',
+  sha256Capability,
+]
 
 export async function withGitServer<T>(
   login: { readonly url: string; readonly auth: string | undefined; readonly timeoutMs: number },
@@ -30,48 +50,96 @@ export async function withGitServer<T>(
   work: (server: GitServer) => Promise<T>,
 ): Promise<T> {
   const url = checkSourceUrl(login.url)
-  const authorization = authorizationOf(login.auth, 'git')
+  const authorization = authorizationOf(login.auth, url, 'git')
   const session = { url, authorization, timeoutMs: login.timeoutMs }
   return await withSourceHttp(session, context, async (send) => {
     const base = `${url.origin}${url.pathname.replace(/\/$/, '')}`
     const headers = { 'Git-Protocol': 'version=2' }
     const first = await send(new URL(`${base}/info/refs?service=git-upload-pack`), {
       headers,
-      responseBytesMax: capabilitiesBytesMax,
+      responseBytesMax: refsBytesMax,
     })
-    const format = readCapabilities(first.body, base)
-    const run: GitServer['run'] = async (command, args, responseBytesMax) => {
-      // A server that predates SHA-256 rejects the capability object-format.
-      const head = [`command=${command}`, ...(format === 'sha1' ? [] : [`object-format=${format}`])]
+    if (!/^[\da-f]{4}(# service=|version )/.test(first.body.toString('latin1', 0, 20))) {
+      const text = `${base} is not a Git repository; use the URL that "git clone" accepts`
+      throw new CodedError('not-supported', text)
+    }
+    const lines = Array.from(readPackets(first.body), lineOf)
+    const isVersion2 = lines.includes('version 2')
+    const post: Post = async (body, responseBytesMax) => {
       // As in Git, a redirect of the first request moves the whole repository.
       const response = await send(new URL('../git-upload-pack', first.url), {
         headers: {
-          ...headers,
+          ...(isVersion2 ? headers : {}),
           'Content-Type': 'application/x-git-upload-pack-request',
           Accept: 'application/x-git-upload-pack-result',
         },
-        body: `${head.map(formatPacket).join('')}0001${args.map(formatPacket).join('')}0000`,
+        body,
         responseBytesMax,
       })
       return readPackets(response.body)
     }
-    return await work({ format, run })
+    return await work(isVersion2 ? version2(lines, post) : version0(lines, post))
   })
 }
 
-function readCapabilities(body: Buffer, url: string): ObjectFormat {
-  const unsupported = (problem: string): Error =>
-    new CodedError('not-supported', `${url} ${problem}`)
-  if (!/^[\da-f]{4}(# service=|version )/.test(body.toString('latin1', 0, 20))) {
-    throw unsupported('is not a Git repository; use the URL that "git clone" accepts')
+function version2(lines: readonly string[], post: Post): GitServer {
+  const offered = lines.find((line) => line.startsWith('fetch='))?.split(/[= ]/) ?? []
+  requireCapabilities(offered, ['shallow'])
+  const format = lines.includes(sha256Capability) ? 'sha256' : 'sha1'
+  const request = (command: string, args: readonly string[]): string => {
+    const head = [`command=${command}`, ...(format === 'sha1' ? [] : [sha256Capability])]
+    return `${head.map(formatPacket).join('')}0001${args.map(formatPacket).join('')}0000`
   }
-  const lines = Array.from(readPackets(body), lineOf)
-  if (!lines.includes('version 2') || !lines.some((line) => /^fetch=.*\bshallow\b/.test(line))) {
-    throw unsupported(
-      "does not offer shallow fetches with version 2 of Git's protocol; the server needs Git 2.18 or later, and proxies must pass on the header Git-Protocol",
-    )
+  return {
+    format,
+    canFilter: offered.includes('filter'),
+    listRefs: async (names) => {
+      const args = ['peel', 'symrefs', ...names.map((name) => `ref-prefix ${name}`)]
+      return Array.from(await post(request('ls-refs', args), refsBytesMax), lineOf)
+    },
+    fetch: (ids, args, responseBytesMax) => {
+      const all = [...ids.map((id) => `want ${id}`), ...args, 'ofs-delta', 'no-progress', 'done']
+      return post(request('fetch', all), responseBytesMax)
+    },
   }
-  return lines.includes('object-format=sha256') ? 'sha256' : 'sha1'
+}
+
+/** Each line is "ID NAME". The first reference is followed by a zero byte and the capabilities. */
+function version0(lines: readonly string[], post: Post): GitServer {
+  const offered =
+    lines
+      .find((line) => line.includes('\0'))
+      ?.split('\0')[1]
+      ?.split(' ') ?? []
+  // An empty repository may list no capabilities.
+  if (offered.length > 0) requireCapabilities(offered, ['shallow', 'side-band-64k'])
+  const chosen = version0Capabilities.filter((each) => offered.includes(each)).join(' ')
+  const head = offered.find((each) => each.startsWith('symref=HEAD:'))?.split(':')[1]
+  const idOf = (name: string): string | undefined =>
+    lines.find((line) => line.split(/[ \0]/, 2)[1] === name)?.split(' ')[0]
+  return {
+    format: offered.includes(sha256Capability) ? 'sha256' : 'sha1',
+    canFilter:
+      offered.includes('filter') &&
+      offered.some((each) => /^allow-(reachable|any)-sha1-in-want$/.test(each)),
+    listRefs: async (names) =>
+      names.flatMap((name) => {
+        const id = idOf(`${name}^{}`) ?? idOf(name)
+        const target = name === 'HEAD' && head !== undefined ? ` symref-target:${head}` : ''
+        return id === undefined ? [] : [`${id} ${name}${target}`]
+      }),
+    fetch: ([first, ...others], args, responseBytesMax) => {
+      const all = [`want ${first} ${chosen}`, ...others.map((id) => `want ${id}`), ...args]
+      return post(`${all.map(formatPacket).join('')}0000${formatPacket('done')}`, responseBytesMax)
+    },
+  }
+}
+
+function requireCapabilities(offered: readonly string[], needed: readonly string[]): void {
+  const missing = needed.find((each) => !offered.includes(each))
+  if (missing === undefined) return
+  const text = `the Git server lacks the capability "${missing}"; upgrade the server, or follow a mirror of the repository`
+  throw new CodedError('not-supported', text)
 }
 
 function formatPacket(line: string): string {

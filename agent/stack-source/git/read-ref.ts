@@ -6,15 +6,15 @@ import { CodedError } from '../../../core/base/error.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
 import { sha256 } from '../../../net/secure/crypto.ts'
 import type { PolledRef, SourceContext, SourceLocation } from './contracts.ts'
-import { damaged, lineOf, withGitServer } from './protocol.ts'
+import { damaged, withGitServer } from './protocol.ts'
 import { authorizationOf, checkSourceUrl, withSourceHttp } from './source-http.ts'
 
 const timeoutMs = 60_000
-/** This is the size limit of a Compose file, and it leaves room for 40,000 references. */
+/** This is the size limit of a Compose file. */
 const responseBytesMax = 4 * 2 ** 20
 
 /**
- * Polls a repository with two requests, or a single file with one. `previous` is the result of the
+ * Polls a repository with at most two requests, or a single file with one. `previous` is the result of the
  * last poll of the same URL. Throws a CodedError or the signal's reason.
  */
 export async function readRef(
@@ -27,11 +27,10 @@ export async function readRef(
     ref === undefined || ref === 'HEAD' || ref.startsWith('refs/')
       ? [ref ?? 'HEAD']
       : [`refs/heads/${ref}`, `refs/tags/${ref}`]
-  const args = ['peel', 'symrefs', ...names.map((name) => `ref-prefix ${name}`)]
-  const payloads = await withGitServer({ url, auth, timeoutMs }, context, ({ run }) =>
-    run('ls-refs', args, responseBytesMax),
+  const lines = await withGitServer({ url, auth, timeoutMs }, context, ({ listRefs }) =>
+    listRefs(names),
   )
-  const [found, other] = findRefs(payloads, names)
+  const [found, other] = findRefs(lines, names)
   if (found === undefined) {
     const what = ref === undefined ? 'default branch' : `branch or tag ${JSON.stringify(ref)}`
     throw new CodedError('not-found', `the repository has no ${what}; choose one with --ref`)
@@ -45,10 +44,10 @@ export async function readRef(
 }
 
 /** Reads the response of `ls-refs`. An annotated tag yields the commit that it points to. */
-export function findRefs(payloads: Iterable<Buffer>, names: readonly string[]): PolledRef[] {
+export function findRefs(lines: readonly string[], names: readonly string[]): PolledRef[] {
   const found: PolledRef[] = []
-  for (const payload of payloads) {
-    const [id = '', fullName = '', ...attributes] = lineOf(payload).split(' ')
+  for (const line of lines) {
+    const [id = '', fullName = '', ...attributes] = line.split(' ')
     if (!names.includes(fullName)) continue
     const attribute = (key: string): string | undefined =>
       attributes.find((each) => each.startsWith(key))?.slice(key.length)
@@ -71,7 +70,7 @@ export async function fetchFile(
   { previous, ...context }: SourceContext & { readonly previous?: PolledRef | undefined },
 ): Promise<{ readonly polled: PolledRef; readonly bytes: Buffer }> {
   const url = checkSourceUrl(text)
-  const session = { url, authorization: authorizationOf(auth, 'file'), timeoutMs }
+  const session = { url, authorization: authorizationOf(auth, url, 'file'), timeoutMs }
   const headers = defined({ 'If-None-Match': previous?.etag })
   const { body, etag, isNotModified } = await withSourceHttp(session, context, (send) =>
     send(url, { headers, responseBytesMax }),

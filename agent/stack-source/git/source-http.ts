@@ -122,9 +122,13 @@ export function checkSourceUrl(text: string): URL {
 
 /**
  * Returns the Authorization header for `USER:PASSWORD` or a token. Git servers expect a token as
- * the password of any user, whereas the URLs of raw files expect a bearer token.
+ * a password, whereas the URLs of raw files expect a bearer token.
  */
-export function authorizationOf(auth: string | undefined, use: 'git' | 'file'): string | undefined {
+export function authorizationOf(
+  auth: string | undefined,
+  url: URL,
+  use: 'git' | 'file',
+): string | undefined {
   const text = auth?.trim()
   if (text === undefined) return undefined
   const isToken = !text.includes(':')
@@ -133,7 +137,8 @@ export function authorizationOf(auth: string | undefined, use: 'git' | 'file'): 
     throw new CodedError('unauthenticated', message)
   }
   if (isToken && use === 'file') return `Bearer ${text}`
-  return `Basic ${Buffer.from(isToken ? `x-access-token:${text}` : text).toString('base64')}`
+  const user = url.hostname === 'bitbucket.org' ? 'x-token-auth' : 'x-access-token'
+  return `Basic ${Buffer.from(isToken ? `${user}:${text}` : text).toString('base64')}`
 }
 
 function redirectTarget(from: URL, { headers }: IncomingMessage, redirects: number): URL {
@@ -149,7 +154,7 @@ function redirectTarget(from: URL, { headers }: IncomingMessage, redirects: numb
 function statusError(url: URL, status: number, hasLogin: boolean): CodedError {
   const problem = `${url.host} responded with status ${status}`
   const remedy = hasLogin
-    ? 'check that the credentials in the secret may read it'
+    ? 'check that the credentials in the secret may read it, and store them as USER:TOKEN if the server needs a user name'
     : 'pass credentials with --auth-secret if it is private'
   if (![401, 403, 404].includes(status)) return new CodedError('unavailable', problem)
   const code = status === 404 ? 'not-found' : 'unauthenticated'

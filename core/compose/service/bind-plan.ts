@@ -36,7 +36,7 @@ import {
   hasPath,
   type Placed,
 } from './bind-home.ts'
-import { deliveryFindings, summaryOf, uncopiedWarnings } from './bind-texts.ts'
+import { deliveryFindings, summaryOf, uncopiedWarnings, undeliveredWarnings } from './bind-texts.ts'
 import {
   type BindUse,
   bridgingServices,
@@ -55,6 +55,8 @@ export interface BindContext
   readonly uses: readonly BindUse[]
   readonly nodes: readonly HostNode[]
   readonly deployed: ReadonlyMap<string, DeployedBinds>
+  /** True if the project is a followed repository. */
+  readonly isRepository: boolean
   /** False while a manager runs a release without `skep.volume.pin`. */
   readonly canPin: boolean
   /** The paths at which a node may have the agent's socket. The last path is the default. */
@@ -97,6 +99,9 @@ export function planBinds(file: ComposeFile, around: BindContext): BindPlan {
       around,
     ),
   }))
+  for (const { key, files } of around.isRepository ? rewritten : []) {
+    notes.warnings.push(...undeliveredWarnings(byKey.get(key) ?? [], files, around))
+  }
   const files = rewritten.flatMap((each) => each.files)
   const objects = (kind: SentFile['kind']): Record<string, ComposeObject> | undefined => {
     const own = files.filter((each) => each.kind === kind)

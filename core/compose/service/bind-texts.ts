@@ -4,10 +4,12 @@ import { shellWord } from '../../base/shell-word.ts'
 import { cleanPath, isWithin } from '../../object/volume/task-storage.ts'
 import { sent } from '../../spec/project-home.ts'
 import { type Finding, formatPlace } from '../place.ts'
-import { type DeployedBinds, type HomeContext, hasPath, type Placed } from './bind-home.ts'
+import { type DeliveryContext, type DeployedBinds, hasPath, type Placed } from './bind-home.ts'
 import { hasContent, isLocalFile } from './bind-uses.ts'
+import { placeholders, type SentFile } from './sent-files.ts'
 
-interface TextContext extends HomeContext {
+interface TextContext extends Omit<DeliveryContext, 'home' | 'hasCopies'> {
+  readonly isRepository: boolean
   readonly deployed: ReadonlyMap<string, DeployedBinds>
 }
 
@@ -45,8 +47,13 @@ export function deliveryFindings(
   }
 }
 
-function problemsOf(placed: Placed, { stack }: TextContext): readonly string[] {
+function problemsOf(placed: Placed, around: TextContext): readonly string[] {
   const { use, delivery, home } = placed
+  if (delivery.type === 'absent' && around.isRepository) {
+    return [
+      `an earlier deployment sent ${use.name}, but it is missing or empty in this commit: commit a file there, or remove the mount`,
+    ]
+  }
   if (delivery.type === 'absent') {
     return [
       `an earlier deployment sent ${use.name}, but ${use.path} is missing or empty on this machine: restore it, or deploy from the machine that has it`,
@@ -54,15 +61,23 @@ function problemsOf(placed: Placed, { stack }: TextContext): readonly string[] {
   }
   if (delivery.type !== 'unsendable') return []
   return [
-    `${use.name} is not on ${home?.name ?? 'the nodes'} and cannot be sent, because ${delivery.reason}: ${copyAdvice(placed, stack)}`,
+    `${use.name} is not on ${home?.name ?? 'the nodes'} and cannot be sent, because ${delivery.reason}: ${copyAdvice(placed, around)}`,
   ]
 }
 
 /** Says how to give the node a copy of its own, which the container can change. */
-function copyAdvice({ use: { path }, home }: Placed, stack: string): string {
+function copyAdvice(
+  { use: { path }, delivery, home }: Placed,
+  { stack, isRepository }: TextContext,
+): string {
   const [directory, node] = [`/srv/${stack}`, shellWord(home?.name ?? 'NODE')]
   const at = path.lastIndexOf('/')
   const [parent, last] = [path.slice(0, at) || '/', path.slice(at + 1)]
+  if (isRepository) {
+    const copy = `${directory}/${last}`
+    const data = 'source' in delivery ? `any data in ${delivery.source} and then ` : ''
+    return `copy ${data}the files from a clone to ${copy} on ${node}, run "agent stack allow ${stack} ${shellWord(`bind:${copy}`)}", and commit ${copy} as the source`
+  }
   const command = `tar -C ${shellWord(parent)} -cf - ${shellWord(last)} | ssh root@${node} 'mkdir -p ${directory} && tar -C ${directory} -xf -'`
   return `copy it with "${command}", and write ${directory}/${last} as the source`
 }
@@ -73,11 +88,13 @@ const fileNames =
 
 function keptWarnings(
   { use, delivery, home }: Placed,
-  { isLocal }: TextContext,
+  { isLocal, isRepository }: TextContext,
 ): readonly string[] {
   if (delivery.type !== 'kept') return []
   const { source, isCopyIgnored = false } = delivery
   const node = home?.name ?? 'NODE'
+  // `undeliveredWarnings` covers this case.
+  if (isCopyIgnored && isRepository) return []
   // A move leaves the old files in the project. They must not be offered as a replacement.
   if (isCopyIgnored && isLocal && source === use.path && home?.recorded.has(source)) {
     return [
@@ -94,9 +111,52 @@ function keptWarnings(
   const isMissing = home?.kinds.get(source) === 'missing' && !home.recorded.has(source)
   if (!isMissing || !fileNames.test(source) || use.volume.bind?.create_host_path === false)
     return []
+  const remedy =
+    isRepository && use.name !== undefined
+      ? 'commit the file'
+      : `remove the stack and ${source} on ${node}, create the file, and deploy again`
   return [
-    `${use.name ?? source} does not exist, so it is created as a directory, as under Compose. If the service expects a file, remove the stack and ${source} on ${node}, create the file, and deploy again.`,
+    `${use.name ?? source} does not exist, so it is created as a directory, as under Compose. If the service expects a file, ${remedy}.`,
   ]
+}
+
+/**
+ * Names the committed files that a service does not get, because it mounts the node's own path. They
+ * are not sent unasked, because they could hide data that the container has written.
+ */
+export function undeliveredWarnings(
+  mounts: readonly Placed[],
+  sentFiles: readonly SentFile[],
+  { readTree }: TextContext,
+): readonly Finding[] {
+  const delivered = new Set(sentFiles.map(({ object }) => object.file))
+  return mounts.flatMap(({ use, delivery, home }) => {
+    if (delivery.type !== 'kept' || delivery.isCopyIgnored !== true) return []
+    const { key, index, name, volume } = use
+    const place = ['services', key, 'volumes', index]
+    const warn = (what: string, remedy: string): readonly Finding[] => {
+      const message = `${formatPlace(place)}: The container does not get the repository's ${what}, because it uses ${delivery.source} on ${home?.name ?? 'its node'}, which may hold data. ${remedy} To keep using only the node's files, remove ${name} from the repository and keep the mount.`
+      return [{ place, message }]
+    }
+    const tree = readTree(use.path)
+    if (typeof tree === 'string') return warn(`${name}`, `It cannot be sent, because ${tree}.`)
+    const [first, ...others] = tree.files.filter(
+      ({ path, sizeBytes }) =>
+        sizeBytes > 0 &&
+        !delivered.has(`${use.path}${path}`) &&
+        !placeholders.some((each) => path.endsWith(`/${each}`)),
+    )
+    if (first === undefined) return []
+    const file = `${name}${first.path}`
+    const whole =
+      use.isWritable && volume.type === 'bind'
+        ? `If no container writes to ${name}, add ":ro" to its mounts. Otherwise, give`
+        : 'Give'
+    return warn(
+      others.length === 0 ? file : `${file} and ${others.length} more`,
+      `${whole} each file that the container only reads a mount such as "${file}:${cleanPath(volume.target ?? '')}${first.path}:ro".`,
+    )
+  })
 }
 
 /** Warns if a deployment from another directory gives a service other data than it had. */
@@ -124,7 +184,8 @@ export function uncopiedWarnings(group: readonly Placed[]): readonly Finding[] {
   })
 }
 
-function sentWarnings(placed: Placed, { stack, remembered, deployed }: TextContext): string[] {
+function sentWarnings(placed: Placed, around: TextContext): string[] {
+  const { remembered, deployed } = around
   const { use, delivery, home } = placed
   if (delivery.type !== 'sent' || !use.isWritable) return []
   const { source, tree } = delivery
@@ -134,7 +195,7 @@ function sentWarnings(placed: Placed, { stack, remembered, deployed }: TextConte
     `The mount is writable, but the container cannot change the sent ${source === undefined ? 'copy' : 'files'} of ${use.name}.`,
     ...(source === undefined ? [] : [`New files are kept in ${source} on ${node}.`]),
     ...(old !== sent && hasPath(home, old) ? [`${old} on ${node} is no longer used.`] : []),
-    `If the container only reads, add ":ro". Otherwise, ${copyAdvice(placed, stack)}.`,
+    `If the container only reads, add ":ro". Otherwise, ${copyAdvice(placed, around)}.`,
   ]
   const target = cleanPath(use.volume.target ?? '')
   const current = new Set(tree.files.map(({ path }) => `${target}${path}`))

@@ -41,11 +41,11 @@ export interface BindUse {
   readonly isWritable: boolean
 }
 
+/** Returns the uses without `local`, which the caller must look up. */
 export function bindUses(
   file: ComposeFile,
   project: ProjectPaths,
-  kindAt: (path: string) => LocalKind,
-): readonly BindUse[] {
+): readonly Omit<BindUse, 'local'>[] {
   return Object.entries(file.services).flatMap(([key, { volumes = [], deploy }]) => {
     const overridden = overriddenVolumes(volumes)
     return volumes.flatMap((volume, index) => {
@@ -58,7 +58,7 @@ export function bindUses(
       const labels = { [pinLabel]: deploy?.labels?.[pinLabel] || 'true' }
       if (name === undefined && !isPinned({ type: 'bind', source, target }, labels)) return []
       const isWritable = volume.read_only !== true
-      return [{ key, index, volume, path, name, local: kindAt(path), isWritable }]
+      return [{ key, index, volume, path, name, isWritable }]
     })
   })
 }

@@ -15,18 +15,27 @@ export interface TreeFile {
   readonly mode: number
   readonly uid: number
   readonly gid: number
+  /** True if the file holds credentials, although its mode does not say so. */
+  readonly isPrivate?: boolean
 }
 
 /** Every sent file is a mount of its own, and is kept in the memory of all managers. */
 export const treeLimits = { entriesMax: 200, bytesMax: 4 * 2 ** 20 } as const
+
+/** The files that only keep an empty directory in a repository, or that a desktop leaves behind. */
+export const placeholders = ['.gitkeep', '.keep', '.gitignore', '.DS_Store']
 
 export function isDatabaseFile(path: string): boolean {
   return /\.(db|sqlite3?|rdb|aof|wt|ibd|mdb)$|\/(PG_VERSION|ibdata1)$/.test(path)
 }
 
 /** A file that only its owner or group may read is sent as a secret, which the API never reveals. */
-export function kindOfFile({ mode, sizeBytes }: TreeFile): 'configs' | 'secrets' {
-  return (mode & 0o004) === 0 && sizeBytes > 0 ? 'secrets' : 'configs'
+export function kindOfFile({
+  mode,
+  sizeBytes,
+  isPrivate = false,
+}: TreeFile): 'configs' | 'secrets' {
+  return (isPrivate || (mode & 0o004) === 0) && sizeBytes > 0 ? 'secrets' : 'configs'
 }
 
 export interface SentFile {

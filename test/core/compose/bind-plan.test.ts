@@ -43,7 +43,10 @@ function plan(lists: Readonly<Record<string, readonly unknown[]>>, given: Given 
   const file = resolveFile(read, { directory, env: { HOME: '/home/ann' }, envFiles: new Map() })
   const around = { directory, home: '/home/ann', others: [] }
   const kindAt = (path: string): LocalKind => local[path.slice(directory.length + 1)] ?? 'missing'
-  const uses = bindUses(file, projectPathsOf([{ file: read, directory }], around), kindAt)
+  const uses = bindUses(file, projectPathsOf([{ file: read, directory }], around)).map((use) => ({
+    ...use,
+    local: kindAt(use.path),
+  }))
   const deployed = new Map(
     Object.entries(before?.file.services ?? {}).map(([key, { deploy, volumes = [] }]) => {
       const sources = volumes.map(({ source = '', bind }) => [source, !!bind?.create_host_path])

@@ -298,3 +298,24 @@ t.test('the child process is ended when it needs too much memory', async (t) => 
     reason: /more than 384 MiB/,
   })
 })
+
+t.test("a file that cannot be downloaded is neither skipped nor the commit's fault", async (t) => {
+  const { directory, run } = await open(t)
+  const { commit, git } = createRepository(directory, 'partial')
+  git('config', 'uploadpack.allowFilter', 'true')
+  let count = 0
+  // The third request is for .env, whose errors Swarm's rules ignore.
+  const server = await startGitServer(directory, {
+    intercept: (_, response) => ++count === 3 && Boolean(response.writeHead(502).end()),
+  })
+  t.teardown(server.close)
+  const revision = commit({
+    ...compose({ web: { image: 'web' } }, { version: '3.9' }),
+    'site/.env': 'A=1',
+  })
+  const source = { url: server.url('partial'), files: ['site/compose.yml'], env: {} }
+  t.match(await run(revision, { type: 'preview' }, { source }), {
+    type: 'unreachable',
+    reason: /502/,
+  })
+})

@@ -8,7 +8,7 @@ import { deflateSync } from 'node:zlib'
 import t from 'tap'
 import { type Entry, packfileOf, rootOf } from '../../../../agent/stack-source/git/fetch-commit.ts'
 import { readPackfile } from '../../../../agent/stack-source/git/packfile.ts'
-import { readPackets } from '../../../../agent/stack-source/git/protocol.ts'
+import { lineOf, readPackets } from '../../../../agent/stack-source/git/protocol.ts'
 import { findRefs } from '../../../../agent/stack-source/git/read-ref.ts'
 import { CodedError } from '../../../../core/base/error.ts'
 import { numberedRandom } from '../../../../core/base/random.ts'
@@ -92,22 +92,25 @@ t.test('malformed and oversized packfiles are refused', async (t) => {
   for (const [bytes, message] of cases) t.throws(() => readPackfile(bytes, 'sha1'), { message })
 })
 
-function walk(each: Entry, depth = 0): void {
+async function walk(each: Entry, depth = 0): Promise<void> {
+  if ('read' in each) await each.read()
   if (each.type !== 'directory' || depth > 8) return
-  for (const inner of each.list().values()) walk(inner, depth + 1)
+  for (const inner of each.list().values()) await walk(inner, depth + 1)
 }
 
+const fetchNothing = async () => new Map()
+
 t.test('a tree cannot name a path outside itself or an object that was not sent', async (t) => {
-  const rootWith = (name: string, id = baseId): void => {
+  const rootWith = (name: string, id = baseId): Promise<void> => {
     const tree = Buffer.concat([Buffer.from(`100644 ${name}\0`), id])
     const objects = new Map(readPackfile(pack([base]), 'sha1'))
     objects.set(head, { type: 'commit', bytes: Buffer.from('tree 1\n') })
-    walk(rootOf(objects.set('1', { type: 'tree', bytes: tree }), head))
+    return walk(rootOf(objects.set('1', { type: 'tree', bytes: tree }), head, fetchNothing))
   }
-  t.doesNotThrow(() => rootWith('a'))
+  await t.resolves(rootWith('a'))
   for (const name of ['..', '.', '', 'a/b'])
-    t.throws(() => rootWith(name), { message: /malformed/ })
-  t.throws(() => rootWith('a', Buffer.alloc(20)), { message: /blob 0+ is missing/ })
+    await t.rejects(rootWith(name), { message: /malformed/ })
+  await t.rejects(rootWith('a', Buffer.alloc(20)), { message: /blob 0+ is missing/ })
 })
 
 const random = numberedRandom(1)
@@ -125,7 +128,8 @@ const listed = response(`${head} HEAD symref-target:refs/heads/main peeled:${hea
 
 // The checksum and the compression would catch most corruption, so some fuzzers work beneath them.
 const fuzzers: Readonly<Record<string, () => unknown>> = {
-  'lists of references': () => findRefs(readPackets(corruptBytes(random, listed)), ['HEAD']),
+  'lists of references': () =>
+    findRefs(Array.from(readPackets(corruptBytes(random, listed)), lineOf), ['HEAD']),
   'fetch responses': () =>
     readPackfile(packfileOf(readPackets(corruptBytes(random, fetched))), 'sha1'),
   packfiles: () =>
@@ -137,7 +141,13 @@ const fuzzers: Readonly<Record<string, () => unknown>> = {
     ),
   'trees and commits': () => {
     const [id, { type, bytes }] = pick(random, [...good])
-    walk(rootOf(new Map(good).set(id, { type, bytes: corruptBytes(random, bytes) }), head))
+    return walk(
+      rootOf(
+        new Map(good).set(id, { type, bytes: corruptBytes(random, bytes) }),
+        head,
+        fetchNothing,
+      ),
+    )
   },
 }
 
@@ -146,7 +156,7 @@ for (const [what, fuzz] of Object.entries(fuzzers)) {
     let refused = 0
     for (let round = 0; round < rounds; round++) {
       try {
-        fuzz()
+        await fuzz()
       } catch (error) {
         if (!(error instanceof CodedError)) throw error
         refused++

@@ -8,7 +8,7 @@ import t, { type Test } from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
 import { type Entry, fetchCommit } from '../../../../agent/stack-source/git/fetch-commit.ts'
 import { readRef } from '../../../../agent/stack-source/git/read-ref.ts'
-import { checkSourceUrl } from '../../../../agent/stack-source/git/source-http.ts'
+import { authorizationOf, checkSourceUrl } from '../../../../agent/stack-source/git/source-http.ts'
 import { makeRoot } from '../../../../net/secure/x509.ts'
 import {
   createRepository,
@@ -32,70 +32,98 @@ async function serve(t: Test, options: GitServerOptions = {}, ...flags: string[]
   return { ...createRepository(directory, 'shop', ...flags), directory, server, source }
 }
 
-function filesOf(entry: Entry, path = ''): [string, unknown][] {
-  if (entry.type !== 'directory') return [[path.slice(1), entry]]
-  return [...entry.list()].flatMap(([name, each]) => filesOf(each, `${path}/${name}`))
+async function filesOf(entry: Entry, path = ''): Promise<[string, unknown][]> {
+  if (entry.type === 'submodule') return []
+  if (entry.type !== 'directory') {
+    const { read, ...rest } = entry
+    return [[path.slice(1), { ...rest, bytes: await read() }]]
+  }
+  const inner = [...entry.list()].map(([name, each]) => filesOf(each, `${path}/${name}`))
+  return (await Promise.all(inner)).flat()
 }
 
-for (const format of ['sha1', 'sha256']) {
-  t.test(`a ${format} repository yields the files of its newest and older commits`, async (t) => {
-    const { commit, git, server, source, directory } = await serve(
-      t,
-      {},
-      `--object-format=${format}`,
-    )
-    // Similar files are sent as deltas, and those above 64 KiB need the longest copy instruction.
-    const shared = randomBytes(100_000).toString('hex')
-    const similar = Object.fromEntries(
-      [1, 2, 3, 4].map((n) => [`sites/${n}/ü.yml`, `${shared}${n}`]),
-    )
-    const files = { ...similar, empty: '', binary: randomBytes(70_000), link: { link: 'empty' } }
-    const older = commit(files)
-    const newest = commit({ empty: 'filled' })
-    t.same(await readRef(source, undefined, context), { revision: newest, name: 'main' })
-    t.equal(server.requests.length, 2, 'a poll takes two requests')
-    for (const revision of [newest, older]) {
-      git('checkout', revision)
-      const found = Object.fromEntries(
-        filesOf(await fetchCommit(source, revision, undefined, context)),
+// The last column is the number of requests for all files. A filter is useless in version 0 unless
+// the server also sends single objects.
+const servers = [
+  [2, 'sha1', [], 2],
+  [2, 'sha256', ['allowFilter'], 4],
+  [0, 'sha256', [], 2],
+  [0, 'sha1', ['allowFilter'], 2],
+  [0, 'sha1', ['allowFilter', 'allowAnySHA1InWant'], 4],
+  [0, 'sha1', ['allowFilter', 'allowReachableSHA1InWant'], 4],
+] as const
+
+for (const [version, format, settings, requestCount] of servers) {
+  t.test(
+    `version ${version} with ${[format, ...settings]} yields new and old commits`,
+    async (t) => {
+      const { commit, git, server, source, directory } = await serve(
+        t,
+        { version },
+        `--object-format=${format}`,
       )
-      const expected = Object.keys(files).map((path) =>
-        path === 'link'
-          ? [path, { type: 'link', target: 'empty' }]
-          : [
-              path,
-              { type: 'file', mode: 0o644, bytes: readFileSync(join(directory, 'shop', path)) },
-            ],
+      for (const name of settings) git('config', `uploadpack.${name}`, 'true')
+      // Similar files are sent as deltas, and those above 64 KiB need the longest copy instruction.
+      const shared = randomBytes(100_000).toString('hex')
+      const similar = Object.fromEntries(
+        [1, 2, 3, 4].map((n) => [`sites/${n}/ü.yml`, `${shared}${n}`]),
       )
-      t.ok(isDeepStrictEqual(found, Object.fromEntries(expected)), 'the files are those of Git')
-    }
+      const files = { ...similar, empty: '', binary: randomBytes(70_000), link: { link: 'empty' } }
+      const older = commit(files)
+      const newest = commit({ empty: 'filled' })
+      t.same(await readRef(source, undefined, context), { revision: newest, name: 'main' })
+      t.equal(server.requests.splice(0).length, version === 2 ? 2 : 1)
+      for (const revision of [newest, older]) {
+        git('checkout', revision)
+        const found = Object.fromEntries(
+          await filesOf(await fetchCommit(source, revision, undefined, context)),
+        )
+        t.equal(server.requests.splice(0).length, requestCount)
+        const expected = Object.keys(files).map((path) =>
+          path === 'link'
+            ? [path, { type: 'link', bytes: Buffer.from('empty') }]
+            : [
+                path,
+                { type: 'file', mode: 0o644, bytes: readFileSync(join(directory, 'shop', path)) },
+              ],
+        )
+        t.ok(isDeepStrictEqual(found, Object.fromEntries(expected)), 'the files are those of Git')
+      }
+    },
+  )
+}
+
+for (const version of [0, 2] as const) {
+  t.test(`a ref names exactly one branch or tag in version ${version}`, async (t) => {
+    const { commit, git, source } = await serve(t, { version })
+    const poll = (ref?: string) => readRef({ ...source, ref }, undefined, context)
+    await t.rejects(poll(), { code: 'not-found', message: /no default branch/ })
+    const first = commit({ a: '1' })
+    git('tag', '--annotate', '--message=Release', 'v1')
+    git('tag', 'both')
+    const second = commit({ a: '2' })
+    git('branch', 'both')
+    git('branch', 'v1-fixes')
+    t.same(await poll('v1'), { revision: first, name: 'v1' }, 'an annotated tag yields its commit')
+    t.match(await fetchCommit(source, first, undefined, context), { type: 'directory' })
+    t.same(await poll('refs/heads/both'), { revision: second, name: 'both' })
+    await t.rejects(poll('both'), { code: 'conflict', message: /--ref refs\/tags\/both/ })
+    await t.rejects(poll('v'), { code: 'not-found', message: /no branch or tag "v"/ })
+  })
+
+  t.test(`a dropped commit is reported as gone in version ${version}`, async (t) => {
+    const { commit, git, source } = await serve(t, { version })
+    const dropped = commit({ a: '1' })
+    git('commit', '--amend', '--message=Rewritten')
+    git('reflog', 'expire', '--expire=now', '--all')
+    git('gc', '--prune=now')
+    await t.rejects(fetchCommit(source, dropped, undefined, context), { detail: { isGone: true } })
   })
 }
 
-t.test('a ref names exactly one branch or tag', async (t) => {
-  const { commit, git, source } = await serve(t)
-  const poll = (ref?: string) => readRef({ ...source, ref }, undefined, context)
-  await t.rejects(poll(), { code: 'not-found', message: /no default branch/ })
-  const first = commit({ a: '1' })
-  git('tag', '--annotate', '--message=Release', 'v1')
-  git('tag', 'both')
-  const second = commit({ a: '2' })
-  git('branch', 'both')
-  git('branch', 'v1-fixes')
-  t.same(await poll('v1'), { revision: first, name: 'v1' }, 'an annotated tag yields its commit')
-  t.match(await fetchCommit(source, first, undefined, context), { type: 'directory' })
-  t.same(await poll('refs/heads/both'), { revision: second, name: 'both' })
-  await t.rejects(poll('both'), { code: 'conflict', message: /--ref refs\/tags\/both/ })
-  await t.rejects(poll('v'), { code: 'not-found', message: /no branch or tag "v"/ })
-})
-
-t.test('a commit that the server has dropped is reported as gone', async (t) => {
-  const { commit, git, source } = await serve(t)
-  const dropped = commit({ a: '1' })
-  git('commit', '--amend', '--message=Rewritten')
-  git('reflog', 'expire', '--expire=now', '--all')
-  git('gc', '--prune=now')
-  await t.rejects(fetchCommit(source, dropped, undefined, context), { detail: { isGone: true } })
+t.test('a token for Bitbucket is sent with the user that Bitbucket requires', async (t) => {
+  const url = new URL('https://bitbucket.org/a/b.git')
+  t.equal(authorizationOf('s3cret', url, 'git'), `Basic ${btoa('x-token-auth:s3cret')}`)
 })
 
 t.test('a commit above the size limit is refused', async (t) => {
@@ -182,8 +210,8 @@ t.test('plain HTTP is accepted only for private addresses', async (t) => {
 
 t.test('a server that cannot be used gets a clear error', async (t) => {
   const { commit, server, source } = await serve(t, {
-    intercept: ({ url = '', headers }, response) => {
-      delete headers['git-protocol']
+    intercept: ({ url = '' }, response) => {
+      if (url.startsWith('/deep')) response.end('000eversion 2\n0000')
       if (url.startsWith('/page')) response.end('<html>Sign in</html>')
       if (url.startsWith('/huge')) response.end(Buffer.alloc(5 * 2 ** 20))
       if (url.startsWith('/busy')) response.writeHead(503).end()
@@ -193,7 +221,7 @@ t.test('a server that cannot be used gets a clear error', async (t) => {
   commit({})
   const poll = (name: string, around = context) =>
     readRef({ ...source, url: server.url(name) }, undefined, around)
-  await t.rejects(poll('shop'), { message: /version 2 of Git's protocol/ })
+  await t.rejects(poll('deep'), { message: /lacks the capability "shallow"/ })
   await t.rejects(poll('page'), { message: /is not a Git repository/ })
   await t.rejects(poll('huge'), { message: /larger than 4 MiB/ })
   await t.rejects(poll('busy'), { code: 'unavailable', message: /status 503/ })
@@ -224,7 +252,7 @@ t.test('a single file is identified by its content and polled by its ETag', asyn
   t.same(seen, ['200 Bearer token', '304 Bearer token'])
   etag = undefined
   t.same(await poll(), { revision })
-  t.match(filesOf(await fetchCommit(source, revision, undefined, context)), [
+  t.match(await filesOf(await fetchCommit(source, revision, undefined, context)), [
     ['compose.yaml', { bytes: Buffer.from('one') }],
   ])
   body = 'two'
