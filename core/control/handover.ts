@@ -35,7 +35,13 @@ import {
   type TaskSlot,
   takenSlots,
 } from './slots.ts'
-import { nextStateOf, provedAtMs, servingOf, updateConfigOf } from './update-settings.ts'
+import {
+  needsHealth,
+  nextStateOf,
+  provedAtMs,
+  servingOf,
+  updateConfigOf,
+} from './update-settings.ts'
 
 /**
  * The longest time that a replacement task waits for other tasks. There are two reasons to wait.
@@ -214,10 +220,11 @@ function endReplaced(
   const older = slot.tasks.slice(0, slot.tasks.indexOf(latest)).filter(isWanted)
   if (older.length === 0) return
   const atMs = provedAtMs(service, latest)
-  const isProved = atMs <= pass.draft.nowMs || summary.isProvedElsewhere(latest)
+  const isFit = !needsHealth(service, latest)
+  const isProved = isFit && (atMs <= pass.draft.nowMs || summary.isProvedElsewhere(latest))
   for (const other of older) {
     if (isProved || other.status.state !== 'running') putShutdown(pass, other)
-    else pass.wake(atMs)
+    else if (isFit) pass.wake(atMs)
   }
 }
 

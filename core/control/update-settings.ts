@@ -8,6 +8,7 @@ import type { Service, UpdateConfig } from '../object/service.ts'
 import { isEnded, isExcused, type Task } from '../object/task.ts'
 import { isSoleWriter } from '../object/volume/volume.ts'
 import { excusedDelayMs } from '../schedule/restart-policy.ts'
+import { isAwaitingHealth } from '../spec/lifecycle-labels.ts'
 
 /**
  * Returns the rollback settings while a rollback is running or paused, and otherwise the update
@@ -42,8 +43,23 @@ export function monitorMsOf(config: Required<UpdateConfig>): number {
   return Math.max(config.monitorNs, config.delayNs) / nsPerMs
 }
 
-/** Returns the time at which a running task will have passed the monitoring period. */
-export function provedAtMs(service: Service, { status }: Task): number {
+/** Reports whether an unattended update is in progress. Such an update also judges reported health. */
+export function isOnTrial({ unattended, updateStatus }: Service): boolean {
+  return unattended !== undefined && updateStatus?.state === 'updating'
+}
+
+/** Reports whether the update must wait for a running task to pass its health check. */
+export function needsHealth(service: Service, { status }: Task): boolean {
+  return isOnTrial(service) && isAwaitingHealth(status.message)
+}
+
+/**
+ * Returns the time at which a running task will have passed the monitoring period, or Infinity while
+ * the update waits for the task's health.
+ */
+export function provedAtMs(service: Service, task: Task): number {
+  if (needsHealth(service, task)) return Infinity
+  const { status } = task
   return (status.runningSinceMs ?? status.atMs) + monitorMsOf(updateConfigOf(service))
 }
 

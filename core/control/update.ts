@@ -8,11 +8,13 @@
 //                                     |-> rollback_paused
 
 import { nsPerMs } from '../base/time.ts'
+import { describeCheck } from '../object/failed-check.ts'
 import type { Service, UpdateConfig, UpdateStatus } from '../object/service.ts'
 import { isEnded, isExcused, isUp, slotKey, type Task } from '../object/task.ts'
 import { usageOf } from '../schedule/node-usage.ts'
 import { isEligible } from '../schedule/ranking.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { isHealthEnforced, isUnhealthy } from '../spec/lifecycle-labels.ts'
 import type { ControlPass } from './controller.ts'
 import { takesNewTasks } from './global.ts'
 import { withImageRollback } from './image-rollback.ts'
@@ -29,7 +31,9 @@ import {
 import { putSpec, withCurrentGuards, withoutOpenedPorts, withoutTakenHosts } from './spec-change.ts'
 import {
   forwardConfigOf,
+  isOnTrial,
   monitorMsOf,
+  needsHealth,
   nextStateOf,
   retryAtMs,
   servingOf,
@@ -44,8 +48,7 @@ interface Progress {
    */
   readonly moving: readonly TaskSlot[]
   /**
-   * The tasks that have the newest spec and exited within the monitoring period. At most one task
-   * per slot is listed.
+   * The tasks that have the newest spec and have failed. At most one task per slot is listed.
    */
   readonly failed: readonly Task[]
   /**
@@ -197,7 +200,9 @@ function progressOf(
       (task) =>
         task.createdAtMs >= sinceMs &&
         !isDirty(service, task) &&
-        (hasFailed(task, config) || (task.status.state === 'complete' && isDirty(service, newest))),
+        (hasFailed(task, monitorMsOf(config)) ||
+          hasFailedTrial(service, slot, task) ||
+          (task.status.state === 'complete' && isDirty(service, newest))),
     )
     if (failure !== undefined) {
       failed.push(failure)
@@ -217,7 +222,7 @@ function progressOf(
         moving.push(slot)
       } else if (fitsAbsentNode(pass, newest)) moving.push(slot)
       else failed.push(newest)
-    } else if (slot.active.length > 1) moving.push(slot)
+    } else if (slot.active.length > 1 || needsHealth(service, newest)) moving.push(slot)
     // A task that exits after the monitoring period is left to the restart policy, which may
     // restart it indefinitely.
     else if (
@@ -302,14 +307,26 @@ function hasProved(pass: ControlPass, { status }: Task, config: Required<UpdateC
 }
 
 /** Reports whether the task exited through its own fault within the monitoring period. */
-function hasFailed(task: Task, config: Required<UpdateConfig>): boolean {
+function hasFailed(task: Task, monitorMs: number): boolean {
   if (isExcused(task.status)) return false
   const { state, atMs, runningSinceMs } = task.status
   const isFailure =
     state === 'failed' ||
     state === 'rejected' ||
     (state === 'complete' && (task.spec.restart?.condition ?? 'any') === 'any')
-  return isFailure && atMs - (runningSinceMs ?? atMs) <= monitorMsOf(config)
+  return isFailure && atMs - (runningSinceMs ?? atMs) <= monitorMs
+}
+
+/** Reports whether a new task has failed in a way that counts only in an unattended update. */
+function hasFailedTrial(service: Service, slot: TaskSlot, task: Task): boolean {
+  if (!isOnTrial(service)) return false
+  if (isUp(task)) return isUnhealthy(task)
+  // A task whose health is only reported can outlast the monitoring period without ever being healthy.
+  if (!isHealthEnforced(task.serviceLabels) && hasFailed(task, Infinity)) return true
+  if (service.unattended !== 'image' || task.status.state !== 'complete') return false
+  // Even with the exit code 0, a new image must not end a program that ran until it was replaced.
+  const old = slot.tasks.findLast((other) => isDirty(service, other))?.status
+  return old?.state === 'shutdown' && old.runningSinceMs !== undefined
 }
 
 function isOverRatio(progress: Progress, config: Required<UpdateConfig>): boolean {
@@ -397,7 +414,10 @@ function isMonitoringInterrupted(pass: ControlPass, service: Service, task: Task
 }
 
 function causeOf({ failed: [first] }: Progress): string {
-  const { state, error = '' } = first?.status ?? {}
+  const { state, error = '', failedCheck } = first?.status ?? {}
+  if (first !== undefined && isUnhealthy(first)) {
+    return `because the health check of task ${first.id} ${failedCheck ? describeCheck(failedCheck) : 'failed'}`
+  }
   const what =
     state === 'pending'
       ? `because task ${first?.id} could not be scheduled`
@@ -429,7 +449,9 @@ export function stopUpdate(pass: ControlPass, service: Service, reason: StopReas
   const rolled = putSpec(pass.draft, {
     service: withImageRollback(service, {
       target: spec,
-      isRejected: failed.some(({ status }) => ['failed', 'complete'].includes(status.state)),
+      isRejected: failed.some(
+        (task) => isUnhealthy(task) || ['failed', 'complete'].includes(task.status.state),
+      ),
       failure: { atMs: pass.draft.nowMs, reason: cause },
     }),
     spec,

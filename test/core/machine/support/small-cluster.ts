@@ -7,7 +7,9 @@
 //   broken      cannot be pulled
 //   crash:500   exits with status 1 after 500 ms
 //   done:500    exits with status 0 after 500 ms
-//   sick        fails its health check after 1 s
+//   sick        fails its health check after 1 s, or later with a time such as sick:9000
+//   fading:500  passes its health check at once, and fails it after 500 ms
+//   doomed:500  exits with status 1 after 500 ms, before its health check has a result
 //   well:3000   passes its health check after 3 s
 //   slow:2000   takes 2 s to pull
 //   busy:2000   takes 2 s to stop
@@ -739,33 +741,23 @@ export class SmallCluster {
     container.state = 'running'
     worker.startCount++
     const later = (run: () => void): void => this.#at(this.nowMs + ms, run)
-    if (behaviour === 'crash' || behaviour === 'done') {
+    if (['crash', 'done', 'doomed'].includes(behaviour)) {
       later(() => {
         if (container.state === 'running')
           this.#exit(worker, container, behaviour === 'done' ? 0 : 1)
       })
     }
-    if (behaviour === 'sick') {
-      this.#at(this.nowMs + 1_000, () =>
-        this.#work(worker, {
-          type: 'healthChanged',
-          nowMs: this.nowMs,
-          taskId: task.id,
-          health: 'unhealthy',
-        }),
+    const report = (health: 'healthy' | 'unhealthy', afterMs: number): void =>
+      this.#at(this.nowMs + afterMs, () =>
+        this.#work(worker, { type: 'healthChanged', nowMs: this.nowMs, taskId: task.id, health }),
       )
+    if (behaviour === 'sick') report('unhealthy', Math.max(ms || 0, 1_000))
+    if (behaviour === 'well') report('healthy', ms)
+    if (behaviour === 'fading') {
+      report('healthy', 100)
+      report('unhealthy', ms)
     }
-    if (behaviour === 'well') {
-      later(() =>
-        this.#work(worker, {
-          type: 'healthChanged',
-          nowMs: this.nowMs,
-          taskId: task.id,
-          health: 'healthy',
-        }),
-      )
-    }
-    const hasHealthCheck = behaviour === 'sick' || behaviour === 'well'
+    const hasHealthCheck = ['sick', 'well', 'fading', 'doomed'].includes(behaviour)
     return { type: 'started', started: { ...startedFacts(task), hasHealthCheck } }
   }
 
