@@ -292,7 +292,11 @@ export interface ServiceJson {
   readonly ImageUpdates?: {
     readonly RejectedDigests?: readonly string[]
     readonly LastRollback?: { readonly At: string; readonly Image: string; readonly Reason: string }
-    readonly FailedCheck?: { readonly Since: string; readonly Reason: string }
+    readonly FailedCheck?: {
+      readonly Since: string
+      readonly Reason: string
+      readonly Skipped?: boolean
+    }
   }
 }
 

@@ -9,7 +9,12 @@ import { limits } from '../../core/base/limits.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { sanitizeText } from '../../core/base/text.ts'
 import { minuteMs } from '../../core/base/time.ts'
-import { findDueService, type PastCheck, policyKey } from '../../core/control/image-updates.ts'
+import {
+  findDueService,
+  type PastCheck,
+  policyKey,
+  reasonToSkip,
+} from '../../core/control/image-updates.ts'
 import { imagePolicyOf } from '../../core/object/image-policy.ts'
 import type { Service } from '../../core/object/service.ts'
 import type { Clock } from '../base/clock.ts'
@@ -70,7 +75,19 @@ export class ImageChecks {
     for (const id of checks.keys()) if (view.get('service', id) === undefined) checks.delete(id)
     const service = findDueService(view, { nowMs, zoneOffset, checks, bugs })
     if (service === undefined) return false
-    const isDone = await this.#check(manager, service, finder).then(
+    const { id, specVersion } = service
+    const fault = reasonToSkip(view, service)
+    const work =
+      fault === undefined
+        ? this.#check(manager, service, finder)
+        : manager.leaderClient.submit({
+            type: 'service.checked',
+            id,
+            specVersion,
+            fault,
+            isSkipped: true,
+          })
+    const isDone = await work.then(
       () => true,
       (error: unknown) => {
         const fields = { service: service.spec.name, reason: reasonOf(error) }
@@ -80,8 +97,8 @@ export class ImageChecks {
         return false
       },
     )
-    // A postponed service stays due, but the other services come first.
-    checks.set(service.id, { key: isDone ? policyKey(service) : '', atMs: nowMs })
+    // A skipped or postponed service stays due, but the other services come first.
+    checks.set(id, { key: isDone && fault === undefined ? policyKey(service) : '', atMs: nowMs })
     return isDone
   }
 
@@ -90,14 +107,14 @@ export class ImageChecks {
     const { id, specVersion, spec, imageUpdates } = service
     let fault: string | undefined
     try {
-      const image = await finder.find(leaderClient.stale().view, service, signal)
-      if (image !== undefined) {
+      const found = await finder.find(leaderClient.stale().view, service, signal)
+      if (found !== undefined) {
         await leaderClient.submit({
           type: 'authored',
           author: { type: 'image-policy', nodeId },
-          command: { type: 'service.follow', id, specVersion, image },
+          command: { type: 'service.follow', id, specVersion, ...found },
         })
-        return log('info', 'image-update.started', { service: spec.name, image })
+        return log('info', 'image-update.started', { service: spec.name, ...found })
       }
     } catch (error) {
       if (signal.aborted || hasCode(error, 'conflict') || isBug(error)) throw error

@@ -2,21 +2,37 @@
 // uses only HEAD requests and the tag list, which do not count towards Docker Hub's pull limit.
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
-import { minuteMs } from '../../core/base/time.ts'
-import { highestTag, imagePolicyOf } from '../../core/object/image-policy.ts'
+import { dayMs, minuteMs } from '../../core/base/time.ts'
+import {
+  imagePolicyLabel,
+  imagePolicyOf,
+  isLaterVersion,
+  sortByVersion,
+} from '../../core/object/image-policy.ts'
 import type { Platform } from '../../core/object/node.ts'
 import type { Service } from '../../core/object/service.ts'
+import { matchesNode, parseConstraints } from '../../core/spec/constraint.ts'
 import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
 import { imagePolicyObstacle } from '../../core/spec/image-policy.ts'
 import { hasLogin, parseRegistryAuth } from '../../core/spec/registry-login.ts'
 import type { View } from '../../core/store/view.ts'
 import { withDeadline } from '../../net/base/abort.ts'
 import type { Clock } from '../base/clock.ts'
-import { describeRemoteImage } from '../containers/images/image-pull.ts'
+import { describeRemoteImage, findBuildDate } from '../containers/images/image-pull.ts'
+import { platformOf } from '../containers/images/platform.ts'
 import { RegistryClient } from '../containers/images/registry/registry-client.ts'
 import type { RegistryHttpOptions } from '../outbound/docker-settings.ts'
 
+interface FoundImage {
+  /** The image's name with its tag and digest. */
+  readonly image: string
+  readonly isOwnLoginRefused?: true
+}
+
 interface Lookup {
+  readonly view: Pick<View, 'all'>
+  readonly service: Service
+  readonly running: ImageReference
   readonly auth: string
   readonly signal: AbortSignal
 }
@@ -25,12 +41,19 @@ type Platforms = readonly Partial<Platform>[]
 /** Leaves time for the several hundred pages of a long tag list. */
 const timeoutMs = 5 * minuteMs
 const knownImagesMax = 100
+/** A patch for an old release can be months younger than the latest release. */
+const olderMsMax = 365 * dayMs
+/** Reproducible builds have a fixed date from before Docker existed, such as 1970 or 1980. */
+const builtMsMin = Date.UTC(2013, 0)
+/** The first look at each tag counts towards the pull limit. */
+const candidatesMax = 10
 
 export class ImageFinder {
   readonly #registry: RegistryClient
   readonly #clock: Clock
-  /** The platforms by image, so that the checks of a skipped image do not use up the pull limit. */
+  /** Facts are kept by image, so that the checks of a skipped image do not use up the pull limit. */
   readonly #platforms = new Map<string, Platforms>()
+  readonly #buildDates = new Map<string, string>()
 
   constructor(options: RegistryHttpOptions, clock: Clock) {
     this.#registry = new RegistryClient({ ...options, clock })
@@ -38,14 +61,14 @@ export class ImageFinder {
   }
 
   /**
-   * Returns the image that the service should run, with its tag and digest, or undefined if there is
-   * no new image. Throws if the registry cannot be asked or the new image is unsuitable.
+   * Returns the image that the service should run, or undefined if there is no new image. Throws if
+   * the registry cannot be asked or the new image is unsuitable.
    */
   async find(
-    view: Pick<View, 'get'>,
+    view: Pick<View, 'get' | 'all'>,
     service: Service,
     signal: AbortSignal,
-  ): Promise<string | undefined> {
+  ): Promise<FoundImage | undefined> {
     const { spec, registryAuth } = service
     const running = parseImage(spec.task.container.image)
     const obstacle = imagePolicyObstacle(spec)
@@ -53,79 +76,135 @@ export class ImageFinder {
       throw new CodedError('failed-precondition', obstacle ?? 'its image name is invalid')
     }
     const login = view.get('login', running.domain.toLowerCase())
-    const auth = (hasLogin(registryAuth) ? registryAuth : login?.auth) ?? ''
     const reason = new CodedError(
       'timeout',
       `${running.domain} did not respond within five minutes`,
     )
-    return await withDeadline({ clock: this.#clock, timeoutMs, reason }, (deadline) =>
-      this.#find(service, running, { auth, signal: AbortSignal.any([signal, deadline]) }),
-    )
+    const findWith = (auth = ''): Promise<FoundImage | undefined> =>
+      withDeadline({ clock: this.#clock, timeoutMs, reason }, (deadline) =>
+        this.#find({ view, service, running, auth, signal: AbortSignal.any([signal, deadline]) }),
+      )
+    if (!hasLogin(registryAuth)) return await findWith(login?.auth)
+    try {
+      return await findWith(registryAuth)
+    } catch (error) {
+      // Some registries respond to an expired token as if the repository did not exist.
+      if (login === undefined || !hasCode(error, 'unauthenticated', 'not-found')) throw error
+      const found = await findWith(login.auth)
+      return found && { ...found, isOwnLoginRefused: true }
+    }
   }
 
   close(): void {
     this.#registry.close()
   }
 
-  async #find(
-    service: Service,
-    running: ImageReference,
-    lookup: Lookup,
-  ): Promise<string | undefined> {
-    const registry = this.#registry
-    const { domain, path, tag: current = '' } = running
-    const access = { credentials: parseRegistryAuth(lookup.auth), signal: lookup.signal }
-    const policy = imagePolicyOf(service.spec.labels) ?? 'tag'
-    const tag =
-      policy === 'tag' ? current : highestTag(policy, current, await registry.tags(running, access))
-    const digest =
-      (await registry.digestOf(running, tag, access)) ??
-      (await registry.manifest(running, tag, access)).digest
-    if (digest === running.digest || service.imageUpdates?.rejected.includes(digest))
-      return undefined
-    // The name keeps the user's spelling, such as "docker.io/library/nginx".
-    const name = `${service.spec.task.container.image.replace(/:[^:]+@.*$/, '')}:${tag}`
-    if (parseImage(`${name}@${digest}`) === undefined) {
-      throw new CodedError('damaged-data', `${domain} reported an invalid digest for ${name}`)
+  async #find(lookup: Lookup): Promise<FoundImage | undefined> {
+    const { service, running, auth, signal } = lookup
+    const { spec, imageUpdates } = service
+    const access = { credentials: parseRegistryAuth(auth), signal }
+    let tooOld: CodedError | undefined
+    for (const tag of await this.#candidates(lookup)) {
+      const digest =
+        (await this.#registry.digestOf(running, tag, access)) ??
+        (await this.#registry.manifest(running, tag, access)).digest
+      if (digest === running.digest || imageUpdates?.rejected.includes(digest)) break
+      // The name keeps the user's spelling, such as "docker.io/library/nginx".
+      const name = `${spec.task.container.image.replace(/:[^:]+@.*$/, '')}:${tag}`
+      const image = parseImage(`${name}@${digest}`)
+      if (image === undefined) {
+        throw new CodedError(
+          'damaged-data',
+          `${running.domain} reported an invalid digest for ${name}`,
+        )
+      }
+      const byHand = `run "agent service update --image ${name} ${spec.name}"`
+      // A publisher who moves the running tag to an older image does so on purpose.
+      if (tag !== running.tag && (await this.#isTooOld(image, lookup))) {
+        tooOld ??= new CodedError(
+          'failed-precondition',
+          `${name} was built more than a year before the running image; exclude its tag with a narrower pattern in ${imagePolicyLabel}, or, if it is a newer version, ${byHand}`,
+        )
+        continue
+      }
+      const missing = await this.#missingPlatforms(image, lookup)
+      if (missing.length === 0) return { image: `${name}@${digest}` }
+      throw new CodedError(
+        'failed-precondition',
+        `the new image ${name} lacks a platform of the running image (${missing.join(', ')}); if the service does not need the nodes with that platform, ${byHand}`,
+      )
     }
-    const offered = await this.#platformsOf({ domain, path, digest }, lookup)
-    const missing = (await this.#neededPlatforms(service, running, lookup))
-      .filter((needed) => !offered.some((each) => isCovered(needed, each)))
-      .map(({ os, architecture }) => `${os}/${architecture || 'arm'}`)
-    if (missing.length === 0) return `${name}@${digest}`
-    throw new CodedError(
-      'failed-precondition',
-      `the new image ${name} lacks a platform of the running image (${[...new Set(missing)].join(', ')}); if no node needs that platform, run "agent service update --image ${name} ${service.spec.name}"`,
+    if (tooOld !== undefined) throw tooOld
+    return undefined
+  }
+
+  /** Returns the tags to consider, from the highest version down to the running tag. */
+  async #candidates({ service, running, auth, signal }: Lookup): Promise<readonly string[]> {
+    const { tag: current = '' } = running
+    const policy = imagePolicyOf(service.spec.labels) ?? 'tag'
+    if (policy === 'tag') return [current]
+    const later = await this.#registry.tags(running, {
+      credentials: parseRegistryAuth(auth),
+      signal,
+      isWanted: (tag) => isLaterVersion(policy, current, tag),
+    })
+    return [...sortByVersion(policy, later).slice(0, candidatesMax), current]
+  }
+
+  /** Returns false if the date of either image is unknown. */
+  async #isTooOld(next: ImageReference, { running, auth, signal }: Lookup): Promise<boolean> {
+    const dateOf = (image: ImageReference): Promise<string> =>
+      remember(this.#buildDates, image, () =>
+        findBuildDate(this.#registry, { image, auth, signal }),
+      )
+    const builtMs = Date.parse(await dateOf(next))
+    return (
+      builtMs >= builtMsMin &&
+      Date.parse(await unlessDeleted(dateOf(running), '')) - builtMs > olderMsMax
     )
   }
 
-  /** Returns the platforms of the running image. Most clients have recorded them in the spec. */
-  async #neededPlatforms(
-    { spec }: Service,
-    running: ImageReference,
-    lookup: Lookup,
-  ): Promise<Platforms> {
-    const { platforms = [] } = spec.task.placement ?? {}
-    const all =
-      platforms.length > 0
-        ? platforms
-        : await this.#platformsOf(running, lookup).catch((error: unknown) => {
-            if (hasCode(error, 'not-found')) return []
-            throw error
-          })
-    // Build attestations are listed as images for an unknown platform.
-    return all.filter(({ os }) => os !== 'unknown')
+  /** Returns the platforms of the service's possible nodes that only the running image supports. */
+  async #missingPlatforms(next: ImageReference, lookup: Lookup): Promise<readonly string[]> {
+    const { view, service, running, auth, signal } = lookup
+    const platformsOf = (image: ImageReference): Promise<Platforms> =>
+      remember(this.#platforms, image, async () => {
+        return (await describeRemoteImage(this.#registry, { image, auth, signal })).platforms
+      })
+    const offered = await platformsOf(next)
+    // Most clients have recorded the platforms of the running image in the spec.
+    const { platforms = [], constraints = [] } = service.spec.task.placement ?? {}
+    const had = platforms.length > 0 ? platforms : await unlessDeleted(platformsOf(running), [])
+    const rules = parseConstraints(constraints)
+    const present = view
+      .all('node')
+      .filter((node) => matchesNode(rules, node))
+      .map(({ description }) => platformOf({ platform: description?.platform }))
+    const missing = had
+      .filter((needed) => present.some((each) => isCovered(needed, each)))
+      .filter((needed) => !offered.some((each) => isCovered(needed, each)))
+    return [...new Set(missing.map(({ os, architecture }) => `${os}/${architecture || 'arm'}`))]
   }
+}
 
-  async #platformsOf(image: ImageReference, lookup: Lookup): Promise<Platforms> {
-    const key = formatImage(image)
-    const platforms =
-      this.#platforms.get(key) ??
-      (await describeRemoteImage(this.#registry, { ...lookup, image })).platforms
-    if (this.#platforms.size >= knownImagesMax) this.#platforms.clear()
-    this.#platforms.set(key, platforms)
-    return platforms
-  }
+async function remember<T>(
+  known: Map<string, T>,
+  image: ImageReference,
+  fetch: () => Promise<T>,
+): Promise<T> {
+  const key = formatImage(image)
+  const value = known.get(key) ?? (await fetch())
+  if (known.size >= knownImagesMax) known.clear()
+  known.set(key, value)
+  return value
+}
+
+/** Returns the fallback if the registry no longer has the image. */
+function unlessDeleted<T>(fact: Promise<T>, fallback: T): Promise<T> {
+  return fact.catch((error: unknown) => {
+    if (hasCode(error, 'not-found')) return fallback
+    throw error
+  })
 }
 
 /** Clients record the architecture "arm" as an empty field, which matches every architecture. */

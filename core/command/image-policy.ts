@@ -3,7 +3,7 @@
 
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
-import { isImageUpdateRunning, isSettled } from '../control/image-updates.ts'
+import { reasonToSkip } from '../control/image-updates.ts'
 import { type ImagePolicyCommand, imagePolicyOf } from '../object/image-policy.ts'
 import type { Service } from '../object/service.ts'
 import { parseImage } from '../spec/image.ts'
@@ -22,9 +22,8 @@ export function followImage(
   const refuse = (reason: string): CodedError =>
     new CodedError('conflict', `service ${before.name} is not updated to ${image}: ${reason}`)
   if (rejected.includes(parseImage(image)?.digest ?? '')) throw refuse('the image was rolled back')
-  if (isImageUpdateRunning(draft)) throw refuse('another automatic update is in progress')
-  if (!isSettled(draft, service, draft.nowMs))
-    throw refuse('the service is not healthy or is being deployed')
+  const reason = reasonToSkip(draft, service)
+  if (reason !== undefined) throw refuse(reason)
   const spec = {
     ...before,
     task: { ...before.task, container: { ...before.task.container, image } },
@@ -36,8 +35,11 @@ export function followImage(
     spec,
     rollback: false,
   })
+  const { registryAuth, previousRegistryAuth, ...updated } = serviceOf(draft, id)
   draft.put<Service>({
-    ...serviceOf(draft, id),
+    ...updated,
+    ...(command.isOwnLoginRefused ? {} : defined({ registryAuth, previousRegistryAuth })),
+    // A failure restores this spec even if it fails too. An older image might not read today's data.
     healthySpec: before,
     unattended: 'image',
     imageUpdates: { rejected },
@@ -52,9 +54,11 @@ export function noteImageCheck(
 ): CommandAnswer {
   const service = checkedService(draft, command)
   const { rejected = [], rollback, failedCheck: before } = service.imageUpdates ?? {}
-  const { fault: reason } = command
+  const { fault: reason, isSkipped } = command
   const failedCheck =
-    reason === undefined ? undefined : { sinceMs: before?.sinceMs ?? draft.nowMs, reason }
+    reason === undefined
+      ? undefined
+      : { sinceMs: before?.sinceMs ?? draft.nowMs, reason, ...defined({ isSkipped }) }
   draft.put<Service>({
     ...service,
     imageUpdates: { rejected, ...defined({ rollback, failedCheck }) },

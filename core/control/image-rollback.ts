@@ -37,9 +37,13 @@ export function withImageRollback(service: Service, facts: RollbackFacts): Servi
   }
 }
 
-/** Forgets a failed check if the new spec has another image or policy, which may be the remedy. */
+/**
+ * Forgets a failed check if the new spec has another image or policy, which may be the remedy. Any
+ * change may be the remedy for a skipped check.
+ */
 export function withoutStaleCheck(service: Service, spec: ServiceSpec): Service {
   const isSame =
+    service.imageUpdates?.failedCheck?.isSkipped !== true &&
     spec.task.container.image === service.spec.task.container.image &&
     imagePolicyOf(spec.labels) === imagePolicyOf(service.spec.labels)
   if (isSame || service.imageUpdates === undefined) return service

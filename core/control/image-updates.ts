@@ -12,9 +12,11 @@ import type { ZoneOffset } from '../base/time-zone.ts'
 import { imagePolicyOf, imageScheduleLabel } from '../object/image-policy.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { Service } from '../object/service.ts'
+import { isUp } from '../object/task.ts'
+import { healthMessages } from '../spec/lifecycle-labels.ts'
 import type { View } from '../store/view.ts'
-import { isActive } from './slots.ts'
-import { isHealthy } from './spec-change.ts'
+import { takesNewTasks } from './global.ts'
+import { isDirty, slotsOf, type TaskSlot } from './slots.ts'
 import { isUnderWay } from './update.ts'
 
 /** A past check. It counts only while the service's `policyKey` is unchanged. */
@@ -39,16 +41,21 @@ const windowMs = 3 * hourMs
 /** A failed check is repeated at this interval while its window is open. */
 const retryMs = 15 * minuteMs
 
-/** Returns the service to check now. The service whose last check is the oldest comes first. */
+/**
+ * Returns the service to check now, or a service whose check is skipped for a reason that has not
+ * been recorded yet. The service whose last check is the oldest comes first.
+ */
 export function findDueService(view: View, context: CheckContext): Service | undefined {
-  if (isImageUpdateRunning(view)) return undefined
   const checkedMs = ({ id }: Service): number => context.checks.get(id)?.atMs ?? 0
-  const { nowMs, bugs = fatalBugs } = context
+  const { bugs = fatalBugs } = context
+  const isBusy = view.all('service').some(isUpdatingImage)
   return view
     .all('service')
     .filter((service) => {
       try {
-        return isDue(view, service, context) && isSettled(view, service, nowMs)
+        if (isUpdatingImage(service) || !isDue(view, service, context)) return false
+        const reason = reasonToSkip(view, service, isBusy)
+        return reason === undefined || reason !== service.imageUpdates?.failedCheck?.reason
       } catch (error) {
         // The leader asks again every minute.
         bugs.report(
@@ -87,19 +94,51 @@ export function imageScheduleOf(view: Pick<View, 'cluster'>, { spec }: Service):
   return spec.labels[imageScheduleLabel] || `${minutes % 60} ${2 + Math.floor(minutes / 60)} * * *`
 }
 
-/** Reports whether any service is in an automatic image update, or in the rollback of one. */
-export function isImageUpdateRunning(view: Pick<View, 'all'>): boolean {
-  return view
-    .all('service')
-    .some(({ unattended, updateStatus }) => unattended === 'image' && isUnderWay(updateStatus))
+/** Reports whether the service is in an automatic image update, or in the rollback of one. */
+function isUpdatingImage({ unattended, updateStatus }: Service): boolean {
+  return unattended === 'image' && isUnderWay(updateStatus)
 }
 
-/** Reports whether the service is healthy, and neither it nor its stack is being deployed. */
-export function isSettled(view: View, service: Service, nowMs: number): boolean {
-  if (!(service.updateStatus?.state ?? 'completed').endsWith('completed')) return false
-  const stack = view.get('stack', service.spec.labels[namespaceLabel] ?? '')
-  if (stack?.source?.deployment !== undefined) return false
-  // A global service keeps the ended tasks of the nodes on which it no longer runs.
-  const tasks = view.tasksOfService(service.id).filter((task) => task.slot > 0 || isActive(task))
-  return isHealthy(service, tasks, nowMs)
+/**
+ * Returns the reason why the service must not get a new image now. Failing tasks are no reason,
+ * because the image may correct them. The text is shown until the next check, so it is in the past tense.
+ */
+export function reasonToSkip(
+  view: View,
+  service: Service,
+  isBusy = view.all('service').some(isUpdatingImage),
+): string | undefined {
+  const { id, spec, updateStatus, unattended } = service
+  if (isUnderWay(updateStatus)) return 'an update of the service was in progress'
+  const stack = view.get('stack', spec.labels[namespaceLabel] ?? '')
+  if (stack?.source?.deployment !== undefined) return 'its stack was being deployed'
+  const tasks = view.tasksOfService(id)
+  const serving = tasks.filter(isUp)
+  // A new image, and also its rollback, would spread the paused change to the tasks that still work.
+  const isPaused = unattended !== 'image' && updateStatus?.state.endsWith('paused') === true
+  if (isPaused && serving.some((task) => isDirty(service, task))) {
+    return `an update was paused while older tasks kept running; deploy a correction, or run "agent service rollback ${spec.name}"`
+  }
+  const slots = slotsOf(tasks).filter((slot) => !isAbandoned(view, slot))
+  if (slots.length === 0) return 'the service had no task with which to test a new image'
+  // An update must neither pass without a test nor stop the replicas that stand in for a waiting one.
+  if (serving.length > 0 ? slots.some(isWaiting) : slots.every(isWaiting)) {
+    return `a task had not started yet; run "agent service ps ${spec.name}" to see why`
+  }
+  return isBusy ? 'the automatic update of another service was in progress' : undefined
+}
+
+/** Reports whether the slot has only ended tasks, on a node that cannot start another task. */
+function isAbandoned(view: View, { active, tasks }: TaskSlot): boolean {
+  const node = view.get('node', tasks.at(-1)?.nodeId ?? '')
+  return active.length === 0 && (node === undefined || !takesNewTasks(node))
+}
+
+/** Reports whether the slot waits for a node or a dependency, or is in its first attempt to start. */
+function isWaiting({ active }: TaskSlot): boolean {
+  return active.some(({ status, hold, isHeldBack, restarts }) => {
+    if (hold !== undefined || (status.state === 'pending' && isHeldBack !== true)) return true
+    const isStarting = status.state !== 'running' || status.message === healthMessages.starting
+    return isStarting && restarts === undefined
+  })
 }

@@ -15,8 +15,12 @@ export interface ImageUpdates {
   readonly rejected: readonly string[]
   /** The latest automatic update that failed. */
   readonly rollback?: ImageRollback
-  /** Present while the checks for a new image fail. */
-  readonly failedCheck?: { readonly sinceMs: number; readonly reason: string }
+  /** Present while the checks for a new image fail or are skipped. */
+  readonly failedCheck?: {
+    readonly sinceMs: number
+    readonly reason: string
+    readonly isSkipped?: true
+  }
 }
 
 export interface ImageRollback {
@@ -34,13 +38,16 @@ export type ImagePolicyCommand =
       readonly id: ServiceId
       readonly specVersion: number
       readonly image: string
+      /** Removes the service's own credentials, so that the nodes pull with the cluster's login. */
+      readonly isOwnLoginRefused?: true
     }
-  /** Records why a check for a new image failed. Without `fault`, the checks work again. */
+  /** Records why a check for a new image failed or was skipped. Without `fault`, the checks work again. */
   | {
       readonly type: 'service.checked'
       readonly id: ServiceId
       readonly specVersion: number
       readonly fault?: string
+      readonly isSkipped?: true
     }
 
 /** Returns "tag", a version pattern, or undefined if the service does not follow its image. */
@@ -61,18 +68,32 @@ export function versionOf(pattern: string, tag: string): readonly bigint[] | und
   return /^\d+(\.\d+)*$/.test(version) ? version.split('.').map(BigInt) : undefined
 }
 
-/** Returns the matching tag with the highest version, or `current` if no tag is higher. */
-export function highestTag(pattern: string, current: string, tags: readonly string[]): string {
-  let highest = { tag: current, version: versionOf(pattern, current) ?? [] }
-  for (const tag of tags) {
-    const version = versionOf(pattern, tag)
-    if (version !== undefined && isHigher(version, highest.version)) highest = { tag, version }
-  }
-  return highest.tag
+/**
+ * Reports whether the tag is a later version in the same numbering as `current`. Tag lists also
+ * contain build numbers, dates and commit IDs that consist only of digits.
+ */
+export function isLaterVersion(pattern: string, current: string, tag: string): boolean {
+  const next = versionOf(pattern, tag)
+  const running = next && versionOf(pattern, current)
+  if (next === undefined || running === undefined || compare(next, running) <= 0) return false
+  const at = next.findIndex((number, index) => number !== running[index])
+  const isMajor = at === 0 && !/\d\.\*/.test(pattern)
+  if (isMajor && next.length === 1 && running.length > 1) return false
+  // A year has four digits, and a commit ID has seven. Only a later position may hold a build number.
+  const digits = String(next[at]).length
+  return digits < (isMajor ? 4 : 7) || digits <= String(running[at] ?? 0).length + 1
+}
+
+/** Sorts tags that match the pattern, with the highest version first. */
+export function sortByVersion(pattern: string, tags: readonly string[]): readonly string[] {
+  return tags
+    .map((tag) => ({ tag, version: versionOf(pattern, tag) ?? [] }))
+    .sort((a, b) => compare(b.version, a.version))
+    .map(({ tag }) => tag)
 }
 
 /** A missing number is lower than zero, so that 1.4.0 is preferred to the moving tag 1.4. */
-function isHigher(a: readonly bigint[], b: readonly bigint[]): boolean {
+function compare(a: readonly bigint[], b: readonly bigint[]): number {
   const at = a.findIndex((number, index) => number !== b[index])
-  return at >= 0 && (a[at] ?? -1n) > (b[at] ?? -1n)
+  return at < 0 ? a.length - b.length : Number((a[at] ?? -1n) - (b[at] ?? -1n))
 }

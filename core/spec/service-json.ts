@@ -195,6 +195,7 @@ function formatImageUpdates(service: Service): unknown {
     FailedCheck: failedCheck && {
       Since: formatTime(failedCheck.sinceMs),
       Reason: failedCheck.reason,
+      ...(failedCheck.isSkipped && { Skipped: true }),
     },
   })
 }

@@ -1,5 +1,5 @@
 // Reports automatic image updates that were rolled back, and services whose checks for a new image
-// keep failing.
+// keep failing or being skipped.
 
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
@@ -56,6 +56,7 @@ function rolledBack(service: Service, nowMs: number): readonly FoundCondition[] 
 function checksFail({ id, spec, imageUpdates }: Service, nowMs: number): readonly FoundCondition[] {
   const { failedCheck } = imageUpdates ?? {}
   if (failedCheck === undefined || nowMs - failedCheck.sinceMs < failingMsMin) return []
+  if (spec.mode.type === 'replicated' && spec.mode.replicas === 0) return []
   return [
     {
       id: `image-update:${id}`,
@@ -63,7 +64,7 @@ function checksFail({ id, spec, imageUpdates }: Service, nowMs: number): readonl
       subject: spec.name,
       serviceId: id,
       title: `${spec.name} gets no automatic updates`,
-      message: `${spec.name} keeps its current image, because its checks for a new image have failed for ${formatAge(nowMs - failedCheck.sinceMs)}: ${failedCheck.reason}`,
+      message: `${spec.name} keeps its current image, because its checks for a new image have ${failedCheck.isSkipped ? 'been skipped' : 'failed'} for ${formatAge(nowMs - failedCheck.sinceMs)}: ${failedCheck.reason}`,
       sinceMs: failedCheck.sinceMs + failingMsMin,
       isUrgent: false,
       follows: [],

@@ -7,7 +7,8 @@ import type { ServiceJson } from '../api-json.ts'
 export function summarizeImageUpdates({ Spec, ImageUpdates }: ServiceJson): string {
   const policy = imagePolicyOf(Spec?.Labels ?? {})
   if (policy === undefined) return ''
-  if (ImageUpdates?.FailedCheck !== undefined) return `${policy} (check failed)`
+  const check = ImageUpdates?.FailedCheck
+  if (check !== undefined) return `${policy} (check ${check.Skipped ? 'skipped' : 'failed'})`
   return ImageUpdates?.LastRollback === undefined ? policy : `${policy} (rolled back)`
 }
 
@@ -25,7 +26,9 @@ export function formatImageUpdates({ Spec, ImageUpdates = {} }: ServiceJson): st
     '\nImage Updates:',
     `Follows:\t${policy}`,
     `Schedule:\t${labels[imageScheduleLabel] || 'nightly'}`,
-    ...(check ? [`Check failed:\tsince ${check.Since}: ${check.Reason}`] : []),
+    ...(check
+      ? [`Check ${check.Skipped ? 'skipped' : 'failed'}:\tsince ${check.Since}: ${check.Reason}`]
+      : []),
     ...(rollback ? [`Rolled back:\t${rollback.Image} at ${rollback.At} ${rollback.Reason}`] : []),
     ...rejected.map((digest) => `Rejected:\t${digest}`),
   ].join('\n ')

@@ -124,7 +124,9 @@ function describeImagePolicy(
     policy === 'tag' ? 'Follows its tag' : `Follows the highest tag that matches ${policy}`,
     schedule ? `Checked on the schedule ${schedule}` : 'Checked every night',
     ...(LastRollback ? [`Rolled back from ${shortImage(LastRollback.Image)}`] : []),
-    ...(FailedCheck ? [`The last check failed: ${FailedCheck.Reason}`] : []),
+    ...(FailedCheck
+      ? [`The last check ${FailedCheck.Skipped ? 'was skipped' : 'failed'}: ${FailedCheck.Reason}`]
+      : []),
   ]
 }
 

@@ -4,6 +4,7 @@
 // is downloaded only once.
 
 import { rm } from 'node:fs/promises'
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { list, number, parseJson, record, text } from '../../../core/base/loose-json.ts'
 import { formatImage, type ImageReference } from '../../../core/spec/image.ts'
@@ -101,6 +102,26 @@ export async function describeRemoteImage(
   return { digest, mediaType, sizeBytes: bytes.length, platforms: await platformsOf() }
 }
 
+/** Returns the field `created` of an image's configuration, or '' if the image has none. */
+export async function findBuildDate(
+  registry: RegistryClient,
+  plan: Pick<PullPlan, 'image' | 'auth' | 'signal'>,
+): Promise<string> {
+  const { image, signal } = plan
+  const access = { credentials: parseRegistryAuth(plan.auth), signal }
+  const named = await registry.manifest(image, image.digest ?? image.tag ?? 'latest', access)
+  // The image need not have this machine's platform.
+  const platforms = list(named.json['manifests']).map((row) => platformOf(record(row)))
+  const platform = platforms.find(({ os }) => os === 'linux')
+  const { json } = await forThisMachine(
+    registry,
+    { image, ...defined({ platform }) },
+    { named, access },
+  )
+  const source = await registry.document(image, descriptorOf(json['config']), access)
+  return text(record(parseJson(Buffer.from(source).toString('utf8')))['created'])
+}
+
 /**
  * Logs in to a registry. Returns an identity token that can be stored instead of the password, or
  * '' if there is none. Throws `unauthenticated` with Docker's message if the registry rejects the
@@ -124,7 +145,7 @@ export async function logInToRegistry(
 
 async function forThisMachine(
   registry: RegistryClient,
-  { image, platform }: PullPlan,
+  { image, platform }: Pick<PullPlan, 'image' | 'platform'>,
   { named, access }: { readonly named: Manifest; readonly access: Access },
 ): Promise<Manifest> {
   if (!isIndex(named.json)) return named

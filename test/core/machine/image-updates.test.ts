@@ -12,9 +12,10 @@ import {
   imageScheduleOf,
   type PastCheck,
   policyKey,
+  reasonToSkip,
 } from '../../../core/control/image-updates.ts'
 import { isUnderWay } from '../../../core/control/update.ts'
-import { highestTag } from '../../../core/object/image-policy.ts'
+import { isLaterVersion, sortByVersion } from '../../../core/object/image-policy.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
 import { Inbox, targetOf } from './support/inbox.ts'
@@ -78,9 +79,17 @@ t.test('a pattern selects the highest version, compared as numbers', async (t) =
     ['v*', 'v1.9', 'v1.10 v1.10.0 v1 11', 'v1.10.0'],
     ['1.*', '1.7', '1.6 1.07 latest', '1.7'],
     ['*', '9007199254740992', '9007199254740993', '9007199254740993'],
+    ['*', '2.3.0', '2.3.1 4819273 457 2021.12.16 2.3.20240101', '2.3.1'],
+    ['*', '16', '17 4819273 20240101', '17'],
+    ['*', '999', '1000 4819273', '1000'],
+    ['*', '2025.12.4', '2026.1.0 4819273', '2026.1.0'],
+    ['*', '1.2.3.1', '1.2.4', '1.2.4'],
+    ['1.*', '1.4.2', '1.5', '1.5'],
+    ['1.2.*', '1.2.0', '1.2.1045 1.2.4819273', '1.2.1045'],
     ['1.*.1', '1.0.1', '1.1', '1.0.1'],
   ] as const) {
-    t.equal(highestTag(pattern, current, tags.split(' ')), wanted, `${pattern} among ${tags}`)
+    const later = tags.split(' ').filter((tag) => isLaterVersion(pattern, current, tag))
+    t.equal(sortByVersion(pattern, later)[0] ?? current, wanted, `${pattern} among ${tags}`)
   }
 })
 
@@ -189,9 +198,179 @@ t.test(
     update(cluster, id, { ...before, task: spec(image('crash:100', 2)).task })
     cluster.advance(15_000)
     t.equal(service(cluster, id).updateStatus?.state, 'paused')
-    t.throws(() => follow(cluster, id, image('good:1', 3)), /the service is not healthy/)
   },
 )
+
+const reported = { ...labels, 'skep.health': 'report' }
+const two = { type: 'replicated', replicas: 2 } as const
+
+function runningImages(cluster: SmallCluster, id: ServiceId): readonly string[] {
+  return running(cluster, id).map(({ spec }) => spec.container.image)
+}
+
+for (const health of ['enforce', 'report']) {
+  for (const order of ['stop-first', 'start-first'] as const) {
+    const settings = {
+      labels: { ...labels, 'skep.health': health },
+      mode: two,
+      update: { parallelism: 1, order },
+    }
+
+    t.test(`an image that is not healthy is rejected (${health}, ${order})`, async (t) => {
+      for (const name of ['sick:1000', 'sick:90000', 'doomed:90000', 'fading:30000']) {
+        const cluster = open('n2')
+        const id = start(cluster, settings)
+        const before = running(cluster, id).map((task) => task.id)
+        follow(cluster, id, image(name, 1))
+        pass(cluster, 4)
+        t.same(runningImages(cluster, id), [first, first], name)
+        t.same(service(cluster, id).imageUpdates?.rejected, [digest(1)])
+        t.match(problems(cluster), [
+          name === 'doomed:90000' ? /non-zero exit/ : /rolled back .*health/,
+        ])
+        if (name === 'fading:30000') continue
+        const kept = running(cluster, id).filter((task) => before.includes(task.id))
+        t.equal(kept.length, order === 'start-first' ? 2 : 1, 'the other tasks are untouched')
+      }
+    })
+
+    t.test(`an update waits for a slow health check (${health}, ${order})`, async (t) => {
+      const cluster = open('n2')
+      const id = start(cluster, settings)
+      const next = image('well:200000', 1)
+      follow(cluster, id, next)
+      pass(cluster, 6)
+      t.equal(service(cluster, id).updateStatus?.state, 'updating')
+      t.equal(runningImages(cluster, id).includes(first), order === 'start-first')
+      pass(cluster, 4)
+      t.equal(service(cluster, id).updateStatus?.state, 'completed')
+      t.same(runningImages(cluster, id), [next, next])
+    })
+  }
+}
+
+t.test('an update by hand still only reports the health', async (t) => {
+  const cluster = open()
+  const id = start(cluster, { labels: reported })
+  update(cluster, id, spec(image('sick:1000', 1), {}, { labels: reported }))
+  pass(cluster, 1)
+  t.equal(service(cluster, id).updateStatus?.state, 'completed')
+})
+
+t.test('the exit code 0 is a failure only if the previous image kept running', async (t) => {
+  const next = image('done:500', 1)
+  for (const [from, wanted] of [
+    [first, first],
+    [image('done:100', 0), next],
+  ] as const) {
+    const cluster = open()
+    const id = create(cluster, spec(from, { restart: { condition: 'on-failure' } }, { labels }))
+    pass(cluster, 1)
+    follow(cluster, id, next)
+    pass(cluster, 2)
+    t.equal(imageOf(cluster, id), wanted)
+  }
+})
+
+t.test('a failing service takes a corrected image, also after a failed correction', async (t) => {
+  for (const name of ['crash:100', 'crash:20000', 'sick:1000', 'broken:1']) {
+    for (const [condition, more] of [
+      ['any', { mode: two }],
+      ['any', { labels: reported, update: { parallelism: 1, order: 'start-first' } }],
+      ['none', { mode: { type: 'global' } }],
+    ] as const) {
+      const cluster = open('n2')
+      const id = create(
+        cluster,
+        spec(image(name, 0), { restart: { condition } }, { labels, ...more }),
+      )
+      pass(cluster, 10)
+      follow(cluster, id, image('crash:200', 1))
+      pass(cluster, 3)
+      t.equal(imageOf(cluster, id), image(name, 0))
+      follow(cluster, id, image('good:1', 2))
+      pass(cluster, 3)
+      t.same(
+        [...new Set(runningImages(cluster, id))],
+        [image('good:1', 2)],
+        `${name} ${JSON.stringify(more)}`,
+      )
+      t.same(problems(cluster), [])
+    }
+  }
+})
+
+t.test('a paused update takes a new image only if no older task still runs', async (t) => {
+  const cluster = open()
+  const [down, mixed] = [start(cluster), start(cluster, { name: 'mixed', mode: two })]
+  const broken = image('sick:1000', 1)
+  for (const id of [down, mixed])
+    update(cluster, id, { ...service(cluster, id).spec, task: spec(broken).task })
+  pass(cluster, 1)
+  t.throws(() => follow(cluster, mixed, image('good:1', 2)), /an update was paused/)
+  t.equal(service(cluster, down).updateStatus?.state, 'paused')
+  follow(cluster, down, image('crash:100', 2))
+  pass(cluster, 1)
+  t.equal(imageOf(cluster, down), broken, 'a failure does not return to an even older image')
+})
+
+t.test(
+  'a service that cannot test an image is skipped, and the reason is recorded once',
+  async (t) => {
+    const nowhere = { placement: { constraints: ['node.hostname==gone'] } }
+    for (const [wanted, reason, isProblem] of [
+      [spec(first, nowhere, { labels }), /had not started/, true],
+      [spec(image('well:900000', 0), {}, { labels: reported }), /had not started/, true],
+      [
+        spec(first, {}, { labels: { ...labels, 'skep.depends-on': 'db:healthy' } }),
+        /had not started/,
+        true,
+      ],
+      [spec(first, {}, { labels, mode: { ...two, replicas: 0 } }), /had no task/, false],
+    ] as const) {
+      const cluster = open()
+      const id = create(cluster, wanted)
+      pass(cluster, 2)
+      const due = () =>
+        findDueService(cluster.view, {
+          nowMs: cluster.nowMs,
+          zoneOffset: noZones,
+          checks: new Map(),
+        })
+      t.throws(() => follow(cluster, id, image('good:1', 1)), reason)
+      t.ok(due())
+      const { specVersion } = service(cluster, id)
+      const fault = reasonToSkip(cluster.view, service(cluster, id)) ?? ''
+      cluster.submit({ type: 'service.checked', id, specVersion, fault, isSkipped: true })
+      t.notOk(due())
+      t.equal(/have been skipped for 3 days/.test(problems(cluster, 3 * dayMs).join()), isProblem)
+      update(cluster, id, { ...wanted, mode: two })
+      t.equal(service(cluster, id).imageUpdates?.failedCheck, undefined)
+    }
+  },
+)
+
+t.test('new tasks lose the credentials that the registry has refused', async (t) => {
+  for (const [more, wanted] of [
+    [{}, 'own'],
+    [{ isOwnLoginRefused: true }, undefined],
+  ] as const) {
+    const cluster = open()
+    const created = cluster.submit({
+      type: 'service.create',
+      spec: spec(first, {}, { labels }),
+      registryAuth: 'own',
+    })
+    pass(cluster, 1)
+    const { id, specVersion } = service(cluster, asId(created.id))
+    cluster.submit({ type: 'service.follow', id, specVersion, image: image('good:1', 1), ...more })
+    pass(cluster, 2)
+    t.strictSame(
+      running(cluster, id).map((task) => task.registryAuth),
+      [wanted],
+    )
+  }
+})
 
 t.test('a failed download is tried again, and a rollback by hand is not', async (t) => {
   const cluster = open()

@@ -8,7 +8,7 @@ import type { Host } from '../lab.ts'
 import { waitFor } from '../wait.ts'
 
 /** The bcrypt hash of the password "honey". */
-const honey = '$2y$05$abcdefghijklmnopqrstuua72UqXIK32CtpAE.WxMIzK71a407mZm'
+export const honey = '$2y$05$abcdefghijklmnopqrstuua72UqXIK32CtpAE.WxMIzK71a407mZm'
 
 export interface Registry {
   readonly daemon: Daemon

@@ -9,7 +9,7 @@ import { createReadStream } from 'node:fs'
 import { type FileHandle, open, rm, stat } from 'node:fs/promises'
 import type { IncomingMessage } from 'node:http'
 import { CodedError, hasCode } from '../../../../core/base/error.ts'
-import { type JsonRecord, list, parseJson, record, text } from '../../../../core/base/loose-json.ts'
+import { type JsonRecord, parseJson, record, text } from '../../../../core/base/loose-json.ts'
 import { noteFileChunk } from '../../../../net/native/gc-pressure.ts'
 import { createSha256 } from '../../../../net/secure/crypto.ts'
 import type { Clock } from '../../../base/clock.ts'
@@ -26,6 +26,7 @@ import {
   readChunks,
   wrongDigest,
 } from './registry-responses.ts'
+import { listTags, type TagQuery } from './registry-tags.ts'
 import type { Access } from './registry-tokens.ts'
 
 export interface Manifest {
@@ -53,9 +54,6 @@ const manifestTypes = [
  */
 const failuresMax = 5
 const retryMs = 500
-const tagsMax = 20_000
-/** Some registries send only 50 tags on a page, whatever the client asks for. */
-const tagPagesMax = tagsMax / 50
 
 export class RegistryClient {
   readonly #requests: RegistryRequests
@@ -122,27 +120,11 @@ export class RegistryClient {
   }
 
   /**
-   * Lists all tags of a repository, and never only a part of them. Throws `too-large`, or the same
-   * errors as `manifest`.
+   * Lists all wanted tags of a repository, and never only a part of them. Throws `too-large`, or the
+   * same errors as `manifest`.
    */
-  async tags(from: Repository, access: Access): Promise<readonly string[]> {
-    let tags: readonly string[] = []
-    let query = '?n=1000'
-    for (let page = 0; page < tagPagesMax; page++) {
-      const { answer, url } = await this.#requests.get(from, `tags/list${query}`, access)
-      const json = record(parseJson((await readAll(answer, url.host)).toString('utf8')))
-      if (!('tags' in json)) {
-        throw new CodedError('damaged-data', `${url.host} sent an invalid list of tags`)
-      }
-      tags = tags.concat(list(json['tags']).map(text))
-      if (tags.length > tagsMax) break
-      const next = /<([^<>]*)>\s*;\s*rel="?next/.exec(String(answer.headers['link']))?.[1]
-      if (next === undefined) return tags
-      // Only the link's query is used, so that the credentials cannot be sent to another place.
-      query = URL.parse(next, url)?.search ?? ''
-    }
-    const reason = `the tag list of ${nameOf(from)} exceeds the limit of ${tagsMax} tags or ${tagPagesMax} pages; follow a single tag instead of a pattern`
-    throw new CodedError('too-large', reason)
+  async tags(from: Repository, query: TagQuery): Promise<readonly string[]> {
+    return await listTags(this.#requests, from, query)
   }
 
   /** Downloads a small blob into memory. */

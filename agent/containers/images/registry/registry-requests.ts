@@ -21,7 +21,10 @@ import { RegistryMirrors } from './registry-mirrors.ts'
 import { errorOfResponse, type Repository, readAll } from './registry-responses.ts'
 import { type Access, RegistryTokens } from './registry-tokens.ts'
 
-interface Request extends Access, Pick<RegistryRequest, 'headers' | 'isHead'> {}
+interface Request extends Access, Pick<RegistryRequest, 'headers' | 'isHead'> {
+  /** True if the mirrors must not be asked. */
+  readonly isDirect?: boolean
+}
 
 export class RegistryRequests {
   readonly mirrors: RegistryMirrors
@@ -41,7 +44,7 @@ export class RegistryRequests {
    */
   async get(from: Repository, path: string, request: Request): Promise<RegistryResponse> {
     const misses: string[] = []
-    for (const mirror of this.mirrors.of(from)) {
+    for (const mirror of request.isDirect ? [] : this.mirrors.of(from)) {
       const found = await this.#askMirror(mirror, { from, path, request })
       if (typeof found === 'object') return found
       if (found !== undefined) misses.push(found)
