@@ -27,6 +27,8 @@ export type DnsProviderSettings = Rfc2136Settings | CloudflareSettings | Httpreq
 
 export interface Rfc2136Settings {
   readonly type: 'rfc2136'
+  /** The prefix of the secret's keys, for messages. lego 5 has renamed RFC2136 to DNSUPDATE. */
+  readonly prefix: string
   readonly server: HostPort
   /** The TSIG key with each algorithm to try, in order. The list is empty for unsigned updates. */
   readonly keys: readonly TsigKey[]
@@ -67,6 +69,7 @@ const providers = [
   { prefix: 'RFC2136', marks: ['RFC2136_'], propagationS: 60, read: readRfc2136 },
   { prefix: 'CLOUDFLARE', marks: ['CF_', 'CLOUDFLARE_'], propagationS: 120, read: readCloudflare },
   { prefix: 'HTTPREQ', marks: ['HTTPREQ_'], propagationS: 60, read: readHttpreq },
+  { prefix: 'DNSUPDATE', marks: ['DNSUPDATE_'], propagationS: 60, read: readRfc2136 },
 ] as const
 
 /**
@@ -84,7 +87,8 @@ export function readDnsSettings(data: Uint8Array): DnsSettings {
       'configures no DNS provider: set RFC2136_NAMESERVER, CF_DNS_API_TOKEN or HTTPREQ_ENDPOINT',
     )
   }
-  if (used.length > 1) {
+  // Older agents ignore the DNSUPDATE keys, so a working secret may have them beside other keys.
+  if (used.filter(({ prefix }) => prefix !== 'DNSUPDATE').length > 1) {
     const keys = used.map(({ marks }) => keysOf(marks)[0]).join(' and ')
     throw invalid(`configures several DNS providers (${keys}): keep the keys of only one`)
   }
@@ -93,10 +97,10 @@ export function readDnsSettings(data: Uint8Array): DnsSettings {
     throw invalid(`sets ${fileKey}, but Skep reads no files: put the values into the secret itself`)
   const seconds = (suffix: string, max: number): number | undefined =>
     readSeconds(values, `${provider.prefix}_${suffix}`, { min: 1, max })
-  const requestKey = provider.prefix === 'RFC2136' ? 'DNS_TIMEOUT' : 'HTTP_TIMEOUT'
+  const requestKey = provider.read === readRfc2136 ? 'DNS_TIMEOUT' : 'HTTP_TIMEOUT'
   const waitS = readSeconds(values, 'DNS_PROPAGATION_WAIT', { min: 0, max: waitSecondsMax })
   return {
-    provider: provider.read(values),
+    provider: provider.read(values, provider.prefix),
     ttlS: seconds('TTL', 86_400) ?? 120,
     requestMs:
       1000 * (seconds(requestKey, requestSecondsMax) ?? (requestKey === 'DNS_TIMEOUT' ? 10 : 30)),
@@ -128,17 +132,17 @@ function readLines(data: Uint8Array): Values {
   return values
 }
 
-function readRfc2136(values: Values): Rfc2136Settings {
-  const server = readServer(required(values, 'RFC2136_NAMESERVER'))
-  if (server === undefined) throw invalidValue('RFC2136_NAMESERVER', 'HOST or HOST:PORT')
-  if (!values.has('RFC2136_TSIG_KEY') && !values.has('RFC2136_TSIG_SECRET'))
-    return { type: 'rfc2136', server, keys: [] }
-  const name = required(values, 'RFC2136_TSIG_KEY').toLowerCase().replace(/\.$/, '')
+function readRfc2136(values: Values, prefix: string): Rfc2136Settings {
+  const server = readServer(required(values, `${prefix}_NAMESERVER`))
+  if (server === undefined) throw invalidValue(`${prefix}_NAMESERVER`, 'HOST or HOST:PORT')
+  if (!values.has(`${prefix}_TSIG_KEY`) && !values.has(`${prefix}_TSIG_SECRET`))
+    return { type: 'rfc2136', prefix, server, keys: [] }
+  const name = required(values, `${prefix}_TSIG_KEY`).toLowerCase().replace(/\.$/, '')
   if (name.length > 253 || !name.split('.').every((label) => /^[!-[\]-~]{1,63}$/.test(label)))
-    throw invalidValue('RFC2136_TSIG_KEY', 'the name that the key has on the name server')
-  const secret = decodeBase64(required(values, 'RFC2136_TSIG_SECRET'))
-  if (secret === undefined) throw invalidValue('RFC2136_TSIG_SECRET', 'the key in base64')
-  const algorithm = values.get('RFC2136_TSIG_ALGORITHM')?.toLowerCase().replace(/\.$/, '')
+    throw invalidValue(`${prefix}_TSIG_KEY`, 'the name that the key has on the name server')
+  const secret = decodeBase64(required(values, `${prefix}_TSIG_SECRET`))
+  if (secret === undefined) throw invalidValue(`${prefix}_TSIG_SECRET`, 'the key in base64')
+  const algorithm = values.get(`${prefix}_TSIG_ALGORITHM`)?.toLowerCase().replace(/\.$/, '')
   // Name servers create SHA-256 keys by default, but lego's default is SHA-1.
   const hashes =
     algorithm === undefined
@@ -146,9 +150,9 @@ function readRfc2136(values: Values): Rfc2136Settings {
       : tsigHashes.filter((hash) => algorithm === `hmac-${hash}`)
   if (hashes.length === 0) {
     const names = tsigHashes.map((hash) => `hmac-${hash}`).join(', ')
-    throw invalidValue('RFC2136_TSIG_ALGORITHM', `one of ${names}`)
+    throw invalidValue(`${prefix}_TSIG_ALGORITHM`, `one of ${names}`)
   }
-  return { type: 'rfc2136', server, keys: hashes.map((hash) => ({ name, hash, secret })) }
+  return { type: 'rfc2136', prefix, server, keys: hashes.map((hash) => ({ name, hash, secret })) }
 }
 
 function readCloudflare(values: Values): CloudflareSettings {

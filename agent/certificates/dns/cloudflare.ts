@@ -1,6 +1,7 @@
 // Adds and removes TXT records through version 4 of Cloudflare's API. The zone is found through the
 // API instead of DNS, because a site's own resolver may serve a private zone of the same name.
 
+import { domainToASCII, domainToUnicode } from 'node:url'
 import { CodedError } from '../../../core/base/error.ts'
 import { list, number, parseJson, record, text } from '../../../core/base/loose-json.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
@@ -25,10 +26,14 @@ export function cloudflareProvider(
   const recordsPathOf = async (name: string, signal: AbortSignal): Promise<string> => {
     const known = recordsPaths.get(name)
     if (known !== undefined) return known
-    for (const zone of namesUpFrom(name).filter((each) => /^[^_].*\./.test(each))) {
+    const parents = namesUpFrom(name).filter((each) => /^[^_].*\./.test(each))
+    // Cloudflare names an international zone in Unicode, but its records in Punycode.
+    for (const zone of new Set(parents.flatMap((each) => [domainToUnicode(each) || each, each]))) {
       const path = `/zones?name=${encodeURIComponent(zone)}`
       const zones = (await call({ method: 'GET', path, signal })).map(record)
-      const named = zones.filter((each) => each['name'] === zone)
+      const named = zones.filter(
+        (each) => domainToASCII(text(each['name'])) === domainToASCII(zone),
+      )
       // Another account may have a pending zone of the same name.
       const found = named.find((each) => each['status'] === 'active') ?? named[0]
       if (found === undefined) continue

@@ -19,7 +19,7 @@ interface Outcome {
 }
 
 export function rfc2136Provider(
-  { server, keys }: Rfc2136Settings,
+  { prefix, server, keys }: Rfc2136Settings,
   { settings, lookup, clock }: ProviderContext,
 ): DnsProvider {
   const subject = `the name server ${formatServer(server)}`
@@ -36,7 +36,7 @@ export function rfc2136Provider(
       return signed ? { rcode, verdict: checkResponse(response, signed, clock.nowMs()) } : { rcode }
     } catch (error) {
       signal.throwIfAborted()
-      const text = `${subject} did not respond (${reasonOf(error)}): check RFC2136_NAMESERVER, and that the managers can reach it by UDP`
+      const text = `${subject} did not respond (${reasonOf(error)}): check ${prefix}_NAMESERVER, and that the managers can reach it by UDP`
       throw new CodedError('unavailable', text)
     }
   }
@@ -57,7 +57,7 @@ export function rfc2136Provider(
     for (const key of keys.slice(1)) {
       if (outcome.verdict?.type === 'bad-key') outcome = await send(update, key, signal)
     }
-    const problem = problemOf(outcome, zone)
+    const problem = problemOf(outcome, zone, prefix)
     if (problem !== undefined) throw new CodedError('unavailable', `${subject} ${problem}`)
   }
 
@@ -68,33 +68,33 @@ export function rfc2136Provider(
 }
 
 /** Completes a sentence that starts with "the name server ". Returns undefined after a success. */
-function problemOf({ rcode, verdict }: Outcome, zone: string): string | undefined {
+function problemOf({ rcode, verdict }: Outcome, zone: string, prefix: string): string | undefined {
   if (verdict?.type === 'bad-key')
-    return 'does not accept the TSIG key (BADKEY): check RFC2136_TSIG_KEY and RFC2136_TSIG_ALGORITHM, and allow the key to update the zone'
+    return `does not accept the TSIG key (BADKEY): check ${prefix}_TSIG_KEY and ${prefix}_TSIG_ALGORITHM, and allow the key to update the zone`
   if (verdict?.type === 'bad-signature')
-    return 'rejected the TSIG signature (BADSIG): check RFC2136_TSIG_SECRET and RFC2136_TSIG_ALGORITHM'
+    return `rejected the TSIG signature (BADSIG): check ${prefix}_TSIG_SECRET and ${prefix}_TSIG_ALGORITHM`
   if (verdict?.type === 'bad-time') {
     const span = formatHumanDuration(Math.abs(verdict.aheadMs))
     return `has a clock that is ${span} ${verdict.aheadMs > 0 ? 'ahead of' : 'behind'} the manager's clock (BADTIME): correct the system time`
   }
   const permit =
     verdict === undefined
-      ? 'set RFC2136_TSIG_KEY and RFC2136_TSIG_SECRET'
+      ? `set ${prefix}_TSIG_KEY and ${prefix}_TSIG_SECRET`
       : 'allow the key to update TXT records'
   switch (rcode) {
     case 0:
       return verdict?.type === 'unverified'
-        ? 'sent a response without a valid TSIG signature: check that RFC2136_NAMESERVER is the primary server, and that no firewall intercepts DNS'
+        ? `sent a response without a valid TSIG signature: check that ${prefix}_NAMESERVER is the primary server, and that no firewall intercepts DNS`
         : undefined
     case 2:
       return `failed to update zone ${zone} (SERVFAIL): check the name server's log`
     case 5:
       return `refused to update zone ${zone} (REFUSED): ${permit}`
     case 9:
-      return `is not authoritative for zone ${zone} or does not permit the update (NOTAUTH): set RFC2136_NAMESERVER to the zone's primary server, and ${permit}`
+      return `is not authoritative for zone ${zone} or does not permit the update (NOTAUTH): set ${prefix}_NAMESERVER to the zone's primary server, and ${permit}`
     default: {
       const code = { 1: 'FORMERR', 4: 'NOTIMP', 10: 'NOTZONE' }[rcode] ?? `response code ${rcode}`
-      return `rejected the update of zone ${zone} (${code}): set RFC2136_NAMESERVER to a primary server that accepts dynamic updates`
+      return `rejected the update of zone ${zone} (${code}): set ${prefix}_NAMESERVER to a primary server that accepts dynamic updates`
     }
   }
 }

@@ -60,3 +60,11 @@ t.test('an error names the key or the line, but never a value', async (t) => {
     t.throws(() => read(text), { message: /^(?!.*hunter2)/ })
   }
 })
+
+t.test('the DNSUPDATE keys work like the RFC2136 keys, unless a secret has others', async (t) => {
+  const old = `${server}RFC2136_TSIG_KEY=k\nRFC2136_TSIG_SECRET=AAAA\nRFC2136_TTL=7\nRFC2136_DNS_TIMEOUT=3\n`
+  const renamed = old.replaceAll('RFC2136', 'DNSUPDATE')
+  t.same(read(renamed), { ...read(old), provider: { ...read(old).provider, prefix: 'DNSUPDATE' } })
+  t.throws(() => read('DNSUPDATE_TSIG_KEY=k'), /has no DNSUPDATE_NAMESERVER/)
+  for (const other of [server, 'CF_DNS_API_TOKEN=a']) t.same(read(renamed + other), read(other))
+})

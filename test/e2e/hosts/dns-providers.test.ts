@@ -49,6 +49,7 @@ const zones = {
     '*.apps CNAME ns.locked.example.',
   ],
   'other.example': [],
+  'xn--bcher-kva.example': [],
 }
 const knot = await startKnot(place, { address, zones })
 t.teardown(() => knot.stop())
@@ -102,6 +103,7 @@ async function obtain(
 
 for (const [provider, secret] of Object.entries({
   rfc2136,
+  dnsupdate: rfc2136.replaceAll('RFC2136', 'DNSUPDATE'),
   cloudflare,
   httpreq,
   raw: `${httpreq}\nHTTPREQ_MODE=RAW`,
@@ -124,6 +126,16 @@ for (const [provider, secret] of Object.entries({
     },
   )
 }
+
+t.test('an international zone is found under either form of its name', async (t) => {
+  for (const [at, zone] of ['bücher.example', 'xn--bcher-kva.example'].entries()) {
+    const api = await startDnsApis(knot, zone)
+    t.teardown(() => api.close())
+    const name = `www${at}.xn--bcher-kva.example`
+    t.same(await obtain(name, cloudflare.replace(apis.url, api.url)), [name])
+    t.equal(api.records.size, 0)
+  }
+})
 
 t.test('the HTTP endpoint gets the bodies that lego sends', async (t) => {
   t.match(apis.bodies[0], { fqdn: '_acme-challenge.httpreq.shop.example.', value: /^[\w-]{43}$/ })
