@@ -63,6 +63,14 @@ export function hostsOf(view: View): Hosts {
   return hosts
 }
 
+/** Returns the hosts that the cluster would have with only the selected services. */
+export function hostsAmong(view: View, isSelected: (service: Service) => boolean): Hosts {
+  const services = view.servicesWithHosts().filter(isSelected)
+  // A new cache token keeps the results apart from those of the real view.
+  const turn = [{}]
+  return collectHosts({ ...view, servicesWithHosts: () => services, turnOfHosts: () => turn })
+}
+
 function collectHosts(view: View): Hosts {
   // Validation prevents two services from claiming the same route. If two services claim it anyway,
   // the older service gets the route.

@@ -2,6 +2,7 @@
 // path) belongs to the first service that claims it. The number of routes is limited. A secret that
 // a label names must exist for as long as a service uses it.
 
+import { equal } from '../../base/equal.ts'
 import { CodedError } from '../../base/error.ts'
 import type { ServiceId } from '../../base/id.ts'
 import { limits } from '../../base/limits.ts'
@@ -75,12 +76,25 @@ function checkHostLimits(
 export function hostWarnings(view: View, spec: ServiceSpec): readonly string[] {
   if (hostRoutesOf(spec.labels).length === 0) return []
   const outdated = view.all('node').filter((node) => node.description && !supports(node, 'domains'))
-  if (outdated.length === 0) return middlewareWarnings(spec)
+  const warnings = [...middlewareWarnings(spec), ...overrideWarnings(view, spec)]
+  if (outdated.length === 0) return warnings
   const names = outdated.map(nodeName).sort().join(', ')
   return [
-    ...middlewareWarnings(spec),
+    ...warnings,
     `The agent on ${names} does not support host names. Until it is upgraded, it serves no host names and gets no new tasks of ${spec.name}.`,
   ]
+}
+
+/** Warns if a shorter path turns HTTPS off for the service, or overrides the mode that it has chosen. */
+function overrideWarnings(view: View, { labels }: ServiceSpec): readonly string[] {
+  const overridden = hostRoutesOf(labels).filter(({ name, https }) => {
+    const actual = hostsOf(view).get(name)?.https ?? https
+    return https.type === 'auto' ? actual.type === 'off' : !equal(actual, https)
+  })
+  return [...new Set(overridden.map(({ name }) => name))].map(
+    (name) =>
+      `The HTTPS setting of this service does not apply to ${name}, because the service with the shortest path sets ${hostHttpsLabel} for the whole domain. Run "agent host ls" to see the setting.`,
+  )
 }
 
 /**

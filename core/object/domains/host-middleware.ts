@@ -212,7 +212,7 @@ const secondsPerDay = 86_400
 /** This is also the shortest duration that browsers accept for their preload lists. */
 const hstsDefaultSeconds = 365 * secondsPerDay
 
-function isHsts({ name }: FixedHeader): boolean {
+export function isHsts({ name }: FixedHeader): boolean {
   return name.toLowerCase() === hstsHeader.toLowerCase()
 }
 
