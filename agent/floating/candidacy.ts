@@ -9,6 +9,8 @@ import {
   Election,
   type ElectionEffect,
   type ElectionEvent,
+  type ElectionMessage,
+  electionMessages,
   lifetimeMs,
   restartLifetimeMs,
 } from '../../core/machine/floating-address.ts'
@@ -25,6 +27,7 @@ export interface CandidacyOptions {
   readonly target: ProbeTarget
   /** Whether the interface still has the address from the previous run of the agent. */
   readonly isHeld: boolean
+  readonly isReserve: () => boolean
   readonly clusterId: string
   readonly netlink: Netlink
   readonly isOwnMac: (mac: string) => boolean
@@ -44,7 +47,7 @@ export class Candidacy {
   readonly #poller: Poller
   readonly #socket: NeighborProbe
   readonly #election: Election
-  readonly #marks: Readonly<Record<'claim' | 'release', Buffer>>
+  readonly #marks: Readonly<Record<ElectionMessage, Buffer>>
   /** The reason why the kernel has refused the address, until a later attempt succeeds. */
   #fault: string | undefined
   #cancelTimer: (() => void) | undefined
@@ -56,7 +59,7 @@ export class Candidacy {
     this.target = target
     this.#options = options
     const markOf = (letter: string): Buffer => Buffer.alloc(markBytes, letter + clusterId)
-    this.#marks = { claim: markOf('B'), release: markOf('F') }
+    this.#marks = { claim: markOf('B'), release: markOf('F'), offer: markOf('J'), bid: markOf('N') }
     const random = seededRandom(clock.randomBytes(16))
     this.#election = new Election({ mac: target.mac, isHeld, random, nowMs: clock.steadyMs() })
     sharedPoller ??= new Poller()
@@ -73,7 +76,7 @@ export class Candidacy {
       this.#socket.close()
       throw new CodedError('unavailable', 'the kernel cannot watch another socket')
     }
-    this.#step({ type: 'tick', nowMs: clock.steadyMs() })
+    this.#tick()
   }
 
   get isHolder(): boolean {
@@ -114,10 +117,15 @@ export class Candidacy {
       const type =
         frame.type === 'answer'
           ? frame.type
-          : (['claim', 'release'] as const).find((each) => this.#marks[each].equals(frame.mark))
+          : electionMessages.find((each) => this.#marks[each].equals(frame.mark))
       if (type === undefined || isOwnMac(frame.mac)) continue
       this.#step({ type, mac: frame.mac, nowMs: clock.steadyMs() })
     }
+  }
+
+  #tick(): void {
+    const { clock, isReserve } = this.#options
+    this.#step({ type: 'tick', nowMs: clock.steadyMs(), isReserve: isReserve() })
   }
 
   #step(event: ElectionEvent): void {
@@ -143,12 +151,14 @@ export class Candidacy {
     this.#timerAtMs = Infinity
     // After a stall of the event loop, the answer to the last probe may be waiting in the socket.
     this.#receive()
-    this.#step({ type: 'tick', nowMs: this.#options.clock.steadyMs() })
+    this.#tick()
   }
 
   /** Returns false if the kernel has refused the address. */
   #perform(effect: ElectionEffect): boolean {
     if (effect.type === 'hold') return this.#hold(lifetimeMs)
+    // A node whose kernel refuses the address must not take it away from a reserve.
+    if (effect.type === 'bid' && this.#fault !== undefined) return true
     if (effect.type === 'drop') this.#drop()
     else if (effect.type === 'probe') this.#socket.probe(effect.to)
     else if (effect.type === 'announce') this.#socket.announce()

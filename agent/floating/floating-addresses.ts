@@ -74,8 +74,9 @@ export class FloatingAddresses {
     })
     if (found.type === 'value') this.#addresses = found.value
     if (this.#addresses.length === 0) return
-    const { obstacle, clock } = this.#options
-    if (obstacle() !== undefined) return void clock.after(unlockMs, () => this.#follow())
+    const { obstacle, isReserve, clock } = this.#options
+    if (isReserve() || obstacle() !== undefined)
+      return void clock.after(unlockMs, () => this.#follow())
     this.#follow()
     await this.#feature.load().catch(() => undefined)
   }

@@ -15,6 +15,8 @@ export interface FloatingKeeperOptions {
   readonly clusterId: string
   /** Returns the reason why this node cannot serve clients, if there is one. */
   readonly obstacle: () => string | undefined
+  /** Reports whether this node should hold an address only if no other node can. */
+  readonly isReserve: () => boolean
   /** Called when the reports have changed. */
   readonly onChange: () => void
   /** Receives an exception in the handling of a packet. */
@@ -104,7 +106,7 @@ export class FloatingKeeper {
   }
 
   #follow(address: string): void {
-    const { clusterId, clock, log, fail } = this.#options
+    const { clusterId, isReserve, clock, log, fail } = this.#options
     const netlink = this.#netlink
     const place = placeOf(address, this.#survey)
     const target = place.type === 'link' && this.#obstacle === undefined ? place.target : undefined
@@ -130,6 +132,7 @@ export class FloatingKeeper {
       const candidacy = new Candidacy({
         target,
         isHeld,
+        isReserve,
         clusterId,
         netlink,
         isOwnMac: (mac) => isOwnMac(mac, this.#survey),

@@ -64,6 +64,7 @@ export interface NodeWorkerParts {
   readonly isLocking: () => boolean
   /** Returns the reason why clients should not be led to this node, if there is one. */
   readonly obstacle: () => string | undefined
+  readonly isLocked: () => boolean
   /** Returns the size of the cluster and its heartbeat period, which is longer on metered links. */
   readonly cluster: () => { readonly nodeCount: number; readonly heartbeatMs: number }
   /** Called when the node's description or other data in its session request has changed. */
@@ -134,6 +135,8 @@ export class NodeWorker {
       nodeId: ownId,
       clusterId: parts.identity().clusterId,
       obstacle: () => parts.obstacle() ?? this.description.fault,
+      // A locked manager serves published ports, but has no keys for HTTPS.
+      isReserve: parts.isLocked,
       onChange: parts.onChange,
     })
     this.description = new DescriptionKeeper({

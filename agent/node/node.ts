@@ -190,10 +190,8 @@ export class ClusterNode {
       services: this.#services,
       listenPort: () => this.#ownAddresses.listenPort,
       isLocking: () => this.#lifecycle.isLocking,
-      obstacle: () => {
-        if (this.#clones.isCopy) return 'it is a copy of another node'
-        return this.isLocked ? 'it is locked' : undefined
-      },
+      obstacle: () => (this.#clones.isCopy ? 'it is a copy of another node' : undefined),
+      isLocked: () => this.isLocked,
       cluster: () => ({
         nodeCount: trust.table()?.rows.length ?? 1,
         heartbeatMs: this.#heartbeatMs,

@@ -13,6 +13,10 @@
 // that gives the address up sends a release. The candidates then probe immediately, and a remaining
 // holder announces the address again.
 //
+// A reserve is a node that can serve only some clients. It probes for longer, so that any other
+// candidate wins. As the holder, it sends an offer with each claim, and yields to a candidate that
+// responds with a bid. Older agents ignore both packets.
+//
 // Two holders that can hear each other overlap for at most 1.5 seconds, or for the lifetime of the
 // address if one agent hangs. A split link has a holder on each side, so the address is not a lock.
 
@@ -30,6 +34,8 @@ const retryMs = 100
 const unansweredMax = 6
 /** After a release, fewer probes suffice, because the holder is known to be gone. */
 const unansweredAfterReleaseMax = 2
+/** The additional probes of a reserve, which take about two seconds. */
+const reserveProbeCount = 20
 const contestedClaimsMax = 3
 /** A new holder announces the address with this many consecutive claims, in case some are lost. */
 const announcementCount = 3
@@ -38,11 +44,16 @@ const reannounceMs = 10_000
 /** Answers without claims for this long do not come from a node that is merely restarting. */
 const foreignMs = restartLifetimeMs + 2_000
 
+/** The probes that carry a mark of the cluster. */
+export const electionMessages = ['claim', 'release', 'offer', 'bid'] as const
+
+export type ElectionMessage = (typeof electionMessages)[number]
+
 export type ElectionEvent =
-  | { readonly type: 'tick'; readonly nowMs: number }
+  | { readonly type: 'tick'; readonly nowMs: number; readonly isReserve: boolean }
   /** A packet of another machine. An `answer` is any packet that shows that it has the address. */
   | {
-      readonly type: 'answer' | 'claim' | 'release'
+      readonly type: 'answer' | ElectionMessage
       readonly mac: string
       readonly nowMs: number
     }
@@ -52,7 +63,7 @@ export type ElectionEvent =
 export type ElectionEffect =
   /** Asks which machine has the address. Without `to`, the probe goes to all machines on the link. */
   | { readonly type: 'probe'; readonly to?: string }
-  | { readonly type: 'claim' | 'announce' | 'release' }
+  | { readonly type: 'announce' | ElectionMessage }
   /** Adds the address to the interface for `lifetimeMs`, or renews it. */
   | { readonly type: 'hold' }
   /** Removes the address from the interface. */
@@ -61,7 +72,7 @@ export type ElectionEffect =
 interface Candidate {
   readonly type: 'candidate'
   wakeAtMs: number
-  /** The number of probes that may still go unanswered before the node takes the address. */
+  /** The number of probes that may still go unanswered before an ordinary node takes the address. */
   probesLeft: number
   /** The machine that has answered last. */
   holderMac: string | undefined
@@ -84,6 +95,7 @@ export class Election {
   readonly #mac: string
   readonly #random: Random
   #role: Candidate | Holder
+  #isReserve = false
 
   /** `isHeld` means that the interface still has the address from the previous run of the agent. */
   constructor(start: {
@@ -114,6 +126,7 @@ export class Election {
 
   step(event: ElectionEvent): readonly ElectionEffect[] {
     const role = this.#role
+    if (event.type === 'tick') this.#isReserve = event.isReserve
     if (event.type === 'tick' && event.nowMs < role.wakeAtMs) return []
     return role.type === 'holder' ? this.#asHolder(role, event) : this.#asCandidate(role, event)
   }
@@ -122,7 +135,7 @@ export class Election {
     const { nowMs } = event
     switch (event.type) {
       case 'tick': {
-        if (role.probesLeft === 0) {
+        if (role.probesLeft <= (this.#isReserve ? -reserveProbeCount : 0)) {
           this.#role = holderAt(nowMs)
           return this.step(event)
         }
@@ -145,6 +158,9 @@ export class Election {
         role.probesLeft = Math.min(role.probesLeft, unansweredAfterReleaseMax)
         role.wakeAtMs = Math.min(role.wakeAtMs, nowMs + below(this.#random, retryMs / 2))
         return []
+      case 'offer':
+        return this.#isReserve ? [] : [{ type: 'bid' }]
+      case 'bid':
       case 'lost':
         return []
     }
@@ -167,6 +183,10 @@ export class Election {
         role.isContested = false
         role.announcementsLeft = announcementCount - 1
         return [{ type: 'announce' }]
+      case 'offer':
+        return []
+      case 'bid':
+        return this.#isReserve ? this.#yield(nowMs) : []
       case 'lost':
         return this.#yield(nowMs)
     }
@@ -190,7 +210,8 @@ export class Election {
       role.announcedAtMs = nowMs
       effects.push({ type: 'announce' })
     }
-    return [...effects, { type: 'claim' }]
+    effects.push({ type: 'claim' })
+    return this.#isReserve ? [...effects, { type: 'offer' }] : effects
   }
 
   #yield(nowMs: number): readonly ElectionEffect[] {

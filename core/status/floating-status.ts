@@ -4,6 +4,7 @@ import { parseIp } from '../base/address.ts'
 import { supports } from '../object/agent-capability.ts'
 import type { FloatingAddress, FloatingReport } from '../object/floating-address.ts'
 import { type Node, nodeName } from '../object/node.ts'
+import { isOnTrial, upgradeId } from '../object/upgrade.ts'
 import { hasRouteTo, mayHold, satisfies } from '../spec/floating-address.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
@@ -79,19 +80,36 @@ export function explainExclusions({ address, excluded }: FloatingStatus): readon
   })
 }
 
+/**
+ * Returns the statuses without the holders that have fallen silent and have a successor. Such a node
+ * still counts as ready, for minutes if it is on trial in an upgrade.
+ */
+function currentStatuses(view: View, context: StatusContext): readonly FloatingStatus[] {
+  const { silentManagers, leaderReport } = context
+  const turn = view.get('upgrade', upgradeId)?.turn
+  const mayBeGone = ({ id }: Node): boolean =>
+    (turn?.nodeId === id && isOnTrial(turn)) ||
+    silentManagers?.has(id) === true ||
+    (leaderReport?.type === 'report' && leaderReport.awaitedIds.includes(id))
+  return floatingStatuses(view).map((status) => {
+    const holders = status.holders.filter((node) => !mayBeGone(node))
+    return holders.length === 0 ? status : { ...status, holders }
+  })
+}
+
 /** Without a leader, the reports are out of date, and the election continues regardless. */
 export function findFloatingConditions(
   view: View,
-  { leaderlessSinceMs }: StatusContext,
+  context: StatusContext,
 ): readonly FoundCondition[] {
-  if (leaderlessSinceMs !== undefined) return []
-  return floatingStatuses(view).flatMap((status) => {
-    const problem = problemOf(status)
-    if (problem === undefined) return []
+  if (context.leaderlessSinceMs !== undefined) return []
+  return currentStatuses(view, context).flatMap((status) => {
     const { address, candidates, excluded } = status
     const nodes = [...candidates, ...excluded.map(({ node }) => node)]
     const times = (nodes.length === 0 ? view.all('node') : nodes).map((node) => node.updatedAtMs)
     const sinceMs = Math.max(...times)
+    const problem = problemOf(status, context.nowMs - sinceMs)
+    if (problem === undefined) return []
     const { expectedMs, ...texts } = problem
     return {
       id: `address:${address}`,
@@ -109,7 +127,7 @@ type Problem = Pick<FoundCondition, 'title' | 'message' | 'help' | 'isUrgent'> &
   readonly expectedMs?: number
 }
 
-function problemOf(status: FloatingStatus): Problem | undefined {
+function problemOf(status: FloatingStatus, ageMs: number): Problem | undefined {
   const { address, holders, candidates, conflictMac } = status
   const remove = `"agent address rm ${address}"`
   if (conflictMac !== undefined) {
@@ -140,18 +158,31 @@ function problemOf(status: FloatingStatus): Problem | undefined {
     }
   }
   if (holders.length === 1) return undefined
+  if (ageMs < staleReportMs) {
+    return {
+      title: `${address} is changing its holder`,
+      message: `${address} is changing its holder. The reports of ${formatNames(holders.map(nodeName))} do not agree yet.`,
+      isUrgent: false,
+      expectedMs: staleReportMs,
+    }
+  }
   return {
     title: `${address} has several holders`,
     message: `${address} is held by ${formatNames(holders.map(nodeName))}, because these nodes do not receive each other's ARP or neighbor discovery packets.`,
     help: `Repair the link between the nodes. If they are at different sites, run ${remove} and add the address again with a constraint that selects one site.`,
     isUrgent: false,
-    expectedMs: staleReportMs,
   }
 }
 
 /** Names the holder of each address, and the nodes whose agents are too old to be candidates. */
-export function floatingNotes(view: View, { leaderlessSinceMs }: StatusContext): readonly string[] {
-  return floatingStatuses(view).flatMap((status) => {
+export function floatingNotes(view: View, context: StatusContext): readonly string[] {
+  const { alone, leaderlessSinceMs } = context
+  if (alone?.type === 'locked') {
+    return view
+      .all('node')
+      .flatMap(({ description }) => description?.floating?.map(lockedNote) ?? [])
+  }
+  return currentStatuses(view, context).flatMap((status) => {
     const { address, holders, excluded } = status
     if (holders.length !== 1) return []
     const verb = leaderlessSinceMs === undefined ? 'is' : 'was last'
@@ -161,4 +192,18 @@ export function floatingNotes(view: View, { leaderlessSinceMs }: StatusContext):
       ...explainExclusions({ ...status, excluded: old }),
     ]
   })
+}
+
+/** A locked manager knows only its own part in the election. */
+function lockedNote({ address, state, detail }: FloatingReport): string {
+  switch (state) {
+    case 'holding':
+      return `This node holds the floating address ${address}, but cannot serve HTTPS while it is locked.`
+    case 'standby':
+      return `This node takes the floating address ${address} if no other node holds it.`
+    case 'conflict':
+      return `The floating address ${address} is in use by a machine with the MAC address ${detail}.`
+    case 'unable':
+      return `This node cannot hold the floating address ${address}, because ${detail}.`
+  }
 }

@@ -11,7 +11,9 @@ import type { NodeDescription } from '../../../../core/object/node.ts'
 import { conditionsOf } from '../../../../core/status/conditions.ts'
 import { notesOf } from '../../../../core/status/notes.ts'
 import { nodeRow } from '../../../../core/status/overview-rows.ts'
+import { ownView } from '../../../../core/status/own-view.ts'
 import type { Applied } from '../../../../core/store/change.ts'
+import type { View } from '../../../../core/store/view.ts'
 import { open, setNode } from '../support/one-service.ts'
 import type { SmallCluster } from '../support/small-cluster.ts'
 
@@ -124,4 +126,38 @@ t.test('status names the holder and every problem of an address', async (t) => {
   t.same(nodeRow(nodeOf(cluster, 'n2'), context).FloatingAddresses, [address])
   report(cluster, 'n1', { state: 'holding' })
   t.match(problems(cluster, 90_000), [/is held by n1 and n2/])
+})
+
+t.test('the last report of a holder that may have lost power is not a broken link', async (t) => {
+  const cluster = openSite()
+  add(cluster)
+  for (const name of ['n1', 'n2']) report(cluster, name, { state: 'holding' })
+  const { view, nowMs } = cluster
+  const early = conditionsOf(view, { nowMs }).transitions.find(({ kind }) => kind === 'address')
+  t.match(early, { message: /is changing its holder/, help: undefined })
+  const nodeId = asId<NodeId>('n2')
+  const order = { step: 'hold', file: {} }
+  const upgrade = { files: [], results: {}, replacements: {}, serial: 1, turn: { nodeId, order } }
+  const get = (kind: 'upgrade', id: string) => (kind === 'upgrade' ? upgrade : view.get(kind, id))
+  for (const [seen, more] of [
+    [{ ...view, get } as View, {}],
+    [view, { silentManagers: new Map([[nodeId, nowMs]]) }],
+    [view, { leaderReport: { type: 'report', awaitedIds: [nodeId], learnerIds: [] } }],
+  ] as const) {
+    const context = { nowMs: nowMs + 90_000, ...more }
+    t.notOk(conditionsOf(seen, context).conditions.some(({ kind }) => kind === 'address'))
+    t.match(notesOf(seen, context), [/is held by n1\.$/])
+  }
+})
+
+t.test('a locked manager reports its own part in the election', async (t) => {
+  const cluster = openSite()
+  const context = { nowMs: 0, alone: { type: 'locked', sinceMs: 0 } } as const
+  for (const [state, note] of [
+    ['holding', `holds the floating address ${address}, but cannot serve HTTPS`],
+    ['standby', `takes the floating address ${address} if no other node holds it`],
+  ] as const) {
+    report(cluster, 'n1', { state })
+    t.match(notesOf(ownView(nodeOf(cluster, 'n1'), []), context), [note])
+  }
 })

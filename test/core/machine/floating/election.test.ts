@@ -176,3 +176,30 @@ t.test('after a split heals, all clients point at one holder within 1.5 s', asyn
   t.ok(Math.min(...times) > 0)
   t.ok(Math.max(...times) <= 1_500)
 })
+
+t.test('a reserve holds the address only while no other node can', async (t) => {
+  const failed = seeds.filter((seed) => {
+    const link = new Link(3, seed)
+    const staysWith = (machine: Machine | undefined): boolean => {
+      link.run(4_000)
+      let isSo = true
+      link.run(13_000, () => {
+        isSo &&= isAgreed(link) && link.holders()[0] === machine
+      })
+      return isSo
+    }
+    for (const machine of link.machines) link.start(Object.assign(machine, { isReserve: true }))
+    link.run(5_000)
+    const [first] = link.holders()
+    const [second, third] = link.machines.filter((each) => each !== first) as [Machine, Machine]
+    if (!staysWith(first)) return true
+    second.isReserve = false
+    if (!staysWith(second)) return true
+    third.isReserve = false
+    if (!staysWith(second)) return true
+    const takeCount = first?.takeCount
+    link.release(second)
+    return !staysWith(third) || first?.takeCount !== takeCount
+  })
+  t.same(failed, [])
+})

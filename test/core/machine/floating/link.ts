@@ -6,6 +6,7 @@ import {
   Election,
   type ElectionEffect,
   type ElectionEvent,
+  type ElectionMessage,
   lifetimeMs,
 } from '../../../../core/machine/floating-address.ts'
 
@@ -18,12 +19,13 @@ export interface Machine {
   /** Undefined while no agent runs. */
   election: Election | undefined
   isHung: boolean
+  isReserve: boolean
   /** The time at which the kernel removes the address. */
   expiresAtMs: number
   /** The MAC address to which a client next to this machine sends the address's packets. */
   clientEntry: string | undefined
   takeCount: number
-  readonly inbox: { readonly type: 'answer' | 'claim' | 'release'; readonly mac: string }[]
+  readonly inbox: { readonly type: 'answer' | ElectionMessage; readonly mac: string }[]
 }
 
 export class Link {
@@ -41,6 +43,7 @@ export class Link {
       side: 0,
       election: undefined,
       isHung: false,
+      isReserve: false,
       expiresAtMs: 0,
       clientEntry: undefined,
       takeCount: 0,
@@ -78,7 +81,7 @@ export class Link {
       for (const deliver of this.#inFlight.splice(0)) deliver()
       for (const machine of this.machines.filter(({ isHung }) => !isHung)) {
         for (const packet of machine.inbox.splice(0)) this.#step(machine, { ...packet, nowMs })
-        this.#step(machine, { type: 'tick', nowMs })
+        this.#step(machine, { type: 'tick', nowMs, isReserve: machine.isReserve })
       }
     }
   }
@@ -121,7 +124,8 @@ export class Link {
           to.inbox.push({ type: 'answer', mac: from.mac })
           return
         }
-        if (type === 'claim' || type === 'release') to.inbox.push({ type, mac: from.mac })
+        if (type !== 'probe' && type !== 'hold' && type !== 'drop')
+          to.inbox.push({ type, mac: from.mac })
         if (!this.#has(to)) return
         this.#carry(to, from, () => from.inbox.push({ type: 'answer', mac: to.mac }))
       })
