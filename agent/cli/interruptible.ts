@@ -39,6 +39,8 @@ export async function pollPatiently<T>(
   how: {
     readonly path: string
     readonly advice: string
+    /** Called while the agent keeps failing. It throws if further waiting is pointless. */
+    readonly checkFailure?: (signal: AbortSignal) => Promise<void>
     readonly write: ProgressWriter
     readonly signal: AbortSignal
   },
@@ -56,7 +58,9 @@ export async function pollPatiently<T>(
       const reason = error instanceof CodedError ? error.message : 'the agent does not respond'
       const silentMs = io.now() - startMs
       if (silentMs > silentMsMax) throw exitError(`${reason}\n${advice}`, 1)
-      if (isMentioned || silentMs < noticeMs) continue
+      if (silentMs < noticeMs) continue
+      await how.checkFailure?.(limit)
+      if (isMentioned) continue
       isMentioned = true
       write({ id: '', message: `Waiting for the manager to respond again: ${reason}` })
     }

@@ -6,8 +6,8 @@
 //     |-- the node is down: next node    |-- failed, or overdue: pause
 //     '-- failed, or stalled: pause      '-- interrupted: the node is tried again in an hour
 //
-// The controller reads only the report of the node that has the turn. A compromised worker can
-// therefore pause the upgrade during its own turn, and can do nothing else to other nodes.
+// A crash of a node that is already done also pauses the upgrade. A compromised worker can therefore
+// pause the upgrade during its own turn and once afterwards, and can do nothing else to other nodes.
 
 import { defined } from '../base/defined.ts'
 import { makeId, type NodeId } from '../base/id.ts'
@@ -24,6 +24,7 @@ import {
   type UpgradeOrder,
 } from '../object/upgrade.ts'
 import type { View } from '../store/view.ts'
+import { crashesAfter } from './upgrade-crashes.ts'
 import { planOf } from './upgrade-plan.ts'
 
 export interface UpgradeContext {
@@ -51,8 +52,34 @@ export function advanceUpgrade(upgrade: Upgrade, context: UpgradeContext): Upgra
   const followed = current.turn === undefined ? current : followTurn(current, current.turn, context)
   const isFree = followed.turn === undefined && followed.pause === undefined
   const next = isFree ? beginTurn(followed, context) : followed
+  const isUnderWay = (current.turn ?? next.turn ?? next.blocked) !== undefined
+  // A trial finishes before the pause, so that a rollback knows whether the node has the file.
+  const isTrialOpen = [current.turn, followed.turn].every((turn) => turn && isOnTrial(turn))
+  const mayPause =
+    followed.pause === undefined ? isUnderWay && !isTrialOpen : followed.pause.isCrash
+  const stopped = mayPause ? pausedByCrash(followed, context) : undefined
+  if (stopped !== undefined) return stopped
   if (next.blocked === undefined || blocked === undefined) return next
   return { ...next, blocked: { ...next.blocked, sinceMs: blocked.sinceMs } }
+}
+
+/**
+ * Returns the paused upgrade if further nodes have crashed. Crashes during the pause are recorded
+ * too, so that one command resumes the upgrade.
+ */
+function pausedByCrash(upgrade: Upgrade, { view, nowMs }: UpgradeContext): Upgrade | undefined {
+  const { turn: _turn, blocked: _blocked, crashedIds = [], ...rest } = upgrade
+  const crashes = crashesAfter(view, upgrade).filter(({ node }) => !crashedIds.includes(node.id))
+  const [first] = crashes
+  if (first === undefined || upgrade.isCancelled) return undefined
+  const pause = upgrade.pause ?? {
+    nodeId: first.node.id,
+    reason: `after its trial, ${first.text}`,
+    sinceMs: nowMs,
+    isRolledBack: false,
+    isCrash: true,
+  }
+  return { ...rest, pause, crashedIds: [...crashedIds, ...crashes.map(({ node }) => node.id)] }
 }
 
 /** Drops the results of removed nodes, and the postponements that have expired. */

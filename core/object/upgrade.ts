@@ -98,6 +98,8 @@ export interface Pause {
   readonly sinceMs: number
   /** True if the node has returned from its trial to its old executable. */
   readonly isRolledBack: boolean
+  /** Set if the node has passed its trial, and has crashed afterwards. */
+  readonly isCrash?: true
 }
 
 /** Records that an upgrade has replaced a node's executable. */
@@ -122,6 +124,8 @@ export interface Upgrade extends Meta<string> {
   readonly downgradeIds?: readonly NodeId[]
   readonly isCancelled?: true
   readonly pause?: Pause
+  /** The nodes whose crashes have paused this upgrade. They do not pause it again. */
+  readonly crashedIds?: readonly NodeId[]
   /** The unreachable managers that keep the next manager from restarting. */
   readonly blocked?: { readonly nodeIds: readonly NodeId[]; readonly sinceMs: number }
   readonly turn?: Turn

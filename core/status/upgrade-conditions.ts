@@ -6,7 +6,7 @@ import { minuteMs } from '../base/time.ts'
 import { upgradeId } from '../object/upgrade.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition } from './condition.ts'
-import { nameOfNode, nounOf, pauseAdvice, upgradeProgress } from './upgrade-progress.ts'
+import { crashNotes, nameOfNode, nounOf, pauseAdvice, upgradeProgress } from './upgrade-progress.ts'
 import { formatNames } from './wording.ts'
 
 /** A manager is briefly unreachable after every restart and election. */
@@ -50,7 +50,7 @@ export function findUpgradeConditions(view: View): readonly FoundCondition[] {
   ]
 }
 
-/** Names the nodes that still run another build than the one that the last upgrade installed. */
+/** Names the nodes that have crashed since the last upgrade, and those that it has left out. */
 export function upgradeNotes(view: View): readonly string[] {
   const upgrade = view.get('upgrade', upgradeId)
   if (upgrade === undefined) return []
@@ -66,8 +66,10 @@ export function upgradeNotes(view: View): readonly string[] {
         State === 'postponed' || ((State === 'unable' || State === 'skipped') && !hasBuild(ID)),
     )
     .map(({ Hostname }) => Hostname)
-  if (names.length === 0 || upgrade.isCancelled) return []
+  const crashes = crashNotes(view, upgrade)
+  if (names.length === 0 || upgrade.isCancelled) return crashes
   return [
+    ...crashes,
     `The last ${nounOf(upgrade)} has left out ${formatNames(names)}. Run "agent upgrade" to see why.`,
   ]
 }

@@ -3,6 +3,8 @@
 
 import { unreachable } from '../base/assert.ts'
 import { shellWord } from '../base/shell-word.ts'
+import { hourMs } from '../base/time.ts'
+import { crashesAfter } from '../control/upgrade-crashes.ts'
 import { type NodePlan, planOf } from '../control/upgrade-plan.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import { type Turn, type Upgrade, upgradeId } from '../object/upgrade.ts'
@@ -57,7 +59,9 @@ export function upgradeProgress(view: View): UpgradeProgress {
     .flatMap((node) => nodeProgress(view, upgrade, node) ?? [])
     .sort((a, b) => (a.Hostname < b.Hostname ? -1 : 1))
   const State = stateOf(upgrade, Nodes)
-  const Message = summaryOf(view, upgrade, { State, Nodes })
+  const Message = [summaryOf(view, upgrade, { State, Nodes }), ...crashNotes(view, upgrade)].join(
+    ' ',
+  )
   return {
     State,
     Serial: upgrade.serial,
@@ -89,7 +93,24 @@ export function pauseAdvice(upgrade: Upgrade, name: string): string {
     upgrade.rollbackOf === undefined
       ? '"agent upgrade --rollback" to undo the upgrade'
       : '"agent upgrade --cancel" to end the rollback'
+  if (upgrade.pause?.isCrash) {
+    return `Run ${end}, or "agent upgrade --resume" to continue despite the nodes that have crashed.`
+  }
   return `Run "agent upgrade --resume" to try again, "agent upgrade --skip ${shellWord(name)}" to continue without this node, or ${end}.`
+}
+
+/** A crash that begins later than this after an upgrade is not attributed to the upgrade. */
+const suspectMsMax = 24 * hourMs
+
+/** Connects recent crashes with the upgrade, unless its pause already does. */
+export function crashNotes(view: View, upgrade: Upgrade): readonly string[] {
+  const names = crashesAfter(view, upgrade)
+    .filter(({ sinceMs }) => sinceMs < upgrade.updatedAtMs + suspectMsMax)
+    .map(({ node }) => nodeName(node))
+  if (names.length === 0 || upgrade.pause?.isCrash) return []
+  return [
+    `The agent has crashed on ${formatNames(names.sort())} since the upgrade. If the new version is the cause, run "agent upgrade --rollback".`,
+  ]
 }
 
 function summaryOf(

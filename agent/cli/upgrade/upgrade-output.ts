@@ -1,6 +1,7 @@
 // Prints the progress of an upgrade, once or until the upgrade ends. The agent that answers is
 // upgraded too, so a failed request is repeated.
 
+import { record, text } from '../../../core/base/loose-json.ts'
 import type { NodeProgress, UpgradeProgress } from '../../../core/status/upgrade-progress.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { interruptible, pollPatiently } from '../interruptible.ts'
@@ -93,14 +94,39 @@ async function watch(
     if (progress.State !== 'blocked') unblockedAtMs = io.now()
     const isWaiting = progress.State === 'running' || progress.State === 'blocked'
     if (!isWaiting || io.now() - unblockedAtMs > blockedMsMax) return progress
+    const last: UpgradeProgress = progress
     progress = await pollPatiently<UpgradeProgress>(context, {
       ...how,
       path: '/skep/upgrade',
+      checkFailure: (signal) => refuseLocked(context, last, signal),
       advice:
         'The upgrade continues in the background. Run "agent upgrade" on a manager to see the progress.',
     })
   }
   return undefined
+}
+
+/** Throws if the manager is locked. It keeps its unlock key unless its agent ends unexpectedly. */
+async function refuseLocked(
+  { api }: CommandContext,
+  { Nodes, Rollback }: UpgradeProgress,
+  signal: AbortSignal,
+): Promise<void> {
+  const info = record(await api.get('/info', { signal }).catch(() => undefined))
+  if (record(info['Swarm'])['LocalNodeState'] !== 'locked') return
+  const name = text(info['Name'])
+  const noun = Rollback ? 'rollback' : 'upgrade'
+  const hadTurn = Nodes.some(
+    ({ Hostname, State }) =>
+      Hostname === name && ['fetching', 'restarting', 'monitoring'].includes(State),
+  )
+  const problem = hadTurn
+    ? `The ${noun} failed on ${name}, because its agent ended unexpectedly.`
+    : `The agent of ${name} ended unexpectedly during the ${noun}.`
+  throw exitError(
+    `${problem} The manager is now locked. Run "agent unlock" on it, and then "agent upgrade" to see the details and how to continue.`,
+    1,
+  )
 }
 
 function formatNode({ From, To, Message }: NodeProgress): string {

@@ -40,6 +40,8 @@ export class Agent {
   transferFault: string | undefined
   /** Replaces the agent's reports, as a compromised worker could. */
   lie: ((order: UpgradeOrder | undefined) => AttemptReport | undefined) | undefined
+  /** The text of an error that the agent reports until its next trial. */
+  error: string | undefined
   isReleased = false
   isCut = false
   /** The time at which the process starts. It is undefined while the process runs. */
@@ -74,6 +76,7 @@ export class Agent {
       runtime: 'embedded',
       agentVersion: version,
       agentCommit: commit,
+      ...(this.error && { findings: [{ level: 'fault', text: this.error, remedy: '' }] }),
       ...(this.isReleased ? { stateLevel: 3 } : { stateLevel, executable }),
     }
   }
@@ -278,6 +281,7 @@ export class Fleet {
       const alarmAtMs = this.managers.nowMs + alarmMs.first
       agent.trial = { file: order.file, alarmAtMs, heldMs: -1 }
       agent.attempt = { ...report, state: 'trial' }
+      agent.error = undefined
       this.trials.push(agent.name)
       this.#stop(agent, startMs)
     }

@@ -80,6 +80,73 @@ for (const commit of ['crashes', 'hangs']) {
   })
 }
 
+/** Released agents send these texts. */
+const crashed = 'the agent crashed and was restarted: boom'
+const hung = 'the agent stopped responding, and systemd restarted it'
+
+function crash(fleet: Fleet, name: string, error = crashed): void {
+  fleet.agent(name).error = error
+  fleet.crash(name)
+}
+
+t.test('a crash of an upgraded node pauses the upgrade after the current trial', async (t) => {
+  const fleet = new Fleet(['m1', 'm2', 'm3'])
+  fleet.start([good], { monitorMs: 10_000 })
+  fleet.until(() => fleet.trials.length === 2)
+  const [first = '', second = ''] = fleet.trials
+  untilStep(fleet, second, 'hold')
+  crash(fleet, first)
+  t.equal(fleet.finish(), 'paused')
+  t.match(fleet.states(), { [first]: 'failed', [second]: 'done' })
+  t.equal(fleet.trials.length, 2)
+  t.match(statusOf(fleet), {
+    problems: [
+      { message: `failed on ${first}: after its trial, ${crashed}`, help: /--rollback.*--resume/ },
+    ],
+    notes: { length: 0 },
+  })
+  crash(fleet, second)
+  fleet.run(10_000)
+  fleet.change(resume)
+  t.equal(fleet.finish(), 'completed', 'resuming accepts all crashes so far')
+})
+
+t.test(
+  'a hang during the last trial pauses the upgrade, but no crash pauses a rollback',
+  async (t) => {
+    const fleet = new Fleet(['m1', 'w1'])
+    fleet.start([good])
+    untilStep(fleet, 'm1', 'hold')
+    crash(fleet, 'w1', hung)
+    t.equal(fleet.finish(), 'paused')
+    fleet.change({ type: 'rollback' })
+    untilStep(fleet, 'm1', 'hold')
+    crash(fleet, 'w1')
+    t.equal(fleet.finish(), 'completed')
+    t.equal(fleet.versions(), 'm1=1.0.0 w1=1.0.0')
+  },
+)
+
+t.test(
+  'a crash after a completed upgrade is noted, and keeps the file from spreading',
+  async (t) => {
+    const fleet = new Fleet(['m1', 'w1', 'w2'])
+    crash(fleet, 'w2')
+    fleet.start([good], { nodeIds: [fleet.agent('w1').id] })
+    t.equal(fleet.finish(), 'completed', 'a crash of an old agent does not count')
+    crash(fleet, 'w1')
+    t.equal(fleet.finish(), 'completed')
+    t.match(statusOf(fleet).notes, [/crashed on w1 since the upgrade.*--rollback/])
+    Object.assign(fleet.view.get('upgrade', 'upgrade') ?? {}, {
+      updatedAtMs: fleet.managers.nowMs - 25 * hourMs,
+    })
+    t.same(statusOf(fleet).notes, [], 'an old upgrade is not suspected')
+    fleet.start([good])
+    t.equal(fleet.finish(), 'paused')
+    t.same(fleet.trials, ['w1'])
+  },
+)
+
 t.test('a full disk pauses the upgrade before anything stops, and --skip continues', async (t) => {
   const fleet = new Fleet(['m1', 'w1'])
   fleet.agent('w1').transferFault = 'the disk is full'
