@@ -18,6 +18,7 @@ import { isOlder } from '../base/api-version.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
 import { type ClusterRequestContext, isRestricted, stackOf } from './cluster-context.ts'
 import { type ClusterNetwork, clusterNetworks, fromView, noViewCodes } from './cluster-networks.ts'
+import { composeDownCommand, composeProjectLabel } from './compose-writers.ts'
 import { param, readBodyJson, readFlag, sendJson, sendNothing } from './http/request-context.ts'
 import { checkNetworkFilters, matchesNetwork, matchesPrune } from './network-filters.ts'
 import { type EngineNetwork, engineNetworks, pruneEngine } from './proxy/engine-networks.ts'
@@ -94,19 +95,32 @@ export async function createNetwork(call: ClusterRequestContext): Promise<void> 
     const sent = isUnchecked ? Buffer.from(JSON.stringify(checked)) : bytes
     return passThrough(engine, call.request, call.response, sent)
   }
-  if (predefined.includes(name)) {
-    throw new CodedError('forbidden', `operation is not permitted on predefined ${name} network`)
-  }
+  checkNotPredefined(name)
   await backend.read().catch((error: unknown) => {
     throw isWorker(error) ? new CodedError('forbidden', swarmTexts.networkOnWorker) : error
   })
   const spec = parseNetworkSpec(body)
-  const { list } = await reachableNetworks(call, '')
-  if (list.some((network) => network.helps === undefined && network.name === name)) {
-    throw nameTaken(name)
-  }
+  await checkNetworkNames(call, [name])
   const { id, warnings } = await backend.submit({ type: 'network.create', spec })
   sendJson(call, 201, { Id: id, Warning: warnings.join('; ') })
+}
+
+/**
+ * Checks the names of new cluster networks. Throws `forbidden` for a predefined name, and `conflict`
+ * if this node's engine has a network with one of the names.
+ */
+export async function checkNetworkNames(
+  call: ClusterRequestContext,
+  names: readonly string[],
+): Promise<void> {
+  if (names.length === 0) return
+  for (const name of names) checkNotPredefined(name)
+  const { list } = await reachableNetworks(call, '')
+  const taken = list.find(({ helps, name }) => helps === undefined && names.includes(name))
+  if (taken === undefined) return
+  const project = textOf(taken.json['Labels'], composeProjectLabel)
+  const remedy = `: it belongs to the Compose project ${project}; run "${composeDownCommand(project)}" on the manager, which keeps the project's volumes`
+  throw nameTaken(taken.name, project === '' ? '' : remedy)
 }
 
 function isWorker(error: unknown): boolean {
@@ -115,8 +129,13 @@ function isWorker(error: unknown): boolean {
 
 const predefined: readonly string[] = ['bridge', 'host', 'none', 'default']
 
-function nameTaken(name: string): CodedError {
-  return new CodedError('conflict', `network with name ${name} already exists`)
+function checkNotPredefined(name: string): void {
+  if (!predefined.includes(name)) return
+  throw new CodedError('forbidden', `operation is not permitted on predefined ${name} network`)
+}
+
+function nameTaken(name: string, remedy = ''): CodedError {
+  return new CodedError('conflict', `network with name ${name} already exists${remedy}`)
 }
 
 /** DELETE /networks/{id}. */

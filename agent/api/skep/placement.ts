@@ -33,8 +33,8 @@ import { readJson, sendJson } from '../http/request-context.ts'
  * The number of nodes that are asked at most. The other nodes of a larger cluster are assumed to
  * have the paths, and the scheduler still places the tasks correctly.
  */
-const nodesMax = 64
-const answerMsMax = 2_000
+export const nodesMax = 64
+export const answerMsMax = 2_000
 /** The number of paths in one question, which keeps it within the limits of a node's report. */
 const questionPathsMax = 32
 const agreementMsMax = 1_000
@@ -159,7 +159,7 @@ export async function findPaths(call: ClusterRequestContext): Promise<void> {
 }
 
 /** The leader reports the error of an invalid spec, which matters more than its placement. */
-function isValid(spec: ServiceSpec): boolean {
+export function isValid(spec: ServiceSpec): boolean {
   try {
     validateService({ ...spec, name: spec.name || 'unnamed' })
     return true
