@@ -123,9 +123,15 @@ export function createImagePulls(options: {
     const policy = pullPolicyOf(task.serviceLabels)
     const isAsking = policy === 'always' || (policy === 'missing' && found === undefined)
     const wanted = { image, auth: task.registryAuth }
-    waiting.set(task.id, () => registries.countOf(wanted))
+    const byId =
+      image.digest === undefined && task.imageId !== undefined
+        ? { ...image, digest: task.imageId }
+        : undefined
+    const obtainCopy = async (signal: AbortSignal): Promise<boolean> =>
+      (found ?? (byId && (await findOrFetch(byId, { signal, obstacles })))) !== undefined
+    waiting.set(task.id, () => registries.countOf(wanted) ?? transfers.get(JSON.stringify(byId)))
     const result = isAsking
-      ? await registries.pull(wanted, { isHere: found !== undefined, signal })
+      ? await registries.pull(wanted, { obtainCopy, signal })
       : resultWithoutPull(task, found)
     if (isAsking && result.failure === undefined) return result
     const meant =

@@ -1,5 +1,5 @@
 // Coordinates pulls from registries. Tasks that need the same image share one pull. After a
-// registry was found unreachable, images that are already on this node are used for one minute
+// registry was found unreachable, images that are already in the cluster are used for one minute
 // without querying that registry. Otherwise each task on an offline node would wait several seconds
 // for a lookup that fails.
 
@@ -34,6 +34,12 @@ interface Pull {
   count?: DownloadCount | undefined
 }
 
+interface PullRequest {
+  /** Resolves to true once this node has an image that the task can use without the registry. */
+  readonly obtainCopy: (signal: AbortSignal) => Promise<boolean>
+  readonly signal: AbortSignal
+}
+
 export interface RegistryPullsOptions {
   readonly source: PullSource
   readonly clock: Clock
@@ -51,15 +57,12 @@ export class RegistryPulls {
   }
 
   /**
-   * Pulls an image. If `isHere` is set, a local copy exists, so the call waits only briefly for the
-   * registry.
+   * Pulls an image. If the registry is silent or was unreachable a moment ago, the call gives up early,
+   * provided that `obtainCopy` finds a copy of the image elsewhere.
    */
-  async pull(
-    wanted: WantedImage,
-    { isHere, signal }: { readonly isHere: boolean; readonly signal: AbortSignal },
-  ): Promise<PullResult> {
+  async pull(wanted: WantedImage, { obtainCopy, signal }: PullRequest): Promise<PullResult> {
     const { domain } = wanted.image
-    if (isHere && this.#isUnreachable(domain)) {
+    if (this.#isUnreachable(domain) && (await obtainCopy(signal))) {
       return { failure: `${domain} was unreachable a moment ago` }
     }
     const key = keyOf(wanted)
@@ -68,8 +71,8 @@ export class RegistryPulls {
     pull.waiters += 1
     try {
       const result = untilAborted(pull.result, AbortSignal.any([signal, leaving.signal]))
-      if (!isHere) return await result
-      return await Promise.race([result, this.#failIfUnresponsive(wanted, pull, leaving.signal)])
+      const request = { obtainCopy, signal: leaving.signal }
+      return await Promise.race([result, this.#failIfUnresponsive(wanted, pull, request)])
     } finally {
       leaving.abort()
       pull.waiters -= 1
@@ -94,11 +97,13 @@ export class RegistryPulls {
   async #failIfUnresponsive(
     { image }: WantedImage,
     pull: Pull,
-    leaving: AbortSignal,
+    { obtainCopy, signal: leaving }: PullRequest,
   ): Promise<PullResult> {
     const { clock, log } = this.#options
     await clock.sleep(firstResponseMsMax, leaving)
-    if (pull.isAnswered || leaving.aborted) return await pull.result
+    const isSilent = (): boolean => !pull.isAnswered && !leaving.aborted
+    // The registry may respond while the copy is on its way.
+    if (!isSilent() || !(await obtainCopy(leaving)) || !isSilent()) return await pull.result
     const failure = `${image.domain} did not respond within ${firstResponseMsMax / 1000} seconds`
     if (!this.#isUnreachable(image.domain)) {
       log('info', 'image.local-used', { ...image, reason: failure })

@@ -178,6 +178,16 @@ t.test('an unresponsive registry does not block a task whose image is present', 
   })
 })
 
+t.test('an unresponsive registry is awaited only if no node has the image', async (t) => {
+  const made = fixture()
+  const task = makeTask({ image: 'web:1' }, { imageId: id })
+  made.isLate = true
+  made.answer = () => new Promise((resolve) => setImmediate(resolve, {}))
+  t.same(await made.pulls.ensure(task, signal), {})
+  made.elsewhere.set(id, id)
+  t.same(await made.pulls.ensure(task, signal), { name: id })
+})
+
 t.test('without a registry the image comes from another node', async (t) => {
   const made = fixture()
   made.answer = failed
