@@ -43,14 +43,29 @@ function refuse(effect: string): Assessment {
 function judgeScale({ row }: ServiceStatus, replicas: number): Assessment {
   const more = replicas - row.Desired
   if (more === 0) return refuse(`${row.Name} already has ${formatCount(replicas, 'task')}.`)
+  if (more > 0 && replicas > 1 && row.ContestedVolume !== undefined)
+    return refuseWriter(row.ContestedVolume)
   const loss = lossByScaling(row, replicas)
   if (loss !== undefined) return loss
-  const undo = { type: 'scale', service: row.Name, replicas: row.Desired } as const
-  if (more === 1) return { effect: 'One more task starts on the node with the fewest tasks.', undo }
-  if (more > 1)
-    return { effect: `${more} more tasks start on the nodes with the fewest tasks.`, undo }
+  const isFinal = more < 0 && row.ContestedVolume !== undefined
+  const undo = isFinal
+    ? undefined
+    : ({ type: 'scale', service: row.Name, replicas: row.Desired } as const)
+  if (more > 0) {
+    const start = more === 1 ? 'One more task starts' : `${more} more tasks start`
+    const place = row.HasVolume
+      ? '. A task whose volume already exists runs on the node with that volume'
+      : ` on the ${more === 1 ? 'node' : 'nodes'} with the fewest tasks`
+    return { effect: `${start}${place}.`, undo }
+  }
   if (more === -1) return { effect: 'One task stops after its connections have closed.', undo }
   return { effect: `${-more} tasks stop after their connections have closed.`, undo }
+}
+
+function refuseWriter(volume: string): Assessment {
+  return refuse(
+    `Several tasks would write to ${volume}, and two writers can corrupt a database. If the program can share its files, set the service label skep.volume.shared=true first.`,
+  )
 }
 
 function lossByScaling(row: ServiceStatus['row'], replicas: number): Assessment | undefined {
@@ -60,7 +75,7 @@ function lossByScaling(row: ServiceStatus['row'], replicas: number): Assessment 
       `This stops the last task, so ${row.Name} becomes unavailable. To stop it anyway, ${useTerminal}`,
     )
   }
-  if (row.HasVolume !== true) return undefined
+  if (row.HasVolume !== true || row.IsDataCommon) return undefined
   return refuse(
     `The volume of a removed task stays on its node, so the service loses access to that data. To scale down anyway, ${useTerminal}`,
   )
@@ -78,6 +93,10 @@ function judgeRestart({ row }: ServiceStatus): Assessment {
 function judgeRollback({ row }: ServiceStatus): Assessment {
   if (row.PreviousImage === undefined)
     return refuse(`${row.Name} has no previous version to roll back to.`)
+  const contested = row.PreviousContestedVolume
+  const writers = contested === row.ContestedVolume ? Math.max(1, row.Desired) : 1
+  if (contested !== undefined && (row.PreviousReplicas ?? 0) > writers)
+    return refuseWriter(contested)
   const loss = lossByScaling(row, row.PreviousReplicas ?? row.Desired)
   if (loss !== undefined) return loss
   const goal =

@@ -15,6 +15,7 @@ import { shownSlot, stateRank, type Task } from '../object/task.ts'
 import { staysWithData } from '../object/volume/volume.ts'
 import { routesOfService } from '../store/hosts.ts'
 import { countTasks } from '../store/query.ts'
+import { replicaSharingOf } from '../store/replica-sharing.ts'
 import type { View } from '../store/view.ts'
 import type { Condition, Consequence, StatusContext } from './condition.ts'
 import { heldAddresses } from './floating-status.ts'
@@ -98,6 +99,8 @@ function serviceRow(view: View, service: Service, slots: readonly TaskSlot[]): S
   const limitBytes = spec.task.resources?.limits?.memoryBytes ?? 0
   const hosts = routesOfService(view, service).map((route) => formatRoute(route).replace(/\/$/, ''))
   const update = updateRow(service, slots)
+  const hasVolume = staysWithData({ spec: spec.task, serviceLabels: spec.labels })
+  const { contested, hasOwnData } = replicaSharingOf(view, spec)
   return {
     ID: shortId(id),
     Name: spec.name,
@@ -111,7 +114,12 @@ function serviceRow(view: View, service: Service, slots: readonly TaskSlot[]): S
     Desired: desired,
     ...(job === undefined ? {} : { Completed: completed }),
     ...(limitBytes === 0 ? {} : { MemoryLimitBytes: limitBytes }),
-    ...(staysWithData({ spec: spec.task, serviceLabels: spec.labels }) ? { HasVolume: true } : {}),
+    ...(hasVolume ? { HasVolume: true } : {}),
+    ...(hasVolume && !hasOwnData ? { IsDataCommon: true } : {}),
+    ...defined({
+      ContestedVolume: contested,
+      PreviousContestedVolume: previousSpec && replicaSharingOf(view, previousSpec).contested,
+    }),
     ...(endpoint.ports.length === 0 ? {} : { Ports: endpoint.ports.map(portRow) }),
     ...(hosts.length === 0 ? {} : { Hosts: hosts }),
     ...defined({ Update: update }),

@@ -83,7 +83,8 @@ export class OverviewTracker {
       const object = after ?? before
       if (this.#dirty === 'all') return
       if (object?.kind === 'task') this.#dirty.add(object.serviceId)
-      else if (['node', 'service', 'cluster'].includes(object?.kind ?? '')) this.#dirty = 'all'
+      else if (['node', 'service', 'cluster', 'volume'].includes(object?.kind ?? ''))
+        this.#dirty = 'all'
     }
   }
 

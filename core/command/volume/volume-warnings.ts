@@ -6,23 +6,21 @@ import { nodeName } from '../../object/node.ts'
 import type { ServiceSpec } from '../../object/service.ts'
 import { isEnded, slotName } from '../../object/task.ts'
 import { copiesLabel } from '../../object/volume/storage-labels.ts'
-import { cleanPath } from '../../object/volume/task-storage.ts'
 import {
   describeVolume,
   hasPins,
-  isNodeVolume,
-  isPinned,
   isSoleWriter,
   pinLabel,
   sharedVolumesLabel,
 } from '../../object/volume/volume.ts'
 import { isMovedOnRestart, unkeptVolumesOf } from '../../spec/image-volumes.ts'
+import { replicaSharingOf } from '../../store/replica-sharing.ts'
 import type { View } from '../../store/view.ts'
 
 export function volumeWarnings(view: View, spec: ServiceSpec): readonly string[] {
   const { name, labels, task, update } = spec
   const owner = { spec: task, serviceLabels: labels }
-  const warnings = [...sharedNodeWarnings(view, spec), ...anonymousDataWarnings(view, spec)]
+  const warnings = [...replicaWarnings(view, spec), ...anonymousDataWarnings(view, spec)]
   const hasCopies = view.all('volume-group').some(({ wanted }) => wanted?.serviceName === name)
   if (hasCopies && !labels[copiesLabel] && labels[namespaceLabel]) {
     warnings.push(
@@ -42,22 +40,23 @@ export function volumeWarnings(view: View, spec: ServiceSpec): readonly string[]
   return warnings
 }
 
-/** Warns if the replicas share a volume, which keeps all of them on the volume's node. */
-function sharedNodeWarnings(view: View, { name, mode, labels, task }: ServiceSpec): string[] {
+/** Warns if the replicas share a volume, which can corrupt it and keeps them on the volume's node. */
+function replicaWarnings(view: View, spec: ServiceSpec): readonly string[] {
+  const { name, mode } = spec
   if (mode.type !== 'replicated' || mode.replicas < 2) return []
-  const [shared] = (task.container.mounts ?? []).flatMap((mount) => {
-    const { source = '' } = mount
-    const isDirectory = isPinned(mount, labels)
-    if ((!isDirectory && !isNodeVolume(mount)) || /\{\{[^}]*\.Task/.test(source)) return []
-    const volumeName = isDirectory ? cleanPath(source) : source
-    const { isRemote = false, places = [] } = view.get('volume', volumeName) ?? {}
-    const isSpread = places.filter(({ slots }) => slots.length > 0).length > 1
-    return isRemote || isSpread || /\{\{[^}]*\.Node/.test(source) ? [] : [volumeName]
-  })
-  if (shared === undefined) return []
-  return [
-    `All ${mode.replicas} replicas of service ${name} will run on one node, because they share ${describeVolume(shared)}. They all stop if that node fails. To spread them, give each replica its own data with the source ${shared}-{{.Task.Slot}}, or use a network file system.`,
-  ]
+  const { common, contested } = replicaSharingOf(view, spec)
+  const warnings = []
+  if (contested !== undefined) {
+    warnings.push(
+      `Replicas of service ${name} on the same node all write to ${describeVolume(contested)}, and two writers can corrupt a database. Run "agent service scale ${name}=1", or set the label ${sharedVolumesLabel}=true if the program can share its files.`,
+    )
+  }
+  if (common !== undefined) {
+    warnings.push(
+      `All ${mode.replicas} replicas of service ${name} will run on one node, because they share ${describeVolume(common)}. They all stop if that node fails. To spread them, give each replica its own data with the source ${common}-{{.Task.Slot}}, or use a network file system.`,
+    )
+  }
+  return warnings
 }
 
 /** Warns if a current task has data below a mount that the task's replacement will not find. */

@@ -9,6 +9,8 @@ const scale = (replicas: number): Action => ({ type: 'scale', service: 'web', re
 const drain: Action = { type: 'drain', node: 'n1' }
 const rollback: Action = { type: 'rollback', service: 'web' }
 const withVolume = { service: { HasVolume: true } } as const
+const database = { HasVolume: true, IsDataCommon: true, ContestedVolume: 'data' } as const
+const previous = { PreviousImage: 'web:1', PreviousContestedVolume: 'data' } as const
 const global = { service: { Mode: 'global', HasVolume: true } } as const
 
 const cases: readonly (Plan & { name: string; action: Action; want: RegExp })[] = [
@@ -33,6 +35,36 @@ const cases: readonly (Plan & { name: string; action: Action; want: RegExp })[] 
     name: 'scaling up a service with volumes can be run',
     ...withVolume,
     action: scale(3),
+    want: /^Run/,
+  },
+  {
+    name: 'a scale-up that adds a writer to a volume has no Run button',
+    service: { ...database, Desired: 1 },
+    action: scale(2),
+    want: /^no Run: Several tasks would write to data, .*skep.volume.shared=true/,
+  },
+  {
+    name: 'the first writer of a volume can be started',
+    service: { ...database, Desired: 0 },
+    action: scale(1),
+    want: /^Run: .* on the node with that volume/,
+  },
+  {
+    name: 'a second writer can be stopped, but not brought back',
+    service: database,
+    action: scale(1),
+    want: /^Run: One task stops.* undo: none$/,
+  },
+  {
+    name: 'a rollback that adds a writer has no Run button',
+    service: { ...database, ...previous, Desired: 1, PreviousReplicas: 2 },
+    action: rollback,
+    want: /^no Run: Several tasks would write to data/,
+  },
+  {
+    name: 'a rollback that keeps the number of writers can be run',
+    service: { ...database, ...previous, PreviousReplicas: 2 },
+    action: rollback,
     want: /^Run/,
   },
   {

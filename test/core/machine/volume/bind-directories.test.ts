@@ -246,9 +246,11 @@ t.test('a deployment warns if all replicas must run on one node', async (t) => {
     mount: { type: 'volume', source, ...more },
   })
   t.match(warningsOf(volume('site')), [
+    /all write to volume site, and two writers can corrupt .*"agent service scale db=1"/,
     /^All 3 replicas of service db will run on one node, because they share volume site\./,
   ])
-  t.match(warningsOf({ pin: 'true' }), [/they share directory \/srv\/db\./])
+  t.match(warningsOf({ pin: 'true' }), [/two writers/, /they share directory \/srv\/db\./])
+  t.match(warningsOf(volume('site', { readOnly: true })), [/^All 3/])
   const nfs = { volume: { driver: { name: 'local', options: { type: 'nfs' } } } }
   for (const given of [
     {},
