@@ -14,7 +14,7 @@ import type { Stack } from '../object/stack.ts'
 import type { Task } from '../object/task.ts'
 import { isPlain, type Timeline, timeOfDay } from '../object/timeline.ts'
 import type { NodeResult, Upgrade } from '../object/upgrade.ts'
-import type { VolumeGroup } from '../object/volume/volume-group.ts'
+import type { BackupStatus, VolumeGroup } from '../object/volume/volume-group.ts'
 import type { View } from './view.ts'
 
 type Convert = (atMs: number) => number
@@ -137,16 +137,18 @@ function nodeWithTimes(node: Node, convert: Convert): Node {
 
 function groupWithTimes(group: VolumeGroup, convert: Convert): VolumeGroup {
   const { move, lastMove } = group
+  const dated = ({ backup, verify, ...status }: BackupStatus): BackupStatus => ({
+    ...converted(status, ['sinceMs'], convert),
+    ...(backup && { backup: converted(backup, ['succeededAtMs'], convert) }),
+    ...(verify && { verify: converted(verify, ['succeededAtMs'], convert) }),
+  })
   return {
     ...converted(group, ['failoverSinceMs'], convert),
     copies: group.copies.map((copy) => converted(copy, ['cutAtMs'], convert)),
     ...(move && { move: converted(move, ['startedAtMs'], convert) }),
     ...(lastMove && { lastMove: converted(lastMove, ['atMs'], convert) }),
-    backups: group.backups.map(({ backup, verify, ...status }) => ({
-      ...converted(status, ['sinceMs'], convert),
-      ...(backup && { backup: converted(backup, ['succeededAtMs'], convert) }),
-      ...(verify && { verify: converted(verify, ['succeededAtMs'], convert) }),
-    })),
+    backups: group.backups.map(dated),
+    ...defined({ endedBackups: group.endedBackups?.map(dated) }),
   }
 }
 

@@ -72,3 +72,11 @@ export function nameOfNode(view: Pick<View, 'get'>, nodeId: NodeId): string {
   const node = view.get('node', nodeId)
   return node === undefined ? nodeId : nodeName(node)
 }
+
+/** A released leader does not remove an entry of `endedBackups` when the volume gets a new schedule. */
+export function endedBackupsOf({
+  backups,
+  endedBackups = [],
+}: VolumeGroup): VolumeGroup['backups'] {
+  return endedBackups.filter(({ name }) => !backups.some((each) => each.name === name))
+}

@@ -15,6 +15,7 @@ import type { View } from '../../store/view.ts'
 import { dataOn, isPrimaryLost } from '../../store/volume-data.ts'
 import { groupOn, holdersOf, isNodeLost } from '../../store/volume-groups.ts'
 import type { ControlPass } from '../controller.ts'
+import { followSchedules } from './backup-statuses.ts'
 import { placeCopies } from './copies.ts'
 import { followFailover, followLease } from './failover.ts'
 import { groupPolicyOf } from './group-policy.ts'
@@ -67,10 +68,6 @@ function controlGroup(
   const { draft } = pass
   const policy = groupPolicyOf(draft, stored, all)
   const { uses, wanted } = policy
-  const backups = policy.backups.map(
-    ({ name }) =>
-      stored.backups.find((each) => each.name === name) ?? { name, sinceMs: draft.nowMs },
-  )
   const { wanted: _before, ...rest } = stored
   const identities = stored.names.flatMap((name) => {
     const identity = caughtUp(
@@ -81,10 +78,10 @@ function controlGroup(
   })
   let group: VolumeGroup = {
     ...rest,
-    backups,
     ...(wanted && { wanted }),
     ...(identities.length > 0 && { identities }),
   }
+  group = followSchedules(pass, group, policy)
   group = followLease(draft, group, policy)
   group = followFailover(pass, group, policy)
   group = placeCopies(pass, group, policy)
@@ -133,6 +130,7 @@ export function formGroup(
     copies: nodeIds.filter((id) => !busy.includes(id)).map((nodeId) => ({ nodeId })),
     dropIds: [...(group.dropIds ?? []), ...nodeIds.filter((id) => busy.includes(id))],
     backups: groups.flatMap(({ backups }) => backups),
+    endedBackups: groups.flatMap(({ endedBackups = [] }) => endedBackups),
   })
 }
 
@@ -194,6 +192,7 @@ function withoutRemovedNodes(view: View, group: VolumeGroup): VolumeGroup {
 function isOver(pass: ControlPass, group: VolumeGroup): boolean {
   const { move, wanted, backups, setAside, lastMove } = group
   if (move || wanted || holdersOf(group).length + backups.length + setAside.length > 0) return false
+  if (group.endedBackups !== undefined && !group.isRetired) return false
   const primary = pass.draft.get('node', group.primaryId)
   if (primary === undefined) return true
   if (primary.status.state !== 'ready' && !group.isRetired) return false

@@ -1,7 +1,7 @@
 // A volume group is a set of volumes and pinned directories that the tasks of one node use together.
 // The members of a group are copied in one pause and move together, because a database may keep its
 // tables in one volume and its log in another. A group exists only while its volumes have copies,
-// scheduled backups or a move.
+// scheduled or recently ended backups, or a move.
 //
 // The primary is the node on which tasks write to the volumes. The primary changes in these phases:
 //
@@ -47,6 +47,8 @@ export interface VolumeGroup extends Meta<VolumeGroupId> {
   /** The result of the latest move or failover. */
   readonly lastMove?: EndedMove
   readonly backups: readonly BackupStatus[]
+  /** The volumes that have recently lost their schedule, at `sinceMs`. See `endedBackupsOf`. */
+  readonly endedBackups?: readonly BackupStatus[]
   /** The data that former primaries wrote alone. An entry ends when the user removes its volume. */
   readonly setAside: readonly { readonly nodeId: NodeId; readonly name: string }[]
 }

@@ -1,15 +1,20 @@
-// Finds the volumes whose scheduled backups or test restores have failed or are overdue, and the
-// target secrets that are missing or invalid.
+// Finds the volumes whose scheduled backups or test restores have failed, are overdue or have ended,
+// and the target secrets that are missing or invalid.
 
 import { nextTime, parseCron } from '../../base/cron.ts'
 import { CodedError } from '../../base/error.ts'
 import { hourMs } from '../../base/time.ts'
+import { endedBackupDays } from '../../control/volume/backup-statuses.ts'
 import { volumeCommand } from '../../object/volume/backup-commands.ts'
 import { parseTarget } from '../../object/volume/backup-target.ts'
-import { type BackupPolicy, backupPolicyOf } from '../../object/volume/storage-labels.ts'
+import {
+  type BackupPolicy,
+  backupPolicyOf,
+  backupScheduleLabel,
+} from '../../object/volume/storage-labels.ts'
 import type { BackupStatus, VolumeGroup } from '../../object/volume/volume-group.ts'
 import type { View } from '../../store/view.ts'
-import { nameOfNode } from '../../store/volume-groups.ts'
+import { endedBackupsOf, nameOfNode } from '../../store/volume-groups.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
 import { asSentence, formatAge, formatClock, formatNames } from '../wording.ts'
 import { type GroupFacts, lossId, nodeCauses } from './group-facts.ts'
@@ -45,6 +50,7 @@ export function findBackupConditions(
   const byTarget = Map.groupBy(volumes, ({ policy }) => policy.targetName)
   return [
     ...[...byTarget].flatMap(([name, users]) => unusableTarget(view, name, users)),
+    ...groups.flatMap(({ group }) => endedSchedules(view, group, context)),
     ...volumes.flatMap((volume) => jobs.flatMap((job) => failedJob(view, volume, job, context))),
     ...volumes.flatMap(({ group, status: { name, survey, backup, verify, sinceMs }, policy }) => {
       // A later backup repeats the warnings of a test restore that still apply.
@@ -60,6 +66,27 @@ export function findBackupConditions(
       })
     }),
   ]
+}
+
+function endedSchedules(view: View, group: VolumeGroup, context: StatusContext): FoundCondition[] {
+  return endedBackupsOf(group).map(({ name, sinceMs, backup }) => ({
+    id: `volume-backup:ended:${group.primaryId}:${name}`,
+    kind: 'volume-backup',
+    subject: name,
+    title: `${name} is no longer backed up`,
+    message: `${name} on ${nameOfNode(view, group.primaryId)} is no longer backed up, because no service mounts it with a backup schedule. ${describeLast('backup', backup?.succeededAtMs, context)}`,
+    sinceMs,
+    isUrgent: false,
+    isNote: true,
+    follows: [],
+    help: `To resume the backups, set the service label ${backupScheduleLabel}. Otherwise this note ends after ${endedBackupDays} days.`,
+  }))
+}
+
+function describeLast(noun: string, atMs: number | undefined, { nowMs }: StatusContext): string {
+  return atMs === undefined
+    ? `No ${noun} has succeeded yet.`
+    : `The last successful ${noun} was ${formatAge(nowMs - atMs)} ago.`
 }
 
 /** Returns the value for --node, if several nodes have a volume of this name. */
@@ -111,13 +138,10 @@ function failedJob(
   if (schedule === undefined) return []
   const { name } = status
   const { succeededAtMs, error } = status[job.key] ?? {}
-  const lastMs = succeededAtMs ?? status.sinceMs
+  const lastMs = Math.max(succeededAtMs ?? 0, status.sinceMs)
   const dueMs = missedRunMs(schedule, lastMs, context)
   if (error === undefined && dueMs === undefined) return []
-  const last =
-    succeededAtMs === undefined
-      ? `No ${job.noun} has succeeded yet.`
-      : `The last successful ${job.noun} was ${formatAge(context.nowMs - succeededAtMs)} ago.`
+  const last = describeLast(job.noun, succeededAtMs, context)
   const node = nameOfNode(view, group.primaryId)
   const outcome = error === undefined ? 'an overdue' : 'a failed'
   const due = error === undefined ? ` that was due at ${formatClock(dueMs ?? 0, context)}` : ''

@@ -14,7 +14,13 @@ import type {
 } from '../../object/volume/volume-group.ts'
 import type { View } from '../../store/view.ts'
 import { dataOn, setAsideOn } from '../../store/volume-data.ts'
-import { completeCopies, groupOn, groupsOf, nameOfNode } from '../../store/volume-groups.ts'
+import {
+  completeCopies,
+  endedBackupsOf,
+  groupOn,
+  groupsOf,
+  nameOfNode,
+} from '../../store/volume-groups.ts'
 import { formatAge, formatNames } from '../wording.ts'
 import { phaseWords, withNodeNames } from './group-facts.ts'
 
@@ -85,6 +91,9 @@ export function storageJson(
       ...(status !== undefined && status.backup === undefined ? [note('no backup yet')] : []),
       ...jobNotes('backup', status?.backup),
       ...jobNotes('test restore', status?.verify),
+      ...endedBackupsOf(group)
+        .filter((each) => each.name === name)
+        .map(({ sinceMs }) => note(`scheduled backups ended ${age(sinceMs)} ago`)),
     ]
     return { Role: 'primary', Notes, Group: groupJson(view, group, status) }
   }

@@ -3,12 +3,16 @@
 import t from 'tap'
 import { present } from '../../../../core/base/assert.ts'
 import { asId, type NodeId, type ServiceId } from '../../../../core/base/id.ts'
+import { dayMs } from '../../../../core/base/time.ts'
+import { followSchedules } from '../../../../core/control/volume/backup-statuses.ts'
 import { backupOrderOf } from '../../../../core/machine/volume/order-feed.ts'
 import type { Mount, ServiceSpec } from '../../../../core/object/service.ts'
 import { compareInSlot, type Task } from '../../../../core/object/task.ts'
 import type { GroupReport } from '../../../../core/object/volume/storage-order.ts'
 import type { VolumeGroup } from '../../../../core/object/volume/volume-group.ts'
 import { formatTask } from '../../../../core/spec/task-json.ts'
+import { findGroupConditions } from '../../../../core/status/volume/group-conditions.ts'
+import { storageJson } from '../../../../core/status/volume/volume-json.ts'
 import { StorageNodes } from '../support/storage-nodes.ts'
 
 interface Given {
@@ -119,6 +123,21 @@ class Site extends StorageNodes {
     return ['n1', 'n2', 'n3', 'n4'].filter(
       (each) => this.cluster.worker(each).disk.content(name) !== undefined,
     )
+  }
+
+  /** Reports a successful backup of every volume. */
+  backUp(): void {
+    for (const { id, epoch, names, primaryId } of this.cluster.view.all('volume-group')) {
+      const reports = names.map(
+        (name) => ({ type: 'backed-up', id, epoch, name, ageMs: 0 }) as const,
+      )
+      this.cluster.submit({ type: 'storage.report', nodeId: primaryId, reports })
+    }
+  }
+
+  get notes(): readonly string[] {
+    const { view, nowMs } = this.cluster
+    return findGroupConditions(view, { nowMs }).flatMap((each) => (each.isNote ? each.message : []))
   }
 
   addTarget(text: string, labels = {}): string {
@@ -563,6 +582,87 @@ t.test(
     )
   },
 )
+
+t.test('backups that have ended are noted until they resume', async (t) => {
+  const site = new Site({ labels: schedule })
+  site.backUp()
+  const { backup } = present(site.group.backups[0], 'a status')
+  site.update({})
+  site.cluster.changeLeader()
+  site.advance(130_000)
+  t.match(site.notes, [/^data on n2 is no longer backed up.* last successful backup was 2 m/])
+  const { view, nowMs } = site.cluster
+  t.match(storageJson(view, { name: 'data', nodeId: node('n2'), nowMs }).Notes, [
+    { Text: 'scheduled backups ended 2 minutes ago' },
+  ])
+  site.update({ labels: schedule })
+  site.advance(1_000)
+  t.same(site.notes, [])
+  t.same(site.group.backups[0]?.backup, backup)
+})
+
+t.test('the note about ended backups ends after a week, or with its volume', async (t) => {
+  const site = new Site({ labels: schedule })
+  site.cluster.submit({ type: 'service.remove', id: site.id })
+  site.advance(5_000)
+  t.equal(site.notes.length, 1)
+  const wakes: number[] = []
+  const at = (nowMs: number): VolumeGroup =>
+    followSchedules({ draft: { nowMs }, wake: (ms) => wakes.push(ms) }, site.group, { backups: [] })
+  const endMs = present(site.group.endedBackups?.[0], 'a status').sinceMs + 7 * dayMs
+  t.same([at(endMs - 1), wakes], [site.group, [endMs]])
+  t.equal(at(endMs).endedBackups, undefined)
+  site.cluster.submit({ type: 'volume.remove', name: 'data' })
+  site.advance(1_000)
+  t.same(site.notes, [])
+})
+
+const labels = { ...failover, ...schedule }
+for (const [kind, given] of Object.entries<Given>({
+  'a volume': { labels },
+  'a directory': { labels: { ...labels, 'skep.volume.pin': 'true' }, sources: ['/srv/pg'] },
+  'a volume per replica': {
+    labels,
+    sources: ['data{{.Task.Slot}}'],
+    mode: { type: 'replicated', replicas: 2 },
+  },
+  'a volume per node': { labels: schedule, mode: { type: 'global' } },
+})) {
+  t.test(`a renamed service with ${kind} keeps its copies and backups`, async (t) => {
+    const site = new Site(given)
+    const { cluster } = site
+    site.addTarget('RESTIC_REPOSITORY=/backups\nRESTIC_PASSWORD=p')
+    site.backUp()
+    const protections = () =>
+      cluster.view.all('volume-group').map(({ id, primaryId, lease, copies, backups }) => ({
+        group: [id, primaryId, lease],
+        copies: copies.map(({ nodeId, cutAtMs }) => [nodeId, cutAtMs !== undefined]),
+        history: backups.map(({ backup }) => backup),
+        orders: cluster
+          .worker(primaryId)
+          .storage?.orders.groups.flatMap(({ backups = [] }) =>
+            backups.map(({ repository, policy }) => [repository, policy.schedule]),
+          ),
+      }))
+    site.advance(1_000)
+    const before = protections()
+    t.match(before, [{ history: [{ succeededAtMs: Number }], orders: [[String, '0 3 * * *']] }])
+    cluster.submitAtOnce([
+      { type: 'service.remove', id: site.id },
+      { type: 'service.create', spec: spec({ ...given, name: 'postgres' }) },
+    ])
+    site.advance(10_000)
+    t.same(protections(), before)
+    t.same(site.notes, [])
+    t.same(
+      cluster.view
+        .all('task')
+        .map(({ serviceName, nodeId, status }) => `${serviceName} ${nodeId} ${status.state}`)
+        .sort(),
+      before.map(({ group }) => `postgres ${group[1]} running`).sort(),
+    )
+  })
+}
 
 t.test('a failed backup keeps the time of the last success', async (t) => {
   const site = new Site({ labels: schedule })
