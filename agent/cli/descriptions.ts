@@ -72,7 +72,7 @@ export const descriptions: Readonly<Record<string, string>> = {
   'secret rm':
     'Deletes the secrets permanently. A secret can be removed only if no service uses it.',
   'service create':
-    "Starts containers from an image and keeps them running across the cluster. Run this command on a manager. It waits until the tasks are running, unless you pass --detach. A task's files are lost when the task is replaced, so keep data in a named volume (--mount).",
+    "Starts containers from an image and keeps them running across the cluster. Run this command on a manager. It waits until the tasks are running, unless you pass --detach, and exits with status 1 if they keep failing. A task's files are lost when the task is replaced, so keep data in a named volume (--mount).",
   'service ps':
     'Lists the current and recent tasks of the services, with their nodes, states and errors. Use --no-trunc to see complete error messages.',
   'service rm':

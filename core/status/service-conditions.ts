@@ -31,6 +31,7 @@ import { withSourceCause } from './source-conditions.ts'
 import {
   adviceOf,
   failureReason,
+  failuresMin,
   formatWait,
   isFailedStart,
   isOutOfMemory,
@@ -43,11 +44,6 @@ import { lossId } from './volume/group-facts.ts'
 import { recoveryAdvice, sourceAges } from './volume/recovery-advice.ts'
 import { asSentence, formatCount } from './wording.ts'
 
-/**
- * A task is reported as a problem after this many consecutive failures. After one or two failures,
- * the restart counts as a normal transition, because a restart usually fixes them.
- */
-const failuresMin = 3
 const ownEnds: readonly TaskState[] = ['failed', 'rejected', 'complete']
 
 export function findServiceConditions(

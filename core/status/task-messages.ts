@@ -8,6 +8,12 @@ import type { View } from '../store/view.ts'
 import { storageWarning } from './volume/storage-conditions.ts'
 
 /**
+ * A task is reported as a problem after this many consecutive failures. After one or two failures,
+ * the restart counts as a normal transition, because a restart usually fixes them.
+ */
+export const failuresMin = 3
+
+/**
  * Returns a name such as "shop_web.3". A task without a slot number has the name of its service.
  */
 export function shortName(
@@ -97,7 +103,7 @@ export function waitOf({ status, isHeldBack, hold, desiredState }: Task): string
 }
 
 /** Returns the name of the volume that the task's node lacks (core/machine/volume/task-volumes.ts). */
-export function missingVolumeOf({ error = '' }: Task['status']): string | undefined {
+export function missingVolumeOf({ error = '' }: Pick<Task['status'], 'error'>): string | undefined {
   return /^waits for volume (\S+|\/.*): /.exec(error)?.[1]
 }
 

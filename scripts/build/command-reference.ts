@@ -71,11 +71,11 @@ const exitCodes = `## Exit codes
 | 64 | The \`--format\` template of \`events\`, \`info\` or \`version\` is invalid. |
 | 125 | A flag is unknown or its value cannot be parsed, or \`container run\` could not start the container. |
 | 126, 127 | The command given to \`container run\` is not executable (126) or was not found (127). |
-| 130 | \`node update --wait\` was interrupted with Ctrl-C. The node continues to drain. |
+| 130 | Ctrl-C ended the wait for services, a drain, a move or an upgrade. The operation continues. |
 | 141 | The program that was reading the output closed the pipe. |
 
-- When \`stack deploy\` and \`service update\` wait for an update, they exit with 1 if the update is rolled back or paused.
-  \`service update\` waits unless you pass \`--detach\`. \`stack deploy\` waits only with \`--detach=false\`.
+- Commands that [wait for services](updates.md#detect-a-failed-update-in-a-script) exit with 1 if a service fails or
+  \`--timeout\` expires.
 - \`status\` and \`doctor\` exit with 1 if they find a problem.
 - \`stack diff --exit-code\` exits with 1 if a deployment would change anything.
 - \`exec\`, \`container exec\` and \`container run\` exit with the code of the command that they run, unless they are detached.`

@@ -111,3 +111,10 @@ export const quietProgressFlag: Flag = {
   kind: 'bool',
   help: 'Suppress progress output',
 }
+
+/** The --timeout flag of commands that wait for services or tasks (../wait-limit.ts). */
+export const waitTimeoutFlag: Flag = {
+  name: 'timeout',
+  kind: 'positiveDuration',
+  help: 'Wait at most this long for the result, such as 90s or 10m, and then exit with status 1 (default: no limit)',
+}

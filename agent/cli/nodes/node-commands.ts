@@ -8,6 +8,7 @@ import {
   nodeLogFlags,
   prettyFlag,
   taskFlags,
+  waitTimeoutFlag,
 } from '../flags/common-flags.ts'
 
 export const nodeCommands: readonly CliCommand[] = [
@@ -92,6 +93,7 @@ export const nodeCommands: readonly CliCommand[] = [
         kind: 'bool',
         help: 'With --availability drain, wait until all tasks on the node have stopped',
       },
+      waitTimeoutFlag,
       { name: 'label-add', kind: 'list', help: 'Add or update a node label ("key=value")' },
       { name: 'label-rm', kind: 'list', help: 'Remove a node label if exists' },
     ],

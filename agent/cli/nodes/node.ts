@@ -66,10 +66,15 @@ export async function updateNode(context: CommandContext): Promise<undefined> {
   if (isWaiting && flags.text('availability').toLowerCase() !== 'drain') {
     throw exitError('--wait requires --availability drain', 1)
   }
+  if (!isWaiting && flags.isSet('timeout')) throw exitError('--timeout requires --wait', 1)
   await changeNode(context, name, (node) => changedSpec(context, node.Spec ?? {}))
   if (isWaiting) {
     const { ID } = await getNode(api, name)
-    await (await import('./drain-wait.ts')).waitUntilEmpty(api, io, ID)
+    await (await import('../tasks/stop-wait.ts')).waitUntilStopped(context, {
+      filters: { node: [ID] },
+      isQuiet: false,
+      continuing: 'The node continues to drain in the background.',
+    })
   }
   writeLine(io.stdout, name)
   return undefined

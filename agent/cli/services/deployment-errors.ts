@@ -5,10 +5,10 @@
 import type { CodedError } from '../../../core/base/error.ts'
 import { healthMessages, isFailureRetried } from '../../../core/spec/lifecycle-labels.ts'
 import { isFailedStart } from '../../../core/status/task-messages.ts'
-import { type ApiClient, formatFilters } from '../api.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
 import { exitError } from '../command.ts'
 import { checkError } from '../tasks/task-errors.ts'
+import { oldestFirst } from './obstacles.ts'
 
 /** Returns the error for a service whose update or rollback is paused. */
 export function pauseError(service: ServiceJson): CodedError {
@@ -26,14 +26,12 @@ export function pauseError(service: ServiceJson): CodedError {
  * was already complete when the CLI first saw it. In that case, the newest task error is reported
  * instead.
  */
-export async function rollbackError(
-  api: ApiClient,
-  service: ServiceJson,
+export function rollbackError(
+  { service, tasks }: { readonly service: ServiceJson; readonly tasks: readonly TaskJson[] },
   reason: string | undefined,
-): Promise<CodedError> {
+): CodedError {
   const name = nameOf(service)
-  const filters = formatFilters({ service: [service.ID] })
-  const failed = newestFailure(await api.get<readonly TaskJson[]>('/tasks', { query: { filters } }))
+  const failed = newestFailure(tasks)
   const cause = reason || failed?.Status?.Err || 'the new tasks failed or could not start'
   const verb = service.UpdateStatus?.State === 'rollback_completed' ? 'was' : 'is being'
   const advice = `Service ${name} ${verb} rolled back, so your change is not deployed. ${inspectAdvice(name)}.`
@@ -68,6 +66,23 @@ export function retryError(service: ServiceJson, task: TaskJson): CodedError {
   )
 }
 
+/** Returns the error for a service that is stalled, or for which the given --timeout has expired. */
+export function unconvergedError(
+  name: string,
+  why: {
+    readonly timeout: string | undefined
+    readonly cause: string | undefined
+    readonly isRetried: boolean
+  },
+): CodedError {
+  const limit = why.timeout === undefined ? '' : ` within ${why.timeout} (--timeout)`
+  const cause = why.cause === undefined ? '' : `: ${why.cause}`
+  const state = why.isRetried
+    ? `The deployment of ${name} continues in the background`
+    : `The restart policy of ${name} allows no further attempt`
+  return exitError(`service did not converge${limit}${cause}\n${state}. ${inspectAdvice(name)}.`, 1)
+}
+
 function inspectAdvice(name: string): string {
   return `Run "agent service ps --no-trunc ${name}" to see the task errors`
 }
@@ -82,11 +97,7 @@ function checkLine(task: TaskJson | undefined): string {
 }
 
 function newestFailure(tasks: readonly TaskJson[]): TaskJson | undefined {
-  const createdAtMs = ({ CreatedAt: time = '' }: TaskJson): number => Date.parse(time) || 0
-  return tasks
-    .filter(({ Status: status }) => (status?.Err ?? '') !== '')
-    .toSorted((one, other) => createdAtMs(one) - createdAtMs(other))
-    .at(-1)
+  return oldestFirst(tasks).findLast(({ Status: status }) => (status?.Err ?? '') !== '')
 }
 
 /**

@@ -9,13 +9,10 @@ import { invalid } from '../flags/invalid.ts'
 import type { ProgressWriter } from '../output/progress-lines.ts'
 import { truncateId } from '../output/table.ts'
 import { fullError } from '../tasks/task-errors.ts'
+import type { ServiceSnapshot } from './service-snapshots.ts'
 
 /** A snapshot of a service. It includes only the tasks that match the service's current spec. */
-export interface ServiceProgress {
-  readonly service: ServiceJson
-  readonly tasks: readonly TaskJson[]
-  /** The IDs of the nodes that are not down. */
-  readonly nodes: ReadonlySet<string>
+interface ServiceProgress extends ServiceSnapshot {
   readonly isRollback: boolean
 }
 
@@ -67,7 +64,11 @@ function isKnown(task: TaskJson): boolean {
 }
 
 /** Reports whether the task is running and healthy, or has finished and is meant to stay stopped. */
-function isSettled({ DesiredState: desired, Spec: spec, Status: status }: TaskJson): boolean {
+export function isSettled({
+  DesiredState: desired,
+  Spec: spec,
+  Status: status,
+}: TaskJson): boolean {
   if (status?.State === 'complete') return (spec?.RestartPolicy?.Condition ?? 'any') !== 'any'
   return !isEnded(desired) && status?.State === 'running' && !isAwaitingHealth(status.Message)
 }
@@ -107,11 +108,17 @@ function replicatedView(write: ProgressWriter): ProgressView {
 function globalView(write: ProgressWriter): ProgressView {
   let isDrawn = false
   let isDone = false
-  return ({ tasks, nodes, isRollback }) => {
+  return ({ service, tasks, nodes, isRollback }) => {
+    // A node that is drained or down keeps its last task, but gets no new one. During a rollback,
+    // such a task stands for a node whose turn has not come yet.
+    const isVacated = (task: TaskJson): boolean =>
+      service.UpdateStatus?.State !== 'rollback_started' &&
+      isEnded(task.DesiredState) &&
+      (task.Status?.State === 'shutdown' || !nodes.has(task.NodeID ?? ''))
     const byNode = currentTaskByKey(tasks, {
       keyOf: (task) => task.NodeID ?? '',
       isSeen: () => true,
-    })
+    }).filter((task) => !isVacated(task))
     const total = byNode.length
     if (!isDrawn) {
       if (total === 0) {
@@ -129,7 +136,7 @@ function globalView(write: ProgressWriter): ProgressView {
     const running = seen.filter(isSettled).length
     if (!isDone) writeOverall(write, { running, total, isRollback, tasks: seen })
     isDone ||= running === total
-    return running === total
+    return total > 0 && running === total
   }
 }
 
@@ -205,7 +212,7 @@ function writeTask(
   else write({ id, action: state.padEnd(stateWidth), current: numberOf(state), total })
 }
 
-function isOfIteration(task: TaskJson, iteration: number): boolean {
+export function isOfIteration(task: TaskJson, iteration: number): boolean {
   return task.JobIteration !== undefined && (task.JobIteration.Index ?? 0) === iteration
 }
 

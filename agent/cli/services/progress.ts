@@ -1,302 +1,216 @@
-// Waits until a changed service has converged, and shows the progress. A service has converged when
-// its tasks have run for the whole monitoring period of the update. After that period, a task
-// failure no longer causes the update to fail. The service is polled five times a second. Ctrl-C
-// stops the wait, but not the update.
-//
-//   polling --all tasks run--> verifying --monitoring period over--> converged (exit status 0)
-//    |  ^------ a task fails ------'
-//    '--> paused, rolled back, rollback paused, or job failed (exit status 1)
+// Waits for any number of services together, and explains their failing tasks on standard error.
+// The wait ends when each service has a verdict (service-watch.ts), or when all remaining services
+// are stalled. Ending the wait never stops an update.
 
 import { CodedError } from '../../../core/base/error.ts'
-import { nsPerMs } from '../../../core/base/time.ts'
-import { type ApiClient, formatFilters } from '../api.ts'
-import type { NodeJson, ServiceJson, TaskJson } from '../api-json.ts'
-import { type CommandContext, messageOf } from '../command.ts'
-import { interruptible, pollEveryMs } from '../interruptible.ts'
+import type { TaskJson } from '../api-json.ts'
+import { type CommandContext, exitError, throwAll } from '../command.ts'
+import { writeContinuing } from '../output/progress-lines.ts'
+import { type PollEnding, pollWithinLimit } from '../wait-limit.ts'
+import { rollbackError, unconvergedError } from './deployment-errors.ts'
+import { hasFailedSince, isFailure, oldestFirst } from './obstacles.ts'
+import { readSnapshots, type ServiceSnapshot } from './service-snapshots.ts'
 import {
-  type ProgressLine,
-  type ProgressWriter,
-  progressWriter,
-  writeContinuing,
-} from '../output/progress-lines.ts'
-import { checkStuck, jobError, pauseError, retryError, rollbackError } from './deployment-errors.ts'
-import { type ProgressView, progressView, type ServiceProgress } from './progress-views.ts'
+  isRolledBack,
+  isStalled,
+  observe,
+  recoveryMs,
+  type ServiceChange,
+  type Watch,
+} from './service-watch.ts'
+import { describeTask, type TaskExplainer, taskExplainer } from './task-explainer.ts'
+import { type WaitDisplay, waitDisplay } from './wait-display.ts'
 
-const monitorMsDefault = 5000
-/**
- * The extra time to wait after the monitoring period of an update. If a task fails at the very end
- * of that period, its node needs this time to report the failure to the manager.
- */
-const reportMsMax = 3000
+export type { ServiceChange }
 
-/** A change to a service that the manager has accepted. */
-export interface ServiceChange {
-  /** The name or ID by which the service is polled and shown. */
-  readonly name: string
-  /** The service as it was before the change. The field is absent for a new service. */
-  readonly before?: ServiceJson | undefined
-  /** Whether the user requested a rollback, in which case a completed rollback is a success. */
-  readonly isRollback?: boolean
-}
-
-interface WaitOptions {
+export interface WaitOptions {
   readonly isQuiet: boolean
+  /** Whether errors omit the prefix "NAME: ", as in the commands that take only one service. */
+  readonly isUnprefixed?: boolean
+  /** Is called after each poll, including the last, and ends the wait by returning true. */
+  readonly shouldStop?: (signal: AbortSignal) => Promise<boolean>
 }
 
-/**
- * Waits for each service in turn, and returns one error message for each service that failed.
- * Ctrl-C stops the wait for all services.
- */
+export interface WaitResult {
+  readonly ending: PollEnding | 'stopped'
+  /** One message for each service that has failed, is stalled or has run out of time. */
+  readonly errors: readonly string[]
+}
+
+interface Wait {
+  readonly context: CommandContext
+  readonly watches: readonly Watch[]
+  readonly display: WaitDisplay
+  readonly explain: TaskExplainer
+  readonly startMs: number
+  hasMentionedOutage?: boolean
+}
+
+/** A task that cannot start is explained after this time, because short waits are normal. */
+const noticeMs = { blocked: 3000, waiting: 60_000 }
+/** A task of the command's change can fail this long before the wait begins. */
+const leadMs = 10_000
+/** The time limit for reading the failed tasks after the wait has ended. */
+const lastReadMsMax = 5000
+
+/** Waits for the services, at most for the command's --timeout. Pass the result to `checkWait`. */
 export async function waitOnServices(
   context: CommandContext,
   changes: readonly ServiceChange[],
-  options: WaitOptions,
-): Promise<{ readonly errors: readonly string[]; readonly isInterrupted: boolean }> {
-  const errors: string[] = []
-  const isInterrupted = await interruptible(context.io, async (signal) => {
-    for (const change of changes) {
-      const write = progressWriter(context.io.stdout, options)
-      try {
-        await watch({ context, change, write, signal })
-      } catch (error) {
-        errors.push(`${change.name}: ${messageOf(error)}`)
-      }
-      if (signal.aborted) return true
-    }
-    return false
-  })
-  return { errors, isInterrupted }
-}
-
-/**
- * Waits for one service, and returns false if Ctrl-C stopped the wait. Throws if the update pauses
- * or is rolled back, if the rollback pauses, or if a job fails.
- */
-export async function waitOnService(
-  context: CommandContext,
-  change: ServiceChange,
-  options: WaitOptions,
-): Promise<boolean> {
-  const write = progressWriter(context.io.stdout, options)
-  return interruptible(context.io, async (signal) => {
-    await watch({ context, change, write, signal })
-    return !signal.aborted
-  })
-}
-
-interface Watch {
-  readonly context: CommandContext
-  readonly change: ServiceChange
-  readonly write: ProgressWriter
-  readonly signal: AbortSignal
-}
-
-interface WatchState {
-  view: ProgressView | undefined
-  monitorMs: number
-  /** Whether all tasks of the current spec were running or complete at the last poll. */
-  isConverged: boolean
-  convergedAtMs: number | undefined
-  isRollback: boolean
-  /**
-   * The manager's reason for a rollback. The reason is saved here because the manager discards it
-   * when the rollback completes.
-   */
-  rollbackReason: string | undefined
-  /** A message to print after the service has converged. */
-  message: ProgressLine | undefined
-  /** The IDs of the tasks that had already failed when the wait began. */
-  earlierFailures: ReadonlySet<string> | undefined
-}
-
-async function watch(watched: Watch): Promise<void> {
-  const { context, change, write, signal } = watched
+  { isQuiet, isUnprefixed = false, shouldStop }: WaitOptions,
+): Promise<WaitResult> {
   const { api, io } = context
-  const state: WatchState = {
-    view: undefined,
-    monitorMs: monitorMsDefault,
-    isConverged: false,
-    convergedAtMs: undefined,
-    isRollback: false,
-    rollbackReason: undefined,
-    message: undefined,
-    earlierFailures: undefined,
-  }
-  for (;;) {
-    const service = await api.get<ServiceJson>(`/services/${encodeURIComponent(change.name)}`)
-    if (!isOutdated(service, change) && (await poll(service, state, watched))) return
-    await io.sleep(pollEveryMs, signal)
-    if (!signal.aborted) continue
-    if (!state.isConverged) writeContinuing(write, `agent service ps ${change.name}`)
-    if (!isRolledBack(service, change)) return
-    throw await rollbackError(api, service, state.rollbackReason)
-  }
-}
-
-/** Processes one snapshot of the service, and returns true if the wait has ended successfully. */
-async function poll(service: ServiceJson, state: WatchState, watched: Watch): Promise<boolean> {
-  const { context, change, write } = watched
-  const { api, io } = context
-  const monitorNs = service.Spec?.UpdateConfig?.Monitor ?? 0
-  if (monitorNs !== 0) state.monitorMs = monitorNs / nsPerMs
-  if (isAwaitingFirstRun(service)) {
-    const next = service.JobStatus?.NextExecution
-    write({ id: '', message: `job is scheduled; its next run is at ${next}` })
-    return true
-  }
-  state.view ??= progressView(service, write)
-  if (readUpdateStatus(service, state, write)) return true
-  const hasFailed = isRolledBack(service, change)
-  const sinceMs = state.convergedAtMs === undefined ? 0 : io.now() - state.convergedAtMs
-  const isStable =
-    state.isConverged && sinceMs >= Math.max(state.monitorMs, managerMonitorMs(service))
-  if (hasFailed && (isStable || service.UpdateStatus?.State === 'rollback_completed')) {
-    throw await rollbackError(api, service, state.rollbackReason)
-  }
-  if (isStable) {
-    write({ id: 'verify', action: `Service ${change.name} converged` })
-    if (state.message !== undefined) write(state.message)
-    return true
-  }
-  const tasks = await currentTasks(api, service)
-  checkRetry(service, tasks, { change, state })
-  if (service.JobStatus === undefined) checkStuck(service, tasks)
-  const nodes = await activeNodes(api)
-  state.isConverged = draw(state.view, { service, tasks, nodes, isRollback: state.isRollback })
-  if (state.isConverged && service.JobStatus !== undefined) {
-    write({ id: '', message: 'job complete' })
-    return true
-  }
-  showVerification(state, write, io.now())
-  return false
-}
-
-/**
- * Returns how long the manager monitors new tasks, or 0 if no update is in progress. A task failure
- * within this time can cause the update to fail. The time is never shorter than the update's
- * `Delay` setting. During a rollback, the rollback settings apply instead of the update settings.
- */
-function managerMonitorMs({ Spec: spec, UpdateStatus: status }: ServiceJson): number {
-  if (status?.State !== 'updating' && status?.State !== 'rollback_started') return 0
-  const config = status.State === 'updating' ? spec?.UpdateConfig : spec?.RollbackConfig
-  const monitorMs = (config?.Monitor ?? 0) / nsPerMs || monitorMsDefault
-  return Math.max(monitorMs, (config?.Delay ?? 0) / nsPerMs) + reportMsMax
-}
-
-/**
- * Draws the progress. If a job has failed, throws an error that includes the task's error and
- * suggests the next command.
- */
-function draw(view: ProgressView, progress: ServiceProgress): boolean {
-  try {
-    return view(progress)
-  } catch (error) {
-    const isJobFailure = error instanceof CodedError && progress.service.JobStatus !== undefined
-    throw isJobFailure ? jobError(progress, error.message) : error
-  }
-}
-
-/**
- * Reports whether `service` still shows the state from before the CLI's change. If so, its update
- * status describes an earlier deployment.
- */
-function isOutdated(service: ServiceJson, { before }: ServiceChange): boolean {
-  return before?.Version?.Index !== undefined && service.Version?.Index === before.Version.Index
-}
-
-/**
- * Reports whether the CLI's change to the service is being rolled back or has been rolled back. A
- * rollback that started before the change does not count, because it belongs to an earlier
- * deployment.
- */
-function isRolledBack({ UpdateStatus: status }: ServiceJson, change: ServiceChange): boolean {
-  if (change.isRollback === true || !isRollbackState(status?.State)) return false
-  const earlier = change.before?.UpdateStatus
-  return !isRollbackState(earlier?.State) || earlier?.StartedAt !== status?.StartedAt
-}
-
-/**
- * Throws if the user has repeated a paused deployment and a task fails again. Without this check,
- * the command could wait forever. If every replica already has the broken version, the manager
- * starts no new update, and therefore never reports another pause.
- */
-function checkRetry(
-  service: ServiceJson,
-  tasks: readonly TaskJson[],
-  { change, state }: { readonly change: ServiceChange; readonly state: WatchState },
-): void {
-  const wasPaused = change.before?.UpdateStatus?.State?.endsWith('paused') === true
-  if (!wasPaused || service.UpdateStatus?.State !== undefined) return
-  const failed = tasks.filter(
-    ({ Status }) => Status?.State === 'failed' || Status?.State === 'rejected',
+  if (changes.length === 0) return { ending: 'finished', errors: [] }
+  const display = waitDisplay(io, { count: changes.length, isQuiet })
+  const watches = changes.map((change): Watch => ({ change, write: display.writerOf(change.name) }))
+  const explain = taskExplainer(api, display.warn)
+  const wait = { context, watches, display, explain, startMs: io.now() }
+  let isStopped = false
+  display.summarize(0)
+  const polled = await pollWithinLimit(context, async (signal) => {
+    const isOver = await poll(wait, signal)
+    isStopped = (await shouldStop?.(signal)) === true
+    return isOver || isStopped
+  })
+  const ending = isStopped ? 'stopped' : polled
+  if (!isStopped) for (const watch of watches) display.conclude(watch)
+  // If the caller's rollback has restored a failed service, that service appears to have converged.
+  const suspects = watches.filter(
+    (each) => !hasConverged(each) || (isStopped && each.change.isChanged),
   )
-  state.earlierFailures ??= new Set(failed.map(({ ID }) => ID))
-  const again = failed.find(({ ID }) => !state.earlierFailures?.has(ID))
-  if (again !== undefined) throw retryError(service, again)
+  const history = await explainEnding(wait, suspects)
+  if (ending === 'interrupted') {
+    const open = watches.find(({ verdict }) => verdict === undefined)
+    if (open !== undefined) writeContinuing(display.write, `agent service ps ${open.change.name}`)
+  }
+  const errors = suspects.flatMap((watch) => {
+    const { id, name } = watch.change
+    const error = errorOf(watch, { context, ending, tasks: history.get(id)?.tasks ?? [] })
+    return error === undefined ? [] : `${isUnprefixed ? '' : `${name}: `}${error}`
+  })
+  return { ending, errors }
 }
 
-function isRollbackState(state = ''): boolean {
-  return state.startsWith('rollback_')
+/** Throws the errors of a wait with exit status 1. Without errors, Ctrl-C gives exit status 130. */
+export function checkWait({ ending, errors }: WaitResult): void {
+  throwAll(errors)
+  if (ending === 'interrupted') throw exitError('', 130)
 }
 
-/** Reports whether a scheduled job has never run. The API uses Go's zero time, year 1, for "never". */
-function isAwaitingFirstRun({ JobStatus: job }: ServiceJson): boolean {
-  return job?.NextExecution !== undefined && job.LastExecution?.startsWith('0001') === true
+/** Reads the services that have no verdict yet, and reports whether the wait is over. */
+async function poll(wait: Wait, signal: AbortSignal): Promise<boolean> {
+  const { context, watches, display, explain } = wait
+  const open = watches.filter(({ verdict }) => verdict === undefined)
+  const snapshots = await readSnapshots(context.api, idsOf(open), {
+    tasks: 'up-to-date',
+    signal,
+  }).catch((error: unknown) => tolerate(wait, error))
+  if (snapshots === undefined) return false
+  const nowMs = context.io.now()
+  for (const watch of open) observe(watch, snapshots.get(watch.change.id), nowMs)
+  const converged = watches.filter(hasConverged)
+  display.summarize(converged.length)
+  await Promise.all(
+    open.map(async (watch) => {
+      const task = taskToExplain(watch, snapshots.get(watch.change.id)?.tasks ?? [], nowMs)
+      if (task !== undefined) await explain(nameOf(watch), task)
+    }),
+  )
+  const around = {
+    nowMs,
+    lastStartMs: converged.reduce((last, each) => Math.max(last, each.settledAtMs ?? 0), 0),
+    unconverged: new Set(watches.filter((each) => !hasConverged(each)).map(nameOf)),
+  }
+  return open.every((watch) => watch.verdict !== undefined || isStalled(watch, around))
+}
+
+/** Rethrows an error of `readSnapshots`, unless a later poll can succeed. */
+function tolerate(wait: Wait, error: unknown): undefined {
+  if (!(error instanceof CodedError)) throw error
+  const { status } = error.detail
+  if (status !== 404 && status !== 503) throw error
+  if (status === 404 || wait.hasMentionedOutage === true) return
+  wait.hasMentionedOutage = true
+  wait.display.warn(`Waiting for the manager to respond again: ${error.message}`)
+}
+
+function taskToExplain(
+  watch: Watch,
+  tasks: readonly TaskJson[],
+  nowMs: number,
+): TaskJson | undefined {
+  const { obstacle, earlierFailures, verdict } = watch
+  if (obstacle === undefined) {
+    // A task can fail and be replaced between two polls. A rollback brings old failures into view.
+    const isNew = (task: TaskJson): boolean =>
+      hasFailedSince(task, nowMs - recoveryMs) && !earlierFailures?.has(task.ID)
+    return tasks.find(isNew)
+  }
+  const { type, task, sinceMs } = obstacle
+  if (isFailure(task) || verdict !== undefined) return task
+  // The output of a health check can differ every time, so it is shown only when the wait ends.
+  if (task.Status?.FailedHealthCheck !== undefined) return undefined
+  return nowMs - sinceMs >= noticeMs[type === 'blocked' ? type : 'waiting'] ? task : undefined
 }
 
 /**
- * Records the update status in `state`, and throws if the update or rollback is paused. Returns
- * true if the update completed before the CLI saw all tasks running.
+ * Explains the services that have not converged, and returns their snapshots. These include the
+ * tasks of all specs, because the failed tasks are no longer up to date after a rollback.
  */
-function readUpdateStatus(service: ServiceJson, state: WatchState, write: ProgressWriter): boolean {
-  const { State: update = '', Message: message = '' } = service.UpdateStatus ?? {}
-  switch (update) {
-    case 'updating':
-      state.isRollback = false
-      return false
-    case 'completed':
-      return !state.isConverged
-    case 'paused':
-    case 'rollback_paused':
-      throw pauseError(service)
-    case 'rollback_started':
-      if (!state.isRollback && message !== '') write({ id: 'rollback', action: message })
-      state.isRollback = true
-      state.rollbackReason = message
-      return false
-    case 'rollback_completed':
-      if (!state.isConverged) state.message = { id: 'rollback', message }
-      state.isRollback = true
-      return false
-    default:
-      return false
+async function explainEnding(
+  { context, explain, startMs }: Wait,
+  watches: readonly Watch[],
+): Promise<ReadonlyMap<string, ServiceSnapshot>> {
+  let history: ReadonlyMap<string, ServiceSnapshot> = new Map()
+  if (watches.length === 0) return history
+  const signal = AbortSignal.timeout(lastReadMsMax)
+  try {
+    history = await readSnapshots(context.api, idsOf(watches), { tasks: 'all', signal })
+  } catch (error) {
+    // The explanation is optional, and must not hide the result of the wait.
+    if (!(error instanceof CodedError) && !signal.aborted) throw error
   }
+  const isSuspect = (task: TaskJson): boolean => hasFailedSince(task, startMs - leadMs)
+  await Promise.all(
+    watches.map(async (watch) => {
+      const tasks = oldestFirst(history.get(watch.change.id)?.tasks ?? [])
+      const task = watch.obstacle?.task ?? tasks.findLast(isSuspect)
+      if (task !== undefined) await explain(nameOf(watch), task)
+    }),
+  )
+  return history
 }
 
-function showVerification(state: WatchState, write: ProgressWriter, nowMs: number): void {
-  if (!state.isConverged) {
-    if (state.convergedAtMs !== undefined) {
-      write({ id: 'verify', action: 'Detected task failure' })
-    }
-    state.convergedAtMs = undefined
-    return
+function errorOf(
+  watch: Watch,
+  end: {
+    readonly context: CommandContext
+    readonly ending: WaitResult['ending']
+    readonly tasks: readonly TaskJson[]
+  },
+): string | undefined {
+  const { verdict, service, obstacle, rollbackReason } = watch
+  const { context, ending, tasks } = end
+  if (verdict?.type === 'failed') return verdict.message
+  if (service !== undefined && isRolledBack(watch)) {
+    return rollbackError({ service, tasks }, rollbackReason).message
   }
-  state.convergedAtMs ??= nowMs
-  const leftMs = state.monitorMs - (nowMs - state.convergedAtMs)
-  const seconds = Math.max(1, Math.ceil(leftMs / 1000))
-  const action =
-    leftMs < -1000
-      ? 'Waiting for the manager to finish monitoring the tasks...'
-      : `Waiting ${seconds} seconds to verify that tasks are stable...`
-  write({ id: 'verify', action })
+  if (ending === 'interrupted' || ending === 'stopped') return undefined
+  return unconvergedError(nameOf(watch), {
+    timeout: ending === 'timeout' ? context.flags.text('timeout') : undefined,
+    cause: obstacle && describeTask(nameOf(watch), obstacle.task),
+    isRetried: obstacle?.type !== 'stopped',
+  }).message
 }
 
-function currentTasks(api: ApiClient, service: ServiceJson): Promise<readonly TaskJson[]> {
-  const filters = formatFilters({ service: [service.ID], '_up-to-date': ['true'] })
-  return api.get<readonly TaskJson[]>('/tasks', { query: { filters } })
+function hasConverged({ verdict }: Watch): boolean {
+  return verdict?.type === 'converged'
 }
 
-async function activeNodes(api: ApiClient): Promise<ReadonlySet<string>> {
-  const nodes = await api.get<readonly NodeJson[]>('/nodes')
-  return new Set(nodes.filter((node) => node.Status?.State !== 'down').map((node) => node.ID))
+function nameOf({ service, change }: Watch): string {
+  return service?.Spec?.Name ?? change.name
+}
+
+function idsOf(watches: readonly Watch[]): readonly string[] {
+  return watches.map(({ change }) => change.id)
 }

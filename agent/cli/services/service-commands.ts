@@ -16,6 +16,7 @@ import {
   prettyFlag,
   quietProgressFlag,
   taskFlags,
+  waitTimeoutFlag,
 } from '../flags/common-flags.ts'
 import { withNameHints } from './name-hints.ts'
 import { createFlags, detachFlag, updateCommandFlags } from './service-flags.ts'
@@ -93,7 +94,7 @@ const commands: readonly CliCommand[] = [
     usage: '[OPTIONS] SERVICE',
     short: "Revert changes to a service's configuration",
     arguments: exactly(1),
-    flags: [detachFlag, quietProgressFlag],
+    flags: [detachFlag, quietProgressFlag, waitTimeoutFlag],
     run: async (context) => (await import('./service.ts')).rollbackService(context),
   },
   {
@@ -102,7 +103,7 @@ const commands: readonly CliCommand[] = [
     usage: 'SERVICE=REPLICAS [SERVICE=REPLICAS...]',
     short: 'Scale one or multiple replicated services',
     arguments: atLeast(1),
-    flags: [detachFlag],
+    flags: [detachFlag, waitTimeoutFlag],
     checkArguments: checkScaleArguments,
     run: async (context) => (await import('./service.ts')).scaleServices(context),
   },

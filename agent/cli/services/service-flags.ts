@@ -1,6 +1,6 @@
 // Defines the flags of `service create` and `service update`. The shared flags come first.
 
-import { durationUnits, quietProgressFlag } from '../flags/common-flags.ts'
+import { durationUnits, quietProgressFlag, waitTimeoutFlag } from '../flags/common-flags.ts'
 import type { Flag, FlagKind } from '../flags/flags.ts'
 import { withRunFlagHints } from './run-flag-hints.ts'
 
@@ -54,6 +54,7 @@ const healthUnits = '(ms|s|m|h)'
 const commonFlags: readonly Flag[] = [
   detachFlag,
   quietProgressFlag,
+  waitTimeoutFlag,
   flag('workdir', 'string', 'Working directory inside the container', { short: 'w' }),
   flag('user', 'string', 'Username or UID (format: <name|uid>[:<group|gid>])', { short: 'u' }),
   flag(

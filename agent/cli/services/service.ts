@@ -7,7 +7,7 @@ import type {
   ServiceJson,
   ServiceSpecJson,
 } from '../api-json.ts'
-import { type CommandContext, exitError, forEachName, messageOf, throwAll } from '../command.ts'
+import { type CommandContext, exitError, forEachName, messageOf } from '../command.ts'
 import { readEnvFiles } from '../flags/env-file.ts'
 import { invalid } from '../flags/invalid.ts'
 import { cut } from '../flags/key-value.ts'
@@ -17,8 +17,9 @@ import { showHosts, warnOfHosts } from '../hosts/service-hosts.ts'
 import { registryAuth } from '../images/registry-auth.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import { retryOnConflict } from '../retry-on-conflict.ts'
+import { shouldWait } from '../wait-limit.ts'
 import { resolveImage } from './image-digest.ts'
-import { type ServiceChange, waitOnService, waitOnServices } from './progress.ts'
+import { checkWait, type ServiceChange, waitOnServices } from './progress.ts'
 import { networkId, resolveConfigs, resolveNetworks, resolveSecrets } from './references.ts'
 import { buildServiceSpec, privilegesOf } from './service-spec.ts'
 import { updateServiceSpec } from './service-update.ts'
@@ -92,16 +93,21 @@ export async function createService(context: CommandContext): Promise<undefined>
  */
 async function follow(
   context: CommandContext,
-  change: ServiceChange,
+  change: Omit<ServiceChange, 'id' | 'isChanged'>,
   service: ServiceJson,
 ): Promise<void> {
-  const options = { isQuiet: context.flags.isOn('quiet') }
-  const hasWaited = !context.flags.isOn('detach') && (await waitOnService(context, change, options))
+  if (change.isRollback === true) {
+    await (await import('./rollback-changes.ts')).writeRollbackChanges(context, service)
+  }
+  const options = { isQuiet: context.flags.isOn('quiet'), isUnprefixed: true }
+  const changes = [{ ...change, id: service.ID, isChanged: true }]
+  const isWaiting = shouldWait(context)
+  if (isWaiting) checkWait(await waitOnServices(context, changes, options))
   // A service's host names are stored in its labels. The labels of the previous spec are checked
   // too, because a rollback would restore them.
   const labels = { ...service.Spec?.Labels, ...service.PreviousSpec?.Labels }
   if (Object.keys(labels).length === 0) return
-  await (hasWaited ? showHosts(context, [service.ID], options) : warnOfHosts(context, [service.ID]))
+  await (isWaiting ? showHosts(context, [service.ID], options) : warnOfHosts(context, [service.ID]))
 }
 
 /** Warns that --log-opt has no effect without --log-driver. Docker ignores the flag silently. */
@@ -145,13 +151,13 @@ export async function updateService(context: CommandContext): Promise<undefined>
 
 /**
  * Fetches a service, applies the flags and submits the update. Resolves to the service with the
- * spec that was sent.
+ * spec that was sent, or for a rollback with the spec that it had.
  */
 async function changeService(context: CommandContext, name: string): Promise<ServiceJson> {
   const { api, flags, io } = context
   const service = await getService(api, name)
   const isRollback = flags.isOn('rollback')
-  const apart = ['rollback', 'detach', 'quiet']
+  const apart = ['rollback', 'detach', 'quiet', 'timeout']
   if (isRollback && flags.given().some((flag) => !apart.includes(flag.name))) {
     throw exitError('other flags may not be combined with --rollback', 1)
   }
@@ -174,7 +180,7 @@ async function changeService(context: CommandContext, name: string): Promise<Ser
       ...(isRollback ? { rollback: 'previous' } : {}),
     },
   })
-  return { ...service, Spec: resolved.spec }
+  return isRollback ? service : { ...service, Spec: resolved.spec }
 }
 
 interface Update {
@@ -341,15 +347,15 @@ export async function scaleServices(context: CommandContext): Promise<undefined>
     const { before: name, after: count } = cut(arg, '=')
     try {
       const before = await retryOnConflict(() => scaleService(context, name, count))
-      scaled.push({ name, before })
+      const isChanged = before.Spec?.Mode?.Replicated?.Replicas !== replicaCount(count)
+      scaled.push({ id: before.ID, name, isChanged, before })
     } catch (error) {
       errors.push(`${name}: ${messageOf(error)}`)
     }
   }
-  if (!context.flags.isOn('detach')) {
-    errors.push(...(await waitOnServices(context, scaled, { isQuiet: false })).errors)
-  }
-  throwAll(errors)
+  const awaited = shouldWait(context) ? scaled : []
+  const result = await waitOnServices(context, awaited, { isQuiet: false })
+  checkWait({ ending: result.ending, errors: [...errors, ...result.errors] })
   return undefined
 }
 

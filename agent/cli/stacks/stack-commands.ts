@@ -2,7 +2,7 @@
 
 import { allowCommand } from '../access/access-commands.ts'
 import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
-import { listFlags, listFormatFlag, taskFlags } from '../flags/common-flags.ts'
+import { listFlags, listFormatFlag, taskFlags, waitTimeoutFlag } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
 
 const composeFileFlag: Flag = {
@@ -80,6 +80,7 @@ export const stackCommands: readonly CliCommand[] = [
         help: 'Exit immediately instead of waiting for the stack services to converge',
         default: 'true',
       },
+      waitTimeoutFlag,
       { name: 'prune', kind: 'bool', help: 'Prune services that are no longer referenced' },
       { name: 'quiet', short: 'q', kind: 'bool', help: 'Suppress progress output' },
       {
@@ -204,6 +205,7 @@ export const stackCommands: readonly CliCommand[] = [
         help: 'Do not wait for stack removal',
         default: 'true',
       },
+      waitTimeoutFlag,
     ],
     run: async (context) => (await import('./stack-list.ts')).removeStacks(context),
   },

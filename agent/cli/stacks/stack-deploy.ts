@@ -14,16 +14,16 @@ import { pullPolicyLabel } from '../../../core/object/pull-policy.ts'
 import { healthLabel, restartLabel } from '../../../core/spec/lifecycle-labels.ts'
 import { formatFilters } from '../api.ts'
 import type { InfoJson, NetworkJson, ServiceJson } from '../api-json.ts'
-import { attempt, type CommandContext, exitError, messageOf, throwAll } from '../command.ts'
+import { attempt, type CommandContext, exitError, messageOf } from '../command.ts'
 import { keyHost } from '../daemon-host.ts'
-import { parseBool } from '../flags/number.ts'
 import { showHosts, warnOfHosts } from '../hosts/service-hosts.ts'
 import { withDefaultTag } from '../images/image-names.ts'
 import { registryAuth } from '../images/registry-auth.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import { retryOnConflict } from '../retry-on-conflict.ts'
 import { resolveImage } from '../services/image-digest.ts'
-import { type ServiceChange, waitOnServices } from '../services/progress.ts'
+import { checkWait, type ServiceChange, waitOnServices } from '../services/progress.ts'
+import { shouldWait } from '../wait-limit.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
 import { followedImage } from './followed-image.ts'
 import { type Contents, deployFiles, removeVersions } from './secret-versions.ts'
@@ -102,8 +102,7 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
       configs: configs.current,
     })
     await removeVersions(context, stack, [...secrets.superseded, ...configs.superseded])
-    await writeUnchanged(context, stack, changes)
-    await followStack(context, changes)
+    await followStack(context, changes, await writeUnchanged(context, stack, changes))
   } catch (error) {
     throw explain(error)
   }
@@ -111,9 +110,7 @@ export async function deployStack(context: CommandContext): Promise<undefined> {
 }
 
 /** A service that the deployment has created or updated. */
-interface DeployedService extends ServiceChange {
-  readonly id: string
-}
+type DeployedService = Omit<ServiceChange, 'isChanged'>
 
 /**
  * Names the services that the deployment left as they were. As in Docker, the line "Updating
@@ -123,26 +120,28 @@ async function writeUnchanged(
   { api, io }: CommandContext,
   stack: string,
   changes: readonly DeployedService[],
-): Promise<void> {
-  if (changes.every(({ before }) => before === undefined)) return
+): Promise<ReadonlySet<string>> {
+  if (changes.every(({ before }) => before === undefined)) return new Set()
   const specs = new Map((await stackServices(api, stack)).map(({ ID, Spec }) => [ID, Spec]))
   const names = changes
     .filter(({ id, before }) => before !== undefined && equal(before.Spec, specs.get(id)))
     .map(({ name }) => name)
   if (names.length > 0) writeLine(io.stdout, `Unchanged services: ${names.join(', ')}`)
+  return new Set(names)
 }
 
 /** Waits for all services if --detach=false is given, and reports the state of their host names. */
 async function followStack(
   context: CommandContext,
   changes: readonly DeployedService[],
+  unchanged: ReadonlySet<string>,
 ): Promise<void> {
   const ids = changes.map(({ id }) => id)
-  if (parseBool(context.flags.text('detach'))) return warnOfHosts(context, ids)
+  if (!shouldWait(context)) return warnOfHosts(context, ids)
   const options = { isQuiet: context.flags.isOn('quiet') }
-  const { errors, isInterrupted } = await waitOnServices(context, changes, options)
-  throwAll(errors)
-  if (!isInterrupted) await showHosts(context, ids, options)
+  const awaited = changes.map((each) => ({ ...each, isChanged: !unchanged.has(each.name) }))
+  checkWait(await waitOnServices(context, awaited, options))
+  await showHosts(context, ids, options)
 }
 
 /**

@@ -279,7 +279,7 @@ const unorderedLists = /\.(Mounts|Groups|Networks|Aliases|Constraints)$/
  * Flattens a service spec to a map from field path to value, so that two specs can be compared.
  * Values that come from a manager or a registry, and not from the Compose file, are omitted.
  */
-function comparable(
+export function comparable(
   spec: object,
   networks: ReadonlyMap<string, string>,
 ): ReadonlyMap<string, unknown> {
@@ -312,7 +312,7 @@ function comparable(
   return values
 }
 
-function differences(
+export function differences(
   before: ReadonlyMap<string, unknown>,
   after: ReadonlyMap<string, unknown>,
 ): readonly string[] {

@@ -9,14 +9,14 @@ import type { NetworkJson, ObjectJson, ServiceJson, TaskJson } from '../api-json
 import type { CliIo } from '../cli-io.ts'
 import { attempt, type CommandContext, exitError, messageOf, throwAll } from '../command.ts'
 import { filtersOf } from '../flags/key-value.ts'
-import { parseBool } from '../flags/number.ts'
 import { warnOfHosts } from '../hosts/service-hosts.ts'
-import { interruptible, pollEveryMs } from '../interruptible.ts'
 import { writeLine } from '../messages.ts'
 import { type ListForm, listFormat, writeList } from '../output/list.ts'
 import { compareNatural, compareText } from '../output/natural-order.ts'
 import { writeServices } from '../services/service-list.ts'
+import { waitUntilStopped } from '../tasks/stop-wait.ts'
 import { printTasks } from '../tasks/task-list.ts'
+import { shouldWait } from '../wait-limit.ts'
 
 const stackForm: ListForm = {
   typeName: '*formatter.stackContext',
@@ -153,9 +153,10 @@ export async function stackObjects(api: ApiClient, stack: string): Promise<Stack
 
 /** Runs `stack rm`. */
 export async function removeStacks(context: CommandContext): Promise<undefined> {
-  const { api, args, flags, io } = context
+  const { api, args, io } = context
   for (const stack of args) checkStackName(stack)
   const errors: string[] = []
+  const removed: string[] = []
   const sources = await sourcesByStack(api)
   for (const stack of args) {
     // Otherwise the next commit would create the stack again.
@@ -176,7 +177,11 @@ export async function removeStacks(context: CommandContext): Promise<undefined> 
     }
     const isWhole = await removeAll({ api, io }, all)
     if (!isWhole) errors.push(`failed to remove some resources from stack: ${stack}`)
-    else if (!parseBool(flags.text('detach'))) await waitForEnd(context, stack)
+    else removed.push(stack)
+  }
+  for (const stack of shouldWait(context) ? removed : []) {
+    const continuing = `The removal of stack ${stack} continues in the background.`
+    await waitUntilStopped(context, { filters: stackFilter(stack), isQuiet: true, continuing })
   }
   throwAll(errors)
   return undefined
@@ -217,19 +222,4 @@ export async function removeAll(
     }
   }
   return isWhole
-}
-
-const overStates = ['complete', 'shutdown', 'failed', 'rejected', 'orphaned']
-
-/** Waits until all tasks of the stack have stopped, or until the user presses Ctrl-C. */
-async function waitForEnd({ api, io }: CommandContext, stack: string): Promise<void> {
-  await interruptible(io, async (signal) => {
-    while (!signal.aborted) {
-      const tasks = await api.get<readonly TaskJson[]>('/tasks', {
-        query: { filters: formatFilters(stackFilter(stack)) },
-      })
-      if (tasks.every((task) => overStates.includes(task.Status?.State ?? ''))) return
-      await io.sleep(pollEveryMs, signal)
-    }
-  })
 }

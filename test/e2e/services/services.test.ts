@@ -253,7 +253,11 @@ t.test(
 t.test('rollback restores the previous spec', async (t) => {
   await node.must('service', 'update', '--image', web1, '--detach', 'web-fe')
   await node.awaitRunning('web-fe', { count: 5, image: web1 })
-  t.equal(printed(await node.agent.cli('service', 'rollback', '--detach', 'web-fe')), 'web-fe\n')
+  t.match(await node.agent.cli('service', 'rollback', '--detach', 'web-fe'), {
+    code: 0,
+    stdout: /^web-fe\n$/,
+    stderr: /^The rollback changes/,
+  })
   const started =
     /^UpdateStatus:\n State:\t\trollback_(started|completed)\n.*Message:\t(manually requested rollback|rollback completed)$/ms
   t.match(await same(t, 'service', 'inspect', '--pretty', 'web-fe'), started)

@@ -293,7 +293,6 @@ t.test('stack deploy reports every service that was rolled back or paused', asyn
   t.equal(failed.code, 1)
   t.same(failed.stdout.match(/\w+ converged/g), ['s_fine converged'])
   t.match(failed.stderr, /^s_back: service update failed: .*exit \(7\)\nService s_back was rolled/m)
-  // The rollback of this service finishes while the CLI is still waiting for the earlier services.
   t.match(failed.stderr, /^s_late: service update failed: .*exit \(7\)\nService s_late was rolled/m)
   t.match(failed.stderr, /^s_stop: service update paused: .*exit \(7\)\n.*service rollback s_stop/m)
   const fixed = await deploy(false)

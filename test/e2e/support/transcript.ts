@@ -79,6 +79,7 @@ function comparable(text: string): string {
     .replace(/"Index": \d+/g, '"Index": <n>')
     .replace(/\d{4}-\d\d-\d\d \d\d:\d\d:\d\d\.\d+/g, '<time>')
     .replace(/^2> Since --detach=false.*\n.*\n/gm, '')
+    .replace(/^2> (WARNING: )?The rollback changes .*\n(2> {2,}.*\n)*/gm, '')
     .replace(
       /\bagent(?= (service|node|swarm|stack|secret|config|network|events))|^(2> )agent:/gm,
       (_, _command, error) => (error === undefined ? 'docker' : `${error}docker:`),

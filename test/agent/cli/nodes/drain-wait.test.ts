@@ -54,3 +54,10 @@ t.test('--wait is rejected without --availability drain', async (t) => {
   const ended = await run(['-H', server.host, 'node', 'update', '--wait', 'n1'])
   t.match(ended, { exitCode: 1, err: '--wait requires --availability drain\n' })
 })
+
+t.test('--timeout ends --wait with status 1, and names the remaining tasks', async (t) => {
+  const server = await open([[task(1, 'running')]])
+  t.teardown(server.close)
+  const ended = await run(['-H', server.host, ...drain, '--timeout=1m'])
+  t.match(ended, { exitCode: 1, err: /still waiting for web\.1 after 1m/ })
+})

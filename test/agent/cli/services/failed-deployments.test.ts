@@ -12,6 +12,8 @@ const updating = status('updating')
 const rollingBack = status('rollback_started', 'update rolled back due to task x')
 const rolledBack = status('rollback_completed', 'rollback completed')
 const earlier = (state: string) => status(state, 'earlier', 'yesterday')
+/** A poll at which the manager has no leader, and knows only the state from before the change. */
+const leaderless = {}
 
 interface Script {
   /** The fields of each service before the change. */
@@ -22,13 +24,14 @@ interface Script {
 
 /** Starts a manager with the services shop_db and shop_web, whose current tasks are running. */
 async function startManager(t: Test, { before = {}, polls }: Script) {
-  const pollCounts = new Map<string, number>()
+  const names = ['shop_db', 'shop_web']
+  const changed = new Set<string>()
+  let pollCount = 0
   const service = (name: string, fields: object) => ({
     ID: name,
-    Version: { Index: pollCounts.has(name) ? 2 : 1 },
     Spec: {
       Name: name,
-      Mode: { Replicated: { Replicas: 1 } },
+      Mode: { Replicated: { Replicas: changed.has(name) ? 1 : 2 } },
       UpdateConfig: { Delay: 10e9 },
       RollbackConfig: { Monitor: 10e9 },
     },
@@ -42,20 +45,22 @@ async function startManager(t: Test, { before = {}, polls }: Script) {
     'GET /info': () => ({ body: { Swarm: { ControlAvailable: true } } }),
     'GET /networks': () => ({ body: [{ Name: 'shop_default' }] }),
     'POST /services/': ({ path }) => {
-      pollCounts.set(path.split('/')[2] ?? '', 0)
+      changed.add(path.split('/')[2] ?? '')
       return { body: {} }
     },
-    'GET /services/': ({ path }) => {
-      const name = path.split('/')[2] ?? ''
-      const count = pollCounts.get(name)
-      if (count === undefined) return { body: service(name, before) }
-      pollCounts.set(name, count + 1)
-      return { body: service(name, polls[count] ?? polls.at(-1) ?? {}) }
+    'GET /services/': ({ path }) => ({ body: service(path.split('/')[2] ?? '', before) }),
+    'GET /services': ({ query, headers }) => {
+      const isPoll = query.get('filters')?.startsWith('{"id"') === true
+      const fields = isPoll ? (polls[pollCount++] ?? polls.at(-1) ?? {}) : before
+      if (fields === leaderless && headers['skep-read'] === 'strict') return { status: 503 }
+      return { body: names.map((name) => service(name, fields === leaderless ? before : fields)) }
     },
-    'GET /services': () => ({ body: ['shop_db', 'shop_web'].map((name) => service(name, before)) }),
-    'GET /tasks': ({ query }) => ({
-      body: query.get('filters')?.includes('_up-to-date') ? [running] : [...history, running],
-    }),
+    'GET /tasks': ({ query }) => {
+      const tasks = query.get('filters')?.includes('_up-to-date')
+        ? [running]
+        : [...history, running]
+      return { body: names.flatMap((ServiceID) => tasks.map((task) => ({ ...task, ServiceID }))) }
+    },
     'GET /nodes': () => ({ body: [{ ID: 'n', Status: { State: 'ready' } }] }),
   })
   t.teardown(server.close)
@@ -96,12 +101,6 @@ const failures: readonly (Script & { readonly name: string; readonly want: strin
     want: missedRollback,
   },
   {
-    name: 'a rollback that follows an outdated response',
-    before: earlier('completed'),
-    polls: [{ ...earlier('completed'), Version: { Index: 1 } }, rolledBack],
-    want: missedRollback,
-  },
-  {
     name: 'a paused update',
     polls: [updating, status('paused', 'task x failed')],
     want: `service update paused: task x failed\nThe update of shop_web is paused, and some replicas may be down. ${inspect}, or "agent service rollback shop_web" to undo the update.\n`,
@@ -136,11 +135,6 @@ const successes: readonly (Script & { readonly name: string })[] = [
     before: earlier('rollback_started'),
     polls: [earlier('rollback_started'), earlier('rollback_completed')],
   },
-  {
-    name: 'an outdated pause',
-    before: earlier('paused'),
-    polls: [{ ...earlier('paused'), Version: { Index: 1 } }, updating, status('completed')],
-  },
 ]
 
 for (const { name, ...script } of successes) {
@@ -151,6 +145,31 @@ for (const { name, ...script } of successes) {
     }
   })
 }
+
+t.test('a command waits for a leader instead of judging an outdated state', async (t) => {
+  const polls = [leaderless, leaderless, updating, status('completed')]
+  const agent = await startManager(t, { before: earlier('paused'), polls })
+  t.match(await agent(deploy), { exitCode: 0, err: /^Waiting for the manager[^\n]*\n$/ })
+})
+
+t.test(
+  'every waiting command exits with 1 after --timeout, and with 130 after Ctrl-C',
+  async (t) => {
+    const rollbacks = ['service rollback shop_web', 'service update --rollback shop_web']
+    for (const command of [...commands, ...rollbacks]) {
+      const agent = await startManager(t, { polls: [updating] })
+      t.match(await agent(`${command} --timeout 1s`), { exitCode: 1, err: /within 1s/ }, command)
+      t.match(await agent(command, { interruptAtSleep: 1 }), { exitCode: 130 }, command)
+    }
+  },
+)
+
+t.test('--timeout makes a deployment wait, unless --detach is given', async (t) => {
+  const agent = await startManager(t, { polls: [updating] })
+  const line = deploy.replace('--detach=false', '--timeout=1s')
+  t.match(await agent(line), { exitCode: 1 })
+  t.match(await agent(`${line} --detach`), { exitCode: 0, err: /--timeout was ignored/ })
+})
 
 t.test('a requested rollback succeeds if it completes, and fails if it pauses', async (t) => {
   for (const command of ['service rollback shop_web', 'service update --rollback shop_web']) {
@@ -173,13 +192,15 @@ t.test('a failed job is reported with its name, its error and the next command',
   const JobIteration = { Index: 3 }
   const Spec = { Name: 'migrate', Mode: { ReplicatedJob: {} } }
   const task = {
+    ServiceID: 'id',
     JobIteration,
     DesiredState: 'shutdown',
     Status: { State: 'failed', Err: 'exit 3', ContainerStatus: { ContainerID: 'c1' } },
   }
   const server = await startApiServer({
     'POST /services/create': () => ({ body: { ID: 'id' } }),
-    'GET /services/': () => ({ body: { ID: 'id', Spec, JobStatus: { JobIteration } } }),
+    'GET /services': () => ({ body: [{ ID: 'id', Spec, JobStatus: { JobIteration } }] }),
+    'GET /tasks/': () => ({}),
     'GET /tasks': () => ({ body: [task] }),
     'GET /nodes': () => ({ body: [] }),
   })
@@ -188,6 +209,6 @@ t.test('a failed job is reported with its name, its error and the next command',
   t.strictSame(await run(['-H', server.host, ...create]), {
     exitCode: 1,
     out: 'id\n',
-    err: 'job failed: 1 of 1 tasks did not complete\nJob migrate failed (exit 3). Run "agent service logs migrate" to see its output.\n',
+    err: 'migrate has failed: exit 3\njob failed: 1 of 1 tasks did not complete\nJob migrate failed (exit 3). Run "agent service logs migrate" to see its output.\n',
   })
 })

@@ -28,6 +28,7 @@ function screen(options: { isTty: boolean; columns?: number; rows?: number }) {
 
 const task = (slot: number, state: string, fields: object = {}): TaskJson => ({
   ID: `task${slot}`,
+  ServiceID: 'svc',
   Slot: slot,
   NodeID: 'n1',
   DesiredState: 'running',
@@ -215,13 +216,11 @@ t.test(
  * Starts a fake manager whose task is running after the service has been fetched `runningAt` times.
  */
 async function startManager(runningAt: number, fields: (look: number) => object = () => ({})) {
-  let looks = 0
+  let looks = 1
   return startApiServer({
     'POST /services/': () => ({ body: {} }),
-    'GET /services/': () => {
-      looks++
-      return { body: service({ Replicated: { Replicas: 1 } }, fields(looks)) }
-    },
+    'GET /services/': () => ({ body: service({ Replicated: { Replicas: 1 } }) }),
+    'GET /services': () => ({ body: [service({ Replicated: { Replicas: 1 } }, fields(++looks))] }),
     'GET /tasks': () => ({ body: [task(1, looks >= runningAt ? 'running' : 'starting')] }),
     'GET /nodes': () => ({ body: [{ ID: 'n1', Status: { State: 'ready' } }] }),
   })
@@ -248,7 +247,7 @@ t.test(
     t.teardown(server.close)
     const args = ['-H', server.host, 'service', 'update', '--force', 'web']
     const { exitCode, out } = await run(args, { interruptAtSleep: 2 })
-    t.equal(exitCode, 0)
+    t.equal(exitCode, 130)
     t.match(
       out,
       'Operation continuing in background.\nUse `agent service ps web` to check progress.\n',
@@ -261,7 +260,7 @@ t.test('a single Ctrl-C stops waiting for all scaled services', async (t) => {
   t.teardown(server.close)
   const args = ['-H', server.host, 'service', 'scale', 'web=1', 'db=1']
   const { exitCode, out } = await run(args, { interruptAtSleep: 2 })
-  t.equal(exitCode, 0)
+  t.equal(exitCode, 130)
   t.match(out, /^web scaled to 1\ndb scaled to 1\n/)
   t.match(out, /Use `agent service ps web` to check progress\.\n$/)
 })

@@ -77,8 +77,8 @@ t.test(
     const { ID, Version, Spec } = await api.json('GET', '/services/web')
     const slow = { ...Spec, UpdateConfig: { Monitor: 3_600e9 } }
     await api.ask('POST', `/services/${ID}/update?version=${Version.Index}`, slow)
-    const begin = () =>
-      openAnswer(link, { path: '/run', headers, body: { words: ['service', 'scale', 'web=3'] } })
+    const words = ['service', 'update', '--force', 'web']
+    const begin = () => openAnswer(link, { path: '/run', headers, body: { words } })
     const looks = []
     for (let count = 0; count < 8; count++) {
       looks.push(lookAt(await begin()))
@@ -90,6 +90,6 @@ t.test(
       { what: 'room', timeoutMs: 60_000 },
       async () => (await begin()).statusCode === 200,
     )
-    t.equal((await api.json('GET', '/services/web')).Spec.Mode.Replicated.Replicas, 3)
+    t.ok((await api.json('GET', '/services/web')).Spec.TaskTemplate.ForceUpdate >= 8)
   },
 )

@@ -1,0 +1,84 @@
+// Finds the task that keeps a service from converging. The rules follow `agent status`
+// (core/status/service-conditions.ts), but use only the list of tasks, because a deploy key may not
+// read the status.
+
+import { minuteMs } from '../../../core/base/time.ts'
+import { failuresMin, missingVolumeOf } from '../../../core/status/task-messages.ts'
+import type { TaskJson } from '../api-json.ts'
+import { fullError } from '../tasks/task-errors.ts'
+import { isOfIteration, isSettled } from './progress-views.ts'
+import type { ServiceSnapshot } from './service-snapshots.ts'
+
+/** The kinds of obstacle, starting with the most serious. */
+const types = [
+  'stopped', // The task has failed, and no task replaces it.
+  'failing', // The task is the latest of several that have failed in its slot.
+  'blocked', // The task lacks a node, a volume or a working dependency.
+  'restarting', // The task has failed, but a restart may help.
+  'waiting', // The task waits for something that is under way, such as a dependency.
+] as const
+
+export interface Obstacle {
+  readonly type: (typeof types)[number]
+  readonly task: TaskJson
+}
+
+/** Failures within this time count as a series. It allows for slow health checks and the backoff. */
+const seriesMs = 10 * minuteMs
+/** Matches the waits that last until somebody acts (core/schedule, core/control/dependencies.ts). */
+const blockedWait = /^no suitable node|^waits for \S+ to [a-z ]+, (?!which runs at)/
+
+/** Returns the most serious obstacle among the slots of a service. */
+export function findObstacle({ service, tasks }: ServiceSnapshot): Obstacle | undefined {
+  const { JobStatus: job } = service
+  const current = tasks
+    .filter(({ DesiredState }) => DesiredState !== 'remove')
+    .filter((task) => job === undefined || isOfIteration(task, job.JobIteration?.Index ?? 0))
+  const isGlobal = (service.Spec?.Mode?.Global ?? service.Spec?.Mode?.GlobalJob) !== undefined
+  const slots = Map.groupBy(oldestFirst(current), (task) => (isGlobal ? task.NodeID : task.Slot))
+  return [...slots.values()]
+    .flatMap((slot) => obstacleIn(slot) ?? [])
+    .toSorted((one, other) => types.indexOf(one.type) - types.indexOf(other.type))[0]
+}
+
+function obstacleIn(slot: readonly TaskJson[]): Obstacle | undefined {
+  const task = slot.at(-1)
+  if (task === undefined || isSettled(task)) return undefined
+  const hasEnded = task.DesiredState === 'shutdown' || task.Status?.State === 'complete'
+  if (hasEnded && !isFailure(task)) return undefined
+  if (task.DesiredState === 'shutdown') return { type: 'stopped', task }
+  const error = fullError(task)
+  if (error !== '' && !isFailure(task)) {
+    const isBlocked = blockedWait.test(error) || missingVolumeOf({ error }) !== undefined
+    return { type: isBlocked ? 'blocked' : 'waiting', task }
+  }
+  const failed = slot.slice(-2).findLast(isFailure)
+  if (failed === undefined) return undefined
+  const series = slot.filter((each) => hasFailedSince(each, statusAtMs(failed) - seriesMs))
+  return { type: series.length >= failuresMin ? 'failing' : 'restarting', task: failed }
+}
+
+/** Reports whether a task has failed. A program that is meant to keep running fails by exiting. */
+export function isFailure(task: TaskJson): boolean {
+  const state = task.Status?.State
+  if (state === 'complete') return task.JobIteration === undefined && !isSettled(task)
+  return state === 'failed' || state === 'rejected'
+}
+
+export function hasFailedSince(task: TaskJson, sinceMs: number): boolean {
+  return isFailure(task) && statusAtMs(task) >= sinceMs
+}
+
+function statusAtMs({ Status }: TaskJson): number {
+  return Date.parse(Status?.Timestamp ?? '') || 0
+}
+
+export function oldestFirst(tasks: readonly TaskJson[]): readonly TaskJson[] {
+  const createdAtMs = ({ CreatedAt: time = '' }: TaskJson): number => Date.parse(time) || 0
+  return tasks.toSorted((one, other) => createdAtMs(one) - createdAtMs(other))
+}
+
+/** Returns the name of the service for which a task waits, if any. */
+export function dependencyOf(task: TaskJson): string | undefined {
+  return /^waits for (\S+) to /.exec(task.Status?.Err ?? '')?.[1]
+}

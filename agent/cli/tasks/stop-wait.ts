@@ -1,0 +1,44 @@
+// Waits until tasks have stopped, for `node update --wait` and `stack rm --detach=false`.
+
+import { type ApiClient, type FilterValues, formatFilters } from '../api.ts'
+import type { TaskJson } from '../api-json.ts'
+import { type CommandContext, exitError } from '../command.ts'
+import { writeLine } from '../messages.ts'
+import { pollWithinLimit } from '../wait-limit.ts'
+import { nameResolver, taskName } from './task-list.ts'
+
+const ended = new Set(['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned'])
+const namesMax = 10
+
+/**
+ * Waits until no active task matches the filters. Ctrl-C makes the command exit with status 130, and
+ * --timeout with status 1. Both errors end with the sentence `continuing`.
+ */
+export async function waitUntilStopped(
+  context: CommandContext,
+  how: { readonly filters: FilterValues; readonly isQuiet: boolean; readonly continuing: string },
+): Promise<void> {
+  const { api, flags, io } = context
+  const query = { filters: formatFilters(how.filters) }
+  let last = 'waiting for the tasks to stop'
+  const ending = await pollWithinLimit(context, async (signal) => {
+    const tasks = await api.get<readonly TaskJson[]>('/tasks', { query, signal })
+    const living = tasks.filter(({ Status }) => !ended.has(Status?.State ?? ''))
+    if (living.length === 0) return true
+    if (how.isQuiet) return false
+    const text = await waitingFor(api, living)
+    if (text !== last) writeLine(io.stderr, text)
+    last = text
+    return false
+  })
+  if (ending === 'finished') return
+  if (ending === 'interrupted') throw exitError(`${last}\n${how.continuing}`, 130)
+  throw exitError(`still ${last} after ${flags.text('timeout')} (--timeout)\n${how.continuing}`, 1)
+}
+
+async function waitingFor(api: ApiClient, tasks: readonly TaskJson[]): Promise<string> {
+  const resolver = nameResolver(api, { isResolving: true })
+  const names = await Promise.all(tasks.slice(0, namesMax).map((task) => taskName(resolver, task)))
+  const more = tasks.length > namesMax ? ` and ${tasks.length - namesMax} more` : ''
+  return `waiting for ${names.toSorted().join(', ')}${more}`
+}
