@@ -27,6 +27,8 @@ export interface Obstacle {
 const seriesMs = 10 * minuteMs
 /** Matches the waits that last until somebody acts (core/schedule, core/control/dependencies.ts). */
 const blockedWait = /^no suitable node|^waits for \S+ to [a-z ]+, (?!which runs at)/
+/** Matches the error of a task that waits for its restart delay (core/control/restart.ts). */
+const restartDelay = /failed (\d+) times in a row|restarting after \S+$/
 
 /** Returns the most serious obstacle among the slots of a service. */
 export function findObstacle({ service, tasks }: ServiceSnapshot): Obstacle | undefined {
@@ -48,14 +50,17 @@ function obstacleIn(slot: readonly TaskJson[]): Obstacle | undefined {
   if (hasEnded && !isFailure(task)) return undefined
   if (task.DesiredState === 'shutdown') return { type: 'stopped', task }
   const error = fullError(task)
-  if (error !== '' && !isFailure(task)) {
+  const delay = restartDelay.exec(error)
+  if (error !== '' && delay === null && !isFailure(task)) {
     const isBlocked = blockedWait.test(error) || missingVolumeOf({ error }) !== undefined
     return { type: isBlocked ? 'blocked' : 'waiting', task }
   }
-  const failed = slot.slice(-2).findLast(isFailure)
+  // If the cluster keeps no task history, only the delayed task tells of the failure.
+  const failed = slot.slice(-2).findLast(isFailure) ?? (delay === null ? undefined : task)
   if (failed === undefined) return undefined
   const series = slot.filter((each) => hasFailedSince(each, statusAtMs(failed) - seriesMs))
-  return { type: series.length >= failuresMin ? 'failing' : 'restarting', task: failed }
+  const count = Number(delay?.[1] ?? series.length)
+  return { type: count >= failuresMin ? 'failing' : 'restarting', task: failed }
 }
 
 /** Reports whether a task has failed. A program that is meant to keep running fails by exiting. */

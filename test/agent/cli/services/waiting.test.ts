@@ -171,6 +171,18 @@ const endings: readonly (readonly [string, Scenario, number, number])[] = [
     60,
     1,
   ],
+  [
+    'the count of a delayed task replaces a missing task history',
+    {
+      services: {
+        web: (now) => [
+          task('ready', now, `${exit1}; failed ${now} times in a row; restarting after 10s`),
+        ],
+      },
+    },
+    3,
+    1,
+  ],
   ['a slow start is no failure', { services: { web: runsAt(80) } }, 85, 0],
   [
     'the manager judges the failures of an update',
