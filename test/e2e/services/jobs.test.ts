@@ -68,7 +68,7 @@ t.test('a job that uses up its restart attempts is reported as failed', async (t
   t.equal(ended.code, 1)
   t.equal(
     ended.stderr,
-    'job failed: 1 of 1 tasks did not complete\nJob f1 failed (task: non-zero exit (3)). Run "agent service logs f1" to see its output.\n',
+    'f1 has failed: non-zero exit (3)\njob failed: 1 of 1 tasks did not complete\nJob f1 failed (task: non-zero exit (3)). Run "agent service logs f1" to see its output.\n',
   )
   t.equal(await replicas('f1'), 'replicated job 0/1 (0/1 completed)')
   const ps = normalise(await node.must('service', 'ps', 'f1'))
