@@ -1,10 +1,13 @@
 // Defines the dependencies that all handlers of cluster routes receive along with the request.
 
+import { CodedError } from '../../core/base/error.ts'
+import { limits } from '../../core/base/limits.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { sanitizeText } from '../../core/base/text.ts'
 import type { Author, Rights } from '../../core/object/access/author.ts'
 import type { ControlApi } from './backend.ts'
 import type { EventLog } from './event-log.ts'
-import type { RequestContext } from './http/request-context.ts'
+import { param, type RequestContext } from './http/request-context.ts'
 import type { Router } from './http/router.ts'
 import type { EngineProxy } from './proxy/engine.ts'
 import type { RemoteContainers } from './proxy/remote-containers.ts'
@@ -55,4 +58,17 @@ export function stackOf({ api: { access } }: ClusterRequestContext): string | un
 /** Returns the dependencies with a view of the whole cluster. The caller must filter its response. */
 export function unscoped(api: ApiContext): ApiContext {
   return api.access === undefined ? api : { ...api, backend: api.access.unscoped }
+}
+
+/** Returns the stack in the request's path. Throws if the name is invalid, or is not the client's own. */
+export function stackParam(call: ClusterRequestContext): string {
+  const [stack, own] = [param(call), stackOf(call)]
+  if (stack.includes('/') || stack.length > limits.nameCharactersMax) {
+    throw new CodedError(
+      'bad-request',
+      `invalid stack name "${sanitizeText(stack, 80)}": use at most ${limits.nameCharactersMax} characters, without "/"`,
+    )
+  }
+  if (own === undefined || own === stack) return stack
+  throw new CodedError('forbidden', `this key can use only stack ${own}`)
 }

@@ -60,6 +60,8 @@ const alerts = () => import('./skep/alerts.ts')
 const keys = () => import('./skep/keys.ts')
 const tokens = () => import('./skep/tokens.ts')
 const sources = () => import('./skep/sources.ts')
+const stackDeployments = () => import('./skep/stack-deployments.ts')
+const stackHistory = () => import('./skep/stack-history.ts')
 const addresses = () => import('./skep/addresses.ts')
 const volumeMoves = () => import('./skep/volume-moves.ts')
 const volumeData = () => import('./skep/volume-data.ts')
@@ -121,7 +123,11 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'POST /skep/sources/{stack}', lazy(sources, 'followSource')),
   route('admin', 'DELETE /skep/sources/{stack}', lazy(sources, 'unfollowSource')),
   route('admin', 'POST /skep/sources/{stack}/preview', lazy(sources, 'previewSource')),
-  route('admin', 'POST /skep/sources/{stack}/sync', lazy(sources, 'syncSource')),
+  route('deploy', 'POST /skep/sources/{stack}/sync', lazy(sources, 'syncSource')),
+  route('any', 'POST /skep/stacks/{name}/plan', lazy(stackDeployments, 'previewStack')),
+  route('deploy', 'POST /skep/stacks/{name}/deploy', lazy(stackDeployments, 'deployStack')),
+  route('deploy', 'POST /skep/stacks/{name}/rollback', lazy(stackDeployments, 'rollBackStack')),
+  route('any', 'GET /skep/stacks/{name}/history', lazy(stackHistory, 'showHistory')),
   route('admin', 'GET /skep/tokens', lazy(tokens, 'listTokens')),
   route('admin', 'POST /skep/tokens/create', lazy(tokens, 'createToken')),
   route('admin', 'GET /skep/tokens/{name}', lazy(tokens, 'inspectToken')),

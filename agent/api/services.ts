@@ -6,8 +6,10 @@ import { asId, type NetworkId } from '../../core/base/id.ts'
 import type { Command, CommandAnswer } from '../../core/command/command.ts'
 import { defaultRestart, defaultStopGraceNs, fullUpdate } from '../../core/object/defaults.ts'
 import { hasHostLabel } from '../../core/object/domains/host-labels.ts'
+import { namespaceLabel } from '../../core/object/name-scope.ts'
 import { isNodeNetwork } from '../../core/object/network.ts'
 import type { Service, ServiceSpec } from '../../core/object/service.ts'
+import { isBackward } from '../../core/object/stack-revision.ts'
 import { mayNameHosts } from '../../core/proxy-labels/foreign-routes.ts'
 import { parseImage } from '../../core/spec/image.ts'
 import {
@@ -24,6 +26,7 @@ import {
   type ServiceCounts,
   servicesOf,
 } from '../../core/store/query.ts'
+import { historyOf } from '../../core/store/stack-history.ts'
 import type { View } from '../../core/store/view.ts'
 import { isOlder } from '../base/api-version.ts'
 import type { ClusterRequestContext } from './cluster-context.ts'
@@ -45,6 +48,7 @@ import { readView } from './read-view.ts'
 import { authFor } from './skep/logins.ts'
 import { placementWarnings } from './skep/placement.ts'
 import { portStats } from './skep/port-stats.ts'
+import { listedIndexOf, noteListing } from './stack-listing.ts'
 
 /** GET /services. With `status=true` (API 1.41), the response includes task counts. */
 export async function listServices(call: ClusterRequestContext): Promise<void> {
@@ -54,7 +58,9 @@ export async function listServices(call: ClusterRequestContext): Promise<void> {
   const toText = isOlder(call.version, '1.25')
     ? (service: Service) => JSON.stringify(format(call, service))
     : (service: Service) => formatText(service, isCounted ? countTasks(view, service) : undefined)
-  const texts = servicesOf(view, filters).map(toText)
+  const services = servicesOf(view, filters)
+  noteListing(call, services)
+  const texts = services.map(toText)
   sendJsonText(call, 200, `[${texts.join(',')}]`)
 }
 
@@ -147,7 +153,7 @@ export async function createService(call: ClusterRequestContext): Promise<void> 
   const answer = await submitSpec(call, {
     type: 'service.create',
     spec: pinned.spec,
-    ...defined({ registryAuth, imageId: local.imageId }),
+    ...defined({ registryAuth, imageId: local.imageId, listedIndex: listedIndexOf(call, spec) }),
   })
   const warnings = [...pinned.warnings, ...answer.warnings, ...local.warnings]
   sendJson(call, 201, { ID: answer.id, ...(warnings.length === 0 ? {} : { Warnings: warnings }) })
@@ -175,14 +181,22 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
   )
   const storedAuth = from === to ? service.registryAuth : undefined
   const pinned = await pin(call, spec, registryAuth ?? storedAuth)
-  const local = rollback ? undefined : await localImage(call, view, pinned.spec)
+  const listedIndex = listedIndexOf(call, spec)
+  const found = rollback ? undefined : await localImage(call, view, pinned.spec)
+  const local =
+    (listedIndex === undefined && restoredImage(view, service, { spec, found })) || found
   const answer = await submitSpec(call, {
     type: 'service.update',
     id: service.id,
     version,
     spec: pinned.spec,
     rollback,
-    ...defined({ registryAuth, imageId: local?.imageId, registryAuthFrom }),
+    ...defined({
+      registryAuth,
+      imageId: local?.imageId,
+      registryAuthFrom,
+      listedIndex,
+    }),
   })
   const warnings = [...pinned.warnings, ...answer.warnings, ...(local?.warnings ?? [])]
   sendJson(call, 200, { Warnings: warnings.length === 0 ? null : warnings })
@@ -281,6 +295,27 @@ async function networkId(
   }
 }
 
+interface LocalImage {
+  readonly imageId?: string
+  readonly warnings: readonly string[]
+}
+
+/** After the rollback of a stack, only a deployment brings back the newest build of an image's name. */
+function restoredImage(
+  view: View,
+  service: Service,
+  { spec, found }: { readonly spec: ServiceSpec; readonly found: LocalImage | undefined },
+): LocalImage | undefined {
+  const { image } = spec.task.container
+  const imageId =
+    image === service.spec.task.container.image ? service.imageIds?.[image] : undefined
+  const intent = historyOf(view, spec.labels[namespaceLabel] ?? '')?.rollout.intent
+  if (imageId === undefined || intent === undefined || !isBackward(intent)) return undefined
+  if (found?.imageId === undefined || found.imageId === imageId) return undefined
+  const warning = `Service ${spec.name} keeps the build of ${image} to which its stack was rolled back. To run the newest build, deploy the stack again.`
+  return { imageId, warnings: [warning] }
+}
+
 /**
  * Returns the ID that the service's image has on this node, and warnings about the image's volumes.
  * The ID is absent if the image is pinned to a digest or is not found.
@@ -289,7 +324,7 @@ async function localImage(
   call: ClusterRequestContext,
   view: View,
   spec: ServiceSpec,
-): Promise<{ readonly imageId?: string; readonly warnings: readonly string[] }> {
+): Promise<LocalImage> {
   const { image } = spec.task.container
   if (parseImage(image) === undefined) return { warnings: [] }
   const found = await inspectLocalImage(call.api.engine, { image, signal: call.signal })

@@ -168,6 +168,8 @@ export interface ProgramResult {
 export interface CliIo {
   readonly stdout: CliOutput
   readonly stderr: CliOutput
+  /** Receives each warning in addition to standard error. */
+  readonly onWarning?: (text: string) => void
   readonly stdin: CliInput
   readonly env: Readonly<Record<string, string | undefined>>
   readonly directory: string

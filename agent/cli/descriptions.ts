@@ -90,7 +90,9 @@ export const descriptions: Readonly<Record<string, string>> = {
   'stack recipient':
     'Encrypt a file with "age -r RECIPIENT", and give its secret the label skep.encrypted=age. A manager then decrypts the file when the stack is deployed. The keys are part of the cluster state, so make a backup after the first use and after --rotate.',
   'stack rm':
-    'Removes the services, networks, secrets and configs of the stacks, without asking for confirmation. Named volumes and their data are kept.',
+    'Removes the services, networks, secrets and configs of the stacks, without asking for confirmation. Their revisions are removed too. Named volumes and their data are kept.',
+  'stack rollback':
+    'Restores the services, images, networks, secrets and configs of a stored revision, and removes the services that it does not have. The default is the last earlier revision that did not fail, or the current one if its services have since been changed by hand. Backups and copies continue, and the data in volumes is not restored.',
   status:
     'Lists the current problems of the cluster with their causes and suggested fixes. Exits with status 0 only if all nodes, apart from drained ones, are reachable and all services run as specified. A problem or a change in progress gives status 1, so you can use the command in scripts and health checks.',
   restart:

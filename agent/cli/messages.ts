@@ -10,6 +10,7 @@ export function writeLine(output: CliOutput, text = ''): void {
 
 /** Writes a warning to standard error. */
 export function writeWarning(io: CliIo, text: string): void {
+  io.onWarning?.(text)
   writeLine(io.stderr, `${paint(io, io.stderr, { text: 'WARNING:', colour: 'yellow' })} ${text}`)
 }
 

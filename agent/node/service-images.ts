@@ -3,18 +3,20 @@
 // received them is gone.
 //
 // Once a minute, each manager retains the images that the current and previous specs of services
-// refer to (Service.imageIds). The manager fetches missing images from other nodes. This file
-// stores no state of its own.
+// refer to (Service.imageIds), and those of the revisions to which stacks would be rolled back. The
+// manager fetches missing images from other nodes. This file stores no state of its own.
 
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { revisionOf } from '../../core/object/stack-revision.ts'
 import { trafficProfileLabel } from '../../core/object/traffic-profile.ts'
 import { type ImageReference, parseImage } from '../../core/spec/image.ts'
+import { contentOf } from '../../core/store/stack-history.ts'
 import type { View } from '../../core/store/view.ts'
 import type { Clock } from '../base/clock.ts'
 import type { LocalImages, Neighbors } from '../containers/neighbor-images.ts'
 
-type Services = Pick<View, 'all' | 'cluster'>
+type Services = Pick<View, 'all' | 'get' | 'cluster'>
 
 export interface ServiceImages {
   readonly start: () => void
@@ -99,6 +101,13 @@ export function createServiceImages(options: {
 /** Returns the images that services refer to, keyed by image ID. */
 function imagesOfServices(view: Services): ReadonlyMap<string, ImageReference> {
   const named = view.all('service').flatMap(({ imageIds = {} }) => Object.entries(imageIds))
+  for (const { history } of view.all('stack')) {
+    const targets = [history?.good, revisionOf(history, history?.current)?.previous]
+    const parts = targets.flatMap((number) => revisionOf(history, number)?.parts ?? [])
+    for (const { spec, imageId } of contentOf(view, { parts }).services) {
+      if (imageId !== undefined) named.push([spec.task.container.image, imageId])
+    }
+  }
   return new Map(
     named.flatMap(([name, id]) => {
       const image = parseImage(name)

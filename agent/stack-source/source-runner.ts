@@ -14,7 +14,12 @@ import type { Command } from '../../core/command/command.ts'
 import { checkSource, followedStack, hasGainedGrants } from '../../core/command/stack-source.ts'
 import type { Author } from '../../core/object/access/author.ts'
 import type { Stack } from '../../core/object/stack.ts'
-import type { SourceHead, SourceSpec, StepResult } from '../../core/object/stack-source.ts'
+import {
+  headFailure,
+  type SourceHead,
+  type SourceSpec,
+  type StepResult,
+} from '../../core/object/stack-source.ts'
 import type { View } from '../../core/store/view.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
@@ -98,7 +103,8 @@ export class SourceRunner {
   async poll(name: string, previous?: PolledRef): Promise<PolledRef> {
     const client = this.#options.leaderClient()
     const view = await client.read()
-    const { spec, head, unreachable } = followedStack(view, name).source
+    const { source } = followedStack(view, name)
+    const { spec, head, unreachable } = source
     const command = { type: 'source.polled', stack: name, before: { spec, head } } as const
     const polled = await this.#readRef(view, spec, previous).catch(async (error: unknown) => {
       this.#options.signal.throwIfAborted()
@@ -106,7 +112,7 @@ export class SourceRunner {
       throw error
     })
     const result = headOf(polled)
-    if (unreachable !== undefined || !equal(result, head))
+    if (unreachable !== undefined || !equal(result, head) || headFailure(source)?.lacksImage)
       await client.submit({ ...command, result })
     return polled
   }
@@ -145,7 +151,7 @@ export class SourceRunner {
       Object.assign(step, { atMs: 0, retryMs: 0, sinceIndex: deployment?.sinceIndex })
     }
     this.#startIfDue(step, { name, failedMs: retryMsMin }, async () => {
-      if (isGranted || deployment?.step === 'watch') {
+      if (isGranted || deployment?.step !== 'deploy') {
         await leaderClient().submit({ type: 'source.checked', stack: name })
         return checkMs
       }
@@ -193,11 +199,10 @@ export class SourceRunner {
     const view = await leaderClient().read()
     const { source, grants } = followedStack(view, stack)
     const { spec, deployment } = source
-    if (!isLeader() || deployment === undefined || deployment.step === 'watch') return true
+    if (!isLeader() || deployment?.step !== 'deploy') return true
     await leaderClient().submit({ type: 'source.begun', stack, attempt: source.attempt })
     const [attempt, { revision }] = [source.attempt + 1, deployment]
-    const step =
-      deployment.step === 'prune' ? { type: deployment.step } : { type: deployment.step, grants }
+    const step = { type: 'deploy', grants } as const
     const run = async (): Promise<RevisionResult> =>
       this.#runChild(
         { stack, source: spec, revision, auth: authOf(view, spec), step },

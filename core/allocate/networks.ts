@@ -30,6 +30,7 @@ import {
 import { defined } from '../base/defined.ts'
 import { CodedError } from '../base/error.ts'
 import type { ClusterId } from '../base/id.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import {
   type IpamConfig,
   type Network,
@@ -38,7 +39,7 @@ import {
   vniOption,
 } from '../object/network.ts'
 import { nodeName } from '../object/node.ts'
-import { taskName } from '../object/task.ts'
+import { isEnded, type Task, taskName } from '../object/task.ts'
 import type { View } from '../store/view.ts'
 import { holdsAddresses } from './addresses.ts'
 import { routesOf, subnetsOf } from './routes.ts'
@@ -54,8 +55,8 @@ interface Obstacle {
   readonly subnet: Cidr
   readonly text: string
   /**
-   * True if the subnet is a route that a worker reported. Such a subnet is avoided if possible, but
-   * never blocks an allocation.
+   * True for a route that a worker reported, and for the subnet of a network that the same stack is
+   * replacing. Such a subnet is avoided if possible, but never blocks an allocation.
    */
   readonly isAvoidable?: boolean
 }
@@ -65,7 +66,7 @@ interface Obstacle {
  * unavailable, and `resource-exhausted` if the pools have no free subnet.
  */
 export function allocateNetwork(view: View, spec: NetworkSpec): Pick<Network, 'ipam' | 'vni'> {
-  const obstacles = obstaclesOf(view)
+  const obstacles = obstaclesOf(view, spec.labels[namespaceLabel])
   const given = spec.ipam.configs.flatMap((config) => {
     const subnet = parseCidr(config.subnet ?? '')
     return subnet === undefined ? [] : [{ config, subnet: subnetOf(subnet) }]
@@ -85,7 +86,7 @@ export function allocateNetwork(view: View, spec: NetworkSpec): Pick<Network, 'i
   return { ipam: [...of(4), ...of(6)], vni: allocateVni(view, spec) }
 }
 
-function obstaclesOf(view: View): readonly Obstacle[] {
+function obstaclesOf(view: View, stack: string | undefined): readonly Obstacle[] {
   return [
     ...view.all('network').flatMap((network) =>
       subnetsOf(network).map((subnet) => ({
@@ -93,7 +94,10 @@ function obstaclesOf(view: View): readonly Obstacle[] {
         text: `${formatCidr(subnet)} of network ${network.spec.name}`,
       })),
     ),
-    ...subnetsHeldByTasks(view),
+    ...subnetsHeldByTasks(view).map(({ task, ...held }) => ({
+      ...held,
+      isAvoidable: stack !== undefined && task.serviceLabels[namespaceLabel] === stack,
+    })),
     ...view.all('node').flatMap((node) =>
       routesOf(node).map(({ subnet, text }) => ({
         subnet,
@@ -108,17 +112,37 @@ function obstaclesOf(view: View): readonly Obstacle[] {
  * Returns the subnets that tasks still use although the network has been removed. Such a subnet
  * stays reserved until its last task has stopped.
  */
-function subnetsHeldByTasks(view: View): readonly Obstacle[] {
+function subnetsHeldByTasks(view: View): readonly (Obstacle & { readonly task: Task })[] {
   return view.all('task').flatMap((task) =>
     task.networks
       .filter(({ networkId }) => view.get('network', networkId) === undefined)
       .filter(() => holdsAddresses(view, task))
       .flatMap(({ addresses }) => addresses.flatMap((address) => parseCidr(address) ?? []))
       .map((address) => ({
+        task,
         subnet: subnetOf(address),
         text: `${formatCidr(subnetOf(address))} of a removed network, which task ${taskName(task)} still uses`,
       })),
   )
+}
+
+/**
+ * Returns a function that says why a task must wait for the tasks of a replaced network. A node cannot
+ * have two networks with the same subnet. The function is valid for one scheduler pass.
+ */
+export function subnetWaits(view: View): (task: Task) => string | undefined {
+  let held: ReturnType<typeof subnetsHeldByTasks> | undefined
+  return ({ spec }) => {
+    const networks = spec.networks.flatMap(({ target }) => view.get('network', target) ?? [])
+    const subnets = networks.filter((each) => each.spec.ipam.configs.length > 0).flatMap(subnetsOf)
+    if (subnets.length === 0) return undefined
+    held ??= subnetsHeldByTasks(view).filter(({ task }) => !isEnded(task.status.state))
+    const other = held.find(({ subnet }) => subnets.some((each) => overlaps(each, subnet)))
+    return (
+      other &&
+      `waits for ${taskName(other.task)} to stop, because that task still uses ${formatCidr(other.subnet)}`
+    )
+  }
 }
 
 function checkFree(spec: NetworkSpec, subnet: Cidr, obstacles: readonly Obstacle[]): void {

@@ -42,6 +42,7 @@ import type {
 } from '../object/node.ts'
 import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
+import type { RevisionCommand } from '../object/stack-revision.ts'
 import type { SourceCommand } from '../object/stack-source.ts'
 import type { TaskReport } from '../object/task.ts'
 import type { UpgradeChange } from '../object/upgrade.ts'
@@ -180,6 +181,8 @@ export type Command =
       readonly registryAuth?: string
       /** The image's ID on the node that received the request, if that node has the image. */
       readonly imageId?: string
+      /** The stack's highest spec version when the client listed its services (agent/api/stack-listing.ts). */
+      readonly listedIndex?: number
     }
   | {
       readonly type: 'service.update'
@@ -193,6 +196,7 @@ export type Command =
       readonly rollback: boolean
       readonly registryAuth?: string
       readonly imageId?: string
+      readonly listedIndex?: number
       /** The value of the query parameter `registryAuthFrom`. */
       readonly registryAuthFrom?: 'spec' | 'previous-spec'
     }
@@ -260,6 +264,7 @@ export type Command =
   | JoinTokenCommand
   | AccessCommand
   | SourceCommand
+  | RevisionCommand
   | FloatingCommand
   | StorageCommand
   | StateBackupCommand

@@ -4,9 +4,12 @@
 
 import type { NodeId } from '../base/id.ts'
 import type { Random } from '../base/random.ts'
+import type { Author } from '../object/access/author.ts'
 
 export interface CommandContext {
   readonly random: Random
+  /** Present for the commands that authorize each of their steps themselves. */
+  readonly author?: Author
   /** Reports whether the reachable managers would still form a quorum without the manager `id`. */
   readonly hasQuorumWithout: (id: NodeId) => boolean
   /**

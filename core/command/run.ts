@@ -2,7 +2,9 @@
 // then writes to the draft. If the function throws, the draft is discarded and nothing changes.
 
 import { CodedError } from '../base/error.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import type { Draft } from '../store/draft.ts'
+import { forgetRemovedStack } from '../store/stack-history.ts'
 import { runAuthored } from './access/authored.ts'
 import { createKey, removeKey } from './access/key.ts'
 import { allowGrants, denyGrants } from './access/stack.ts'
@@ -61,6 +63,8 @@ import {
   updateSecret,
 } from './objects.ts'
 import { createService, rebalanceService, removeService, updateService } from './service.ts'
+import { applyRevision, inheritVerdict, uploadPart } from './stack/apply.ts'
+import { advanceRollout } from './stack/rollout.ts'
 import {
   beginAttempt,
   checkDeployment,
@@ -103,7 +107,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'node.state': setNodeState,
   'service.create': createService,
   'service.update': updateService,
-  'service.remove': removeService,
+  'service.remove': endingStack('service', removeService),
   'service.rebalance': rebalanceService,
   'service.follow': followImage,
   'service.checked': noteImageCheck,
@@ -114,7 +118,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'config.update': updateConfig,
   'config.remove': removeConfig,
   'network.create': createNetwork,
-  'network.remove': removeNetwork,
+  'network.remove': endingStack('network', removeNetwork),
   'attachment.create': createAttachment,
   'attachment.update': updateAttachment,
   'attachment.remove': removeAttachment,
@@ -127,6 +131,10 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'key.remove': removeKey,
   'stack.allow': allowGrants,
   'stack.deny': denyGrants,
+  'stack.upload': uploadPart,
+  'stack.apply': applyRevision,
+  'stack.inherit': inheritVerdict,
+  'stack.advance': advanceRollout,
   'stack.follow': followStack,
   'stack.unfollow': unfollowStack,
   'stack.redeploy': redeployStack,
@@ -161,6 +169,19 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'certificate.advised': storeRenewalWindow,
   'certificate.signed': storeSigned,
   'certificate.inspected': storeSecretFinding,
+}
+
+/** A client removes a stack object by object. The stack's revisions go with the last object. */
+function endingStack<Removal extends { readonly id: string }>(
+  kind: 'service' | 'network',
+  remove: (draft: Draft, command: Removal) => CommandAnswer,
+): typeof remove {
+  return (draft, command) => {
+    const stack = draft.get(kind, command.id)?.spec.labels[namespaceLabel]
+    const answer = remove(draft, command)
+    forgetRemovedStack(draft, stack)
+    return answer
+  }
 }
 
 /**

@@ -10,6 +10,7 @@ import { CodedError } from '../base/error.ts'
 import { makeId, type ServiceId } from '../base/id.ts'
 import { formatTime } from '../base/time.ts'
 import { findCycle } from '../control/dependencies.ts'
+import { imageIdsAfter, restoredImageIds } from '../control/image-ids.ts'
 import { withImageRollback, withoutStaleCheck } from '../control/image-rollback.ts'
 import { newJob } from '../control/jobs.ts'
 import { withLeftVolumes } from '../control/replica-volumes.ts'
@@ -18,23 +19,26 @@ import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
 import { imageScheduleLabel } from '../object/image-policy.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { nextRunDateMs, scheduleLabel } from '../object/schedule.ts'
-import type { JobStatus, Service, ServiceSpec } from '../object/service.ts'
+import type { Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { replicaPaths, withImpliedMounts } from '../object/volume/replica-volumes.ts'
 import { backupScheduleLabel, backupVerifyLabel } from '../object/volume/storage-labels.ts'
 import { staysWithData } from '../object/volume/volume.ts'
-import { openingWarnings, portsOf } from '../spec/bound-ports.ts'
+import { portsOf } from '../spec/bound-ports.ts'
 import { isNodeKey } from '../spec/constraint.ts'
 import { imagePolicyObstacle } from '../spec/image-policy.ts'
 import { labelRowAt } from '../spec/label-table.ts'
 import { liftLabels, writtenLabels } from '../spec/lifted-labels.ts'
 import { misplacedLabelWarnings, serviceLabelFault } from '../spec/own-labels.ts'
+import { protectionWarnings } from '../spec/protections.ts'
 import { validateReferences } from '../spec/references.ts'
+import { isSameService } from '../spec/same-service.ts'
 import { makeServiceName } from '../spec/service-name.ts'
 import { checkSupported } from '../spec/supported.ts'
 import { validateService, validateServiceChange } from '../spec/validate-service.ts'
 import type { Draft } from '../store/draft.ts'
 import { requireCapability } from '../store/level.ts'
+import type { View } from '../store/view.ts'
 import { formatGrants, missingGrants } from './access/grants.ts'
 import { serviceNeeds } from './access/needs.ts'
 import { delegatedStacks, grantsOfStack } from './access/stack.ts'
@@ -42,6 +46,7 @@ import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { checkHosts, hostWarnings } from './domains/hosts.ts'
 import { checkVersion } from './version.ts'
+import { checkWriters } from './volume/second-writers.ts'
 import { volumeWarnings } from './volume/volume-warnings.ts'
 
 export function createService(
@@ -69,23 +74,37 @@ export function createService(
       virtualIps: allocateVips(draft, { id, spec, had: [] }),
     },
     ...defined({ job, registryAuth: command.registryAuth }),
-    ...imageIdsOf([spec], { [spec.task.container.image]: command.imageId }),
+    ...imageIdsAfter(undefined, { spec, imageId: command.imageId }),
   })
-  return { id, warnings: [...warnings, ...warningsOf(draft, spec, job)] }
+  const ofWriters = checkWriters(draft, { id, listedIndex: command.listedIndex })
+  return {
+    id,
+    warnings: [
+      ...warnings,
+      ...scheduleNotes(serviceOf(draft, id)),
+      ...serviceWarnings(draft, spec),
+      ...ofWriters,
+    ],
+  }
+}
+
+/** Tells the creator of a scheduled job why nothing runs yet. */
+export function scheduleNotes({ spec, job }: Service): readonly string[] {
+  const next = job && nextRunDateMs(job)
+  return next === undefined
+    ? []
+    : [`Service ${spec.name} has a schedule and first runs at ${formatTime(next)}.`]
 }
 
 /** Returns warnings about a valid spec that may not behave as the user expects. */
-function warningsOf(draft: Draft, spec: ServiceSpec, job?: JobStatus): readonly string[] {
-  const next = job && nextRunDateMs(job)
+export function serviceWarnings(view: View, spec: ServiceSpec): readonly string[] {
   const preferences = spec.task.placement?.preferences ?? []
   const obstacle = imagePolicyObstacle(spec)
   return [
     ...(obstacle === undefined
       ? []
       : [`Service ${spec.name} is not updated automatically, because ${obstacle}.`]),
-    ...(next === undefined
-      ? []
-      : [`Service ${spec.name} has a schedule and first runs at ${formatTime(next)}.`]),
+
     ...preferences
       .filter(({ spread }) => !isNodeKey(spread))
       .map(
@@ -94,14 +113,14 @@ function warningsOf(draft: Draft, spec: ServiceSpec, job?: JobStatus): readonly 
       ),
     ...spec.task.networks.flatMap(({ target, driverOptions = {} }) => {
       const names = Object.keys(driverOptions)
-      const network = draft.get('network', target)?.spec.name ?? target
+      const network = view.get('network', target)?.spec.name ?? target
       return names.length === 0
         ? []
         : [`These driver options of network ${network} have no effect: ${names.join(', ')}.`]
     }),
-    ...volumeWarnings(draft, spec),
+    ...volumeWarnings(view, spec),
     ...misplacedLabelWarnings(spec),
-    ...hostWarnings(draft, spec),
+    ...hostWarnings(view, spec),
   ]
 }
 
@@ -128,20 +147,32 @@ export function updateService(
     ? service.spec
     : service.healthySpec
   const isFollowed = draft.get('stack', spec.labels[namespaceLabel] ?? '')?.source !== undefined
+  // An update that changes nothing must not destroy the target of a rollback.
+  const isRepeated = isSameService(service.spec, spec)
+  const previousSpec = (isRepeated && service.previousSpec) || service.spec
   putSpec(draft, {
     service: {
       ...withoutStaleCheck(service, spec),
-      ...defined({ registryAuth, previousRegistryAuth: auth, healthySpec }),
-      ...imageIdsOf([spec, service.spec, ...(healthySpec === undefined ? [] : [healthySpec])], {
-        ...service.imageIds,
-        [spec.task.container.image]: command.imageId,
-      }),
+      ...defined({ registryAuth, previousRegistryAuth: isRepeated ? before : auth, healthySpec }),
+      ...imageIdsAfter(service, { spec, imageId: command.imageId }, [
+        previousSpec,
+        healthySpec ?? previousSpec,
+      ]),
     },
     spec,
-    previousSpec: service.spec,
+    previousSpec,
     unattended: isFollowed ? 'stack' : undefined,
   })
-  const warnings = [...ofLabels, ...warningsOf(draft, spec), ...openingWarnings(service.spec, spec)]
+  const warnings = [
+    ...ofLabels,
+    ...serviceWarnings(draft, spec),
+    ...protectionWarnings(service.spec, spec),
+    ...checkWriters(draft, {
+      id: service.id,
+      before: service.spec,
+      listedIndex: command.listedIndex,
+    }),
+  ]
   return { id: service.id, warnings }
 }
 
@@ -182,19 +213,6 @@ function withShmSize(spec: ServiceSpec, before?: ServiceSpec): ServiceSpec {
   return { ...spec, task: { ...spec.task, container } }
 }
 
-/** Returns the known IDs of the images that these specs use. */
-function imageIdsOf(
-  specs: readonly ServiceSpec[],
-  known: Readonly<Record<string, string | undefined>>,
-): Pick<Service, 'imageIds'> {
-  const names = new Set(specs.map((spec) => spec.task.container.image))
-  const found = [...names].sort().flatMap((name) => {
-    const id = known[name]
-    return id === undefined ? [] : [[name, id] as const]
-  })
-  return found.length === 0 ? {} : { imageIds: Object.fromEntries(found) }
-}
-
 /**
  * Implements `service rollback` by swapping the current and previous specs. A second rollback
  * therefore undoes the first.
@@ -213,12 +231,21 @@ function rollBack(draft: Draft, service: Service): CommandAnswer {
   const rolled = putSpec(draft, {
     service: {
       ...withImageRollback(service, { target: previousSpec, isRejected: true }),
+      ...restoredImageIds(service, previousSpec),
       ...defined({ registryAuth, previousRegistryAuth: auth }),
     },
     spec: previousSpec,
     previousSpec: service.spec,
   })
-  const warnings = openingWarnings(service.spec, previousSpec)
+  const warnings = [
+    ...protectionWarnings(service.spec, previousSpec),
+    ...checkWriters(draft, {
+      id: service.id,
+      before: service.spec,
+      listedIndex: undefined,
+      isRollback: true,
+    }),
+  ]
   // A job has no rolling update. It simply runs again with the restored spec.
   if (rolled.job !== undefined) return { id: service.id, warnings }
   draft.put<Service>({

@@ -6,17 +6,16 @@ import { CodedError } from '../base/error.ts'
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
 import { dayMs } from '../base/time.ts'
-import { begin, end, fail, hasSucceeded, proceed } from '../control/stack-deployment.ts'
+import { begin, changeSource, end, fail, isOf, proceed } from '../control/stack-deployment.ts'
 import type { Stack } from '../object/stack.ts'
 import {
-  type Deployment,
   headFailure,
   type SourceCommand,
   type SourceSpec,
   type StackSource,
-  type StepResult,
 } from '../object/stack-source.ts'
 import type { Draft } from '../store/draft.ts'
+import { historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { missingGrants } from './access/grants.ts'
 import { allowGrants, openStack } from './access/stack.ts'
@@ -47,7 +46,10 @@ export function followStack(draft: Draft, command: Of<'stack.follow'>): CommandA
     leftovers: {},
     ...defined({ good: isSamePlace ? old.good : undefined }),
   }
-  draft.put<Stack>({ ...stack, source: begin(draft, source, head.revision) })
+  draft.put<Stack>({
+    ...stack,
+    source: begin(draft, source, { revision: head.revision, isForced: true }),
+  })
   return { id: stack.id, warnings: [] }
 }
 
@@ -88,7 +90,9 @@ export function unfollowStack(draft: Draft, command: Of<'stack.unfollow'>): Comm
 }
 
 export function redeployStack(draft: Draft, { stack }: Of<'stack.redeploy'>): CommandAnswer {
-  return change(draft, stack, ({ source }) => begin(draft, forgiven(source), source.head.revision))
+  return change(draft, stack, ({ source }) =>
+    begin(draft, forgiven(source), { revision: source.head.revision, isForced: true }),
+  )
 }
 
 export function notePoll(draft: Draft, command: Of<'source.polled'>): CommandAnswer {
@@ -96,7 +100,12 @@ export function notePoll(draft: Draft, command: Of<'source.polled'>): CommandAns
   return change(draft, command.stack, ({ source }) => {
     const { unreachable, ...rest } = source
     if (!equal(before.spec, source.spec) || !equal(before.head, source.head)) return source
-    if ('revision' in result) return proceed(draft, { ...rest, head: result })
+    if ('revision' in result) {
+      const next = proceed(draft, { ...rest, head: result })
+      const failure = next.deployment === undefined ? headFailure(next) : undefined
+      const isRetried = failure?.lacksImage === true && draft.nowMs - failure.atMs < dayMs
+      return isRetried ? begin(draft, next, { revision: result.revision }) : next
+    }
     const sinceMs = unreachable?.sinceMs ?? draft.nowMs
     return { ...rest, unreachable: { sinceMs, reason: oneLine(result.problem) } }
   })
@@ -110,42 +119,35 @@ export function beginAttempt(draft: Draft, command: Of<'source.begun'>): Command
 }
 
 export function endAttempt(draft: Draft, command: Of<'source.ended'>): CommandAnswer {
-  return change(draft, command.stack, ({ source }) =>
-    source.attempt === command.attempt && source.deployment !== undefined
-      ? afterStep(draft, source, source.deployment, command.result)
-      : source,
-  )
-}
-
-function afterStep(
-  draft: Draft,
-  source: StackSource,
-  { problem: _problem, ...deployment }: Deployment,
-  result: StepResult,
-): StackSource {
-  const next = { ...source, attempt: source.attempt + 1 }
-  if (deployment.step === 'prune') {
-    // If the revision is gone, the deployment of its successor removes the services.
-    if (result.type === 'deployed' || result.type === 'gone') return proceed(draft, end(source))
-  } else if (result.type === 'deployed') {
-    return { ...next, deployment: { ...deployment, step: 'watch' } }
-  } else if (result.type === 'refused' || result.type === 'failed') {
-    return fail(draft, source, result)
-  } else if (result.type === 'gone' && deployment.revision !== source.head.revision) {
-    return proceed(draft, { ...end(source), returnProblem: oneLine(result.reason) })
-  }
-  return proceed(draft, { ...next, deployment: { ...deployment, problem: oneLine(result.reason) } })
+  const { attempt, result } = command
+  return change(draft, command.stack, (stack) => {
+    const { source } = stack
+    const { deployment } = source
+    if (source.attempt !== attempt || deployment === undefined) return source
+    const next = { ...source, attempt: attempt + 1 }
+    // Once the revision is stored, only its rollout decides.
+    if (deployment.step !== 'deploy' || result.type === 'deployed') return next
+    if (result.type === 'refused' || result.type === 'failed') return fail(draft, stack, result)
+    const problem = oneLine(result.reason)
+    const isLost = result.type === 'gone' && deployment.revision !== source.head.revision
+    return proceed(
+      draft,
+      isLost
+        ? { ...end(source), returnProblem: problem }
+        : { ...next, deployment: { ...deployment, problem } },
+    )
+  })
 }
 
 export function checkDeployment(draft: Draft, command: Of<'source.checked'>): CommandAnswer {
   return change(draft, command.stack, (stack) => {
     const source = hasGainedGrants(stack) ? forgiven(stack.source) : stack.source
     const { deployment } = source
-    if (deployment?.step !== 'watch' || !hasSucceeded(draft, deployment)) {
+    const { rollout } = historyOf(draft, stack.name) ?? {}
+    if (deployment === undefined || deployment.step === 'deploy' || isOf(source, rollout))
       return proceed(draft, source)
-    }
-    const prune = { ...deployment, step: 'prune', changed: [] } as const
-    return { ...source, good: deployment.revision, leftovers: {}, deployment: prune }
+    // A leader of an earlier release has begun this deployment, so it has no rollout.
+    return begin(draft, source, { revision: deployment.revision })
   })
 }
 
@@ -167,8 +169,7 @@ function change(
   next: (stack: ReturnType<typeof followedStack>) => StackSource,
 ): CommandAnswer {
   const stack = followedStack(draft, name)
-  const source = next(stack)
-  if (!equal(source, stack.source)) draft.put<Stack>({ ...stack, source })
+  changeSource(draft, name, () => next(stack))
   return { id: stack.id, warnings: [] }
 }
 

@@ -158,17 +158,10 @@ export interface ServiceContext {
   /** The image with its tag, and with its digest if the registry supplied one. */
   readonly image: string
   readonly platforms?: readonly unknown[]
-  /**
-   * The service's current ForceUpdate counter. Sending a different value would restart the tasks.
-   */
-  readonly forceUpdate?: number
+
   /** Returns the base64 contents of a seccomp profile that security_opt names. */
   readonly seccompProfile?: (path: string) => string
-  /**
-   * Whether the deployed service has a /dev/shm size. If an update omits the size, the service
-   * keeps its old size. To remove the size, the update must send 0.
-   */
-  readonly hasShmSize?: boolean
+
   /**
    * Whether the service is already deployed in replicated mode. An update cannot turn such a
    * service into a job.
@@ -233,7 +226,7 @@ export function stackService(key: string, around: ServiceContext): Json {
           service.logging &&
           prune({ Name: service.logging.driver, Options: service.logging.options }),
       }),
-      ForceUpdate: around.forceUpdate ?? 0,
+      ForceUpdate: 0,
     },
     Mode: mode({ ...service, deploy: { ...deploy, mode: modeName(key, around) } }, place),
     // A service without an explicit mode becomes a job if another service waits for it to complete.
@@ -291,7 +284,7 @@ function container(key: string, service: ComposeService, around: ServiceContext)
     Search: service.dns_search,
     Options: service.dns_opt,
   })
-  const shmSize = service.shm_size ?? (around.hasShmSize === true ? '0' : undefined)
+  const shmSize = service.shm_size
   return {
     ...prune({
       Image: around.image,

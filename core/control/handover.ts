@@ -243,7 +243,11 @@ function dropOutdated(pass: ControlPass, { active }: TaskSlot, newest: Task): bo
  * Stops tasks that cannot be scheduled and belong to an outdated version of the service. Returns
  * true if there were any.
  */
-function dropUnschedulable(pass: ControlPass, { active }: TaskSlot, newest: Task): boolean {
+function dropUnschedulable(pass: ControlPass, { active, tasks }: TaskSlot, newest: Task): boolean {
+  // The restart controller would replace such an orphaned task again at once, and without end.
+  const isReplacedAgain = (task: Task): boolean =>
+    isWanted(task) && task.status.state === 'orphaned' && task.status.atMs > newest.createdAtMs
+  if (!isRunningOrReady(newest) && tasks.some(isReplacedAgain)) return false
   const needless = active.filter(
     (task) =>
       task.specVersion !== newest.specVersion &&
@@ -264,6 +268,8 @@ function dropNeedless(pass: ControlPass, slot: TaskSlot, newest: Task): boolean 
     other !== newest && isPlaced(other) && other.specVersion === specVersion
   if (!slot.active.some(isBack) || !isUnschedulable(pass, newest)) return false
   pass.draft.put<Task>({ ...newest, desiredState: 'remove' })
+  // The task that is back may be ready to start, and no report follows for a task without a node.
+  pass.wake(pass.draft.nowMs)
   return true
 }
 

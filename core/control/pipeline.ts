@@ -14,6 +14,7 @@ import type { ControlPass } from './controller.ts'
 import { evictTasks } from './enforce.ts'
 import { coverNodes } from './global.ts'
 import { handOver } from './handover.ts'
+import { recordImageUpdate } from './image-revisions.ts'
 import { followIngress } from './ingress.ts'
 import { runJob, runSchedule } from './jobs.ts'
 import { haltOnFailedDependency } from './order.ts'
@@ -23,7 +24,6 @@ import { rebalanceTasks } from './rebalance.ts'
 import { claimReplicaVolumes, followImageVolumes } from './replica-volumes.ts'
 import { scaleReplicas } from './replicated.ts'
 import { restartTasks } from './restart.ts'
-import { watchDeployment } from './stack-deployment.ts'
 import { updateTasks } from './update.ts'
 import { followNetworks } from './vips.ts'
 import { recordBindOrigins } from './volume/bind-origins.ts'
@@ -52,7 +52,7 @@ const controllers: readonly ((pass: ControlPass, service: Service) => void)[] = 
   recordBindOrigins,
   followIngress,
   followNetworks,
-  watchDeployment,
+  recordImageUpdate,
 ]
 
 /**

@@ -15,6 +15,7 @@ import { hostPathsOf, kindAt } from '../schedule/host-paths.ts'
 import { isAllowedOn, trialTask } from '../schedule/placement-check.ts'
 import { volumesOn } from '../schedule/volumes.ts'
 import { homeOf, withHome, withoutHome } from '../spec/project-home.ts'
+import { amendRevisions } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import type { ControlPass } from './controller.ts'
 import { usedPlaces } from './volume/volume-uses.ts'
@@ -26,6 +27,7 @@ export function followHome({ draft }: ControlPass, service: Service): void {
   const to = newHomeOf(draft, service, from)
   if (to === undefined) return
   const move = { from, to }
+  amendRevisions(draft, spec, (each) => (each.name === spec.name ? withHome(each, move) : each))
   draft.put<Service>({
     ...service,
     spec: withHome(spec, move),

@@ -223,7 +223,7 @@ function holdOf(
  * Sets a task's desired state to `shutdown`, unless it is a completed job task. An unscheduled task
  * is also marked as stopped, because no node will ever report on it.
  */
-export function putShutdown(pass: ControlPass, task: Task): void {
+export function putShutdown(pass: Pick<ControlPass, 'draft' | 'wake'>, task: Task): void {
   if (!isWanted(task) || hasCompleted(task)) return
   const { state } = task.status
   const isWithNode = state !== 'new' && state !== 'pending'

@@ -5,11 +5,11 @@ import { allocatePorts } from '../allocate/ports.ts'
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { nsPerMs } from '../base/time.ts'
-import { hasHostLabel, isHostLabel } from '../object/domains/host-labels.ts'
+import { isHostLabel } from '../object/domains/host-labels.ts'
 import type { Service, ServiceSpec, UpdateStatus } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
-import { openedPorts, portsLabel, portsOf } from '../spec/bound-ports.ts'
-import { guardLabels } from '../spec/label-table.ts'
+import { portsOf } from '../spec/bound-ports.ts'
+import { isAwaitingHealth } from '../spec/lifecycle-labels.ts'
 import type { Draft } from '../store/draft.ts'
 import { findTakenRoute } from '../store/hosts.ts'
 import { changedJob } from './jobs.ts'
@@ -77,32 +77,6 @@ export function withoutTakenHosts(
   return { ...target, labels }
 }
 
-/**
- * Returns the spec for an automatic rollback. If the old spec would open a port that is now bound
- * to an address, the returned spec keeps the current ports. Only a user may open such a port.
- */
-export function withoutOpenedPorts({ spec }: Service, target: ServiceSpec): ServiceSpec {
-  if (openedPorts(spec, target).length === 0) return target
-  return {
-    ...target,
-    labels: { ...target.labels, [portsLabel]: spec.labels[portsLabel] ?? '' },
-    endpoint: spec.endpoint ?? { ports: [] },
-  }
-}
-
-/**
- * Returns the spec for an automatic rollback with the current guards of the service's host names.
- * Only a user may remove a guard or restore a weaker one.
- */
-export function withCurrentGuards({ spec }: Service, target: ServiceSpec): ServiceSpec {
-  const guards = Object.entries(spec.labels).filter(
-    ([label, value]) =>
-      guardLabels.includes(label) && value !== '' && value !== target.labels[label],
-  )
-  if (guards.length === 0 || !hasHostLabel(target.labels)) return target
-  return { ...target, labels: { ...target.labels, ...Object.fromEntries(guards) } }
-}
-
 /** Reports whether an update is running or paused. */
 function isOpen(status: UpdateStatus | undefined): status is UpdateStatus {
   return status !== undefined && !/completed$/.test(status.state)
@@ -122,6 +96,7 @@ export function isHealthy(service: Service, tasks: readonly Task[], nowMs: numbe
         (task) =>
           !isDirty(service, task) &&
           task.status.state === 'running' &&
+          !isAwaitingHealth(task.status.message) &&
           nowMs - (task.status.runningSinceMs ?? nowMs) >= monitorNs / nsPerMs,
       ),
     )

@@ -15,9 +15,12 @@ import { usageOf } from '../schedule/node-usage.ts'
 import { isEligible } from '../schedule/ranking.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isHealthEnforced, isUnhealthy } from '../spec/lifecycle-labels.ts'
+import { allProtections, withProtections } from '../spec/protections.ts'
 import type { ControlPass } from './controller.ts'
 import { takesNewTasks } from './global.ts'
+import { restoredImageIds } from './image-ids.ts'
 import { withImageRollback } from './image-rollback.ts'
+import { hasLostClaims } from './rollback-claims.ts'
 import {
   fitsAfterStopping,
   isDirty,
@@ -28,7 +31,7 @@ import {
   slotsOf,
   type TaskSlot,
 } from './slots.ts'
-import { putSpec, withCurrentGuards, withoutOpenedPorts, withoutTakenHosts } from './spec-change.ts'
+import { putSpec, withoutTakenHosts } from './spec-change.ts'
 import {
   forwardConfigOf,
   isOnTrial,
@@ -79,7 +82,7 @@ const turnMsMax = 300_000
  * The longest time for which a new leader extends the monitoring period. Within this time, a node
  * reports the tasks that a power failure has ended, or is marked down.
  */
-const recheckMsMax = 30_000
+export const recheckMsMax = 30_000
 
 /**
  * Runs the rolling update controller once for a service. Read `service` from the draft of the
@@ -436,24 +439,29 @@ interface StopReason {
 /** Pauses the update or rolls it back to the last healthy spec, depending on the failure action. */
 export function stopUpdate(pass: ControlPass, service: Service, reason: StopReason): void {
   const isRollback = service.updateStatus?.state === 'rollback_started'
-  const target = rollbackTarget(service)
+  const target = rollbackTarget(pass, service)
   const action = forwardConfigOf(service).failureAction
   if (isRollback || action !== 'rollback' || target === undefined) {
     pauseUpdate(pass, service, reason)
     return
   }
   endTrials(pass, service)
-  const guarded = withCurrentGuards(service, withoutTakenHosts(pass.draft, service, target))
-  const spec = withoutOpenedPorts(service, guarded)
+  // Only a user may remove a protection or restore a weaker one.
+  const spec = withProtections(withoutTakenHosts(pass.draft, service, target), service.spec, {
+    kinds: allProtections,
+  })
   const { cause, failed = [] } = reason
   const rolled = putSpec(pass.draft, {
-    service: withImageRollback(service, {
-      target: spec,
-      isRejected: failed.some(
-        (task) => isUnhealthy(task) || ['failed', 'complete'].includes(task.status.state),
-      ),
-      failure: { atMs: pass.draft.nowMs, reason: cause },
-    }),
+    service: withImageRollback(
+      { ...service, ...restoredImageIds(service, spec) },
+      {
+        target: spec,
+        isRejected: failed.some(
+          (task) => isUnhealthy(task) || ['failed', 'complete'].includes(task.status.state),
+        ),
+        failure: { atMs: pass.draft.nowMs, reason: cause },
+      },
+    ),
     spec,
     previousSpec: undefined,
     unattended: service.unattended,
@@ -505,8 +513,11 @@ function endTrials(pass: ControlPass, service: Service): void {
  * Returns the spec to roll back to: the last healthy spec, or else the previous spec. A spec is
  * never chosen if it creates the same tasks as the failing spec.
  */
-function rollbackTarget(service: Service): Service['spec'] | undefined {
+function rollbackTarget({ draft }: ControlPass, service: Service): Service['spec'] | undefined {
   return [service.healthySpec, service.previousSpec].find(
-    (spec) => spec !== undefined && isTaskChange(service.spec, spec),
+    (spec) =>
+      spec !== undefined &&
+      isTaskChange(service.spec, spec) &&
+      !hasLostClaims(draft, service, spec),
   )
 }

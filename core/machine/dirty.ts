@@ -13,6 +13,7 @@ import { isRebalanced } from '../object/rebalance.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded } from '../object/task.ts'
 import { homeOf } from '../spec/project-home.ts'
+import { writtenData } from '../spec/writers.ts'
 import type { Change } from '../store/change.ts'
 import { isInUse } from '../store/level.ts'
 import type { View } from '../store/view.ts'
@@ -62,9 +63,9 @@ function mark(view: View, object: ClusterObject, dirty: Set<ServiceId>): void {
   switch (object.kind) {
     case 'service':
       dirty.add(object.id)
-      // The service may have left a network or been removed, which frees addresses for pending
-      // tasks.
-      if (view.get('service', object.id)?.endpoint.virtualIps.length) markPending(view, dirty)
+      // The service may have left a network or been removed, which frees addresses and data for
+      // pending tasks.
+      if (mayBlockTasks(view.get('service', object.id))) markPending(view, dirty)
       return
     // A task that waits for a volume or an address may now be schedulable.
     case 'volume': {
@@ -133,6 +134,11 @@ function changedService(view: View, change: Change): string | undefined {
   // The message says whether a running task is healthy (core/spec/lifecycle-labels.ts).
   const isNews = had?.state !== object.status.state || had.message !== object.status.message
   return isNews ? object.serviceName : undefined
+}
+
+function mayBlockTasks(service: Service | undefined): boolean {
+  if (service === undefined) return false
+  return service.endpoint.virtualIps.length > 0 || writtenData(service.spec.task).length > 0
 }
 
 function markAll(view: View, dirty: Set<ServiceId>): void {

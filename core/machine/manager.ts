@@ -18,6 +18,7 @@
 //   certificate-runner.ts  when the certificate controller runs
 //   clock-runner.ts        the time of day, and the clocks of the nodes
 //   upgrade-runner.ts      when the controller of an upgrade runs
+//   stack-runner.ts        when the rollouts of stacks continue
 //   sessions.ts            the nodes' reports, liveness and assignments
 //   members.ts             Raft membership
 //   node-remover.ts        the removal of workers that stay down
@@ -52,6 +53,7 @@ import { PendingReads } from './pending-reads.ts'
 import { Proposer } from './proposer.ts'
 import { Sessions } from './sessions.ts'
 import { Snapshots } from './snapshots.ts'
+import { StackRunner } from './stack-runner.ts'
 import { UpgradeRunner } from './upgrade-runner.ts'
 
 export type { ManagerEffect, ManagerEvent } from './manager-events.ts'
@@ -157,6 +159,7 @@ export class ManagerMachine {
     this.#parts = [
       new Part('the removal of lost workers', new NodeRemover(context), this.#bugs),
       new Part('the upgrade controller', upgrades, this.#bugs),
+      new Part('the rollouts of stacks', new StackRunner(context), this.#bugs),
       new Part('the promotion and demotion of managers', this.#members, this.#bugs),
     ]
     this.#snapshots = new Snapshots(context, snapshot)

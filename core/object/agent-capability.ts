@@ -47,6 +47,8 @@ export const agentCapabilities = {
   /** An older leader would neither reissue certificates nor reject those of a replaced root. */
   'root-rotation': level(4, 'the rotation of the root certificate'),
   'slack-alerts': level(4, 'Slack alerts'),
+  /** Managers keep the records. A leader that does not know the commands rejects them. */
+  'stack-revisions': level(levelOfKind.stack, 'the revisions of stacks'),
   'state-backups': level(levelOfKind['volume-group'], 'scheduled backups of the cluster state'),
   /** Managers store the progress of an upgrade. Nodes need `self-upgrade`. */
   'upgrade-records': level(levelOfKind.upgrade, '"agent upgrade"'),

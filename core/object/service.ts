@@ -349,6 +349,8 @@ export interface Service extends Meta<ServiceId> {
   readonly job?: JobStatus
   /** True while a requested one-time rebalancing is in progress. */
   readonly isRebalancing?: boolean
+  /** The services that must stop writing to this service's data before its tasks are scheduled. */
+  readonly awaitedWriters?: readonly ServiceId[]
   /** The nodes on which stopped tasks wrote to local bind mounts that are not pinned, oldest first. */
   readonly bindOrigins?: readonly BindOrigin[]
   /**
@@ -364,6 +366,8 @@ export interface Service extends Meta<ServiceId> {
    * - On that other node, the name is unknown or refers to a different image.
    */
   readonly imageIds?: Readonly<Record<string, string>>
+  /** The IDs that the same names had in earlier specs, where they differ (core/control/image-ids.ts). */
+  readonly earlierImageIds?: Readonly<Record<string, string>>
 }
 
 /**

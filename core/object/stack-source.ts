@@ -1,5 +1,5 @@
 // Describes the git repository or the URL that a stack follows, and the progress of its deployments.
-// A revision is the ID of a commit, or the digest of a single file.
+// In the stored fields, `revision` is the ID of a commit, or the digest of a single file.
 
 import type { ServiceId } from '../base/id.ts'
 
@@ -52,11 +52,16 @@ export interface SourceFailure {
   readonly atMs: number
   /** If this list is not empty, the revision is tried again when the stack has these grants. */
   readonly missingGrants: readonly string[]
+  /** True if an image was not found. The commit is then resolved again at each poll for a day. */
+  readonly lacksImage?: true
 }
 
 export interface Deployment {
   readonly revision: string
+  /** Only a leader of an earlier release uses the step `prune`. */
   readonly step: 'deploy' | 'watch' | 'prune'
+  /** True if a user has asked for the deployment, which then runs even if the files are unchanged. */
+  readonly isForced?: true
   readonly sinceMs: number
   /** The Raft index at which the deployment began. */
   readonly sinceIndex: number
@@ -66,7 +71,7 @@ export interface Deployment {
   readonly problem?: string
 }
 
-/** The outcome of the step `deploy` or `prune`. */
+/** The outcome of the step `deploy`. */
 export type StepResult =
   | { readonly type: 'deployed' }
   | { readonly type: 'refused'; readonly reason: string; readonly missingGrants: readonly string[] }
@@ -100,7 +105,7 @@ export type SourceCommand =
       readonly attempt: number
       readonly result: StepResult
     }
-  /** Continues a deployment that waits for its services or for a grant, if the wait is over. */
+  /** Begins the next deployment if the stack has gained a grant, or the current one has stalled. */
   | { readonly type: 'source.checked'; readonly stack: string }
 
 /** Returns the failure of the newest revision, if it has failed. */

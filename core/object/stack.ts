@@ -1,18 +1,22 @@
 // A Stack object holds what the cluster knows about a stack apart from its services. It is created
-// with the stack's first grant, deploy key or source, and is never removed.
+// with the stack's first grant, deploy key or source, and is never removed. Further objects of this
+// kind hold the stack's revisions (core/store/stack-history.ts).
 
 import type { StackId } from '../base/id.ts'
 import type { Annotations, Meta } from './meta.ts'
 import { namespaceLabel } from './name-scope.ts'
+import type { StackContent, StackHistory } from './stack-revision.ts'
 import type { StackSource } from './stack-source.ts'
 
 export interface Stack extends Meta<StackId> {
   readonly kind: 'stack'
-  /** The stack's unique name, which is also the object's ID. */
+  /** The stack's unique name, which is also the ID of the object with its grants and its source. */
   readonly name: string
   /** What the stack may use outside itself, such as "port:8080/tcp". The list is sorted. */
   readonly grants: readonly string[]
   readonly source?: StackSource
+  readonly history?: StackHistory
+  readonly part?: StackContent
 }
 
 /** Reports whether a service, network, secret or config has both the stack's label and its prefix. */

@@ -7,6 +7,7 @@
 // not checked again.
 
 import { createAddressBook } from '../allocate/addresses.ts'
+import { subnetWaits } from '../allocate/networks.ts'
 import type { NodeId, ServiceId } from '../base/id.ts'
 import { networkOwnerOf } from '../object/host-access.ts'
 import type { Node } from '../object/node.ts'
@@ -31,6 +32,7 @@ import {
 } from './ranking.ts'
 import { obstaclesOn } from './requirements.ts'
 import { claimVolumes } from './volumes.ts'
+import { writerWaits } from './writer-waits.ts'
 
 /**
  * Schedules the pending tasks of the draft, oldest first. A task that is bound to a node is
@@ -62,9 +64,15 @@ export function scheduleTasks(
   // The reason why a guest waits also depends on its owner's service, which is not among the inputs.
   const isOpen = (task: Task): boolean =>
     unschedulable.get(task) !== worldFor(task) || isGuest(task)
+  const [writerWait, subnetWait] = [writerWaits(draft), subnetWaits(draft)]
   let isAsBefore = true
   let ranking: Ranking | undefined
   for (const task of waiting.filter(isOpen).sort(byAge)) {
+    const wait = writerWait(task) ?? subnetWait(task)
+    if (wait !== undefined) {
+      explain(draft, task, wait)
+      continue
+    }
     if (ranking === undefined || ranking.hasGuests || !isAlike(ranking.task, task))
       ranking = rankNodes(draft, usages, { task, before: ranking })
     const untilMs = answersDueMs(draft, ranking, task)

@@ -100,6 +100,24 @@ export function splitPorts<Port extends PortFields>(
   return { open, labels: { ...labels, [portsLabel]: items.join(',') } }
 }
 
+/** Returns the spec with exactly these ports, whether they are open or bound to an address. */
+export function withPorts(spec: ServiceSpec, ports: readonly PortConfig[]): ServiceSpec {
+  const { [portsLabel]: _before, ...others } = spec.labels
+  const fields = ports.map((port) => ({
+    port,
+    Protocol: port.protocol,
+    TargetPort: port.targetPort,
+    PublishMode: plainPort(port).publishMode,
+    ...defined({ PublishedPort: port.publishedPort, HostIp: port.hostAddress }),
+  }))
+  const { open, labels } = splitPorts(fields, others)
+  return {
+    ...spec,
+    labels,
+    endpoint: { ...spec.endpoint, ports: open.map(({ port }) => plainPort(port)) },
+  }
+}
+
 function formatBoundPort(port: PortFields): string {
   const { HostIp, PublishedPort, TargetPort = 0, Protocol, PublishMode } = port
   const mode = PublishMode?.toLowerCase() || 'ingress'
@@ -128,12 +146,23 @@ export function openedPorts(from: ServiceSpec, to: ServiceSpec): readonly string
   return [...targets(to, true)].filter((target) => bound.has(target) && !open.has(target))
 }
 
-/** Returns a warning if a change of the spec opens a port that was bound to an address. */
+/** Warns if a change opens a port that was bound to an address, or binds it to a further address. */
 export function openingWarnings(from: ServiceSpec, to: ServiceSpec): readonly string[] {
-  return openedPorts(from, to).map(
+  const opened = openedPorts(from, to).map(
     (port) =>
       `Port ${port} of service ${to.name} was published only on specific addresses, and is now open on all addresses.`,
   )
+  const before = Map.groupBy(
+    portsOf(from),
+    ({ targetPort, protocol }) => `${targetPort}/${protocol}`,
+  )
+  const moved = portsOf(to).flatMap(({ targetPort, protocol, hostAddress }) => {
+    const had = before.get(`${targetPort}/${protocol}`)?.map((each) => each.hostAddress)
+    if (had === undefined || [hostAddress, ...had].some(isAnyAddress) || had.includes(hostAddress))
+      return []
+    return `Port ${targetPort}/${protocol} of service ${to.name} was published only on ${had.join(', ')}, and is now reachable on ${hostAddress}.`
+  })
+  return [...opened, ...moved]
 }
 
 function invalid(message: string): CodedError {

@@ -119,6 +119,18 @@ export function parseNetworkSpec(body: unknown): NetworkSpec {
   }
 }
 
+/** Formats the body of POST /networks/create. */
+export function formatNetworkSpec({ driver, ipam, ...spec }: NetworkSpec): unknown {
+  return createJson.format({
+    ...spec,
+    driver: driver.name,
+    options: driver.options,
+    configOnly: false,
+    ipv4: true,
+    ipam: { driver: ipam.driver.name, options: ipam.driver.options, configs: ipam.configs },
+  })
+}
+
 function driverState(network: Network): Readonly<Record<string, string>> {
   const { options } = network.spec.driver
   return network.vni === undefined ? options : { ...options, [vniOption]: String(network.vni) }

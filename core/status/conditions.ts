@@ -26,6 +26,7 @@ import { findMemberConditions } from './member-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
 import { findSourceConditions } from './source-conditions.ts'
+import { findStackConditions } from './stack-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
 import { findTokenConditions } from './token-conditions.ts'
 import { findTrustConditions } from './trust-conditions.ts'
@@ -64,6 +65,7 @@ const finders: readonly Finder[] = [
     find: findServiceConditions,
   },
   { area: 'image updates', kinds: ['image-update'], find: findImageConditions },
+  { area: 'stacks', kinds: ['stack'], find: findStackConditions },
   { area: 'followed stacks', kinds: ['stack-source'], find: findSourceConditions },
   { area: 'volumes', kinds: ['volume'], find: findVolumeConditions },
   { area: 'mounts', kinds: ['volume'], find: findStorageConditions },

@@ -138,6 +138,11 @@ export const conditionKinds = {
       was: 'had a problem with its source',
     },
   },
+  /** A revision of a stack was applied only in part, or its automatic rollback was refused. */
+  stack: {
+    summary: 'a stack is partly deployed',
+    alert: { delayMs: 0, over: 'is no longer partly deployed', was: 'was partly deployed' },
+  },
   /** An upgrade of the agents is in progress, waiting for a manager, or paused. */
   upgrade: {
     summary: 'an upgrade of the agents is paused or waiting',

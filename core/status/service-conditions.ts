@@ -333,7 +333,9 @@ function tasksWait(
     : view.named('service', /^waits for (\S+)/.exec(wait)?.[1] ?? '')
   // During the deployment of a stack, a service normally waits while its dependencies start. The
   // wait becomes a problem at the time at which its alert is due.
-  const isExpected = other !== undefined && view.tasksOfService(other.id).some(isComingUp)
+  const isExpected =
+    /^waits for \S+ to stop/.test(wait) ||
+    (other !== undefined && view.tasksOfService(other.id).some(isComingUp))
   return [
     {
       ...head,

@@ -5,6 +5,7 @@ import { dayMs } from '../base/time.ts'
 import { deploymentPatienceMs, isRolledBack } from '../control/stack-deployment.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { Service } from '../object/service.ts'
+import { isReturning, type StackHistory } from '../object/stack-revision.ts'
 import {
   type Deployment,
   headFailure,
@@ -12,6 +13,7 @@ import {
   type StackSource,
   shortRevision,
 } from '../object/stack-source.ts'
+import { historyOf } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import { checkEach } from './check.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
@@ -69,15 +71,22 @@ function failureId(name: string, revision: string): string {
 }
 
 /** Returns a line such as "main at 3f2a9c1; 77b01de failed: ...". */
-export function describeSource(source: StackSource): string {
+export function describeSource(source: StackSource, history: StackHistory | undefined): string {
   const { head, good, deployment, unreachable } = source
   const failure = headFailure(source)
-  const isDeploying = deployment !== undefined && deployment.step !== 'prune'
+  const next = deployment?.step === 'prune' ? undefined : deployment?.revision
+  const isByHand =
+    history?.fetched !== undefined &&
+    history.rollout.author.type !== 'source' &&
+    history.current !== history.fetched.number
   const parts = [
     `${head.name ?? 'file'}${good === undefined ? '' : ` at ${shortRevision(good)}`}`,
     failure && `${shortRevision(failure.revision)} failed: ${failure.reason}`,
-    isDeploying &&
-      `${failure ? 'returning to' : 'deploying'} ${shortRevision(deployment.revision)}`,
+    next === undefined
+      ? isReturning(history) &&
+        `returning to ${good === undefined ? `revision ${history?.current}` : shortRevision(good)}`
+      : `${next === good && next !== head.revision ? 'returning to' : 'deploying'} ${shortRevision(next)}`,
+    isByHand && `runs revision ${history.current}, which was chosen by hand`,
     deployment?.problem && `delayed: ${deployment.problem}`,
     unreachable && `cannot be checked: ${unreachable.reason}`,
   ]
@@ -106,11 +115,14 @@ function failed(view: View, { name, source }: Followed, failure: SourceFailure):
   const { revision, reason, atMs, missingGrants } = failure
   const { deployment } = source
   const title = `${name} could not deploy ${revisionName(source, revision)}`
-  const isFetching = deployment?.step === 'deploy' && deployment.problem === undefined
+  const isFetching =
+    deployment?.step === 'deploy' &&
+    deployment.problem === undefined &&
+    deployment.revision !== revision
   return {
     id: failureId(name, revision),
     title,
-    message: `${title}: ${asSentence(reason)} ${asSentence(outcomeOf(view, source))}`,
+    message: `${title}: ${asSentence(reason)} ${asSentence(outcomeOf(view, { name, source }))}`,
     sinceMs: atMs,
     // The only alert is sent when it can say whether the last good revision is still available.
     ...(isFetching ? { expectedUntilMs: atMs + deploymentPatienceMs } : {}),
@@ -126,14 +138,20 @@ function failed(view: View, { name, source }: Followed, failure: SourceFailure):
 }
 
 /** Says what the stack runs after a failure. */
-function outcomeOf(view: View, source: StackSource): string {
-  const { good, deployment, leftovers, returnProblem = deployment?.problem } = source
-  const last = good && revisionName(source, good)
-  if (last === undefined && returnProblem !== undefined) {
-    return `The last good revision has failed too: ${returnProblem}`
-  }
+function outcomeOf(view: View, { name, source }: Followed): string {
+  const { good, deployment, leftovers } = source
+  const history = historyOf(view, name)
+  const { intent, failure, returnProblem: refusal } = history?.rollout ?? {}
+  const isFetched = deployment !== undefined && deployment.revision === good
+  const returnProblem =
+    refusal ?? source.returnProblem ?? (isFetched ? deployment.problem : undefined)
+  const isByHand =
+    intent === 'deploy' || intent === 'rollback' || (intent === 'return' && good === undefined)
+  const last = isByHand ? `revision ${history?.current}` : good && revisionName(source, good)
+  if (intent === 'return' && failure !== undefined)
+    return `The last good revision has failed too: ${failure}`
   if (last !== undefined && returnProblem === undefined) {
-    return `The stack ${deployment === undefined ? 'runs' : 'is returning to'} ${last}`
+    return `The stack ${isFetched || isReturning(history) ? 'is returning to' : 'runs'} ${last}`
   }
   const changed = view.all('service').filter((each) => leftovers[each.id] && !isRolledBack(each))
   const groups = [...Map.groupBy(changed, ({ id }) => leftovers[id] ?? '')].map(
@@ -142,7 +160,7 @@ function outcomeOf(view: View, source: StackSource): string {
   )
   if (groups.length === 0) return 'No service runs the failed revision'
   if (last === undefined) return `There is no good revision to return to, so ${groups.join(', ')}`
-  return `${groups.join(', ')} and all other services are on ${last}, which could not be fetched again: ${returnProblem}`
+  return `${groups.join(', ')} and all other services are on ${last}, which could not be restored: ${returnProblem}`
 }
 
 function unreachable({ name, source }: Followed, context: StatusContext): Problem | undefined {

@@ -159,6 +159,11 @@ function credentialWithTimes(credential: Credential, convert: Convert): Credenti
 }
 
 function stackWithTimes({ source, ...stack }: Stack, convert: Convert): Stack {
+  if (stack.history !== undefined) {
+    const revisions = stack.history.revisions.map((each) => converted(each, ['atMs'], convert))
+    const rollout = converted(stack.history.rollout, ['sinceMs'], convert)
+    return { ...stack, history: { ...stack.history, revisions, rollout } }
+  }
   if (source === undefined) return stack
   const deployment = source.deployment && converted(source.deployment, ['sinceMs'], convert)
   const unreachable = source.unreachable && converted(source.unreachable, ['sinceMs'], convert)

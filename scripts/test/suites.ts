@@ -58,6 +58,7 @@ export const variantTests: readonly string[] = [
   'test/e2e/examples.test.ts',
   'test/e2e/services/replaced-mounts.test.ts',
   'test/e2e/services/waiting.test.ts',
+  'test/e2e/services/stack-revisions.test.ts',
   'test/e2e/volumes/compose-data.test.ts',
   'test/e2e/volumes/identity.test.ts',
   'test/e2e/volumes/move-faults.test.ts',

@@ -43,8 +43,10 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'core/allocate',
     'core/schedule',
   ],
+  'core/stack': ['core/base', 'core/object', 'core/spec', 'core/store', 'core/control'],
   'core/command': [
     'core/proxy-labels',
+    'core/stack',
     'core/base',
     'core/object',
     'core/spec',

@@ -37,7 +37,7 @@ export function stackBackend(backend: ControlApi, stack: string): ControlApi {
 }
 
 /** Hides the names and IDs of other stacks' services in a message such as "in use by service web". */
-function withoutOtherServices(view: View, stack: string, text: string): string {
+export function withoutOtherServices(view: View, stack: string, text: string): string {
   const isHidden = (word: string): boolean => {
     const service = view.named('service', word) ?? view.get('service', word)
     return service !== undefined && !belongsTo(service.spec, stack)

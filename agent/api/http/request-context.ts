@@ -87,12 +87,13 @@ export async function readJson(call: Pick<RequestContext, 'request'>): Promise<u
  */
 export async function readBodyJson(
   call: Pick<RequestContext, 'request'>,
+  bytesMax = bodyBytesMax,
 ): Promise<{ readonly value: unknown; readonly bytes: Buffer }> {
   const { headers } = call.request
   const isAbsent =
     headers['transfer-encoding'] === undefined && (headers['content-length'] ?? '0') === '0'
   checkContentType(headers['content-type'] ?? '', isAbsent)
-  const bytes = await readBody(call)
+  const bytes = await readBody(call, bytesMax)
   const text = bytes.toString('utf8')
   if (isAbsent) return { value: {}, bytes }
   if (text.trim() === '') {

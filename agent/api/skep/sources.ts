@@ -8,6 +8,7 @@ import { minuteMs, nsPerMs } from '../../../core/base/time.ts'
 import { isHostAccess } from '../../../core/command/access/grants.ts'
 import { grantsOfStack } from '../../../core/command/access/stack.ts'
 import { followedStack } from '../../../core/command/stack-source.ts'
+import { isReturning } from '../../../core/object/stack-revision.ts'
 import {
   headFailure,
   type SourceSpec,
@@ -15,8 +16,11 @@ import {
   shownUrl,
 } from '../../../core/object/stack-source.ts'
 import { describeSource } from '../../../core/status/source-conditions.ts'
+import { commitWarnings } from '../../../core/status/stack-conditions.ts'
+import { historyOf } from '../../../core/store/stack-history.ts'
+import type { View } from '../../../core/store/view.ts'
 import { checkSourceUrl } from '../../stack-source/git/source-http.ts'
-import type { ClusterRequestContext } from '../cluster-context.ts'
+import { type ClusterRequestContext, stackParam } from '../cluster-context.ts'
 import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
 
@@ -83,20 +87,24 @@ export async function unfollowSource(call: ClusterRequestContext): Promise<void>
 
 export async function syncSource(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
-  const stack = param(call)
+  const stack = stackParam(call)
   const { isForced } = schema.parseAs(syncJson, await readJson(call))
   await backend.pollSource(stack)
   if (isForced) await backend.submit({ type: 'stack.redeploy', stack })
-  sendJson(call, 200, formatSource(stack, followedStack(await backend.read(), stack).source))
+  const view = await backend.read()
+  sendJson(call, 200, formatSource(view, stack, followedStack(view, stack).source))
 }
 
 export async function listSources(call: ClusterRequestContext): Promise<void> {
-  const stacks = (await readView(call)).all('stack')
-  const sources = stacks.flatMap(({ name, source }) => (source ? [formatSource(name, source)] : []))
+  const view = await readView(call)
+  const sources = view
+    .all('stack')
+    .flatMap(({ name, source }) => (source ? [formatSource(view, name, source)] : []))
   sendJson(call, 200, sources)
 }
 
-function formatSource(stack: string, source: StackSource): unknown {
+function formatSource(view: View, stack: string, source: StackSource): unknown {
+  const history = historyOf(view, stack)
   const { spec, head, good, deployment } = source
   return {
     Stack: stack,
@@ -108,8 +116,9 @@ function formatSource(stack: string, source: StackSource): unknown {
     Interval: spec.intervalMs * nsPerMs,
     Newest: head.revision,
     Good: good ?? null,
-    Deploying: deployment?.revision ?? null,
+    Deploying: deployment?.revision ?? (isReturning(history) ? good : undefined) ?? null,
     Failure: headFailure(source)?.reason ?? null,
-    Summary: describeSource(source),
+    Summary: describeSource(source, history),
+    Warnings: commitWarnings(history),
   }
 }

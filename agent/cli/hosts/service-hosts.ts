@@ -87,6 +87,8 @@ function hostsOfServices(context: Context, services: readonly string[]): Promise
   return hostsOrEmpty(context, services, (filters) => getHosts(context.api, filters))
 }
 
+const filteredServicesMax = 1_000
+
 async function hostsOrEmpty(
   { io }: Context,
   services: readonly string[],
@@ -94,7 +96,8 @@ async function hostsOrEmpty(
 ): Promise<HostListJson> {
   if (services.length === 0) return noHosts
   try {
-    return await ask({ service: services })
+    // The IDs of a very large stack would not fit into the URL, so all host names are shown then.
+    return await ask(services.length > filteredServicesMax ? {} : { service: services })
   } catch (error) {
     if (!hasCode(error, 'not-supported')) {
       writeWarning(io, `Host names cannot be shown: ${messageOf(error)}`)

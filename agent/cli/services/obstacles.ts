@@ -26,7 +26,8 @@ export interface Obstacle {
 /** Failures within this time count as a series. It allows for slow health checks and the backoff. */
 const seriesMs = 10 * minuteMs
 /** Matches the waits that last until somebody acts (core/schedule, core/control/dependencies.ts). */
-const blockedWait = /^no suitable node|^waits for \S+ to [a-z ]+, (?!which runs at)/
+const blockedWait =
+  /^no suitable node(?! \(paths not checked yet)|^waits for \S+ to [a-z ]+, (?!which runs at|because that task)/
 /** Matches the error of a task that waits for its restart delay (core/control/restart.ts). */
 const restartDelay = /failed (\d+) times in a row|restarting after \S+$/
 

@@ -1,5 +1,6 @@
 // Implements the commands that change services: create, update, rollback, scale, rebalance and rm.
 
+import { namespaceLabel } from '../../../core/object/name-scope.ts'
 import type { ApiClient } from '../api.ts'
 import type {
   ConfigReferenceJson,
@@ -144,6 +145,16 @@ export async function updateService(context: CommandContext): Promise<undefined>
     ? changeService(context, name)
     : retryOnConflict(() => changeService(context, name)))
   warnOfIgnoredLogOptions(context)
+  const stack = service.Spec?.Labels?.[namespaceLabel]
+  if (
+    stack !== undefined &&
+    flags.given().some((flag) => !['detach', 'quiet', 'timeout', 'force'].includes(flag.name))
+  ) {
+    writeLine(
+      io.stderr,
+      `The next deployment of stack ${stack} restores the settings of its files, apart from added backups, copies and access control. To keep a change, also make it in the files.`,
+    )
+  }
   writeLine(io.stdout, name)
   await follow(context, { name, before: service, isRollback }, service)
   return undefined

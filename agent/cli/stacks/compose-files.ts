@@ -169,5 +169,7 @@ export function writeIgnored(io: CliIo, loaded: LoadedFiles): void {
   const { file, stack } = loaded
   for (const warning of namespaceWarnings(file)) writeWarning(io, loaded.locate(warning))
   const text = ignoredOptions(file, stack)
-  if (text !== '') io.stderr.write(text)
+  if (text === '') return
+  io.stderr.write(text)
+  io.onWarning?.(text)
 }

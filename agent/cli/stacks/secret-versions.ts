@@ -4,9 +4,11 @@
 //
 //   shop_motd  --changed file-->  shop_motd.3f2a9c1b07
 //
-// The old version is kept as long as a service uses it or could roll back to it.
+// The old version is kept as long as a service or a revision of the stack uses it.
 
-import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { CodedError } from '../../../core/base/error.ts'
+import { limits } from '../../../core/base/limits.ts'
+import { record } from '../../../core/base/loose-json.ts'
 import { shellWord } from '../../../core/base/shell-word.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { type DocumentPath, errorAt } from '../../../core/compose/place.ts'
@@ -14,6 +16,7 @@ import { profilePath } from '../../../core/compose/security-opt.ts'
 import { type NamedId, type StackObject, stackFiles } from '../../../core/compose/stack.ts'
 import { type Json, namespaceLabel } from '../../../core/compose/stack-json.ts'
 import { encryptedLabel, versionLabel } from '../../../core/object/secret.ts'
+import { newFileId } from '../../../core/object/stack-revision.ts'
 import { formatFilters } from '../api.ts'
 import type { ObjectJson } from '../api-json.ts'
 import type { CliIo } from '../cli-io.ts'
@@ -23,14 +26,14 @@ import { writeLine } from '../messages.ts'
 import type { DataObjectKind } from '../secrets/secrets-and-configs.ts'
 import { readSmallFile } from '../small-file.ts'
 import type { LoadedFiles } from './compose-files.ts'
-import { stackServices } from './stack-list.ts'
+import { withUsedObjects } from './unused-objects.ts'
 import { versionDigest } from './version-digest.ts'
 
 /**
  * The message with which managers reject an update that would change the contents of a secret or
  * config.
  */
-export const contentChangeMessage = 'only updates to Labels are allowed'
+const contentChangeMessage = 'only updates to Labels are allowed'
 
 /**
  * File contents in base64. Secrets and configs have keys such as "secrets.key". The key of a
@@ -79,37 +82,26 @@ export async function readContents(
   return contents
 }
 
-/** The secrets or configs of a Compose file after they have been deployed. */
-interface DeployedFiles {
-  /** The current version of each object, by its key in the Compose file. */
-  readonly current: ReadonlyMap<string, NamedId>
-  /**
-   * The older versions of the secrets or configs. The Compose file no longer refers to these
-   * versions.
-   */
-  readonly superseded: readonly Version[]
-}
-
-interface Version extends NamedId {
-  readonly kind: DataObjectKind
-}
-
 /**
  * Looks up the external secrets or configs, and returns them by their keys in the Compose file.
- * Throws if one is missing.
+ * Throws if one that a service uses is missing, unless this is a preview.
  */
 export async function findExternalObjects(
   context: CommandContext,
-  { file, kind }: { readonly file: ComposeFile; readonly kind: DataObjectKind },
+  {
+    file,
+    kind,
+    isPreview,
+  }: { readonly file: ComposeFile; readonly kind: DataObjectKind; readonly isPreview: boolean },
 ): Promise<ReadonlyMap<string, NamedId>> {
-  const objects = Object.entries(file[`${kind}s`] ?? {})
+  const objects = Object.entries(withUsedObjects(file)[`${kind}s`] ?? {})
   const outside = objects.filter(([, object]) => object.external === true)
   const names = outside.map(([key, { name }]) => name ?? key)
   const known = names.length === 0 ? [] : await findObjects(context, kind, names)
   const found = new Map<string, NamedId>()
   for (const [key, { name = key }] of outside) {
     const object = known.find((one) => one.Spec?.Name === name)
-    if (object === undefined) {
+    if (object === undefined && !isPreview) {
       const services = Object.entries(file.services ?? {})
       const user = services.find(([, each]) =>
         each[`${kind}s`]?.some(({ source }) => source === key),
@@ -119,41 +111,9 @@ export async function findExternalObjects(
       const hasKey = context.api.host === keyHost
       throw exitError(`${who}${kind} not found: ${name}${hasKey ? advice : ''}`, 1)
     }
-    found.set(key, namedId(object))
+    found.set(key, { name, id: object?.ID ?? newFileId })
   }
   return found
-}
-
-/** Selects either the secrets or the configs of a stack. */
-export interface WantedFiles {
-  readonly stack: string
-  readonly file: ComposeFile
-  readonly contents: Contents
-  readonly kind: DataObjectKind
-}
-
-export async function deployFiles(
-  context: CommandContext,
-  options: WantedFiles & {
-    /** The external secrets or configs, by their keys in the Compose file. */
-    readonly outside: ReadonlyMap<string, NamedId>
-  },
-): Promise<DeployedFiles> {
-  const { stack, file, kind, contents, outside } = options
-  const own = stackFiles(stack, file[`${kind}s`], (key) => contents.get(`${kind}s.${key}`) ?? '')
-  const names = own.map(({ name }) => name)
-  const known = names.length === 0 ? [] : await findObjects(context, kind, names)
-  const current = new Map(outside)
-  const superseded: Version[] = []
-  for (const object of own) {
-    const versions = known.filter((one) => isVersion(one, { stack, name: object.name }))
-    const id = await deployObject(context, { kind, object, versions })
-    current.set(object.key, id)
-    superseded.push(
-      ...versions.map((one) => ({ kind, ...namedId(one) })).filter((one) => one.id !== id.id),
-    )
-  }
-  return { current, superseded }
 }
 
 /**
@@ -178,15 +138,11 @@ export async function findObjects(
 /** The number of names in one query, which keeps the request within the limit on its header. */
 const queryNamesMax = 50
 
-function namedId({ ID: id, Spec: spec }: ObjectJson): NamedId {
-  return { id, name: spec?.Name ?? '' }
-}
-
 /**
  * Reports whether an object is a version of the named secret or config. The original object counts
  * as the first version.
  */
-export function isVersion(
+function isVersion(
   { Spec: spec }: ObjectJson,
   of: { readonly stack: string; readonly name: string },
 ): boolean {
@@ -197,109 +153,112 @@ export function isVersion(
   )
 }
 
-/**
- * Ensures that a secret or config with the desired contents exists. Its name is either the plain
- * name, or the plain name followed by a digest of the contents.
- */
-async function deployObject(
-  context: CommandContext,
-  options: {
-    readonly kind: DataObjectKind
-    readonly object: StackObject
-    readonly versions: readonly ObjectJson[]
-  },
-): Promise<NamedId> {
-  const { kind, object, versions } = options
-  const first = versions.find((one) => one.Spec?.Name === object.name)
-  if (
-    first !== undefined &&
-    (await updateObject(context, kind, { old: first, body: object.body }))
-  ) {
-    return namedId(first)
-  }
-  if (versions.length === 0) return createObject(context, kind, object)
-  const version = versionOf(kind, object)
-  const same = versions.find((one) => one.Spec?.Name === version.name)
-  if (same === undefined) return createObject(context, kind, version)
-  await updateObject(context, kind, { old: same, body: version.body })
-  return namedId(same)
-}
-
-/** The maximum length of a secret or config name. */
-const nameCharactersMax = 64
+/** The part of a name that leaves room for a dot and the digest. */
+const stemCharactersMax = limits.secretNameCharactersMax - 11
 
 /** Returns a copy of the object whose name ends with a digest of its contents. */
-export function versionOf(kind: DataObjectKind, object: StackObject): StackObject {
+function versionOf(kind: DataObjectKind, object: StackObject): StackObject {
   const data = Buffer.from(String(object.body['Data'] ?? ''), 'base64')
   const own = object.body['Labels'] as Json
   // The same file gives other contents if it is decrypted, so it must then get another name.
   const salt = own[encryptedLabel] ? `${object.name} decrypted` : object.name
   const digest = versionDigest(kind, { name: salt, data })
-  const name = `${object.name.slice(0, nameCharactersMax - digest.length - 1)}.${digest}`
+  const name = `${object.name.slice(0, stemCharactersMax)}.${digest}`
   const labels = { ...own, [versionLabel]: object.name }
   return { ...object, name, body: { ...object.body, Name: name, Labels: labels } }
 }
 
-async function createObject(
-  { api, io }: CommandContext,
-  kind: DataObjectKind,
-  { name, body }: StackObject,
-): Promise<NamedId> {
-  writeLine(io.stdout, `Creating ${kind} ${name}`)
-  const answer = await attempt(`failed to create ${kind} ${name}`, () =>
-    api.post<{ readonly ID?: string }>(`/${kind}s/create`, { body }),
-  )
-  return { name, id: answer.ID ?? '' }
+/** The version of a secret or config that has the contents of the stack's file. */
+export interface StackFile extends StackObject {
+  readonly kind: DataObjectKind
+  /** The ID is empty if the version has not been uploaded. */
+  readonly id: string
+}
+
+/** Finds the versions of the stack's own secrets and configs. Nothing is changed. */
+export async function findVersions(
+  context: CommandContext,
+  {
+    stack,
+    file,
+    contents,
+  }: { readonly stack: string; readonly file: ComposeFile; readonly contents: Contents },
+): Promise<readonly StackFile[]> {
+  const files: StackFile[] = []
+  for (const kind of ['secret', 'config'] as const) {
+    const own = stackFiles(stack, file[`${kind}s`], (key) => contents.get(`${kind}s.${key}`) ?? '')
+    const known = await findObjects(
+      context,
+      kind,
+      own.map(({ name }) => name.slice(0, stemCharactersMax)),
+    )
+    const byName = new Map(known.map((each) => [each.Spec?.Name, each]))
+    for (const object of own) {
+      const old = byName.get(object.name)
+      const isFirst =
+        old === undefined
+          ? !known.some((each) => isVersion(each, { stack, name: object.name }))
+          : await hasContent(context, { kind, object, old })
+      const version = isFirst ? object : versionOf(kind, object)
+      files.push({ ...version, kind, id: byName.get(version.name)?.ID ?? '' })
+    }
+  }
+  return files
 }
 
 /**
- * Updates the labels of a secret or config, and returns false if the stored object has different
- * contents. The API never reveals a secret, so the contents cannot be compared here. Instead, the
- * manager rejects the update if the contents differ.
+ * Reports whether an existing secret or config has the desired contents. The API never reveals a
+ * secret, so this function sends an update with the version number 0. That update always fails, and
+ * the error message shows whether the contents differ or only the version number is wrong.
  */
-async function updateObject(
+async function hasContent(
   { api }: CommandContext,
-  kind: DataObjectKind,
-  { old, body }: { readonly old: ObjectJson; readonly body: Json },
+  { kind, object, old }: { kind: DataObjectKind; object: StackObject; old: ObjectJson },
 ): Promise<boolean> {
+  if (kind === 'config') return old.Spec?.Data === object.body['Data']
   try {
-    await api.post(`/${kind}s/${old.ID}/update`, {
-      query: { version: String(old.Version?.Index ?? 0) },
-      body,
-    })
+    await api.post(`/secrets/${old.ID}/update`, { query: { version: '0' }, body: object.body })
     return true
   } catch (error) {
     const message = messageOf(error)
     if (message.includes(contentChangeMessage)) return false
-    throw exitError(`failed to update ${kind} ${old.Spec?.Name}: ${message}`, 1)
+    if (message.includes('update out of sequence')) return true
+    throw exitError(`failed to update secret ${object.name}: ${message}`, 1)
   }
 }
 
 /**
- * Removes old versions of the stack's secrets or configs. A version is kept if the current or
- * previous spec of any service in the stack uses it.
+ * Uploads the missing versions, and calls `deploy` with all IDs. If the cluster refuses the
+ * deployment, the uploads are removed again. With `isStaged`, a new version of a secret lacks the
+ * labels with which it would replace a host's passwords or certificate, until the plan adds them.
  */
-export async function removeVersions(
-  context: CommandContext,
-  stack: string,
-  superseded: readonly Version[],
-): Promise<void> {
-  if (superseded.length === 0) return
-  const used = JSON.stringify(
-    (await stackServices(context.api, stack)).map((service) => [
-      service.Spec,
-      service.PreviousSpec,
-    ]),
-  )
-  for (const { kind, id, name } of superseded) {
-    if (used.includes(JSON.stringify(id))) continue
-    try {
-      await context.api.delete(`/${kind}s/${id}`)
-      writeLine(context.io.stdout, `Removing ${kind} ${name}`)
-    } catch (error) {
-      // Ignore a version of a secret or config that cannot be removed. Another service may use it,
-      // or a service update may still be running. The next deployment tries again.
-      if (!hasCode(error, 'bad-request', 'not-found')) throw error
-    }
+export async function withUploads<T>(
+  { api, io }: CommandContext,
+  { files, isStaged }: { readonly files: readonly StackFile[]; readonly isStaged: boolean },
+  deploy: (files: readonly StackFile[]) => Promise<T>,
+): Promise<T> {
+  const uploaded = new Map<StackFile, string>()
+  for (const file of files.filter(({ id }) => id === '')) {
+    const { kind, name } = file
+    const labels = record(file.body['Labels'])
+    const inert = Object.entries(labels).filter(([label]) =>
+      [namespaceLabel, encryptedLabel].includes(label),
+    )
+    const isHeld = isStaged && kind === 'secret' && labels[versionLabel] !== undefined
+    const body = isHeld ? { ...file.body, Labels: Object.fromEntries(inert) } : file.body
+    writeLine(io.stdout, `Creating ${kind} ${name}`)
+    const { ID } = await attempt(`failed to create ${kind} ${name}`, () =>
+      api.post<ObjectJson>(`/${kind}s/create`, { body }),
+    )
+    uploaded.set(file, ID)
+  }
+  try {
+    return await deploy(files.map((file) => ({ ...file, id: uploaded.get(file) ?? file.id })))
+  } catch (error) {
+    // After any other error, the leader may have applied the revision.
+    const isRefused = error instanceof CodedError && Number(error.detail['status']) < 500
+    for (const [{ kind }, id] of isRefused ? uploaded : [])
+      await api.delete(`/${kind}s/${id}`).catch(() => undefined)
+    throw error
   }
 }

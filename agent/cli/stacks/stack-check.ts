@@ -2,7 +2,7 @@
 // - Every object must be valid for the managers.
 // - The external objects that services use must exist.
 // - Ports and host names must be free.
-// - A deployed service must keep its mode, such as replicated or global.
+// The plan (core/stack/deployment.ts) has the checks that depend on the stack's running services.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { findStackProblems } from '../../../core/compose/check.ts'
@@ -11,7 +11,7 @@ import { startOrder } from '../../../core/compose/depends-on.ts'
 import type { Finding } from '../../../core/compose/place.ts'
 import { canPublishPorts } from '../../../core/compose/service/namespaces.ts'
 import { servicePorts } from '../../../core/compose/service/ports.ts'
-import { modeName, type NamedId, stackNetworks } from '../../../core/compose/stack.ts'
+import { stackNetworks } from '../../../core/compose/stack.ts'
 import { namespaceLabel, scopedName } from '../../../core/compose/stack-json.ts'
 import { addressesOverlap } from '../../../core/object/service.ts'
 import type { NetworkJson, ServiceJson } from '../api-json.ts'
@@ -19,11 +19,9 @@ import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { writeWarning } from '../messages.ts'
 import { type LoadedFiles, writeIgnored } from './compose-files.ts'
-import { type Contents, findExternalObjects, readContents } from './secret-versions.ts'
+import { type Contents, readContents } from './secret-versions.ts'
 import { findHostProblems, findTakenRoutes } from './stack-hosts.ts'
-import { stackServices } from './stack-list.ts'
 import { findMissingVolumes } from './stack-volumes.ts'
-import { withUsedObjects } from './unused-objects.ts'
 
 /**
  * Validates the stack without contacting a manager, and throws all problems as one error. Returns the
@@ -63,35 +61,22 @@ function writeOrder(io: CliIo, { file, explain }: LoadedFiles): void {
   }
 }
 
-/** The external secrets and configs, by their keys in the Compose file. */
-export interface ExternalObjects {
-  readonly secrets: ReadonlyMap<string, NamedId>
-  readonly configs: ReadonlyMap<string, NamedId>
-}
-
-/**
- * Checks the stack against the cluster and returns its external secrets and configs. Throws if an
- * object is missing or a port or host name is taken.
- */
+/** Throws if an external network or volume is missing, or a port or host name is taken. */
 export async function checkCluster(
   context: CommandContext,
   { file, leftOut, refuse, stack }: LoadedFiles,
-): Promise<ExternalObjects> {
+): Promise<void> {
   for (const name of stackNetworks(stack, file).external) {
     if (!predefinedNetworks.includes(name)) await checkExternal(context, name)
   }
-  const used = withUsedObjects(file)
-  const secrets = await findExternalObjects(context, { file: used, kind: 'secret' })
-  const configs = await findExternalObjects(context, { file: used, kind: 'config' })
+
   const taken = await findTakenPorts(() => context.api.get('/services'), { stack, file })
   const problems = [
     ...taken,
     ...(await findMissingVolumes(context, file)),
     ...(await findHostProblems(context, { stack, file, leftOut })),
-    ...(await findModeChanges(context, { stack, file })),
   ]
   if (problems.length > 0) throw refuse(problems)
-  return { secrets, configs }
 }
 
 /** The networks that exist on every engine, and therefore need no lookup. */
@@ -159,34 +144,5 @@ async function findTakenPorts(
     if (other === undefined) return []
     const message = `services.${key}.ports: port ${port} is already in use by service ${other.name}`
     return [{ place: ['services', key, 'ports'], message }]
-  })
-}
-
-/** Maps the API's mode names to those of Compose files. */
-const modeNames: Readonly<Record<string, string>> = {
-  Replicated: 'replicated',
-  Global: 'global',
-  ReplicatedJob: 'replicated-job',
-  GlobalJob: 'global-job',
-}
-
-/**
- * Finds services that are already deployed in a different mode. An update cannot change the mode of
- * a service.
- */
-async function findModeChanges(
-  { api }: CommandContext,
-  { stack, file }: { readonly stack: string; readonly file: ComposeFile },
-): Promise<readonly Finding[]> {
-  const services = await stackServices(api, stack)
-  const modes = new Map(services.map(({ Spec: spec }) => [spec?.Name, spec?.Mode]))
-  return Object.keys(file.services).flatMap((key) => {
-    const name = scopedName(stack, key)
-    const [field = ''] = Object.keys(modes.get(name) ?? {})
-    const before = modeNames[field]
-    const after = modeName(key, { file, hasReplicas: before === 'replicated' })
-    if (before === undefined || before === after) return []
-    const message = `services.${key}.deploy.mode: service mode change is not allowed (from ${before} to ${after}); remove the service first with "agent service rm ${name}"`
-    return [{ place: ['services', key, 'deploy', 'mode'], message }]
   })
 }

@@ -2,8 +2,15 @@
 
 import { allowCommand } from '../access/access-commands.ts'
 import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
-import { listFlags, listFormatFlag, taskFlags, waitTimeoutFlag } from '../flags/common-flags.ts'
+import {
+  listFlags,
+  listFormatFlag,
+  quietProgressFlag,
+  taskFlags,
+  waitTimeoutFlag,
+} from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
+import { detachFlag } from '../services/service-flags.ts'
 
 const composeFileFlag: Flag = {
   name: 'compose-file',
@@ -29,6 +36,22 @@ const rulesFlag: Flag = {
   kind: 'string',
   help: 'Follow the rules of "compose" or "swarm" (default: those of the deployed stack, or chosen from the files)',
 }
+
+/** The flags that change the plan of a deployment. */
+const planFlags: readonly Flag[] = [
+  { name: 'prune', kind: 'bool', help: 'Prune services that are no longer referenced' },
+  {
+    name: 'resolve-image',
+    kind: 'string',
+    help: 'Query the registry to resolve image digest and supported platforms ("always", "changed", "never")',
+    default: 'always',
+  },
+  {
+    name: 'with-registry-auth',
+    kind: 'bool',
+    help: 'Send registry authentication details to Swarm agents',
+  },
+]
 
 export const stackCommands: readonly CliCommand[] = [
   allowCommand,
@@ -81,18 +104,12 @@ export const stackCommands: readonly CliCommand[] = [
         default: 'true',
       },
       waitTimeoutFlag,
-      { name: 'prune', kind: 'bool', help: 'Prune services that are no longer referenced' },
+      ...planFlags,
       { name: 'quiet', short: 'q', kind: 'bool', help: 'Suppress progress output' },
       {
-        name: 'resolve-image',
-        kind: 'string',
-        help: 'Query the registry to resolve image digest and supported platforms ("always", "changed", "never")',
-        default: 'always',
-      },
-      {
-        name: 'with-registry-auth',
+        name: 'rollback-on-failure',
         kind: 'bool',
-        help: 'Send registry authentication details to Swarm agents',
+        help: 'Wait, and return the whole stack to its last good revision if a service fails or is not ready within --timeout (default: 10m)',
       },
     ],
     run: async (context) => (await import('./stack-deploy.ts')).deployStack(context),
@@ -108,6 +125,7 @@ export const stackCommands: readonly CliCommand[] = [
       envFileFlag,
       profileFlag,
       rulesFlag,
+      ...planFlags,
       {
         name: 'exit-code',
         kind: 'bool',
@@ -154,6 +172,15 @@ export const stackCommands: readonly CliCommand[] = [
       },
     ],
     run: async (context) => (await import('./stack-follow.ts')).followStack(context),
+  },
+  {
+    type: 'command',
+    name: 'history',
+    usage: '[OPTIONS] STACK',
+    short: 'List the revisions of a stack',
+    arguments: exactly(1),
+    flags: [listFormatFlag],
+    run: async (context) => (await import('./stack-revisions.ts')).listRevisions(context),
   },
   {
     type: 'command',
@@ -208,6 +235,20 @@ export const stackCommands: readonly CliCommand[] = [
       waitTimeoutFlag,
     ],
     run: async (context) => (await import('./stack-list.ts')).removeStacks(context),
+  },
+  {
+    type: 'command',
+    name: 'rollback',
+    usage: '[OPTIONS] STACK [REVISION]',
+    short: 'Restore an earlier revision of a stack',
+    arguments: between(1, 2),
+    flags: [
+      detachFlag,
+      { name: 'dry-run', kind: 'bool', help: 'Only show what the rollback would change' },
+      quietProgressFlag,
+      waitTimeoutFlag,
+    ],
+    run: async (context) => (await import('./stack-revisions.ts')).rollBackStack(context),
   },
   {
     type: 'command',

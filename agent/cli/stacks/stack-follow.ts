@@ -3,7 +3,7 @@
 import { sanitizeLines } from '../../../core/base/text.ts'
 import { defaultFiles, shortRevision } from '../../../core/object/stack-source.ts'
 import { type CommandContext, exitError, forEachName } from '../command.ts'
-import { confirm, writeLine } from '../messages.ts'
+import { confirm, writeLine, writeWarnings } from '../messages.ts'
 import { durationNsOf } from '../swarm/named-tokens.ts'
 import { checkStackName, type SourceJson, sourcePath } from './stack-list.ts'
 
@@ -59,7 +59,9 @@ export async function syncStack({ api, args, flags, io }: CommandContext): Promi
   const [stack = ''] = args
   checkStackName(stack)
   const body = { Force: flags.isOn('force') }
-  const { Summary, Failure } = await api.post<SourceJson>(`${sourcePath(stack)}/sync`, { body })
+  const source = await api.post<SourceJson>(`${sourcePath(stack)}/sync`, { body })
+  const { Summary, Failure } = source
+  writeWarnings(io, source)
   if (Failure !== null) throw exitError(`${stack}: ${Summary}`, 1)
   writeLine(io.stdout, `${stack}: ${Summary}`)
   return undefined

@@ -1,5 +1,5 @@
-// Implements the stack commands that need no Compose file: ls, ps, services and rm. A stack is not
-// stored as an object. It consists of all objects whose namespace label has the stack's name.
+// Implements the stack commands that need no Compose file: ls, ps, services and rm. A stack
+// consists of all objects whose namespace label has the stack's name.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { storedRules } from '../../../core/compose/rules.ts'
@@ -55,7 +55,16 @@ export function stackServices(api: ApiClient, stack: string): Promise<readonly S
   return api.get('/services', { query: { filters: formatFilters(stackFilter(stack)) } })
 }
 
+export async function servicesByName(
+  api: ApiClient,
+  stack: string,
+): Promise<ReadonlyMap<string, ServiceJson>> {
+  return new Map((await stackServices(api, stack)).map((each) => [each.Spec?.Name ?? '', each]))
+}
+
 export interface SourceJson {
+  readonly Warnings?: readonly string[]
+
   readonly Stack: string
   readonly Failure: string | null
   readonly Summary: string
@@ -71,7 +80,7 @@ async function sourcesByStack(api: ApiClient): Promise<ReadonlyMap<string, strin
     const sources = await api.get<readonly SourceJson[]>('/skep/sources')
     return new Map(sources.map(({ Stack, Summary }) => [Stack, Summary]))
   } catch (error) {
-    if (hasCode(error, 'not-found')) return new Map()
+    if (hasCode(error, 'not-found', 'not-supported')) return new Map()
     throw error
   }
 }
@@ -141,7 +150,7 @@ export interface StackObjects {
 }
 
 /** Returns all objects that carry the stack's label. */
-export async function stackObjects(api: ApiClient, stack: string): Promise<StackObjects> {
+async function stackObjects(api: ApiClient, stack: string): Promise<StackObjects> {
   const query = { filters: formatFilters(stackFilter(stack)) }
   return {
     services: await api.get('/services', { query }),
@@ -207,7 +216,7 @@ function named(
  * Removes objects one at a time and prints each name. Returns false if any object could not be
  * removed.
  */
-export async function removeAll(
+async function removeAll(
   { api, io }: { readonly api: ApiClient; readonly io: CliIo },
   all: readonly RemovableObject[],
 ): Promise<boolean> {

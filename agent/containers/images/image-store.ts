@@ -352,8 +352,11 @@ export class ImageStore {
   async prune(
     isGoing: (image: StoredImage) => boolean,
   ): Promise<{ readonly removed: readonly Removed[]; readonly freedBytes: number }> {
+    await this.#refresh()
     const removed: Removed[] = []
     for (const row of [...this.#index.images.values()]) {
+      // A newer build has taken this image's name, but a service or a rollback still needs it.
+      if (row.isNamed && row.references.length === 0) continue
       if (this.#index.holders(row.id).length > 0 || !isGoing(this.#describe(row))) continue
       removed.push(...(await removeImage(this.#index, row, { reference: row.id, isForced: true })))
     }

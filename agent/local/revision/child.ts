@@ -25,7 +25,7 @@ export async function runChild(): Promise<never> {
         const reason = reasonOf(error)
         // Any other error is a bug, which the revision would meet at every repetition.
         if (error instanceof CodedError) return { type: 'interrupted', reason }
-        return { type: 'failed', reason, changed: [] }
+        return { type: 'failed', reason }
       })
       .then((value) => channel.send({ type: 'value', value }))
   }

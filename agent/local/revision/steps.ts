@@ -1,4 +1,4 @@
-// Previews, deploys or prunes a stack from the files of a revision, with the code of `stack diff` and
+// Previews or deploys a stack from the files of a revision, with the code of `stack diff` and
 // `stack deploy`.
 
 import type { Duplex } from 'node:stream'
@@ -6,17 +6,14 @@ import { equal } from '../../../core/base/equal.ts'
 import { hasCode } from '../../../core/base/error.ts'
 import { sanitizeLines } from '../../../core/base/text.ts'
 import { formatGrants, missingGrants } from '../../../core/command/access/grants.ts'
-import { scopedName } from '../../../core/compose/stack-json.ts'
 import { defaultFiles } from '../../../core/object/stack-source.ts'
 import { ApiClient, type ApiRequest, daemonPrefix } from '../../cli/api.ts'
 import type { HttpResponse } from '../../cli/client/unix-http.ts'
 import { type CommandContext, messageOf } from '../../cli/command.ts'
 import { flagValues } from '../../cli/flags/flags.ts'
-import { loadFiles } from '../../cli/stacks/compose-files.ts'
 import { stackCommands } from '../../cli/stacks/stack-commands.ts'
-import { deployStack } from '../../cli/stacks/stack-deploy.ts'
+import { submitStack } from '../../cli/stacks/stack-deploy.ts'
 import { diffStack } from '../../cli/stacks/stack-diff.ts'
-import { stackServices } from '../../cli/stacks/stack-list.ts'
 import type { RevisionJob, RevisionResult } from '../../stack-source/git/contracts.ts'
 import { type Entry, singleFileName } from '../../stack-source/git/fetch-commit.ts'
 import { checkRevision } from './revision-check.ts'
@@ -49,37 +46,27 @@ export async function runStep(
   })
   const api = new WatchedClient('source', { type: 'stream', open })
   const context = { io, api, path: 'agent stack deploy', args: [stack], flags: flagsOf(job) }
-  const before = await specsOf(context, stack)
-  const findChanged = async (): Promise<string[]> => {
-    const after = await specsOf(context, stack)
-    const names = new Set([...before.keys(), ...after.keys()])
-    return [...names].filter((name) => !equal(before.get(name), after.get(name))).sort()
-  }
   try {
-    if (step.type === 'prune') await prune(context)
-    else {
-      const needs = await checkRevision(context)
-      if (step.type === 'preview') {
-        output = ''
-        await diffStack(context)
-        const grants = missingGrants(needs, [])
-        // `stack follow` has no flag --rules.
-        const diff = shown(cut(output, outputCharactersMax)).replace(/ Use --rules .*/, '')
-        return { type: 'previewed', diff, grants }
-      }
-      const missing = missingGrants(needs, step.grants)
-      if (missing.length > 0) {
-        const reason = `it needs ${cut(formatGrants(missing), 500)}, which stack ${stack} may not use`
-        return { type: 'refused', reason, missingGrants: missing }
-      }
-      await deployStack(context)
+    const needs = await checkRevision(context)
+    if (step.type === 'preview') {
+      output = ''
+      await diffStack(context)
+      const grants = missingGrants(needs, [])
+      // `stack follow` has no flag --rules.
+      const diff = shown(cut(output, outputCharactersMax)).replace(/ Use --rules .*/, '')
+      return { type: 'previewed', diff, grants }
     }
-    return { type: 'deployed', changed: await findChanged() }
+    const missing = missingGrants(needs, step.grants)
+    if (missing.length > 0) {
+      const reason = `it needs ${cut(formatGrants(missing), 500)}, which stack ${stack} may not use`
+      return { type: 'refused', reason, missingGrants: missing }
+    }
+    await submitStack(context)
+    return { type: 'deployed' }
   } catch (error) {
     const reason = cut(shown(messageOf(error)).replace(/\s*\n\s*/g, '; '), reasonCharactersMax)
     if (api.hasFailed) return { type: 'interrupted', reason }
-    const changed = step.type === 'preview' ? [] : await findChanged()
-    if (changed.length > 0) return { type: 'failed', reason, changed }
+
     return { type: 'refused', reason, missingGrants: [] }
   }
 }
@@ -89,28 +76,13 @@ function flagsOf({ source: { files } }: RevisionJob): CommandContext['flags'] {
   const paths = (files.length === 0 ? [singleFileName] : files).map(
     (path) => `"${path.replace(/^-$/, './-').replaceAll('"', '""')}"`,
   )
-  // A repeated step, or the return to an earlier revision, must not pick up a tag that has moved.
   const named = equal(files, [defaultFiles]) ? {} : { 'compose-file': paths }
-  const given = { ...named, 'resolve-image': ['changed'] }
+  // A commit must not pick up a tag that has moved, unless it changes that image line.
+  const given = { ...named, prune: ['true'], 'resolve-image': ['changed'] }
   return flagValues(
     stackCommands.find(({ name }) => name === 'deploy')?.flags ?? [],
     new Map(Object.entries(given)),
   )
-}
-
-async function specsOf({ api }: CommandContext, stack: string): Promise<Map<string, unknown>> {
-  return new Map(
-    (await stackServices(api, stack)).map(({ Spec: spec }) => [spec?.Name ?? '', spec]),
-  )
-}
-
-async function prune(context: CommandContext): Promise<void> {
-  const options = { isInterpolating: true, isForCluster: true }
-  const { stack, file, leftOut } = await loadFiles(context, options)
-  const wanted = [...Object.keys(file.services), ...leftOut].map((key) => scopedName(stack, key))
-  for (const { ID: id, Spec: spec } of await stackServices(context.api, stack)) {
-    if (!wanted.includes(spec?.Name ?? '')) await context.api.delete(`/services/${id}`)
-  }
 }
 
 function cut(text: string, charactersMax: number): string {

@@ -28,10 +28,8 @@ export interface PolledRef {
 export type RevisionStep =
   /** Changes nothing, and reports the differences and the grants that the revision needs. */
   | { readonly type: 'preview' }
-  /** Creates and updates objects, unless the revision needs more than the stack's `grants`. */
+  /** Hands the resolved files to the leader, unless the revision needs more than the stack's `grants`. */
   | { readonly type: 'deploy'; readonly grants: readonly string[] }
-  /** Only removes the services that the revision does not have. */
-  | { readonly type: 'prune' }
 
 export interface RevisionJob {
   readonly stack: string
@@ -51,15 +49,11 @@ export interface RevisionOptions extends RevisionJob, SourceContext {
 export type RevisionResult =
   /** `diff` has the warnings and the output of `stack diff`. `grants` is sorted. */
   | { readonly type: 'previewed'; readonly diff: string; readonly grants: readonly string[] }
-  /** `changed` has the names of the services that the step created, updated or removed. */
-  | { readonly type: 'deployed'; readonly changed: readonly string[] }
+  | { readonly type: 'deployed' }
   /** The revision cannot be deployed, and no service has changed. */
   | { readonly type: 'refused'; readonly reason: string; readonly missingGrants: readonly string[] }
-  /**
-   * The cluster refused a part of the revision after the services in `changed` had changed, or the
-   * child process exceeded a limit or met a bug. In the second case, the changes are unknown.
-   */
-  | { readonly type: 'failed'; readonly reason: string; readonly changed: readonly string[] }
+  /** The child process exceeded a limit or met a bug. */
+  | { readonly type: 'failed'; readonly reason: string }
   /** The server did not deliver the revision, and nothing has changed. Try again later. */
   | { readonly type: 'unreachable'; readonly reason: string }
   /** The server no longer has the revision, and nothing has changed. */

@@ -23,9 +23,9 @@ const reason = shown(1000)
 const names = list(text(8192), 10_000)
 const readResult = union<RevisionResult>('result', {
   previewed: { diff: text(2 ** 20), grants: names },
-  deployed: { changed: names },
+  deployed: {},
   refused: { reason, missingGrants: names },
-  failed: { reason, changed: names },
+  failed: { reason },
   unreachable: { reason },
   gone: { reason },
   interrupted: { reason },
@@ -70,7 +70,7 @@ export async function deployRevision(options: RevisionOptions): Promise<Revision
     signal.throwIfAborted()
     const reason = `the deploying process failed: ${reasonOf(error)}`
     // A revision that exceeds a limit would exceed it at every repetition.
-    if (hasCode(error, 'too-large')) return { type: 'failed', reason, changed: [] }
+    if (hasCode(error, 'too-large')) return { type: 'failed', reason }
     return { type: 'interrupted', reason }
   } finally {
     cancelTimeout()

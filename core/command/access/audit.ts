@@ -21,9 +21,9 @@ export const recordsPerAuthorMax = 200
 export const recordsMax = 5_000
 const textCharactersMax = 300
 
-type Origin = Pick<AuditRecord, 'authorId' | 'who' | 'from'>
+export type AuditOrigin = Pick<AuditRecord, 'authorId' | 'who' | 'from'>
 
-export function describeAuthor(view: View, author: Author): Origin {
+export function describeAuthor(view: View, author: Author): AuditOrigin {
   if (author.type === 'key') {
     const who = `key ${view.get('credential', author.id)?.name}`
     return { authorId: `key:${author.id}`, who, from: author.address }
@@ -48,7 +48,7 @@ export function writeAudit(
     outcome,
     random,
   }: {
-    readonly origin: Origin
+    readonly origin: AuditOrigin
     readonly command: Command
     readonly outcome: Outcome
     readonly random: Random
@@ -120,7 +120,7 @@ function imageOf({ before, after }: Edit): AuditRecord['image'] {
 
 /** The fields that the managers change with every update. */
 const bookkeeping =
-  /^(version|updatedAtMs|specVersion|updateStatus|unattended|imageIds|imageUpdates|job|told|previous.*|healthySpec)$/
+  /^(version|updatedAtMs|specVersion|updateStatus|unattended|imageIds|earlierImageIds|imageUpdates|job|told|previous.*|healthySpec)$/
 
 /** Returns the names of the changed fields. The keys of labels and options are never included. */
 function changedFields(before: unknown, after: unknown): readonly string[] {

@@ -5,12 +5,13 @@
 
 import { CodedError } from '../../base/error.ts'
 import type { Author, Rights } from '../../object/access/author.ts'
+import type { ServiceSpec } from '../../object/service.ts'
 import type { Draft } from '../../store/draft.ts'
 import { isInUse } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
 import type { Command, CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
-import { describeAuthor, writeAudit } from './audit.ts'
+import { type AuditOrigin, describeAuthor, writeAudit } from './audit.ts'
 import { checkAdminEdits, runConfined } from './confine.ts'
 import { type Outcome, runWatched } from './edits.ts'
 import { authorOfCommand } from './roles.ts'
@@ -23,13 +24,48 @@ export function runAuthored(
 ): CommandAnswer {
   const rights = rightsOf(draft, author, draft.nowMs)
   checkType(command, author.type === 'image-policy' ? author.type : rights.role)
+  if (rights.role === 'deploy' && 'stack' in command && command.stack !== rights.stack) {
+    throw new CodedError(
+      'forbidden',
+      `the role deploy for stack ${rights.stack} cannot change another stack`,
+    )
+  }
+  // A revision is only stored. Its steps come back to `runAs` one by one.
+  if (/^stack\.(upload|apply|inherit)$/.test(command.type))
+    return runCommand(draft, command, { ...context, author })
   // The author is described first, because the command may remove the author's node.
-  const origin = describeAuthor(draft, author)
-  const run = (): Outcome => runWatched(draft, (watched) => runCommand(watched, command, context))
+  const actor = { rights, origin: describeAuthor(draft, author) }
+  return runAs(draft, command, runCommand, { ...context, actor })
+}
+
+/** An author whose rights have been established. */
+export interface Actor {
+  readonly rights: Rights
+  readonly origin: AuditOrigin
+}
+
+/** Runs a command within the actor's rights, and records it in the audit trail. */
+export function runAs<Type extends Command>(
+  draft: Draft,
+  command: Type,
+  runner: (draft: Draft, command: Type, context: CommandContext) => CommandAnswer,
+  context: CommandContext & {
+    readonly actor: Actor
+    readonly predecessors?: readonly ServiceSpec[]
+  },
+): CommandAnswer {
+  const {
+    actor: { rights, origin },
+    predecessors = [],
+    random,
+  } = context
+  const run = (): Outcome => runWatched(draft, (watched) => runner(watched, command, context))
   const outcome =
-    rights.role === 'deploy' ? runConfined(draft, { command, stack: rights.stack, run }) : run()
+    rights.role === 'deploy'
+      ? runConfined(draft, { command, stack: rights.stack, predecessors, run })
+      : run()
   const warnings = rights.role === 'deploy' ? [] : checkAdminEdits(draft, outcome.edits)
-  writeAudit(draft, { origin, command, outcome, random: context.random })
+  writeAudit(draft, { origin, command, outcome, random })
   return { ...outcome.answer, warnings: [...outcome.answer.warnings, ...warnings] }
 }
 

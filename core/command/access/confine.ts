@@ -2,7 +2,9 @@
 // the command has written, so creations, updates and rollbacks share one rule. An earlier check of
 // the command itself keeps its errors from revealing anything about other stacks.
 
+import { equal } from '../../base/equal.ts'
 import { CodedError, hasCode } from '../../base/error.ts'
+import type { ServiceId } from '../../base/id.ts'
 import { sanitizeText } from '../../base/text.ts'
 import type { Annotations } from '../../object/meta.ts'
 import { namespaceLabel } from '../../object/name-scope.ts'
@@ -10,14 +12,17 @@ import { versionLabel } from '../../object/secret.ts'
 import type { Service, ServiceSpec } from '../../object/service.ts'
 import { belongsTo } from '../../object/stack.ts'
 import { parseImage } from '../../spec/image.ts'
+import { withoutProtections } from '../../spec/protections.ts'
 import { validateService } from '../../spec/validate-service.ts'
 import type { Draft } from '../../store/draft.ts'
+import { hostsOf } from '../../store/hosts.ts'
 import type { NamedKind } from '../../store/view.ts'
 import type { Command } from '../command.ts'
 import type { Edit, Outcome } from './edits.ts'
 import { formatGrants, missingGrants } from './grants.ts'
 import { dataNeeds, networkNeeds, serviceNeeds } from './needs.ts'
 import { isOwnName, type Scope } from './scope.ts'
+import { checkSharedHosts } from './shared-hosts.ts'
 import {
   beyondGrantsWarning,
   delegatedStacks,
@@ -28,23 +33,44 @@ import {
   specsOf,
 } from './stack.ts'
 
+interface Confinement {
+  readonly command: Command
+  readonly stack: string
+  /** The services whose protections a step of a rollout continues. */
+  readonly predecessors: readonly ServiceSpec[]
+  readonly run: () => Outcome
+}
+
+interface CommandScope extends Scope {
+  readonly predecessors: readonly ServiceSpec[]
+}
+
 /** Calls `run`, and throws `forbidden` if the command reaches beyond the stack and its grants. */
 export function runConfined(
   draft: Draft,
-  {
-    command,
-    stack,
-    run,
-  }: { readonly command: Command; readonly stack: string; readonly run: () => Outcome },
+  { command, stack, predecessors, run }: Confinement,
 ): Outcome {
-  const scope = { view: draft, stack }
+  const own = command.type === 'service.update' ? draft.get('service', command.id)?.spec : undefined
+  const scope = {
+    view: draft,
+    stack,
+    predecessors: own === undefined ? predecessors : [own, ...predecessors],
+  }
   checkCommand(command, scope)
+  const hosts = hostsOf(draft)
   const { answer, edits } = run()
   // Each service among the edits is checked, so its tasks may change too.
   const serviceIds = edits.flatMap(({ before }) => (before?.kind === 'service' ? [before.id] : []))
   for (const { before, after } of edits) {
     // A network remembers the last address that it gave to a service, also to one of another stack.
     if (before?.kind === 'network' && after?.kind === 'network' && before.spec === after.spec)
+      continue
+    // `stack sync --force` changes the source, and the removal of a stack removes its revisions.
+    if (
+      before?.kind === 'stack' &&
+      before.name === stack &&
+      equal(before.grants, after?.kind === 'stack' ? after.grants : [])
+    )
       continue
     for (const object of [before, after]) {
       if (object === undefined) continue
@@ -58,17 +84,41 @@ export function runConfined(
     }
     if (!isMember(after)) continue
     const subject = `${after.kind} ${after.spec.name}`
-    if (after.kind === 'service') checkGrants(subject, serviceNeeds(after.spec, scope), scope)
-    const earlier = after.kind === 'service' ? `a rollback of ${subject}` : subject
-    checkGrants(earlier, memberNeeds(after, scope), scope)
+    if (after.kind !== 'service') checkGrants(subject, memberNeeds(after, scope), scope)
+    else if (before?.kind !== 'service' || before.spec !== after.spec)
+      checkGrants(subject, changeNeeds(after.spec, scope), scope)
   }
+  checkSharedHosts(hosts, scope)
   const warnings = edits.flatMap((edit) => dropLogins(draft, edit, command))
+  for (const id of serviceIds) dropPrivilegedSpec(draft, id, scope)
   return { answer: { ...answer, warnings: [...answer.warnings, ...warnings] }, edits }
+}
+
+/** Returns the grants that a spec needs. A protection that the service already has needs none. */
+function changeNeeds(spec: ServiceSpec, scope: CommandScope): readonly string[] {
+  const { predecessors } = scope
+  const needs = serviceNeeds(spec, scope)
+  const bare = withoutProtections(spec, (label) =>
+    predecessors.some(({ labels }) => labels[label] === spec.labels[label]),
+  )
+  if (bare === spec) return needs
+  const had = new Set(predecessors.flatMap((each) => serviceNeeds(each, scope)))
+  const needed = new Set(serviceNeeds(bare, scope))
+  return needs.filter((need) => needed.has(need) || !had.has(need))
+}
+
+/** An automatic rollback may restore what ran immediately before, but no older privileges. */
+function dropPrivilegedSpec(draft: Draft, id: ServiceId, scope: CommandScope): void {
+  const service = draft.get('service', id)
+  if (service?.healthySpec === undefined || equal(service.healthySpec, service.previousSpec)) return
+  const { healthySpec, ...rest } = service
+  const grants = draft.get('stack', scope.stack)?.grants ?? []
+  if (missingGrants(changeNeeds(healthySpec, scope), grants).length > 0) draft.put<Service>(rest)
 }
 
 /**
  * Checks the changes of an administrator, who is not bound by grants. Returns warnings about objects
- * that their stack can no longer update. Throws `conflict` for a new stack with an overlapping name.
+ * that go beyond their stack's grants. Throws `conflict` for a new stack with an overlapping name.
  */
 export function checkAdminEdits(draft: Draft, edits: readonly Edit[]): readonly string[] {
   return edits.flatMap(({ before, after }) => {
@@ -77,7 +127,11 @@ export function checkAdminEdits(draft: Draft, edits: readonly Edit[]): readonly 
     if (!isMember(before) || before.spec.labels[namespaceLabel] !== stack)
       refuseOverlap(draft, stack)
     if (!belongsTo(after.spec, stack) || !delegatedStacks(draft).includes(stack)) return []
-    const needs = memberNeeds(after, { view: draft, stack })
+    const scope = { view: draft, stack }
+    const needs =
+      after.kind === 'service'
+        ? changeNeeds(after.spec, { ...scope, predecessors: [after.spec] })
+        : memberNeeds(after, scope)
     const missing = missingGrants(needs, draft.get('stack', stack)?.grants ?? [])
     return missing.length === 0 ? [] : [beyondGrantsWarning(after, missing)]
   })
@@ -87,7 +141,7 @@ function isMember(object: Edit['after']): object is StackMember {
   return object !== undefined && isMemberKind(object.kind)
 }
 
-function checkCommand(command: Command, scope: Scope): void {
+function checkCommand(command: Command, scope: CommandScope): void {
   const [kind = ''] = command.type.split('.')
   if (!isMemberKind(kind)) return
   if ('id' in command) {
@@ -112,13 +166,13 @@ function checkCommand(command: Command, scope: Scope): void {
 
 function requestOf(
   command: Command,
-  scope: Scope,
+  scope: CommandScope,
 ): { readonly spec: Annotations; readonly needs: () => readonly string[] } | undefined {
   switch (command.type) {
     case 'service.create':
     case 'service.update':
       if ('rollback' in command && command.rollback) return undefined
-      return { spec: command.spec, needs: () => serviceNeeds(command.spec, scope) }
+      return { spec: command.spec, needs: () => changeNeeds(command.spec, scope) }
     case 'network.create':
       return { spec: command.spec, needs: () => networkNeeds(command.spec) }
     case 'secret.create':

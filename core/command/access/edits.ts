@@ -15,7 +15,7 @@ export interface Outcome {
   readonly edits: readonly Edit[]
 }
 
-/** Runs a command, and pairs each of the draft's changes with the object that it replaces. */
+/** Runs a command, and pairs each of its changes with the object that it replaces. */
 export function runWatched(draft: Draft, run: (watched: Draft) => CommandAnswer): Outcome {
   const originals = new Map<string, ClusterObject | undefined>()
   const note = (kind: ClusterObject['kind'], id: string): void => {
@@ -34,9 +34,11 @@ export function runWatched(draft: Draft, run: (watched: Draft) => CommandAnswer)
       draft.remove(kind, id)
     },
   })
-  const edits = draft.changes().map((change) => {
+  // The draft may also hold the changes of earlier steps of a rollout.
+  const edits = draft.changes().flatMap((change) => {
     const { kind, id } = change.type === 'put' ? change.object : change
-    return { before: originals.get(`${kind} ${id}`), after: draft.get(kind, id) }
+    const edit = { before: originals.get(`${kind} ${id}`), after: draft.get(kind, id) }
+    return originals.has(`${kind} ${id}`) && edit.before !== edit.after ? [edit] : []
   })
   return { answer, edits }
 }

@@ -122,7 +122,7 @@ export function beyondGrantsWarning(
   missing: readonly string[],
 ): string {
   const when = kind === 'service' ? ', now or after a rollback' : ''
-  return `The ${kind} ${spec.name} uses ${formatGrants(missing)}${when}, which its stack is not allowed to use. It keeps working, but the stack's deploy keys and source cannot update it.`
+  return `The ${kind} ${spec.name} uses ${formatGrants(missing)}${when}, which its stack is not allowed to use. It keeps working, but the stack's deploy keys and source can update it only by removing that.`
 }
 
 /** Returns the specs that the service runs or may roll back to. */

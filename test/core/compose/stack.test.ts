@@ -37,9 +37,9 @@ t.test('oom_score_adj is passed to the container spec', async (t) => {
   })
 })
 
-t.test('shm_size sets the size of /dev/shm, and removing the key sends 0', async (t) => {
-  const sizeOf = (service: object, around = {}): unknown => {
-    const { TaskTemplate } = specOf(service, around) as unknown as {
+t.test('shm_size sets the size of /dev/shm', async (t) => {
+  const sizeOf = (service: object): unknown => {
+    const { TaskTemplate } = specOf(service) as unknown as {
       readonly TaskTemplate: { readonly ContainerSpec: { readonly ShmSize?: number } }
     }
     return TaskTemplate.ContainerSpec.ShmSize
@@ -47,7 +47,6 @@ t.test('shm_size sets the size of /dev/shm, and removing the key sends 0', async
   t.equal(sizeOf({ shm_size: '64M' }), 64 * 1024 * 1024)
   t.equal(sizeOf({ shm_size: 1_000 }), 1_000)
   t.equal(sizeOf({}), undefined)
-  t.equal(sizeOf({}, { hasShmSize: true }), 0)
 })
 
 /**

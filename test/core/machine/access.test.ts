@@ -227,7 +227,9 @@ function exceeds(
   stack?: ClusterObject,
 ): boolean {
   const granted = ['', ...(stack?.kind === 'stack' ? stack.grants : [])]
-  return [service.spec, service.previousSpec, service.healthySpec].some((spec) => {
+  // Only an automatic rollback can restore the previous spec without its grants.
+  const older = equal(service.healthySpec, service.previousSpec) ? undefined : service.healthySpec
+  return [service.spec, older].some((spec) => {
     const [grant = '', parts] = features[Number(spec?.task.container.image.split(':')[1])] ?? []
     // One kind of update replaces all labels.
     const isLost = parts?.labels !== undefined && spec?.labels['skep.privileged'] === undefined

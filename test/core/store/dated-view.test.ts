@@ -20,7 +20,7 @@ const otherFiles = [
 const otherFields = [
   ...['monitorMs', 'turnMs', 'startsMs', 'goneAtMs', 'againAtMs'],
   ...['connectTimeoutMs', 'idleTimeoutMs', 'drainTimeoutMs', 'tickMs', 'fromMs', 'toMs'],
-  ...['lifetimeMs', 'removeAfterMs', 'retryAfterMs'],
+  ...['lifetimeMs', 'removeAfterMs', 'retryAfterMs', 'timeoutMs', 'leadingSinceMs'],
   ...['intervalMs', 'failoverMs', 'limitMs', 'ageMs', 'copyAgeMs', 'shrankAgoMs'],
 ]
 

@@ -78,7 +78,6 @@ for (const variant of selectVariants(variants, ['built-in'])) {
     )
     const again = await up(sound, '--timeout=50s')
     t.match(again, { code: 0, stdout: /s_a converged\n.*s_b converged/ }, again.stdout)
-    if (isReleased) return
     t.match(await cli('stack', 'rm', '--timeout=1m', 's'), { code: 0, stderr: /^$/ })
   })
 }

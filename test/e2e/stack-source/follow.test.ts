@@ -2,6 +2,7 @@
 // share the stack, and each starts from the state that the previous case has left.
 
 import t from 'tap'
+import { agentCommand } from '../../support/agent.ts'
 import { openLab } from '../../support/lab.ts'
 import { waitFor } from '../../support/wait.ts'
 import { composeFile, crash, openGitSite, timeoutMs, webService } from './git-site.ts'
@@ -17,7 +18,8 @@ const web = (tag: string, more = {}): object => webService(tag, { ports, environ
 const follow = ['stack', 'follow', 'shop', site.url, '-c', 'shop/compose.yml']
 const flags = ['--env', 'SITE=berlin', '--auth-secret', 'git-token', '--every', '1h']
 const failedCommits: string[] = []
-let good = repository.commit(composeFile({ web: web('1.0'), old: webService('1.0') }))
+const old = webService('1.0', { environment: ['NOTE=$FORGOTTEN'] })
+let good = repository.commit(composeFile({ web: web('1.0'), old }))
 
 /** Commits the services, and lets a manager that is usually not the leader check the source. */
 async function push(services: object): Promise<string> {
@@ -33,7 +35,10 @@ async function awaitGood(commit: string, index = 0): Promise<void> {
 
 async function awaitFailure(commit: string): Promise<string> {
   const text = `${commit.slice(0, 7)} failed`
-  const source = await awaitSource((each) => each.Summary.includes(text) && each.Deploying === null)
+  const source = await awaitSource(
+    ({ Summary, Deploying }) =>
+      Summary.includes(text) && !Summary.includes('returning') && Deploying === null,
+  )
   return source.Summary
 }
 
@@ -68,14 +73,28 @@ t.test('follow shows the changes and the grants, and asks before it deploys', as
   t.match(await cluster.must(0, 'audit'), /source of shop .*created .*shop_web/)
 })
 
+t.test('a deploy key can sync, and an unrelated commit keeps the warnings', async (t) => {
+  const key = await cluster.must(0, 'key', 'create', '-q', 'ci', '--role=deploy', '--stack=shop')
+  const commit = repository.commit({ 'README.md': 'A shop' })
+  const sync = ['env', `AGENT_KEY=${key}`, ...agentCommand(), 'stack', 'sync', 'shop']
+  t.match(await lab.host(2).run(sync, timeoutMs), { code: 0, stderr: /FORGOTTEN/ })
+  await awaitGood(commit)
+  t.match((await cluster.cli(0, 'status')).stdout, 'FORGOTTEN')
+})
+
 t.test('a broken commit is undone in all services, and nothing is pruned', async (t) => {
   const before = await taskIds('shop_web')
   const commit = await push({ added: webService('2.0'), web: web('2.0', crash) })
-  t.match(await awaitFailure(commit), /shop_web: update rolled back/)
+  t.match(await awaitFailure(commit), /failed: shop_web/)
   t.strictSame(await images(), ['shop_old shop:1.0', 'shop_web shop:1.0'])
   t.strictSame(await taskIds('shop_web'), before)
-  t.match((await cluster.cli(0, 'status')).stdout, `The stack runs commit ${good.slice(0, 7)}`)
-  t.match(await cluster.cli(0, 'stack', 'sync', 'shop'), { code: 1, stderr: /failed: shop_web/ })
+  const status = (await cluster.cli(0, 'status')).stdout
+  t.match(status, `The stack runs commit ${good.slice(0, 7)}`)
+  t.match(status, 'FORGOTTEN', 'the warning of the restored commit stays')
+  t.match(await cluster.cli(0, 'stack', 'sync', 'shop'), {
+    code: 1,
+    stderr: /FORGOTTEN.*failed: shop_web/s,
+  })
   t.equal((await awaitSource(() => true)).Deploying, null, 'the commit is not tried again')
 })
 
@@ -89,6 +108,11 @@ t.test('an invalid or empty commit, or one that needs a grant, changes nothing',
   await cluster.must(0, 'stack', 'allow', 'shop', 'port:8001/tcp')
   await awaitGood(commit)
   t.strictSame(await images(), ['shop_web shop:1.0'], 'the commit is deployed after "stack allow"')
+})
+
+t.test('a warning ends with the commit that removes its cause', async (t) => {
+  t.notMatch((await cluster.cli(0, 'status')).stdout, 'FORGOTTEN')
+  t.has(await cluster.cli(0, 'stack', 'sync', 'shop'), { code: 0, stderr: '' })
 })
 
 t.test('the next leader repeats the attempt of a killed leader', async (t) => {
@@ -116,17 +140,16 @@ t.test('an unreachable server changes nothing', async (t) => {
   t.equal(await cluster.must(0, 'stack', 'sync', 'shop'), `shop: main at ${good.slice(0, 7)}`)
 })
 
-t.test('if the last good commit is gone, the alert says where each service is', async (t) => {
+t.test('the stack returns to a good commit that the server no longer has', async (t) => {
   repository.git('checkout', '--orphan', 'rewritten')
   const commit = repository.commit(composeFile({ db: webService('2.0'), web: web('2.0', crash) }))
   repository.git('branch', '-M', 'main')
   repository.git('reflog', 'expire', '--expire=now', '--all')
   repository.git('gc', '--prune=now')
   await cluster.cli(0, 'stack', 'sync', 'shop')
-  const [failed, last] = [commit, good].map((each) => each.slice(0, 7))
-  const text = `shop_db is on commit ${failed} and all other services are on commit ${last}`
-  t.match(await awaitAlert(commit), text)
-  t.strictSame(await images(), ['shop_db shop:2.0', 'shop_web shop:1.0'])
+  t.match(await awaitAlert(commit), RegExp(`(runs|is returning to) commit ${good.slice(0, 7)}`))
+  await awaitFailure(commit)
+  t.strictSame(await images(), ['shop_db shop:1.0', 'shop_web shop:1.0'])
   t.strictSame(
     failedCommits.map((each) => site.alertsAbout(each).length),
     [1, 1],

@@ -145,6 +145,7 @@ const forBoth = [
   ...['GET /services/{id}/logs', 'GET /tasks/{id}/logs', 'GET /skep/services/{id}/access-log'],
   ...['GET /skep/volumes', 'GET /skep/hosts', 'GET /skep/stacks/{name}/recipient'],
   ...['GET /skep/sources', 'GET /skep/stacks/{name}/grants'],
+  ...['GET /skep/stacks/{name}/history', 'POST /skep/stacks/{name}/plan'],
 ]
 const forRead = [
   ...['GET /events', 'GET /skep/metrics', 'GET /skep/usage', 'GET /skep/figures'],
@@ -159,6 +160,8 @@ const forDeploy = [
   ]),
   ...['POST /networks/create', 'DELETE /networks/{id}', 'POST /skep/services/{id}/rebalance'],
   ...['POST /skep/services/check', 'POST /skep/paths/find'],
+  ...['POST /skep/stacks/{name}/deploy', 'POST /skep/stacks/{name}/rollback'],
+  'POST /skep/sources/{stack}/sync',
   ...['GET /distribution/{name*}/json', 'GET /images/{name*}/json'],
 ]
 const allRoutes = [
@@ -240,6 +243,14 @@ t.test('the role deploy finds no object of another stack, by name or by ID', asy
   )
   t.equal((await api.json('GET', '/skep/hosts')).Hosts.length, 2)
   t.equal((await shop.ask('GET', '/skep/stacks/bank/recipient')).status, 403)
+  t.equal((await shop.ask('GET', '/skep/stacks/bank/history')).status, 403)
+  for (const path of [
+    'stacks/bank/plan',
+    'stacks/bank/deploy',
+    'stacks/bank/rollback',
+    'sources/bank/sync',
+  ])
+    t.equal((await shop.ask('POST', `/skep/${path}`, {})).status, 403, path)
 })
 
 t.test('a grant makes its object visible and usable, but not removable', async (t) => {

@@ -27,15 +27,18 @@ async function startManager(t: Test, { before = {}, polls }: Script) {
   const names = ['shop_db', 'shop_web']
   const changed = new Set<string>()
   let pollCount = 0
+  const TaskTemplate = { ContainerSpec: { Image: 'a' } }
+  const Steps = names.map((Name) => ({ Action: 'update', Kind: 'service', Name, Details: [] }))
   const service = (name: string, fields: object) => ({
     ID: name,
     Spec: {
       Name: name,
+      TaskTemplate,
       Mode: { Replicated: { Replicas: changed.has(name) ? 1 : 2 } },
       UpdateConfig: { Delay: 10e9 },
       RollbackConfig: { Monitor: 10e9 },
     },
-    PreviousSpec: {},
+    PreviousSpec: { TaskTemplate },
     ...fields,
   })
   const running = { Slot: 1, NodeID: 'n', DesiredState: 'running', Status: { State: 'running' } }
@@ -44,6 +47,10 @@ async function startManager(t: Test, { before = {}, polls }: Script) {
   const server = await startApiServer({
     'GET /info': () => ({ body: { Swarm: { ControlAvailable: true } } }),
     'GET /networks': () => ({ body: [{ Name: 'shop_default' }] }),
+    'POST /skep/stacks/shop/': () => {
+      for (const name of names) changed.add(name)
+      return { body: { Steps, Orphans: [], Warnings: [], Refusals: [] } }
+    },
     'POST /services/': ({ path }) => {
       changed.add(path.split('/')[2] ?? '')
       return { body: {} }

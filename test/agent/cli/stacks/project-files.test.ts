@@ -193,7 +193,12 @@ t.test('a service with profiles is deployed only if one of its profiles is enabl
     const { err, exitCode } = await run(all, { files: { 'a.yml': text }, env })
     t.equal(exitCode, 0, err)
     const changes = changesOf(server.requests.slice(seen)).join('\n')
-    return { err, hasShell: changes.includes('"shop_shell"'), isPruned: changes.includes('DELETE') }
+    const { Services } = server.requests.findLast(({ path }) => path.endsWith('/plan')).body
+    return {
+      err,
+      hasShell: Services.some(({ Spec }) => Spec.Name === 'shop_shell'),
+      isPruned: changes.includes('DELETE'),
+    }
   }
   for (const name of ['tools', 'debug', '*']) {
     t.match(await deployed(['--profile', name]), { err: '', hasShell: true })

@@ -14,10 +14,7 @@ const directory = join(import.meta.dirname, '../fixtures/stacks')
 const fixture = join(import.meta.dirname, '../fixtures/stack-requests.json')
 const env = { DB_NAME: 'shop', DEBUG: '1' }
 
-/**
- * The sets of files to deploy. Each set is deployed twice, so that the second deployment is an
- * update.
- */
+/** The sets of files to deploy. */
 const deployments: readonly (readonly string[])[] = [
   ['web.yml'],
   ['proxy.yml'],
@@ -45,13 +42,11 @@ function argsOf(host: string, files: readonly string[]): readonly string[] {
 async function record(files: readonly string[]): Promise<Recorded> {
   const server = await startApiServer(stackRoutes())
   try {
-    for (let round = 0; round < 2; round++) {
-      const ended = await runProgram('docker', argsOf(server.host, files), {
-        timeoutMs: 30_000,
-        env: { PATH: process.env['PATH'], HOME: '/nowhere', ...env },
-      })
-      if (ended.code !== 0) throw new Error(`docker: ${files}: ${ended.stderr}`)
-    }
+    const ended = await runProgram('docker', argsOf(server.host, files), {
+      timeoutMs: 30_000,
+      env: { PATH: process.env['PATH'], HOME: '/nowhere', ...env },
+    })
+    if (ended.code !== 0) throw new Error(`docker: ${files}: ${ended.stderr}`)
     return { files, changes: changesOf(server.requests) }
   } finally {
     await server.close()
@@ -67,17 +62,22 @@ if (process.env['REWRITE'] === '1') {
 const recorded: readonly Recorded[] = JSON.parse(readFileSync(fixture, 'utf8'))
 
 for (const { files, changes } of recorded) {
-  t.test(`deploying ${files.join(' and ')} sends the same requests as Docker`, async (t) => {
+  t.test(`deploying ${files.join(' and ')} creates the same objects as Docker`, async (t) => {
     const server = await startApiServer(stackRoutes())
     t.teardown(server.close)
-    for (let round = 0; round < 2; round++) {
-      const ended = await run(argsOf(server.host, files), { env, isReadingFiles: true })
-      t.equal(ended.exitCode, 0, ended.err)
-    }
-    // Skep's placement check changes nothing, and Docker ignores the size of /dev/shm.
-    const asked = changesOf(server.requests)
-      .filter((each) => !each.startsWith('POST /skep/services/check '))
-      .map((each) => each.replace(/"ShmSize":\d+,/, ''))
-    t.strictSame(asked, changes)
+    const ended = await run(argsOf(server.host, files), { env, isReadingFiles: true })
+    t.equal(ended.exitCode, 0, ended.err)
+    // The specs are sent in one request, in which the secrets and configs have no IDs yet.
+    const { Services, Networks } = server.requests.find(({ path }) => path.endsWith('/plan')).body
+    const post = (path: string, body: object) => ({ method: 'POST', path, query: '', body })
+    const asked = changesOf([
+      ...server.requests.filter(({ path }) => /^\/(secret|config)s\/create/.test(path)),
+      ...Networks.map((body) => post('/networks/create', body)),
+      ...Services.map(({ Spec }) => post('/services/create', Spec)),
+    ])
+    // Docker ignores the size of /dev/shm.
+    const plain = (each: string): string =>
+      each.replace(/"(ShmSize|SecretID|ConfigID)":[^,]*,/g, '')
+    t.strictSame(asked.map(plain), changes.map(plain))
   })
 }

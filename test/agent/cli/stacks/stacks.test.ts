@@ -142,7 +142,7 @@ configs:
 
 function changes(requests: readonly SeenRequest[]): readonly string[] {
   return requests
-    .filter(({ method }) => method !== 'GET')
+    .filter(({ method, path }) => method !== 'GET' && !path.endsWith('/plan'))
     .map(({ method, path }) => `${method} ${path}`)
 }
 
@@ -211,9 +211,8 @@ secrets: {key: {file: ./key}}
     t.match(third.out, 'Removing config shop_motd\n')
     t.not(third.config, second.config)
     const again = await deployed('three')
-    t.equal(again.config, third.config, 'an unchanged config gets no new version')
-    t.notMatch(again.out, 'Creating')
-    t.match(again.out, `Removing config ${second.config}`)
+    t.equal(again.config, undefined, 'an unchanged service is not sent')
+    t.notMatch(again.out, /Creating|Removing/, 'the previous version stays for a rollback')
   },
 )
 
@@ -379,21 +378,20 @@ t.test('a service is updated even if its version advanced during the deployment'
   const routes = stackRoutes()
   let version: string | null = null
   const server = await startApiServer({
-    'GET /services/': () => {
-      const Spec = server.requests.find(({ path }) => path === '/services/create')?.body
-      return { body: { ID: 'shop_api-id', Version: { Index: 8 }, Spec } }
-    },
     'POST /services/shop_api-id/update': ({ query }) => {
       version = query.get('version')
       const message = 'rpc error: code = Unknown desc = update out of sequence'
       return version === '8' ? { body: {} } : { status: 500, body: { message } }
     },
     ...routes,
+    'GET /services/': () => ({ body: { ID: 'shop_api-id', Version: { Index: 8 } } }),
   })
   t.teardown(server.close)
   const text = 'services: {api: {image: a}}\n'
   await run(['-H', server.host, ...deploy, '-d'], file(text))
-  t.match(await run(['-H', server.host, ...deploy, '-d'], file(text)), { exitCode: 0 })
+  t.match(await run(['-H', server.host, ...deploy, '-d'], file('services: {api: {image: b}}')), {
+    exitCode: 0,
+  })
   t.equal(version, '8')
 })
 
@@ -482,7 +480,8 @@ t.test(
 t.test('nothing is created or pruned if a service would change its mode', async (t) => {
   const server = await startApiServer(stackRoutes())
   t.teardown(server.close)
-  const send = (text: string) => run(['-H', server.host, ...deploy, '--prune'], file(text))
+  const send = (text: string) =>
+    run(['-H', server.host, ...deploy, '--prune', '--resolve-image=never'], file(text))
   await send('services: {b: {image: a}, c: {image: a}}')
   const before = changes(server.requests)
   const { err } = await send('services:\n  a: {image: a}\n  b: {image: a, deploy: {mode: global}}')

@@ -1,5 +1,5 @@
-// A manager's API for stacks, as far as `stack deploy` asks: it remembers what is created, so that a
-// second deployment meets the objects of the first.
+// The API of a manager without revisions, as far as `stack deploy` uses it. It remembers what is
+// created, so that a second deployment meets the objects of the first.
 
 import type { Answer, Routes, SeenRequest } from './api-server.ts'
 
@@ -54,7 +54,7 @@ export function stackRoutes(): Routes {
     (request: SeenRequest): Answer => {
       const one = kept[kind]?.find(({ ID }) => ID === request.path.split('/')[2])
       const spec = request.body as Kept['Spec']
-      if (one?.Spec['Data'] !== spec['Data']) {
+      if (spec['Data'] !== undefined && one?.Spec['Data'] !== spec['Data']) {
         return refuse(400, 'InvalidArgument desc = only updates to Labels are allowed')
       }
       if (request.query.get('version') === '7') return { body: undefined }
@@ -93,6 +93,7 @@ export function stackRoutes(): Routes {
     'GET /configs': list('configs'),
     'POST /services/create': create('services'),
     'POST /services/': update,
+    'GET /services/': inspect('services'),
     'GET /services': list('services'),
   }
 }
@@ -108,7 +109,7 @@ function nameOf(one: Kept): string {
 /** All that changes something, sorted. */
 export function changesOf(requests: readonly SeenRequest[]): readonly string[] {
   return requests
-    .filter(({ method }) => method !== 'GET')
+    .filter(({ method, path }) => method !== 'GET' && !path.endsWith('/plan'))
     .map(({ method, path, query, body }) => {
       const at = query.toString() === '' ? path : `${path}?${query}`
       // Docker's stacks pass over depends_on.

@@ -82,7 +82,7 @@ async function open(t: Test, stack = 'shop') {
   return { api, commit, directory, run, runHere, sent, server, specs }
 }
 
-t.test('a commit is previewed, deployed once and pruned in a separate step', async (t) => {
+t.test('a commit is previewed and deployed, and its successor removes a service', async (t) => {
   const { commit, run, specs } = await open(t)
   const web = { image: 'web:$TAG', ports: ['8080:80'], environment: ['SITE'], configs: ['motd'] }
   const configs = { motd: { file: '../shared/motd' } }
@@ -104,14 +104,14 @@ t.test('a commit is previewed, deployed once and pruned in a separate step', asy
   })
   t.same([...specs('service'), ...specs('config')], [], 'nothing has changed')
   const allowed = deploy('port:8000-8100/tcp')
-  t.same(await run(first, allowed), { type: 'deployed', changed: ['shop_old', 'shop_web'] })
+  t.same(await run(first, allowed), { type: 'deployed' })
   const { container } = specs('service').find(({ name }) => name === 'shop_web').task
   t.match(container, { image: 'web:1.0', env: ['SITE=berlin'] })
   t.equal(specs('config')[0].data.length, 300_000)
-  t.same(await run(first, allowed), { type: 'deployed', changed: [] })
+
   const second = commit({ ...compose({ web }, { configs }), 'site/.env': 'TAG=2.0' })
-  t.same(await run(second, allowed), { type: 'deployed', changed: ['shop_web'] })
-  t.same(await run(second, { type: 'prune' }), { type: 'deployed', changed: ['shop_old'] })
+  t.same(await run(second, allowed), { type: 'deployed' })
+
   t.same(
     specs('service').map(({ name }) => name),
     ['shop_web'],
@@ -122,7 +122,7 @@ t.test('the URL of a single file is deployed', async (t) => {
   const { run, server } = await open(t)
   const source = { url: server.url('a.yml'), files: [], env: {} }
   const { revision } = await readRef(source, undefined, context)
-  t.same(await run(revision, deploy(), { source }), { type: 'deployed', changed: ['shop_web'] })
+  t.same(await run(revision, deploy(), { source }), { type: 'deployed' })
 })
 
 t.test(
@@ -139,7 +139,7 @@ t.test(
     const grants = [`bind:/var/lib/skep-projects/${stack}/data/data`]
     const preview = await run(revision, { type: 'preview' })
     t.same(preview.grants, grants)
-    t.same(await run(revision, deploy(...grants)), { type: 'deployed', changed: [`${stack}_web`] })
+    t.same(await run(revision, deploy(...grants)), { type: 'deployed' })
     t.match(specs('config'), [{ name: `${stack}_file-` }])
   },
 )
@@ -230,9 +230,8 @@ t.test("failures of the server and the cluster are not the commit's fault", asyn
   }
   refuseB(new CodedError('forbidden', 'not allowed'))
   t.match(await run(revision, deploy()), {
-    type: 'failed',
-    reason: /shop_b: not allowed/,
-    changed: ['shop_a'],
+    type: 'refused',
+    reason: /not allowed/,
   })
   refuseB(new CodedError('no-leader', 'no quorum'))
   t.match(await run(revision, deploy()), { type: 'interrupted', reason: /no quorum/ })
@@ -242,7 +241,7 @@ t.test("failures of the server and the cluster are not the commit's fault", asyn
   let reads = 0
   // The rules of the stack are read early, and a failure to read them is reported much later.
   api.backend.read = () =>
-    ++reads === 3 ? Promise.reject(new CodedError('resource-exhausted', 'busy')) : read()
+    ++reads === 2 ? Promise.reject(new CodedError('resource-exhausted', 'busy')) : read()
   t.match(await runHere({}), { type: 'interrupted', reason: /busy/ })
   const hangUp = { connect: (connection: Duplex) => connection.destroy() }
   t.match(await run(revision, deploy(), hangUp), { type: 'interrupted' })
@@ -293,7 +292,7 @@ t.test('the child process is ended when it needs too much memory', async (t) => 
     for (let count = 0; count < 1024; count++) yield Buffer.alloc(2 ** 20)
   }
   const connect = (connection: Duplex) => Readable.from(endless()).pipe(connection)
-  t.match(await run(commit({}), deploy(), { connect }), {
+  t.match(await run(commit(compose({ a: { image: 'a' } })), deploy(), { connect }), {
     type: 'failed',
     reason: /more than 384 MiB/,
   })

@@ -54,6 +54,18 @@ function start() {
   }
 }
 
+t.test('a key for one path cannot turn HTTPS off for another stack', async (t) => {
+  const { create, update, addKey, admin } = start()
+  const labels = { 'skep.host': 'site.lan:80/a' }
+  create(socket, 'other_web', { labels: { 'skep.host': 'site.lan/billing' } })
+  const id = create(socket, 'shop_web', { labels })
+  const key = addKey('ci', shop)
+  const spec = serviceSpec('shop_web', { labels: { ...labels, 'skep.host.https': 'off' } })
+  t.throws(() => update(key, id, spec), { ...forbidden, message: /allow shop host:site\.lan$/ })
+  admin({ type: 'stack.allow', stack: 'shop', grants: ['host:site.lan'] })
+  t.doesNotThrow(() => update(key, id, spec))
+})
+
 t.test('the first key takes its grants from the stack, and later keys do not', async (t) => {
   const { cluster, create, addKey, admin } = start()
   create(socket, 'shop_web', { ports: [8080], labels: { 'skep.host': 'shop.example' } })
@@ -88,8 +100,9 @@ t.test('creations, updates and rollbacks are all bound by the grants', async (t)
   t.match(admin({ type: 'stack.deny', ...grant }).warnings, [/service shop_web uses bind:\/srv/])
   t.throws(() => admin({ type: 'stack.deny', ...grant }), { code: 'not-found' })
   t.throws(() => update(ci, id, plain, { rollback: true }), /service shop_web needs bind:\/srv/)
-  t.match(update(socket, id, serviceSpec('shop_web', bind)).warnings, [/cannot update it/])
-  t.throws(() => update(ci, id, plain), /a rollback of service shop_web needs bind:\/srv/)
+  t.match(update(socket, id, serviceSpec('shop_web', bind)).warnings, [/not allowed to use/])
+  t.throws(() => update(ci, id, serviceSpec('shop_web', bind)), forbidden)
+  t.doesNotThrow(() => update(ci, id, plain), 'removing a privilege needs no grant')
   t.equal(run(ci, { type: 'service.remove', id }).id, id)
 })
 

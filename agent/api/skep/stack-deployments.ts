@@ -1,0 +1,212 @@
+// Previews, deploys and rolls back whole stacks: POST /skep/stacks/{name}/plan, /deploy and /rollback.
+
+import { defined } from '../../../core/base/defined.ts'
+import { equal } from '../../../core/base/equal.ts'
+import { CodedError, hasCode } from '../../../core/base/error.ts'
+import type { JsonRecord } from '../../../core/base/loose-json.ts'
+import * as schema from '../../../core/base/schema.ts'
+import { nsPerMs } from '../../../core/base/time.ts'
+import { serviceWarnings } from '../../../core/command/service.ts'
+import { namespaceLabel } from '../../../core/object/name-scope.ts'
+import type { Config, Secret } from '../../../core/object/secret.ts'
+import type { RevisionService } from '../../../core/object/stack-revision.ts'
+import { validateService } from '../../../core/spec/validate-service.ts'
+import { isChangingStep } from '../../../core/stack/plan.ts'
+import {
+  formatPlan,
+  parseDeployRequest,
+  refusalText,
+  type StepJson,
+} from '../../../core/stack/plan-json.ts'
+import type { StackProposal } from '../../../core/stack/proposal.ts'
+import { proposeDeployment, proposeRollback } from '../../../core/stack/proposal.ts'
+import { type StackState, stackStateOf } from '../../../core/stack/state.ts'
+import type { PlanRefusal, StackPlan } from '../../../core/stack/steps.ts'
+import type { View } from '../../../core/store/view.ts'
+import { systemClock } from '../../base/clock.ts'
+import { type ClusterRequestContext, stackOf, stackParam, unscoped } from '../cluster-context.ts'
+import { checkComposeWriters } from '../compose-writers.ts'
+import { readBodyJson, readJson, sendJson } from '../http/request-context.ts'
+import { imageVolumeWarnings } from '../image-volume-warnings.ts'
+import { checkNetworkNames } from '../networks.ts'
+import { imageIdOf, inspectLocalImage } from '../proxy/digest.ts'
+import { submitRevision } from './submit-revision.ts'
+
+/** The resolved files of the largest stack are about this large. */
+const requestBytesMax = 48 * 2 ** 20
+/** A deployment is computed again if another change to its stack comes first. */
+const attemptsMax = 3
+
+const rollbackJson = schema.object<{ readonly revision?: number; readonly isDryRun: boolean }>({
+  revision: schema.given('Revision', schema.uint32),
+  isDryRun: schema.always('DryRun', schema.boolean, false),
+})
+
+type Propose = (view: View, state: StackState) => StackProposal
+
+export async function previewStack(call: ClusterRequestContext): Promise<void> {
+  const { plan } = await proposalOf(call, await readDeployment(call))
+  sendJson(call, 200, formatPlan(plan))
+}
+
+export async function deployStack(call: ClusterRequestContext): Promise<void> {
+  await carryOut(call, await readDeployment(call))
+}
+
+export async function rollBackStack(call: ClusterRequestContext): Promise<void> {
+  const { revision, isDryRun } = schema.parseAs(rollbackJson, await readJson(call))
+  const first = await proposalOf(call, (view, state) => proposeRollback(view, state, revision))
+  const lost = await lostImages(call, first.plan)
+  const propose: Propose = (view, state) => {
+    const { plan, ...proposal } = proposeRollback(view, state, first.number)
+    return {
+      ...proposal,
+      plan: {
+        ...plan,
+        warnings: [...plan.warnings, ...lost.warnings],
+        refusals: [...plan.refusals, ...lost.refusals],
+      },
+    }
+  }
+  if (!isDryRun) return carryOut(call, propose)
+  const { plan, number } = await proposalOf(call, propose)
+  sendJson(call, 200, { ...formatPlan(plan), Revision: number })
+}
+
+/** Finds the images without a digest that neither this manager nor a known task has any more. */
+async function lostImages(
+  { api, signal }: ClusterRequestContext,
+  { steps }: StackPlan,
+): Promise<Omit<StackPlan, 'steps'>> {
+  const used = new Set(
+    api.backend
+      .stale()
+      .view.all('task')
+      .map(({ imageId }) => imageId),
+  )
+  const services = steps.filter((step) => step.type === 'service').filter(isChangingStep)
+  const has = async (image: string): Promise<boolean> =>
+    imageIdOf(await inspectLocalImage(api.engine, { image, signal })) !== undefined
+  const warnings: string[] = []
+  const refusals: PlanRefusal[] = []
+  for (const [id, { name, task }] of new Map(
+    services.map(({ wanted }) => [wanted.imageId, wanted.spec]),
+  )) {
+    if (id === undefined || used.has(id) || (await has(id))) continue
+    const { image } = task.container
+    const message = `its build of ${image} (${id}) has been removed; push or load that build again`
+    // Only then is it certain that the tasks would run a wrong build.
+    if (image.startsWith('localhost/') && (await has(image)))
+      refusals.push({ service: name, place: ['image'], message })
+    else warnings.push(`Service ${name} may get another image, because ${message}.`)
+  }
+  return { warnings, refusals }
+}
+
+async function readDeployment(call: ClusterRequestContext): Promise<Propose> {
+  const stack = stackParam(call)
+  const { backend, access } = call.api
+  const { value: body } = await readBodyJson(
+    call,
+    access?.rights.role === 'read' ? undefined : requestBytesMax,
+  )
+  const known = await backend.read()
+  const request = parseDeployRequest(body, stack, (id) => known.get('network', id)?.spec.name)
+  const isFromSource = access?.author.type === 'source'
+  const found = new Map<string, JsonRecord>()
+  const services: RevisionService[] = []
+  const imageWarnings: string[] = []
+  for (const service of request.services) {
+    // A large stack must not keep the manager from its heartbeats.
+    if (services.length % 50 === 49) await systemClock.sleep(0, call.signal)
+    const { spec } = service
+    validateService(spec)
+    const { image, labels } = spec.task.container
+    const local =
+      found.get(image) ?? (await inspectLocalImage(call.api.engine, { image, signal: call.signal }))
+    found.set(image, local)
+    imageWarnings.push(...imageVolumeWarnings(known, spec, local))
+    const running = known.named('service', spec.name)
+    const had = running?.spec.task.container.image === image ? running.imageIds?.[image] : undefined
+    // As with a tag in a registry, a commit does not pick up another image under the same name.
+    const isKept =
+      isFromSource && had !== undefined && equal(labels, running?.spec.task.container.labels)
+    const imageId = image.includes('@') || isKept ? had : (imageIdOf(local) ?? had)
+    services.push({ ...service, ...defined({ imageId }) })
+  }
+  const timeoutMs = request.timeoutNs && request.timeoutNs / nsPerMs
+  return (view, state) =>
+    proposeDeployment(
+      view,
+      state,
+      { ...request, services },
+      {
+        isFromSource,
+        isGuarded: request.isGuarded,
+        ...defined({ timeoutMs }),
+        token: Buffer.from(systemClock.randomBytes(8)).toString('hex'),
+        nowMs: backend.leaderTime().nowMs,
+        imageWarnings,
+        warningsOf: (spec) => serviceWarnings(known, spec),
+      },
+    )
+}
+
+/** The plan sees the whole cluster, but names nothing outside the stack to the role `deploy`. */
+async function proposalOf(call: ClusterRequestContext, propose: Propose): Promise<StackProposal> {
+  const stack = stackParam(call)
+  const view = await unscoped(call.api).backend.read()
+  return propose(view, stackStateOf(view, stack, stackOf(call) !== undefined))
+}
+
+async function carryOut(call: ClusterRequestContext, propose: Propose, attempt = 1): Promise<void> {
+  const stack = stackParam(call)
+  const { plan, number, commands } = await proposalOf(call, propose)
+  if (plan.refusals.length > 0) {
+    throw new CodedError('conflict', `revision ${number} cannot be applied: ${refusalText(plan)}`)
+  }
+  await checkEngines(call, plan)
+  const filesBefore = filesOf(call.api.backend.stale().view, stack)
+  let warnings: readonly string[]
+  try {
+    warnings = await submitRevision(call, { stack, plan, commands })
+  } catch (error) {
+    if (!hasCode(error, 'out-of-sequence') || attempt === attemptsMax) throw error
+    return carryOut(call, propose, attempt + 1)
+  }
+  const { view } = call.api.backend.stale()
+  const json = formatPlan({ ...plan, warnings: [...plan.warnings, ...warnings] })
+  const removed = filesBefore
+    .filter(({ kind, id }) => view.get(kind, id) === undefined)
+    .map(
+      ({ kind, spec }): StepJson => ({
+        Action: 'remove',
+        Kind: kind,
+        Name: spec.name,
+        Details: [],
+      }),
+    )
+  sendJson(call, 200, { ...json, Steps: [...json.Steps, ...removed], Revision: number })
+}
+
+function filesOf(view: View, stack: string): readonly (Secret | Config)[] {
+  return [...view.all('secret'), ...view.all('config')].filter(
+    ({ spec }) => spec.labels[namespaceLabel] === stack,
+  )
+}
+
+/** Checks the plan against the networks and containers that only the nodes' engines know. */
+async function checkEngines(call: ClusterRequestContext, { steps }: StackPlan): Promise<void> {
+  const services = steps.filter((step) => step.type === 'service').filter(isChangingStep)
+  await checkComposeWriters(
+    call,
+    services.map(({ wanted, before }) => ({
+      spec: wanted.spec,
+      ...defined({ before: before?.spec }),
+    })),
+  )
+  const networks = steps.flatMap((step) =>
+    step.type === 'network' && step.action === 'create' ? step.spec.name : [],
+  )
+  await checkNetworkNames(call, networks)
+}

@@ -1,0 +1,117 @@
+// Hands a revision to the leader. The leader applies most plans in one log entry, which it either
+// commits or refuses. A larger plan is first rehearsed on a copy of the state, so that its refusals
+// also come before the first change.
+
+import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { seededRandom } from '../../../core/base/random.ts'
+import { executeStep, nextBatch, type StepContext } from '../../../core/command/stack/steps.ts'
+import { objectKinds } from '../../../core/object/object.ts'
+import { revisionOf } from '../../../core/object/stack-revision.ts'
+import type { StackProposal } from '../../../core/stack/proposal.ts'
+import { allManagersSupport, isInUse } from '../../../core/store/level.ts'
+import { historyOf } from '../../../core/store/stack-history.ts'
+import { Store } from '../../../core/store/store.ts'
+import { systemClock } from '../../base/clock.ts'
+import { zoneOffset } from '../../base/time-zones.ts'
+import { withoutOtherServices } from '../access/stack-backend.ts'
+import { type ClusterRequestContext, stackOf, unscoped } from '../cluster-context.ts'
+import { submitWithTerms } from './acme.ts'
+
+interface Submission extends Pick<StackProposal, 'plan' | 'commands'> {
+  readonly stack: string
+}
+
+const pollMs = 50
+
+/**
+ * Resolves to the leader's warnings when all steps have been applied. Throws `not-supported` if the
+ * managers cannot store revisions.
+ */
+export async function submitRevision(
+  call: ClusterRequestContext,
+  submission: Submission,
+): Promise<readonly string[]> {
+  const { stack, plan, commands } = submission
+  const { backend } = call.api
+  const { view } = unscoped(call.api).backend.stale()
+  if (!isInUse(view, 'stack-revisions') && !allManagersSupport(view, 'stack-revisions'))
+    throw unsupported()
+  const isLarge = nextBatch(view, plan, 0).cursor !== undefined
+  const warnings = isLarge ? await rehearse(call, submission) : []
+  for (const command of commands) {
+    const answer = await submitWithTerms(backend, command).catch((error: unknown) => {
+      // An older leader refuses an unknown command in one of two ways, and names it in both.
+      const isUnknown =
+        hasCode(error, 'unimplemented', 'forbidden') &&
+        error.message.includes(`the command ${command.type}`)
+      throw isUnknown ? unsupported() : error
+    })
+    warnings.push(...answer.warnings)
+  }
+  if (isLarge) await untilApplied(call, stack)
+  return warnings
+}
+
+function unsupported(): CodedError {
+  return new CodedError(
+    'not-supported',
+    'a manager runs a version of Skep without revisions of stacks: upgrade all managers',
+  )
+}
+
+async function rehearse(
+  call: ClusterRequestContext,
+  { stack, plan }: Submission,
+): Promise<string[]> {
+  const { backend, access } = unscoped(call.api)
+  const { view } = backend.stale()
+  const store = new Store(zoneOffset)
+  store.restore(
+    0,
+    objectKinds.flatMap((kind) => (kind === 'audit' ? [] : view.all(kind))),
+  )
+  const context: StepContext = {
+    stack,
+    intent: 'deploy',
+    actor: {
+      rights: access?.rights ?? { role: 'admin' },
+      origin: { authorId: '', who: '', from: '' },
+    },
+    random: seededRandom(systemClock.randomBytes(16)),
+    hasQuorumWithout: () => false,
+  }
+  const shown = (text: string): string =>
+    stackOf(call) === undefined ? text : withoutOtherServices(view, stack, text)
+  const warnings: string[] = []
+  // The indexes only need to exceed those of the copied objects.
+  let index = 2 ** 52
+  for (const step of plan.steps) {
+    if (step.type === 'service' && step.action === 'keep') continue
+    if (index % 20 === 0) await systemClock.sleep(0, call.signal)
+    const draft = store.draft({ index: ++index, nowMs: backend.leaderTime().nowMs })
+    try {
+      warnings.push(...executeStep(draft, step, context).map(shown))
+    } catch (error) {
+      throw error instanceof CodedError ? new CodedError(error.code, shown(error.message)) : error
+    }
+    store.apply(index, draft.changes())
+  }
+  return warnings
+}
+
+/** Throws if another change has made a later batch fail. The leader has then undone the rollout. */
+async function untilApplied({ api, signal }: ClusterRequestContext, stack: string): Promise<void> {
+  const first = historyOf(api.backend.stale().view, stack)
+  let history = first
+  while (history?.rollout.cursor !== undefined) {
+    await systemClock.sleep(pollMs, signal)
+    history = historyOf(await api.backend.read(), stack)
+  }
+  const failure = history?.rollout.failure ?? revisionOf(history, first?.current)?.failure
+  if (history?.rollout.sinceIndex === first?.rollout.sinceIndex && !history?.rollout.isIncomplete)
+    return
+  throw new CodedError(
+    'conflict',
+    `revision ${first?.current} was not applied completely: ${failure ?? 'another deployment has replaced it'}`,
+  )
+}

@@ -1,0 +1,100 @@
+// Asks the manager for the plan of a deployment, and prints plans.
+//
+//   + config shop_motd
+//   ~ service shop_web
+//       TaskTemplate.ContainerSpec.Image: "shop/web:1.0" -> "shop/web:2.0"
+//   - service shop_old (with --prune)
+
+import { CodedError } from '../../../core/base/error.ts'
+import { sanitizeLines, sanitizeText } from '../../../core/base/text.ts'
+import { formatPlace } from '../../../core/compose/place.ts'
+import { newFileId } from '../../../core/object/stack-revision.ts'
+import { formatPlan, type PlanJson, type StepJson } from '../../../core/stack/plan-json.ts'
+import type { CliIo, CliOutput } from '../cli-io.ts'
+import type { CommandContext } from '../command.ts'
+import { writeLine } from '../messages.ts'
+import { type Colour, paint } from '../output/colour.ts'
+import type { LoadedFiles } from './compose-files.ts'
+import type { ResolvedStack } from './stack-resolve.ts'
+
+/** The response to a deployment or a rollback. An older leader stores no revision. */
+export interface AppliedJson extends PlanJson {
+  readonly Revision?: number
+}
+
+export function stackPath(stack: string, action: string): string {
+  return `/skep/stacks/${encodeURIComponent(stack)}/${action}`
+}
+
+/** Returns the plan, and whether the manager is too old to compute it. */
+export async function fetchPlan(
+  context: CommandContext,
+  resolved: ResolvedStack,
+): Promise<{ readonly plan: PlanJson; readonly isOlder: boolean }> {
+  const {
+    loaded: { stack },
+    files,
+    request,
+  } = resolved
+  // An object that has not been uploaded needs some ID to be a valid reference.
+  const body = request(files.map((each) => ({ ...each, id: each.id || newFileId })))
+  try {
+    return {
+      plan: await context.api.post<PlanJson>(stackPath(stack, 'plan'), { body }),
+      isOlder: false,
+    }
+  } catch (error) {
+    // An older manager passes the request to its engine, or refuses it to an access key.
+    if (!(error instanceof CodedError) || ![403, 404, 501].includes(Number(error.detail['status'])))
+      throw error
+    const { planLocally } = await import('./older-leader.ts')
+    return { plan: formatPlan((await planLocally(context, stack, body)).plan), isOlder: true }
+  }
+}
+
+/** Returns the refusals of a plan as one error, which points to the lines of the files. */
+export function refusalOf({ stack, refuse }: LoadedFiles, { Refusals }: PlanJson): CodedError {
+  return refuse(
+    Refusals.map(({ Service, Place, Message }) => {
+      const place = ['services', Service.slice(stack.length + 1), ...Place]
+      return { place, message: `${formatPlace(place)}: ${Message}` }
+    }),
+  )
+}
+
+const signs: Partial<Record<StepJson['Action'], readonly [string, Colour]>> = {
+  create: ['+', 'green'],
+  update: ['~', 'yellow'],
+  replace: ['~', 'yellow'],
+  remove: ['-', 'red'],
+}
+
+/** Prints the differences of a plan, and returns their number. */
+export function writeChanges(io: CliIo, output: CliOutput, { Steps, Orphans }: PlanJson): number {
+  const orphans = Orphans.map(
+    (name): StepJson => ({
+      Action: 'remove',
+      Kind: 'service',
+      Name: `${name} (with --prune)`,
+      Details: [],
+    }),
+  )
+  const texts = [...Steps, ...orphans].flatMap(({ Action, Kind, Name, Details }) => {
+    const [sign, colour] = signs[Action] ?? []
+    if (colour === undefined) return []
+    const isFile = Kind === 'secret' || Kind === 'config'
+    const remark =
+      Action === 'replace' ? 'its tasks are restarted' : isFile ? Details[0] : undefined
+    const text = `${sign} ${Kind} ${Name}${remark === undefined ? '' : ` (${remark})`}`
+    const details = isFile
+      ? []
+      : Details.map((detail) => `    ${sanitizeText(detail, detail.length)}`)
+    return [paint(io, output, { text, colour }), ...details].join('\n')
+  })
+  for (const text of texts) writeLine(output, text)
+  return texts.length
+}
+
+export function writePlanWarnings(io: CliIo, { Warnings }: Pick<PlanJson, 'Warnings'>): void {
+  for (const warning of Warnings) writeLine(io.stderr, sanitizeLines(warning))
+}

@@ -1,0 +1,163 @@
+// Resolves the files of a stack into the request for a revision: the specs with their image digests,
+// the networks, and the versions of the secrets and configs. Nothing in the cluster changes.
+
+import { hostname } from 'node:os'
+import { present } from '../../../core/base/assert.ts'
+import type { ComposeFile } from '../../../core/compose/compose-file.ts'
+import { startOrder } from '../../../core/compose/depends-on.ts'
+import { withOwnersLast } from '../../../core/compose/service/namespaces.ts'
+import { type NamedId, stackNetworks, stackService } from '../../../core/compose/stack.ts'
+import { type Json, normalizeProjectName, scopedName } from '../../../core/compose/stack-json.ts'
+import type { InfoJson, ServiceJson, ServiceSpecJson } from '../api-json.ts'
+import type { CliIo } from '../cli-io.ts'
+import { type CommandContext, exitError } from '../command.ts'
+import { keyHost } from '../daemon-host.ts'
+import { registryAuth } from '../images/registry-auth.ts'
+import type { DataObjectKind } from '../secrets/secrets-and-configs.ts'
+import { type LoadedFiles, loadFiles } from './compose-files.ts'
+import { findExternalObjects, findVersions, type StackFile } from './secret-versions.ts'
+import { withPlannedBinds } from './stack-binds.ts'
+import { checkNamedImages, withImageIds } from './stack-builds.ts'
+import { checkCluster, checkStack } from './stack-check.ts'
+import { checkResolveMode, pinImages } from './stack-images.ts'
+import { checkStackName, servicesByName } from './stack-list.ts'
+import { checkPlacement } from './stack-placement.ts'
+import { labelsOfRules, withLabels } from './stack-rules.ts'
+
+export interface ResolvedStack {
+  readonly loaded: LoadedFiles
+  /** The stack's services before the deployment, by name. */
+  readonly deployed: ReadonlyMap<string, ServiceJson>
+  readonly files: readonly StackFile[]
+  /** Returns the body of POST /skep/stacks/{name}/plan and /deploy, with these files' IDs. */
+  readonly request: (files: readonly StackFile[]) => Json
+}
+
+/** With `isPreview`, objects outside the stack may still be missing. */
+export async function resolveStack(
+  outer: CommandContext,
+  { isPreview }: { readonly isPreview: boolean },
+): Promise<ResolvedStack> {
+  const { io, warnings } = recordingWarnings(outer.io)
+  const context = { ...outer, io }
+  const { api, flags } = context
+  for (const name of context.args) checkStackName(name)
+  checkResolveMode(flags)
+  const written = await loadFiles(context, { isInterpolating: true, isForCluster: true })
+  checkStackName(written.stack)
+  const read = await checkStack(io, written)
+  await checkManager(context)
+  const labels = labelsOfRules(written)
+  const { loaded, contents } = await withPlannedBinds(
+    context,
+    await withImageIds(context, written),
+    read,
+  )
+  const { stack, file, directory, leftOut, explain } = loaded
+  const logins = await readCredentials(context, file)
+  if (!isPreview) {
+    if (api.host === keyHost)
+      await (await import('./stack-grants.ts')).checkGrants(context, loaded, contents)
+    await checkCluster(context, loaded)
+    await checkPlacement(context, loaded, contents)
+    await checkNamedImages(context, loaded, logins)
+  }
+  const external = {
+    secret: await findExternalObjects(context, { file, kind: 'secret', isPreview }),
+    config: await findExternalObjects(context, { file, kind: 'config', isPreview }),
+  }
+  const deployed = await servicesByName(api, stack)
+  const specOf = (key: string): ServiceSpecJson | undefined =>
+    deployed.get(scopedName(stack, key))?.Spec
+  const images = await pinImages(context, { file, specOf, logins, isPreview })
+  const request = (files: readonly StackFile[]): Json => {
+    const named = (kind: DataObjectKind): ReadonlyMap<string, NamedId> =>
+      new Map([
+        ...external[kind],
+        ...files
+          .filter((each) => each.kind === kind)
+          .map(({ key, name, id }) => [key, { name, id }] as const),
+      ])
+    const around = {
+      stack,
+      file,
+      secrets: named('secret'),
+      configs: named('config'),
+      seccompProfile: (path: string) => contents.get(path) ?? '',
+    }
+    const serviceOf = (key: string): Json => {
+      const hasReplicas = specOf(key)?.Mode?.Replicated !== undefined
+      const spec = stackService(key, {
+        ...around,
+        ...present(images.pinned.get(key), 'the image'),
+        hasReplicas,
+      })
+      return {
+        Spec: withLabels(spec, labels),
+        RegistryAuth: logins.get(file.services[key]?.image ?? '') ?? '',
+      }
+    }
+    return {
+      Services: withOwnersLast(startOrder(file).keys, file, (key) => specOf(key) === undefined).map(
+        serviceOf,
+      ),
+      Networks: stackNetworks(stack, file).own.map(({ body }) => body),
+      Files: files.map(({ kind, id, name, body }) => ({
+        Kind: kind,
+        ID: id,
+        Name: name,
+        Labels: body['Labels'],
+      })),
+      Prune: flags.isOn('prune'),
+      Spared: leftOut.map((key) => scopedName(stack, key)),
+      Machine: hostname(),
+      Directory: directory,
+      NameImplied:
+        context.args.length === 0 &&
+        file.name === undefined &&
+        stack === normalizeProjectName(directory.slice(directory.lastIndexOf('/'))),
+      Warnings: [...warnings, ...images.warnings],
+    }
+  }
+  const files = await findVersions(context, { stack, file, contents }).catch((error: unknown) => {
+    throw explain(error)
+  })
+  return { loaded, deployed, files, request }
+}
+
+async function checkManager({ api }: CommandContext): Promise<void> {
+  if ((await api.get<InfoJson>('/info')).Swarm?.ControlAvailable === true) return
+  throw exitError(
+    'this node is not a swarm manager. Use "agent init" or "agent join" to connect this node to swarm and try again',
+    1,
+  )
+}
+
+/** Returns an `io` that also collects its warnings, which the revision keeps. */
+function recordingWarnings(io: CliIo): {
+  readonly io: CliIo
+  readonly warnings: readonly string[]
+} {
+  const warnings: string[] = []
+  const onWarning = (text: string): void =>
+    void warnings.push(
+      text
+        .replaceAll(`${io.directory}/`, '')
+        .replace(/\s*\n\s*/g, ' ')
+        .trim(),
+    )
+  return { io: { ...io, onWarning }, warnings }
+}
+
+/** Returns the X-Registry-Auth header for each image. The map is empty without --with-registry-auth. */
+async function readCredentials(
+  { flags, io }: CommandContext,
+  { services }: ComposeFile,
+): Promise<ReadonlyMap<string, string>> {
+  const logins = new Map<string, string>()
+  if (!flags.isOn('with-registry-auth')) return logins
+  for (const { image = '' } of Object.values(services)) {
+    if (!logins.has(image)) logins.set(image, await registryAuth(io, image))
+  }
+  return logins
+}

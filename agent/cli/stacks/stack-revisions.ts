@@ -1,0 +1,104 @@
+// Implements `stack history` and `stack rollback`.
+
+import { defined } from '../../../core/base/defined.ts'
+import { hasCode } from '../../../core/base/error.ts'
+import { formatHumanDuration } from '../../../core/base/time.ts'
+import { withoutEnvValues } from '../../../core/stack/differences.ts'
+import type { HistoryJson } from '../../../core/stack/history-json.ts'
+import { type CommandContext, exitError, messageOf, throwAll } from '../command.ts'
+import { writeLine } from '../messages.ts'
+import { type ListForm, listFormat, writeList } from '../output/list.ts'
+import { checkStackName, servicesByName } from './stack-list.ts'
+import { type AppliedJson, stackPath, writeChanges, writePlanWarnings } from './stack-plan.ts'
+import { changesOf, followDeployment } from './stack-wait.ts'
+
+const historyForm: ListForm = {
+  typeName: '*formatter.revisionContext',
+  headings: {
+    Revision: 'REVISION',
+    Current: 'CURRENT',
+    State: 'STATE',
+    Status: 'STATUS',
+    CreatedAt: 'CREATED AT',
+    CreatedSince: 'CREATED',
+    Author: 'AUTHOR',
+    Origin: 'ORIGIN',
+    Changes: 'CHANGES',
+    Error: 'ERROR',
+    Warnings: 'WARNINGS',
+  },
+  table:
+    'table {{.Revision}}\t{{.Status}}\t{{.CreatedSince}}\t{{.Author}}\t{{.Origin}}\t{{.Changes}}\t{{.Error}}',
+}
+
+export async function listRevisions({ api, args, flags, io }: CommandContext): Promise<undefined> {
+  const [stack = ''] = args
+  checkStackName(stack)
+  const { Current, Revisions, Rollout } = await api
+    .get<HistoryJson>(stackPath(stack, 'history'))
+    .catch(explainOlder)
+  const rows = Revisions.map(({ Failure, Obstacle, ...revision }) => {
+    const isCurrent = revision.Revision === Current
+    const errors = [
+      Failure || (isCurrent && Rollout.Failure),
+      Obstacle && `cannot be restored: ${Obstacle}`,
+    ]
+    const fields = {
+      ...revision,
+      Current: isCurrent,
+      Status: `${revision.State}${isCurrent ? ' (current)' : ''}`,
+      CreatedSince: `${formatHumanDuration(io.now() - Date.parse(revision.CreatedAt))} ago`,
+      Error: errors.filter(Boolean).join('; '),
+    }
+    return { fields }
+  })
+  const format = listFormat(historyForm, { format: flags.text('format'), isQuiet: false })
+  writeList(io.stdout, { form: historyForm, format, rows })
+  return undefined
+}
+
+export async function rollBackStack(context: CommandContext): Promise<undefined> {
+  const { api, args, flags, io } = context
+  const [stack = '', text] = args
+  checkStackName(stack)
+  if (text !== undefined && !/^\d{1,9}$/.test(text)) {
+    throw exitError(
+      `invalid revision ${JSON.stringify(text)}: specify a number from "agent stack history ${stack}"`,
+      1,
+    )
+  }
+  const deployed = await servicesByName(api, stack)
+  const body = { ...defined({ Revision: text && Number(text) }), DryRun: flags.isOn('dry-run') }
+  const applied = await api
+    .post<AppliedJson>(stackPath(stack, 'rollback'), { body })
+    .catch(explainOlder)
+  const { Revision: revision, Refusals } = applied
+  writeLine(
+    io.stdout,
+    `${body.DryRun ? 'Would roll' : 'Rolling'} stack ${stack} back to revision ${revision}`,
+  )
+  const Steps = applied.Steps.map((step) =>
+    body.DryRun ? step : { ...step, Details: withoutEnvValues(step.Details) },
+  )
+  if (writeChanges(io, io.stdout, { ...applied, Steps }) === 0)
+    writeLine(io.stdout, 'Nothing changes, because the stack already runs these settings')
+  writePlanWarnings(io, applied)
+  throwAll(Refusals.map(({ Service, Message }) => `service ${Service}: ${Message}`))
+  if (body.DryRun) return undefined
+  const changes = (await changesOf(api, { stack, applied, deployed })).map((change) => ({
+    ...change,
+    isRollback: true,
+  }))
+  await followDeployment(context, { stack, revision, changes })
+  return undefined
+}
+
+/** An older manager passes an unknown request to its engine. */
+function explainOlder(error: unknown): never {
+  const isUnknown = hasCode(error, 'not-supported') || messageOf(error).endsWith('page not found')
+  if (!isUnknown) throw error
+  throw exitError(
+    'a manager runs a version of Skep without revisions of stacks: upgrade all managers',
+    1,
+  )
+}

@@ -1,0 +1,131 @@
+// Implements the commands with which a manager stores a revision and starts its rollout.
+
+import { present } from '../../base/assert.ts'
+import { defined } from '../../base/defined.ts'
+import { CodedError } from '../../base/error.ts'
+import { changeSource, failAgain, giveWay, succeed, watch } from '../../control/stack-deployment.ts'
+import { trackVolumes } from '../../control/volume/volumes.ts'
+import { type Revision, type RevisionCommand, revisionOf } from '../../object/stack-revision.ts'
+import type { Deployment } from '../../object/stack-source.ts'
+import type { Draft } from '../../store/draft.ts'
+import { isInUse, requireCapability } from '../../store/level.ts'
+import {
+  baseOf,
+  historyOf,
+  putHistory,
+  putPart,
+  removeUnusedParts,
+} from '../../store/stack-history.ts'
+import { describeAuthor } from '../access/audit.ts'
+import type { CommandAnswer } from '../command.ts'
+import type { CommandContext } from '../context.ts'
+import { followedStack } from '../stack-source.ts'
+import { amended, closeRollout, type Past, startRollout, withCurrent } from './rollout.ts'
+
+type Of<Type> = Extract<RevisionCommand, { readonly type: Type }>
+
+/** Another manager accepts at most this many warnings in an answer. */
+const answerWarningsMax = 100
+
+export function uploadPart(
+  draft: Draft,
+  { stack, prefix, part }: Of<'stack.upload'>,
+): CommandAnswer {
+  const warnings = raiseLevel(draft)
+  removeUnusedParts(draft, stack, prefix)
+  putPart(draft, stack, part)
+  return { id: stack, warnings }
+}
+
+export function applyRevision(
+  draft: Draft,
+  command: Of<'stack.apply'>,
+  context: CommandContext,
+): CommandAnswer {
+  const { stack, target, intent, isRepeating, isGuarded, timeoutMs } = command
+  const author = present(context.author, 'the author of a revision')
+  checkBase(draft, command)
+  const raised = raiseLevel(draft)
+  for (const part of command.parts) putPart(draft, stack, part)
+  const ids = command.revisions.flatMap(({ parts }) => parts)
+  if (ids.some((id) => draft.get('stack', id) === undefined)) throw outdated(stack)
+  const deployment = intent === 'commit' ? resolvedDeployment(draft, stack) : undefined
+  let past = closeRollout(draft, stack)
+  for (const revision of command.revisions) {
+    const who = revision.origin.type === 'running' ? '' : describeAuthor(draft, author).who
+    past = withRevision(past, { ...revision, atMs: draft.nowMs, author: who })
+    if (revision.number !== target) past = withCurrent(past, revision.number)
+  }
+  if (revisionOf(past, target) === undefined) throw outdated(stack)
+  changeSource(draft, stack, (source) => (deployment ? watch(source) : giveWay(draft, source)))
+  const fetched = deployment && { commit: deployment.revision, number: target }
+  const rollout = {
+    intent,
+    author,
+    isRepeating,
+    isGuarded,
+    ...defined({ timeoutMs, sourceIndex: deployment?.sinceIndex }),
+  }
+  const warnings = startRollout(
+    { draft, stack, context },
+    { ...past, ...defined({ fetched }) },
+    target,
+    rollout,
+  )
+  removeUnusedParts(draft, stack)
+  return { id: stack, warnings: [...new Set([...raised, ...warnings])].slice(0, answerWarningsMax) }
+}
+
+export function inheritVerdict(draft: Draft, command: Of<'stack.inherit'>): CommandAnswer {
+  const { stack, fileWarnings } = command
+  checkBase(draft, command)
+  const history = present(historyOf(draft, stack), 'the history')
+  const { commit, number } = present(history.fetched, 'the last commit')
+  const fetched = { commit: resolvedDeployment(draft, stack).revision, number }
+  putHistory(draft, stack, { ...amended(history, number, { fileWarnings }), fetched })
+  changeSource(draft, stack, (source) => {
+    const failure = source.failures.find(({ revision }) => revision === commit)
+    return failure === undefined ? succeed(draft, source) : failAgain(draft, source, failure)
+  })
+  return { id: stack, warnings: [] }
+}
+
+/** Adds a revision that follows the current one, or amends the revision with the same number. */
+function withRevision(past: Past, revision: Revision): Past {
+  const [old, current] = [revisionOf(past, revision.number), revisionOf(past, past.current)]
+  const isSkipped = current === old || current?.verdict === 'failed'
+  const previous = isSkipped ? current?.previous : current?.number
+  const next = {
+    ...revision,
+    ...(old && { atMs: old.atMs, author: old.author }),
+    ...(old?.verdict === 'good' && { verdict: old.verdict }),
+    ...defined({ previous: previous === revision.number ? old?.previous : previous }),
+  }
+  const revisions = [...past.revisions.filter((each) => each !== old), next]
+  return { ...past, revisions: revisions.sort((a, b) => a.number - b.number) }
+}
+
+function checkBase(draft: Draft, { stack, base }: Of<'stack.apply' | 'stack.inherit'>): void {
+  if (base !== baseOf(draft, stack)) throw outdated(stack)
+}
+
+function outdated(stack: string): CodedError {
+  const text = `stack ${stack} was changed by someone else in the meantime, so nothing was deployed: try again`
+  return new CodedError('out-of-sequence', text)
+}
+
+function resolvedDeployment(draft: Draft, stack: string): Deployment {
+  const { deployment } = followedStack(draft, stack).source
+  if (deployment?.step !== 'deploy') throw outdated(stack)
+  return deployment
+}
+
+function raiseLevel(draft: Draft): readonly string[] {
+  if (isInUse(draft, 'stack-revisions')) return []
+  // Existing volumes are adopted only while the state level is low.
+  trackVolumes(draft)
+  requireCapability(draft, 'stack-revisions')
+  return [
+    `The cluster now uses state version 4 to store the revisions of stacks. Skep 0.1.0 and early builds of 0.2.0 can no longer be its managers.`,
+  ]
+}

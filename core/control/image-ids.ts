@@ -1,0 +1,52 @@
+// Keeps the IDs of a service's images that have no digest. A name can come to mean another image, so
+// the IDs of the specs to which the service can roll back are also kept for each of those specs.
+
+import { defined } from '../base/defined.ts'
+import type { Service, ServiceSpec } from '../object/service.ts'
+
+type ImageIds = Pick<Service, 'imageIds' | 'earlierImageIds'>
+
+/** Tasks get a rebuilt image through a forced update, so this key tells the builds of a name apart. */
+function keyOf({ task }: ServiceSpec): string {
+  return `${task.forceUpdate} ${task.container.image}`
+}
+
+/** Returns the IDs for a service that changes to `spec`, and can then roll back to `earlier`. */
+export function imageIdsAfter(
+  service: Service | undefined,
+  { spec, imageId }: { readonly spec: ServiceSpec; readonly imageId: string | undefined },
+  earlier: readonly ServiceSpec[] = [],
+): ImageIds {
+  const imageOf = ({ task }: ServiceSpec): string => task.container.image
+  const byName = { ...service?.imageIds, [imageOf(spec)]: imageId }
+  const bySpec = service && {
+    ...service.earlierImageIds,
+    [keyOf(service.spec)]: service.imageIds?.[imageOf(service.spec)],
+  }
+  const rebuilt = earlier.filter((each) => bySpec?.[keyOf(each)] !== byName[imageOf(each)])
+  return defined({
+    imageIds: pick(byName, [spec, ...earlier].map(imageOf)),
+    earlierImageIds: pick(bySpec ?? {}, rebuilt.map(keyOf)) ?? (service?.earlierImageIds && {}),
+  })
+}
+
+/** Returns the IDs for a service that rolls back to `target`. */
+export function restoredImageIds(service: Service, target: ServiceSpec): ImageIds {
+  const imageId = service.earlierImageIds?.[keyOf(target)]
+  if (imageId === undefined) return {}
+  return imageIdsAfter(service, { spec: target, imageId }, [
+    service.spec,
+    service.healthySpec ?? service.spec,
+  ])
+}
+
+function pick(
+  known: Readonly<Record<string, string | undefined>>,
+  keys: readonly string[],
+): Readonly<Record<string, string>> | undefined {
+  const found = keys.toSorted().flatMap((key) => {
+    const id = known[key]
+    return id === undefined ? [] : [[key, id] as const]
+  })
+  return found.length === 0 ? undefined : Object.fromEntries(found)
+}

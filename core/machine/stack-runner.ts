@@ -1,0 +1,76 @@
+// Decides when the leader continues the rollouts of stacks (core/command/stack/rollout.ts). It needs
+// no timer while no rollout is open.
+
+import { bugRetryMs, contain } from '../base/bugs.ts'
+import { equal } from '../base/equal.ts'
+import { deploymentPatienceMs } from '../control/stack-deployment.ts'
+import { isOpenRollout } from '../object/stack-revision.ts'
+import type { Applied } from '../store/change.ts'
+import { historyOf } from '../store/stack-history.ts'
+import type { ManagerContext } from './manager-context.ts'
+
+/** The pause between two batches of steps, in which the leader does its other work. */
+const batchPauseMs = 20
+const watchMs = 250
+/** A rollout that has failed or stalled may stay open for weeks. */
+const stalledWatchMs = 10_000
+
+export class StackRunner {
+  readonly #context: ManagerContext
+  /** The time at which each stack with an open rollout is next examined. */
+  readonly #wakes = new Map<string, number>()
+  #leadingSinceMs = -Infinity
+
+  constructor(context: ManagerContext) {
+    this.#context = context
+  }
+
+  get wakeAtMs(): number {
+    return Math.min(...this.#wakes.values())
+  }
+
+  begin(nowMs: number): void {
+    this.#leadingSinceMs = nowMs
+    for (const { name, history } of this.#context.store.newest.all('stack')) {
+      if (history !== undefined) this.#schedule(name, nowMs)
+    }
+  }
+
+  end(): void {
+    this.#wakes.clear()
+  }
+
+  follow(applied: readonly Applied[], nowMs: number): void {
+    if (!this.#context.isReady()) return
+    for (const { after } of applied) {
+      if (after?.kind === 'stack' && after.history !== undefined) this.#schedule(after.name, nowMs)
+    }
+  }
+
+  run(nowMs: number): void {
+    const { bugs, runOwn, isReady } = this.#context
+    for (const [stack, atMs] of this.#wakes) {
+      if (atMs > nowMs) continue
+      this.#wakes.set(stack, nowMs + bugRetryMs)
+      contain(bugs, `the rollout of stack ${stack}`, () => {
+        runOwn({ type: 'stack.advance', stack, leadingSinceMs: this.#leadingSinceMs }, nowMs)
+        if (isReady()) this.#schedule(stack, nowMs)
+      })
+    }
+  }
+
+  #schedule(stack: string, nowMs: number): void {
+    const { newest, committed } = this.#context.store
+    const rollout = historyOf(newest, stack)?.rollout
+    if (rollout === undefined || !isOpenRollout(rollout)) return void this.#wakes.delete(stack)
+    const isStalled =
+      rollout.failure !== undefined || nowMs - rollout.sinceMs > deploymentPatienceMs
+    // The next batch follows the commit of this one, so that a slow disk sets the pace.
+    const isCommitted = equal(rollout, historyOf(committed, stack)?.rollout)
+    const batchMs = isCommitted ? batchPauseMs : stalledWatchMs
+    this.#wakes.set(
+      stack,
+      nowMs + (rollout.cursor !== undefined ? batchMs : isStalled ? stalledWatchMs : watchMs),
+    )
+  }
+}

@@ -1,0 +1,190 @@
+// Describes the revisions of a stack. A revision is a fully resolved deployment, so it can be applied
+// again without any file, git server or tag lookup. core/stack/README.md explains the design.
+
+import type { Author } from './access/author.ts'
+import type { Labels } from './meta.ts'
+import type { NetworkSpec } from './network.ts'
+import type { ServiceSpec } from './service.ts'
+
+/** One service of a revision. */
+export interface RevisionService {
+  /** The spec in its written form (core/spec/same-service.ts). Networks are given by name. */
+  readonly spec: ServiceSpec
+  /** The spec without the protections that were added by hand, if there are any. */
+  readonly declared?: ServiceSpec
+  /** True for a service that the files do not list, and that the deployment leaves running. */
+  readonly isUnlisted?: true
+  /** Identifies an image that has no digest. */
+  readonly imageId?: string
+  /** The API never returns this field. */
+  readonly registryAuth?: string
+}
+
+/** The version of one of the stack's own secrets or configs that a revision uses. */
+export interface RevisionFile {
+  readonly kind: 'secret' | 'config'
+  /** In a preview, an object that has not been uploaded has `newFileId`. */
+  readonly id: string
+  readonly name: string
+  readonly labels: Labels
+}
+
+export const newFileId = 'new'
+
+/** Everything that a revision deploys, or one stored part of it. */
+export interface StackContent {
+  /** Each service follows the services that it depends on. */
+  readonly services: readonly RevisionService[]
+  readonly networks: readonly NetworkSpec[]
+  readonly files: readonly RevisionFile[]
+}
+
+export type RevisionOrigin =
+  | { readonly type: 'files'; readonly machine: string; readonly directory: string }
+  | { readonly type: 'commit'; readonly commit: string }
+  /** A deployment found these specs running, because of a manual change or another client. */
+  | { readonly type: 'running' }
+
+export interface Revision {
+  readonly number: number
+  readonly atMs: number
+  readonly origin: RevisionOrigin
+  /** The author as the audit trail shows it. */
+  readonly author: string
+  /** The IDs of the records that hold the content. Revisions share equal parts. */
+  readonly parts: readonly string[]
+  /** Says which services the revision has changed. */
+  readonly summary: string
+  /** The warnings about the files. They can change while the content stays the same. */
+  readonly fileWarnings: readonly string[]
+  /** The warnings of the plan and of the leader. */
+  readonly warnings: readonly string[]
+  /** A good revision stays good, even if a later rollback to it fails. */
+  readonly verdict: 'unproven' | 'good' | 'failed'
+  readonly failure?: string
+  /** The last revision that ran before this one and had not failed. */
+  readonly previous?: number
+}
+
+/**
+ * The reason why a revision is applied: a user's `stack deploy`, a followed commit, a user's
+ * `stack rollback`, or the automatic return after a failure.
+ */
+export type Intent = 'deploy' | 'commit' | 'rollback' | 'return'
+
+/** The latest application of a revision. */
+export interface Rollout {
+  readonly intent: Intent
+  readonly author: Author
+  readonly sinceMs: number
+  readonly sinceIndex: number
+  /** The revision that ran immediately before. */
+  readonly replaced?: number
+  /** True if a service no longer had its spec of that revision, for example after a manual change. */
+  readonly hadDrifted?: true
+  /** The number of the revision's services that have been applied. It is absent when all have. */
+  readonly cursor?: number
+  /** True if unscheduled jobs run again although they are unchanged. */
+  readonly isRepeating: boolean
+  /** Maps the ID of each service that has yet to prove itself to its spec version. */
+  readonly awaited: Readonly<Record<string, number>>
+  /** True if an awaited service was changed by hand, so that the revision cannot become good. */
+  readonly isAltered?: true
+  /** True if the stack returns to its last good revision after a failure. */
+  readonly isGuarded: boolean
+  /** True for the return to what ran immediately before, which needs no grants. */
+  readonly isExempt?: true
+  /** A rollout that takes longer than this has failed. */
+  readonly timeoutMs?: number
+  /** The `sinceIndex` of the source's deployment, if the revision comes from a followed source. */
+  readonly sourceIndex?: number
+  readonly failure?: string
+  /** True if a step was refused after earlier batches had been applied. */
+  readonly isIncomplete?: true
+  /** The warnings of an automatic return, which no client receives. */
+  readonly warnings?: readonly string[]
+  /** The reason why the stack could not return after the failure. */
+  readonly returnProblem?: string
+}
+
+export interface StackHistory {
+  /** The revisions in ascending order. */
+  readonly revisions: readonly Revision[]
+  readonly current: number
+  /** The good revision that ran most recently. */
+  readonly good?: number
+  /** The last commit that was resolved, and the revision that has its content. */
+  readonly fetched?: { readonly commit: string; readonly number: number }
+  readonly rollout: Rollout
+}
+
+export interface StoredPart {
+  readonly id: string
+  readonly content: StackContent
+}
+
+/** A revision as a manager submits it. The leader adds the remaining fields. */
+export type ProposedRevision = Omit<Revision, 'atMs' | 'author' | 'previous'>
+
+export type RevisionCommand =
+  /** Stores a part of a revision that is too large for one log entry. */
+  | {
+      readonly type: 'stack.upload'
+      readonly stack: string
+      /** All parts of one deployment have this prefix. The unused parts of others are removed. */
+      readonly prefix: string
+      readonly part: StoredPart
+    }
+  /** Stores revisions, and applies one. Throws `out-of-sequence` if `base` is outdated. */
+  | {
+      readonly type: 'stack.apply'
+      readonly stack: string
+      /** The result of `baseOf` for the state from which the command was computed. */
+      readonly base: string
+      readonly parts: readonly StoredPart[]
+      /** A revision with an existing number amends that revision. */
+      readonly revisions: readonly ProposedRevision[]
+      readonly target: number
+      readonly intent: Exclude<Intent, 'return'>
+      readonly isRepeating: boolean
+      readonly isGuarded: boolean
+      readonly timeoutMs?: number
+    }
+  /** Gives the commit that is being deployed the verdict of the last commit, which it equals. */
+  | {
+      readonly type: 'stack.inherit'
+      readonly stack: string
+      readonly base: string
+      readonly fileWarnings: readonly string[]
+    }
+  /** Continues a rollout. Only the leader's state machine submits this command. */
+  | { readonly type: 'stack.advance'; readonly stack: string; readonly leadingSinceMs: number }
+
+export function revisionOf(
+  history: Pick<StackHistory, 'revisions'> | undefined,
+  number: number | undefined,
+): Revision | undefined {
+  return history?.revisions.find((each) => each.number === number)
+}
+
+/** Reports whether the rollout still applies steps or waits for services. */
+export function isOpenRollout({ cursor, awaited }: Rollout): boolean {
+  return cursor !== undefined || Object.keys(awaited).length > 0
+}
+
+export function isBackward(intent: Intent): boolean {
+  return intent === 'rollback' || intent === 'return'
+}
+
+/** Returns the revision to which a stack can return: the last good one, or else the previous one. */
+export function fallbackOf(history: StackHistory | undefined): number | undefined {
+  return (
+    history?.good ?? revisionOf(history, revisionOf(history, history?.current)?.previous)?.number
+  )
+}
+
+/** Reports whether the stack is in an automatic return that has not failed. */
+export function isReturning(history: StackHistory | undefined): boolean {
+  const rollout = history?.rollout
+  return rollout?.intent === 'return' && rollout.failure === undefined && isOpenRollout(rollout)
+}

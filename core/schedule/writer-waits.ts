@@ -1,0 +1,66 @@
+// Keeps a stack's task unscheduled while the service that it succeeds still writes to the same data.
+// A node makes the same check for its named volumes and pinned directories. This check also covers
+// network volumes and other bind mounts.
+
+import type { ServiceId } from '../base/id.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
+import { isEnded, isWanted, type Task, taskName } from '../object/task.ts'
+import { describeVolume } from '../object/volume/volume.ts'
+import { heldData, isSharing, sharingAdvice, writtenData } from '../spec/writers.ts'
+import type { View } from '../store/view.ts'
+
+/** Returns a function that says why a task must wait. The function is valid for one scheduler pass. */
+export function writerWaits(view: View): (task: Task) => string | undefined {
+  let leaving: readonly Leaving[] | undefined
+  return ({ serviceId, spec, serviceLabels }) => {
+    const [stack, names] = [serviceLabels[namespaceLabel], writtenData(spec)]
+    const service = stack === undefined ? undefined : view.get('service', serviceId)
+    if (service === undefined || names.length === 0 || isSharing(service.spec)) return undefined
+    for (const id of service.awaitedWriters ?? []) {
+      const other = view.get('service', id)?.spec
+      const name = other && heldData(other, names)
+      if (name === undefined) continue
+      return `waits for ${other?.name} to be removed, because that service has left the stack's files but still writes to ${describeVolume(name)}; deploy with --prune. ${sharingAdvice}`
+    }
+    leaving ??= view.all('task').flatMap((task) => leavingOf(view, task))
+    for (const { task: other, name } of leaving) {
+      if (other.serviceId === serviceId || other.serviceLabels[namespaceLabel] !== stack) continue
+      if (
+        !names.includes(name) ||
+        (isWanted(other) && hasShared(view, serviceId, { task: other, name }))
+      )
+        continue
+      return `waits for ${taskName(other)} to stop, because that task still writes to ${describeVolume(name)}`
+    }
+    return undefined
+  }
+}
+
+interface Leaving {
+  readonly task: Task
+  readonly name: string
+}
+
+/** Lists the data that a task writes to although its service has given that data up. */
+function leavingOf(view: View, task: Task): readonly Leaving[] {
+  if (task.status.state === 'pending' || isEnded(task.status.state)) return []
+  const now = view.get('service', task.serviceId)?.spec
+  // A slow or paused update leaves outdated tasks running.
+  const isKept = (name: string): boolean =>
+    now !== undefined &&
+    (isWanted(task) ? writtenData(now.task).includes(name) : heldData(now, [name]) !== undefined)
+  return writtenData(task.spec).flatMap((name) => (isKept(name) ? [] : { task, name }))
+}
+
+/** Reports whether the service has run on the data at the same time as the other task. */
+function hasShared(view: View, id: ServiceId, { task, name }: Leaving): boolean {
+  const { runningSinceMs = Infinity } = task.status
+  return view
+    .tasksOfService(id)
+    .some(
+      ({ spec, status }) =>
+        writtenData(spec).includes(name) &&
+        status.runningSinceMs !== undefined &&
+        (!isEnded(status.state) || status.atMs > runningSinceMs),
+    )
+}

@@ -1,0 +1,111 @@
+// Finds the data that a service writes to, and the other services that write to the same data.
+// Sharing that one set of files declares is intended, and so is sharing that already exists. A
+// service with the label skep.volume.shared=true may always share its data.
+
+import { equal } from '../base/equal.ts'
+import { memoized } from '../base/maps.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
+import { isJob, type ServiceSpec, type TaskSpec } from '../object/service.ts'
+import { cleanPath, isSystemPath, isWithin } from '../object/volume/task-storage.ts'
+import {
+  describeVolume,
+  hostPathsLabel,
+  isDirectoryName,
+  sharedVolumesLabel,
+} from '../object/volume/volume.ts'
+import { imageName, parseImage } from './image.ts'
+import { homeOf, parseHostPaths } from './project-home.ts'
+import { effectiveLabels } from './protections.ts'
+
+/** The named volumes and the host paths, other than system paths, that tasks can write to. */
+export const writtenData = memoized(({ container: { mounts = [] } }: TaskSpec): readonly string[] =>
+  mounts.flatMap(({ type, source = '', readOnly, volume }) => {
+    // These templates give each service a name of its own.
+    if (readOnly || source === '' || /\{\{[^}]*\.(Service|Task\.(ID|Name))/.test(source)) return []
+    if (type === 'volume') return volume?.driver?.options['type'] === 'tmpfs' ? [] : [source]
+    return type === 'bind' && !isSystemPath(cleanPath(source)) ? [cleanPath(source)] : []
+  }),
+)
+
+/** Returns the data that `spec` writes to and `before` did not, unless the service may share it. */
+export function gainedData(spec: ServiceSpec, before: ServiceSpec | undefined): readonly string[] {
+  const had = before === undefined ? [] : writtenData(before.task)
+  const gained = writtenData(spec.task).filter((name) => !had.includes(name))
+  return gained.length > 0 && isSharing(spec) ? [] : gained
+}
+
+export function isSharing(spec: ServiceSpec): boolean {
+  return effectiveLabels(spec)[sharedVolumesLabel] === 'true'
+}
+
+/** Returns the first of the names to which the service keeps writing. A job writes only briefly. */
+export function heldData(
+  { mode, task }: ServiceSpec,
+  names: readonly string[],
+): string | undefined {
+  if (isJob(mode) || (mode.type === 'replicated' && mode.replicas === 0)) return undefined
+  return writtenData(task).find((name) => names.includes(name))
+}
+
+export const sharingAdvice = `If both are meant to write there, give the new service the label ${sharedVolumesLabel}=true`
+
+/**
+ * Explains why the service must not start, if another stack runs the same project on the same data.
+ * `directory` is the project's directory, which only Skep's own client sends.
+ */
+export function projectConflict(
+  spec: ServiceSpec,
+  before: ServiceSpec | undefined,
+  {
+    others,
+    directory = '',
+  }: { readonly others: readonly ServiceSpec[]; readonly directory?: string },
+): string | undefined {
+  const [stack, gained] = [spec.labels[namespaceLabel], gainedData(spec, before)]
+  for (const other of stack === undefined || gained.length === 0 ? [] : others) {
+    if ((other.labels[namespaceLabel] ?? stack) === stack) continue
+    const isOfProject = (name: string): boolean =>
+      [spec, other].every((each) => projectSources(each).includes(name))
+        ? homeOf(other.labels) === homeOf(spec.labels)
+        : isTwin(spec, other, { name, directory })
+    const name = gained.find((each) => heldData(other, [each]) && isOfProject(each))
+    if (name === undefined) continue
+    return `a second writer could corrupt ${describeVolume(name)}, which is used by service ${other.name} of another stack. Deploy the project under that stack's name, or remove that stack first. ${sharingAdvice}`
+  }
+  return undefined
+}
+
+/** Reports whether two services look like one service of one file, deployed under two stack names. */
+function isTwin(
+  a: ServiceSpec,
+  b: ServiceSpec,
+  { name, directory }: { readonly name: string; readonly directory: string },
+): boolean {
+  const placeOf = ({ name, labels, task }: ServiceSpec): unknown => [
+    name.slice(labels[namespaceLabel]?.length),
+    task.placement?.constraints ?? [],
+  ]
+  if (!isSameProgram(a, b) || !equal(placeOf(a), placeOf(b))) return false
+  const { mounts = [], env } = a.task.container
+  // A volume without the stack's label is external, which declares that others use it too.
+  if (!isDirectoryName(name))
+    return mounts.some(({ source, volume }) => source === name && volume?.labels?.[namespaceLabel])
+  return (directory.length > 1 && isWithin(name, directory)) || equal(env, b.task.container.env)
+}
+
+/** Returns the node's paths that stand for paths inside the service's project directory. */
+export function projectSources({ labels }: ServiceSpec): readonly string[] {
+  const { paths } = parseHostPaths(labels[hostPathsLabel])
+  return Object.entries(paths).flatMap(([name, source]) =>
+    /^(\.\.|~)(\/|$)/.test(name) ? [] : source,
+  )
+}
+
+/** Reports whether two specs run the same command of the same image, in any version. */
+export function isSameProgram(a: ServiceSpec, b: ServiceSpec): boolean {
+  const programOf = ({ task: { container } }: ServiceSpec): unknown => {
+    const image = parseImage(container.image)
+    return [image && imageName(image), container.command ?? [], container.args ?? []]
+  }
+  return equal(programOf(a), programOf(b))
+}

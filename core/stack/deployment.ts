@@ -1,0 +1,201 @@
+// Completes what a stack's files ask for to the content of a revision. The revision also has the
+// services that the deployment leaves running, and the protections that were added by hand.
+
+import { defined } from '../base/defined.ts'
+import { formatRoute, hostRoutesOf } from '../object/domains/host-labels.ts'
+import { isHostMode, portsConflict, type ServiceSpec } from '../object/service.ts'
+import { belongsTo } from '../object/stack.ts'
+import type { RevisionOrigin, RevisionService, StackContent } from '../object/stack-revision.ts'
+import { isWithin } from '../object/volume/task-storage.ts'
+import { describeVolume } from '../object/volume/volume.ts'
+import { portsOf } from '../spec/bound-ports.ts'
+import { withoutProtections, withProtections } from '../spec/protections.ts'
+import {
+  gainedData,
+  heldData,
+  isSameProgram,
+  projectConflict,
+  projectSources,
+  sharingAdvice,
+  writtenData,
+} from '../spec/writers.ts'
+import { keptText, type PlanOptions, planStack, withLogin } from './plan.ts'
+import type { RunningService, StackState } from './state.ts'
+import type { PlanRefusal, StackPlan } from './steps.ts'
+import { predecessorsIn } from './succession.ts'
+
+/** The resolved files of a stack. */
+export interface StackRequest extends StackContent {
+  readonly isPruning: boolean
+  /** The services of profiles that are not enabled. They are never pruned. */
+  readonly spared: readonly string[]
+  /** The machine and the directory of the project. */
+  readonly machine: string
+  readonly directory: string
+  /** True if the stack's name is only the name of its directory, which other projects may share. */
+  readonly isNameImplied: boolean
+  readonly warnings: readonly string[]
+}
+
+/** What the stack's history says about its earlier files. */
+export interface EarlierFiles {
+  /** The services of the current revision, and then those of a later revision that was undone. */
+  readonly services: readonly RevisionService[]
+  readonly origin?: RevisionOrigin
+}
+
+export interface DeploymentPlan extends StackPlan {
+  readonly content: StackContent
+  /** The names of the services that --prune would remove. */
+  readonly orphans: readonly string[]
+}
+
+export function planDeployment(
+  state: StackState,
+  request: StackRequest,
+  options: PlanOptions & { readonly earlier: EarlierFiles },
+): DeploymentPlan {
+  const listed = new Map(request.services.map(({ spec }) => [spec.name, spec]))
+  const absent = [...state.services.values()].filter(({ spec }) => !listed.has(spec.name))
+  const isSpared = ({ spec }: RunningService): boolean => request.spared.includes(spec.name)
+  const orphans = request.isPruning ? [] : absent.filter((each) => !isSpared(each))
+  const unlisted = [...absent.filter(isSpared), ...orphans]
+  const declaredOf = declarations(options.earlier)
+  const staying = unlisted.map(({ spec }) => [spec.name, spec] as const)
+  const findPredecessors = predecessorsIn(state, new Map([...listed, ...staying]))
+  const services = request.services.map((service) => {
+    const spec = findPredecessors(service.spec).reduce(
+      (target, [kind, running]) =>
+        withProtections(target, running, { kinds: [kind], declared: declaredOf(running) }),
+      service.spec,
+    )
+    const kept = spec === service.spec ? service : { ...service, spec, declared: service.spec }
+    return withLogin(kept, state.services.get(spec.name), options.intent)
+  })
+  const others = unlisted.map(
+    (each) => ({ ...recorded(each, declaredOf), isUnlisted: true }) as const,
+  )
+  const content = {
+    services: [...services, ...others],
+    networks: request.networks,
+    files: request.files,
+  }
+  const plan = planStack(state, content, options)
+  const names = orphans.map(({ spec }) => spec.name)
+  const around = { state, request, orphans, origin: options.earlier.origin }
+  return {
+    content,
+    orphans: names,
+    steps: plan.steps,
+    warnings: [...orphanWarnings(names), ...services.flatMap(keptWarnings), ...plan.warnings],
+    refusals: services.flatMap(({ spec }) => refusalsOf(spec, around)),
+  }
+}
+
+/** Returns a function that removes the protections that no earlier file has mentioned from a spec. */
+export function declarations({ services }: EarlierFiles): (running: ServiceSpec) => ServiceSpec {
+  const byName = Map.groupBy(services, ({ spec }) => spec.name)
+  return (running) => {
+    const earlier = (byName.get(running.name) ?? []).map(({ spec, declared = spec }) => declared)
+    return withoutProtections(running, (label) => !earlier.some(({ labels }) => labels[label]))
+  }
+}
+
+/** Returns a running service as a revision stores it. */
+export function recorded(
+  { spec, imageId, registryAuth }: RunningService,
+  declaredOf: (running: ServiceSpec) => ServiceSpec,
+): RevisionService {
+  const declared = declaredOf(spec)
+  return { spec, ...(declared !== spec && { declared }), ...defined({ imageId, registryAuth }) }
+}
+
+function orphanWarnings(names: readonly string[]): readonly string[] {
+  if (names.length === 0) return []
+  return [
+    `These services are not in the stack's files, and keep running until you deploy with --prune: ${names.join(', ')}.`,
+  ]
+}
+
+function keptWarnings({ spec, declared }: RevisionService): readonly string[] {
+  if (declared === undefined) return []
+  return [
+    `${keptText(declared, spec)}, which its file does not mention. Add these settings to the file, or remove them with "agent service update --label-rm LABEL ${spec.name}".`,
+  ]
+}
+
+interface Surroundings {
+  readonly state: StackState
+  readonly request: StackRequest
+  readonly orphans: readonly RunningService[]
+  readonly origin: RevisionOrigin | undefined
+}
+
+function refusalsOf(spec: ServiceSpec, around: Surroundings): readonly PlanRefusal[] {
+  const { state, orphans } = around
+  const before = state.services.get(spec.name)?.spec
+  const refusals: PlanRefusal[] = []
+  const refuse = (place: string, message: string | undefined): void => {
+    if (message) refusals.push({ service: spec.name, place: place.split('.'), message })
+  }
+  if (state.isConfined && !belongsTo(spec, state.stack))
+    refuse(
+      'name',
+      `the role deploy can only deploy services whose names begin with ${state.stack}_`,
+    )
+  if (before !== undefined && before.mode.type !== spec.mode.type) {
+    refuse(
+      'deploy.mode',
+      `service mode change is not allowed (from ${before.mode.type} to ${spec.mode.type}); remove the service first with "agent service rm ${spec.name}"`,
+    )
+  }
+  refuse(
+    'volumes',
+    projectConflict(spec, before, { others: state.others, directory: around.request.directory }),
+  )
+  refuse('volumes', otherProject(spec, before, around))
+  const gained = gainedData(spec, before)
+  for (const { spec: other } of orphans) {
+    const user = `service ${other.name}, which is no longer in the files; deploy with --prune to remove that service first`
+    const name = heldData(other, gained)
+    refuse(
+      'volumes',
+      name &&
+        `a second writer could corrupt ${describeVolume(name)}, because it is still used by ${user}. ${sharingAdvice}`,
+    )
+    const taken = hostRoutesOf(other.labels).map(formatRoute)
+    const host = hostRoutesOf(spec.labels)
+      .map(formatRoute)
+      .find((each) => taken.includes(each))
+    refuse('deploy.labels', host && `host ${host} is already used by ${user}`)
+    const port = portsOf(spec).find((one) =>
+      portsOf(other).some(
+        (each) => portsConflict(one, each) && !(isHostMode(one) && isHostMode(each)),
+      ),
+    )
+    refuse(
+      'ports',
+      port && `port ${port.publishedPort}/${port.protocol} is already in use by ${user}`,
+    )
+  }
+  return refusals
+}
+
+/**
+ * A new checkout keeps the data of the previous one. A directory of the same name whose files run
+ * another program on that data is more likely to be an unrelated project.
+ */
+function otherProject(
+  spec: ServiceSpec,
+  before: ServiceSpec | undefined,
+  { state, request, origin }: Surroundings,
+): string | undefined {
+  if (!request.isNameImplied || origin?.type !== 'files') return undefined
+  if (origin.machine !== request.machine || origin.directory === request.directory) return undefined
+  if (before !== undefined && isSameProgram(before, spec)) return undefined
+  const path = writtenData(spec.task).find(
+    (each) => isWithin(each, origin.directory) && !isWithin(each, request.directory),
+  )
+  if (path === undefined || !projectSources(spec).includes(path)) return undefined
+  return `stack ${state.stack} was deployed from ${origin.directory}, and another program would now write to its data in ${path}. If this is another project, give it its own name with "agent stack deploy NAME". If it is the same project, confirm that with "agent stack deploy ${state.stack}"`
+}

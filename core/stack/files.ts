@@ -1,0 +1,121 @@
+// Plans the changes to a stack's secrets and configs. Their contents are immutable, so each content is
+// a version with a name of its own. A host name uses the version that was written last.
+
+import { equal } from '../base/equal.ts'
+import { hostSecretsOf } from '../object/domains/host-labels.ts'
+import { hostAuthLabel } from '../object/domains/host-middleware.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
+import { versionLabel } from '../object/secret.ts'
+import type { ServiceSpec } from '../object/service.ts'
+import {
+  type Intent,
+  isBackward,
+  type RevisionFile,
+  type StackContent,
+} from '../object/stack-revision.ts'
+import type { StackState } from './state.ts'
+import type { PlanRefusal, PlanStep, ServiceStep } from './steps.ts'
+
+/** Returns the name under which the versions of a secret or config are found. */
+export function familyOf({ kind, name, labels }: RevisionFile): string {
+  return `${kind} ${labels[versionLabel] ?? name}`
+}
+
+export function planFiles(
+  state: StackState,
+  { files }: StackContent,
+  intent: Intent,
+): readonly PlanStep[] {
+  const stored = new Map(state.files.map((file) => [file.id, file]))
+  const newest = new Map(state.files.map((file) => [familyOf(file), file.id]))
+  // Only a user may bring back the passwords that a revision has replaced.
+  const guards = [...(intent === 'return' ? state.services.values() : [])].flatMap(
+    ({ spec }) => hostSecretsOf(spec.labels)[hostAuthLabel] ?? [],
+  )
+  return files.flatMap((file): readonly PlanStep[] => {
+    const labels = stored.get(file.id)?.labels
+    if (labels === undefined && isBackward(intent)) return []
+    if (guards.some((name) => familyOf(file) === `secret ${name}`)) return []
+    const isNewest = file.kind === 'config' || newest.get(familyOf(file)) === file.id
+    return isNewest && equal(labels, file.labels) ? [] : [{ type: 'file', file }]
+  })
+}
+
+/** Says what a rollback does to the passwords of host names, if they have changed since. */
+export function passwordWarnings(
+  { files }: StackState,
+  content: StackContent,
+  intent: Intent,
+): readonly string[] {
+  const names = content.services.flatMap(
+    ({ spec }) => hostSecretsOf(spec.labels)[hostAuthLabel] ?? [],
+  )
+  return [...new Set(names)].flatMap((name) => {
+    const isVersion = (file: RevisionFile): boolean => familyOf(file) === `secret ${name}`
+    const wanted = content.files.find(isVersion)
+    if (wanted === undefined || wanted.id === files.findLast(isVersion)?.id) return []
+    if (intent === 'return')
+      return `The passwords in secret ${name} stay those of the failed revision.`
+    return files.some(({ id }) => id === wanted.id)
+      ? `The passwords in secret ${name} return to those of this revision.`
+      : `The passwords in secret ${name} stay as they are, because their version ${wanted.name} has been removed.`
+  })
+}
+
+/** Refuses the services whose secrets or configs no longer exist. */
+export function lostFiles(
+  { files }: StackState,
+  steps: readonly ServiceStep[],
+): readonly PlanRefusal[] {
+  const ids = new Set(files.map(({ id }) => id))
+  return steps.flatMap(({ wanted: { spec } }) =>
+    mountedFiles(spec)
+      .filter(({ id }) => !ids.has(id))
+      .map(({ kind, name }) => ({
+        service: spec.name,
+        place: [`${kind}s`],
+        message: `its ${kind} ${name} has been removed; deploy that version's files again`,
+      })),
+  )
+}
+
+export function mountedFiles({ task }: ServiceSpec): readonly Omit<RevisionFile, 'labels'>[] {
+  const { secrets = [], configs = [] } = task.container
+  return [
+    ...secrets.map(({ secretId: id, secretName: name }) => ({ kind: 'secret', id, name }) as const),
+    ...configs.map(({ configId: id, configName: name }) => ({ kind: 'config', id, name }) as const),
+  ]
+}
+
+/**
+ * Returns the versions that the content supersedes, unless one of the specs mounts them. The versions
+ * in `kept` also stay if a spec uses their name for a host name.
+ */
+export function obsoleteFiles(
+  { stack, files }: StackState,
+  content: StackContent,
+  {
+    specs,
+    kept,
+  }: { readonly specs: readonly ServiceSpec[]; readonly kept: readonly RevisionFile[] },
+): readonly RevisionFile[] {
+  const ids = new Set(files.map(({ id }) => id))
+  const families = new Set(content.files.filter(({ id }) => ids.has(id)).map(familyOf))
+  const ofHosts = new Set(
+    specs.flatMap(({ labels }) =>
+      Object.values(hostSecretsOf(labels)).map((name) => `secret ${name}`),
+    ),
+  )
+  const used = [
+    ...content.files,
+    ...specs.flatMap(mountedFiles),
+    ...kept.filter((file) => ofHosts.has(familyOf(file))),
+  ]
+  const usedIds = new Set(used.map(({ id }) => id))
+  return files.filter(
+    (file) =>
+      file.labels[namespaceLabel] === stack &&
+      families.has(familyOf(file)) &&
+      !usedIds.has(file.id),
+  )
+}

@@ -1,0 +1,53 @@
+// Plans the changes to a stack's networks. Most settings of a network are fixed, so, as in Compose, a
+// changed network is replaced, and its tasks are restarted.
+
+import { equal } from '../base/equal.ts'
+import { type IpamConfig, mtuOption, type NetworkSpec } from '../object/network.ts'
+import { belongsTo } from '../object/stack.ts'
+import { differences } from './differences.ts'
+import type { RunningNetwork, StackState } from './state.ts'
+import type { NetworkStep } from './steps.ts'
+
+export function planNetworks(
+  state: StackState,
+  wanted: readonly NetworkSpec[],
+): { readonly steps: readonly NetworkStep[]; readonly warnings: readonly string[] } {
+  const existing = new Map(state.networks.map((each) => [each.spec.name, each]))
+  const warnings: string[] = []
+  const steps = wanted.flatMap((spec): readonly NetworkStep[] => {
+    if (state.isConfined && !belongsTo(spec, state.stack)) return []
+    const network = existing.get(spec.name)
+    if (network === undefined) return [{ type: 'network', action: 'create', spec }]
+    const { id, obstacle } = network
+    const pools = hasPools(network, spec) ? network.ipam : spec.ipam.configs
+    const fixed = differences(fixedSettings(network.spec, network.ipam), fixedSettings(spec, pools))
+    const details = differences(otherSettings(network.spec), otherSettings(spec))
+    if (fixed.length > 0 && obstacle === undefined)
+      return [{ type: 'network', action: 'replace', spec, id, details: [...fixed, ...details] }]
+    if (fixed.length > 0) {
+      warnings.push(
+        `Network ${spec.name} is not changed (${fixed.join(', ')}), because ${obstacle}. To apply the change, give the network another name.`,
+      )
+    }
+    return details.length === 0 ? [] : [{ type: 'network', action: 'update', spec, id, details }]
+  })
+  return { steps, warnings }
+}
+
+function fixedSettings(
+  { internal, ipv6, driver }: NetworkSpec,
+  pools: readonly IpamConfig[],
+): object {
+  return { Internal: internal, EnableIPv6: ipv6, MTU: driver.options[mtuOption], IPAM: pools }
+}
+
+function otherSettings({ attachable, labels }: NetworkSpec): object {
+  return { Attachable: attachable, Labels: labels }
+}
+
+/** Reports whether the network has everything that the spec asks of its subnets. */
+function hasPools({ spec, ipam }: RunningNetwork, wanted: NetworkSpec): boolean {
+  return wanted.ipam.configs.every((pool) =>
+    [...spec.ipam.configs, ...ipam].some((each) => equal({ ...each, ...pool }, each)),
+  )
+}

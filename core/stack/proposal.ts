@@ -1,0 +1,259 @@
+// Turns a deployment or a rollback into the commands that the leader runs. The manager that has
+// received the request does this work, so the leader never handles a large stack in one piece.
+
+import { present } from '../base/assert.ts'
+import { defined } from '../base/defined.ts'
+import { equal } from '../base/equal.ts'
+import { CodedError } from '../base/error.ts'
+import { limits } from '../base/limits.ts'
+import { sanitizeText } from '../base/text.ts'
+import { isTaskChange } from '../control/slots.ts'
+import type { ServiceSpec } from '../object/service.ts'
+import {
+  isOpenRollout,
+  type ProposedRevision,
+  type Revision,
+  type RevisionCommand,
+  type RevisionService,
+  type Rollout,
+  revisionOf,
+  type StackContent,
+  type StackHistory,
+} from '../object/stack-revision.ts'
+import type { StackSource } from '../object/stack-source.ts'
+import { isSameService } from '../spec/same-service.ts'
+import { baseOf, contentOf, historyOf, servicesOfStack } from '../store/stack-history.ts'
+import type { View } from '../store/view.ts'
+import {
+  type DeploymentPlan,
+  type EarlierFiles,
+  planDeployment,
+  type StackRequest,
+} from './deployment.ts'
+import { familyOf } from './files.ts'
+import { createPacker } from './parts.ts'
+import { hasOtherImage, isChangingStep, planStack } from './plan.ts'
+import { runningRevision } from './running-revision.ts'
+import type { StackState } from './state.ts'
+import type { StackPlan } from './steps.ts'
+
+export interface StackProposal {
+  readonly plan: StackPlan & Partial<Pick<DeploymentPlan, 'orphans'>>
+  /** The number of the revision that the commands apply. */
+  readonly number: number
+  readonly commands: readonly RevisionCommand[]
+}
+
+export interface ProposalOptions extends Pick<Rollout, 'isGuarded' | 'timeoutMs'> {
+  readonly isFromSource: boolean
+  /** A random word for the IDs of the new parts. */
+  readonly token: string
+  /** The present time, on the clock of the view. */
+  readonly nowMs: number
+  /** The warnings that follow from the manager's copies of the images. */
+  readonly imageWarnings: readonly string[]
+  /** Returns the leader's warnings about a service that stays unchanged. */
+  readonly warningsOf: (stored: ServiceSpec) => readonly string[]
+}
+
+/** Each revision keeps this many warnings of each kind, because every verdict rewrites them. */
+const warningsMax = 20
+
+export function proposeDeployment(
+  view: View,
+  state: StackState,
+  request: StackRequest,
+  options: ProposalOptions,
+): StackProposal {
+  const { stack } = state
+  const { isFromSource, isGuarded, timeoutMs } = options
+  const history = historyOf(view, stack)
+  const [current, newest] = [revisionOf(history, history?.current), history?.revisions.at(-1)]
+  const source = isFromSource ? view.get('stack', stack)?.source : undefined
+  const intent = source === undefined ? 'deploy' : 'commit'
+  const earlier = earlierFiles(view, history)
+  const full = planDeployment(state, request, { intent, isRepeating: true, earlier })
+  const { content } = full
+  const isEqual = (revision: Revision | undefined): boolean =>
+    revision !== undefined && isSameContent(contentOf(view, revision), content)
+  const [base, fileWarnings] = [baseOf(view, stack), storedWarnings(request.warnings)]
+  const isExplicit = source === undefined || source.deployment?.isForced === true
+  const fetched = history?.fetched
+  if (
+    !isExplicit &&
+    fetched &&
+    isJudged(source, fetched.commit) &&
+    isEqual(revisionOf(history, fetched.number))
+  ) {
+    const commands = [{ type: 'stack.inherit', stack, base, fileWarnings }] as const
+    return { plan: { steps: [], warnings: [], refusals: [] }, number: fetched.number, commands }
+  }
+  const isChanging = full.steps.some(isChangingStep)
+  const found =
+    isChanging && !isEqual(current)
+      ? runningRevision(view, state, { earlier, nowMs: options.nowMs })
+      : undefined
+  const equalOne = found === undefined ? [current, newest].find(isEqual) : undefined
+  const next = (newest?.number ?? 0) + 1
+  const number = equalOne?.number ?? (found === undefined ? next : next + 1)
+  const ofKept = full.steps.flatMap((step) =>
+    step.type === 'service' && step.action === 'keep' && step.before && !step.wanted.isUnlisted
+      ? options.warningsOf(step.before.stored)
+      : [],
+  )
+  const plan = { ...full, warnings: [...full.warnings, ...ofKept, ...options.imageWarnings] }
+  const packer = createPacker(view, stack, options.token)
+  const revisions: ProposedRevision[] = [
+    ...(found === undefined
+      ? []
+      : [{ ...found.revision, number: next, parts: packer.add(found.content) }]),
+    {
+      number,
+      origin: source?.deployment
+        ? { type: 'commit', commit: source.deployment.revision }
+        : { type: 'files', machine: request.machine, directory: request.directory },
+      parts: packer.add(content),
+      summary: equalOne?.summary ?? summaryOf(plan),
+      fileWarnings,
+      warnings: storedWarnings(plan.warnings),
+      verdict: 'unproven',
+    },
+  ]
+  const { uploads, parts } = packer.finish()
+  const apply: RevisionCommand = {
+    type: 'stack.apply',
+    stack,
+    base,
+    parts,
+    revisions,
+    target: number,
+    intent,
+    isRepeating: isExplicit || isChanging,
+    isGuarded: isGuarded || source !== undefined,
+    ...defined({ timeoutMs }),
+  }
+  return { plan, number, commands: [...uploads, apply] }
+}
+
+/** Throws `not-found` or `failed-precondition` if there is no such revision. */
+export function proposeRollback(
+  view: View,
+  state: StackState,
+  asked: number | undefined,
+): StackProposal {
+  const { stack } = state
+  const history = requireHistory(view, stack)
+  const revision = revisionOf(history, asked ?? defaultTarget(view, state, history))
+  if (revision === undefined) {
+    const kept = `the kept revisions are ${history.revisions.map(({ number }) => number).join(', ')}, which "agent stack history ${stack}" describes`
+    if (asked !== undefined)
+      throw new CodedError('not-found', `stack ${stack} has no revision ${asked}: ${kept}`)
+    const text = `stack ${stack} runs revision ${history.current}, and has no earlier revision that worked: ${kept}`
+    throw new CodedError('conflict', text)
+  }
+  const options = { intent: 'rollback', isRepeating: false } as const
+  const apply: RevisionCommand = {
+    type: 'stack.apply',
+    stack,
+    base: baseOf(view, stack),
+    parts: [],
+    revisions: [],
+    target: revision.number,
+    isGuarded: false,
+    ...options,
+  }
+  const plan = planStack(state, contentOf(view, revision), options)
+  const { number, verdict } = revision
+  const good = history.revisions.findLast(
+    (each) => each.verdict === 'good' && each.number !== history.current,
+  )
+  const other = good === undefined ? '' : ` The last good one is revision ${good.number}.`
+  const doubt =
+    verdict === 'good'
+      ? []
+      : [
+          `Revision ${number} ${verdict === 'failed' ? 'has failed before' : 'has never proved itself'}.${other}`,
+        ]
+  return { plan: { ...plan, warnings: [...doubt, ...plan.warnings] }, number, commands: [apply] }
+}
+
+export function requireHistory(view: View, stack: string): StackHistory {
+  const history = historyOf(view, stack)
+  if (history !== undefined) return history
+  const text =
+    servicesOfStack(view, stack).length === 0
+      ? `nothing found in stack: ${stack}`
+      : `stack ${stack} has no revisions yet: its next "agent stack deploy" records the first ones, and until then "agent service rollback" restores a single service`
+  throw new CodedError('not-found', text)
+}
+
+/** If a user or another client has replaced tasks since, the last version is the current revision. */
+function defaultTarget(
+  view: View,
+  { services }: StackState,
+  history: StackHistory,
+): number | undefined {
+  const current = present(revisionOf(history, history.current), 'the current revision')
+  const previous = revisionOf(history, current.previous)?.number
+  if (current.verdict === 'failed') return previous ?? history.good
+  const altered = contentOf(view, current).services.flatMap(({ spec }) => {
+    const running = services.get(spec.name)?.spec
+    return running !== undefined && isSameService(spec, running) ? [] : [{ spec, running }]
+  })
+  const isRedeployed = altered.some(
+    ({ spec, running }) => running === undefined || isTaskChange(spec, running),
+  )
+  if (isRedeployed && !isOpenRollout(history.rollout)) return current.number
+  return previous ?? (altered.length > 0 ? current.number : undefined)
+}
+
+function earlierFiles(view: View, history: StackHistory | undefined): EarlierFiles {
+  if (history === undefined) return { services: [] }
+  const { revisions, current } = history
+  const origin = revisions.findLast((each) => each.origin.type !== 'running')?.origin
+  const relevant = revisions.filter((each) => each.number === current || each === revisions.at(-1))
+  return {
+    services: relevant.flatMap((each) => contentOf(view, each).services),
+    ...defined({ origin }),
+  }
+}
+
+function isJudged({ good, failures }: StackSource, commit: string): boolean {
+  return good === commit || failures.some(({ revision }) => revision === commit)
+}
+
+/** Compares what the files of two revisions declare, and which other services they leave running. */
+function isSameContent(a: StackContent, b: StackContent): boolean {
+  const others = new Map(b.services.map((each) => [each.spec.name, each]))
+  const isSame = (one: RevisionService): boolean => {
+    const other = others.get(one.spec.name)
+    if (other === undefined || one.isUnlisted || other.isUnlisted) return other?.isUnlisted === true
+    return (
+      isSameService(one.declared ?? one.spec, other.declared ?? other.spec) &&
+      !hasOtherImage(one, other)
+    )
+  }
+  return (
+    a.services.length === others.size &&
+    equal([a.networks, a.files], [b.networks, b.files]) &&
+    a.services.every(isSame)
+  )
+}
+
+export function storedWarnings(warnings: readonly string[]): readonly string[] {
+  const lines = warnings.map((each) => sanitizeText(each, 2 * limits.reasonCharactersMax))
+  return [...new Set(lines)].slice(0, warningsMax)
+}
+
+/** Returns a line such as "updated shop_web, removed shop_cache". */
+function summaryOf({ steps }: StackPlan): string {
+  const all = steps.filter(isChangingStep).flatMap((step) => {
+    if (step.type === 'remove') return `removed ${step.service.spec.name}`
+    if (step.type === 'service') return `${step.action}d ${step.wanted.spec.name}`
+    if (step.type === 'file') return `updated ${familyOf(step.file)}`
+    return step.type === 'network' && step.action !== 'create'
+      ? `${step.action}d network ${step.spec.name}`
+      : []
+  })
+  return [...all.slice(0, 3), ...(all.length > 3 ? [`${all.length - 3} more`] : [])].join(', ')
+}

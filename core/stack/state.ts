@@ -1,0 +1,94 @@
+// Describes what a plan needs to know about a running stack. A manager reads it from its store. A
+// client of an older leader reads it from the Docker API (agent/cli/stacks/older-leader.ts).
+
+import { defined } from '../base/defined.ts'
+import type { NetworkId, ServiceId } from '../base/id.ts'
+import { isActive, slotsOf } from '../control/slots.ts'
+import type { Annotations } from '../object/meta.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
+import type { IpamConfig, NetworkSpec } from '../object/network.ts'
+import type { Service, ServiceSpec } from '../object/service.ts'
+import { belongsTo } from '../object/stack.ts'
+import type { RevisionFile, RevisionService } from '../object/stack-revision.ts'
+import { writtenSpec } from '../spec/same-service.ts'
+import type { View } from '../store/view.ts'
+
+export interface RunningService extends RevisionService {
+  readonly id: ServiceId
+  /** The spec as the cluster stores it. `spec` is its written form. */
+  readonly stored: ServiceSpec
+  readonly updateState?: string
+  /** Present if all replicas have ended and are not restarted. */
+  readonly ending?: 'complete' | 'failed'
+}
+
+export interface RunningNetwork {
+  readonly id: NetworkId
+  readonly spec: NetworkSpec
+  /** The allocated subnets. */
+  readonly ipam: readonly IpamConfig[]
+  /** The reason why the network cannot be replaced. */
+  readonly obstacle?: string
+}
+
+export interface StackState {
+  readonly stack: string
+  /** The stack's services by name. */
+  readonly services: ReadonlyMap<string, RunningService>
+  readonly networks: readonly RunningNetwork[]
+  /** The secrets and configs, from the least to the most recently written. */
+  readonly files: readonly RevisionFile[]
+  /** The services outside the stack. */
+  readonly others: readonly ServiceSpec[]
+  /** True for the role `deploy`, which does not reach objects without the stack's prefix. */
+  readonly isConfined: boolean
+}
+
+export function stackStateOf(view: View, stack: string, isConfined: boolean): StackState {
+  const isOwn = ({ spec }: { readonly spec: Annotations }): boolean =>
+    isConfined ? belongsTo(spec, stack) : spec.labels[namespaceLabel] === stack
+  const services = view.all('service')
+  const others = services.filter((each) => !isOwn(each)).map(({ spec }) => spec)
+  const shared = new Set([
+    ...others.flatMap(({ task }) => task.networks.map(({ target }) => target)),
+    ...view.all('attachment').map(({ networkId }) => networkId),
+  ])
+  const obstacle = 'a container or a service outside the stack uses it'
+  const own = services.filter(isOwn).sort((a, b) => (a.spec.name < b.spec.name ? -1 : 1))
+  return {
+    stack,
+    services: new Map(own.map((each) => [each.spec.name, runningService(view, each)])),
+    networks: view
+      .all('network')
+      .filter(isOwn)
+      .map(({ id, spec, ipam }) => ({ id, spec, ipam, ...(shared.has(id) && { obstacle }) })),
+    files: [...view.all('secret'), ...view.all('config')]
+      .sort((a, b) => a.version - b.version)
+      .map(({ kind, id, spec: { name, labels } }) => ({ kind, id, name, labels })),
+    others: isConfined ? [] : others,
+    isConfined,
+  }
+}
+
+export function runningService(view: View, service: Service): RunningService {
+  const { id, spec, updateStatus, imageIds, registryAuth } = service
+  return {
+    id,
+    stored: spec,
+    spec: writtenSpec(spec, (target) => view.get('network', target)?.spec.name),
+    ...defined({
+      imageId: imageIds?.[spec.task.container.image],
+      registryAuth,
+      updateState: updateStatus?.state,
+      ending: endingOf(view, service),
+    }),
+  }
+}
+
+function endingOf(view: View, { id, spec }: Service): RunningService['ending'] {
+  const tasks = spec.mode.type === 'replicated' ? view.tasksOfService(id) : []
+  if (tasks.some(isActive)) return undefined
+  const states = slotsOf(tasks).map((slot) => slot.tasks.at(-1)?.status.state)
+  if (states.length === 0) return undefined
+  return states.every((state) => state === 'complete') ? 'complete' : 'failed'
+}

@@ -1,0 +1,68 @@
+// Judges whether a service of a revision works. A failing health check is a failure under both sets of
+// rules, and a service is good when each of its tasks has been healthy for the monitoring period.
+
+import { hasCompleted, isDirty, slotsOf, type TaskSlot } from '../control/slots.ts'
+import { isUnderWay } from '../control/update.ts'
+import { fullUpdate } from '../object/defaults.ts'
+import { scheduleLabel } from '../object/schedule.ts'
+import type { Service } from '../object/service.ts'
+import { isEnded, isExcused, isUp, type Task } from '../object/task.ts'
+import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
+import type { View } from '../store/view.ts'
+
+export type ServiceVerdict =
+  | { readonly type: 'good' | 'unproven' }
+  | { readonly type: 'failed'; readonly reason: string }
+
+/** A new service has no update that could fail, so it fails with this many restarts of one task. */
+const restartsMax = 3
+
+export function judgeService(
+  view: View,
+  service: Service,
+  /** A task is good if it has been running since `provedMs`. */
+  provedMs: number,
+): ServiceVerdict {
+  const { id, spec, job, updateStatus } = service
+  if (updateStatus?.state.endsWith('paused')) return updateFailure(service)
+  if (spec.labels[scheduleLabel]) return { type: 'good' }
+  const slots = slotsOf(
+    view.tasksOfService(id).filter((task) => task.jobIteration === job?.iteration),
+  )
+  const isProved = (task: Task): boolean =>
+    job === undefined &&
+    isUp(task) &&
+    !isDirty(service, task) &&
+    !isAwaitingHealth(task.status.message) &&
+    (task.status.runningSinceMs ?? Infinity) <= provedMs
+  const open = slots.filter(
+    ({ tasks, active }) => !active.some(isProved) && !tasks.some(hasCompleted),
+  )
+  const failures = open.flatMap((slot) => slotFailure(service, slot) ?? [])
+  if (failures.length > slots.length * fullUpdate(spec.update).maxFailureRatio)
+    return { type: 'failed', reason: `${spec.name}: ${failures[0]}` }
+  const isWaiting =
+    isUnderWay(updateStatus) ||
+    (spec.mode.type === 'replicated' && slots.length < spec.mode.replicas) ||
+    open.some((slot) => slot.active.length > 0 && slotFailure(service, slot) === undefined)
+  return { type: isWaiting ? 'unproven' : 'good' }
+}
+
+/** Returns the verdict on a service whose update has paused or was rolled back. */
+export function updateFailure({ spec, updateStatus }: Service): ServiceVerdict {
+  const noise = / due to failure or early termination of task \w+(: task)?/
+  return { type: 'failed', reason: `${spec.name}: ${updateStatus?.message.replace(noise, '')}` }
+}
+
+function slotFailure(service: Service, { tasks, active }: TaskSlot): string | undefined {
+  const isCurrent = (task: Task): boolean => !isDirty(service, task)
+  if (active.filter(isCurrent).some(isUnhealthy)) return 'its health check fails'
+  const next = active.at(-1)
+  if (next !== undefined && (next.restarts?.count ?? 0) < restartsMax) return undefined
+  const last = tasks.findLast((task) => isCurrent(task) && isEnded(task.status.state))?.status
+  if (last === undefined || isExcused(last)) return undefined
+  const { state, error = 'its program exited' } = last
+  const isFailed =
+    state === 'complete' ? next !== undefined : ['failed', 'rejected'].includes(state)
+  return isFailed ? error.replace(/^task: /, '') : undefined
+}

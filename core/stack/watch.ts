@@ -1,0 +1,68 @@
+// Finds out which of the services that a rollout awaits have proved themselves, and whether one has
+// failed.
+
+import { present } from '../base/assert.ts'
+import { formatDuration, nsPerMs } from '../base/time.ts'
+import { isTaskChange } from '../control/slots.ts'
+import { isRolledBack } from '../control/stack-deployment.ts'
+import { recheckMsMax } from '../control/update.ts'
+import { forwardConfigOf, monitorMsOf } from '../control/update-settings.ts'
+import { type Rollout, revisionOf, type StackHistory } from '../object/stack-revision.ts'
+import type { Draft } from '../store/draft.ts'
+import { contentOf } from '../store/stack-history.ts'
+import { runningService } from './state.ts'
+import { judgeService, type ServiceVerdict, updateFailure } from './verdict.ts'
+
+export interface Watched {
+  /** The rollout without the services that need no more watching. */
+  readonly rollout: Rollout
+  readonly failure: string | undefined
+}
+
+export function watchRollout(draft: Draft, history: StackHistory, leadingSinceMs: number): Watched {
+  const { rollout } = history
+  const { services } = contentOf(
+    draft,
+    present(revisionOf(history, history.current), 'the revision'),
+  )
+  const wanted = new Map(services.map(({ spec }) => [spec.name, spec]))
+  /** Returns undefined for a service that was removed or given other tasks by hand. */
+  const judge = (id: string, specVersion: number): ServiceVerdict | undefined => {
+    const service = draft.get('service', id)
+    const spec = service && wanted.get(service.spec.name)
+    if (service === undefined || spec === undefined) return undefined
+    if (service.specVersion !== specVersion) {
+      if (isRolledBack(service)) return updateFailure(service)
+      if (isTaskChange(spec, runningService(draft, service).spec)) return undefined
+    }
+    const { updateStatus: _status, unattended: _unattended, ...plain } = service
+    const isUnattended = rollout.intent === 'commit'
+    const monitorMs = monitorMsOf(
+      forwardConfigOf(isUnattended ? { ...plain, unattended: 'stack' } : plain),
+    )
+    const verdict = judgeService(draft, service, draft.nowMs - monitorMs)
+    // The time during which the cluster was down must not pass for a successful monitoring period.
+    const isEarly = draft.nowMs < leadingSinceMs + Math.min(monitorMs, recheckMsMax)
+    return verdict.type === 'good' && isEarly ? { type: 'unproven' } : verdict
+  }
+  const judged = Object.entries(rollout.awaited).map((entry) => ({
+    entry,
+    verdict: judge(...entry),
+  }))
+  const open = judged.filter(({ verdict }) => verdict !== undefined && verdict.type !== 'good')
+  const awaited = Object.fromEntries(open.map(({ entry }) => entry))
+  const isAltered = judged.some(({ verdict }) => verdict === undefined)
+  const failed = open.map(({ verdict }) => verdict).find((verdict) => verdict?.type === 'failed')
+  const { sinceMs, timeoutMs = Infinity } = rollout
+  // The limit is for starting. It includes neither the monitoring nor the time without a leader.
+  const overdueMs = draft.nowMs - Math.max(sinceMs + timeoutMs, leadingSinceMs + recheckMsMax)
+  const late = open
+    .flatMap(({ entry: [id] }) => draft.get('service', id) ?? [])
+    .find((service) => overdueMs >= monitorMsOf(forwardConfigOf(service)))
+  return {
+    rollout: { ...rollout, awaited, ...(isAltered && { isAltered }) },
+    failure:
+      failed?.reason ??
+      (late && `${late.spec.name}: it was not ready within ${formatDuration(timeoutMs * nsPerMs)}`),
+  }
+}

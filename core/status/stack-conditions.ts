@@ -1,0 +1,89 @@
+// Reports the rollouts of stacks that are unfinished or have failed, and keeps the warnings of a
+// followed commit visible, because nobody has read them. Failed commits are in source-conditions.ts.
+
+import { shellWord } from '../base/shell-word.ts'
+import { deploymentPatienceMs } from '../control/stack-deployment.ts'
+import {
+  fallbackOf,
+  isBackward,
+  isOpenRollout,
+  revisionOf,
+  type StackHistory,
+} from '../object/stack-revision.ts'
+import type { View } from '../store/view.ts'
+import { checkEach } from './check.ts'
+import type { FoundCondition, StatusContext } from './condition.ts'
+import { asSentence } from './wording.ts'
+
+type Finding = Omit<FoundCondition, 'id' | 'kind' | 'subject' | 'sinceMs' | 'isUrgent' | 'follows'>
+
+export function findStackConditions(view: View, context: StatusContext): readonly FoundCondition[] {
+  const describe = ({ name }: { readonly name: string }): string => `stack ${name}`
+  return checkEach(view.all('stack'), { context, describe }, ({ name, history }) => {
+    if (history === undefined) return []
+    const isFollowed = view.get('stack', name)?.source !== undefined
+    const notes = (isFollowed ? commitWarnings(history) : []).map(
+      (text): Finding => ({
+        title: `${name} has a warning`,
+        message: `Stack ${name}: ${text}`,
+        isNote: true,
+      }),
+    )
+    const { sinceMs } = history.rollout
+    return [...rolloutFindings(name, history), ...notes].map((finding) => ({
+      ...finding,
+      id: `stack:${name}`,
+      kind: 'stack',
+      subject: name,
+      sinceMs,
+      isUrgent: false,
+      follows: [],
+    }))
+  })
+}
+
+/** Returns the warnings of the commit that the stack runs, and those of a return to that commit. */
+export function commitWarnings(history: StackHistory | undefined): readonly string[] {
+  const revision = revisionOf(history, history?.current)
+  const own =
+    revision?.origin.type === 'commit' ? [...revision.fileWarnings, ...revision.warnings] : []
+  return [...own, ...(history?.rollout.warnings ?? [])]
+}
+
+function rolloutFindings(name: string, history: StackHistory): readonly Finding[] {
+  const { current, rollout } = history
+  const { intent, cursor, failure, returnProblem, isIncomplete, sinceMs } = rollout
+  const title = `${name} has not finished deploying revision ${current}`
+  const list = {
+    help: 'To see its revisions, run:',
+    command: `agent stack history ${shellWord(name)}`,
+  }
+  if (cursor !== undefined)
+    return [{ title, message: title, expectedUntilMs: sinceMs + deploymentPatienceMs }]
+  if (rollout.author.type === 'source') return []
+  if (failure === undefined) {
+    const failed = intent === 'return' ? revisionOf(history, rollout.replaced) : undefined
+    if (failed === undefined) return []
+    const message = `Stack ${name} was rolled back to revision ${current}, because revision ${failed.number} failed: ${failed.failure}`
+    return [{ title, message, isNote: true, help: 'The next deployment removes this note.' }]
+  }
+  const what = `${isBackward(intent) ? 'be rolled back to' : 'deploy'} revision ${current}`
+  const message = `${name} could not ${what}: ${asSentence(failure)}`
+  if (isIncomplete)
+    return [{ title, message: `${message} Only some of its services have changed.`, ...list }]
+  // The services that fail are problems of their own.
+  if (!isOpenRollout(rollout)) return []
+  if (returnProblem !== undefined)
+    return [{ title, message: `${message} It was not rolled back: ${returnProblem}`, ...list }]
+  if ((fallbackOf(history) ?? current) === current) return []
+  const help = 'To undo the whole deployment, run:'
+  return [
+    {
+      title,
+      message: `Stack ${message}`,
+      isNote: true,
+      help,
+      command: `agent stack rollback ${shellWord(name)}`,
+    },
+  ]
+}

@@ -1,0 +1,158 @@
+// Tests that deployments and rollbacks carry every protection, and name each one that they end.
+
+import t from 'tap'
+import { asId } from '../../../core/base/id.ts'
+import type { Labels } from '../../../core/object/meta.ts'
+import { labelsWhere, labelTable } from '../../../core/spec/label-table.ts'
+import { protectionWarnings } from '../../../core/spec/protections.ts'
+import { hostSecret } from '../../../core/store/hosts.ts'
+import { type Entry, Site, specOf } from './support/site.ts'
+
+/** A value for each protection, and the end of the warning about its removal. */
+const examples: Readonly<Record<string, readonly [string, string]>> = {
+  'skep.ports': [
+    '127.0.0.1:8001:80/tcp',
+    'Port 80/tcp of service shop_web was published only on specific addresses, and is now open on all addresses.',
+  ],
+  'skep.volume.copies': [
+    '2',
+    'but its volumes keep their copies. To delete the copies, set the label to 1.',
+  ],
+  'skep.volume.interval': ['1m', '"1m", so the default applies.'],
+  'skep.volume.failover': ['5m', 'so it no longer fails over to a copy.'],
+  'skep.volume.pause': ['stop', '"stop", so the default applies.'],
+  'skep.backup.schedule': [
+    '@daily',
+    'Service shop_web loses the label skep.backup.schedule="@daily", so its data is no longer backed up.',
+  ],
+  'skep.backup.target': ['usb', '"usb", so the default applies.'],
+  'skep.backup.keep': ['7d', '"7d", so the default applies.'],
+  'skep.backup.command': ['sync', 'so its backups no longer run that command.'],
+  'skep.backup.verify': ['@weekly', 'so its backups are no longer verified on that schedule.'],
+  'skep.host.auth': ['secret:shop_users', 'so its host names no longer ask for a password.'],
+  'skep.host.allow': ['10.0.0.0/8', 'so its host names now accept clients from all addresses.'],
+  'skep.host.forward-auth': [
+    'https://auth.example/',
+    'so its host names no longer ask the authentication service.',
+  ],
+}
+const all = Object.fromEntries(Object.entries(examples).map(([label, [value]]) => [label, value]))
+const options = { secret: 1, isGuarded: true }
+
+function web(labels: Labels = {}, image = 'good:1'): Entry {
+  return {
+    image,
+    data: ['shop_data'],
+    ports: labels['skep.ports'] ? [] : [8001],
+    labels: { 'skep.host': 'shop.lan:80', ...labels },
+  }
+}
+
+const named = (warnings: readonly string[]): string[] =>
+  Object.entries(examples).flatMap(([label, [, end]]) =>
+    warnings.some((text) => text.endsWith(end)) ? label : [],
+  )
+
+t.test(
+  'a file that removes the protections gets a warning for each one in the table',
+  async (t) => {
+    const warnings = new Site().settle({ web: web(all) }, options).deploy({ web: web() }, options)
+    t.strictSame(
+      named(warnings),
+      labelsWhere(({ protection }) => protection !== undefined),
+    )
+  },
+)
+
+t.test('protections that were added by hand survive deployments and a rename', async (t) => {
+  const site = new Site().settle({ web: { ...web(), ports: [] } }, options)
+  site.change('web', { labels: all })
+  for (const key of ['web', 'web', 'site', 'site']) {
+    const kept = site
+      .deploy({ [key]: web() }, options)
+      .find((text) => text.includes('which its file does not mention'))
+    t.has(site.service(key).spec.labels, all)
+    t.strictSame(
+      Object.keys(all).filter((label) => !kept?.includes(`${label}=`)),
+      [],
+    )
+  }
+})
+
+for (const [verb, good, failed] of [
+  ['added', {}, all],
+  ['removed', all, {}],
+] as const) {
+  t.test(
+    `after an automatic return, the protections that the revision ${verb} are in place`,
+    async (t) => {
+      const site = new Site().settle({ web: web(good) }, options)
+      site.settle({ site: web(failed, 'crash:100') }, options).run(30)
+      t.has(site.service('web').spec.labels, all)
+    },
+  )
+}
+
+t.test('a manual rollback keeps backups and copies, and names the other protections', async (t) => {
+  const site = new Site().settle({ web: web() }, options).settle({ web: web(all) }, options)
+  const ended = Object.keys(all).filter((label) =>
+    /access|ports/.test(labelTable.get(label)?.protection ?? ''),
+  )
+  t.strictSame(named(site.rollBack()), ended)
+  t.strictSame(
+    Object.keys(all).filter((label) => !site.service('web').spec.labels[label]),
+    ended,
+  )
+})
+
+t.test('a backup survives if all services that share its volume are renamed', async (t) => {
+  const [entry, labels] = [{ data: ['shop_data'] }, { 'skep.backup.schedule': '@daily' }]
+  const site = new Site().settle({ a: entry, b: entry })
+  site.change('a', { labels })
+  t.has(site.settle({ c: entry, d: entry }).service('c').spec.labels, labels)
+})
+
+t.test('a return keeps the protections of a successor that has rolled itself back', async (t) => {
+  const rest = { update: { parallelism: 1, failureAction: 'rollback' } } as const
+  const site = new Site().settle({ a: web(), b: { rest } }, options)
+  site.settle({ a: {}, b: { ...web(all, 'broken'), rest } }, options).run(60)
+  t.has(site.service('a').spec.labels, all)
+})
+
+t.test('a return keeps the address of a port, and restores its number', async (t) => {
+  const site = new Site().settle({ a: { ports: [8001] }, b: { ports: [8002] } })
+  site.settle(
+    { a: { image: 'broken', labels: { 'skep.ports': '127.0.0.1:8002:80/tcp' } } },
+    options,
+  )
+  t.equal(site.service('a').spec.labels['skep.ports'], '127.0.0.1:8001:80/tcp')
+})
+
+t.test(
+  'only a manual rollback restores the passwords of a host name, and it says so',
+  async (t) => {
+    const labels = { 'skep.host.auth': 'secret:shop_users' }
+    const site = new Site().settle({ web: web(labels) }, options)
+    const used = (): string | undefined => hostSecret(site.cluster.view, 'shop_users')?.spec.name
+    site.settle({ web: web(labels, 'crash:100') }, { ...options, secret: 2 })
+    t.strictSame([site.history.current, used()], [1, 'shop_users.2'])
+    site.settle({ web: web(labels) }, { secret: 3 })
+    t.strictSame(site.rollBack(1), [
+      'The passwords in secret shop_users return to those of this revision.',
+    ])
+    t.equal(used(), 'shop_users.1')
+    site.cluster.submit({ type: 'secret.remove', id: asId(site.upload(3).id) })
+    t.strictSame(site.rollBack(3), [
+      'The passwords in secret shop_users stay as they are, because their version shop_users.3 has been removed.',
+    ])
+  },
+)
+
+t.test('a changed value is shown, unless it may contain password hashes', async (t) => {
+  const foreign = 'traefik.http.middlewares.a.basicauth.users'
+  const spec = (value: string) => specOf('web', web({ 'skep.host.allow': value, [foreign]: value }))
+  t.strictSame(protectionWarnings(spec('10.0.0.0/8'), spec('0.0.0.0/0')), [
+    'Service shop_web changes skep.host.allow from "10.0.0.0/8" to "0.0.0.0/0".',
+    `Service shop_web changes the label ${foreign}, which may control who can reach it.`,
+  ])
+})
