@@ -74,6 +74,7 @@ export const chaosNeeds: readonly Need[] = [
   { program: 'losetup', debianPackage: 'mount' },
   { program: faketimeLibrary, debianPackage: 'libfaketime' },
   { program: 'git', debianPackage: 'git' },
+  { program: 'docker-registry', debianPackage: 'docker-registry' },
   // restic checks and restores the backups, and writes backups that Skep must restore.
   { program: 'restic', debianPackage: 'restic' },
 ]
@@ -84,7 +85,6 @@ const arm64Libraries = '/usr/aarch64-linux-gnu/lib'
 export const shortNeeds: readonly Need[] = [
   ...engineNeeds,
   { program: 'strip', debianPackage: 'binutils' },
-  { program: 'docker-registry', debianPackage: 'docker-registry' },
   { program: 'zstd', debianPackage: 'zstd' },
   // openssl checks the certificates that Skep creates.
   { program: 'openssl', debianPackage: 'openssl' },

@@ -35,6 +35,8 @@ export class Machine {
   readonly dataDisks = new Map<string, string>()
   /** A script that runs at each boot, before the data disks are mounted. */
   bootHook = ''
+  /** Additional flags for `agent daemon`. */
+  flags: readonly string[] = []
   readonly #clockPath: string
   #address: string
   #agent: Daemon | undefined
@@ -95,7 +97,7 @@ export class Machine {
   }
 
   async startAgent(): Promise<void> {
-    const flags = ['--state-dir', `${mountPath}/skep`, '--runtime', 'embedded']
+    const flags = ['--state-dir', `${mountPath}/skep`, '--runtime', 'embedded', ...this.flags]
     const agent = this.host.start('agent', [...this.#command(), 'daemon', ...flags])
     this.#agent = agent
     const what = `response from the agent on ${this.name}`

@@ -32,6 +32,7 @@ export interface NodeJson extends Stored {
 export interface ServiceJson extends Stored {
   readonly Spec: {
     readonly Name: string
+    readonly Labels: Readonly<Record<string, string>>
     readonly Mode: { readonly Replicated?: { readonly Replicas: number }; readonly Global?: object }
     readonly TaskTemplate: TaskSpec
   }

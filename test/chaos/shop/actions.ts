@@ -6,7 +6,18 @@ import { insist, pick } from '../site.ts'
 import { hangTarget, runSecondCluster, stepClock, unmountTarget } from './backup-faults.ts'
 import type { Action, RoundContext } from './context.ts'
 import { killDisk, loseNode, replaceDirectory, unplugDisk, wipeData } from './data-faults.ts'
-import { awaitScheduledBackup, restore } from './saved-data.ts'
+import {
+  advanceImage,
+  commitDefect,
+  commitReadme,
+  deployAgain,
+  failOffline,
+  failWithNewLeader,
+  protectByHand,
+  renameDatabase,
+  rollBack,
+} from './deployments.ts'
+import { restore } from './saved-data.ts'
 
 export const actions = {
   'unplugged-disk': { run: unplugDisk },
@@ -28,13 +39,16 @@ export const actions = {
   'wrong-clock': { run: stepClock, keepsConnections: true },
   'unmounted-target': { run: unmountTarget, keepsConnections: true },
   'hung-target': { run: hangTarget, keepsConnections: true },
-  'deploy-again': {
-    keepsConnections: true,
-    run: async ({ shop }) => {
-      await shop.deploy({})
-      await awaitScheduledBackup(shop, shop.db)
-    },
-  },
+  'deploy-again': { run: deployAgain, keepsConnections: true },
+  'unrelated-commit': { run: commitReadme, keepsConnections: true },
+  rename: { run: renameDatabase },
+  'broken-commit': { run: ({ shop }) => commitDefect(shop, 'crash') },
+  'unhealthy-commit': { run: ({ shop }) => commitDefect(shop, 'unhealthy') },
+  'broken-offline': { run: failOffline },
+  'broken-new-leader': { run: failWithNewLeader },
+  'manual-protection': { run: protectByHand },
+  rollback: { run: rollBack },
+  'new-image': { run: advanceImage },
   update: { run: ({ shop }) => shop.deploy({ version: shop.edition.version + 1 }) },
   move: {
     run: async ({ shop }) => {

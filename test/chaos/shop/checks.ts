@@ -1,8 +1,11 @@
 // The checks that follow every round of the site test. A check throws if its property is violated.
 
+import { deepStrictEqual } from 'node:assert'
 import { pick } from '../site.ts'
+import { versionOf } from '../state.ts'
 import type { RoundContext } from './context.ts'
-import { domain, floatingAddress, password } from './project.ts'
+import { adminDomain, backupLabels, copyLabels, domain } from './project.ts'
+import { awaitPages, requireLabels, requirePassword, settledSpecs } from './running.ts'
 import { awaitCopy, listSnapshots, readLatest, readService, readWithRestic } from './saved-data.ts'
 import { requireRows, type Store } from './stores.ts'
 
@@ -24,6 +27,23 @@ export const checks: Readonly<Record<string, Check>> = {
       shop.report.writesChecked += [...rows].filter((row) => !store.checked.has(row)).length
       store.checked = rows
     },
+  },
+
+  'The services run the last good commit and its images': {
+    ofSite: async ({ shop }) => {
+      const names = ['shop_admin', 'shop_front', ...shop.stores.map(({ service }) => service)]
+      const specs = Object.values(await settledSpecs(shop))
+      deepStrictEqual(
+        new Map(specs.map(({ Name, TaskTemplate }) => [Name, versionOf(TaskTemplate)])),
+        new Map(names.map((name) => [name, `${shop.edition.version}`])),
+      )
+      await awaitPages(shop)
+    },
+  },
+
+  'Backups and copies are still configured': {
+    ofStore: ({ shop }, { service, hasCopy }) =>
+      requireLabels(shop, service, hasCopy ? copyLabels : backupLabels),
   },
 
   "The latest backup has this site's current data": {
@@ -63,15 +83,18 @@ export const checks: Readonly<Record<string, Check>> = {
     },
   },
 
-  'The domain requires its password at the floating address': {
+  'The domains require their passwords at the floating address': {
     ofSite: async ({ shop }) => {
-      const curl = ['curl', '-si', '--noproxy', '*', '-m', '5', '-H', `Host: ${domain}`]
-      const get = async (...flags: readonly string[]): Promise<string> =>
-        (await shop.site.lab.runOnSwitch([...curl, ...flags, `http://${floatingAddress}/name`]))
-          .stdout
-      await shop.until('page', async () => /^\S+ 200/.test(await get('-u', `ann:${password}`)))
-      const refusal = await shop.until('response', async () => (await get()) || undefined)
-      if (!/^\S+ 401/.test(refusal)) throw new Error(`a client without a password got ${refusal}`)
+      await requirePassword(shop, domain, '/name')
+      if (shop.hasAdminPassword) await requirePassword(shop, adminDomain, '/')
+    },
+  },
+
+  'The database never has two writers': {
+    isOffline: true,
+    ofSite: async ({ databases: { most } }) => {
+      if (most.length !== 1)
+        throw new Error(`PostgreSQL ran in ${most.length} containers at once (${most.join(', ')})`)
     },
   },
 

@@ -1,5 +1,6 @@
 // Defines what the actions and checks of the site test know about their round.
 
+import type { DatabaseWatch } from './database-watch.ts'
 import type { Shop } from './shop.ts'
 import type { Backup } from './stores.ts'
 
@@ -10,6 +11,7 @@ export interface RoundContext {
   readonly choice: number
   /** The backups that were made directly before the action. */
   readonly backupsBefore: readonly Backup[]
+  readonly databases: DatabaseWatch
 }
 
 export interface Action {

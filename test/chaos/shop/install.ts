@@ -15,14 +15,13 @@ import {
   databaseImage,
   dataPath,
   floatingAddress,
+  gitUrl,
+  registryHost,
   targetPath,
   targetText,
   usersText,
 } from './project.ts'
 import { Shop } from './shop.ts'
-
-const gitProgram = join(import.meta.dirname, '../../support/programs/git-server.program.ts')
-const gitPort = '8000'
 
 export async function installShop(site: Site, report: Report): Promise<Shop> {
   const applications = await applicationsOf(`  image: ${databaseImage}`)
@@ -30,16 +29,14 @@ export async function installShop(site: Site, report: Report): Promise<Shop> {
   const { manager, workers, target } = shop
   mkdirSync(target)
   for (const machine of [...site.machines, site.spare]) {
+    machine.flags = ['--insecure-registry', registryHost]
     machine.bootHook = `mkdir -p ${mountPath}/lib; mount --bind ${mountPath}/lib /var/lib
       mkdir -p ${targetPath}; mount --bind '${target}' ${targetPath}`
   }
   await fitNewDisk(shop)
-  const server = site.lab.startOnSwitch('git', [
-    process.execPath,
-    gitProgram,
-    site.lab.directory,
-    gitPort,
-  ])
+  await shop.servers.start()
+  for (const page of ['admin', 'front'] as const)
+    await shop.servers.publish(page, shop.images[page])
   await site.install()
   await inParallel(workers, (worker) =>
     loadApplications(
@@ -52,7 +49,6 @@ export async function installShop(site: Site, report: Report): Promise<Shop> {
   await shop.run('swarm', 'update', '--autolock=true')
   shop.unlockKey = await shop.run('swarm', 'unlock-key', '--quiet')
   await shop.run('address', 'add', floatingAddress)
-  await shop.until('git server', async () => server.log().includes('listening'))
   await follow(shop, true).catch(async (error: unknown) => {
     // Only an executable that the caller has chosen may be a release.
     const isRelease = process.env['AGENT_BIN']?.endsWith('dist/agent') === false
@@ -78,8 +74,7 @@ export async function fitNewDisk({ diskWorker }: Shop): Promise<void> {
 
 async function follow(shop: Shop, hasDatabaseLabels: boolean): Promise<void> {
   const commit = shop.commit({ hasDatabaseLabels })
-  const url = `http://${shop.manager.address.replace(/\d+$/, '1')}:${gitPort}/shop`
-  await shop.run('stack', 'follow', '--yes', '--allow-host-access', 'shop', url)
+  await shop.run('stack', 'follow', '--yes', '--allow-host-access', 'shop', gitUrl)
   await shop.awaitCommit(commit)
 }
 

@@ -8,6 +8,7 @@ import { pick } from '../site.ts'
 import { type ActionKind, actions } from './actions.ts'
 import { checks } from './checks.ts'
 import type { RoundContext } from './context.ts'
+import { DatabaseWatch } from './database-watch.ts'
 import { installShop } from './install.ts'
 import { awaitCopy, backUp, listSnapshots } from './saved-data.ts'
 import type { Shop } from './shop.ts'
@@ -52,7 +53,8 @@ async function runRound(shop: Shop, { round, kind, choice }: ActionPlan): Promis
   report.faults.set(kind, (report.faults.get(kind) ?? 0) + 1)
   for (const store of stores) await backUp(shop, store)
   const backupsBefore = stores.map(({ lastBackup }) => lastBackup)
-  const context = { shop, action: actions[kind], choice, backupsBefore }
+  const databases = new DatabaseWatch(site.machines)
+  const context = { shop, action: actions[kind], choice, backupsBefore, databases }
   await act(context).catch((error: unknown) => site.problems.add(reasonOf(error)))
   const startMs = performance.now()
   for (const [property, { isOffline, ofSite, ofStore }] of Object.entries(checks)) {
@@ -64,6 +66,7 @@ async function runRound(shop: Shop, { round, kind, choice }: ActionPlan): Promis
         site.problems.add(`The check "${property}" failed: ${reasonOf(run.reason)}`)
     }
   }
+  databases.close()
   if (site.problems.size === 0) report.recoveries.push({ round, ms: performance.now() - startMs })
 }
 

@@ -8,7 +8,8 @@ import type { Machine } from '../machine.ts'
 import type { Report } from '../report.ts'
 import { pick, type Site } from '../site.ts'
 import { read } from '../state.ts'
-import { composeFile, type Edition } from './project.ts'
+import { composeFile, type Edition, firstEdition } from './project.ts'
+import { Servers } from './servers.ts'
 import { Database, FileStore, type Store } from './stores.ts'
 
 interface VolumeJson {
@@ -35,7 +36,12 @@ export class Shop {
   /** The directory that the machines mount as their backup target. */
   readonly target: string
   unlockKey = ''
-  edition: Edition = { version: 0, hasUploads: true, hasDatabaseLabels: true }
+  edition = firstEdition
+  hasAdminPassword = false
+  /** The versions of the images that the pages must come from. */
+  readonly images = { admin: 1, front: 1 }
+  readonly servers: Servers
+  #commitCount = 0
   readonly #repository: Repository
 
   constructor(site: Site, report: Report, client: readonly string[]) {
@@ -49,6 +55,7 @@ export class Shop {
     this.notes = new FileStore(site, 'notes')
     this.stores = [this.db, this.uploads, this.notes]
     this.target = join(site.lab.directory, 'nas')
+    this.servers = new Servers(site)
     this.#repository = createRepository(site.lab.directory, 'shop')
   }
 
@@ -112,10 +119,14 @@ export class Shop {
     await this.awaitWrites([store])
   }
 
-  /** Commits a change to the project, and returns the commit's short ID. */
+  /** Commits a change to the project and a new README, and returns the commit's short ID. */
   commit(change: Partial<Edition>): string {
     this.edition = { ...this.edition, ...change }
-    return this.#repository.commit({ 'compose.yaml': composeFile(this.edition) }).slice(0, 7)
+    const files = {
+      'compose.yaml': composeFile(this.edition),
+      'README.md': `${++this.#commitCount}`,
+    }
+    return this.#repository.commit(files).slice(0, 7)
   }
 
   async deploy(change: Partial<Edition>): Promise<void> {

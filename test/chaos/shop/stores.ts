@@ -90,7 +90,7 @@ export class FileStore extends Store {
 }
 
 export class Database extends Store {
-  readonly service = 'shop_db'
+  service = 'shop_db'
   readonly volume = dataPath
   readonly path = dataPath
   readonly hasCopy = true
@@ -102,7 +102,8 @@ export class Database extends Store {
   /** `client` is a chroot command, whose last word is the directory with PostgreSQL's programs. */
   constructor(site: Site, client: readonly string[]) {
     super()
-    const server = `postgres://postgres:${password}@${pick(site.machines, 0).address}:${ports.db}`
+    const { address } = pick(site.machines, 0)
+    const server = `postgres://postgres:${password}@${address}:${ports.db},${address}:${ports.otherDb}`
     this.psql = [...client, 'psql', '-XqAt', `${server}?connect_timeout=3`, '-c']
     this.#site = site
     this.#programs = pick(client.slice(-1), 0)

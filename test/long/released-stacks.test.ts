@@ -1,0 +1,197 @@
+// Takes a deployed stack and a followed stack from the last release without revisions through an
+// upgrade, a rollback of that upgrade, and a second upgrade. The client is the current one unless a
+// case says otherwise. Each case starts from the state that the previous case has left.
+
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
+import t from 'tap'
+import { type SourceState, timeoutMs, webService } from '../e2e/stack-source/git-site.ts'
+import { Cluster } from '../e2e/support/cluster.ts'
+import { builtAgent, startInstalled } from '../support/executables.ts'
+import { createRepository } from '../support/git-server.ts'
+import { importImage, webImage } from '../support/images/images.ts'
+import { openLab } from '../support/lab.ts'
+import { releasedExecutable } from '../support/released.ts'
+import { waitFor } from '../support/wait.ts'
+import { switchAddress } from '../support/web/pebble.ts'
+
+t.setTimeout(1_800_000)
+const slow = { timeout: 600_000 }
+const [released, current] = [await releasedExecutable('2ebe45ec'), builtAgent()]
+const lab = await openLab({ hosts: 2 })
+t.teardown(() => lab.close())
+const gitProgram = join(import.meta.dirname, '../support/programs/git-server.program.ts')
+const server = lab.startOnSwitch('git', [process.execPath, gitProgram, lab.directory, '8080'])
+const repository = createRepository(lab.directory, 'site.git')
+const options = { from: released, env: { NO_PROXY: switchAddress } }
+const agents = await Promise.all(lab.hosts.map((host) => startInstalled(host, options)))
+const cluster = new Cluster({ lab, agents, engines: [] })
+for (const agent of agents) await importImage(agent, webImage('1.0', 'shop'))
+await cluster.must(0, 'swarm', 'init', '--acme', 'off')
+await cluster.must(1, 'join', await cluster.must(0, 'token', 'manager', '-q'))
+await waitFor({ what: 'the git server', timeoutMs }, () => server.log().includes('listening'))
+const key = await cluster.must(0, 'key', 'create', '-q', 'ci', '--role=deploy', '--stack=mixed')
+const stacks = ['deployed', 'followed']
+
+/** Returns the command line of a client that uses the manager's socket. */
+function client(index = 0, executable = current): readonly string[] {
+  return [executable, '--host', cluster.agent(index).url]
+}
+
+/** Returns the command line of a client whose deploy key names only this manager. */
+function keyClient(index: number): readonly string[] {
+  return ['env', `AGENT_KEY=${key.replace(/[^-]+$/, lab.host(index).address)}`, current]
+}
+
+async function must(command: readonly string[], ...args: readonly string[]): Promise<string> {
+  const { code, stdout, stderr } = await lab.host(0).run([...command, ...args], timeoutMs)
+  if (code !== 0) throw new Error(`agent ${args.join(' ')} exited with ${code}: ${stdout}${stderr}`)
+  return stdout.trim()
+}
+
+/** The version changes the environment and the config of web. The service db never changes. */
+function project(version: number): Record<string, string> {
+  const services = {
+    web: webService('1.0', { environment: [`VERSION=${version}`], configs: ['settings'] }),
+    db: { image: 'shop:1.0', pull_policy: 'never', restart: 'always', volumes: ['data:/data'] },
+  }
+  const configs = { settings: { file: './settings.txt' } }
+  return {
+    'compose.yml': JSON.stringify({ services, configs, volumes: { data: {} } }),
+    'settings.txt': `version ${version}`,
+  }
+}
+
+async function deploy(stack: string, version: number, command = client()): Promise<void> {
+  const directory = join(lab.directory, stack)
+  mkdirSync(directory, { recursive: true })
+  for (const [name, text] of Object.entries(project(version)))
+    writeFileSync(join(directory, name), text)
+  await must(
+    command,
+    'stack',
+    'deploy',
+    '--detach=false',
+    '-c',
+    join(directory, 'compose.yml'),
+    stack,
+  )
+}
+
+async function push(files: Record<string, string>): Promise<void> {
+  const commit = repository.commit(files)
+  await must(client(), 'stack', 'sync', 'followed')
+  await waitFor({ what: `the deployment of ${commit}`, timeoutMs }, async () => {
+    const [source] = (await cluster.agent(0).json({ path: '/skep/sources' })) as SourceState[]
+    if (source?.Good !== commit || source.Deploying !== null) throw new Error(source?.Summary)
+    return true
+  })
+}
+
+async function changeBoth(version: number, command = client()): Promise<void> {
+  await Promise.all([deploy('deployed', version, command), push(project(version))])
+}
+
+function upgrade(...args: readonly string[]): Promise<string> {
+  return must(client(), 'upgrade', '--monitor', '0s', ...args)
+}
+
+function ofBoth<T>(read: (stack: string) => Promise<T>): Promise<readonly T[]> {
+  return Promise.all(stacks.map(read))
+}
+
+async function taskOf(service: string): Promise<string | undefined> {
+  return (await cluster.awaitRunning(service, 1))[0]?.ID
+}
+
+async function tasksOf(stack: string): Promise<unknown> {
+  return { web: await taskOf(`${stack}_web`), db: await taskOf(`${stack}_db`) }
+}
+
+async function specOf(stack: string): Promise<unknown> {
+  const service = await cluster.agent(0).json({ path: `/services/${stack}_web` })
+  return (service as { readonly Spec: unknown }).Spec
+}
+
+/** Reads the config inside the running container. */
+function settingsOf(stack: string): Promise<string> {
+  return must(client(), 'exec', `${stack}_web.1`, 'cat', '/settings')
+}
+
+function historyOf(stack: string): Promise<string> {
+  return must(client(), 'stack', 'history', '--format', '{{.Revision}} {{.Origin}}', stack)
+}
+
+function rollBack(stack: string, ...revision: readonly string[]): Promise<string> {
+  return must(client(), 'stack', 'rollback', '--detach=false', stack, ...revision)
+}
+
+repository.commit(project(1))
+const url = `http://${switchAddress}:8080/site.git`
+await must(client(0, released), 'stack', 'follow', '--yes', '--every', '1h', 'followed', url)
+await changeBoth(1, client(0, released))
+const firstTasks = await ofBoth(tasksOf)
+const firstSpecs = await ofBoth(specOf)
+
+t.test('the client deploys through either manager while the leader is old', slow, async (t) => {
+  await upgrade('--node', 'n2', current)
+  await waitFor({ what: 'the old manager as the leader', timeoutMs }, async () => {
+    if ((await cluster.leader()) === 0) return true
+    // A leader that stops hands the leadership over.
+    await cluster.agent(1).restart()
+    return false
+  })
+  const databases = new Set<unknown>()
+  for (const [version, command] of [client(0), keyClient(0), client(1), keyClient(1)].entries()) {
+    await deploy('mixed', version, command)
+    t.equal(await settingsOf('mixed'), `version ${version}`)
+    databases.add(await taskOf('mixed_db'))
+  }
+  t.equal(databases.size, 1, 'the unchanged service keeps its task')
+  t.equal(await cluster.leader(), 0)
+  await must(client(), 'stack', 'rm', 'mixed')
+})
+
+t.test('an upgrade, an unchanged deployment and a README replace no task', slow, async (t) => {
+  await upgrade(current)
+  t.strictSame(await ofBoth(tasksOf), firstTasks)
+  await deploy('deployed', 1)
+  await push({ 'README.md': 'The shop' })
+  t.strictSame(await ofBoth(tasksOf), firstTasks)
+  t.match(await ofBoth(historyOf), [/^1 .*$/, /^1 .*$/], 'each stack has one revision')
+})
+
+t.test('the first revision has the specs that the release deployed', slow, async (t) => {
+  await changeBoth(2)
+  t.strictSame(await ofBoth(settingsOf), ['version 2', 'version 2'])
+  await ofBoth((stack) => rollBack(stack, '1'))
+  t.strictSame(await ofBoth(specOf), firstSpecs)
+  t.strictSame(await ofBoth(settingsOf), ['version 1', 'version 1'])
+})
+
+t.test('the release works with stored revisions, and keeps them', slow, async (t) => {
+  const histories = await ofBoth(historyOf)
+  const before = await ofBoth(tasksOf)
+  await upgrade('--rollback')
+  for (const { installedPath } of agents)
+    t.ok(readFileSync(installedPath).equals(readFileSync(released)))
+  t.strictSame(await ofBoth(tasksOf), before)
+  await changeBoth(3, client(0, released))
+  t.strictSame(await ofBoth(settingsOf), ['version 3', 'version 3'])
+  const after = await ofBoth(tasksOf)
+  await upgrade(current)
+  t.strictSame(await ofBoth(tasksOf), after)
+  t.strictSame(await ofBoth(historyOf), histories)
+})
+
+t.test(
+  'after the second upgrade, a rollback restores what the release ran last',
+  slow,
+  async (t) => {
+    const before = await ofBoth(specOf)
+    await changeBoth(4)
+    await ofBoth((stack) => rollBack(stack))
+    t.strictSame(await ofBoth(specOf), before)
+    t.strictSame(await ofBoth(settingsOf), ['version 3', 'version 3'])
+  },
+)
