@@ -34,7 +34,14 @@ function shell(program: string, rest = {}): object {
 }
 
 function deploy(stack: string, services: Readonly<Record<string, object>>, ...flags: string[]) {
-  const common = { image, pull_policy: 'never', stop_signal: 'SIGKILL', volumes: [`${out}:/out`] }
+  const common = {
+    image,
+    pull_policy: 'never',
+    stop_signal: 'SIGKILL',
+    volumes: [`${out}:/out`],
+    // All stacks of this test write to the same directory.
+    labels: { 'skep.volume.shared': 'true' },
+  }
   const entries = Object.entries(services).map(([key, each]) => [key, { ...common, ...each }])
   const path = join(host.directory, `${stack}.yaml`)
   writeFileSync(path, JSON.stringify({ services: Object.fromEntries(entries) }))
@@ -78,15 +85,19 @@ t.test('an unhealthy container serves under all its names, and status reports it
   t.equal(read('waiter'), '')
 })
 
-t.test('services that end well run once, and are no problem', async (t) => {
+t.test('services that end well run once for each deployment, and are no problem', async (t) => {
   writeFileSync(join(out, 'well'), '')
   await until('the waiter', async () => read('waiter') !== '')
-  t.match(await deploy('shop', services), { code: 0 })
+  await until('the completed services', async () => {
+    return (await agent.mustCli('service', 'ls')).match(/\(1 completed\)/g)?.length === 3
+  })
+  t.strictSame(['seed', 'waiter', 'db'].map(read), ['image\n', 'run\n', 'run\n'])
+  t.match(await deploy('shop', services, '--detach=false'), { code: 0 })
   const brief = shell('true', { deploy: { update_config: { monitor: '1ms' } } })
   t.match(await deploy('once', { brief }, '--detach=false'), { code: 0 })
   t.match(await agent.mustCli('service', 'ls'), /shop_seed .* 0\/1 \(1 completed\)/)
   await until('a clean status', async () => !/shop_|once_/.test(await status()))
-  t.strictSame(['seed', 'waiter', 'db'].map(read), ['image\n', 'run\n', 'run\n'])
+  t.strictSame(['seed', 'waiter', 'db'].map(read), ['image\nimage\n', 'run\nrun\n', 'run\n'])
 })
 
 t.test(
@@ -103,18 +114,13 @@ t.test(
 )
 
 t.test('a power failure restarts the server, but no service that has ended', async (t) => {
+  const listTasks = () =>
+    agent.mustCli('service', 'ps', '--quiet', 'shop_seed', 'shop_waiter', 'bad_job')
+  const before = await listTasks()
   rmSync(join(out, 'db'))
   await host.powerOff()
   await host.powerOn()
   await agent.start()
   await until('the server', async () => read('db') !== '')
-  const tasks = await agent.mustCli(
-    'service',
-    'ps',
-    '--quiet',
-    'shop_seed',
-    'shop_waiter',
-    'bad_job',
-  )
-  t.equal(tasks.trim().split('\n').length, 3)
+  t.equal(await listTasks(), before)
 })
