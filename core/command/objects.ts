@@ -74,7 +74,6 @@ export function updateSecret(
   validateSecretChange('secret', secret.spec, command.spec)
   checkVersion(secret, command.version)
   checkAlertSecret(draft, command.spec)
-
   // A stack can have several versions of a certificate secret, and this label is used to find the
   // current version. The label must therefore not change while a host name uses the secret.
   const versionOf = secret.spec.labels[versionLabel]

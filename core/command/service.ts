@@ -104,7 +104,6 @@ export function serviceWarnings(view: View, spec: ServiceSpec): readonly string[
     ...(obstacle === undefined
       ? []
       : [`Service ${spec.name} is not updated automatically, because ${obstacle}.`]),
-
     ...preferences
       .filter(({ spread }) => !isNodeKey(spread))
       .map(

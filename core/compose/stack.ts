@@ -158,10 +158,8 @@ export interface ServiceContext {
   /** The image with its tag, and with its digest if the registry supplied one. */
   readonly image: string
   readonly platforms?: readonly unknown[]
-
   /** Returns the base64 contents of a seccomp profile that security_opt names. */
   readonly seccompProfile?: (path: string) => string
-
   /**
    * Whether the service is already deployed in replicated mode. An update cannot turn such a
    * service into a job.
@@ -284,7 +282,6 @@ function container(key: string, service: ComposeService, around: ServiceContext)
     Search: service.dns_search,
     Options: service.dns_opt,
   })
-  const shmSize = service.shm_size
   return {
     ...prune({
       Image: around.image,
@@ -307,7 +304,7 @@ function container(key: string, service: ComposeService, around: ServiceContext)
     },
     ...defined({
       Init: service.init,
-      ShmSize: shmSize === undefined ? undefined : parseMemoryBytes(shmSize),
+      ShmSize: service.shm_size === undefined ? undefined : parseMemoryBytes(service.shm_size),
     }),
     ...prune({
       StopSignal: service.stop_signal,

@@ -69,7 +69,6 @@ export async function checkCluster(
   for (const name of stackNetworks(stack, file).external) {
     if (!predefinedNetworks.includes(name)) await checkExternal(context, name)
   }
-
   const taken = await findTakenPorts(() => context.api.get('/services'), { stack, file })
   const problems = [
     ...taken,

@@ -64,7 +64,6 @@ export async function servicesByName(
 
 export interface SourceJson {
   readonly Warnings?: readonly string[]
-
   readonly Stack: string
   readonly Failure: string | null
   readonly Summary: string

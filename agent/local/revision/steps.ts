@@ -66,7 +66,6 @@ export async function runStep(
   } catch (error) {
     const reason = cut(shown(messageOf(error)).replace(/\s*\n\s*/g, '; '), reasonCharactersMax)
     if (api.hasFailed) return { type: 'interrupted', reason }
-
     return { type: 'refused', reason, missingGrants: [] }
   }
 }
