@@ -211,11 +211,16 @@ function holdOf(
   const iteration = service.job?.iteration
   const isAgain =
     isBack ||
-    hasRunOnce(pass, `${specVersion} ${service.specVersion} ${iteration}`, () =>
-      pass.draft
+    hasRunOnce(pass, `${specVersion} ${service.specVersion} ${iteration}`, () => {
+      const ran = pass.draft
         .tasksOfService(service.id)
-        .some((task) => hasRun(task) && isSame(task) && task.jobIteration === iteration),
-    )
+        .filter((task) => hasRun(task) && task.jobIteration === iteration)
+      // A version that is deployed again after another one needs its migration again.
+      const otherVersion = Math.max(0, ...ran.map((task) => (isSame(task) ? 0 : task.specVersion)))
+      const isCurrent = (task: Task): boolean =>
+        specVersion !== undefined || isActive(task) || task.specVersion > otherVersion
+      return ran.some((task) => isSame(task) && isCurrent(task))
+    })
   return isAgain && findWait(pass, service, true) === undefined ? undefined : { next, isAgain }
 }
 
