@@ -113,6 +113,8 @@ export interface StackHistory {
   readonly current: number
   /** The good revision that ran most recently. */
   readonly good?: number
+  /** The revision that a user has last deployed or restored, until a commit asks for the same one. */
+  readonly chosen?: number
   /** The last commit that was resolved, and the revision that has its content. */
   readonly fetched?: { readonly commit: string; readonly number: number }
   readonly rollout: Rollout

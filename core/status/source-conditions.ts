@@ -77,14 +77,14 @@ export function describeSource(source: StackSource, history: StackHistory | unde
   const next = deployment?.step === 'prune' ? undefined : deployment?.revision
   const isByHand =
     history?.fetched !== undefined &&
-    history.rollout.author.type !== 'source' &&
+    history.current === history.chosen &&
     history.current !== history.fetched.number
   const parts = [
     `${head.name ?? 'file'}${good === undefined ? '' : ` at ${shortRevision(good)}`}`,
     failure && `${shortRevision(failure.revision)} failed: ${failure.reason}`,
     next === undefined
       ? isReturning(history) &&
-        `returning to ${good === undefined ? `revision ${history?.current}` : shortRevision(good)}`
+        `returning to ${good === undefined || isByHand ? `revision ${history?.current}` : shortRevision(good)}`
       : `${next === good && next !== head.revision ? 'returning to' : 'deploying'} ${shortRevision(next)}`,
     isByHand && `runs revision ${history.current}, which was chosen by hand`,
     deployment?.problem && `delayed: ${deployment.problem}`,
@@ -146,7 +146,8 @@ function outcomeOf(view: View, { name, source }: Followed): string {
   const returnProblem =
     refusal ?? source.returnProblem ?? (isFetched ? deployment.problem : undefined)
   const isByHand =
-    intent === 'deploy' || intent === 'rollback' || (intent === 'return' && good === undefined)
+    history !== undefined &&
+    (history.current === history.chosen || (intent === 'return' && good === undefined))
   const last = isByHand ? `revision ${history?.current}` : good && revisionName(source, good)
   if (intent === 'return' && failure !== undefined)
     return `The last good revision has failed too: ${failure}`

@@ -66,9 +66,11 @@ export function applyRevision(
     isGuarded,
     ...defined({ timeoutMs, sourceIndex: deployment?.sinceIndex }),
   }
+  const { chosen: before, ...rest } = past
+  const chosen = deployment === undefined ? target : before === target ? undefined : before
   const warnings = startRollout(
     { draft, stack, context },
-    { ...past, ...defined({ fetched }) },
+    { ...rest, ...defined({ fetched, chosen }) },
     target,
     rollout,
   )
