@@ -141,8 +141,8 @@ export function formatStep(step: PlanStep): StepJson {
     }
     case 'file': {
       const { kind, id, name, labels } = step.file
-      const Details =
-        id === newFileId && labels[versionLabel] ? [`new content of ${labels[versionLabel]}`] : []
+      const what = id === newFileId ? 'new content' : 'current version'
+      const Details = labels[versionLabel] ? [`${what} of ${labels[versionLabel]}`] : []
       return { Action: id === newFileId ? 'create' : 'update', Kind: kind, Name: name, Details }
     }
     case 'service':

@@ -196,7 +196,8 @@ function defaultTarget(
   const current = present(revisionOf(history, history.current), 'the current revision')
   const previous = revisionOf(history, current.previous)?.number
   if (current.verdict === 'failed') return previous ?? history.good
-  const altered = contentOf(view, current).services.flatMap(({ spec }) => {
+  const stored = contentOf(view, current).services
+  const altered = stored.flatMap(({ spec }) => {
     const running = services.get(spec.name)?.spec
     return running !== undefined && isSameService(spec, running) ? [] : [{ spec, running }]
   })
@@ -204,7 +205,9 @@ function defaultTarget(
     ({ spec, running }) => running === undefined || isTaskChange(spec, running),
   )
   if (isRedeployed && !isOpenRollout(history.rollout)) return current.number
-  return previous ?? (altered.length > 0 ? current.number : undefined)
+  return (
+    previous ?? (altered.length > 0 || services.size > stored.length ? current.number : undefined)
+  )
 }
 
 function earlierFiles(view: View, history: StackHistory | undefined): EarlierFiles {

@@ -30,7 +30,7 @@ import { readBodyJson, readJson, sendJson } from '../http/request-context.ts'
 import { imageVolumeWarnings } from '../image-volume-warnings.ts'
 import { checkNetworkNames } from '../networks.ts'
 import { imageIdOf, inspectLocalImage } from '../proxy/digest.ts'
-import { submitRevision } from './submit-revision.ts'
+import { rehearse, submitRevision } from './submit-revision.ts'
 
 /** The resolved files of the largest stack are about this large. */
 const requestBytesMax = 48 * 2 ** 20
@@ -70,6 +70,10 @@ export async function rollBackStack(call: ClusterRequestContext): Promise<void> 
   }
   if (!isDryRun) return carryOut(call, propose)
   const { plan, number } = await proposalOf(call, propose)
+  if (plan.refusals.length === 0) {
+    await checkEngines(call, plan)
+    await rehearse(call, { stack: stackParam(call), plan })
+  }
   sendJson(call, 200, { ...formatPlan(plan), Revision: number })
 }
 

@@ -59,9 +59,10 @@ function unsupported(): CodedError {
   )
 }
 
-async function rehearse(
+/** Runs a plan on a copy of the state. Returns the leader's warnings, or throws its refusal. */
+export async function rehearse(
   call: ClusterRequestContext,
-  { stack, plan }: Submission,
+  { stack, plan }: Omit<Submission, 'commands'>,
 ): Promise<string[]> {
   const { backend, access } = unscoped(call.api)
   const { view } = backend.stale()
