@@ -48,7 +48,7 @@ import { readView } from './read-view.ts'
 import { authFor } from './skep/logins.ts'
 import { placementWarnings } from './skep/placement.ts'
 import { portStats } from './skep/port-stats.ts'
-import { listedIndexOf, noteListing } from './stack-listing.ts'
+import { listedIndexOf, lossesOf, noteListing, noteRemoval } from './stack-listing.ts'
 
 /** GET /services. With `status=true` (API 1.41), the response includes task counts. */
 export async function listServices(call: ClusterRequestContext): Promise<void> {
@@ -150,12 +150,14 @@ export async function createService(call: ClusterRequestContext): Promise<void> 
   const registryAuth = readAuth(call)
   const pinned = await pin(call, spec, registryAuth)
   const local = await localImage(call, view, pinned.spec)
+  const losses = lossesOf(call, spec)
   const answer = await submitSpec(call, {
     type: 'service.create',
     spec: pinned.spec,
+    ...(losses.length > 0 && { losses }),
     ...defined({ registryAuth, imageId: local.imageId, listedIndex: listedIndexOf(call, spec) }),
   })
-  const warnings = [...pinned.warnings, ...answer.warnings, ...local.warnings]
+  const warnings = [...pinned.warnings, ...answer.warnings, ...local.warnings, ...losses]
   sendJson(call, 201, { ID: answer.id, ...(warnings.length === 0 ? {} : { Warnings: warnings }) })
 }
 
@@ -198,7 +200,12 @@ export async function updateService(call: ClusterRequestContext): Promise<void> 
       listedIndex,
     }),
   })
-  const warnings = [...pinned.warnings, ...answer.warnings, ...(local?.warnings ?? [])]
+  const warnings = [
+    ...pinned.warnings,
+    ...answer.warnings,
+    ...(local?.warnings ?? []),
+    ...lossesOf(call, next),
+  ]
   sendJson(call, 200, { Warnings: warnings.length === 0 ? null : warnings })
 }
 
@@ -234,8 +241,9 @@ export async function rebalanceService(call: ClusterRequestContext): Promise<voi
 /** DELETE /services/{id}. */
 export async function removeService(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
-  const { id } = findService(await backend.read(), param(call))
-  await backend.submit({ type: 'service.remove', id })
+  const service = findService(await backend.read(), param(call))
+  await backend.submit({ type: 'service.remove', id: service.id })
+  noteRemoval(call, service)
   sendNothing(call)
 }
 

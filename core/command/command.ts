@@ -183,6 +183,8 @@ export type Command =
       readonly imageId?: string
       /** The stack's highest spec version when the client listed its services (agent/api/stack-listing.ts). */
       readonly listedIndex?: number
+      /** The protections that the service lacks, although the service that it replaces had them. */
+      readonly losses?: readonly string[]
     }
   | {
       readonly type: 'service.update'

@@ -73,7 +73,7 @@ export function createService(
       ports: allocatePorts(draft, { serviceId: id, wanted: portsOf(spec) }),
       virtualIps: allocateVips(draft, { id, spec, had: [] }),
     },
-    ...defined({ job, registryAuth: command.registryAuth }),
+    ...defined({ job, registryAuth: command.registryAuth, losses: command.losses }),
     ...imageIdsAfter(undefined, { spec, imageId: command.imageId }),
   })
   const ofWriters = checkWriters(draft, { id, listedIndex: command.listedIndex })

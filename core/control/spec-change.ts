@@ -27,7 +27,7 @@ export function putSpec(
   },
 ): Service {
   const { service, spec, previousSpec } = change
-  const { previousSpec: _before, updateStatus, unattended, ...rest } = service
+  const { previousSpec: _before, losses: _losses, updateStatus, unattended, ...rest } = service
   // Keep the status of an unfinished update if the change affects no existing task, for example
   // if only labels or the replica count change. The status of a finished update is cleared,
   // because waiting clients would mistake that status for the result of this change. The status

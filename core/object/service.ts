@@ -349,6 +349,8 @@ export interface Service extends Meta<ServiceId> {
   readonly job?: JobStatus
   /** True while a requested one-time rebalancing is in progress. */
   readonly isRebalancing?: boolean
+  /** The protections that a rename has ended. Docker's CLI prints no warning for a new service. */
+  readonly losses?: readonly string[]
   /** The services that must stop writing to this service's data before its tasks are scheduled. */
   readonly awaitedWriters?: readonly ServiceId[]
   /** The nodes on which stopped tasks wrote to local bind mounts that are not pinned, oldest first. */

@@ -10,7 +10,7 @@ import { isReplicaMount, keepsImageVolumes } from '../object/volume/replica-volu
 import { backupScheduleLabel } from '../object/volume/storage-labels.ts'
 import { describeVolume, isNodeVolume, isPinned } from '../object/volume/volume.ts'
 import { portsOf, withPorts } from '../spec/bound-ports.ts'
-import { allProtections, type Protection } from '../spec/protections.ts'
+import { allProtections, type Protection, protectionWarnings } from '../spec/protections.ts'
 import { writtenData } from '../spec/writers.ts'
 import type { StackState } from './state.ts'
 import type { ReleaseStep, ServiceStep } from './steps.ts'
@@ -68,6 +68,19 @@ export function predecessorsIn(
       return [...new Set([own, ...others])].flatMap((each) => (each ? [[kind, each] as const] : []))
     })
   }
+}
+
+/** Names the protections that end when a service takes over from services that were just removed. */
+export function lostProtections(
+  removed: readonly ServiceSpec[],
+  spec: ServiceSpec,
+): readonly string[] {
+  return allProtections.flatMap((kind) => {
+    const claimed = protectedClaims[kind](spec)
+    return removed
+      .filter((old) => protectedClaims[kind](old).some((claim) => claimed.includes(claim)))
+      .flatMap((old) => protectionWarnings(old, spec, [kind]))
+  })
 }
 
 export function planReleases(steps: readonly ServiceStep[]): readonly ReleaseStep[] {

@@ -32,6 +32,9 @@ export function notesOf(view: View, context: StatusContext): readonly string[] {
       `The last update of ${formatNames(names.sort())} failed and was rolled back. Run "agent service ps NAME" to see why. The next "agent service update" removes this note.`,
     )
   }
+  for (const { losses } of view.all('service')) {
+    if (losses) notes.push(`${losses.join(' ')} The next update of the service removes this note.`)
+  }
   return [...notes, ...upgradeNotes(view)]
 }
 

@@ -169,6 +169,39 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       await agent.mustCli('stack', 'rm', 'b')
     })
 
+    await test("a protection that ends in a rename by Docker's CLI is noted", async (t) => {
+      const deploy = async (name: string, labels: object): Promise<void> => {
+        const service = shell('sleep 999', {}, { 'skep.host': 'r.test:80', ...labels })
+        const args = [
+          '--resolve-image=never',
+          '--prune',
+          '-c',
+          write({ services: { [name]: service } }),
+        ]
+        const command = ['docker', '-H', agent.url, 'stack', 'deploy', ...args, 'r']
+        t.match(await host.run(command, 120_000), { code: 0 })
+      }
+      const status = async (): Promise<string> => (await agent.cli('status')).stdout
+      await deploy('web', { 'skep.host.allow': '10.1.1.1' })
+      await deploy('app', {})
+      t.match(await status(), /Service r_app loses the label skep\.host\.allow/)
+      await deploy('app', {})
+      t.notMatch(await status(), /loses the label/)
+      await agent.mustCli('stack', 'rm', 'r')
+    })
+
+    await test("the preview of a rollback shows the leader's refusal", async (t) => {
+      const onPort = (port: number) => ({
+        services: { web: shell('sleep 999', { ports: [`${port}:80`] }) },
+      })
+      await mustUp('p', onPort(8101))
+      await mustUp('p', onPort(8102))
+      await mustUp('q', onPort(8101))
+      const preview = await agent.cli('stack', 'rollback', '--dry-run', 'p')
+      t.match(preview, { code: 1, stderr: /8101.* already in use/ })
+      await agent.mustCli('stack', 'rm', 'p', 'q')
+    })
+
     for (const client of selectVariants(['docker', '2ebe45ec'], ['docker'])) {
       await test(`a writer that ${client} renames waits, but declared sharing does not`, async (t) => {
         const data = `${host.directory}/${client}`
