@@ -229,10 +229,10 @@ class LogWriter implements Wal {
       if (loaded.torn !== undefined) {
         const { from, to } = loaded.torn
         log('warn', 'wal.torn', { path: last.path, offset: from * sectorBytes, sectors: to - from })
-        blank(file, loaded.torn)
+        await blank(file, loaded.torn)
       }
       const { from, to } = loaded.tail
-      file.writeNow(
+      await file.write(
         from * sectorBytes,
         await file.read(from * sectorBytes, (to - from) * sectorBytes),
       )
@@ -459,12 +459,12 @@ class LogWriter implements Wal {
       if (this.#dirtySectors > 0) {
         // Zero the sectors of the failed write, so that they cannot be mistaken for parts of the
         // new record.
-        blank(file, { from: nextSector, to: nextSector + this.#dirtySectors })
+        await blank(file, { from: nextSector, to: nextSector + this.#dirtySectors })
         await file.sync()
         this.#dirtySectors = 0
       }
       this.#dirtySectors = sectors
-      file.writeNow(nextSector * sectorBytes, bytes)
+      await file.write(nextSector * sectorBytes, bytes)
     } catch (error) {
       if (isNoSpace(error)) throw this.#noSpace(reasonOf(error))
       throw error
@@ -487,7 +487,7 @@ class LogWriter implements Wal {
     const generation = (before?.generation ?? 0) + 1
     const file = await this.#options.disk.open(path, 'write')
     try {
-      file.writeNow(
+      await file.write(
         0,
         formatHead(generation, { recordsBefore: before?.records ?? 0, keyId: key.id }),
       )
@@ -646,8 +646,8 @@ function lastIndexAfter(operation: LogOperation, before: number): number {
   return entries?.[entries.length - 1]?.index ?? install?.index ?? before
 }
 
-function blank(file: DiskFile, { from, to }: { from: number; to: number }): void {
-  file.writeNow(from * sectorBytes, new Uint8Array((to - from) * sectorBytes))
+async function blank(file: DiskFile, { from, to }: { from: number; to: number }): Promise<void> {
+  await file.write(from * sectorBytes, new Uint8Array((to - from) * sectorBytes))
 }
 
 function segmentPath(directory: string, number: number): string {

@@ -277,7 +277,6 @@ function openFile(path: string, content: File, onSync: () => Promise<void> | und
     sizeBytes: async () => content.size,
     read: async (position, count) =>
       content.current.slice(position, Math.min(content.size, position + count)),
-    writeNow,
     write: async (position, bytes) => writeNow(position, bytes),
     resize: async (size) => {
       content.current = content.current.slice(0, size)
