@@ -1,6 +1,6 @@
 // The program of the child processes of path-process.ts, and the table of their operations.
 
-import { realpath } from 'node:fs/promises'
+import { mkdir, realpath, stat } from 'node:fs/promises'
 import { CodedError, type ErrorCode, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { libc } from '../../net/native/ffi.ts'
@@ -18,6 +18,9 @@ const operations = {
   writeBelow,
   observeDirectory,
   realpath: (path: string): Promise<string> => realpath(path),
+  isDirectory: async (path: string): Promise<boolean> => (await stat(path)).isDirectory(),
+  makeDirectory: async (path: string): Promise<void> =>
+    void (await mkdir(path, { recursive: true })),
 }
 
 export type PathOperations = typeof operations

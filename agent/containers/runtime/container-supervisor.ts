@@ -25,7 +25,7 @@ import { isDiskFull, nodeDiskFull } from '../disk-reclaimer.ts'
 import type { Cgroups } from './cgroup.ts'
 import type { ContainerState, ResolvedConfig } from './container.ts'
 import type { ContainerFiles, StoredContainer } from './container-files.ts'
-import type { SubpathFiles, VolumeMounts } from './drivers/volume-mounts.ts'
+import type { VolumeMounts } from './drivers/volume-mounts.ts'
 import { describeFailure } from './exec.ts'
 import {
   checkRunning,
@@ -35,6 +35,7 @@ import {
   nextChange,
 } from './held-container.ts'
 import type { HiddenParts } from './hidden-parts.ts'
+import { examineSources, type SourceFiles, type SourceLookup } from './host-sources.ts'
 import { launchProgram } from './launcher/launch.ts'
 import {
   exitCodeOf,
@@ -93,6 +94,8 @@ export interface StartOptions {
    * exited after a power failure, even if every other trace of its start was lost.
    */
   readonly isAtMostOnce?: boolean
+  /** The result of `prepareMounts`, if the caller has just called that method. */
+  readonly sourceFiles?: SourceFiles
 }
 
 /** How long to wait for all processes to exit after SIGKILL. */
@@ -132,7 +135,10 @@ export class ContainerSupervisor {
    * Starts the container and resolves when its program is running. On failure, marks the container
    * as exited and throws an error that has the code `engine` or `disk-full` and states the reason.
    */
-  async start(held: HeldContainer, { input, isAtMostOnce }: StartOptions): Promise<void> {
+  async start(
+    held: HeldContainer,
+    { input, isAtMostOnce, sourceFiles: examined }: StartOptions,
+  ): Promise<void> {
     const { clock, files } = this.#options
     const { id } = held.config
     await held.cleared
@@ -145,9 +151,11 @@ export class ContainerSupervisor {
     let program: Program
     try {
       writeVolatile(join(directory, 'boot'), this.#bootId)
-      const subpathFiles = await this.mountVolumes(held, new AbortController().signal)
+      const sourceFiles =
+        examined ??
+        (await this.prepareMounts(held, { ownFiles: [], signal: new AbortController().signal }))
       if (isAtMostOnce === true) await files.setWanted(id, true)
-      program = this.#launch(held, { input, subpathFiles, onNotified: isStarted.resolve })
+      program = this.#launch(held, { input, sourceFiles, onNotified: isStarted.resolve })
     } catch (error) {
       const end = { status: 'ended' as const, exitCode: 128, ...explain(error) }
       await this.#ended(held, { ...createdState, ...end, endedAtMs: clock.nowMs() })
@@ -167,12 +175,13 @@ export class ContainerSupervisor {
     throw error
   }
 
-  /** Mounts the container's volumes that have driver options, until the container exits. */
-  async mountVolumes({ config }: HeldContainer, signal: AbortSignal): Promise<SubpathFiles> {
+  /** Examines the container's host paths, and mounts its volumes with driver options until it exits. */
+  async prepareMounts({ config }: HeldContainer, lookup: SourceLookup): Promise<SourceFiles> {
     const { mounts, sourcesOf } = this.#options
     const { layersDirectory, layers } = sourcesOf(config)
     const paths = layers.map((layer) => join(layersDirectory, layer))
-    return await mounts.attach(config, paths, signal)
+    const binds = await examineSources(config, lookup)
+    return new Map([...binds, ...(await mounts.attach(config, paths, lookup.signal))])
   }
 
   /** Creates the container's cgroups and network namespace, and starts its launcher. */
@@ -180,7 +189,7 @@ export class ContainerSupervisor {
     held: HeldContainer,
     on: {
       readonly input: number | undefined
-      readonly subpathFiles: SubpathFiles
+      readonly sourceFiles: SourceFiles
       readonly onNotified: () => void
     },
   ): Program {
@@ -208,7 +217,7 @@ export class ContainerSupervisor {
       descriptors.push(...portFds)
       writeVolatile(join(directory, 'ports.json'), JSON.stringify(ports))
       const neighbors = hostsEntries(config, running(), networks)
-      const host = { procsFiles, resolvConf, addresses, neighbors, subpathFiles: on.subpathFiles }
+      const host = { procsFiles, resolvConf, addresses, neighbors, sourceFiles: on.sourceFiles }
       const own = [networkFd ?? nothing, on.input ?? nothing, notify, ...portFds]
       const given = [nothing, nothing, nothing, ...own]
       const hosts = networks.hostLines(config.hosts)

@@ -48,6 +48,7 @@ import {
   isRunning,
 } from './held-container.ts'
 import { HiddenParts } from './hidden-parts.ts'
+import type { SourceFiles, SourceLookup } from './host-sources.ts'
 import { launchFiles } from './launcher/launch-status.ts'
 import { killLauncher } from './launcher/launcher.ts'
 import type { ReadOptions } from './log-reader.ts'
@@ -370,11 +371,11 @@ export class Containers {
   }
 
   /**
-   * Mounts the container's volumes in advance, which `start` would otherwise do. This can take long
-   * if a server does not respond. Throws `failed-precondition`.
+   * Prepares the container's mounts in advance, which `start` would otherwise do. This can take long
+   * if a file server does not respond. Pass the result to `start`.
    */
-  async mountVolumes(id: string, signal: AbortSignal): Promise<void> {
-    await this.#supervisor.mountVolumes(this.#require(id), signal)
+  async prepareMounts(id: string, lookup: SourceLookup): Promise<SourceFiles> {
+    return await this.#supervisor.prepareMounts(this.#require(id), lookup)
   }
 
   /**

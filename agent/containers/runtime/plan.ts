@@ -1,16 +1,8 @@
 // Converts a container's configuration to a launch plan, which holds all settings that the launcher
-// needs. This file looks up the details that depend on the host, such as the image's users and the
-// types of mount sources, but starts nothing.
+// needs. This file looks up the details that depend on the host, such as the image's users, but
+// starts nothing.
 
-import {
-  chmodSync,
-  existsSync,
-  mkdirSync,
-  readdirSync,
-  readFileSync,
-  statSync,
-  writeFileSync,
-} from 'node:fs'
+import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join, posix } from 'node:path'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -21,6 +13,7 @@ import { statBelow } from '../images/layer-directory.ts'
 import type { Cgroups } from './cgroup.ts'
 import { type ContainerMount, commandOf, type ResolvedConfig } from './container.ts'
 import { fileOptionsOf } from './drivers/log-options.ts'
+import type { SourceFiles } from './host-sources.ts'
 import type { HookPlan } from './launcher/hook-program.ts'
 import type { LaunchPlan } from './launcher/launch.ts'
 import type { LogPlan } from './launcher/log-program.ts'
@@ -66,11 +59,8 @@ export interface PlanContext extends PlanSources {
   readonly addresses: readonly string[]
   /** The /etc/hosts lines for other containers, or the empty string. */
   readonly neighbors: string
-  /**
-   * Whether a volume subpath is a file, by mount target. It lists the subpaths of volumes with
-   * driver options, which are examined in advance because their server may not respond.
-   */
-  readonly subpathFiles?: ReadonlyMap<string, boolean>
+  /** Covers the bind mounts, and the subpaths of volumes with driver options. */
+  readonly sourceFiles: SourceFiles
 }
 
 const defaultEnvPath = 'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
@@ -360,8 +350,8 @@ function mountOf(mount: ContainerMount, context: PlanContext): MountPlan {
   const { isReadOnly } = mount
   switch (mount.type) {
     case 'bind': {
-      const { source, canMakeSource, isRecursive, propagation } = mount
-      const isFile = isFileAt(source, canMakeSource)
+      const { source, isRecursive, propagation } = mount
+      const isFile = context.sourceFiles.get(mount.target) === true
       const flag = propagation === undefined ? undefined : propagations[propagation]
       if (propagation !== undefined && flag === undefined) {
         const text = `bind propagation ${propagation} is not supported: the embedded runtime supports only private and slave`
@@ -383,7 +373,7 @@ function mountOf(mount: ContainerMount, context: PlanContext): MountPlan {
       if (subpath === undefined) {
         return { ...bindOf(source, target, { isFile: false, isReadOnly }), isRecursive: true }
       }
-      const isFile = context.subpathFiles?.get(mount.target) ?? isFileInside(source, subpath)
+      const isFile = context.sourceFiles.get(mount.target) ?? isFileInside(source, subpath)
       return { ...bindOf(source, target, { isFile, isReadOnly }), beneath: subpath }
     }
     case 'tmpfs':
@@ -401,20 +391,6 @@ function checkTarget(target: string): void {
   if (path !== '/' && !/^\/proc(\/|$)/.test(path)) return
   const why = path === '/' ? "destination can't be '/'" : 'it is inside /proc'
   throw new CodedError('invalid-argument', `invalid mount path ${target}: ${why}`)
-}
-
-function isFileAt(source: string, canMake: boolean): boolean {
-  if (!source.startsWith('/')) {
-    throw new CodedError('invalid-argument', `invalid mount path: '${source}' must be absolute`)
-  }
-  const found = statSync(source, { throwIfNoEntry: false })
-  if (found !== undefined) return !found.isDirectory()
-  if (!canMake) {
-    const text = `invalid mount config for type "bind": bind source path does not exist: ${source}`
-    throw new CodedError('invalid-argument', text)
-  }
-  mkdirSync(source, { recursive: true })
-  return false
 }
 
 /**

@@ -7,7 +7,6 @@
 
 import { lookup } from 'node:dns/promises'
 import { mkdirSync, readdirSync, realpathSync, rmdirSync } from 'node:fs'
-import { stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { parseIp } from '../../../../core/base/address.ts'
 import { CodedError, reasonOf, shortReasonOf } from '../../../../core/base/error.ts'
@@ -17,8 +16,10 @@ import { untilAborted, withDeadline } from '../../../../net/base/abort.ts'
 import { createSemaphore } from '../../../../net/base/semaphore.ts'
 import { mountPoints } from '../../../../net/linux/mount-points.ts'
 import type { Clock } from '../../../base/clock.ts'
+import { accessPath } from '../../../base/path-process.ts'
 import { findInImage } from '../../images/image-files.ts'
 import type { ContainerMount, ResolvedConfig } from '../container.ts'
+import type { SourceFiles } from '../host-sources.ts'
 import { mountVolume, probeVolume, unmountVolume } from '../launcher/volume-program.ts'
 import { createKeyedQueue, type VolumeStore } from '../volumes.ts'
 import { copyMissing, isEmptyDirectory } from './mounted-fill.ts'
@@ -43,9 +44,6 @@ export interface VolumeMountsOptions {
   readonly log: Log
 }
 
-/** Whether a volume subpath is a file, by mount target. */
-export type SubpathFiles = ReadonlyMap<string, boolean>
-
 type User = Pick<ResolvedConfig, 'id' | 'mounts'>
 type VolumeMount = Extract<ContainerMount, { readonly type: 'volume' }>
 
@@ -58,7 +56,7 @@ export class VolumeMounts {
   readonly #options: VolumeMountsOptions
   /** The names of the volumes that each container uses, by container ID. */
   readonly #used = new Map<string, readonly string[]>()
-  readonly #attached = new Map<string, Promise<SubpathFiles>>()
+  readonly #attached = new Map<string, Promise<SourceFiles>>()
   /** The volumes that have been mounted for their current users. */
   readonly #mounted = new Set<string>()
   /** The volumes whose copy of the image's files failed. The next container continues the copy. */
@@ -103,7 +101,7 @@ export class VolumeMounts {
    * Mounts a container's volumes, and fills those that are empty from the image's layers. Repeated
    * calls return the same result until `release` is called. Throws `failed-precondition`.
    */
-  async attach(user: User, layers: readonly string[], signal: AbortSignal): Promise<SubpathFiles> {
+  async attach(user: User, layers: readonly string[], signal: AbortSignal): Promise<SourceFiles> {
     const mounts = this.#mountsOf(user)
     if (mounts.length === 0) return new Map()
     const names = mounts.map(({ name }) => name)
@@ -162,7 +160,7 @@ export class VolumeMounts {
     mounts: readonly VolumeMount[],
     layers: readonly string[],
     signal: AbortSignal,
-  ): Promise<SubpathFiles> {
+  ): Promise<SourceFiles> {
     const subpathFiles = new Map<string, boolean>()
     for (const mount of mounts) {
       const { name, subpath, target } = mount
@@ -220,7 +218,7 @@ export class VolumeMounts {
       if (subpath.startsWith('/') || !`${path}/`.startsWith(`${this.#pathOf(name)}/`)) {
         throw new CodedError('invalid-argument', 'it points outside the volume')
       }
-      return !(await this.#withAccess(responseMsMax, signal, () => stat(path))).isDirectory()
+      return !(await accessPath('isDirectory', [path], { timeoutMs: responseMsMax, signal }))
     } catch (error) {
       signal.throwIfAborted()
       throw new CodedError('invalid-argument', `volume subpath ${subpath}: ${shortReasonOf(error)}`)
