@@ -26,6 +26,7 @@ import type { Neighbors } from '../neighbor-images.ts'
 import { makeNestedDirectories, moveEarlierData, type NestedVolume } from '../nested-volumes.ts'
 import type { PullResult } from '../pull-source.ts'
 import { ReplicaVolumes } from '../replica-volumes.ts'
+import { createStartGate, type StartGate } from '../start-gate.ts'
 import { configOfTask, imageOf, slotLabelsOf, type TaskFiles } from '../task-container.ts'
 import { explainUlimitError } from '../ulimits.ts'
 import { type PlacedVolumes, VolumeKeeper } from '../volume-keeper.ts'
@@ -115,6 +116,7 @@ class DockerExecutor {
   readonly #volumes: VolumeKeeper
   readonly #replicas: ReplicaVolumes
   readonly #starts = createSemaphore(startsMax)
+  readonly #gate: StartGate
   readonly #removals = createSemaphore(removalsMax)
   readonly #inspects = createSemaphore(inspectsMax)
   readonly #containerIds = new Map<TaskId, string>()
@@ -132,6 +134,7 @@ class DockerExecutor {
     this.#networks = new HelperNetworks(client, options.nodeId, options.forwarding)
     const memory = options.volumeMemory
     const source = dockerVolumes(client)
+    this.#gate = createStartGate({ starts: this.#starts, clock: options.clock })
     this.#volumes = new VolumeKeeper({ source, clock: options.clock, ...defined({ memory }) })
     this.#replicas = new ReplicaVolumes({
       keeper: this.#volumes,
@@ -425,7 +428,7 @@ class DockerExecutor {
         log,
       })
     }
-    await this.#starts.run(async () => {
+    return await this.#gate.run(async () => {
       try {
         await this.#client.slowCall({ method: 'POST', path: `/containers/${id}/start` }, signal)
       } catch (error) {
@@ -434,8 +437,8 @@ class DockerExecutor {
         const reason = explainUlimitError(error.message, ulimits) ?? error.message
         throw new CodedError('engine', `starting container failed: ${reason}`, { cause: error })
       }
+      return startedOf(await this.#mustInspect(task.id, id, signal), this.#overlayOf)
     }, signal)
-    return startedOf(await this.#mustInspect(task.id, id, signal), this.#overlayOf)
   }
 
   async #stop(task: Task, graceNs: number, signal: AbortSignal): Promise<void> {

@@ -35,6 +35,7 @@ import type {
 import { joinedLabel, nodeLabel, taskLabel } from '../labels.ts'
 import { findNestedVolumes, makeNestedDirectories } from '../nested-volumes.ts'
 import { ReplicaVolumes } from '../replica-volumes.ts'
+import { createStartGate, type StartGate } from '../start-gate.ts'
 import { configOfTask, type TaskFiles } from '../task-container.ts'
 import { VolumeKeeper } from '../volume-keeper.ts'
 import type { VolumeMemory } from '../volume-memory.ts'
@@ -83,10 +84,11 @@ class EmbeddedExecutor {
   readonly #volumes: VolumeKeeper
   readonly #replicas: ReplicaVolumes
   readonly #creations = createSemaphore(startsMax)
-  readonly #starts = createSemaphore(startsMax)
+  readonly #starts: StartGate
 
   constructor(options: EmbeddedExecutorOptions) {
     const { runtime, clock, volumeMemory: memory } = options
+    this.#starts = createStartGate({ starts: createSemaphore(startsMax), clock })
     this.#options = options
     const source = namedVolumesOf(runtime, clock)
     this.#volumes = new VolumeKeeper({ source, clock, ...defined({ memory }) })
@@ -223,14 +225,16 @@ class EmbeddedExecutor {
     if (found !== undefined && found.state.status !== 'created') return this.#startedOf(found)
     // The task's secrets, configs and volumes are set up again, because the machine may have
     // rebooted since `prepare` ran. A reboot clears in-memory files and can leave disks unmounted.
-    await this.#placeFiles(task)
+    const ownFiles = (await this.#placeFiles(task)).map(({ source }) => source)
     await this.#replicas.beforeStart(task, signal)
     await inheritNestedData(this.#options, task, await this.#volumes.place(task, signal))
-    const options = { isAtMostOnce: task.spec.restart?.condition === 'none' }
+    const isAtMostOnce = task.spec.restart?.condition === 'none'
     try {
       // A server that does not respond must not delay the starts of other containers.
-      await containers.mountVolumes(id, signal)
-      return this.#startedOf(await this.#starts.run(() => containers.start(id, options), signal))
+      const sourceFiles = await containers.prepareMounts(id, { ownFiles, signal })
+      const start = async (): Promise<Started> =>
+        this.#startedOf(await containers.start(id, { isAtMostOnce, sourceFiles }))
+      return await this.#starts.run(start, signal)
     } catch (error) {
       if (!(error instanceof CodedError) || signal.aborted) throw error
       if (error.code === 'disk-full') throw error

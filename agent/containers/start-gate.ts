@@ -1,0 +1,62 @@
+// Lets a saturated machine start its tasks a few at a time. After a boot, thirty programs that warm up
+// together each take thirty times as long, and their health checks would kill them all.
+//
+// A start takes a place. A container with a health check keeps that place for as long as its
+// processes want the CPU or wait for a disk, so programs that start quickly delay nothing.
+
+import { availableParallelism } from 'node:os'
+import { createSemaphore, type Semaphore } from '../../net/base/semaphore.ts'
+import { isTreeBusy } from '../../net/linux/process-tree.ts'
+import type { Clock } from '../base/clock.ts'
+import type { Started } from './executor.ts'
+
+export interface StartGate {
+  /** Runs `start` when a place is free, and returns its result as soon as the container runs. */
+  readonly run: (start: () => Promise<Started>, signal: AbortSignal) => Promise<Started>
+}
+
+export interface StartGateOptions {
+  /** Limits the containers that the runtime works on at the same time. */
+  readonly starts: Semaphore
+  readonly clock: Pick<Clock, 'after' | 'steadyMs'>
+  readonly placeCount?: number
+  readonly isBusy?: (pid: number) => boolean
+}
+
+/** A start that takes longer is probably waiting for a file server, and no longer delays others. */
+const startMsMax = 10_000
+/** A program that is still busy after this time is working, not warming up. */
+const warmUpMsMax = 60_000
+const sampleMs = 100
+/** A program is idle after this many samples in a row. A single one may fall into a short sleep. */
+const idleSamplesMin = 2
+
+export function createStartGate(options: StartGateOptions): StartGate {
+  const { starts, clock, placeCount = 2 * availableParallelism(), isBusy = isTreeBusy } = options
+  const places = createSemaphore(placeCount)
+  const pause = (ms: number): Promise<void> => new Promise((resolve) => clock.after(ms, resolve))
+  const untilIdle = async ({ hasHealthCheck, container }: Started): Promise<void> => {
+    const endMs = clock.steadyMs() + warmUpMsMax
+    for (let idle = 0; hasHealthCheck && idle < idleSamplesMin && clock.steadyMs() < endMs; ) {
+      await pause(sampleMs)
+      idle = isBusy(container.pid) ? 0 : idle + 1
+    }
+  }
+  return {
+    run: (start, signal) => {
+      const result = Promise.withResolvers<Started>()
+      const startOrGiveWay = (): Promise<Started | undefined> =>
+        new Promise((resolve, reject) => {
+          const cancel = clock.after(startMsMax, () => resolve(undefined))
+          start().then(result.resolve, result.reject)
+          result.promise.then(resolve, reject).finally(cancel)
+        })
+      const hold = async (): Promise<void> => {
+        const started = await starts.run(startOrGiveWay, signal)
+        if (started !== undefined) await untilIdle(started)
+      }
+      places.run(hold, signal).catch(result.reject)
+      return result.promise
+    },
+  }
+}
