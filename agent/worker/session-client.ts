@@ -45,7 +45,7 @@ interface LocalRouter {
 
 export interface SessionClientOptions {
   readonly ownId: NodeId
-  readonly peers: Pick<Peers, 'send' | 'request' | 'peer' | 'heard' | 'isReceiving'>
+  readonly peers: Pick<Peers, 'send' | 'request' | 'peer' | 'heard' | 'isReceiving' | 'revive'>
   /** Returns the IDs of the managers, in any order. */
   readonly managers: () => readonly NodeId[]
   /** Returns this node's session router, or undefined if this node is not a manager. */
@@ -433,10 +433,18 @@ export class SessionClient {
     }
     this.#lose(gateway, error)
     this.#options.onFailed?.(error)
+    if (error.code === 'timeout') void this.#revive(gateway)
     this.#failures++
     const mostMs = Math.min(pauseMsMax, pauseMsMin * 2 ** Math.min(this.#failures - 1, 10))
     const jitter = 0.5 + ((clock.randomBytes(1)[0] ?? 0) / 255) * 0.5
     await this.#wait(mostMs * jitter)
+  }
+
+  /** Returns to a silent manager as soon as it responds on a new connection. */
+  async #revive(gateway: NodeId): Promise<void> {
+    if (!(await this.#options.peers.revive(gateway)) || this.#isOpen) return
+    this.#choice.noteAlive(gateway)
+    this.moved()
   }
 
   #lose(gateway: NodeId, error: unknown): void {

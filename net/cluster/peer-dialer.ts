@@ -193,11 +193,14 @@ export class PeerDialer {
     return Promise.race([dialed, late])
   }
 
-  /** Dials a new control connection to replace the existing one. */
-  redial(): void {
-    if (this.#addresses.length === 0 || this.#options.signal.aborted) return
-    if (this.#dials.has('control')) return
-    this.#dial('control').catch(() => undefined)
+  /** Dials a new control connection to replace the existing one, and reports whether it has opened. */
+  async redial(): Promise<boolean> {
+    if (this.#addresses.length === 0 || this.#options.signal.aborted) return false
+    if (this.#dials.has('control')) return false
+    return await this.#dial('control').then(
+      () => true,
+      () => false,
+    )
   }
 
   /** Records that a connection to the peer has opened. */

@@ -38,7 +38,7 @@ import { type IsStale, OpenConnections } from './open-connections.ts'
 import { PeerConnections } from './peer-connections.ts'
 import { type DialedMember, PeerDialer, type PeersClock } from './peer-dialer.ts'
 import type { OtherProtocol } from './protocol-detection.ts'
-import { type Address, roundTripMs } from './tcp.ts'
+import { type Address, isPathSilent, roundTripMs } from './tcp.ts'
 
 export interface PeersOptions {
   /** Called for every handshake, so that a new key or certificate takes effect immediately. */
@@ -129,6 +129,11 @@ export interface Peers {
   readonly identify: (address: Address) => Promise<Certificate>
   /** Connects to a node that is known to be up, and replaces a connection that has fallen silent. */
   readonly reach: (nodeId: NodeId) => Promise<void>
+  /**
+   * Dials the node if its control connection loses all packets, as after a NAT has forgotten it. The
+   * old connection stays until a new one is open. Resolves to true if it was replaced.
+   */
+  readonly revive: (nodeId: NodeId) => Promise<boolean>
   /** Closes the connections that use an address which one of the two machines has lost. */
   readonly drop: (isStale: IsStale) => void
   /**
@@ -326,6 +331,12 @@ class PeerTable implements Peers {
     return this.#ensurePeer(nodeId).dialer.reach()
   }
 
+  async revive(nodeId: NodeId): Promise<boolean> {
+    const { connections, dialer } = this.#ensurePeer(nodeId)
+    const control = connections.usable('control')
+    return control !== undefined && isPathSilent(control.socket) && (await dialer.redial())
+  }
+
   drop(isStale: IsStale): void {
     this.#connections.drop(isStale)
   }
@@ -470,7 +481,7 @@ class PeerTable implements Peers {
 
   redial(): void {
     for (const { connections, dialer } of this.#peers.values()) {
-      if (connections.get('control') !== undefined) dialer.redial()
+      if (connections.get('control') !== undefined) void dialer.redial()
     }
   }
 

@@ -3,7 +3,13 @@
 import type { Socket } from 'node:net'
 import { CodedError, shortReasonOf } from '../../core/base/error.ts'
 import type { Timers } from '../base/clock.ts'
-import { descriptorOf, roundTripMsOf, setTcpOptions, tcpInfoOf } from '../linux/sockets/socket.ts'
+import {
+  descriptorOf,
+  isRetransmitting,
+  roundTripMsOf,
+  setTcpOptions,
+  tcpInfoOf,
+} from '../linux/sockets/socket.ts'
 import { dialTcp } from '../linux/sockets/tcp-socket.ts'
 
 /** The address on which a node listens. */
@@ -96,6 +102,17 @@ export function roundTripMs(socket: Socket, kind: 'smoothed' | 'shortest' = 'smo
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
     return 0
+  }
+}
+
+/** Reports whether packets are being lost. The kernel of a peer that is only busy still acknowledges them. */
+export function isPathSilent(socket: Socket): boolean {
+  const fd = descriptorOf(socket)
+  try {
+    return fd !== undefined && isRetransmitting(fd)
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    return false
   }
 }
 

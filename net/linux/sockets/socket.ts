@@ -84,7 +84,14 @@ export interface SocketOptions {
  * in microseconds.
  */
 const infoBytes = 220
-const infoAt = { rtt: 68, retransmitted: 100, sent: 136, rttMin: 148, duplicates: 216 } as const
+const infoAt = {
+  timeouts: 2,
+  rtt: 68,
+  retransmitted: 100,
+  sent: 136,
+  rttMin: 148,
+  duplicates: 216,
+} as const
 
 /** The kernel's statistics for the lifetime of a connection (struct tcp_info). */
 export interface TcpInfo {
@@ -139,6 +146,11 @@ export function tcpInfoOf(fd: number): TcpInfo {
     retransmitted: info.readUInt32LE(infoAt.retransmitted),
     duplicates: info.readUInt32LE(infoAt.duplicates),
   }
+}
+
+/** Reports whether the kernel is repeating data because the peer has stopped acknowledging any. */
+export function isRetransmitting(fd: number): boolean {
+  return readInfo(fd).readUInt8(infoAt.timeouts) > 0
 }
 
 /**

@@ -63,6 +63,7 @@ function startClient(isManager: boolean) {
       send: ignore,
       heard: () => 0,
       isReceiving: () => false,
+      revive: async () => false,
       request: (manager) => {
         asked.push(manager)
         return manager === dead ? new Promise(ignore) : open()

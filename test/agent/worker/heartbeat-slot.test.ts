@@ -47,6 +47,7 @@ async function play(t: Test, gateways: readonly number[]): Promise<Seen> {
     peer: () => undefined,
     heard: () => 0,
     isReceiving: () => false,
+    revive: async () => false,
     request: async (to: NodeId, kind: string, body: unknown) => {
       if (to === leaderId) askedAtMs.push(clock.steadyMs())
       const peer = { nodeId, certificate: { role: 'worker' } } as MemberPeer

@@ -445,6 +445,7 @@ t.test('the timeout for opening a session grows with each failed attempt', async
       send: () => undefined,
       heard: () => 0,
       isReceiving: () => false,
+      revive: async () => false,
       request: async (_manager, _kind, _body, options) => {
         timesMs.push(options.timeoutMs)
         if (timesMs.length === 4) client.close()
