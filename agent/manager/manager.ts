@@ -30,6 +30,7 @@ import type { Trust } from '../keys/trust.ts'
 import type { DataKeys } from '../storage/data-key.ts'
 import { realDisk } from '../storage/disk.ts'
 import { openRaftStorage, type RaftStorage } from '../storage/raft-storage.ts'
+import type { Start } from '../storage/starts.ts'
 import { recordStart } from '../storage/starts.ts'
 import { levelsOf } from '../storage/state-directory.ts'
 import { type Alerts, startAlerts } from './alerts.ts'
@@ -107,7 +108,11 @@ export async function openManager(options: ManagerOptions): Promise<Manager> {
     levels: levelsOf(realDisk, directory),
   })
   try {
-    const restored = await restore(storage, options)
+    const start = await recordStart(realDisk, directory, {
+      hardState: storage.restored?.hardState,
+      bootId: bootId(),
+    })
+    const restored = await restore(storage, start, options)
     const random = seededRandom(clock.randomBytes(16))
     const slowMs = slowMsOf(options.startCpuMs ?? 0)
     const slowTicks = (): number => Math.floor(slowMs / timingOf(machine?.view.cluster()).tickMs)
@@ -123,6 +128,7 @@ export async function openManager(options: ManagerOptions): Promise<Manager> {
       bugs: options.bugs,
       earliestMs: earliestDateMs,
       isRecoveryForced: options.recovery?.isForced ?? false,
+      hasBooted: start.hasBooted && options.recovery === undefined,
       ...defined({ snapshot }),
     })
     return new Manager(options, { machine, storage, space })
@@ -315,12 +321,12 @@ function leaderOf(machine: ManagerMachine): Leader {
   return { type: 'other', nodeId: nodeOfMember(leaderId) }
 }
 
-async function restore(storage: RaftStorage, options: ManagerOptions): Promise<Restored> {
+async function restore(
+  storage: RaftStorage,
+  start: Start,
+  options: ManagerOptions,
+): Promise<Restored> {
   const { restored } = storage
-  const start = await recordStart(realDisk, options.directory, {
-    hardState: restored?.hardState,
-    bootId: bootId(),
-  })
   if (start.rewound !== undefined) {
     throw new CodedError(
       'damaged-data',

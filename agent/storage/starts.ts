@@ -15,6 +15,8 @@ import { loadState, saveState } from './files.ts'
 export interface Start {
   /** The number of times that the member has been started, including this time. */
   readonly count: number
+  /** True if the machine has booted since the previous startup. */
+  readonly hasBooted: boolean
   /**
    * If the log is older than it was at the previous startup, this field describes the evidence.
    * Such a member must not vote.
@@ -24,7 +26,6 @@ export interface Start {
 
 interface StartRecord {
   readonly count: number
-  /** Only older agents read this field. */
   readonly bootId: string
   readonly incarnation: number
   readonly term: number
@@ -52,7 +53,8 @@ export async function recordStart(
   }
   const count = (before?.count ?? 0) + 1
   const rewound = findRewind(before, now)
-  if (rewound !== undefined) return { count, rewound }
+  const hasBooted = before !== undefined && before.bootId !== bootId
+  if (rewound !== undefined) return { count, hasBooted, rewound }
   try {
     await saveState(disk, path, { value: { count, bootId, ...now } })
   } catch (error) {
@@ -60,7 +62,7 @@ export async function recordStart(
     // the log's position only advances.
     if (before === undefined || !hasCode(error, 'disk-full')) throw error
   }
-  return { count, rewound }
+  return { count, hasBooted, rewound }
 }
 
 /** Removes the startup record when the member leaves, rejoins or is deliberately recovered. */

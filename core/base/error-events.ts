@@ -33,7 +33,7 @@ const incidentEnd = 'this problem clears after 10 minutes, or when you restart t
 
 const freeMemory =
   'find the largest tasks with "agent top", and move them to another node or limit them with --limit-memory'
-const checkDisk = 'check that the disk has free space and is writable'
+export const checkDisk = 'check that the disk has free space and is writable'
 
 /** Returns the entry for an error that only a bug in the agent should cause. */
 function bug(text: string): ReportedError {
@@ -104,6 +104,11 @@ export const errorEvents = {
     endsWith: ['disk.has-room', 'manager.closed', 'cluster.left'],
   },
   'engine.failed': bug('a request to the built-in runtime failed unexpectedly'),
+  'health.not-started': {
+    text: 'health checks cannot be started, because the machine has run out of processes',
+    remedy: `restart or remove the service that leaks them, or limit it with --limit-pids; ${incidentEnd}`,
+    quietMs: incidentMs,
+  },
   'hosts.authentication-failed': {
     text: 'requests are rejected because their authentication server is not available',
     remedy:

@@ -166,6 +166,8 @@ export type Command =
       readonly trustedKey?: Uint8Array
       /** The reason why the node currently cannot run any tasks. */
       readonly fault?: string
+      /** The length of the silence that this session ends, if the node's agent has kept running. */
+      readonly dropoutMs?: number
       /** Sent by a node that is becoming a manager, once it has generated its manager key. */
       readonly manager?: { readonly key: Uint8Array; readonly address: string }
     }

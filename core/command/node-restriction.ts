@@ -104,8 +104,11 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   // A node that reports false routes can exclude only itself from a network, never another node
   // (core/allocate/networks.ts).
   network: condensedRoutes,
+  // A false report only keeps new tasks away from this node.
+  isDiskReadOnly: own,
   // These fields are only displayed, and are presented as the node's own report about itself.
   fullDisk: own,
+  stallSeconds: own,
   findings: own,
   missingAddresses: own,
   floating: own,

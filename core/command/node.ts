@@ -11,6 +11,8 @@ import { releaseNodeVolumes } from '../control/volume/volumes.ts'
 import { asToken, isJoiningWith } from '../object/access/credential.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import {
+  type Dropouts,
+  dropoutNoteMs,
   memberIdOf,
   type Node,
   type NodeDescription,
@@ -267,7 +269,10 @@ export function describeNode(
     ...rest,
     description,
     ...troubleTimes(node, description, draft.nowMs),
-    ...defined({ trustedKey: command.trustedKey }),
+    ...defined({
+      trustedKey: command.trustedKey,
+      dropouts: dropoutsAfter(node, command.dropoutMs, draft.nowMs),
+    }),
     status:
       fault === undefined
         ? { state: 'ready', address, ...(message === '' ? {} : { message }) }
@@ -278,6 +283,17 @@ export function describeNode(
   // again, and most descriptions are unchanged.
   if (!equal(described, node)) draft.put<Node>(described)
   return { id: node.id, warnings: [] }
+}
+
+function dropoutsAfter(
+  { dropouts }: Node,
+  dropoutMs: number | undefined,
+  nowMs: number,
+): Dropouts | undefined {
+  if (dropoutMs === undefined) return dropouts
+  const series = dropouts && nowMs - dropouts.endedAtMs < dropoutNoteMs ? dropouts : undefined
+  const longestMs = Math.max(dropoutMs, series?.longestMs ?? 0)
+  return { count: (series?.count ?? 0) + 1, longestMs, endedAtMs: nowMs }
 }
 
 /**

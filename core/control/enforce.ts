@@ -1,6 +1,6 @@
 // This controller evicts tasks from nodes that are drained or no longer satisfy the tasks'
 // constraints, and keeps tasks that share a network on one node. It also marks a task as orphaned
-// when its node is down.
+// when its node is down, unless dropouts.ts waits for the node.
 //
 // An orphaned task may still be running. A replacement is created, and the orphaned task is told to
 // stop only when the replacement runs. If the node returns before then, the orphaned task keeps
@@ -18,6 +18,7 @@ import { isStranded } from '../schedule/shared-network.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { groupOn } from '../store/volume-groups.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
+import { keptUntilMs } from './dropouts.ts'
 import { isUnschedulable, putShutdown, putTask, slotsOf, type TaskSlot } from './slots.ts'
 import { nextStateOf, retryAtMs, servingOf } from './update-settings.ts'
 
@@ -87,6 +88,11 @@ function orphanLost(pass: ControlPass, service: Service): void {
     if (task.status.state === 'pending') continue
     const node = pass.draft.get('node', task.nodeId)
     if (node !== undefined && node.status.state !== 'down') continue
+    const keptMs = node === undefined ? -Infinity : keptUntilMs(pass.draft, service, node)
+    if (pass.draft.nowMs < keptMs) {
+      pass.wake(keptMs)
+      continue
+    }
     if (node !== undefined && isLeased(task)) {
       // Do not mark this task as orphaned, and do not replace it, because it may still be running.
       // The task must stop when the node's lease expires, but the node cannot stop containers,

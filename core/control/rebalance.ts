@@ -1,6 +1,7 @@
 // After a node has joined or returned, this controller moves a service's tasks to nodes that have
 // fewer tasks of that service. The controller runs continuously for services with the label
-// skep.rebalance=true. For other services, it runs once for each request.
+// skep.rebalance=true. For other services, it runs once for each request, and it returns the
+// replicas that a lost node has displaced.
 //
 //   n1: 1 2 3 4   n2: -      ->   n1: 1 2 3   n2: 4   ->   n1: 1 2   n2: 3 4
 //
@@ -9,11 +10,13 @@
 
 import { fullUpdate } from '../object/defaults.ts'
 import type { Node } from '../object/node.ts'
-import { isRebalanced } from '../object/rebalance.ts'
+import { isRebalanced, returnsDisplaced } from '../object/rebalance.ts'
 import type { Service } from '../object/service.ts'
+import { isUp, type Task } from '../object/task.ts'
 import { findMisplaced } from '../schedule/scheduler.ts'
+import { isAwaitingHealth } from '../spec/lifecycle-labels.ts'
 import type { ControlPass } from './controller.ts'
-import { putTask, slotsOf } from './slots.ts'
+import { isActive, putTask, slotsOf } from './slots.ts'
 import { isUnderWay, isUnsettled } from './update.ts'
 import { nextStateOf } from './update-settings.ts'
 
@@ -23,22 +26,29 @@ import { nextStateOf } from './update-settings.ts'
  */
 const settledMs = 30_000
 
-/**
- * Runs the rebalancing controller once for a replicated service for which rebalancing is enabled or
- * has been requested.
- */
+/** Runs the rebalancing controller once for a replicated service. */
 export function rebalanceTasks(pass: ControlPass, service: Service): void {
-  if (service.spec.mode.type !== 'replicated' || !isRebalanced(service)) return
+  const isWhole = service.spec.mode.type === 'replicated' && isRebalanced(service)
+  if (!isWhole && !returnsDisplaced(service)) return
   if (isUnderWay(service.updateStatus)) return
+  const all = pass.draft.tasksOfService(service.id)
+  const homes = new Set(
+    all.flatMap((task) => (isActive(task) && task.restarts?.displacedFrom) || []),
+  )
+  if (!isWhole && homes.size === 0) return
   const config = fullUpdate(service.spec.update)
-  const slots = slotsOf(pass.draft.tasksOfService(service.id))
+  const slots = slotsOf(all)
   const isMoving = slots.some(
     ({ active }) => active.length > 1 || active.some((task) => isUnsettled(pass, task, 0, config)),
   )
   if (isMoving) return
+  const tasks = slots.flatMap(({ active }) => active)
+  // Nobody has asked for a return, so it must not stop a replica that the others cannot cover.
+  if (!isWhole && !tasks.every((task) => isServing(pass, task))) return
   const task = findMisplaced(pass.draft, {
-    tasks: slots.flatMap(({ active }) => active),
-    mayTake: (node) => service.isRebalancing === true || isSettled(pass, node),
+    tasks: isWhole ? tasks : tasks.filter(({ restarts }) => restarts?.displacedFrom),
+    mayTake: (node) =>
+      (isWhole || homes.has(node.id)) && (service.isRebalancing === true || isSettled(pass, node)),
   })
   if (task !== undefined) {
     putTask(pass, service, { slot: task, desiredState: nextStateOf(service), from: task })
@@ -46,6 +56,11 @@ export function rebalanceTasks(pass: ControlPass, service: Service): void {
     const { isRebalancing: _done, ...rest } = service
     pass.draft.put<Service>(rest)
   }
+}
+
+function isServing({ draft }: ControlPass, task: Task): boolean {
+  const node = draft.get('node', task.nodeId ?? '')
+  return isUp(task) && !isAwaitingHealth(task.status.message) && node?.status.state === 'ready'
 }
 
 function isSettled(pass: ControlPass, node: Node): boolean {

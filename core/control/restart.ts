@@ -1,6 +1,7 @@
 // This controller replaces tasks that exited on their own, if the restart policy allows it. The
 // policy and its backoff are in schedule/restart-policy.ts.
 
+import { defined } from '../base/defined.ts'
 import { formatDuration, nsPerMs } from '../base/time.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isExcused, isHeldNewVersion, isWanted, type Task } from '../object/task.ts'
@@ -67,7 +68,9 @@ function replaceTask(
   const decision = decideRestart(task, pass.draft.nowMs)
   if (!decision.isAllowed) return false
   const { delayMs } = decision
-  const restarts = withFailedNode(decision.restarts, task, { isStable: ranMsOf(task) >= stableMs })
+  const history = withFailedNode(decision.restarts, task, { isStable: ranMsOf(task) >= stableMs })
+  const displacedFrom = task.status.state === 'orphaned' && task.slot > 0 ? task.nodeId : undefined
+  const restarts = { ...history, ...defined({ displacedFrom }) }
   putTask(pass, service, {
     slot: task,
     desiredState: 'ready',

@@ -178,6 +178,18 @@ export class Liveness {
     this.#hear(id, watched, nowMs)
   }
 
+  /** Returns how long this run of the node's agent has been silent, if it has been given up. */
+  dropoutMs(id: NodeId, incarnation: string, nowMs: number): number | undefined {
+    const watched = this.#nodes.get(id)
+    const isLost = watched?.state === 'down' || watched?.state === 'unknown'
+    return isLost && watched.incarnation === incarnation ? nowMs - watched.heardAtMs : undefined
+  }
+
+  /** Reports whether this leader has never heard from the node. */
+  isAwaited(id: NodeId): boolean {
+    return this.#nodes.get(id)?.isAwaited === true
+  }
+
   /** Starts the grace period for a restart of the node's agent. A second call does not extend it. */
   awaitRestart(id: NodeId, nowMs: number): void {
     const watched = this.#nodes.get(id) ?? fresh('', nowMs)

@@ -9,7 +9,7 @@ import { knownDependencies } from '../object/dependency.ts'
 import { networkOwnerOf } from '../object/host-access.ts'
 import type { Node } from '../object/node.ts'
 import type { ClusterObject } from '../object/object.ts'
-import { isRebalanced } from '../object/rebalance.ts'
+import { isRebalanced, returnsDisplaced } from '../object/rebalance.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded } from '../object/task.ts'
 import { homeOf } from '../spec/project-home.ts'
@@ -158,7 +158,10 @@ function isHoldingLevel(view: View, node: Node | undefined): boolean {
 function markNode(view: View, { id }: Node, dirty: Set<ServiceId>): void {
   for (const task of view.tasksOfNode(id)) dirty.add(task.serviceId)
   for (const service of view.all('service')) {
-    if (isGlobal(service) || isRebalanced(service)) dirty.add(service.id)
+    const isDisplaced =
+      returnsDisplaced(service) &&
+      view.tasksOfService(service.id).some(({ restarts }) => restarts?.displacedFrom === id)
+    if (isGlobal(service) || isRebalanced(service) || isDisplaced) dirty.add(service.id)
   }
   markPending(view, dirty)
 }

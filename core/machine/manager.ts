@@ -72,6 +72,8 @@ export interface ManagerOptions {
    * from the epoch that was recovered.
    */
   readonly isRecoveryForced?: boolean
+  /** True if this manager starts for the first time since its machine has booted. */
+  readonly hasBooted?: boolean
   /** Receives the contained exceptions. By default, `step` throws them. */
   readonly bugs?: Bugs
 }
@@ -109,6 +111,8 @@ export class ManagerMachine {
   #readyAtIndex: number | undefined
   #isReady = false
   #isDiskFull = false
+  /** True from a boot of this machine until it has seen a leader. The whole site may have been off. */
+  #isSiteStart: boolean
   #raftWakeTicks: number | undefined
   /** Elapsed ticks that have not been passed to Raft yet. */
   #elapsedTicks = 0
@@ -119,6 +123,7 @@ export class ManagerMachine {
     const { bugs = fatalBugs } = options
     this.#bugs = { report: (...report) => (this.#isBroken ? fatalBugs : bugs).report(...report) }
     this.#raft = raft
+    this.#isSiteStart = options.hasBooted ?? false
     this.#clock = new ClusterClock(options.earliestMs)
     this.#store = new Store(zoneOffset, () => this.#clocks.wall)
     const context = this.#makeContext()
@@ -409,6 +414,7 @@ export class ManagerMachine {
       return
     }
     this.#readyAtIndex = undefined
+    if (this.#raft.leaderId !== undefined) this.#isSiteStart = false
     if (this.#isReady) this.#stopLeading()
     // Reject only the queued commands. Commands that are already in the log may still be committed.
     // Such a command gets its response when the entry at its log index is applied.
@@ -426,7 +432,8 @@ export class ManagerMachine {
     this.#clocks.begin()
     const { nowMs } = this.#clock
     for (const part of this.#parts) part.call(nowMs, (each) => each.begin(nowMs))
-    this.#sessions.begin(nowMs)
+    this.#sessions.begin(nowMs, { isSiteStart: this.#isSiteStart })
+    this.#isSiteStart = false
     this.#controllers.begin(nowMs)
     this.#proposer.runQueued(nowMs)
   }

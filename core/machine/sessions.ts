@@ -15,7 +15,13 @@ import { RetiredKeys } from '../dispatch/retired-keys.ts'
 import { isRestarting, notRestartedMessage, restartingMessage } from '../object/agent-restart.ts'
 import { defaultClusterSpec } from '../object/defaults.ts'
 import { isLeased } from '../object/lease.ts'
-import { leftMessage, nodeName, shutDownMessage, silentMessage } from '../object/node.ts'
+import {
+  lateBootMessage,
+  leftMessage,
+  nodeName,
+  shutDownMessage,
+  silentMessage,
+} from '../object/node.ts'
 import { isEnded, type TaskReport } from '../object/task.ts'
 import { timingOf } from '../object/traffic-profile.ts'
 import { isOnTrial, upgradeId } from '../object/upgrade.ts'
@@ -55,6 +61,8 @@ export class Sessions {
   /** The time of the next liveness check, or Infinity if no nodes are being watched. */
   #judgeAtMs = Infinity
   readonly #retries: Retries
+  /** True if this manager is the first leader since the machines of the site were switched on. */
+  #isSiteStart = false
 
   constructor(context: ManagerContext) {
     this.#context = context
@@ -78,8 +86,9 @@ export class Sessions {
    * grace period to open a session. A node that is restarting gets a fresh grace period for the
    * restart, because the previous leader's clock may have been very inaccurate.
    */
-  begin(nowMs: number): void {
+  begin(nowMs: number, { isSiteStart }: { readonly isSiteStart: boolean }): void {
     const { store, raft } = this.#context
+    this.#isSiteStart = isSiteStart
     this.#assigner.begin(nowMs)
     const watched = store.newest
       .all('node')
@@ -112,6 +121,7 @@ export class Sessions {
     const { store, isReady } = this.#context
     if (!isReady() || store.newest.get('node', nodeId) === undefined) return
     this.#incarnations.set(nodeId, incarnation)
+    const dropoutMs = this.#liveness.dropoutMs(nodeId, incarnation, nowMs)
     if (isLocal) this.#liveness.forget(nodeId)
     else this.#liveness.open(nodeId, { incarnation, startCpuMs: event.startCpuMs ?? 0 }, nowMs)
     this.#assigner.open(nodeId, { isLocked: event.isLocked === true }, nowMs)
@@ -124,7 +134,7 @@ export class Sessions {
         id: nodeId,
         description,
         address,
-        ...defined({ fault: event.fault, trustedKey }),
+        ...defined({ fault: event.fault, trustedKey, dropoutMs }),
         ...(manager === undefined || isRetired ? {} : { manager }),
       },
       nowMs,
@@ -282,7 +292,8 @@ export class Sessions {
     if (!hasWaited && node?.status.state !== 'down' && hasUntrackedVolumes(newest, id)) {
       return this.#awaitRestart(id, untrackedMessage, nowMs)
     }
-    const reason = isAnnounced ? notRestartedMessage : silentMessage
+    const isBooting = this.#isSiteStart && this.#liveness.isAwaited(id)
+    const reason = isAnnounced ? notRestartedMessage : isBooting ? lateBootMessage : silentMessage
     const message = state === 'down' ? reason : `${silentMessage} of many nodes`
     this.#record({ type: 'node.state', id, state, message }, nowMs)
   }

@@ -3,6 +3,7 @@
 
 import { parseBug } from '../base/bugs.ts'
 import type { CredentialId, NodeId } from '../base/id.ts'
+import { hourMs } from '../base/time.ts'
 import type { FloatingReport } from './floating-address.ts'
 import type { Labels, Meta } from './meta.ts'
 import type { ExecutableReport } from './upgrade.ts'
@@ -150,7 +151,10 @@ export const troubleKeyOf = {
   },
 } as const
 
-export type MachineState = Pick<NodeDescription, 'fullDisk' | 'findings'>
+export type MachineState = Pick<
+  NodeDescription,
+  'fullDisk' | 'findings' | 'isDiskReadOnly' | 'stallSeconds'
+>
 
 /**
  * The description that a node sends when its session opens and whenever the description changes.
@@ -203,6 +207,10 @@ export interface NodeDescription {
   readonly floating?: readonly FloatingReport[]
   /** Absent if the disks have enough space, or if the agent is too old to report a full disk. */
   readonly fullDisk?: FullDisk
+  /** Set if the node cannot create containers, because its disk refuses all writes. */
+  readonly isDiskReadOnly?: boolean
+  /** The longest pause of the agent's main thread in the last hour, if that pause was noticeable. */
+  readonly stallSeconds?: number
   /**
    * The machine's problems, most severe first. Absent if there are none, or if the agent is too old
    * to report them.
@@ -212,6 +220,15 @@ export interface NodeDescription {
   readonly paths?: PathReport
   /** Absent if the agent is too old to upgrade itself. */
   readonly executable?: ExecutableReport
+}
+
+/** `agent status` mentions a dropout for this long. A dropout within this time continues a series. */
+export const dropoutNoteMs = hourMs
+
+export interface Dropouts {
+  readonly count: number
+  readonly longestMs: number
+  readonly endedAtMs: number
 }
 
 export interface NodeStatus {
@@ -228,6 +245,8 @@ export interface NodeStatus {
 
 /** The status message of a node whose heartbeats have stopped. */
 export const silentMessage = 'heartbeat failure'
+/** The status message of a node that has been silent since the whole site started. */
+export const lateBootMessage = `${silentMessage} since the cluster started`
 /** The status message of a node that has permanently left the cluster. */
 export const leftMessage = 'node left'
 /** The status message of a node whose machine is powering off or rebooting. */
@@ -273,6 +292,8 @@ export interface Node extends Meta<NodeId> {
    * A certificate from an earlier epoch never replaces that key.
    */
   readonly keyEpoch?: number
+  /** The latest series of silences that ended without a restart of the node's agent. */
+  readonly dropouts?: Dropouts
   /** The named token with which the node joined. The record outlives the token. */
   readonly joinToken?: {
     readonly id: CredentialId

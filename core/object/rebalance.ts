@@ -10,3 +10,8 @@ export const rebalanceLabel = 'skep.rebalance'
 export function isRebalanced({ spec, isRebalancing }: Service): boolean {
   return isRebalancing === true || spec.labels[rebalanceLabel] === 'true'
 }
+
+/** Reports whether replicas that a lost node has displaced return to that node by themselves. */
+export function returnsDisplaced({ spec: { mode, labels } }: Service): boolean {
+  return mode.type === 'replicated' && mode.replicas > 1 && labels[rebalanceLabel] !== 'false'
+}

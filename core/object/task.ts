@@ -197,6 +197,8 @@ export interface RestartHistory {
    * restart policy counts restarts within a time window.
    */
   readonly timesMs?: readonly number[]
+  /** The lost node on which the slot ran before, and to which it may return (core/control/rebalance.ts). */
+  readonly displacedFrom?: NodeId
   /** The nodes on which the slot has failed since it was stable (core/schedule/failed-nodes.ts). */
   readonly failedOn?: readonly { readonly nodeId: NodeId; readonly attempts: number }[]
 }

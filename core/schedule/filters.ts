@@ -62,6 +62,16 @@ export const filters: readonly Filter[] = [
         .join(', '),
   },
   {
+    name: 'disk',
+    passes: ({ node }) => node.description?.isDiskReadOnly !== true,
+    explain: (count) => `read-only disk on ${nodes(count)}`,
+    advise: (out) =>
+      `repair the disk of ${out
+        .slice(0, 3)
+        .map(({ node }) => nodeName(node))
+        .join(', ')}`,
+  },
+  {
     name: 'resources',
     passes: (usage, task) => {
       const {

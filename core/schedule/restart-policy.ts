@@ -13,8 +13,10 @@ import { hasLostOwner } from './shared-network.ts'
  * the backoff.
  */
 export const stableMs = 30_000
-/** The maximum backoff delay. A restart policy may still specify a longer delay. */
+/** The maximum backoff delay at first. A restart policy may still specify a longer delay. */
 export const delayMsMax = 60_000
+/** Each attempt writes about 400 kB, so a slot that has failed for an hour slows down to spare the flash. */
+const lasting = { failures: 60, delayMs: 7 * 60_000 } as const
 /** The delay before another attempt, if a problem outside the service kept a task from starting. */
 const preventedDelayMs = 10_000
 /**
@@ -87,6 +89,15 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
   }
 }
 
+/** Reports whether the task waits for the long delay of a slot that has failed for an hour. */
+export function isLongDelayed({ restarts, startAtMs, desiredState }: Task): boolean {
+  return (
+    desiredState === 'ready' &&
+    startAtMs !== undefined &&
+    (restarts?.failures ?? 0) > lasting.failures
+  )
+}
+
 export function ranMsOf({ status: { atMs, runningSinceMs = atMs } }: Task): number {
   return atMs - runningSinceMs
 }
@@ -105,6 +116,7 @@ export function excusedDelayMs({ status, createdAtMs }: Task): number {
 function delayOf(delayNs: number, failures: number): number {
   if (failures === 0) return 0
   const delayMs = delayNs / nsPerMs
+  if (failures >= lasting.failures) return Math.max(delayMs, lasting.delayMs)
   const base = delayMs > 0 ? delayMs : failures < 3 ? 0 : nsPerSecond / nsPerMs
   return Math.max(delayMs, Math.min(delayMsMax, base * 2 ** Math.min(failures - 1, 20)))
 }

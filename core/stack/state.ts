@@ -10,6 +10,7 @@ import type { IpamConfig, NetworkSpec } from '../object/network.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import { belongsTo } from '../object/stack.ts'
 import type { RevisionFile, RevisionService } from '../object/stack-revision.ts'
+import { isLongDelayed } from '../schedule/restart-policy.ts'
 import { writtenSpec } from '../spec/same-service.ts'
 import type { View } from '../store/view.ts'
 
@@ -18,7 +19,7 @@ export interface RunningService extends RevisionService {
   /** The spec as the cluster stores it. `spec` is its written form. */
   readonly stored: ServiceSpec
   readonly updateState?: string
-  /** Present if all replicas have ended and are not restarted. */
+  /** Present if all replicas have ended, and are not restarted or only after a long delay. */
   readonly ending?: 'complete' | 'failed'
 }
 
@@ -87,7 +88,7 @@ export function runningService(view: View, service: Service): RunningService {
 
 function endingOf(view: View, { id, spec }: Service): RunningService['ending'] {
   const tasks = spec.mode.type === 'replicated' ? view.tasksOfService(id) : []
-  if (tasks.some(isActive)) return undefined
+  if (tasks.some((task) => isActive(task) && !isLongDelayed(task))) return undefined
   const states = slotsOf(tasks).map((slot) => slot.tasks.at(-1)?.status.state)
   if (states.length === 0) return undefined
   return states.every((state) => state === 'complete') ? 'complete' : 'failed'

@@ -229,7 +229,13 @@ function tasksFail(
         ? { help: restartHelp(service) }
         : {}),
       command: remedyOf(service, ended),
-      causeIds: isDirty(service, task) ? [] : [`update:${service.id}`],
+      causeIds: [
+        // An orphaned task may still run, and counts again when its node returns.
+        ...(failures.every((each) => each.task.status.state === 'orphaned')
+          ? [`node:${task.nodeId}`]
+          : []),
+        ...(isDirty(service, task) ? [] : [`update:${service.id}`]),
+      ],
     },
   ]
 }

@@ -131,7 +131,10 @@ function nodeWithTimes(node: Node, convert: Convert): Node {
   return {
     ...node,
     status: converted(node.status, ['downAtMs'], convert),
-    ...defined({ troublesSinceMs: since && converted(since, Object.keys(since), convert) }),
+    ...defined({
+      troublesSinceMs: since && converted(since, Object.keys(since), convert),
+      dropouts: node.dropouts && converted(node.dropouts, ['endedAtMs'], convert),
+    }),
   }
 }
 

@@ -392,6 +392,8 @@ const nodeDescription = struct<NodeDescription>('description', {
   missingAddresses: optional(ipAddresses(missingAddressesMax)),
   floating: optional(list(floatingReport, floatingAddressesMax)),
   fullDisk: optional(struct<FullDisk>('fullDisk', { percent: count(0, 100), freeBytes: count() })),
+  isDiskReadOnly: optional(flag),
+  stallSeconds: optional(count()),
   findings: optional(list(finding, limits.findingsMax)),
   network: optional(nodeNetwork),
   paths: optional(pathReport),

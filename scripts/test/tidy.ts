@@ -43,7 +43,14 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'core/allocate',
     'core/schedule',
   ],
-  'core/stack': ['core/base', 'core/object', 'core/spec', 'core/store', 'core/control'],
+  'core/stack': [
+    'core/base',
+    'core/object',
+    'core/spec',
+    'core/store',
+    'core/schedule',
+    'core/control',
+  ],
   'core/command': [
     'core/proxy-labels',
     'core/stack',
@@ -403,6 +410,7 @@ const nameRestrictions: readonly NameRestriction[] = [
       // These files write to the kernel's interfaces: /proc, /sys and cgroups.
       ...['agent/daemon/run-daemon.ts', 'net/linux/sysctl.ts', 'net/linux/selinux.ts'],
       ...['agent/containers/runtime/cgroup.ts', 'agent/containers/runtime/network/network.ts'],
+      'agent/containers/runtime/reserve.ts',
       ...['agent/containers/freezer.ts', 'agent/local/revision/child.ts'],
       // This file writes atomically and syncs, in a child process.
       'agent/base/path-files.ts',

@@ -182,10 +182,15 @@ async function lose(contender: Contender, how: 'kill' | 'stop'): Promise<void> {
 }
 
 async function loseWorker(contender: Contender): Promise<void> {
-  const [asked, victim] = [contender.member(0), contender.member(nodes - 1)]
-  const plan = { name, image: pageImage, replicas: 10 }
+  const asked = contender.member(0)
+  const plan = { name, image: pageImage, replicas: 1, constraints: ['node.role==worker'] }
   await asked.client.createService(plan)
   await asked.client.untilRunning(plan)
+  const [{ NodeID }] = (await asked.client.json('GET', '/tasks')) as [{ NodeID: string }]
+  const { Description } = (await asked.client.json('GET', `/nodes/${NodeID}`)) as NodeJson
+  const victim = contender.member(
+    contender.members.findIndex(({ host }) => host.name === Description.Hostname),
+  )
   const started = performance.now()
   const isDown = contender.until('worker down', async () => {
     const lost = (await contender.nodes(asked)).find(
@@ -196,7 +201,7 @@ async function loseWorker(contender: Contender): Promise<void> {
   await victim.host.powerOff()
   await isDown
   contender.note('worker lost -> Down', performance.now() - started)
-  await contender.until('replacements', async () => {
+  await contender.until('replacement', async () => {
     const all = await contender.nodes(asked)
     const lost = all.find((node) => node.Description.Hostname === victim.host.name)?.ID
     const tasks = (await asked.client.json('GET', '/tasks')) as {
@@ -208,9 +213,9 @@ async function loseWorker(contender: Contender): Promise<void> {
       (task) =>
         task.NodeID !== lost && task.DesiredState === 'running' && task.Status.State === 'running',
     )
-    return running.length === 10
+    return running.length === 1
   })
-  contender.note('worker lost -> all replaced', performance.now() - started)
+  contender.note('worker lost -> only replica replaced', performance.now() - started)
   await victim.host.powerOn()
   await victim.engine.start()
   await victim.agent?.start()
@@ -407,7 +412,7 @@ const rows: readonly Row[] = [
   { what: 'leader kill -9 -> write', unit: 's', budget: { of: 'value', max: 1 } },
   { what: 'leader stopped -> write', unit: 's', budget: { of: 'value', max: 0.3 } },
   { what: 'worker lost -> Down', unit: 's' },
-  { what: 'worker lost -> all replaced', unit: 's', budget: { of: 'value', max: 5 } },
+  { what: 'worker lost -> only replica replaced', unit: 's', budget: { of: 'value', max: 5 } },
   { what: 'container killed -> replaced', unit: 's', budget: { of: 'ratio', max: 1 } },
   { what: 'create 50 replicas on 5 nodes', unit: 's', budget: { of: 'ratio', max: 1 } },
   { what: 'config creates, 1 client, at first', unit: '/s' },

@@ -241,8 +241,12 @@ t.test('a log that is older than its record of starts is detected', async (t) =>
           }
     return recordStart(realDisk, directory, { hardState: found, bootId: 'b1' })
   }
-  t.same(await start(undefined), { count: 1, rewound: undefined })
-  t.same(await start({ incarnation: 1, term: 1, commit: 5 }), { count: 2, rewound: undefined })
+  t.same(await start(undefined), { count: 1, hasBooted: false, rewound: undefined })
+  t.same(await start({ incarnation: 1, term: 1, commit: 5 }), {
+    count: 2,
+    hasBooted: false,
+    rewound: undefined,
+  })
   t.match(await start({ incarnation: 2, term: 3, commit: 9 }), { count: 3, rewound: undefined })
   t.match(await start({ incarnation: 1, term: 3, commit: 9 }), { rewound: /incarnation 1.* 2/ })
   t.match(await start({ incarnation: 2, term: 2, commit: 9 }), { rewound: /term 2/ })

@@ -361,12 +361,14 @@ t.test('the addresses of a lost node are not reused until the node returns', asy
   const lost = living(cluster, web).find(({ nodeId }) => String(nodeId) === 'n2')
   cluster.cut('n2')
   cluster.advance(10_000)
-  const state = cluster.worker('n1').overlay.networks.get(net)
-  t.equal(
-    state?.endpoints.has(lost?.id ?? ''),
-    false,
-    "a lost node's endpoints are removed immediately",
-  )
+  const endpoint = () =>
+    cluster
+      .worker('n1')
+      .overlay.networks.get(net)
+      ?.endpoints.get(lost?.id ?? '')
+  t.equal(endpoint()?.isServing, false, 'open connections continue, but new ones avoid the node')
+  cluster.advance(10_000)
+  t.equal(endpoint(), undefined)
   cluster.submit({ type: 'service.remove', id: web })
   cluster.advance(10_000)
   t.ok(cluster.view.get('task', lost?.id ?? ''), 'the task is kept to reserve its addresses')

@@ -120,6 +120,7 @@ t.test('the tasks of an unreachable node are replaced after the grace period', a
   )
   made.advance(2_000)
   t.equal(made.view.get('node', 'n2')?.status.state, 'down')
+  made.advance(15_000)
   const counts = running(made, id)
   t.equal(counts['n2'], undefined)
   t.equal(
@@ -133,7 +134,7 @@ t.test('a node that returns stops only the tasks that were replaced', async (t) 
   const id = create(made, replicated(8))
   made.advance(1_000)
   made.cut('n2')
-  made.advance(10_000)
+  made.advance(25_000)
   const before = made.worker('n3').startCount + made.worker('n4').startCount
   made.repair('n2')
   made.advance(3_000)
@@ -183,6 +184,7 @@ t.test(
     made.cut('n3')
     made.advance(25_000)
     t.equal(made.view.get('node', 'n3')?.status.state, 'down')
+    made.advance(15_000)
     t.same(running(made, id), { n1: 2, n4: 2 })
   },
 )

@@ -195,7 +195,7 @@ for (const image of ['well:30000', 'slow:30000']) {
     site.pass(35_000)
     const before = site.up(id).map((each) => each.id)
     site.cluster.cut('n2')
-    site.pass(10_000)
+    site.pass(25_000)
     t.equal(site.cluster.view.tasksOfService(id).length, 4)
     site.cluster.repair('n2')
     site.pass(1_000)

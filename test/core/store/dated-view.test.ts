@@ -21,7 +21,7 @@ const otherFields = [
   ...['monitorMs', 'turnMs', 'startsMs', 'goneAtMs', 'againAtMs'],
   ...['connectTimeoutMs', 'idleTimeoutMs', 'drainTimeoutMs', 'tickMs', 'fromMs', 'toMs'],
   ...['lifetimeMs', 'removeAfterMs', 'retryAfterMs', 'timeoutMs', 'leadingSinceMs'],
-  ...['intervalMs', 'failoverMs', 'limitMs', 'ageMs', 'copyAgeMs', 'shrankAgoMs'],
+  ...['intervalMs', 'failoverMs', 'limitMs', 'ageMs', 'copyAgeMs', 'shrankAgoMs', 'longestMs'],
 ]
 
 t.test('the dated view converts every time field of the stored objects', async (t) => {

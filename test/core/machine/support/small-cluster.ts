@@ -207,7 +207,7 @@ export class SmallCluster {
     inbox.attach(this.#manager)
   }
 
-  #makeManager(): ManagerMachine {
+  #makeManager({ hasBooted = false } = {}): ManagerMachine {
     const ticks = { heartbeatTicks: 1, electionTicks: 10 }
     const config = { id: 'n1', ...ticks, limits: raftLimits, random: this.#random }
     const disk = { hardState: this.#hardState, snapshot: undefined, entries: [...this.#log] }
@@ -216,14 +216,15 @@ export class SmallCluster {
       raft: createRaft(config, disk),
       random: this.#random,
       zoneOffset,
+      hasBooted,
       ...this.#options,
     })
   }
 
   /** Replaces the leader with a new manager that knows only the state on disk. */
-  changeLeader(): void {
+  changeLeader({ hasBooted = false } = {}): void {
     this.#timer++
-    this.#manager = this.#makeManager()
+    this.#manager = this.#makeManager({ hasBooted })
     this.#inbox?.attach(this.#manager)
     this.#step({ type: 'started', nowMs: this.nowMs })
     while (!this.#manager.isReady) this.advance(100)
@@ -336,7 +337,7 @@ export class SmallCluster {
           Object.assign(container, { state: 'ended', exitCode: 137 })
       }
     }
-    this.changeLeader()
+    this.changeLeader({ hasBooted: true })
   }
 
   /** Restarts an agent from its stored state. A reboot also stops the node's containers. */

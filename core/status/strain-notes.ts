@@ -1,0 +1,36 @@
+// Keeps a note of each node's stalls and dropouts for an hour. They are over when a user looks, but they
+// explain requests that have waited or failed.
+
+import { dropoutNoteMs, type Node, nodeName } from '../object/node.ts'
+import type { View } from '../store/view.ts'
+import type { StatusContext } from './condition.ts'
+import { formatAge, formatCount, formatNames } from './wording.ts'
+
+export function strainNotes(view: View, { nowMs }: StatusContext): readonly string[] {
+  const nodes = view.all('node').filter(({ status }) => status.state !== 'down')
+  const stalled = nodes.filter(({ description }) => description?.stallSeconds !== undefined)
+  const stallSeconds = Math.max(...stalled.map((each) => each.description?.stallSeconds ?? 0))
+  const dropped = nodes.filter(
+    ({ dropouts }) => dropouts && nowMs - dropouts.endedAtMs < dropoutNoteMs,
+  )
+  const series = dropped.flatMap(({ dropouts }) => dropouts ?? [])
+  const count = series.reduce((sum, each) => sum + each.count, 0)
+  const longestMs = Math.max(...series.map((each) => each.longestMs))
+  const ageMs = nowMs - Math.max(...series.map(({ endedAtMs }) => endedAtMs))
+  const notes: string[] = []
+  if (stalled.length > 0) {
+    notes.push(
+      `The agent on ${namesOf(stalled)} stalled for up to ${formatAge(1_000 * stallSeconds)} in the last hour, so clients may have waited. If this recurs, check the disk, and look for a shortage with "agent top".`,
+    )
+  }
+  if (dropped.length > 0) {
+    notes.push(
+      `${namesOf(dropped)} had ${formatCount(count, 'dropout')} of up to ${formatAge(longestMs)}, most recently ${formatAge(ageMs)} ago. If this recurs, check the network link.`,
+    )
+  }
+  return notes
+}
+
+function namesOf(nodes: readonly Node[]): string {
+  return formatNames(nodes.map(nodeName).sort())
+}
