@@ -7,6 +7,7 @@
 import { accessSync, constants, mkdirSync, statSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
+import { codeOf } from '../../core/base/system-faults.ts'
 
 /** A directory and the flag that names it. */
 export interface NamedDirectory {
@@ -14,6 +15,8 @@ export interface NamedDirectory {
   readonly flag: string
   /** The mode of newly created directories. */
   readonly mode: number
+  /** Returns true if the directory is useful even on a read-only file system. */
+  readonly mayBeReadOnly?: () => boolean
 }
 
 /**
@@ -28,6 +31,8 @@ export function makeDirectory(directory: NamedDirectory): void {
   try {
     accessSync(directory.path, constants.R_OK | constants.W_OK | constants.X_OK)
   } catch (error) {
+    // A disk that has turned read-only still has the state of the running containers.
+    if (codeOf(error) === 'EROFS' && directory.mayBeReadOnly?.() === true) return
     throw refused(directory.path, directory, error)
   }
 }

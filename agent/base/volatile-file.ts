@@ -1,7 +1,8 @@
 // Writes files that are worthless after a reboot or can be recreated. Use agent/storage for files
 // that must survive a power failure.
 
-import { renameSync, writeFileSync } from 'node:fs'
+import { renameSync, unlinkSync, writeFileSync } from 'node:fs'
+import { codeOf } from '../../core/base/system-faults.ts'
 
 /**
  * Replaces a file atomically but without syncing it, so the file may be empty after a power
@@ -10,4 +11,13 @@ import { renameSync, writeFileSync } from 'node:fs'
 export function writeVolatile(path: string, text: string): void {
   writeFileSync(`${path}.new`, text, { mode: 0o600 })
   renameSync(`${path}.new`, path)
+}
+
+/** Removes a file that does no harm if it stays, as it must on a read-only disk. */
+export function removeIfPossible(path: string): void {
+  try {
+    unlinkSync(path)
+  } catch (error) {
+    if (!['ENOENT', 'EROFS'].includes(codeOf(error))) throw error
+  }
 }

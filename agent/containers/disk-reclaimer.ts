@@ -10,6 +10,7 @@ import { statfs } from 'node:fs/promises'
 import { hostname } from 'node:os'
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { codeOf } from '../../core/base/system-faults.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
 import type { Clock } from '../base/clock.ts'
 import { isNoSpace } from '../storage/disk.ts'
@@ -159,7 +160,8 @@ export function isDiskFull(error: unknown): boolean {
 export function nodeDiskFull(error: unknown): CodedError {
   if (hasCode(error, 'disk-full') && error.detail['node'] !== undefined) return error
   const node = hostname()
-  const text = `the disk of node ${node} is full: ${reasonOf(error)}`
+  const isReadOnly = [error, Object(error).cause].some((each) => codeOf(each) === 'EROFS')
+  const text = `the disk of node ${node} is ${isReadOnly ? 'read-only' : 'full'}: ${reasonOf(error)}`
   return new CodedError('disk-full', text, { cause: error, detail: { node } })
 }
 

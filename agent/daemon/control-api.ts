@@ -54,7 +54,6 @@ import type { Embedded } from './embedded.ts'
 import type { LocalNode } from './local-node.ts'
 import { nodeMetrics } from './metrics.ts'
 import { ownNode } from './own-node.ts'
-import { watchPauses } from './pauses.ts'
 
 /**
  * How long the list of missing kernel features is cached. Without the cache, every request from a
@@ -63,6 +62,7 @@ import { watchPauses } from './pauses.ts'
 const lacksKeptMs = 60_000
 
 export interface LocalControlApiOptions {
+  readonly longestPauseMs: () => number
   readonly config: Pick<DaemonConfig, 'advertiseAddress'>
   readonly clock: Pick<Clock, 'nowMs' | 'steadyMs' | 'after'>
   readonly local: LocalNode
@@ -80,7 +80,6 @@ export class LocalControlApi implements ControlApi {
   readonly bugs: Bugs
   readonly #options: LocalControlApiOptions
   readonly #local: LocalNode
-  readonly #longestPauseMs: () => number
   #lacks:
     | {
         readonly atMs: number
@@ -94,7 +93,6 @@ export class LocalControlApi implements ControlApi {
     this.recentLog = options.recentLog
     this.#options = options
     this.#local = options.local
-    this.#longestPauseMs = watchPauses(options.clock)
   }
 
   state(): LocalState {
@@ -386,7 +384,7 @@ export class LocalControlApi implements ControlApi {
     const ingress = this.#local.node?.ingress
     const ports = ingress?.status().filter(({ isOfHosts }) => isOfHosts !== true) ?? []
     return nodeMetrics({
-      longestPauseMs: this.#longestPauseMs(),
+      longestPauseMs: this.#options.longestPauseMs(),
       ports,
       hosts: ingress?.hostStats() ?? [],
       overflows: ingress?.overflows() ?? [],

@@ -17,7 +17,7 @@ import { version } from '../base/version.ts'
 import { type BugReports, trackBugs } from '../doctor/bug-reports.ts'
 import { type LoggedErrors, trackErrors } from '../doctor/logged-errors.ts'
 import { createMachineWatch } from '../doctor/machine-watch.ts'
-import { watchMemory } from '../doctor/memory-watch.ts'
+import { realKernel, watchMemory } from '../doctor/memory-watch.ts'
 import { eraseUnfinished, loadIdentity } from '../keys/identity.ts'
 import type { NodeOptions } from '../node/node-options.ts'
 import { reportCrash, reportUnitResult } from '../storage/crash-record.ts'
@@ -31,6 +31,7 @@ import { LocalControlApi } from './control-api.ts'
 import { loadKernelModules } from './kernel-modules.ts'
 import { LocalNode } from './local-node.ts'
 import { ownCpuMs, startTrimming } from './memory.ts'
+import { watchPauses } from './pauses.ts'
 import { startRepairLoop } from './repair-loop.ts'
 import { openSocketHandover, type SocketHandover } from './restart/socket-handover.ts'
 import { chooseRuntime, type TaskRuntime } from './runtime-choice.ts'
@@ -133,8 +134,13 @@ async function startParts(
       : undefined
   const runtime = embedded ?? (await import('./docker-runtime.ts')).openDockerRuntime(options)
   const socketMounts = createSocketMounts({ socketPath: config.socketPath, clock, log })
-  const checkMemory = watchMemory(log)
+  const checkMemory = watchMemory(log, {
+    ...realKernel,
+    describeLargest: () => embedded?.describeLargest(),
+  })
+  const longestPauseMs = watchPauses(clock)
   const machine = createMachineWatch({
+    longestPauseMs,
     stateDirectory: config.stateDirectory,
     init: initKind(),
     errors: () => {
@@ -170,6 +176,7 @@ async function startParts(
     embedded,
     damages,
     machine,
+    longestPauseMs,
     bugs,
     recentLog,
     restart: async () =>

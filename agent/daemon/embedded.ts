@@ -6,6 +6,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import { startEngineServer } from '../api/embedded/server.ts'
 import type { Clock } from '../base/clock.ts'
 import type { DaemonConfig } from '../base/config.ts'
+import { findReadOnly } from '../base/read-only-disk.ts'
 import type { SpaceSource } from '../containers/disk-reclaimer.ts'
 import { createImagePulls, missingImage } from '../containers/image-pulls.ts'
 import { openImageStore } from '../containers/images/image-store.ts'
@@ -24,6 +25,8 @@ import type { TaskRuntime } from './runtime-choice.ts'
 export interface Embedded extends TaskRuntime {
   /** The socket on which the built-in engine serves Docker's API. */
   readonly engineSocket: string
+  /** Names the container that uses the most memory, if there is one. */
+  readonly describeLargest: () => string | undefined
   /** Returns a message for each feature that containers need and that this machine lacks. */
   readonly lacks: () => readonly string[]
   /**
@@ -95,7 +98,10 @@ export async function openEmbedded({
   })
   spaceSources = finishedTaskSources({ containers: runtime.containers, images, log })
   images.reclaimer.watch()
-  const engineSocket = join(config.stateDirectory, 'engine.sock')
+  const isReadOnly = findReadOnly([config.stateDirectory]) !== undefined
+  const engineSocket = isReadOnly
+    ? `${config.socketPath}.engine`
+    : join(config.stateDirectory, 'engine.sock')
   const server = await startEngineServer(
     { images, runtime, clock, log, labels: config.traits.labels },
     engineSocket,
@@ -117,6 +123,7 @@ export async function openEmbedded({
         reclaimer: images.reclaimer,
       })
     },
+    describeLargest: () => runtime.describeLargest('memory'),
     lacks: runtime.lacks,
     rest: () => runtime.networks.releaseIfIdle(),
     repair: () => runtime.networks.repair(),

@@ -2,7 +2,7 @@
 // fatal error. For an upgrade or a restart, the daemon stops and another executable takes over the
 // process.
 
-import { closeSync, rmSync, writeFileSync } from 'node:fs'
+import { closeSync, existsSync, writeFileSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
@@ -17,9 +17,9 @@ import { forbidCoreDumps } from '../base/core-dump.ts'
 import { makeDirectory } from '../base/directories.ts'
 import { createLog } from '../base/log.ts'
 import { createRecentLog } from '../base/recent-log.ts'
-import { writeVolatile } from '../base/volatile-file.ts'
+import { removeIfPossible, writeVolatile } from '../base/volatile-file.ts'
 import { recordCrash } from '../storage/crash-record.ts'
-import { type DirectoryLock, lockDirectory } from '../storage/lock.ts'
+import { type DirectoryLock, lockDirectory, lockPathOf } from '../storage/lock.ts'
 import { type Daemon, type DaemonOptions, startDaemon } from './daemon.ts'
 import { boundLogFile, logPathIn } from './log-file.ts'
 import { discountCpu, ownCpuMs } from './memory.ts'
@@ -116,7 +116,8 @@ async function serve(
   const { stateDirectory } = config
   const handover = takeHandover(log)
   discountCpu(handover?.cpuMs ?? 0)
-  makeDirectory({ path: stateDirectory, flag: 'state-dir', mode: 0o700 })
+  const mayBeReadOnly = () => existsSync(lockPathOf(stateDirectory))
+  makeDirectory({ path: stateDirectory, flag: 'state-dir', mode: 0o700, mayBeReadOnly })
   makeDirectory({ path: dirname(config.socketPath), flag: 'socket', mode: 0o755 })
   const lock = await holdLock(stateDirectory, handover)
   let daemon: Daemon | undefined
@@ -182,7 +183,7 @@ async function serve(
     await installation.close()
     await freeHeldSockets(config.socketPath)
   }
-  rmSync(pidPath, { force: true })
+  removeIfPossible(pidPath)
   lock.release()
 }
 
@@ -204,7 +205,7 @@ function writePidFile(path: string, log: Log): void {
   try {
     writeVolatile(path, String(process.pid))
   } catch (error) {
-    rmSync(path, { force: true })
+    removeIfPossible(path)
     log('warn', 'agent.pid-not-stored', { error: reasonOf(error) })
   }
 }

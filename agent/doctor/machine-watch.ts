@@ -15,8 +15,10 @@ import {
   troubleKeyOf,
 } from '../../core/object/node.ts'
 import type { Clock } from '../base/clock.ts'
+import { findReadOnly } from '../base/read-only-disk.ts'
 import { examine, type MachineFacts } from './examine.ts'
 import { readStaticFacts } from './machine-facts.ts'
+import { withReadOnlyDisk } from './read-only-disk.ts'
 
 export interface MachineWatchOptions {
   readonly stateDirectory: string
@@ -26,6 +28,8 @@ export interface MachineWatchOptions {
   readonly clock: Pick<Clock, 'steadyMs'>
   /** Returns the errors of the running agent that have not ended. */
   readonly errors: () => readonly Finding[]
+  /** Returns the longest pause of the main thread in the last hour. */
+  readonly longestPauseMs: () => number
 }
 
 export interface MachineWatch {
@@ -54,9 +58,11 @@ const reportIntervalMs = 5 * minuteMs
  * the user has fixed a problem.
  */
 const examineMs = 10 * minuteMs
+/** A shorter pause delays no heartbeat enough to matter, and is normal on a slow machine. */
+const stallMsMin = 2_000
 
 export function createMachineWatch(options: MachineWatchOptions): MachineWatch {
-  const { stateDirectory, otherDirectories, init, clock, errors } = options
+  const { stateDirectory, otherDirectories, init, clock, errors, longestPauseMs } = options
   let state: MachineState = {}
   let findings: readonly Finding[] = []
   let diskAtMs = -Infinity
@@ -83,9 +89,20 @@ export function createMachineWatch(options: MachineWatchOptions): MachineWatch {
       }
       return fullDisk
     })
+  const stateWith = (fullDisk: FullDisk | undefined, found: readonly Finding[]): MachineState => {
+    const point = orAsBefore(undefined, () => findReadOnly([stateDirectory, ...otherDirectories]))
+    const all = [...errors(), ...found]
+    const pauseMs = longestPauseMs()
+    return {
+      ...(point === undefined
+        ? stateOf(fullDisk, all)
+        : { ...stateOf(undefined, withReadOnlyDisk(point, all)), isDiskReadOnly: true }),
+      ...(pauseMs >= stallMsMin && { stallSeconds: Math.round(pauseMs / 1_000) }),
+    }
+  }
   const look = (): MachineState => {
     const fullDisk = lookAtDisks()
-    const next = stateOf(fullDisk, [...errors(), ...findings])
+    const next = stateWith(fullDisk, findings)
     if (!equal(next, state)) state = next
     return state
   }
@@ -96,7 +113,7 @@ export function createMachineWatch(options: MachineWatchOptions): MachineWatch {
       const { fullDisk } = look()
       return orAsBefore(state, () => {
         const use = fullDisk && fullestOf([stateDirectory, ...otherDirectories])
-        return stateOf(use, [...errors(), ...findingsOf(agentWarnings, use !== undefined)])
+        return stateWith(use, findingsOf(agentWarnings, use !== undefined))
       })
     },
   }

@@ -14,6 +14,8 @@ export interface MemoryFacts {
   readonly totalBytes: () => number
   readonly countKills: () => number
   readonly readKills: () => readonly OomKill[]
+  /** Names the container that uses the most memory, if the runtime knows it. */
+  readonly describeLargest?: () => string | undefined
 }
 
 /**
@@ -26,7 +28,7 @@ const lowMsMin = 25_000
 /** The shortage is over when the available memory exceeds the limit by this factor. */
 const recoveredFactor = 1.5
 
-const realKernel: MemoryFacts = {
+export const realKernel: MemoryFacts = {
   nowMs: () => uptime() * 1000,
   availableBytes: freemem,
   totalBytes: totalmem,
@@ -35,7 +37,7 @@ const realKernel: MemoryFacts = {
 }
 
 /** Returns a function that checks the memory, and that the caller must call periodically. */
-export function watchMemory(log: Log, kernel: MemoryFacts = realKernel): () => void {
+export function watchMemory(log: Log, kernel: MemoryFacts): () => void {
   /** The kills that were seen so far. It is undefined before the first check. */
   let seen: { readonly count: number; readonly untilMs: number } | undefined
   let lowSinceMs: number | undefined
@@ -70,7 +72,8 @@ export function watchMemory(log: Log, kernel: MemoryFacts = realKernel): () => v
     lowSinceMs ??= nowMs
     if (isReported || nowMs - lowSinceMs < lowMsMin) return
     isReported = true
-    const reason = `less than ${Math.round(limitBytes / 1e6)} MB is available`
+    const shortage = `less than ${Math.round(limitBytes / 1e6)} MB is available`
+    const reason = [shortage, kernel.describeLargest?.()].filter(Boolean).join(', and ')
     log('error', 'memory.low', { reason, availableBytes })
   }
 }

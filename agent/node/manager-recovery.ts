@@ -10,6 +10,7 @@ import type { ManagerMachine } from '../../core/machine/manager.ts'
 import { nodeName, nodeOfMember } from '../../core/object/node.ts'
 import type { Restored } from '../../core/raft/types.ts'
 import type { Clock } from '../base/clock.ts'
+import { findReadOnly } from '../base/read-only-disk.ts'
 import type { KeyRotation } from '../keys/key-rotation.ts'
 import type { NodeCertificates } from '../keys/node-certificates.ts'
 import type { Manager } from '../manager/manager.ts'
@@ -65,6 +66,8 @@ export class ManagerRecovery {
       else if (lifecycle.keys === undefined) {
         const path = `${stateDirectory}/manager.key`
         membership.managerTrouble = `${path} cannot be read: ${managerRemedy}`
+      } else if (findReadOnly([stateDirectory]) !== undefined) {
+        membership.managerTrouble = `this manager cannot store its log, because the disk of ${stateDirectory} is read-only: use another manager, or repair the disk and restart the agent`
       } else await this.#open(initialState)
     })
   }

@@ -1,12 +1,10 @@
 // The file system interface that the storage code uses. Tests replace it with disks that lose
 // power, fill up, stall or falsely report success.
 //
-// `writeNow` copies data to the page cache synchronously, which was measured to have steadier
-// latency than the thread pool. `write` uses the thread pool and is meant for large writes. Written
-// data is durable only after `sync`, and a created, renamed or removed name only after
+// Written data is durable only after `sync`, and a created, renamed or removed name only after
 // `syncDirectory`.
 //
-// `sync` runs fdatasync in libuv's thread pool, so a stalled disk never blocks the event loop.
+// Every write runs in libuv's thread pool, because even a buffered write can wait for the journal.
 // `readNow` and `listNow` are synchronous and are meant for startup, when no other work is waiting.
 
 import {
@@ -17,9 +15,8 @@ import {
   openSync,
   readdirSync,
   readSync,
-  writeSync,
 } from 'node:fs'
-import { chmod, type FileHandle, mkdir, open, rename, rm } from 'node:fs/promises'
+import { chmod, type FileHandle, mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises'
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
@@ -30,12 +27,7 @@ export interface DiskFile {
   readonly sizeBytes: () => Promise<number>
   /** Reads `count` bytes from `position`, or fewer at the end of the file. */
   readonly read: (position: number, count: number) => Promise<Uint8Array>
-  /**
-   * Writes all bytes synchronously. This blocks the event loop, so keep the data small. After an
-   * error, an unknown part of the data may have been written.
-   */
-  readonly writeNow: (position: number, bytes: Uint8Array) => void
-  /** Like `writeNow`, but runs in the thread pool. */
+  /** Writes all bytes. After an error, an unknown part of the data may have been written. */
   readonly write: (position: number, bytes: Uint8Array) => Promise<void>
   /** Truncates or extends the file. The extended part is sparse and reads as zeros. */
   readonly resize: (sizeBytes: number) => Promise<void>
@@ -83,12 +75,13 @@ const flags = {
 /** The real file system. */
 export const realDisk: Disk = {
   open: async (path, mode) => realFile(path, await open(path, flags[mode], 0o600)),
-  list: async (directory) => listNow(directory),
+  list: async (directory) => (await readdir(directory).catch(noneIfMissing)).sort(),
   listNow,
   readNow,
   makeDirectory: async (path, mode = 0o700) => {
     await mkdir(path, { recursive: true, mode: 0o700 })
-    await chmod(path, mode)
+    // A read-only disk refuses even a change to the same mode.
+    if (((await stat(path)).mode & 0o7777) !== mode) await chmod(path, mode)
   },
   rename,
   remove: (path) => rm(path, { recursive: true, force: true }),
@@ -106,9 +99,13 @@ function listNow(directory: string): readonly string[] {
   try {
     return readdirSync(directory).sort()
   } catch (error) {
-    if (codeOf(error) === 'ENOENT') return []
-    throw error
+    return noneIfMissing(error)
   }
+}
+
+function noneIfMissing(error: unknown): string[] {
+  if (codeOf(error) === 'ENOENT') return []
+  throw error
 }
 
 function readNow(path: string, bytesMax: number): Uint8Array {
@@ -154,14 +151,6 @@ function realFile(path: string, handle: FileHandle): DiskFile {
       }
       return bytes.subarray(0, filled)
     },
-    writeNow: (position, bytes) => {
-      let done = 0
-      while (done < bytes.length) {
-        const count = writeSync(handle.fd, bytes, done, bytes.length - done, position + done)
-        assert(count > 0, 'a write makes progress or throws')
-        done += count
-      }
-    },
     write: async (position, bytes) => {
       let done = 0
       while (done < bytes.length) {
@@ -194,4 +183,16 @@ export function isAbsent(error: unknown): boolean {
  */
 export function isNoSpace(error: unknown): boolean {
   return ['ENOSPC', 'EDQUOT', 'EROFS'].includes(codeOf(error))
+}
+
+/** Rethrows an error of housekeeping, unless the disk is read-only. The agent must start on such a disk. */
+export function unlessReadOnly(error: unknown): void {
+  if (codeOf(error) !== 'EROFS') throw error
+}
+
+/** Returns the remedy for an error that `isNoSpace` accepts. */
+export function spaceRemedy(error: unknown): string {
+  return codeOf(error) === 'EROFS'
+    ? 'repair or replace the disk'
+    : 'free some space on its file system'
 }

@@ -17,7 +17,7 @@ import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { open, seal } from '../../net/secure/crypto.ts'
 import { decode, encode } from '../../net/wire/codec.ts'
 import { crc32c } from './crc32c.ts'
-import { type Disk, isAbsent, isNoSpace, tooLarge } from './disk.ts'
+import { type Disk, isAbsent, isNoSpace, spaceRemedy, tooLarge } from './disk.ts'
 
 const magic = 'SKEPFILE'
 const headBytes = magic.length + 8
@@ -59,7 +59,7 @@ export async function replaceFiles(
     await disk.syncDirectory(parentOf(first))
   } catch (error) {
     if (!isNoSpace(error)) throw error
-    const text = `${first} cannot be written: ${reasonOf(error)}; free some space on its file system`
+    const text = `${first} cannot be written: ${reasonOf(error)}; ${spaceRemedy(error)}`
     throw new CodedError('disk-full', text, { detail: { path: first }, cause: error })
   }
 }

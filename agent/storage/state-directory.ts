@@ -27,7 +27,7 @@ import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { stateLevel } from '../base/version.ts'
 import { Damages } from './damage.ts'
-import type { Disk } from './disk.ts'
+import { type Disk, unlessReadOnly } from './disk.ts'
 import { parentOf, readWhole, replaceFile } from './files.ts'
 import { type DirectoryLock, lockDirectory } from './lock.ts'
 import type { LevelKeeper } from './state-level.ts'
@@ -54,7 +54,7 @@ export async function openStateDirectory(
   { isLocked = false } = {},
 ): Promise<StateDirectory> {
   await disk.makeDirectory(path)
-  await disk.syncDirectory(parentOf(path))
+  await disk.syncDirectory(parentOf(path)).catch(unlessReadOnly)
   const lock: DirectoryLock = isLocked ? { release: () => undefined } : await lockDirectory(path)
   try {
     const damages = new Damages({ disk, log, recordPath: `${path}/damaged.json` })
@@ -62,7 +62,7 @@ export async function openStateDirectory(
     // Remove temporary files left by a crash. They are never read and may contain keys.
     for (const directory of [path, `${path}/worker`]) {
       for (const name of await disk.list(directory)) {
-        if (name.endsWith('.new')) await disk.remove(`${directory}/${name}`)
+        if (name.endsWith('.new')) await disk.remove(`${directory}/${name}`).catch(unlessReadOnly)
       }
     }
     if (!hasVersion) await markStateDirectory(disk, { path, level: 1 })

@@ -9,6 +9,8 @@ export interface MountEntry {
   readonly root: string
   readonly point: string
   readonly isReadOnly: boolean
+  /** True if no mount of the file system can write. Since Linux 6.15, ext4 shows this as emergency_ro. */
+  readonly isFileSystemReadOnly: boolean
   /** The type of the file system, such as "ext4" or "fuse.sshfs". */
   readonly type: string
 }
@@ -27,8 +29,16 @@ export function mountEntries(
   return lines.map((line) => {
     const [, , device = '', root = '', point = '', options = ''] = line.split(' ')
     const isReadOnly = options.split(',').includes('ro')
-    const [type = ''] = line.slice(line.indexOf(' - ') + 3).split(' ')
-    return { device, root: decode(root), point: decode(point), isReadOnly, type }
+    const [type = '', , shared = ''] = line.slice(line.indexOf(' - ') + 3).split(' ')
+    const isFileSystemReadOnly = /(^|,)(emergency_)?ro(,|$)/.test(shared)
+    return {
+      device,
+      root: decode(root),
+      point: decode(point),
+      isReadOnly,
+      isFileSystemReadOnly,
+      type,
+    }
   })
 }
 

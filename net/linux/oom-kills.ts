@@ -11,13 +11,15 @@ export interface OomKill {
   readonly atMs: number
   readonly pid: number
   readonly name: string
-  /** Whether a cgroup had reached its limit. Otherwise, the whole machine was out of memory. */
+  /** Whether a cgroup had reached its limit. The limit of all of Skep's containers does not count. */
   readonly isAtLimit: boolean
 }
 
 /** A priority below 8 proves that the kernel wrote the record, and not a process. */
 const killPattern =
   /^[0-7],\d+,(\d+),[^;]*;(Memory cgroup out|Out) of memory[^:]*: Killed process (\d+) \((.*)\) total-vm:/
+/** This record precedes a kill for which all containers together had reached their limit. */
+const sharedLimitPattern = /^[0-7],[^;]*;oom-kill:.*,oom_memcg=[^,]*\/skep,.*,pid=(\d+),/
 /** A read fails if the buffer is smaller than the record (CONSOLE_EXT_LOG_MAX). */
 const recordBytesMax = 8192
 
@@ -34,11 +36,15 @@ export function readOomKills(): OomKill[] {
   const kills: OomKill[] = []
   const record = Buffer.allocUnsafe(recordBytesMax)
   let fd: number | undefined
+  let sharedPid: string | undefined
   try {
     fd = openSync('/dev/kmsg', constants.O_RDONLY | constants.O_NONBLOCK)
     for (let length = readRecord(fd, record); length > 0; length = readRecord(fd, record)) {
-      const kill = parseOomKill(record.toString('utf8', 0, length))
-      if (kill !== undefined) kills.push(kill)
+      const text = record.toString('utf8', 0, length)
+      sharedPid = sharedLimitPattern.exec(text)?.[1] ?? sharedPid
+      const kill = parseOomKill(text)
+      if (kill === undefined) continue
+      kills.push(kill.pid === Number(sharedPid) ? { ...kill, isAtLimit: false } : kill)
     }
   } catch (error) {
     // The log ends with EAGAIN.

@@ -102,6 +102,7 @@ const watch = createMachineWatch({
   otherDirectories: [],
   init: 'systemd',
   errors: () => [],
+  longestPauseMs: () => 0,
   clock,
 })
 const hour = (): void => {

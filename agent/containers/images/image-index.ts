@@ -21,7 +21,7 @@ import { type JsonRecord, list, number, record, text } from '../../../core/base/
 import { sha256 } from '../../../net/secure/crypto.ts'
 import { writeVolatile } from '../../base/volatile-file.ts'
 import { type Damages, reasonWithoutRemedy } from '../../storage/damage.ts'
-import type { Disk } from '../../storage/disk.ts'
+import { type Disk, unlessReadOnly } from '../../storage/disk.ts'
 import {
   encodeState,
   LatestFile,
@@ -121,7 +121,7 @@ export class ImageIndex {
     for (const part of ['layers', 'configs', 'holders', 'partial']) {
       await disk.makeDirectory(`${directory}/${part}`)
     }
-    await disk.syncDirectory(directory)
+    await disk.syncDirectory(directory).catch(unlessReadOnly)
     const { saved, isWhole } = await index.#read()
     const names = await index.#directoriesThere()
     const directories = new Set(

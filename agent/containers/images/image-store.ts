@@ -18,7 +18,7 @@ import {
 import type { Clock } from '../../base/clock.ts'
 import type { RegistryHttpOptions } from '../../outbound/docker-settings.ts'
 import { Damages } from '../../storage/damage.ts'
-import type { Disk } from '../../storage/disk.ts'
+import { type Disk, unlessReadOnly } from '../../storage/disk.ts'
 import {
   DiskReclaimer,
   type DiskSpace,
@@ -100,10 +100,10 @@ const noRegistries: RegistryHttpOptions = { insecure: [], mirrors: [], proxies: 
 export async function openImageStore(options: ImageStoreOptions): Promise<ImageStore> {
   const { directory, disk, log, damages = new Damages({ disk, log }) } = options
   const index = await ImageIndex.open({ disk, directory, damages })
-  await disk.remove(`${directory}/incoming`)
-  await disk.makeDirectory(`${directory}/incoming`)
+  await disk.remove(`${directory}/incoming`).catch(unlessReadOnly)
+  await disk.makeDirectory(`${directory}/incoming`).catch(unlessReadOnly)
   const store = new ImageStore(options, index)
-  await store.removeLeftovers()
+  await store.removeLeftovers().catch(unlessReadOnly)
   return store
 }
 

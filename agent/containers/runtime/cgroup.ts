@@ -39,6 +39,7 @@ import {
   readNumber,
 } from '../cgroup-usage.ts'
 import type { ContainerLimits } from '../container-config.ts'
+import { reserveMemory, reserveProcesses } from './reserve.ts'
 
 export interface CgroupPlan {
   readonly id: string
@@ -54,6 +55,8 @@ export interface CgroupUsage {
   /** The part of `memoryBytes` that is reclaimable page cache. */
   readonly cacheBytes: number
   readonly processes: number
+  /** The container's own limit on processes, or 0 if it has none. */
+  readonly processesMax: number
 }
 
 /** Describes the cgroup file systems that a container sees in /sys/fs/cgroup. */
@@ -227,6 +230,11 @@ function firstVersion(
     }
   }
   const offers = (controller: Controller): boolean => trees.has(controller)
+  const reserve = (): ContainerLimits => {
+    if (offers('memory')) reserveMemory({ version: 1, path: directory('memory', '') })
+    return offers('pids') ? { pids: reserveProcesses(directory('pids', '')) } : {}
+  }
+  reserve()
   const denyAll = (path: string): void => writeFileSync(join(path, 'devices.deny'), 'a')
   const [devicesTree, cpusetTree] = [trees.get('devices'), trees.get('cpuset')]
   const filter =
@@ -247,7 +255,7 @@ function firstVersion(
           inheritCpuset(cpusetTree, parent)
           inheritCpuset(join(cpusetTree, parent), id)
         }
-        limit(id, limits)
+        limit(id, { ...reserve(), ...limits })
         if (devices === undefined || filter !== undefined) return
         denyAll(directory('devices', id))
         for (const rule of devices) {
@@ -270,6 +278,7 @@ function firstVersion(
         ...memoryIn({ version: 1, path: memory }),
         memoryBytesMax: numberIn(join(memory, 'memory.limit_in_bytes')),
         processes: numberIn(join(directory('pids', id), 'pids.current')),
+        processesMax: numberIn(join(directory('pids', id), 'pids.max')),
       }
     },
     oomKills: (id) =>
@@ -336,6 +345,11 @@ function secondVersion(root: string): Cgroups {
     }
   }
   const offers = (controller: Controller): boolean => offered.has(controller)
+  const reserve = (): ContainerLimits => {
+    if (offers('memory')) reserveMemory({ version: 2, path: directory('') })
+    return offers('pids') ? { pids: reserveProcesses(directory('')) } : {}
+  }
+  reserve()
   const lacks = lacksOf(offers)
   const filter = tryFilter(root, (path) => filterDevices(path, []))
   return {
@@ -350,7 +364,7 @@ function secondVersion(root: string): Cgroups {
       // have changed them.
       offered = enableControllers(root)
       return made([directory(id)], () => {
-        limit(id, limits)
+        limit(id, { ...reserve(), ...limits })
         if (devices !== undefined && filter === undefined) filterDevices(directory(id), devices)
       })
     },
@@ -369,6 +383,7 @@ function secondVersion(root: string): Cgroups {
       ...memoryIn({ version: 2, path: directory(id) }),
       memoryBytesMax: numberIn(join(directory(id), 'memory.max')),
       processes: numberIn(join(directory(id), 'pids.current')),
+      processesMax: numberIn(join(directory(id), 'pids.max')),
     }),
     oomKills: (id) => readField(join(directory(id), 'memory.events'), 'oom_kill') ?? 0,
     freeze: (id, isFrozen) => {

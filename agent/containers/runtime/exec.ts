@@ -76,6 +76,8 @@ export interface ExecExit {
   readonly exitCode: number
   /** The reason why the program could not be executed. */
   readonly error?: string
+  /** The name of the system error behind `error`, such as "EAGAIN". */
+  readonly errno?: string
 }
 
 export interface ExecPlan {
@@ -216,6 +218,7 @@ class HelperControl {
   readonly #terminal = Promise.withResolvers<number>()
   #rest: Buffer = Buffer.alloc(0)
   #error: string | undefined
+  #errno = ''
   #wait: number | undefined
   #onPid: ((pid: number) => void) | undefined
 
@@ -264,7 +267,10 @@ class HelperControl {
       this.pid = one
       this.#onPid?.(one)
     }
-    if (kind === kinds.fault) this.#error = this.#describe(one, two)
+    if (kind === kinds.fault) {
+      this.#error = this.#describe(one, two)
+      this.#errno = getSystemErrorName(two)
+    }
     if (kind === kinds.end) this.#wait = one
     if (kind !== kinds.terminal) return
     try {
@@ -278,7 +284,8 @@ class HelperControl {
 
   #result(): ExecExit {
     const error = this.#error
-    if (error !== undefined) return { exitCode: /not found|no such/.test(error) ? 127 : 126, error }
+    if (error !== undefined)
+      return { exitCode: /not found|no such/.test(error) ? 127 : 126, error, errno: this.#errno }
     // If the helper process reported no exit status, it was killed together with the container.
     // Exit code 137 stands for SIGKILL.
     return { exitCode: this.#wait === undefined ? 137 : exitCodeOf(this.#wait) }

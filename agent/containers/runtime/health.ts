@@ -2,15 +2,18 @@
 //
 //   starting --a success--> healthy <--a success / retries failures in a row--> unhealthy
 //
-// Failures during the start period do not count. The latest status is stored in the container's
+// Failures during the start period do not count, and a check that the machine could not start has no
+// result. The latest status is stored in the container's
 // directory, so that a healthy container does not return to `starting` when the agent restarts.
 
 import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { reasonOf } from '../../../core/base/error.ts'
+import { codeOf } from '../../../core/base/system-faults.ts'
 import { nsPerMs } from '../../../core/base/time.ts'
 import { type FailedCheck, failedCheckOf } from '../../../core/object/failed-check.ts'
 import type { HealthConfig } from '../../../core/object/service.ts'
+import { hasErrno } from '../../../net/native/ffi.ts'
 import type { Clock } from '../../base/clock.ts'
 import { writeVolatile } from '../../base/volatile-file.ts'
 import type { ContainerHealth } from '../executor.ts'
@@ -33,6 +36,10 @@ export interface HealthResult {
 export interface HealthOptions {
   readonly containers: Containers
   readonly clock: Clock
+  /** Reports whether the container has used up its own limit on processes. */
+  readonly isAtProcessLimit: (id: string) => boolean
+  /** Called when the machine lacks the processes, memory or descriptors for a check. */
+  readonly onShortage: () => void
   readonly onChange: (container: Container, status: ContainerHealth) => void
 }
 
@@ -46,6 +53,7 @@ const defaults = {
 const logEntriesMax = 5
 const outputBytesMax = 4_096
 const fileName = 'health.json'
+const shortages = ['EAGAIN', 'ENOMEM', 'EMFILE', 'ENFILE']
 
 export class HealthChecks {
   readonly #options: HealthOptions
@@ -109,7 +117,8 @@ export class HealthChecks {
       const wasEarly = isEarly()
       const result = await this.#check(container, health, signal)
       signal.throwIfAborted()
-      this.#take(container, result, { wasEarly, retries: health.retries || defaults.retries })
+      if (result === undefined) this.#options.onShortage()
+      else this.#take(container, result, { wasEarly, retries: health.retries || defaults.retries })
     }
   }
 
@@ -150,8 +159,8 @@ export class HealthChecks {
     { config }: Container,
     health: HealthConfig,
     signal: AbortSignal,
-  ): Promise<HealthResult> {
-    const { containers, clock } = this.#options
+  ): Promise<HealthResult | undefined> {
+    const { containers, clock, isAtProcessLimit } = this.#options
     const startedAtMs = clock.nowMs()
     const timeoutMs = ms(health.timeoutNs) ?? defaults.timeoutMs
     const end = (exitCode: number, output: string): HealthResult => ({
@@ -175,15 +184,17 @@ export class HealthChecks {
         kill()
       })
       signal.addEventListener('abort', kill, { once: true })
-      const { exitCode, error } = await run.ended
+      const { exitCode, error, errno } = await run.ended
       cancel()
       signal.removeEventListener('abort', kill)
+      if (errno === 'EAGAIN' && !isAtProcessLimit(config.id)) return undefined
       const printed = output.slice(0, outputBytesMax)
       if (!isLate) return end(exitCode, error ?? printed)
       const late = `Health check exceeded timeout (${timeoutMs / 1_000}s)`
       return end(-1, printed === '' ? late : `${late}: ${printed}`)
     } catch (error) {
-      return end(-1, reasonOf(error))
+      const isShortage = hasErrno(error, ...shortages) || shortages.includes(codeOf(error))
+      return isShortage ? undefined : end(-1, reasonOf(error))
     }
   }
 }

@@ -5,6 +5,7 @@
 
 import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
+import { defined } from '../../../core/base/defined.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import type { DownloadCount } from '../../../core/object/image-download.ts'
 import type { Mount } from '../../../core/object/service.ts'
@@ -43,6 +44,8 @@ export interface RuntimeImages extends ImageSource {
 }
 
 export interface Runtime {
+  /** Names the running container that uses the most of a resource, if there is one. */
+  readonly describeLargest: (resource: 'memory' | 'processes') => string | undefined
   readonly images: RuntimeImages
   readonly volumes: VolumeStore
   readonly networks: Networks
@@ -118,9 +121,29 @@ export function openRuntime(options: RuntimeOptions): Runtime {
     log,
   })
   const listeners = new Set<HealthListener>()
+  const describeLargest: Runtime['describeLargest'] = (resource) => {
+    const [largest] = containers
+      .list()
+      .filter(({ state }) => state.status === 'running')
+      .map(({ config: { id, name } }) => {
+        const { processes, memoryBytes, cacheBytes } = cgroups.usage(id)
+        return { name, amount: resource === 'memory' ? memoryBytes - cacheBytes : processes }
+      })
+      .sort((a, b) => b.amount - a.amount)
+    if (!largest?.amount) return undefined
+    const amount = resource === 'memory' ? `${Math.round(largest.amount / 1e6)} MB` : largest.amount
+    return `container ${largest.name} has the most (${amount})`
+  }
   const health = new HealthChecks({
     containers,
     clock,
+    isAtProcessLimit: (id) => {
+      const { processes, processesMax } = cgroups.usage(id)
+      // The helper that tried to start the check has already exited.
+      return processesMax > 0 && processes + 1 >= processesMax
+    },
+    onShortage: () =>
+      log('error', 'health.not-started', defined({ reason: describeLargest('processes') })),
     onChange: (container, status) => {
       for (const listener of [...listeners]) listener(container, status)
     },
@@ -141,6 +164,7 @@ export function openRuntime(options: RuntimeOptions): Runtime {
     containers,
     cgroups,
     health,
+    describeLargest,
     lacks: () =>
       [...cgroups.lacks, appArmor.lack(), selinux.lack(containers.list())].filter(
         (text) => text !== undefined,

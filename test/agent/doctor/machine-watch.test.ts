@@ -42,6 +42,7 @@ t.test(
         otherDirectories: ['/no/such'],
         init: 'systemd',
         errors: () => [],
+        longestPauseMs: () => 0,
         clock,
       })
       const texts = () => (watch.look().findings ?? []).map(({ text }) => text).join('\n')

@@ -11,6 +11,7 @@ import type { Damage } from '../../../agent/storage/damage.ts'
 import { findDataKey } from '../../../agent/storage/data-key.ts'
 import { damaged } from '../../../agent/storage/wal-record.ts'
 import { CodedError } from '../../../core/base/error.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
 
 /** Starts a manager whose `open` throws, and returns the error that the operator sees. */
 async function troubleOf(open: () => unknown): Promise<string> {
@@ -63,6 +64,7 @@ for (const how of ['start', 'unlock'] as const) {
     }
     const nothing = async (): Promise<void> => undefined
     const options = {
+      stateDirectory: scratchDirectory(t),
       lifecycle: { keys: { isLocked: true, unlock: nothing }, isLocked: false },
       membership: { change, reconnect: nothing },
       certificates: { identity: { nodeId: 'n1', manager: {} } },

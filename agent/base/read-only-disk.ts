@@ -1,0 +1,37 @@
+// Recognizes a disk that refuses all writes, which is how the kernel reacts to a worn-out card.
+
+import { realpathSync } from 'node:fs'
+import { isWithin } from '../../core/object/volume/task-storage.ts'
+import { type MountEntry, mountEntries } from '../../net/linux/mount-points.ts'
+
+/**
+ * Returns the mount point of the first directory whose whole file system is read-only. A read-only
+ * bind mount does not count, because the engine may see the directory through another mount.
+ */
+export function findReadOnly(
+  directories: readonly string[],
+  mounts: readonly MountEntry[] = mountEntries('self'),
+): string | undefined {
+  return directories
+    .map((directory) => {
+      const around = mounts.filter(({ point }) => isWithin(resolved(directory), point))
+      // The last of several mounts on one point hides the others.
+      return around.toSorted((a, b) => a.point.length - b.point.length).at(-1)
+    })
+    .find((mount) => mount?.isFileSystemReadOnly)?.point
+}
+
+const realPaths = new Map<string, string>()
+
+/** Resolves each directory once, so that later checks do not touch the disk. */
+function resolved(directory: string): string {
+  let path = realPaths.get(directory)
+  try {
+    path ??= realpathSync(directory)
+  } catch {
+    // The engine may not have created its directory yet.
+    path = directory
+  }
+  realPaths.set(directory, path)
+  return path
+}
