@@ -227,6 +227,8 @@ export class OpenConnections {
     const { certificate } = proof
     const role = trust.roleOf(certificate)
     if (role !== undefined) setRole(role)
+    // A restored manager can record a newcomer's key only in its new epoch, which may begin later.
+    if (role === 'newcomer' && proof.role === role) trust.history?.accepted(certificate, undefined)
     const isSuperseded = role === undefined && trust.isSuperseded?.(certificate) === true
     this.#keepalive.setSuperseded(connection, isSuperseded)
     if (role !== undefined || isSuperseded) return

@@ -142,8 +142,9 @@ export interface TrustHistory {
    */
   readonly isReadmittable: (certificate: Certificate, isCurrent: boolean) => boolean
   /**
-   * Called for an accepted peer whose certificate is signed with the newest cluster key.
-   * `shortcutKey` is that key, if only the peer's shortcut has led to it.
+   * Called for an accepted peer whose certificate is signed with the newest cluster key, and
+   * again after each change of the member table while the peer is a newcomer. `shortcutKey` is that
+   * key, if only the peer's shortcut has led to it.
    */
   readonly accepted: (certificate: Certificate, shortcutKey: Uint8Array | undefined) => void
   /**

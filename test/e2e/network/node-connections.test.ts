@@ -362,6 +362,24 @@ t.test('a removed node loses its connections and cannot reconnect', async (t) =>
   t.same(host.peers.list(), [])
 })
 
+t.test("a newcomer's key is offered again after a change of the member table", async (t) => {
+  const cluster = makeClusterKeys()
+  const offered: NodeId[] = []
+  const history = {
+    isOwnKey: () => true,
+    shortcutFrom: () => undefined,
+    accepted: ({ nodeId }: Certificate) => offered.push(nodeId),
+  }
+  const trust = { ...cluster.trust, roleOf: () => 'newcomer', history }
+  const host = await startNode(t, cluster, { number: 1, trust })
+  const other = await startNode(t, cluster, { number: 2, isDeaf: true })
+  other.peers.setAddresses(host.id, [host.address])
+  await other.peers.request(host.id, 'echo', 1, { timeoutMs })
+  offered.length = 0
+  host.peers.recheck()
+  t.same(offered, [other.id])
+})
+
 /**
  * Starts a node whose member table returns the role `before` during a handshake, and changes to
  * `after` immediately afterwards.
