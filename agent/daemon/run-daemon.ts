@@ -11,11 +11,13 @@ import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
 import { terminateAfter } from '../../net/linux/alarm.ts'
 import { lockForWriting } from '../../net/linux/execute.ts'
 import { preferThisThread } from '../../net/linux/thread-priority.ts'
+import { hasErrno } from '../../net/native/ffi.ts'
 import { systemClock } from '../base/clock.ts'
 import { parseDaemonConfig } from '../base/config.ts'
 import { forbidCoreDumps } from '../base/core-dump.ts'
 import { makeDirectory } from '../base/directories.ts'
 import { createLog } from '../base/log.ts'
+import { findReadOnly } from '../base/read-only-disk.ts'
 import { createRecentLog } from '../base/recent-log.ts'
 import { removeIfPossible, writeVolatile } from '../base/volatile-file.ts'
 import { recordCrash } from '../storage/crash-record.ts'
@@ -27,6 +29,7 @@ import { type Handover, takeHandover } from './replace/handover.ts'
 import { LocalInstallation } from './replace/installation.ts'
 import { replaceProcess, type Successor } from './replace/replace-process.ts'
 import { freeHeldSockets } from './restart/socket-handover.ts'
+import { restartWhenWritable } from './restart/when-writable.ts'
 import { isMachineStopping, renewUnit } from './service-unit.ts'
 import { hasStopMark } from './stop-daemon.ts'
 import { extendStopTimeout, startWatchdog } from './watchdog.ts'
@@ -119,6 +122,8 @@ async function serve(
   const mayBeReadOnly = () => existsSync(lockPathOf(stateDirectory))
   makeDirectory({ path: stateDirectory, flag: 'state-dir', mode: 0o700, mayBeReadOnly })
   makeDirectory({ path: dirname(config.socketPath), flag: 'socket', mode: 0o755 })
+  const isReadOnly = () => findReadOnly([stateDirectory]) !== undefined
+  const wasReadOnly = isReadOnly()
   const lock = await holdLock(stateDirectory, handover)
   let daemon: Daemon | undefined
   const confirmed = Promise.withResolvers<void>()
@@ -143,6 +148,11 @@ async function serve(
     throw error
   }
   installation.noteStarted()
+  if (wasReadOnly || isReadOnly()) {
+    const restart = async (): Promise<void> =>
+      (await import('./restart/plain-restart.ts')).beginRestart(installation, log)
+    restartWhenWritable({ isReadOnly, restart, clock, log })
+  }
   const pidPath = join(stateDirectory, pidFileName)
   writePidFile(pidPath, log)
   const startCpuMs = ownCpuMs()
@@ -191,12 +201,18 @@ async function serve(
 async function holdLock(directory: string, handover: Handover | undefined): Promise<DirectoryLock> {
   const fds = handover?.lockFds ?? []
   if (fds.length === 0) return lockDirectory(directory)
-  // Linux before 5.11 can drop the lock when a process with several threads calls execve.
-  for (const fd of fds) lockForWriting(fd)
-  return {
-    release: () => {
-      for (const fd of fds) closeSync(fd)
-    },
+  const release = (): void => {
+    for (const fd of fds) closeSync(fd)
+  }
+  try {
+    // Linux before 5.11 can drop the lock when a process with several threads calls execve.
+    for (const fd of fds) lockForWriting(fd)
+    return { release }
+  } catch (error) {
+    // The file was opened on a read-only disk.
+    if (!hasErrno(error, 'EBADF')) throw error
+    release()
+    return lockDirectory(directory)
   }
 }
 

@@ -67,7 +67,7 @@ export class ManagerRecovery {
         const path = `${stateDirectory}/manager.key`
         membership.managerTrouble = `${path} cannot be read: ${managerRemedy}`
       } else if (findReadOnly([stateDirectory]) !== undefined) {
-        membership.managerTrouble = `this manager cannot store its log, because the disk of ${stateDirectory} is read-only: use another manager, or repair the disk and restart the agent`
+        membership.managerTrouble = `this manager cannot store its log, because the disk of ${stateDirectory} is read-only: use another manager, or repair the disk`
       } else await this.#open(initialState)
     })
   }

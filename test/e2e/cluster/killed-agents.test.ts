@@ -238,10 +238,13 @@ t.test(
 
     await small.kill()
     await remount('ro')
-    await t.rejects(small.start(), 'the daemon does not start on a read-only disk')
-    t.match(small.log(), /ERROR .*(EROFS|read-only)/i, 'the reason is logged')
-    await remount('rw')
     await small.start()
+    t.match((await create('refused')).body, /read-only/, 'the client gets the reason')
+    await remount('rw')
+    await waitFor({ what: 'successful write after the repair', timeoutMs: 60_000 }, async () => {
+      const answer = await create(`late${answered.size}`).catch(() => undefined)
+      return answer?.status === 201
+    })
     t.same(await lost(), [])
     await full.awaitRunning('kept', { count: 1 })
   },
