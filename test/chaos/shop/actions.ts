@@ -17,6 +17,7 @@ import {
   renameDatabase,
   rollBack,
 } from './deployments.ts'
+import { hangBindMount } from './local-faults.ts'
 import { restore } from './saved-data.ts'
 
 export const actions = {
@@ -39,6 +40,7 @@ export const actions = {
   'wrong-clock': { run: stepClock, keepsConnections: true },
   'unmounted-target': { run: unmountTarget, keepsConnections: true },
   'hung-target': { run: hangTarget, keepsConnections: true },
+  'hung-bind-mount': { run: hangBindMount, keepsConnections: true },
   'deploy-again': { run: deployAgain, keepsConnections: true },
   'unrelated-commit': { run: commitReadme, keepsConnections: true },
   rename: { run: renameDatabase },

@@ -147,7 +147,7 @@ async function withMovedTag({ servers, images }: Shop, act: () => Promise<void>)
   await servers.publish('admin', images.admin)
 }
 
-async function requireUntouched(shop: Shop, act: () => Promise<void>): Promise<void> {
+export async function requireUntouched(shop: Shop, act: () => Promise<void>): Promise<void> {
   const before = [await settledSpecs(shop), await runningTaskIds(shop)]
   await act()
   deepStrictEqual([await settledSpecs(shop), await runningTaskIds(shop)], before)
