@@ -148,8 +148,8 @@ const accepted: readonly Difference[] = [
   },
   {
     key: /^(?!limits:|exec:).*: cgroup pids.max$/,
-    embedded: /^max$/,
-    reason: "Docker's containers get the DefaultTasksMax of systemd, because they are its units.",
+    embedded: /^\d+$/,
+    reason: 'A container that leaks processes must leave room for the agent and other containers.',
   },
   {
     key: /: status SigIgn$/,

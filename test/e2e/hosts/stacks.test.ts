@@ -85,7 +85,7 @@ await t.test(
 )
 
 await t.test(
-  'the secret of a certificate is created, and only its newest version is kept',
+  'the secret of a certificate is created, and its newest version is used',
   async (t) => {
     const services = { c: { 'skep.host': 'a.lan', 'skep.host.https': 'secret:tls' } }
     const inFull = { c: { ...services.c, 'skep.host.https': 'secret:shop_tls' } }
@@ -93,8 +93,9 @@ await t.test(
     t.match(await deploy('shop', services, { secret: 'second' }), { code: 0 })
     t.match(await list('/services'), [{ Labels: { 'skep.host.https': 'secret:shop_tls' } }])
     const secrets = (await list('/secrets')).map(({ Name }) => Name)
-    t.match(secrets.join(), /^shop_tls\.[0-9a-f]{10}$/)
-    t.match(await agent.cli('secret', 'rm', ...secrets), { code: 1, stderr: /in use by .* shop_c/ })
+    t.match(secrets.join(), /^shop_tls,shop_tls\.[0-9a-f]{10}$/, 'a revision keeps the first')
+    t.match(await agent.cli('secret', 'rm', secrets[1]), { code: 1, stderr: /in use by .* shop_c/ })
+    t.match(await agent.cli('secret', 'rm', secrets[0]), { code: 0 })
     t.match(await deploy('shop', services, { secret: 'second' }), { code: 0 })
     await agent.mustCli('stack', 'rm', 'shop')
     t.same(await list('/secrets'), [])
