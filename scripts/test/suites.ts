@@ -41,7 +41,11 @@ const minuteMs = 60_000
  * `make soak` runs these.
  */
 export const soakTests: readonly string[] = [
+  'test/e2e/api/swarm-output.test.ts', // api/conformance and api/other-clients
   'test/e2e/api/wrong-input.test.ts', // api/errors, hosts/hostile and network/node-connections
+  'test/e2e/cluster/lost-workers.test.ts', // cluster/several-nodes and cluster/chaos
+  'test/e2e/cluster/new-addresses.test.ts', // cluster/chaos and network/old-addresses
+  'test/e2e/cluster/self-upgrade.test.ts', // cluster/released-upgrade and cluster/executable-trial
   'test/e2e/cluster/wrong-clocks.test.ts', // cluster/stepped-clocks and cluster/chaos
   'test/e2e/hosts/browser.test.ts', // hosts/certificates
   'test/e2e/network/browser.test.ts', // network/ingress-mesh and network/published-ports
