@@ -12,7 +12,7 @@ const dropoutMsMax = 15_000
 /** After a power failure, the machines of a site finish booting within about this time. */
 const lateBootMsMax = minuteMs
 
-/** Returns the time until which the service's tasks stay on a node that is down. */
+/** Returns the time until which the service's running tasks stay on a node that is down. */
 export function keptUntilMs(view: View, service: Service, { status }: Node): number {
   const { message, downAtMs = -Infinity } = status
   if (message === lateBootMessage) return downAtMs + lateBootMsMax

@@ -10,7 +10,7 @@ import { defined } from '../base/defined.ts'
 import { networkOwnerOf } from '../object/host-access.ts'
 import { isLeased, replaceableAtMs } from '../object/lease.ts'
 import type { Service } from '../object/service.ts'
-import { isEnded, isHeldNewVersion, type Task } from '../object/task.ts'
+import { isEnded, isHeldNewVersion, isUp, type Task } from '../object/task.ts'
 import { claimsOf } from '../object/volume/volume.ts'
 import { hasBetterNodeForGuests } from '../schedule/guests.ts'
 import { networkFault } from '../schedule/networks.ts'
@@ -88,7 +88,7 @@ function orphanLost(pass: ControlPass, service: Service): void {
     if (task.status.state === 'pending') continue
     const node = pass.draft.get('node', task.nodeId)
     if (node !== undefined && node.status.state !== 'down') continue
-    const keptMs = node === undefined ? -Infinity : keptUntilMs(pass.draft, service, node)
+    const keptMs = node && isUp(task) ? keptUntilMs(pass.draft, service, node) : -Infinity
     if (pass.draft.nowMs < keptMs) {
       pass.wake(keptMs)
       continue

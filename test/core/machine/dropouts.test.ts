@@ -102,6 +102,39 @@ t.test('after a start of the whole site, tasks wait for a node that boots late',
   }
 })
 
+t.test(
+  'after a start of the whole site, no task waits for a node on which it has not run',
+  async (t) => {
+    const { cluster, serving } = open(16)
+    const before = serving()
+    const boot = (name: string): void => {
+      cluster.restart(name, { isReboot: true })
+      cluster.repair(name)
+    }
+    cluster.cutPower()
+    for (const name of ['n1', 'n2', 'n3']) boot(name)
+    cluster.advance(15_000)
+    t.strictSame(serving(), before.slice(0, 12))
+    boot('n4')
+    cluster.advance(10_000)
+    t.strictSame(serving(), before)
+  },
+)
+
+t.test(
+  'a task that was assigned to a silent node and has not started is replaced at once',
+  async (t) => {
+    const { cluster, id, serving } = open(3)
+    const idle = names.find((name) => !serving().includes(name))
+    cluster.cut(idle)
+    const { spec, version } = cluster.view.get('service', id)
+    const mode = { type: 'replicated', replicas: 4 }
+    cluster.submit({ type: 'service.update', id, version, spec: { ...spec, mode } })
+    cluster.advance(8_000)
+    t.equal(serving().length, 4)
+  },
+)
+
 t.test('displaced replicas return one at a time when their node is stable', async (t) => {
   const { cluster, serving } = open(8)
   const before = serving()
