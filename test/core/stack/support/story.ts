@@ -263,8 +263,11 @@ export class Story {
       const service = this.#site.cluster.view.named('service', `shop_${key}`)
       if (service?.spec.task.container.image !== to) return false
       if (service.updateStatus?.state !== 'completed') return true
-      for (const { [service.spec.name]: each } of this.#snapshots.values())
-        if (each?.image === from) each.image = to
+      // A service that no longer exists may be this service under its earlier name.
+      const isMeant = (name: string): boolean =>
+        name === service.spec.name || this.#site.cluster.view.named('service', name) === undefined
+      for (const [name, each] of [...this.#snapshots.values()].flatMap(Object.entries))
+        if (each.image === from && isMeant(name)) each.image = to
       return false
     })
   }
