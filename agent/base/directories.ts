@@ -15,8 +15,8 @@ export interface NamedDirectory {
   readonly flag: string
   /** The mode of newly created directories. */
   readonly mode: number
-  /** Returns true if the directory is useful even on a read-only file system. */
-  readonly mayBeReadOnly?: () => boolean
+  /** True if the directory is useful even on a read-only file system. */
+  readonly mayBeReadOnly?: boolean
 }
 
 /**
@@ -32,7 +32,7 @@ export function makeDirectory(directory: NamedDirectory): void {
     accessSync(directory.path, constants.R_OK | constants.W_OK | constants.X_OK)
   } catch (error) {
     // A disk that has turned read-only still has the state of the running containers.
-    if (codeOf(error) === 'EROFS' && directory.mayBeReadOnly?.() === true) return
+    if (codeOf(error) === 'EROFS' && directory.mayBeReadOnly === true) return
     throw refused(directory.path, directory, error)
   }
 }

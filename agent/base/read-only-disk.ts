@@ -2,19 +2,18 @@
 
 import { realpathSync } from 'node:fs'
 import { isWithin } from '../../core/object/volume/task-storage.ts'
-import { type MountEntry, mountEntries } from '../../net/linux/mount-points.ts'
+import { mountEntries } from '../../net/linux/mount-points.ts'
 
 /**
  * Returns the mount point of the first directory whose whole file system is read-only. A read-only
  * bind mount does not count, because the engine may see the directory through another mount.
  */
-export function findReadOnly(
-  directories: readonly string[],
-  mounts: readonly MountEntry[] = mountEntries('self'),
-): string | undefined {
+export function findReadOnly(directories: readonly string[]): string | undefined {
+  const mounts = mountEntries('self')
   return directories
-    .map((directory) => {
-      const around = mounts.filter(({ point }) => isWithin(resolved(directory), point))
+    .map(resolved)
+    .map((path) => {
+      const around = mounts.filter(({ point }) => isWithin(path, point))
       // The last of several mounts on one point hides the others.
       return around.toSorted((a, b) => a.point.length - b.point.length).at(-1)
     })

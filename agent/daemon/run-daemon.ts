@@ -119,7 +119,7 @@ async function serve(
   const { stateDirectory } = config
   const handover = takeHandover(log)
   discountCpu(handover?.cpuMs ?? 0)
-  const mayBeReadOnly = () => existsSync(lockPathOf(stateDirectory))
+  const mayBeReadOnly = existsSync(lockPathOf(stateDirectory))
   makeDirectory({ path: stateDirectory, flag: 'state-dir', mode: 0o700, mayBeReadOnly })
   makeDirectory({ path: dirname(config.socketPath), flag: 'socket', mode: 0o755 })
   const isReadOnly = () => findReadOnly([stateDirectory]) !== undefined

@@ -87,6 +87,11 @@ export function isPrevented(status: TaskStatus): boolean {
   return isExcused(status) && isEarly && runningSinceMs === undefined
 }
 
+/** Reports whether a one-time event, such as a reboot, ended the task. Its node is not at fault. */
+export function isInterrupted(status: TaskStatus): boolean {
+  return isExcused(status) && !isPrevented(status)
+}
+
 export interface TaskStatus {
   readonly state: TaskState
   readonly atMs: number

@@ -3,7 +3,7 @@
 // history of finished tasks is too short to cover more than a node or two.
 
 import type { NodeId } from '../base/id.ts'
-import { isExcused, isPrevented, type RestartHistory, type Task } from '../object/task.ts'
+import { isInterrupted, isPrevented, type RestartHistory, type Task } from '../object/task.ts'
 
 /**
  * The number of failures after which a slot moves on to another node. A program that exits is
@@ -36,7 +36,7 @@ export function withFailedNode(
 }
 
 function attemptsUsed({ status }: Task): number {
-  if (isExcused(status) && !isPrevented(status)) return 0
+  if (isInterrupted(status)) return 0
   if (status.state === 'rejected' || isPrevented(status)) return attemptsPerRound
   if (status.state !== 'failed') return 0
   return status.error?.startsWith('starting container failed') === true ? attemptsPerRound : 1

@@ -8,7 +8,7 @@
 
 import { equal } from '../base/equal.ts'
 import type { NodeId } from '../base/id.ts'
-import { isExcused, isPrevented, mayRun, type Task } from '../object/task.ts'
+import { isInterrupted, mayRun, type Task } from '../object/task.ts'
 import { staysWithData } from '../object/volume/volume.ts'
 import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
@@ -133,7 +133,7 @@ function failingNodes(view: Draft, task: Task): ReadonlySet<NodeId> {
     const hasFailed = status.state === 'failed' || status.state === 'rejected'
     if (!hasFailed || nodeId === undefined || specVersion !== task.specVersion) continue
     // After a power failure, this would rank the nodes that have booted behind those that are still off.
-    if (isExcused(status) && !isPrevented(status)) continue
+    if (isInterrupted(status)) continue
     if (status.atMs > view.nowMs - failuresMs) failures.set(nodeId, (failures.get(nodeId) ?? 0) + 1)
   }
   const worst = [...failures].filter(([, count]) => count >= failuresMax)
