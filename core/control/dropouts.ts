@@ -1,5 +1,5 @@
-// Decides how long the tasks of a silent node are kept. Traffic avoids such a node at once, which is
-// cheap to undo. Replacing its tasks is not, so the replacement waits if clients can spare the node.
+// Decides how long the tasks of a silent node are kept. Traffic avoids such a node immediately, which is
+// cheap to undo. Replacing its tasks is expensive, so Skep waits if enough other replicas serve.
 
 import { minuteMs } from '../base/time.ts'
 import { lateBootMessage, type Node, silentMessage } from '../object/node.ts'

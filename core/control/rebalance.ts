@@ -43,7 +43,7 @@ export function rebalanceTasks(pass: ControlPass, service: Service): void {
   )
   if (isMoving) return
   const tasks = slots.flatMap(({ active }) => active)
-  // Nobody has asked for a return, so it must not stop a replica that the others cannot cover.
+  // The operator has not requested this move, so it waits until all replicas serve.
   if (!isWhole && !tasks.every((task) => isServing(pass, task))) return
   const task = findMisplaced(pass.draft, {
     tasks: isWhole ? tasks : tasks.filter(({ restarts }) => restarts?.displacedFrom),

@@ -11,7 +11,7 @@ export function isRebalanced({ spec, isRebalancing }: Service): boolean {
   return isRebalancing === true || spec.labels[rebalanceLabel] === 'true'
 }
 
-/** Reports whether replicas that a lost node has displaced return to that node by themselves. */
+/** Reports whether replicas that a lost node has displaced return to that node automatically. */
 export function returnsDisplaced({ spec: { mode, labels } }: Service): boolean {
   return mode.type === 'replicated' && mode.replicas > 1 && labels[rebalanceLabel] !== 'false'
 }

@@ -1,4 +1,4 @@
-// Examines the host paths that a container mounts before the container starts. A path may lie on a
+// Examines the host paths that a container mounts before the container starts. A path may be on a
 // file server that does not respond, so a child process looks at it, and only this container waits.
 
 import { posix } from 'node:path'

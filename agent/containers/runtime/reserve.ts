@@ -13,7 +13,7 @@ import { type CgroupDirectory, readMemory, readNumber } from '../cgroup-usage.ts
 const memory = { bytes: 112 * 2 ** 20, share: 0.01 } as const
 /** The agent's threads and helpers, and an operator's login. */
 const reservedProcesses = 256
-/** Containers that already exceed their share get this much more, so that none is killed at once. */
+/** If containers already exceed their share, the limit is their usage times this factor. */
 const headroom = 1.1
 
 /** Returns the limit for all containers together. They always get half of a tiny machine. */

@@ -61,7 +61,7 @@ t.test('the replicas of a node that stays silent are replaced after 15 seconds',
   t.equal(serving().length, 4)
 })
 
-t.test('the only replica of a service is replaced at once', async (t) => {
+t.test('the only replica of a service is replaced immediately', async (t) => {
   const { cluster, serving } = open(1, {}, onWorkers)
   cluster.cut(serving()[0])
   cluster.advance(5_000)
@@ -122,7 +122,7 @@ t.test(
 )
 
 t.test(
-  'a task that was assigned to a silent node and has not started is replaced at once',
+  'a task that was assigned to a silent node and has not started is replaced immediately',
   async (t) => {
     const { cluster, id, serving } = open(3)
     const idle = names.find((name) => !serving().includes(name))
@@ -171,7 +171,7 @@ t.test(
 )
 
 t.test(
-  'a task that is never restarted is no problem of its own while its node is down',
+  'a task that is never restarted is not reported separately while its node is down',
   async (t) => {
     const { cluster, serving } = open(1, {}, { ...onWorkers, restart: { condition: 'none' } })
     cluster.cut(serving()[0])

@@ -85,7 +85,7 @@ t.test('an unhealthy container serves under all its names, and status reports it
   t.equal(read('waiter'), '')
 })
 
-t.test('services that end well run once for each deployment, and are no problem', async (t) => {
+t.test('services that exit with 0 run once per deployment and are not reported', async (t) => {
   writeFileSync(join(out, 'well'), '')
   await until('the waiter', async () => read('waiter') !== '')
   await until('the completed services', async () => {
