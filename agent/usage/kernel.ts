@@ -127,7 +127,7 @@ export class Kernel {
     return defined({
       cpu: directoryOf('cpuacct'),
       memory: directoryOf('memory'),
-      block: block !== undefined && isCounting(block, mounts) ? block : undefined,
+      block: block !== undefined && this.#isCounting(block, mounts) ? block : undefined,
       networkPid: isHostNetwork ? undefined : pid,
     })
   }
@@ -147,6 +147,16 @@ export class Kernel {
     }
   }
 
+  /**
+   * Reports whether the kernel counts the I/O of a disk. With cgroup v1, newer kernels count I/O
+   * only on devices that have had an I/O limit, which may be none or only a virtual one.
+   */
+  #isCounting(block: CgroupDirectory, { trees }: CgroupMounts): boolean {
+    if (block.version === 2) return existsSync(blockFileOf(block))
+    const counted = readBlockUse({ version: 1, path: trees.get('blkio') ?? '' })
+    return counted.some(({ device }) => this.#isDisk(device))
+  }
+
   #blockOf(devices: readonly BlockUse[]): Amounts {
     const disks = devices.filter(({ device }) => this.#isDisk(device))
     if (disks.length === 0) return {}
@@ -155,15 +165,6 @@ export class Kernel {
       Written: disks.reduce((sum, { writtenBytes }) => sum + writtenBytes, 0),
     }
   }
-}
-
-/**
- * Reports whether the kernel counts block I/O. With cgroup v1, newer kernels count I/O only on
- * disks that have an I/O limit, so even the root cgroup may have no data.
- */
-function isCounting(block: CgroupDirectory, { trees }: CgroupMounts): boolean {
-  if (block.version === 2) return existsSync(blockFileOf(block))
-  return readBlockUse({ version: 1, path: trees.get('blkio') ?? '' }).length > 0
 }
 
 /**

@@ -97,6 +97,15 @@ const containers: readonly [string, Files, Amounts | undefined][] = [
     { ...cpu, Memory: 4_000, ...network },
   ],
   [
+    'I/O is absent if cgroup v1 counts it only on a virtual device',
+    {
+      ...first,
+      [`blkio/${blkioFile}`]: blkio.replaceAll('8:0', '253:0'),
+      [`blkio/docker/${id}/${blkioFile}`]: 'Total 0\n',
+    },
+    { ...cpu, Memory: 4_000, ...network },
+  ],
+  [
     'a controller in which the container has no cgroup is ignored',
     { ...first, 'proc/9/cgroup': `1:cpu,cpuacct:/docker/${id}\n2:memory:/\n3:blkio:/\n` },
     { ...cpu, ...network },
