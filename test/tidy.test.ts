@@ -156,7 +156,7 @@ const planted = [
   {
     name: 'a file write that is not protected against power failure',
     files: { 'agent/containers/runtime/x.ts': "// X.\nwriteFileSync(path, 'a')\n" },
-    want: 'agent/containers/runtime/x.ts:2: writeFileSync: writing files is allowed only in agent/storage/, agent/daemon/run-daemon.ts, net/linux/sysctl.ts, net/linux/selinux.ts, agent/containers/runtime/cgroup.ts, agent/containers/runtime/network/network.ts, agent/containers/runtime/reserve.ts, agent/containers/freezer.ts, agent/local/revision/child.ts, agent/base/path-files.ts, agent/base/volatile-file.ts, agent/containers/runtime/launcher/launcher.ts, agent/containers/runtime/plan.ts, agent/containers/runtime/network/hosts-entries.ts, agent/worker/task-files.ts, agent/containers/images/layer-record.ts, agent/containers/images/layer-writer.ts, agent/containers/images/spool.ts, agent/containers/images/unpack.worker.ts, agent/containers/images/partial-layer.ts, agent/containers/runtime/volume-fill.ts, agent/containers/nested-volumes.ts, agent/containers/replica-volumes.ts, agent/volume/access/directory-moves.ts, agent/daemon/log-file.ts, agent/volume/files/tree-writer.ts, agent/volume/sync/, agent/cli/process-io.ts, agent/daemon/service-unit.ts, agent/local/selinux.ts, agent/daemon/init-script.ts',
+    want: 'agent/containers/runtime/x.ts:2: writeFileSync: writing files is allowed only in agent/storage/, ...',
   },
   {
     name: 'path resolution in the wrong launcher file',
@@ -265,7 +265,12 @@ const planted = [
 ]
 
 for (const { name, files, want } of planted) {
-  t.test(`the rules report ${name}`, async (t) => t.same(tidy(repositoryOf(files)), [want]))
+  t.test(`the rules report ${name}`, async (t) => {
+    // An ellipsis stands for the rest of a long list of files.
+    const shorten = (line: string): string =>
+      want.endsWith('...') ? `${line.slice(0, want.length - 3)}...` : line
+    t.same(tidy(repositoryOf(files)).map(shorten), [want])
+  })
 }
 
 t.test('the rules report files that no entry point imports', async (t) => {

@@ -1,10 +1,10 @@
 // Parses and formats network addresses, and chooses the address that this machine advertises by
 // default.
 
-import { readFileSync } from 'node:fs'
 import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os'
 import { containsIp, type HostPort, ipBits, parseCidr } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
+import { readFileSync } from '../../net/linux/kernel-files.ts'
 
 const defaultPort = 2377
 

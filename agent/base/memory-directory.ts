@@ -1,6 +1,7 @@
 // Manages a private tmpfs for data that must never be written to disk. Like containers, the tmpfs
 // survives a restart of the agent, but not a reboot.
 
+import { dirname, join } from 'node:path'
 import {
   existsSync,
   mkdirSync,
@@ -9,8 +10,7 @@ import {
   rmSync,
   statfsSync,
   statSync,
-} from 'node:fs'
-import { dirname, join } from 'node:path'
+} from '../../net/linux/kernel-files.ts'
 import { mountTmpfs, unmount } from '../../net/linux/mount.ts'
 
 /** The f_type that statfs(2) reports for tmpfs. */

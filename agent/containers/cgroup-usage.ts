@@ -3,7 +3,7 @@
 // or to the agent. A usage value is undefined if its cgroup controller is missing or the container
 // has just exited.
 
-import { readTextIfAny } from '../../net/linux/text-file.ts'
+import { readTextIfAny } from '../../net/linux/kernel-files.ts'
 
 export interface CgroupMounts {
   /**

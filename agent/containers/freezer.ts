@@ -6,7 +6,7 @@
 
 import { rmSync, writeFileSync } from 'node:fs'
 import { asId, type TaskId } from '../../core/base/id.ts'
-import { readTextIfAny } from '../../net/linux/text-file.ts'
+import { readTextIfAny } from '../../net/linux/kernel-files.ts'
 import type { Clock } from '../base/clock.ts'
 import { writeVolatile } from '../base/volatile-file.ts'
 import type { CgroupDirectory } from './cgroup-usage.ts'

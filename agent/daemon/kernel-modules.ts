@@ -2,7 +2,7 @@
 // load each module on first use, during a system call of the main thread. On a single-board
 // computer, that would delay heartbeats by seconds.
 
-import { existsSync } from 'node:fs'
+import { existsSync } from '../../net/linux/kernel-files.ts'
 import { runProgram } from '../base/child.ts'
 
 const modules = [

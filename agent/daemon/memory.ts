@@ -11,9 +11,9 @@
 //                                                       and dropping them would crash the process
 //   rw-p, heap, stack                                   kept
 
-import { readFileSync, readlinkSync } from 'node:fs'
 import { freemem } from 'node:os'
 import { CodedError } from '../../core/base/error.ts'
+import { readFileSync, readlinkSync } from '../../net/linux/kernel-files.ts'
 import { checked, libc, MADV_DONTNEED } from '../../net/native/ffi.ts'
 import { collectGarbage } from '../../net/native/garbage.ts'
 import type { Clock } from '../base/clock.ts'

@@ -5,12 +5,19 @@
 // The mounts are found in /proc and not through the container engine, so it does not matter which
 // runtime or which version of the agent has started a container.
 
-import { closeSync, openSync, readdirSync, readFileSync, readlinkSync, realpathSync } from 'node:fs'
+import { closeSync } from 'node:fs'
 import { posix } from 'node:path'
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import type { Finding } from '../../core/object/node.ts'
+import {
+  openSync,
+  readdirSync,
+  readFileSync,
+  readlinkSync,
+  realpathSync,
+} from '../../net/linux/kernel-files.ts'
 import { type MountEntry, mountEntries } from '../../net/linux/mount-points.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Remount } from '../containers/runtime/launcher/remount-program.ts'

@@ -11,7 +11,6 @@
 // (about 10 ms). Without nf_tables there is no redirect and there are no maps. The sockets then
 // listen on port 53, and service names resolve to task addresses.
 
-import { existsSync, fstatSync } from 'node:fs'
 import { parseIp } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NetworkId } from '../../core/base/id.ts'
@@ -31,6 +30,7 @@ import {
 import type { DnsResponder } from '../../net/dns/responder.ts'
 import { closeDnsSockets, type DnsServer, serveDns } from '../../net/dns/server.ts'
 import type { ZoneView } from '../../net/dns/zone.ts'
+import { existsSync, fstatSync } from '../../net/linux/kernel-files.ts'
 import { closeNamespace, inNamespace, openNamespace } from '../../net/linux/namespace.ts'
 import {
   deleteFlows,

@@ -9,8 +9,8 @@ import { defined } from '../../core/base/defined.ts'
 import type { ContainerStatus } from '../../core/object/task.ts'
 import type { Amounts } from '../../core/usage/measure.ts'
 import type { Capacity } from '../../core/usage/reading.ts'
+import { readTextIfAny } from '../../net/linux/kernel-files.ts'
 import { parseProcessorTimes } from '../../net/linux/processor-times.ts'
-import { readTextIfAny } from '../../net/linux/text-file.ts'
 import {
   type BlockUse,
   blockFileOf,

@@ -3,12 +3,11 @@
 // address to another container. An unreachable engine does not imply an exit, because containers
 // can outlive the engine.
 
-import { existsSync } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { ContainerStatus } from '../../core/object/task.ts'
+import { existsSync, readTextIfAny } from '../../net/linux/kernel-files.ts'
 import { watchProcessExit } from '../../net/linux/process-exit.ts'
-import { readTextIfAny } from '../../net/linux/text-file.ts'
 import type { Clock } from '../base/clock.ts'
 
 export interface ContainerExitWatcherOptions {

@@ -8,7 +8,7 @@
 // If the client with the largest load belongs to the other thread, the newcomer borrows from the
 // reserve, and the other thread closes a connection when it next calls `settle`.
 
-import { readFileSync } from 'node:fs'
+import { readFileSync } from '../linux/kernel-files.ts'
 
 /**
  * The maximum number of descriptors that are reserved for logs, peers, the container engine and DNS

@@ -6,13 +6,13 @@
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { hasErrno } from '../native/ffi.ts'
+import { readTextIfAny } from './kernel-files.ts'
 import { inNewNamespace } from './namespace.ts'
 import { listFlows } from './netlink/conntrack.ts'
 import { Netlink } from './netlink/netlink.ts'
 import { dnatToOneOf, transparentSocket } from './netlink/nft-match.ts'
 import { type NftOperation, runNft } from './netlink/nftables.ts'
 import { closeTap, openTap } from './tap.ts'
-import { readTextIfAny } from './text-file.ts'
 
 export interface LinuxFeatures {
   /** The reasons why this node cannot run overlay networks. The list is empty if it can. */

@@ -1,6 +1,6 @@
 // Lists the mounts that a process sees, from /proc/PID/mountinfo (proc(5)).
 
-import { readFileSync } from 'node:fs'
+import { readFileSync } from './kernel-files.ts'
 
 export interface MountEntry {
   /** The device of the file system, as "MAJOR:MINOR". */

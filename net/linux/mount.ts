@@ -1,9 +1,9 @@
 // Mounts and unmounts tmpfs and cgroup file systems with system calls, without running the mount
 // program.
 
-import { existsSync } from 'node:fs'
 import { addressOf, checked, closeFd, cString, hasErrno, libc } from '../native/ffi.ts'
 import { MNT_DETACH, MS_NOSUID } from './constants.ts'
+import { existsSync } from './kernel-files.ts'
 
 const MS_NODEV = 4
 const MS_NOEXEC = 8

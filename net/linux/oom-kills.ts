@@ -2,9 +2,9 @@
 // includes containers that exceeded their own limit, so the details come from the kernel's log
 // (see Documentation/ABI/testing/dev-kmsg and mm/oom_kill.c in the kernel's source).
 
-import { closeSync, constants, openSync, readSync } from 'node:fs'
+import { closeSync, constants } from 'node:fs'
 import { codeOf } from '../../core/base/system-faults.ts'
-import { readTextIfAny } from './text-file.ts'
+import { openSync, readSync, readTextIfAny } from './kernel-files.ts'
 
 export interface OomKill {
   /** The time of the kill, counted from the boot. */

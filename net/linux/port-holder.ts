@@ -2,7 +2,7 @@
 // inode (proc(5), /proc/net/tcp) and searches the descriptors of every process for it. This is
 // slow, so use it only for error messages.
 
-import { readdirSync, readFileSync, readlinkSync } from 'node:fs'
+import { readdirSync, readFileSync, readlinkSync } from './kernel-files.ts'
 import { listeningSockets } from './netlink/listening-sockets.ts'
 
 export interface PortHolder {

@@ -1,7 +1,6 @@
 // Reads the scheduling state of a process and its descendants from /proc (proc(5)).
 
-import { readdirSync } from 'node:fs'
-import { readTextIfAny } from './text-file.ts'
+import { readdirSync, readTextIfAny } from './kernel-files.ts'
 
 /** Limits the cost of one look at a program with very many threads. */
 const threadsMax = 200

@@ -1,7 +1,6 @@
 // Queries whether SELinux is active and which security contexts its policy defines.
 
-import { writeFileSync } from 'node:fs'
-import { readTextIfAny } from './text-file.ts'
+import { readTextIfAny, writeFileSync } from './kernel-files.ts'
 
 /** Reports whether SELinux is in enforcing mode. Returns false if it is permissive or absent. */
 export function isSelinuxEnforced(): boolean {

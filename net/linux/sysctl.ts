@@ -1,7 +1,7 @@
 // Reads and writes kernel parameters in /proc/sys. Their names are those of sysctl(8), with slashes
 // instead of dots. Network parameters apply to the thread's current network namespace.
 
-import { readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { readdirSync, readFileSync, writeFileSync } from './kernel-files.ts'
 
 const root = '/proc/sys'
 

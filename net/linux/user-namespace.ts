@@ -4,7 +4,7 @@
 //
 // Source: user_namespaces(7); Documentation/filesystems/overlayfs.rst, "userxattr".
 
-import { readTextIfAny } from './text-file.ts'
+import { readTextIfAny } from './kernel-files.ts'
 
 const hostIds = 2 ** 32 - 1
 const lastGroup = 2 ** 31 - 1

@@ -409,6 +409,7 @@ const nameRestrictions: readonly NameRestriction[] = [
       'agent/storage/',
       // These files write to the kernel's interfaces: /proc, /sys and cgroups.
       ...['agent/daemon/run-daemon.ts', 'net/linux/sysctl.ts', 'net/linux/selinux.ts'],
+      'net/linux/kernel-files.ts',
       ...['agent/containers/runtime/cgroup.ts', 'agent/containers/runtime/network/network.ts'],
       'agent/containers/runtime/reserve.ts',
       ...['agent/containers/freezer.ts', 'agent/local/revision/child.ts'],

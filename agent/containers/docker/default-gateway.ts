@@ -4,8 +4,8 @@
 //   route        eth0 00000000 0101000A ...           destination and gateway, in host byte order
 //   ipv6_route   000...0 00 000...0 00 fd00...01 ...  destination, prefix, source, prefix, gateway
 
-import { readFileSync } from 'node:fs'
 import { formatIp } from '../../../core/base/address.ts'
+import { readFileSync } from '../../../net/linux/kernel-files.ts'
 
 const nowhere4 = '00000000'
 const nowhere6 = '0'.repeat(32)

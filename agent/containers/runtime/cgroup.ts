@@ -16,20 +16,20 @@
 // - If the containers were systemd scopes, systemd would stop them at shutdown, and the agent
 //   could not stop them itself.
 
+import { join } from 'node:path'
+import { CodedError, reasonOf, shortReasonOf } from '../../../core/base/error.ts'
+import { type DeviceRule, filterDevices } from '../../../net/linux/device-filter.ts'
 import {
   existsSync,
   mkdirSync,
   readdirSync,
   readFileSync,
+  readTextIfAny,
   rmdirSync,
   statSync,
   writeFileSync,
-} from 'node:fs'
-import { join } from 'node:path'
-import { CodedError, reasonOf, shortReasonOf } from '../../../core/base/error.ts'
-import { type DeviceRule, filterDevices } from '../../../net/linux/device-filter.ts'
+} from '../../../net/linux/kernel-files.ts'
 import { mountCgroups } from '../../../net/linux/mount.ts'
-import { readTextIfAny } from '../../../net/linux/text-file.ts'
 import {
   type CgroupDirectory,
   cgroupMountsIn,

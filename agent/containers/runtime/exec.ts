@@ -9,12 +9,13 @@
 // The helper lives as long as the program, even if the agent exits. After the agent has exited,
 // nothing reads the program's output.
 
-import { closeSync, constants, openSync, readlinkSync } from 'node:fs'
+import { closeSync, constants } from 'node:fs'
 import type { Socket, SocketConstructorOpts } from 'node:net'
 import { getSystemErrorName } from 'node:util'
 import { present } from '../../../core/base/assert.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { PR_SET_DUMPABLE, SIGCHLD } from '../../../net/linux/constants.ts'
+import { openSync, readlinkSync } from '../../../net/linux/kernel-files.ts'
 import { openSocket } from '../../../net/linux/sockets/tcp-socket.ts'
 import { openPipe, openSocketPair, takeDescriptorOf, waitForEnd } from '../../../net/linux/spawn.ts'
 import { openHost, writeHost } from './launcher/host-program.ts'

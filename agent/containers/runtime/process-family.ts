@@ -7,7 +7,7 @@
 
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { SIGKILL } from '../../../net/linux/constants.ts'
-import { readTextIfAny } from '../../../net/linux/text-file.ts'
+import { readTextIfAny } from '../../../net/linux/kernel-files.ts'
 
 /** Limits the search if the family starts new processes as fast as they are stopped. */
 const roundsMax = 16

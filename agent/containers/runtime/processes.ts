@@ -1,11 +1,11 @@
 // Reads a container's processes (for `docker top`) and network traffic counters from /proc.
 // Processes that exit during the scan are skipped.
 
-import { closeSync, constants, openSync, readSync, statSync } from 'node:fs'
+import { closeSync, constants } from 'node:fs'
 import { uptime } from 'node:os'
 import { CodedError } from '../../../core/base/error.ts'
+import { openSync, readSync, readTextIfAny, statSync } from '../../../net/linux/kernel-files.ts'
 import { ticksPerSecond } from '../../../net/linux/processor-times.ts'
-import { readTextIfAny } from '../../../net/linux/text-file.ts'
 import { readUserNames } from './security/users.ts'
 
 export interface ProcessInfo {

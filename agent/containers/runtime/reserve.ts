@@ -3,10 +3,10 @@
 // that leaks, and the whole machine stalls. CPU time needs no limit, because the scheduler treats all
 // containers together as one competitor of the agent.
 
-import { writeFileSync } from 'node:fs'
 import { totalmem } from 'node:os'
 import { dirname } from 'node:path'
 import { codeOf } from '../../../core/base/system-faults.ts'
+import { writeFileSync } from '../../../net/linux/kernel-files.ts'
 import { type CgroupDirectory, readMemory, readNumber } from '../cgroup-usage.ts'
 
 /** The agent needs 70 MB with its code. The rest is for the kernel and the system's own programs. */

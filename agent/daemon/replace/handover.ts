@@ -2,11 +2,12 @@
 // environment variable names the descriptors. The two executables may be of different releases, so
 // fields may be added to the variable, but never changed.
 
-import { closeSync, readFileSync } from 'node:fs'
+import { closeSync } from 'node:fs'
 import { defined } from '../../../core/base/defined.ts'
 import { reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { closeOnExec, reapInheritedChildren } from '../../../net/linux/execute.ts'
+import { readFileSync } from '../../../net/linux/kernel-files.ts'
 import { openPipe } from '../../../net/linux/spawn.ts'
 import { checkedSize, libc } from '../../../net/native/ffi.ts'
 import { count, list, optional, struct, text } from '../../../net/wire/check.ts'

@@ -1,12 +1,12 @@
 // Replaces the stopped daemon with another executable, or with the same one, in the same process.
 // run-daemon.ts stops the daemon first.
 
-import { readFileSync } from 'node:fs'
 import { defined } from '../../../core/base/defined.ts'
 import { reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { terminateAfter } from '../../../net/linux/alarm.ts'
 import { descriptorsOf, execute, stopCatchingSignals } from '../../../net/linux/execute.ts'
+import { readFileSync } from '../../../net/linux/kernel-files.ts'
 import type { Clock } from '../../base/clock.ts'
 import { lockPathOf } from '../../storage/lock.ts'
 import { processCpuMs } from '../memory.ts'

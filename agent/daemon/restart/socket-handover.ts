@@ -6,9 +6,9 @@
 //
 // An agent on trial keeps a holder until the trial ends, because the agent may still crash.
 
-import { existsSync } from 'node:fs'
 import { reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
+import { existsSync } from '../../../net/linux/kernel-files.ts'
 import {
   closeUnclaimedSockets,
   finishServing,

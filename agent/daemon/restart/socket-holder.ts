@@ -9,9 +9,16 @@
 //
 // The inodes prove that a process is the holder, because its ID may have been reused.
 
-import { closeSync, fstatSync, openSync, readFileSync, readlinkSync, rmSync } from 'node:fs'
+import { closeSync } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
+import {
+  fstatSync,
+  openSync,
+  readFileSync,
+  readlinkSync,
+  rmSync,
+} from '../../../net/linux/kernel-files.ts'
 import type { NamedSocket } from '../../../net/linux/sockets/kept-sockets.ts'
 import { enlargeDatagramBuffer } from '../../../net/linux/sockets/socket.ts'
 import { takeDescriptorOf, withInheritable } from '../../../net/linux/spawn.ts'

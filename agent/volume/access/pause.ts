@@ -5,7 +5,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import { formatDuration, hourMs, nsPerMs } from '../../../core/base/time.ts'
 import { pauseLabel } from '../../../core/object/volume/storage-labels.ts'
 import { untilAborted, withDeadline } from '../../../net/base/abort.ts'
-import { readTextIfAny } from '../../../net/linux/text-file.ts'
+import { readTextIfAny } from '../../../net/linux/kernel-files.ts'
 import type { Clock } from '../../base/clock.ts'
 import {
   type CgroupDirectory,

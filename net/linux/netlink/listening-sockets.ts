@@ -9,12 +9,13 @@
 // These files list the listening sockets first. Reading stops after them, which skips the thousands
 // of connections that a server may have.
 
-import { closeSync, openSync, readSync } from 'node:fs'
+import { closeSync } from 'node:fs'
 import { endianness } from 'node:os'
 import { type Ip, parseIp } from '../../../core/base/address.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { hasErrno } from '../../native/ffi.ts'
 import { AF_INET, AF_INET6 } from '../constants.ts'
+import { openSync, readSync } from '../kernel-files.ts'
 import { closeNamespace, inNamespace, openNamespace } from '../namespace.ts'
 import { decodeIp } from '../sockets/ip-bytes.ts'
 import { NetlinkSocket } from './netlink-socket.ts'

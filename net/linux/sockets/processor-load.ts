@@ -1,8 +1,8 @@
 // Estimates whether the machine is short of CPU time, based on the idle time in /proc/stat
 // (proc_stat(5)). The file is read only on demand.
 
+import { readTextIfAny } from '../kernel-files.ts'
 import { parseProcessorTimes } from '../processor-times.ts'
-import { readTextIfAny } from '../text-file.ts'
 
 /**
  * The minimum period over which the CPU load is measured. The kernel counts CPU time in hundredths

@@ -2,11 +2,11 @@
 
 import { readdirSync, writeSync } from 'node:fs'
 import t from 'tap'
+import { readTextIfAny } from '../../../net/linux/kernel-files.ts'
 import { EPOLLIN } from '../../../net/linux/sockets/epoll.ts'
 import { Poller } from '../../../net/linux/sockets/poller.ts'
 import { SocketCalls } from '../../../net/linux/sockets/socket-calls.ts'
 import { openSocketPair } from '../../../net/linux/spawn.ts'
-import { readTextIfAny } from '../../../net/linux/text-file.ts'
 import { closeFd } from '../../../net/native/ffi.ts'
 
 const pauseMs = 50

@@ -9,7 +9,7 @@ import { existsSync, mkdirSync, readFileSync, rmSync, writeFileSync } from 'node
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
-import { readTextIfAny } from '../../../net/linux/text-file.ts'
+import { readTextIfAny } from '../../../net/linux/kernel-files.ts'
 import { awaitRelease, createDisk, dropUnsyncedData } from '../../chaos/disk.ts'
 import type { Agent } from '../../support/agent.ts'
 import { type Host, openLab } from '../../support/lab.ts'

@@ -1,8 +1,9 @@
 // Lets a container, the guest, use the network namespace of another container, the owner.
 
-import { closeSync, constants, openSync } from 'node:fs'
+import { closeSync, constants } from 'node:fs'
 import { CodedError, reasonOf } from '../../../../core/base/error.ts'
 import type { Log } from '../../../../core/base/log-record.ts'
+import { openSync } from '../../../../net/linux/kernel-files.ts'
 import type { ResolvedConfig } from '../container.ts'
 import { type HeldContainer, isRunning } from '../held-container.ts'
 import { openProcess } from '../processes.ts'

@@ -11,7 +11,7 @@ import {
   type ResolvConf,
 } from '../../../../net/dns/resolv-conf.ts'
 import { linuxFeatures } from '../../../../net/linux/features.ts'
-import { readTextIfAny } from '../../../../net/linux/text-file.ts'
+import { readTextIfAny } from '../../../../net/linux/kernel-files.ts'
 import { closeFd } from '../../../../net/native/ffi.ts'
 import type { Forwarding } from '../../../firewall/forwarding.ts'
 import type { ContainerEndpoint } from '../../container-config.ts'

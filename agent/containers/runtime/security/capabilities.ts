@@ -2,8 +2,8 @@
 //
 // The names come from linux/capability.h, and the default set is the same as Docker's.
 
-import { readFileSync } from 'node:fs'
 import { CodedError } from '../../../../core/base/error.ts'
+import { readFileSync } from '../../../../net/linux/kernel-files.ts'
 
 /** The capability names, in the order of their numbers. */
 const names = [

@@ -3,7 +3,7 @@
 
 import { CodedError } from '../../../../core/base/error.ts'
 import type { Ulimit } from '../../../../core/object/service.ts'
-import { readTextIfAny } from '../../../../net/linux/text-file.ts'
+import { readTextIfAny } from '../../../../net/linux/kernel-files.ts'
 import { isInUserNamespace } from '../../../../net/linux/user-namespace.ts'
 import { formatUlimit, invalidUlimit, ulimitAmount, ulimitNames } from '../../ulimits.ts'
 import { ownCapabilities } from './capabilities.ts'

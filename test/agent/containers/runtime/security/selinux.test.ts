@@ -11,7 +11,7 @@ import {
   type PolicyHost,
   removeSelinuxModule,
 } from '../../../../../agent/containers/runtime/security/selinux.ts'
-import { readTextIfAny } from '../../../../../net/linux/text-file.ts'
+import { readTextIfAny } from '../../../../../net/linux/kernel-files.ts'
 import { waitFor } from '../../../../support/wait.ts'
 
 const agents = 'system_u:system_r:initrc_t:s0-s0:c0.c1023'
