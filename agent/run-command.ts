@@ -12,6 +12,10 @@ export function runCommand(args: readonly string[]): Promise<number> {
   if (args[0] === '__deploy-revision') {
     return import('./local/revision/child.ts').then(({ runChild }) => runChild())
   }
+  if (args[0] === '__copy-files') {
+    const loaded = import('./containers/runtime/file-job-program.ts')
+    return loaded.then(({ serveFileJob }) => serveFileJob(args[1] ?? ''))
+  }
   const io = processIo({
     now: systemClock.nowMs,
     sleep: (ms, signal) => systemClock.sleep(ms, signal).catch(() => undefined),

@@ -159,6 +159,15 @@ const planted = [
     want: 'agent/containers/runtime/x.ts:2: writeFileSync: writing files is allowed only in agent/storage/, ...',
   },
   {
+    name: 'synchronous file access that the daemon can reach, even through a lazy import',
+    files: {
+      'agent/daemon/run-daemon.ts': "// X.\nawait import('../node/x.ts')\n",
+      'agent/node/x.ts': "// X.\nimport { closeSync, statSync } from 'node:fs'\n",
+      'agent/cli/y.ts': "// Y.\nimport { statSync } from 'node:fs'\n",
+    },
+    want: "agent/node/x.ts:2: statSync blocks the daemon's main thread; see mayBlock in scripts/test/tidy.ts",
+  },
+  {
     name: 'path resolution in the wrong launcher file',
     files: {
       'agent/containers/runtime/x-rows.ts': "// X.\nrows.callPath('openat', [root, path])\n",
@@ -167,7 +176,7 @@ const planted = [
       'agent/containers/runtime/x-rows.ts:2: .callPath: path resolution in a launcher is allowed only in ' +
       'agent/containers/runtime/launcher/inside-program.ts, agent/containers/runtime/launcher/own-program.ts, agent/containers/runtime/launcher/host-program.ts, ' +
       'agent/containers/runtime/launcher/launch.ts, agent/containers/runtime/launcher/log-program.ts, ' +
-      'agent/containers/runtime/launcher/volume-program.ts, agent/containers/runtime/launcher/remount-program.ts, agent/containers/runtime/launcher/hook-program.ts',
+      'agent/containers/runtime/launcher/volume-program.ts, agent/containers/runtime/launcher/remount-program.ts, agent/containers/runtime/launcher/hook-program.ts, agent/containers/runtime/launcher/file-program.ts',
   },
   {
     name: 'a path below the root of a container',

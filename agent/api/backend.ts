@@ -56,11 +56,10 @@ export interface ControlApi {
    * the objects of `watch` contain cluster times. Throws the same errors as `stale`.
    */
   readonly leaderTime: () => LeaderTime
-  /**
-   * Returns this node's own status, even if the node is not in a cluster. If `isExamined` is true,
-   * the diagnostic checks of `agent doctor` run first.
-   */
-  readonly own: (how: { readonly isExamined: boolean }) => OwnNode
+  /** Returns this node's own status, even if the node is not in a cluster. */
+  readonly own: () => OwnNode
+  /** Works like `own`, but first runs the diagnostic checks of `agent doctor`. */
+  readonly examineOwn: () => Promise<OwnNode>
   /** Asks the leader which nodes it has not heard from. Throws `not-in-swarm`. */
   readonly leaderReport: () => Promise<LeaderReport>
   /**

@@ -4,7 +4,8 @@
 import { type ChildProcess, type ChildProcessByStdio, spawn } from 'node:child_process'
 import { once } from 'node:events'
 import { join } from 'node:path'
-import { Duplex, type Readable, type Writable } from 'node:stream'
+import { Duplex, PassThrough, Readable, type Writable } from 'node:stream'
+import { assert } from '../../core/base/assert.ts'
 import { isExecutable } from '../../net/base/assets.ts'
 
 /**
@@ -141,6 +142,38 @@ export async function startIsolated(
   const child = spawn(program, args, { env, cwd: '/', stdio: ['pipe', 'pipe', 'ignore'] })
   await once(child, 'spawn')
   return child.on('error', () => undefined)
+}
+
+export interface ChildStreams {
+  readonly input: Writable
+  readonly output: Readable
+  /** The output on descriptor 4. */
+  readonly reports: Readable
+  readonly kill: () => void
+}
+
+/** Starts a program that gets `fd` as its descriptor 3, and resolves when it runs. */
+export async function startWithDescriptor(
+  [program, ...args]: readonly [string, ...string[]],
+  fd: number | undefined,
+): Promise<ChildStreams> {
+  const child = spawn(program, args, {
+    env: { LD_LIBRARY_PATH: process.env['LD_LIBRARY_PATH'] },
+    cwd: '/',
+    stdio: ['pipe', 'pipe', 'ignore', fd ?? 'ignore', 'pipe'],
+  })
+  await once(child, 'spawn')
+  const { stdin: input, stdout, stdio } = child.on('error', () => undefined)
+  const reports = stdio[4]
+  assert(input !== null && stdout !== null && reports instanceof Readable, 'the child has pipes')
+  for (const stream of [input, stdout, reports]) stream.on('error', () => undefined)
+  // Node discards the output of a child that has exited, unless a reader is attached.
+  const [output, lines] = [stdout.pipe(new PassThrough()), reports.pipe(new PassThrough())]
+  const kill = (): void => {
+    child.kill('SIGKILL')
+    for (const stream of [input, stdout, reports]) stream.destroy()
+  }
+  return { input, output, reports: lines, kill }
 }
 
 /**

@@ -4,10 +4,11 @@
 // mkdir's `recursive` option is not used. With that option, Node retries forever if the kernel
 // returns ENOENT although the parent exists. The kernel behaves that way in /proc.
 
-import { accessSync, constants, mkdirSync, statSync } from 'node:fs'
+import { constants } from 'node:fs'
 import { dirname } from 'node:path'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
+import { accessSync, mkdirSync, statSync } from './startup-files.ts'
 
 /** A directory and the flag that names it. */
 export interface NamedDirectory {

@@ -1,11 +1,22 @@
 // The operations of path-operations.ts on the files below a user's directory. Each takes that
 // directory and a full path, and throws `failed-precondition` if the directory does not exist.
 
-import { lstat, mkdir, open, readdir, rename, stat, unlink, writeFile } from 'node:fs/promises'
+import {
+  lstat,
+  mkdir,
+  open,
+  opendir,
+  readdir,
+  rename,
+  stat,
+  unlink,
+  writeFile,
+} from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { noteBuffer } from '../../net/native/gc-pressure.ts'
+import { ignoreAbsent } from './async-files.ts'
 
 export interface DirectoryEntry {
   readonly name: string
@@ -82,13 +93,47 @@ export async function listBelow(root: string, path: string): Promise<DirectoryEn
   return entries
 }
 
+/** Reports whether a directory has no entry other than `ignored`. */
+export async function isEmptyDirectory(path: string, ignored?: string): Promise<boolean> {
+  for await (const { name } of await opendir(path, { bufferSize: 2 })) {
+    if (name !== ignored) return false
+  }
+  return true
+}
+
+/** Lists a directory and those below it, or returns undefined if there are more than `countMax`. */
+export async function listDirectories(
+  root: string,
+  countMax: number,
+): Promise<string[] | undefined> {
+  const paths = [root]
+  for (const path of paths) {
+    for await (const entry of await opendir(path, { bufferSize: 256 })) {
+      if (entry.isDirectory()) paths.push(`${path}/${entry.name}`)
+      if (paths.length > countMax) return undefined
+    }
+  }
+  return paths
+}
+
+/** Flushes those of the regular files that are on the file system of `directory`. */
+export async function syncFilesOn(directory: string, paths: readonly string[]): Promise<void> {
+  const { dev } = await stat(directory)
+  for (const path of paths) {
+    const found = await stat(path).catch(() => undefined)
+    if (found?.isFile() !== true || found.dev !== dev) continue
+    const file = await open(path, 'r').catch(() => undefined)
+    await file?.datasync().finally(() => file.close())
+  }
+}
+
 async function checkRoot(root: string): Promise<void> {
   if ((await stat(root).catch(() => undefined))?.isDirectory()) return
   const text = `the directory ${root} does not exist`
   throw new CodedError('failed-precondition', text)
 }
 
-async function syncDirectory(path: string): Promise<void> {
+export async function syncDirectory(path: string): Promise<void> {
   const directory = await open(path)
   try {
     await directory.sync()
@@ -98,8 +143,4 @@ async function syncDirectory(path: string): Promise<void> {
   } finally {
     await directory.close()
   }
-}
-
-function ignoreAbsent(error: unknown): undefined {
-  if (!['ENOENT', 'ENOTDIR'].includes(codeOf(error))) throw error
 }

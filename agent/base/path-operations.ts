@@ -1,11 +1,25 @@
 // The program of the child processes of path-process.ts, and the table of their operations.
 
-import { mkdir, realpath, stat } from 'node:fs/promises'
+import type { StatsFs } from 'node:fs'
+import { mkdir, realpath, rmdir, stat, statfs } from 'node:fs/promises'
 import { CodedError, type ErrorCode, reasonOf } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { libc } from '../../net/native/ffi.ts'
+import { statIfAny } from './async-files.ts'
+import { readConfined } from './confined-path.ts'
+import { isLocalData } from './local-data.ts'
 import { observeDirectory } from './observe-directory.ts'
-import { listBelow, readBelow, removeBelow, writeBelow } from './path-files.ts'
+import {
+  isEmptyDirectory,
+  listBelow,
+  listDirectories,
+  readBelow,
+  removeBelow,
+  syncDirectory,
+  syncFilesOn,
+  writeBelow,
+} from './path-files.ts'
+import { copyLabel, copyMetadata, emptyDirectory, renameAll } from './path-moves.ts'
 
 /**
  * The first argument of an operation is the path that the user supplied. The other arguments and
@@ -17,6 +31,27 @@ const operations = {
   removeBelow,
   writeBelow,
   observeDirectory,
+  readConfined,
+  isEmptyDirectory,
+  isLocalData,
+  listDirectories,
+  syncDirectory,
+  syncFilesOn,
+  renameAll,
+  emptyDirectory,
+  copyMetadata,
+  copyLabel,
+  rmdir: (path: string): Promise<void> => rmdir(path),
+  statfs: async (path: string): Promise<Pick<StatsFs, 'bavail' | 'blocks' | 'bsize'>> => {
+    const { bavail, blocks, bsize } = await statfs(path)
+    return { bavail, blocks, bsize }
+  },
+  describe: async (
+    path: string,
+  ): Promise<{ dev: number; isFile: boolean; isDirectory: boolean } | undefined> => {
+    const found = await statIfAny(path)
+    return found && { dev: found.dev, isFile: found.isFile(), isDirectory: found.isDirectory() }
+  },
   realpath: (path: string): Promise<string> => realpath(path),
   isDirectory: async (path: string): Promise<boolean> => (await stat(path)).isDirectory(),
   makeDirectory: async (path: string): Promise<void> =>

@@ -1,8 +1,8 @@
 // Recognizes a disk that refuses all writes, which is how the kernel reacts to a worn-out card.
 
-import { realpathSync } from 'node:fs'
 import { isWithin } from '../../core/object/volume/task-storage.ts'
 import { mountEntries } from '../../net/linux/mount-points.ts'
+import { realpathSync } from './startup-files.ts'
 
 /**
  * Returns the mount point of the first directory whose whole file system is read-only. A read-only

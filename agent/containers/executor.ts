@@ -129,7 +129,7 @@ export interface Executor {
    */
   readonly reclaimFrom?: (finished: () => readonly Task[]) => void
   /** Removes the executor's own files after the node has left its cluster. */
-  readonly erase?: () => void
+  readonly erase?: () => Promise<void>
   readonly close: () => Promise<void>
 }
 

@@ -4,11 +4,14 @@
 // A file on the tmpfs lists the frozen containers. If the agent is killed during a pause, the next
 // agent reads that file and thaws them.
 
-import { rmSync, writeFileSync } from 'node:fs'
 import { asId, type TaskId } from '../../core/base/id.ts'
-import { readTextIfAny } from '../../net/linux/kernel-files.ts'
+import {
+  readTextIfAny,
+  replaceInMemory,
+  rmSync,
+  writeFileSync,
+} from '../../net/linux/kernel-files.ts'
 import type { Clock } from '../base/clock.ts'
-import { writeVolatile } from '../base/volatile-file.ts'
 import type { CgroupDirectory } from './cgroup-usage.ts'
 
 export interface FrozenContainer {
@@ -104,7 +107,7 @@ export class Freezer {
       ({ cgroup, taskId = '' }) => `${cgroup.version} ${taskId} ${cgroup.path}\n`,
     )
     if (lines.length === 0) rmSync(this.#markPath, { force: true })
-    else writeVolatile(this.#markPath, lines.join(''))
+    else replaceInMemory(this.#markPath, lines.join(''))
   }
 }
 

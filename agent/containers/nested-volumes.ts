@@ -7,7 +7,7 @@
 // directory, and Docker cannot mount a subdirectory of a bind mount without following links that a
 // container has created.
 
-import { constants, lstatSync } from 'node:fs'
+import { constants } from 'node:fs'
 import { type FileHandle, mkdir, open, readdir, rename } from 'node:fs/promises'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -18,6 +18,7 @@ import {
   cleanPath,
   hiddenMount,
 } from '../../core/object/volume/task-storage.ts'
+import { lstatIfAny } from '../base/async-files.ts'
 import { isAbsent } from '../storage/disk.ts'
 import type { PlacedVolumes } from './volume-keeper.ts'
 
@@ -149,7 +150,7 @@ async function inDirectory<T>(
   try {
     for (const name of names) {
       const path = pathIn(directory, name)
-      const found = lstatSync(path, { throwIfNoEntry: false })
+      const found = await lstatIfAny(path)
       if (found?.isDirectory() === false) return undefined
       const { uid, gid, mode } = await directory.stat()
       if (found === undefined) await mkdir(path, { recursive: true })

@@ -11,8 +11,14 @@ import type { Clock } from '../base/clock.ts'
 import type { Started } from './executor.ts'
 
 export interface StartGate {
-  /** Runs `start` when a place is free, and returns its result as soon as the container runs. */
-  readonly run: (start: () => Promise<Started>, signal: AbortSignal) => Promise<Started>
+  /** Starts a container when a place is free, and returns its description as soon as it runs. */
+  readonly run: <T>(steps: StartSteps<T>, signal: AbortSignal) => Promise<Started>
+}
+
+interface StartSteps<T> {
+  readonly start: () => Promise<T>
+  /** This step does not count toward the runtime's limit. */
+  readonly describe: (result: T) => Promise<Started>
 }
 
 export interface StartGateOptions {
@@ -43,17 +49,17 @@ export function createStartGate(options: StartGateOptions): StartGate {
     }
   }
   return {
-    run: (start, signal) => {
+    run: ({ start, describe }, signal) => {
       const result = Promise.withResolvers<Started>()
-      const startOrGiveWay = (): Promise<Started | undefined> =>
+      const startOrGiveWay = (): Promise<boolean> =>
         new Promise((resolve, reject) => {
-          const cancel = clock.after(startMsMax, () => resolve(undefined))
-          start().then(result.resolve, result.reject)
-          result.promise.then(resolve, reject).finally(cancel)
+          const cancel = clock.after(startMsMax, () => resolve(false))
+          const started = start()
+          started.then(describe).then(result.resolve, result.reject)
+          started.then(() => resolve(true), reject).finally(cancel)
         })
       const hold = async (): Promise<void> => {
-        const started = await starts.run(startOrGiveWay, signal)
-        if (started !== undefined) await untilIdle(started)
+        if (await starts.run(startOrGiveWay, signal)) await untilIdle(await result.promise)
       }
       places.run(hold, signal).catch(result.reject)
       return result.promise

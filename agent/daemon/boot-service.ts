@@ -1,29 +1,21 @@
 // Provides one interface to the service that starts the agent at boot, for each supported init
 // system.
 //
-//   systemd                a unit                         service-unit.ts
+//   systemd                a unit                         unit-installer.ts
 //   sysvinit, OpenRC       a script in /etc/init.d        init-script.ts
 //   other, or a container  no service; the agent runs in the background until it is stopped
 
+import { installScript, removeScript, type ServicePlan, stopScript } from './init-script.ts'
 import {
-  installScript,
-  removeScript,
+  hasSystemd,
+  isUnit,
   type ScriptInit,
-  type ServicePlan,
   scriptInit,
   scriptName,
   scriptPid,
-  stopScript,
-} from './init-script.ts'
-import {
-  hasSystemd,
-  installUnit,
-  isUnit,
-  removeUnit,
-  stopUnit,
-  unitName,
-  unitPid,
-} from './service-unit.ts'
+} from './own-service.ts'
+import { unitName } from './service-unit.ts'
+import { installUnit, removeUnit, stopUnit, unitPid } from './unit-installer.ts'
 
 export interface BootService {
   /** The name of the service, for messages. */
@@ -77,12 +69,6 @@ export function bootService(): BootService | undefined {
   if (hasSystemd()) return unit
   const init = scriptInit()
   return init === undefined ? undefined : script(init)
-}
-
-/** Returns the kind of init system, for `agent doctor`. */
-export function initKind(): 'systemd' | 'scripts' | 'none' {
-  if (hasSystemd()) return 'systemd'
-  return scriptInit() === undefined ? 'none' : 'scripts'
 }
 
 /**

@@ -10,6 +10,7 @@ import { CodedError } from '../../core/base/error.ts'
 import type { NodeId, TaskId, VolumeGroupId } from '../../core/base/id.ts'
 import { emptyOverlay, type OverlayState } from '../../core/dispatch/overlay.ts'
 import type { Cluster } from '../../core/object/cluster.ts'
+import type { MachineState } from '../../core/object/node.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { View } from '../../core/store/view.ts'
 import { linuxFeatures } from '../../net/linux/features.ts'
@@ -68,12 +69,15 @@ export interface LocalControlApiOptions {
   readonly local: LocalNode
   /** The built-in runtime, which is absent on a node with Docker. */
   readonly embedded?: Pick<Embedded, 'lacks' | 'rest'> | undefined
-  readonly damages: Pick<Damages, 'texts'>
+  readonly damages: Pick<Damages, 'texts' | 'refresh'>
   readonly machine: MachineWatch
   readonly bugs: Bugs
   readonly recentLog: RecentLog
   readonly restart: () => Promise<void>
 }
+
+/** While a disk stalls, `agent status` shows the results of the last checks. */
+const examineMsMax = 2_000
 
 export class LocalControlApi implements ControlApi {
   readonly recentLog: RecentLog
@@ -138,9 +142,20 @@ export class LocalControlApi implements ControlApi {
     return this.#local.member().leaderTime()
   }
 
-  own({ isExamined }: { readonly isExamined: boolean }): OwnNode {
-    const { machine } = this.#options
-    const found = isExamined ? machine.examine(this.#warnings()) : machine.look()
+  own(): OwnNode {
+    return this.#ownWith(this.#options.machine.look())
+  }
+
+  async examineOwn(): Promise<OwnNode> {
+    const { machine, damages, clock } = this.#options
+    const { promise: late, resolve } = Promise.withResolvers<undefined>()
+    const cancel = clock.after(examineMsMax, () => resolve(undefined))
+    const examined = damages.refresh().then(() => machine.examine(this.#warnings()))
+    const found = await Promise.race([examined, late]).finally(cancel)
+    return this.#ownWith(found ?? machine.look())
+  }
+
+  #ownWith(found: MachineState): OwnNode {
     const { node } = this.#local
     return ownNode(this.state(), { ...node?.own(), found: node?.withFindings(found) ?? found })
   }

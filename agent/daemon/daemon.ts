@@ -1,6 +1,5 @@
 // Starts all components of the agent in order, and stops them in reverse order.
 
-import { mkdirSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -13,6 +12,7 @@ import type { MetricsServer } from '../api/skep/metrics-server.ts'
 import type { Clock } from '../base/clock.ts'
 import type { DaemonConfig } from '../base/config.ts'
 import type { RecentLog } from '../base/recent-log.ts'
+import { mkdirSync } from '../base/startup-files.ts'
 import { version } from '../base/version.ts'
 import { type BugReports, trackBugs } from '../doctor/bug-reports.ts'
 import { type LoggedErrors, trackErrors } from '../doctor/logged-errors.ts'
@@ -26,16 +26,16 @@ import { realDisk } from '../storage/disk.ts'
 import { DurableFiles } from '../storage/durable-files.ts'
 import { openStateDirectory, type StateDirectory } from '../storage/state-directory.ts'
 import type { Installation } from '../upgrade/contracts.ts'
-import { initKind } from './boot-service.ts'
 import { LocalControlApi } from './control-api.ts'
 import { loadKernelModules } from './kernel-modules.ts'
 import { LocalNode } from './local-node.ts'
 import { ownCpuMs, startTrimming } from './memory.ts'
+import { initKind, isUnit } from './own-service.ts'
 import { watchPauses } from './pauses.ts'
 import { startRepairLoop } from './repair-loop.ts'
 import { openSocketHandover, type SocketHandover } from './restart/socket-handover.ts'
 import { chooseRuntime, type TaskRuntime } from './runtime-choice.ts'
-import { isUnit, unitResultPath } from './service-unit.ts'
+import { unitResultPath } from './service-unit.ts'
 import { createSocketMounts } from './socket-mounts.ts'
 
 export interface Daemon {
@@ -139,7 +139,7 @@ async function startParts(
     describeLargest: () => embedded?.describeLargest(),
   })
   const longestPauseMs = watchPauses(clock)
-  const machine = createMachineWatch({
+  const machine = await createMachineWatch({
     longestPauseMs,
     stateDirectory: config.stateDirectory,
     init: initKind(),

@@ -2,21 +2,23 @@
 // the same behaviour as the agent's systemd unit.
 
 import { execFileSync } from 'node:child_process'
-import { existsSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { existsSync, renameSync, rmSync, writeFileSync } from 'node:fs'
 import { dirname } from 'node:path'
 import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
 import { formatShellWords } from '../base/shell.ts'
+import {
+  enabler,
+  pidPath,
+  type ScriptInit,
+  scriptInit,
+  scriptName,
+  scriptPath,
+} from './own-service.ts'
 import { trialMarkOf } from './replace/executable-paths.ts'
 import { daemonEnvironment } from './service-unit.ts'
 
-export type ScriptInit = 'sysvinit' | 'OpenRC'
-
-export const scriptName = 'skep'
-const scriptPath = `/etc/init.d/${scriptName}`
-const pidPath = `/run/${scriptName}.pid`
 // The temporary file is outside init.d, where any file would be treated as a script.
 const newPath = `/etc/${scriptName}.new`
-const enabler = '/usr/sbin/update-rc.d'
 /** The stop timeout is longer than the time that daemon.ts allows for stopping containers. */
 const stopSecondsMax = shutdownGraceSecondsMax + 30
 
@@ -140,15 +142,6 @@ ${init === 'sysvinit' ? verbs : ''}`
 }
 
 /**
- * Detects sysvinit or OpenRC. Returns undefined for any other init system, and inside a container.
- */
-export function scriptInit(): ScriptInit | undefined {
-  if (existsSync('/run/openrc')) return 'OpenRC'
-  const hasScripts = existsSync('/etc/init.d/rc') && existsSync(enabler)
-  return hasScripts && readFileSync('/proc/1/comm', 'utf8') === 'init\n' ? 'sysvinit' : undefined
-}
-
-/**
  * Writes the script, enables it at boot and starts it. Throws if a command of the init system
  * fails.
  */
@@ -175,18 +168,6 @@ function writeAndEnable(plan: InitScriptPlan): void {
   if (plan.init === 'OpenRC') run('rc-update', 'add', scriptName, 'default')
   else run(enabler, scriptName, 'defaults')
   run('sync')
-}
-
-/** Returns the service's process ID, or 0 if the service has no process yet. */
-export function scriptPid(): number {
-  return existsSync(pidPath) ? Number(readFileSync(pidPath, 'utf8')) || 0 : 0
-}
-
-/** Returns the command that starts the service again if its loop has ended. */
-export function scriptRestartCommand(init: ScriptInit): readonly string[] {
-  // OpenRC still regards the service as started.
-  const start = init === 'OpenRC' ? `rc-service ${scriptName} restart` : `${scriptPath} start`
-  return ['/bin/sh', '-c', `[ -e ${pidPath} ] || ${start}`]
 }
 
 export function stopScript(init: ScriptInit): void {

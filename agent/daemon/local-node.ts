@@ -18,6 +18,7 @@ import type { DeferredJoin } from '../../core/spec/cluster-json.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { JoinCall, RecoverCall, RestoreCall } from '../api/backend.ts'
 import { formatHostPort } from '../base/addresses.ts'
+import { asStartup } from '../base/startup-files.ts'
 import type { AddressNotes } from '../keys/address-notes.ts'
 import { discardUnreadableState } from '../keys/identity.ts'
 import { restoreBackup } from '../node/backup.ts'
@@ -115,7 +116,8 @@ export class LocalNode {
       this.#failure = `${reasonOf(error)}; ${remedy}`
     }
     if (this.#node !== undefined) await this.#cancelDeferredJoin()
-    else if (this.#failure === undefined && hasDeferredJoin(stateDirectory)) await this.#retryJoin()
+    else if (this.#failure === undefined && (await hasDeferredJoin(stateDirectory)))
+      await this.#retryJoin()
   }
 
   /** Handles a machine shutdown. See ClusterNode.shutDown. */
@@ -292,7 +294,7 @@ export class LocalNode {
         await whileClosed()
       } finally {
         this.#node = undefined
-        await this.resume()
+        await asStartup(() => this.resume())
       }
     }
     const warnings = await readmitNode(this.#options, request, { node, reopen })
@@ -327,7 +329,7 @@ export class LocalNode {
     }
     this.#isChanging = true
     try {
-      return await run()
+      return await (this.#node === undefined ? asStartup(run) : run())
     } finally {
       this.#isChanging = false
     }

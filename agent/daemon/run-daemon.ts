@@ -2,7 +2,7 @@
 // fatal error. For an upgrade or a restart, the daemon stops and another executable takes over the
 // process.
 
-import { closeSync, existsSync, writeFileSync } from 'node:fs'
+import { closeSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
@@ -12,6 +12,7 @@ import { terminateAfter } from '../../net/linux/alarm.ts'
 import { lockForWriting } from '../../net/linux/execute.ts'
 import { preferThisThread } from '../../net/linux/thread-priority.ts'
 import { hasErrno } from '../../net/native/ffi.ts'
+import { exists } from '../base/async-files.ts'
 import { systemClock } from '../base/clock.ts'
 import { parseDaemonConfig } from '../base/config.ts'
 import { forbidCoreDumps } from '../base/core-dump.ts'
@@ -19,19 +20,19 @@ import { makeDirectory } from '../base/directories.ts'
 import { createLog } from '../base/log.ts'
 import { findReadOnly } from '../base/read-only-disk.ts'
 import { createRecentLog } from '../base/recent-log.ts'
-import { removeIfPossible, writeVolatile } from '../base/volatile-file.ts'
+import { existsSync, reportBlockingCalls, writeFileSync } from '../base/startup-files.ts'
+import { finishVolatileWrites, removeIfPossible, writeVolatile } from '../base/volatile-file.ts'
 import { recordCrash } from '../storage/crash-record.ts'
 import { type DirectoryLock, lockDirectory, lockPathOf } from '../storage/lock.ts'
 import { type Daemon, type DaemonOptions, startDaemon } from './daemon.ts'
-import { boundLogFile, logPathIn } from './log-file.ts'
+import { logPathIn, openLogFile } from './log-file.ts'
 import { discountCpu, ownCpuMs } from './memory.ts'
+import { isMachineStopping, renewUnit, stopMarkOf } from './own-service.ts'
 import { type Handover, takeHandover } from './replace/handover.ts'
 import { LocalInstallation } from './replace/installation.ts'
 import { replaceProcess, type Successor } from './replace/replace-process.ts'
 import { freeHeldSockets } from './restart/socket-handover.ts'
 import { restartWhenWritable } from './restart/when-writable.ts'
-import { isMachineStopping, renewUnit } from './service-unit.ts'
-import { hasStopMark } from './stop-daemon.ts'
 import { extendStopTimeout, startWatchdog } from './watchdog.ts'
 
 /**
@@ -68,25 +69,32 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
   forbidCoreDumps()
   preferThisThread()
   const recentLog = createRecentLog()
-  const boundLog = boundLogFile({ path: logPathIn(config.stateDirectory), fd: 2 })
+  const logFile = openLogFile({ path: logPathIn(config.stateDirectory), fd: 2 })
   const log = createLog({
     level: config.logLevel,
     format: config.logFormat,
     write: (line) => {
-      process.stderr.write(line.text)
-      boundLog(Buffer.byteLength(line.text))
+      if (logFile === undefined) process.stderr.write(line.text)
+      else logFile.write(line.text)
       recentLog.take(line)
     },
     nowMs: systemClock.nowMs,
   })
+  // While the daemon serves, its main thread does not wait for a disk.
+  const setServing = (isServing: boolean): void => {
+    const report = (path: string): void => log('warn', 'disk.blocking-call', { path })
+    reportBlockingCalls(isServing ? report : undefined)
+    logFile?.setBlocking(!isServing)
+  }
   const ending = Promise.withResolvers<Successor | undefined>()
   const stop = new AbortController()
   stop.signal.addEventListener('abort', () => ending.resolve(undefined))
   const onFatal = (error: unknown): void => {
-    log('error', 'agent.fatal', { error: describe(error) })
-    recordCrash(config.stateDirectory, error)
     // The process state can no longer be trusted, so exit without an orderly shutdown.
     terminateAfter(exitSecondsMax)
+    setServing(false)
+    log('error', 'agent.fatal', { error: describe(error) })
+    recordCrash(config.stateDirectory, error)
     process.exit(1)
   }
   process.on('uncaughtException', onFatal)
@@ -94,9 +102,13 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
   process.once('SIGTERM', () => stop.abort())
   process.once('SIGINT', () => stop.abort())
   try {
-    await serve({ config, clock: systemClock, log, recentLog, onFatal }, { ending, stop })
+    await serve(
+      { config, clock: systemClock, log, recentLog, onFatal },
+      { ending, stop, setServing },
+    )
     return exitSoon(0)
   } catch (error) {
+    setServing(false)
     log('error', 'agent.failed', { error: describe(error) })
     terminateAfter(exitSecondsMax)
     return exitSoon(1)
@@ -109,10 +121,12 @@ async function serve(
   {
     ending,
     stop,
+    setServing,
   }: {
     /** Resolves when the daemon must stop, with the executable that replaces it, if any. */
     readonly ending: PromiseWithResolvers<Successor | undefined>
     readonly stop: AbortController
+    readonly setServing: (isServing: boolean) => void
   },
 ): Promise<void> {
   const { config, clock, log } = options
@@ -148,19 +162,20 @@ async function serve(
     throw error
   }
   installation.noteStarted()
+  setServing(true)
   if (wasReadOnly || isReadOnly()) {
     const restart = async (): Promise<void> =>
       (await import('./restart/plain-restart.ts')).beginRestart(installation, log)
     restartWhenWritable({ isReadOnly, restart, clock, log })
   }
   const pidPath = join(stateDirectory, pidFileName)
-  writePidFile(pidPath, log)
+  void writePidFile(pidPath, log)
   const startCpuMs = ownCpuMs()
   let stopWatchdog = (): void => undefined
   const settle = (): void => {
     const { NOTIFY_SOCKET: socketPath, WATCHDOG_USEC: watchdogUsec } = process.env
     stopWatchdog = startWatchdog({ socketPath, watchdogUsec, startCpuMs, clock, log })
-    renew(log)
+    void renew(log)
   }
   // During a trial, the alarm replaces the watchdog, and the unit must suit the old executable.
   if (installation.isOnTrial) void confirmed.promise.then(settle)
@@ -172,16 +187,19 @@ async function serve(
     return holdSecondsFor({ successor, installation, socketPath: config.socketPath })
   }
   if (successor === undefined) {
-    const isMachineEnding = hasStopMark(config.socketPath) || isMachineStopping()
+    const isMachineEnding =
+      (await exists(stopMarkOf(config.socketPath))) || (await isMachineStopping())
     const holdSeconds = isMachineEnding ? undefined : await findHoldSeconds()
     const closing = closeInTime(daemon, { isMachineStopping: isMachineEnding, holdSeconds, log })
     await Promise.all([installation.close(), closing])
+    setServing(false)
   } else {
     await closeInTime(daemon, {
       isMachineStopping: false,
       holdSeconds: await findHoldSeconds(),
       log,
     })
+    setServing(false)
     stopWatchdog()
     await replaceProcess(successor, {
       stateDirectory,
@@ -193,7 +211,7 @@ async function serve(
     await installation.close()
     await freeHeldSockets(config.socketPath)
   }
-  removeIfPossible(pidPath)
+  await removeIfPossible(pidPath)
   lock.release()
 }
 
@@ -217,11 +235,11 @@ async function holdLock(directory: string, handover: Handover | undefined): Prom
 }
 
 /** A failure is only logged, because a full disk must not keep the agent from running. */
-function writePidFile(path: string, log: Log): void {
+async function writePidFile(path: string, log: Log): Promise<void> {
   try {
-    writeVolatile(path, String(process.pid))
+    await writeVolatile(path, String(process.pid))
   } catch (error) {
-    removeIfPossible(path)
+    await removeIfPossible(path).catch(() => undefined)
     log('warn', 'agent.pid-not-stored', { error: reasonOf(error) })
   }
 }
@@ -248,13 +266,13 @@ async function closeInTime(
     log('warn', 'agent.stop-timed-out', { seconds })
     late.resolve()
   })
-  await Promise.race([daemon.close(why), late.promise]).finally(cancel)
+  await Promise.race([daemon.close(why).then(finishVolatileWrites), late.promise]).finally(cancel)
 }
 
 /** Updates an outdated systemd unit. A failure is only logged, because the old unit still works. */
-function renew(log: Log): void {
+async function renew(log: Log): Promise<void> {
   try {
-    if (renewUnit()) log('info', 'unit.renewed', {})
+    if (await renewUnit()) log('info', 'unit.renewed', {})
   } catch (error) {
     log('warn', 'unit.not-renewed', { error: describe(error) })
   }

@@ -5,19 +5,14 @@
 // The mounts are found in /proc and not through the container engine, so it does not matter which
 // runtime or which version of the agent has started a container.
 
+import { realpath } from 'node:fs/promises'
 import { closeSync } from 'node:fs'
 import { posix } from 'node:path'
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import type { Finding } from '../../core/object/node.ts'
-import {
-  openSync,
-  readdirSync,
-  readFileSync,
-  readlinkSync,
-  realpathSync,
-} from '../../net/linux/kernel-files.ts'
+import { openSync, readdirSync, readFileSync, readlinkSync } from '../../net/linux/kernel-files.ts'
 import { type MountEntry, mountEntries } from '../../net/linux/mount-points.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Remount } from '../containers/runtime/launcher/remount-program.ts'
@@ -53,7 +48,7 @@ export function createSocketMounts({ socketPath, clock, log }: SocketMountsOptio
   let searchFailure: string | undefined
   let cancel: (() => void) | undefined
   const search = async (): Promise<void> => {
-    const source = realpathSync(socketPath)
+    const source = await realpath(socketPath)
     const isOutdated = outdatedMountsOf(source, mountEntries('self'))
     for (const member of otherNamespaces()) {
       const { pid, namespace } = member
@@ -139,7 +134,7 @@ async function remountIn(member: Member, plan: Omit<Remount, 'namespaceFd'>): Pr
   try {
     // The process ID may have been reused in the meantime.
     if (readlinkSync(`/proc/self/fd/${namespaceFd}`) !== member.namespace) return
-    remount({ ...plan, namespaceFd })
+    await remount({ ...plan, namespaceFd })
   } finally {
     closeSync(namespaceFd)
   }

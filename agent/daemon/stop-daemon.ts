@@ -1,14 +1,6 @@
 // Finds and stops the daemon that runs on this machine, on behalf of CLI commands.
 
-import {
-  closeSync,
-  existsSync,
-  openSync,
-  readFileSync,
-  readlinkSync,
-  rmSync,
-  statSync,
-} from 'node:fs'
+import { closeSync, openSync, readFileSync, readlinkSync, rmSync, statSync } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
@@ -21,6 +13,7 @@ import { writeVolatile } from '../base/volatile-file.ts'
 import { isAbsent } from '../storage/disk.ts'
 import { lockPathOf } from '../storage/lock.ts'
 import { bootService } from './boot-service.ts'
+import { stopMarkOf } from './own-service.ts'
 import { trialMarkOf } from './replace/executable-paths.ts'
 import { freeHeldSockets } from './restart/socket-handover.ts'
 
@@ -50,7 +43,7 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
   const found = bootService()
   const service = found?.owns(pid) === true ? found : undefined
   const startLine = service?.startLine ?? startLineOf(pid)
-  writeVolatile(stopMarkOf(socketPath), '')
+  await writeVolatile(stopMarkOf(socketPath), '')
   try {
     if (service !== undefined) service.stop()
     else await stopDaemon(stateDirectory, clock, stopAllMsMax)
@@ -100,21 +93,6 @@ function socketOfProcess(pid: number): string {
 
 function commandLine(pid: number): string {
   return readFileSync(`/proc/${pid}/cmdline`, 'utf8')
-}
-
-/**
- * Reports whether the command that is stopping the agent has requested that containers stop too.
- */
-export function hasStopMark(socketPath: string): boolean {
-  return existsSync(stopMarkOf(socketPath))
-}
-
-/**
- * Returns the path of the stop marker. If this file exists when the daemon stops, the daemon stops
- * its containers first.
- */
-export function stopMarkOf(socketPath: string): string {
-  return `${socketPath}.stop`
 }
 
 /**

@@ -1,14 +1,15 @@
 // Reads facts about this machine from the kernel and from local files, for the rules of `agent
 // doctor`. It changes nothing and contacts no other machine.
 
-import { existsSync, statfsSync } from 'node:fs'
+import { statfs } from 'node:fs/promises'
 import { hostname, release } from 'node:os'
 import { dirname } from 'node:path'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { isClockSynchronized } from '../../net/linux/clock-sync.ts'
-import { readTextIfAny } from '../../net/linux/kernel-files.ts'
+import { existsSync, readTextIfAny } from '../../net/linux/kernel-files.ts'
 import { findPortHolder } from '../../net/linux/port-holder.ts'
+import { exists, readTextOrEmpty } from '../base/async-files.ts'
 import { isListening } from '../base/sockets.ts'
 import { closedPorts } from '../firewall/other-firewalls.ts'
 import type { MachineFacts } from './examine.ts'
@@ -31,12 +32,15 @@ export interface MachinePaths {
 }
 
 export async function readMachineFacts(at: MachinePaths): Promise<MachineFacts> {
-  const [isAgentThere, isDockerThere] = [existsSync(at.agentSocket), existsSync(at.dockerSocket)]
+  const [isAgentThere, isDockerThere] = [
+    await exists(at.agentSocket),
+    await exists(at.dockerSocket),
+  ]
   const hasAgent = await isListening(at.agentSocket)
   const hasDocker = await isListening(at.dockerSocket)
   const holder = hasAgent ? undefined : findPortHolder(at.port)
   return {
-    ...readStaticFacts(at.stateDirectory),
+    ...(await readStaticFacts(at.stateDirectory)),
     isRoot: process.getuid?.() === 0,
     init: at.init,
     ...(holder === undefined ? {} : { portHolder: { port: at.port, ...holder } }),
@@ -51,22 +55,24 @@ export async function readMachineFacts(at: MachinePaths): Promise<MachineFacts> 
  * Reads the facts about this machine that are independent of the current user and of running
  * processes. A running agent reads these facts periodically.
  */
-export function readStaticFacts(
+export async function readStaticFacts(
   stateDirectory: string,
-): Omit<MachineFacts, 'isRoot' | 'init' | 'closedPorts' | 'docker' | 'agent' | 'agentWarnings'> {
+): Promise<
+  Omit<MachineFacts, 'isRoot' | 'init' | 'closedPorts' | 'docker' | 'agent' | 'agentWarnings'>
+> {
   const clock = isClockSynchronized()
   const directory = `/lib/modules/${release()}`
   return {
     kernel: release(),
     hostname: hostname(),
-    hasModules: existsSync(directory),
-    missingModules: modules.filter((name) => !hasModule(name, directory)),
+    hasModules: await exists(directory),
+    missingModules: await missingModules(directory),
     missingControllers: missingControllers(),
     isRaspberryPi: readTextIfAny('/proc/device-tree/model').startsWith('Raspberry Pi'),
     ...defined({ isClockSynchronized: clock }),
     hasDefaultRoute: hasDefaultRoute(),
-    hasNameserver: /^\s*nameserver\s+\S/m.test(readTextIfAny('/etc/resolv.conf')),
-    disk: diskOf(stateDirectory),
+    hasNameserver: /^\s*nameserver\s+\S/m.test(await readTextOrEmpty('/etc/resolv.conf')),
+    disk: await diskOf(stateDirectory),
   }
 }
 
@@ -75,17 +81,17 @@ function presence(isThere: boolean, answers: boolean): 'absent' | 'answers' | 's
   return isThere ? 'silent' : 'absent'
 }
 
-/** Reports whether a kernel module is loaded, built in or loadable on demand. */
-function hasModule(name: string, directory: string): boolean {
-  if (existsSync(`/sys/module/${name}`)) return true
+/** Returns the kernel modules that are neither loaded, built in nor loadable on demand. */
+async function missingModules(directory: string): Promise<readonly string[]> {
+  const unloaded = modules.filter((name) => !existsSync(`/sys/module/${name}`))
+  const files = unloaded.length === 0 ? [] : ['modules.builtin', 'modules.dep']
+  const lists = await Promise.all(files.map((file) => readTextOrEmpty(`${directory}/${file}`)))
+  return unloaded.filter((name) => !hasModule(name, lists))
+}
+
+function hasModule(name: string, lists: readonly string[]): boolean {
   const isNamed = new RegExp(`/${name.replaceAll('_', '[_-]')}\\.ko`, 'm')
-  if (
-    ['modules.builtin', 'modules.dep'].some((file) =>
-      isNamed.test(readTextIfAny(`${directory}/${file}`)),
-    )
-  ) {
-    return true
-  }
+  if (lists.some((list) => isNamed.test(list))) return true
   // A kernel without module support has no module lists, so its features must be detected in other
   // ways.
   return name === 'overlay'
@@ -114,10 +120,10 @@ function hasDefaultRoute(): boolean {
 }
 
 /** Describes the file system of the state directory, or of its nearest existing parent. */
-function diskOf(stateDirectory: string): MachineFacts['disk'] {
+async function diskOf(stateDirectory: string): Promise<MachineFacts['disk']> {
   let path = stateDirectory
-  while (!existsSync(path)) path = dirname(path)
-  const { bavail, bsize, ffree, files, type } = statfsSync(path)
+  while (!(await exists(path))) path = dirname(path)
+  const { bavail, bsize, ffree, files, type } = await statfs(path)
   return {
     path,
     freeBytes: bavail * bsize,

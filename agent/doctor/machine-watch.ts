@@ -3,10 +3,11 @@
 // the description is checked. Every change to the description costs a Raft log entry. To avoid
 // needless entries, the same object is returned until something significant changes.
 
-import { existsSync, statfsSync } from 'node:fs'
+import { statfs } from 'node:fs/promises'
 import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { limits } from '../../core/base/limits.ts'
+import { codeOf } from '../../core/base/system-faults.ts'
 import { minuteMs } from '../../core/base/time.ts'
 import {
   type Finding,
@@ -14,6 +15,7 @@ import {
   type MachineState,
   troubleKeyOf,
 } from '../../core/object/node.ts'
+import { exists, inBackground } from '../base/async-files.ts'
 import type { Clock } from '../base/clock.ts'
 import { findReadOnly } from '../base/read-only-disk.ts'
 import { examine, type MachineFacts } from './examine.ts'
@@ -34,15 +36,15 @@ export interface MachineWatchOptions {
 
 export interface MachineWatch {
   /**
-   * Returns the current state. If the machine cannot be inspected, it returns the previous state
-   * instead of throwing.
+   * Returns the last known state, and inspects the disks again in the background. If the machine
+   * cannot be inspected, the state stays as it is.
    */
   readonly look: () => MachineState
   /**
    * Repeats all checks immediately, at a user's request. The result includes the given warnings of
    * the agent.
    */
-  readonly examine: (agentWarnings: readonly string[]) => MachineState
+  readonly examine: (agentWarnings: readonly string[]) => Promise<MachineState>
 }
 
 const fullPercent = 90
@@ -61,34 +63,38 @@ const examineMs = 10 * minuteMs
 /** A shorter pause delays no heartbeat enough to matter, and is normal on a slow machine. */
 const stallMsMin = 2_000
 
-export function createMachineWatch(options: MachineWatchOptions): MachineWatch {
+/** Resolves when the machine has been inspected for the first time. */
+export async function createMachineWatch(options: MachineWatchOptions): Promise<MachineWatch> {
   const { stateDirectory, otherDirectories, init, clock, errors, longestPauseMs } = options
   let state: MachineState = {}
   let findings: readonly Finding[] = []
+  let fullDisk: FullDisk | undefined
   let diskAtMs = -Infinity
   let examinedAtMs = -Infinity
-  const findingsOf = (agentWarnings: readonly string[], isFull: boolean): readonly Finding[] => {
-    const lasting = readStaticFacts(stateDirectory)
+  const findingsOf = async (
+    agentWarnings: readonly string[],
+    isFull: boolean,
+  ): Promise<readonly Finding[]> => {
+    const lasting = await readStaticFacts(stateDirectory)
     // A full disk is already reported separately. Pretend that free space is unlimited, so that the
     // free-space check does not report it again.
     const disk = isFull ? { ...lasting.disk, freeBytes: Infinity } : lasting.disk
     const running = { isRoot: true, agent: 'answers', docker: 'absent', closedPorts: [] } as const
     return examine({ ...lasting, ...running, disk, init, agentWarnings })
   }
-  const lookAtDisks = (): FullDisk | undefined =>
-    orAsBefore(state.fullDisk, () => {
-      const nowMs = clock.steadyMs()
-      const use = fullestOf([stateDirectory, ...otherDirectories])
-      const fullDisk = nextFullDisk(state.fullDisk, use, nowMs - diskAtMs)
-      const isTurned = (fullDisk === undefined) !== (state.fullDisk === undefined)
-      if (fullDisk !== state.fullDisk) diskAtMs = nowMs
-      if (isTurned || nowMs - examinedAtMs >= examineMs) {
-        const found = findingsOf([], fullDisk !== undefined)
-        if (!equal(found.map(identityOf), findings.map(identityOf))) findings = found
-        examinedAtMs = nowMs
-      }
-      return fullDisk
-    })
+  const lookAtDisks = inBackground(async () => {
+    const nowMs = clock.steadyMs()
+    const use = await fullestOf([stateDirectory, ...otherDirectories])
+    const next = nextFullDisk(fullDisk, use, nowMs - diskAtMs)
+    const isTurned = (next === undefined) !== (fullDisk === undefined)
+    if (isTurned || nowMs - examinedAtMs >= examineMs) {
+      const found = await findingsOf([], next !== undefined)
+      if (!equal(found.map(identityOf), findings.map(identityOf))) findings = found
+      examinedAtMs = nowMs
+    }
+    if (next !== fullDisk) diskAtMs = nowMs
+    fullDisk = next
+  })
   const stateWith = (fullDisk: FullDisk | undefined, found: readonly Finding[]): MachineState => {
     const point = orAsBefore(undefined, () => findReadOnly([stateDirectory, ...otherDirectories]))
     const all = [...errors(), ...found]
@@ -101,20 +107,25 @@ export function createMachineWatch(options: MachineWatchOptions): MachineWatch {
     }
   }
   const look = (): MachineState => {
-    const fullDisk = lookAtDisks()
+    void lookAtDisks()
     const next = stateWith(fullDisk, findings)
     if (!equal(next, state)) state = next
     return state
   }
+  await lookAtDisks()
   return {
     look,
-    examine: (agentWarnings) => {
+    examine: async (agentWarnings) => {
+      await lookAtDisks()
       examinedAtMs = -Infinity
-      const { fullDisk } = look()
-      return orAsBefore(state, () => {
-        const use = fullDisk && fullestOf([stateDirectory, ...otherDirectories])
-        return stateWith(use, findingsOf(agentWarnings, use !== undefined))
-      })
+      await lookAtDisks()
+      try {
+        const use = fullDisk && (await fullestOf([stateDirectory, ...otherDirectories]))
+        return stateWith(use, await findingsOf(agentWarnings, use !== undefined))
+      } catch (error) {
+        if (codeOf(error) === '') throw error
+        return look()
+      }
     },
   }
 }
@@ -137,10 +148,11 @@ export function nextFullDisk(
  * Returns the usage of the fullest disk. As in df, blocks that are reserved for root count as
  * neither used nor free.
  */
-function fullestOf(directories: readonly string[]): FullDisk {
+async function fullestOf(directories: readonly string[]): Promise<FullDisk> {
   let fullest = { percent: 0, freeBytes: 0 }
-  for (const directory of directories.filter((each) => existsSync(each))) {
-    const { blocks, bfree, bavail, bsize } = statfsSync(directory)
+  for (const directory of directories) {
+    if (!(await exists(directory))) continue
+    const { blocks, bfree, bavail, bsize } = await statfs(directory)
     const used = blocks - bfree
     const percent =
       used + bavail <= 0 ? 0 : Math.min(100, Math.ceil((100 * used) / (used + bavail)))

@@ -17,7 +17,6 @@
 // The host's original settings are saved to a file before any change, and are restored from that
 // file.
 
-import { readFileSync, rmSync } from 'node:fs'
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { linuxFeatures } from '../../net/linux/features.ts'
 import type { Link } from '../../net/linux/netlink/link.ts'
@@ -42,7 +41,8 @@ import {
 } from '../../net/linux/netlink/nftables.ts'
 import { listSysctls, readSysctl, setSysctl } from '../../net/linux/sysctl.ts'
 import { bootId } from '../base/boot-id.ts'
-import { writeVolatile } from '../base/volatile-file.ts'
+import { readFileSync } from '../base/startup-files.ts'
+import { removeIfPossible, writeVolatile } from '../base/volatile-file.ts'
 import { Firewalld } from './firewalld.ts'
 import { acceptForwarded, describeForwarding } from './other-firewalls.ts'
 
@@ -176,14 +176,11 @@ export class Forwarding {
 
   #saveOriginal(former: OriginalSettings): void {
     this.#original = former
-    if (Object.keys(former).length === 0) {
-      rmSync(this.#path, { force: true })
-      return
-    }
-    writeVolatile(
-      this.#path,
-      JSON.stringify({ boot: bootId(), former } satisfies OriginalSettingsFile),
-    )
+    const text = JSON.stringify({ boot: bootId(), former } satisfies OriginalSettingsFile)
+    const isEmpty = Object.keys(former).length === 0
+    const saved = isEmpty ? removeIfPossible(this.#path) : writeVolatile(this.#path, text)
+    // Without the file, the next agent leaves the settings as they are.
+    saved.catch(() => undefined)
   }
 
   #writeRules(): void {
@@ -347,8 +344,7 @@ function loadOriginal(path: string): OriginalSettings {
     if (boot === bootId()) return former
     return Object.fromEntries(Object.entries(former).filter(([name]) => name.endsWith(listens)))
   } catch {
-    // A missing or partial file means that nothing was changed, because the file is written before
-    // any setting is changed.
+    // A missing or partial file means that nothing was changed in this boot.
     return {}
   }
 }

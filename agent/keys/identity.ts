@@ -2,7 +2,7 @@
 // small and is replaced atomically. Private keys are stored in separate files
 // (agent/storage/keystore.ts).
 
-import { existsSync, readdirSync, rmSync, statSync } from 'node:fs'
+import { stat } from 'node:fs/promises'
 import { basename, join } from 'node:path'
 import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import { asId, type ClusterId, type NodeId } from '../../core/base/id.ts'
@@ -17,6 +17,7 @@ import { keyBytes } from '../../net/secure/crypto.ts'
 import { successionsMax } from '../../net/secure/handshake.ts'
 import { bytes, list, optional, refine, struct, text, withDefault } from '../../net/wire/check.ts'
 import { readEpoch } from '../../net/wire/raft-messages.ts'
+import { exists, statIfAny } from '../base/async-files.ts'
 import { type Damages, isUnreadable } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { loadState, replaceFile, saveState } from '../storage/files.ts'
@@ -111,8 +112,8 @@ export async function loadIdentity(directory: string): Promise<NodeIdentity | un
 }
 
 /** Reports whether the directory has an identity file, even an unreadable one. */
-export function hasIdentity(directory: string): boolean {
-  return existsSync(pathOf(directory))
+export function hasIdentity(directory: string): Promise<boolean> {
+  return exists(pathOf(directory))
 }
 
 /** Saves the identity atomically. Throws `disk-full`. */
@@ -137,8 +138,8 @@ export async function saveAddresses(
 }
 
 /** Returns the paths of the entries of a directory, which may be missing. */
-function pathsIn(directory: string): readonly string[] {
-  return existsSync(directory) ? readdirSync(directory).map((name) => join(directory, name)) : []
+async function pathsIn(directory: string): Promise<readonly string[]> {
+  return (await realDisk.list(directory)).map((name) => join(directory, name))
 }
 
 /**
@@ -184,8 +185,8 @@ const initMsMax = 10 * 60_000
 
 /** Erases a node whose creation was interrupted, and reports whether there was one. */
 export async function eraseUnfinished(directory: string): Promise<boolean> {
-  if (!existsSync(unfinishedPathOf(directory))) return false
-  if (wasUsedSinceMarker(directory)) {
+  if (!(await exists(unfinishedPathOf(directory)))) return false
+  if (await wasUsedSinceMarker(directory)) {
     await markFinished(directory)
     return false
   }
@@ -198,12 +199,12 @@ export async function eraseUnfinished(directory: string): Promise<boolean> {
  * marks a node as unfinished. This can happen after a downgrade to Skep's first release. That
  * release ignores the marker, so it can create a valid cluster and leave the marker in place.
  */
-function wasUsedSinceMarker(directory: string): boolean {
-  const begunMs = statSync(unfinishedPathOf(directory)).mtimeMs
+async function wasUsedSinceMarker(directory: string): Promise<boolean> {
+  const begunMs = (await stat(unfinishedPathOf(directory))).mtimeMs
   // A worker has no Raft log, so the identity file and the worker's files are also checked.
-  const files = ['raft', 'worker'].flatMap((name) => pathsIn(join(directory, name)))
-  const written = [...files, pathOf(directory)]
-  return written.some((path) => existsSync(path) && statSync(path).mtimeMs > begunMs + initMsMax)
+  const files = await Promise.all(['raft', 'worker'].map((name) => pathsIn(join(directory, name))))
+  const written = await Promise.all([...files.flat(), pathOf(directory)].map(statIfAny))
+  return written.some((found) => found !== undefined && found.mtimeMs > begunMs + initMsMax)
 }
 
 /**
@@ -214,11 +215,12 @@ export async function eraseState(directory: string): Promise<void> {
   const paths = [
     ...['raft', 'manager.key', 'node.key', tenureFileName].map((name) => join(directory, name)),
     join(directory, 'upgrade-files'),
-    ...pathsIn(directory).filter((path) => basename(path).startsWith(formerManagerPrefix)),
-    ...pathsIn(join(directory, 'worker')),
+    ...(await pathsIn(directory)).filter((path) => basename(path).startsWith(formerManagerPrefix)),
+    ...(await pathsIn(join(directory, 'worker'))),
   ]
-  for (const path of paths) rmSync(path, { recursive: true, force: true })
-  if (existsSync(join(directory, 'worker'))) await realDisk.syncDirectory(join(directory, 'worker'))
+  for (const path of paths) await realDisk.remove(path)
+  if (await exists(join(directory, 'worker')))
+    await realDisk.syncDirectory(join(directory, 'worker'))
   await removeMembers(directory)
   await forgetStarts(realDisk, directory)
   await realDisk.remove(pathOf(directory))

@@ -23,8 +23,9 @@ import { checkDeferredJoin, readTokenFile } from '../daemon/deferred-join.ts'
 import { saveDeferredJoin } from '../daemon/deferred-join-file.ts'
 import { enableScript } from '../daemon/init-script.ts'
 import { logPathIn } from '../daemon/log-file.ts'
-import { enableUnit, unitName } from '../daemon/service-unit.ts'
-import { stopMarkOf } from '../daemon/stop-daemon.ts'
+import { stopMarkOf } from '../daemon/own-service.ts'
+import { unitName } from '../daemon/service-unit.ts'
+import { enableUnit } from '../daemon/unit-installer.ts'
 import { hasIdentity } from '../keys/identity.ts'
 import { type DaemonFlagValues, daemonCommand, startableCommand } from './ensure-daemon.ts'
 
@@ -51,7 +52,7 @@ export async function deferJoin(call: CommandContext, options: DeferOptions): Pr
     say('The agent keeps trying to join the cluster. Run "agent status" to see its progress.')
     return undefined
   }
-  if (hasIdentity(stateDirectory)) {
+  if (await hasIdentity(stateDirectory)) {
     const text = `${stateDirectory} already belongs to a node, and all copies of this disk would be that node: run "agent leave" first, or build the image without starting the agent`
     throw new CodedError('failed-precondition', text)
   }

@@ -14,8 +14,9 @@ import { formatShellWords } from '../base/shell.ts'
 import { isListening } from '../base/sockets.ts'
 import { type BootService, bootService, removeBootService } from '../daemon/boot-service.ts'
 import { logPathIn } from '../daemon/log-file.ts'
-import { startInBackground } from '../daemon/service-unit.ts'
-import { stopDaemon, stopMarkOf } from '../daemon/stop-daemon.ts'
+import { stopMarkOf } from '../daemon/own-service.ts'
+import { stopDaemon } from '../daemon/stop-daemon.ts'
+import { startInBackground } from '../daemon/unit-installer.ts'
 import { startableProgram } from './selinux.ts'
 
 export type DaemonFlagValues = Readonly<Partial<Record<DaemonFlag, string>>>
@@ -118,7 +119,7 @@ export async function checkPort(listenOn: string, { stateDirectory }: DaemonConf
   // do not otherwise need.
   const { hasIdentity } = await import('../keys/identity.ts')
   const { checkListening } = await import('../../net/cluster/listener.ts')
-  if (!hasIdentity(stateDirectory)) await checkListening(parseHostPort(listenOn))
+  if (!(await hasIdentity(stateDirectory))) await checkListening(parseHostPort(listenOn))
 }
 
 /** Undoes `ensureDaemon` after `init`, `join` or `restore` has failed. */

@@ -100,7 +100,7 @@ async function fileOf(
     if (typeof stream === 'string') {
       const stat = statSync(stream)
       const archive = { path: stream, offset: 0, size: stat.size }
-      const isPlain = stat.isFile() && compressionOf(headOf(archive)) === undefined
+      const isPlain = stat.isFile() && compressionOf(await headOf(archive)) === undefined
       if (isPlain) return { archive, close: () => undefined }
       stream = readRange({ ...archive, size: stat.isFile() ? stat.size : Infinity })
     }

@@ -326,7 +326,7 @@ async function examineWithoutAgent(call: CommandContext): Promise<string> {
 
 async function placesOf(config: DaemonConfig): Promise<DoctorPlaces> {
   const { parseHostPort } = await import('../base/addresses.ts')
-  const { initKind } = await import('../daemon/boot-service.ts')
+  const { initKind } = await import('../daemon/own-service.ts')
   return {
     stateDirectory: config.stateDirectory,
     agentSocket: config.socketPath,

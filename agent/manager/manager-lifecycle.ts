@@ -239,7 +239,7 @@ export class ManagerLifecycle {
 
   /** Completes a demotion that was interrupted. Call this only on a worker. */
   async finishDemotion(): Promise<void> {
-    if (hasManagerFiles(this.#options.stateDirectory)) await this.#releaseFiles()
+    if (await hasManagerFiles(this.#options.stateDirectory)) await this.#releaseFiles()
   }
 
   async #releaseFiles(): Promise<void> {

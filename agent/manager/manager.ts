@@ -3,7 +3,6 @@
 // opens a manager when the node creates a cluster, starts with readable manager keys, is unlocked,
 // or is promoted.
 
-import { rmSync } from 'node:fs'
 import type { Bugs } from '../../core/base/bugs.ts'
 import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
@@ -382,7 +381,7 @@ export async function beginLog(
   initialState: Restored,
   { directory, dataKeys, clock }: Pick<ManagerOptions, 'directory' | 'dataKeys' | 'clock'>,
 ): Promise<void> {
-  rmSync(`${directory}/raft`, { recursive: true, force: true })
+  await realDisk.remove(`${directory}/raft`)
   const storage = await openIdleLog(directory, dataKeys, clock)
   try {
     await storage.begin(initialState)

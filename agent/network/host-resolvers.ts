@@ -1,8 +1,9 @@
-// Provides the current contents of the host's resolv.conf. The file is checked for changes at most
-// once a second.
+// Provides the current contents of the host's resolv.conf. The file is read again in the background,
+// at most once a second.
 
-import { readFileSync, statSync } from 'node:fs'
-import { noResolvConf, parseResolvConf, type ResolvConf } from '../../net/dns/resolv-conf.ts'
+import { parseResolvConf, type ResolvConf } from '../../net/dns/resolv-conf.ts'
+import { inBackground, readTextOrEmpty } from '../base/async-files.ts'
+import { readTextAtStartup } from '../base/startup-files.ts'
 
 const lookMs = 1_000
 
@@ -18,20 +19,17 @@ export interface HostResolversOptions {
  */
 export function hostResolvConf(options: HostResolversOptions): () => ResolvConf {
   const { path = '/etc/resolv.conf', steadyMs } = options
-  let lookedAtMs = Number.NEGATIVE_INFINITY
-  let changedAtMs: number | undefined
-  let found = noResolvConf
+  let lookedAtMs = steadyMs()
+  let text = readTextAtStartup(path)
+  let found = parseResolvConf(text)
+  const refresh = inBackground(async () => {
+    const next = await readTextOrEmpty(path)
+    if (next !== text) [text, found] = [next, parseResolvConf(next)]
+  })
   return () => {
-    if (steadyMs() - lookedAtMs < lookMs) return found
-    lookedAtMs = steadyMs()
-    try {
-      const { mtimeMs } = statSync(path)
-      if (mtimeMs === changedAtMs) return found
-      found = parseResolvConf(readFileSync(path, 'utf8'))
-      changedAtMs = mtimeMs
-    } catch {
-      found = noResolvConf
-      changedAtMs = undefined
+    if (steadyMs() - lookedAtMs >= lookMs) {
+      lookedAtMs = steadyMs()
+      void refresh()
     }
     return found
   }

@@ -5,7 +5,6 @@
 // after `agent recover`, it is the only manager. core/dispatch/lost-history.ts decides which of the
 // other nodes it accepts.
 
-import { existsSync, readdirSync, statSync } from 'node:fs'
 import { present } from '../../core/base/assert.ts'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -18,7 +17,9 @@ import { isDirectoryName } from '../../core/object/volume/volume.ts'
 import { joinState, recoverState } from '../../core/raft/bootstrap.ts'
 import type { SnapshotHead } from '../../core/raft/types.ts'
 import { encodeCertificate, readUnverified } from '../../net/secure/certificate.ts'
+import { ignoreAbsent } from '../base/async-files.ts'
 import type { Clock } from '../base/clock.ts'
+import { accessPath } from '../base/path-process.ts'
 import { stateLevel, version } from '../base/version.ts'
 import {
   type Addresses,
@@ -101,13 +102,13 @@ export async function restoreBackup(
   const log = `${directory}/raft`
   // Check for an existing Raft log first. The restore would overwrite the keys that decrypt that
   // log.
-  if (existsSync(log) && readdirSync(log).length > 0) {
+  if ((await realDisk.list(log)).length > 0) {
     throw new CodedError(
       'conflict',
       `${log} already contains a Raft log: move that directory elsewhere, and restore again`,
     )
   }
-  checkDirectories(objects, head.identity.nodeId)
+  await checkDirectories(objects, head.identity.nodeId)
   try {
     await markUnfinished(directory)
     const restored = await writeManager(directory, { head, objects, addresses }, clock)
@@ -221,15 +222,16 @@ function withoutNewVolumes(object: ClusterObject, nodeId: NodeId): ClusterObject
 }
 
 /** A task waits while its pinned directory is missing, but it would start on an empty directory. */
-function checkDirectories(objects: readonly ClusterObject[], nodeId: NodeId): void {
-  const isEmpty = (path: string): boolean =>
-    statSync(path, { throwIfNoEntry: false })?.isDirectory() === true &&
-    readdirSync(path).every((name) => name === 'lost+found')
-  const paths = objects
+async function checkDirectories(objects: readonly ClusterObject[], nodeId: NodeId): Promise<void> {
+  const pinned = objects
     .filter((object) => object.kind === 'volume')
     .filter(({ places }) => places.some((place) => place.nodeId === nodeId))
     .map(({ name }) => name)
-    .filter((name) => isDirectoryName(name) && isEmpty(name))
+    .filter(isDirectoryName)
+  const isEmpty = (path: string): Promise<boolean | undefined> =>
+    accessPath('isEmptyDirectory', [path, 'lost+found']).catch(ignoreAbsent)
+  const empties = await Promise.all(pinned.map(isEmpty))
+  const paths = pinned.filter((_, at) => empties[at])
   if (paths.length === 0) return
   throw new CodedError(
     'failed-precondition',

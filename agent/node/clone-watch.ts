@@ -8,7 +8,7 @@
 // must not take over while the original restarts. It only knocks on the original and the managers,
 // so that the original can report it.
 
-import { statSync } from 'node:fs'
+import { stat } from 'node:fs/promises'
 import { parseNodeAddress } from '../../core/base/address.ts'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
@@ -89,7 +89,7 @@ export class CloneWatch {
   async open(): Promise<void> {
     const { stateDirectory, identity, trust } = this.#options
     // Containers and directories on one machine share its boot ID.
-    const { dev, ino } = statSync(stateDirectory)
+    const { dev, ino } = await stat(stateDirectory)
     this.#place = `${bootId()} ${dev} ${ino}`
     const stored = await loadTenure(stateDirectory)
     if (stored?.originalHost !== undefined) return this.#becomeCopy(stored.originalHost)

@@ -2,7 +2,6 @@
 // questions about CDI devices and file systems (core/schedule/hardware.ts). The watch has no timer:
 // it reads the specifications when it is asked, and when the node checks its networks.
 
-import { statSync } from 'node:fs'
 import { release } from 'node:os'
 import { equal } from '../../core/base/equal.ts'
 import { CodedError } from '../../core/base/error.ts'
@@ -12,6 +11,7 @@ import type { EnginePlugin, Finding, MachineState, PathKind } from '../../core/o
 import { cdiPrefix, fileSystemPrefix } from '../../core/schedule/hardware.ts'
 import { parseCdiRequest, selectCdiDevices } from '../../core/spec/hardware.ts'
 import { readTextIfAny } from '../../net/linux/kernel-files.ts'
+import { readTextOrEmpty, statIfAny } from '../base/async-files.ts'
 import { type CdiCatalog, readCatalog } from '../containers/cdi/catalog.ts'
 import { type CdiSupport, whyUnusable } from '../containers/cdi/edits.ts'
 import type { PathProbe } from './path-probe.ts'
@@ -79,7 +79,10 @@ export class HardwareWatch {
         for (const path of requests) own.set(path, kindOf(path.slice(cdiPrefix.length)))
       }
       for (const path of paths.filter((each) => each.startsWith(fileSystemPrefix))) {
-        own.set(path, hasFileSystem(path.slice(fileSystemPrefix.length)) ? 'file' : 'missing')
+        own.set(
+          path,
+          (await hasFileSystem(path.slice(fileSystemPrefix.length))) ? 'file' : 'missing',
+        )
       }
       const found = await probe(paths.filter((path) => !own.has(path)))
       return [...found, ...[...own].map(([path, kind]) => ({ path, kind }))]
@@ -122,12 +125,12 @@ function reportOf({ devices, problems }: CdiCatalog, support: CdiSupport): Hardw
 let loadable = { changedAtMs: 0, types: new Set<string>() }
 
 /** The kernel loads the module with the alias fs-TYPE for a type that it does not know yet. */
-function hasFileSystem(type: string): boolean {
+async function hasFileSystem(type: string): Promise<boolean> {
   if (readTextIfAny('/proc/filesystems').includes(`\t${type}\n`)) return true
   const path = `/lib/modules/${release()}/modules.alias`
-  const changedAtMs = statSync(path, { throwIfNoEntry: false })?.ctimeMs ?? 0
+  const changedAtMs = (await statIfAny(path))?.ctimeMs ?? 0
   if (changedAtMs !== loadable.changedAtMs) {
-    const aliases = readTextIfAny(path).matchAll(/^alias fs-(\w+) /gm)
+    const aliases = (await readTextOrEmpty(path)).matchAll(/^alias fs-(\w+) /gm)
     loadable = { changedAtMs, types: new Set([...aliases].map(([, name = '']) => name)) }
   }
   return loadable.types.has(type)

@@ -66,8 +66,6 @@ export class ManagerRecovery {
       else if (lifecycle.keys === undefined) {
         const path = `${stateDirectory}/manager.key`
         membership.managerTrouble = `${path} cannot be read: ${managerRemedy}`
-      } else if (findReadOnly([stateDirectory]) !== undefined) {
-        membership.managerTrouble = `this manager cannot store its log, because the disk of ${stateDirectory} is read-only: use another manager, or repair the disk`
       } else await this.#open(initialState)
     })
   }
@@ -134,8 +132,12 @@ export class ManagerRecovery {
 
   /** Opens the manager, unless the node has been demoted or has met its original. */
   async #open(initialState: Restored | undefined): Promise<void> {
-    const { membership, certificates, openManager } = this.#options
+    const { stateDirectory, membership, certificates, openManager } = this.#options
     if (membership.isCopy || certificates.identity.manager === undefined) return
+    if (initialState === undefined && findReadOnly([stateDirectory]) !== undefined) {
+      membership.managerTrouble = `this manager cannot store its log, because the disk of ${stateDirectory} is read-only: use another manager, or repair the disk`
+      return
+    }
     await openManager({ initialState }).catch((error: unknown) => {
       if (initialState !== undefined) throw error
       this.#reportUnreadableLog(error)

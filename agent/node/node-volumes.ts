@@ -1,7 +1,6 @@
 // Connects a node to agent/volume, which copies, moves and backs up volumes. That code is loaded
 // only when the node gets an order or has records from an earlier run.
 
-import { existsSync } from 'node:fs'
 import { join } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId, VolumeGroupId } from '../../core/base/id.ts'
@@ -9,8 +8,11 @@ import type { DataAction } from '../../core/object/volume/data-report.ts'
 import { decideDestruction } from '../../core/object/volume/destruction.ts'
 import { noOrders, type StorageOrders } from '../../core/object/volume/storage-order.ts'
 import { Feature, type FeatureScope } from '../base/feature.ts'
+import { existsSync } from '../base/startup-files.ts'
 import type { Executor } from '../containers/executor.ts'
 import type { Handlers } from '../manager/handler-table.ts'
+import { realDisk } from '../storage/disk.ts'
+import { DurableFiles } from '../storage/durable-files.ts'
 import type { BackupClient, BackupRequest } from '../volume/backups/messages.ts'
 import type { NodeBackups } from '../volume/backups/node-backups.ts'
 import { backupKind, directoryKind } from '../volume/backups/stream-kinds.ts'
@@ -43,6 +45,7 @@ export class NodeStorage {
   readonly #parts: NodeStorageParts
   readonly #recordsPath: string
   readonly #stagingPath: string
+  readonly #hadRecords: boolean
   #shared: Promise<Shared> | undefined
   readonly #copies: Feature<VolumeCopies>
   #directories: Promise<BackupDirectories> | undefined
@@ -73,6 +76,7 @@ export class NodeStorage {
       close: (backups) => backups.close(),
       resume: this.#assignBackups,
     })
+    this.#hadRecords = existsSync(this.#recordsPath)
     if (existsSync(this.#stagingPath)) this.#backups.tell(this.#assignBackups)
   }
 
@@ -169,7 +173,7 @@ export class NodeStorage {
     backups.assign(this.#orders.groups, this.#from)
 
   #hasCopies(): boolean {
-    return this.#copies.isUsed || existsSync(this.#recordsPath)
+    return this.#copies.isUsed || this.#hadRecords
   }
 
   #loadShared(): Promise<Shared> {
@@ -185,18 +189,28 @@ export class NodeStorage {
     return this.#shared
   }
 
+  async #openFiles(paths: readonly string[]): Promise<DurableFiles> {
+    const { damages, log } = this.#options
+    const files = new DurableFiles({ disk: realDisk, damages, log })
+    await files.preload(paths)
+    return files
+  }
+
   async #openBackups({ clock }: FeatureScope): Promise<NodeBackups> {
-    const { stateDirectory, socketPath, damages, log } = this.#options
+    const { stateDirectory, socketPath, log } = this.#options
     const [{ NodeBackups }, { access, reports }, directories] = await Promise.all([
       import('../volume/backups/node-backups.ts'),
       this.#loadShared(),
       this.directories(),
     ])
+    const repositoriesPath = join(stateDirectory, 'worker', 'volume-repositories.json')
+    const schedulePath = join(stateDirectory, 'worker', 'volume-backups.json')
     const backups = new NodeBackups({
+      files: await this.#openFiles([repositoriesPath, schedulePath, this.#stagingPath]),
       ownId: this.#parts.ownId,
       clusterId: this.#parts.clusterId,
-      repositoriesPath: join(stateDirectory, 'worker', 'volume-repositories.json'),
-      schedulePath: join(stateDirectory, 'worker', 'volume-backups.json'),
+      repositoriesPath,
+      schedulePath,
       isLeaseOver: this.#parts.isLeaseOver,
       stagingPath: this.#stagingPath,
       spool: join(stateDirectory, 'worker', 'volume-spool'),
@@ -204,7 +218,6 @@ export class NodeStorage {
       reports,
       directories,
       socketPath,
-      damages,
       clock,
       log,
     })
@@ -213,19 +226,19 @@ export class NodeStorage {
   }
 
   async #openCopies({ clock }: Pick<FeatureScope, 'clock'>): Promise<VolumeCopies> {
-    const { stateDirectory, damages, log, bugs } = this.#options
+    const { stateDirectory, log, bugs } = this.#options
     const [{ VolumeCopies }, { access, reports }] = await Promise.all([
       import('../volume/copies/volume-copies.ts'),
       this.#loadShared(),
     ])
     return new VolumeCopies({
+      files: await this.#openFiles([this.#recordsPath]),
       ownId: this.#parts.ownId,
       streams: this.#parts.services.streams,
       recordsPath: this.#recordsPath,
       directory: join(stateDirectory, 'worker', 'volume-rounds'),
       access,
       reports,
-      damages,
       clock,
       log,
       bugs,

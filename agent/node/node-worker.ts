@@ -337,7 +337,7 @@ export class NodeWorker {
     await this.#accessLogs.erase()
     this.lease.erase()
     this.#store.erase()
-    this.executor.erase?.()
+    await this.executor.erase?.()
     await this.executor.hide?.(false)
   }
 

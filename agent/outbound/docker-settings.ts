@@ -3,7 +3,6 @@
 //
 //   /etc/docker/daemon.json   {"registry-mirrors": [...], "insecure-registries": [...], "proxies": {...}}
 
-import { readFileSync } from 'node:fs'
 import { reasonOf } from '../../core/base/error.ts'
 import { readJson } from '../../core/base/json.ts'
 import type { Log } from '../../core/base/log-record.ts'
@@ -14,6 +13,7 @@ import {
   type RegistrySettings,
   withoutCredentials,
 } from '../base/registry-settings.ts'
+import { readFileSync } from '../base/startup-files.ts'
 import type { ConnectionSettings } from './connections.ts'
 import { proxySettingsOf } from './proxy-rules.ts'
 

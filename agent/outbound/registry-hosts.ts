@@ -5,7 +5,7 @@
 //   certs.d/reg.example:5000/ca.crt                     the CA certificate for that registry
 //   certs.d/reg.example:5000/client.cert, client.key    the client certificate and its key
 
-import { readdirSync, readFileSync } from 'node:fs'
+import { readdir, readFile } from 'node:fs/promises'
 import type { SecureContext } from 'node:tls'
 import { containsIp, type Ip, isLoopback, parseCidr, parseIp } from '../../core/base/address.ts'
 import { CodedError, reasonOf, shortReasonOf } from '../../core/base/error.ts'
@@ -77,7 +77,7 @@ export async function secureContextFor(
 ): Promise<SecureContext> {
   const { directory, isInsecure, trustedRoots } = trust
   const { createSecureContext } = await import('node:tls')
-  const { ca, cert, key } = givenFor(url, directory)
+  const { ca, cert, key } = await givenFor(url, directory)
   // The CAs need not be loaded if certificates are not verified.
   const authorities = isInsecure ? [] : await machineAuthorities()
   const inputs = JSON.stringify([isInsecure, ca, cert, key, trustedRoots])
@@ -129,12 +129,12 @@ interface GivenFiles {
  * Reads the certificates configured for a host. The directory name may include or omit the default
  * port.
  */
-function givenFor(url: URL, directory: string): GivenFiles {
+async function givenFor(url: URL, directory: string): Promise<GivenFiles> {
   const { port } = hostAndPortOf(url)
   const directories = new Set(
     [url.host, `${url.hostname}:${port}`].map((name) => `${directory}/${name}`),
   )
-  const all = [...directories].map(readGiven)
+  const all = await Promise.all([...directories].map(readGiven))
   return {
     ca: all.flatMap(({ ca }) => ca),
     cert: all.flatMap(({ cert }) => cert),
@@ -142,15 +142,15 @@ function givenFor(url: URL, directory: string): GivenFiles {
   }
 }
 
-function readGiven(directory: string): GivenFiles {
-  const names = namesIn(directory)
-  const read = (name: string): string => {
+async function readGiven(directory: string): Promise<GivenFiles> {
+  const names = await readdir(directory).catch((): string[] => [])
+  const read = async (name: string): Promise<string> => {
     if (!names.includes(name)) {
       const text = `${directory} lacks ${name}: a client certificate needs both NAME.cert and NAME.key, and a CA certificate must end in .crt`
       throw new CodedError('invalid-argument', text)
     }
     try {
-      return readFileSync(`${directory}/${name}`, 'utf8')
+      return await readFile(`${directory}/${name}`, 'utf8')
     } catch (cause) {
       const text = `the certificate ${directory}/${name} cannot be read: ${shortReasonOf(cause)}`
       throw new CodedError('invalid-argument', text, { cause })
@@ -161,16 +161,8 @@ function readGiven(directory: string): GivenFiles {
     [...ending('.cert'), ...ending('.key')].map((name) => name.replace(/\.\w+$/, '')),
   )
   return {
-    ca: ending('.crt').map(read),
-    cert: [...pairs].map((name) => read(`${name}.cert`)),
-    key: [...pairs].map((name) => read(`${name}.key`)),
-  }
-}
-
-function namesIn(directory: string): readonly string[] {
-  try {
-    return readdirSync(directory)
-  } catch {
-    return []
+    ca: await Promise.all(ending('.crt').map(read)),
+    cert: await Promise.all([...pairs].map((name) => read(`${name}.cert`))),
+    key: await Promise.all([...pairs].map((name) => read(`${name}.key`))),
   }
 }

@@ -1,11 +1,11 @@
 // Passes the error that crashed the agent on to the agent's next run. A service manager restarts
 // the agent within seconds, so the crash would otherwise be visible only in the log.
 
-import { readFileSync, rmSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
+import { readFileSync, rmSync, writeFileSync } from '../base/startup-files.ts'
 
 const fileName = 'last-crash'
 

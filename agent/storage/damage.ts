@@ -10,6 +10,7 @@ import { CodedError, hasCode, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import type { Finding } from '../../core/object/node.ts'
+import { inBackground } from '../base/async-files.ts'
 import type { Disk } from './disk.ts'
 import { LatestFile, parentOf, readWholeNow } from './files.ts'
 
@@ -116,7 +117,7 @@ export class Damages {
       await disk.syncDirectory(directory)
       log('error', 'storage.unreadable', { path, reason, now, remedy })
       const text = `${path} could not be read (${reason}) and was renamed to ${now}: ${remedy}`
-      this.#setAside = [...this.#present(), { path: now, text }]
+      this.#setAside = [...this.#setAside.filter((each) => each.path !== now), { path: now, text }]
     } catch (error) {
       // The file has already been removed.
       if (codeOf(error) === 'ENOENT') return
@@ -151,16 +152,20 @@ export class Damages {
     ]
   }
 
+  /** Returns the renamed files, and checks in the background whether the operator has removed any. */
   #present(): readonly SetAsideFile[] {
-    const { disk } = this.#options
-    return this.#setAside.filter(({ path }) => {
-      try {
-        return disk.listNow(parentOf(path)).includes(nameOf(path))
-      } catch {
-        return true
-      }
-    })
+    if (this.#setAside.length > 0) void this.refresh()
+    return this.#setAside
   }
+
+  /** Forgets the renamed files that no longer exist. */
+  readonly refresh = inBackground(async () => {
+    for (const file of this.#setAside) {
+      const names = await this.#options.disk.list(parentOf(file.path))
+      if (names.includes(nameOf(file.path))) continue
+      this.#setAside = this.#setAside.filter((each) => each !== file)
+    }
+  })
 }
 
 function nameOf(path: string): string {

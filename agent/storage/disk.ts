@@ -7,19 +7,12 @@
 // Every write runs in libuv's thread pool, because even a buffered write can wait for the journal.
 // `readNow` and `listNow` are synchronous and are meant for startup, when no other work is waiting.
 
-import {
-  closeSync,
-  constants,
-  fdatasync,
-  fstatSync,
-  openSync,
-  readdirSync,
-  readSync,
-} from 'node:fs'
+import { closeSync, constants, fdatasync } from 'node:fs'
 import { chmod, type FileHandle, mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises'
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
+import { fstatSync, openSync, readdirSync, readSync } from '../base/startup-files.ts'
 
 /** An open file. Positions and sizes are in bytes. */
 export interface DiskFile {

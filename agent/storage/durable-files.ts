@@ -6,7 +6,7 @@ import { CodedError, reasonOf, shortReasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { Damages } from './damage.ts'
 import { type Disk, isAbsent } from './disk.ts'
-import { LatestFile, readWholeNow, replaceFiles } from './files.ts'
+import { LatestFile, readWhole, readWholeNow, replaceFiles } from './files.ts'
 
 /** The result of reading a file. A read error is never reported as `absent`. */
 export type Found<T> =
@@ -31,6 +31,7 @@ export class DurableFiles {
   readonly #files = new Map<string, LatestFile>()
   /** Pending renames of unreadable files. Writes to those paths wait for the rename. */
   readonly #leaving = new Map<string, Promise<void>>()
+  readonly #loaded = new Map<string, PromiseSettledResult<Uint8Array | undefined>>()
 
   constructor({ disk, damages, log }: DurableFilesOptions) {
     this.disk = disk
@@ -53,11 +54,22 @@ export class DurableFiles {
     }
   }
 
+  /** Reads files in the background, so that the next `look` or `read` of each does not block. */
+  async preload(paths: readonly string[]): Promise<void> {
+    for (const path of paths) {
+      const [result] = await Promise.allSettled([readWhole(this.disk, path)])
+      this.#loaded.set(path, result)
+    }
+  }
+
   /** Reads a file. A damaged file is not renamed, so the caller must handle the damage. */
   look<T>(path: string, parse: Parse<T>): Found<T> {
+    const loaded = this.#loaded.get(path)
+    this.#loaded.delete(path)
     let bytes: Uint8Array | undefined
     try {
-      bytes = readWholeNow(this.disk, path)
+      if (loaded?.status === 'rejected') throw loaded.reason
+      bytes = loaded === undefined ? readWholeNow(this.disk, path) : loaded.value
     } catch (error) {
       return { type: 'damaged', reason: reasonOf(error), isUnread: true }
     }

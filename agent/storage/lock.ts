@@ -9,10 +9,10 @@
 // An fcntl lock is lost if this process opens and closes the same file in any other way, so code
 // that copies a state directory must skip the file `lock`.
 
-import { readFileSync, writeFileSync } from 'node:fs'
 import { hostname } from 'node:os'
 import { DatabaseSync } from 'node:sqlite'
 import { CodedError } from '../../core/base/error.ts'
+import { readFileSync, writeFileSync } from '../base/startup-files.ts'
 import { writeVolatile } from '../base/volatile-file.ts'
 
 /** A held lock. */
@@ -46,7 +46,7 @@ export async function lockDirectory(directory: string): Promise<DirectoryLock> {
   try {
     // Record which process holds the lock. The file may name a process that has exited. That is
     // harmless, because the file is used only for the error message of another agent.
-    writeVolatile(holderPath, `process ${process.pid} on ${hostname()}\n`)
+    await writeVolatile(holderPath, `process ${process.pid} on ${hostname()}\n`)
   } catch {
     // A full disk must not keep the agent from starting.
   }

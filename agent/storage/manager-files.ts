@@ -6,7 +6,7 @@
 //   3. `releaseManagerFiles` moves the log and the keys into that directory, or removes them.
 //   4. It removes `starts` last. A worker that still has this file repeats step 3.
 
-import { existsSync, rmSync } from 'node:fs'
+import { exists } from '../base/async-files.ts'
 import type { Disk } from './disk.ts'
 import { forgetStarts } from './starts.ts'
 import { markStateDirectory } from './state-directory.ts'
@@ -24,8 +24,8 @@ export async function beginSettingAside(disk: Disk, directory: string): Promise<
 }
 
 /** Reports whether a worker's state directory still has files from its time as a manager. */
-export function hasManagerFiles(directory: string): boolean {
-  return [partialName, 'starts'].some((name) => existsSync(`${directory}/${name}`))
+export async function hasManagerFiles(directory: string): Promise<boolean> {
+  return (await exists(`${directory}/${partialName}`)) || (await exists(`${directory}/starts`))
 }
 
 /** Returns the directory to which the files were moved, or undefined if they were removed. */
@@ -34,15 +34,16 @@ export async function releaseManagerFiles(
   directory: string,
 ): Promise<string | undefined> {
   const partial = `${directory}/${partialName}`
-  const isKept = existsSync(partial)
-  for (const name of names.filter((each) => existsSync(`${directory}/${each}`))) {
+  const present = await disk.list(directory)
+  const isKept = present.includes(partialName)
+  for (const name of names.filter((each) => present.includes(each))) {
     if (isKept) await disk.rename(`${directory}/${name}`, `${partial}/${name}`)
-    else rmSync(`${directory}/${name}`, { recursive: true, force: true })
+    else await disk.remove(`${directory}/${name}`)
   }
   if (isKept) await disk.syncDirectory(partial)
   await disk.syncDirectory(directory)
   let number = 1
-  while (existsSync(`${directory}/${formerManagerPrefix}${number}`)) number++
+  while (present.includes(`${formerManagerPrefix}${number}`)) number++
   const aside = isKept ? `${directory}/${formerManagerPrefix}${number}` : undefined
   if (aside !== undefined) await disk.rename(partial, aside)
   await markStateDirectory(disk, { path: directory, level: 1 })

@@ -1,7 +1,7 @@
 // The interfaces between the three parts of an upgrade on a node: the follower of the rollout, the
 // transfer of the file, and the trial of the new executable.
 
-import type { AgentFile } from '../../core/object/agent-file.ts'
+import type { AgentBuild, AgentFile } from '../../core/object/agent-file.ts'
 
 /** Copies a file from the managers. */
 export type FetchAgentFile = (request: {
@@ -34,7 +34,9 @@ export interface Trial {
 /** This node's installed executable, and the means to replace it. */
 export interface Installation {
   /** Why this node cannot replace its executable, with the remedy. This may run systemctl. */
-  readonly obstacle: () => string | undefined
+  readonly obstacle: () => Promise<string | undefined>
+  /** Describes the running executable. */
+  readonly build: AgentBuild
   readonly installedPath: string
   /** The path to which the new file must be written before `begin`. */
   readonly newPath: string

@@ -114,7 +114,7 @@ export class UpgradeFollower {
       if (installed?.sha256 === file.sha256 && (await isRunning(file))) {
         return this.#report({ id, state: 'done', receivedBytes: 0 })
       }
-      const reason = installation.obstacle()
+      const reason = await installation.obstacle()
       if (reason !== undefined)
         return this.#report({ id, state: 'unable', receivedBytes: 0, reason })
       if (order.isRollback) await copyPrevious(installation, file)

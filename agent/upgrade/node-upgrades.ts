@@ -9,7 +9,6 @@ import type { NodeDescription } from '../../core/object/node.ts'
 import type { AttemptReport, UpgradeOrder } from '../../core/object/upgrade.ts'
 import type { Clock } from '../base/clock.ts'
 import { Feature } from '../base/feature.ts'
-import { ownBuild } from './files/own-file.ts'
 import type { FollowerOptions, UpgradeFollower } from './follower.ts'
 
 export interface NodeUpgradesOptions extends Omit<FollowerOptions, 'fail'> {
@@ -70,7 +69,7 @@ export class NodeUpgrades {
   /** Adds the report on this node's executable to its description. */
   describe(description: NodeDescription): NodeDescription {
     const { installation, clock } = this.#options
-    const { platform, commitSeconds } = ownBuild()
+    const { platform, commitSeconds } = installation.build
     const sinceMs = this.#connectingSinceMs
     this.#wasCutOff ||= sinceMs !== undefined && clock.steadyMs() - sinceMs > reconnectMsMax
     const executable = {

@@ -4,13 +4,14 @@
 // Data passes through several devices, such as a partition, dm-crypt and the disk, or a veth, a
 // bridge and the network card. Each byte is counted only once, at the physical device.
 
-import { existsSync, readlinkSync, statfsSync } from 'node:fs'
+import { statfs } from 'node:fs/promises'
 import { defined } from '../../core/base/defined.ts'
 import type { ContainerStatus } from '../../core/object/task.ts'
 import type { Amounts } from '../../core/usage/measure.ts'
 import type { Capacity } from '../../core/usage/reading.ts'
-import { readTextIfAny } from '../../net/linux/kernel-files.ts'
+import { existsSync, readlinkSync, readTextIfAny } from '../../net/linux/kernel-files.ts'
 import { parseProcessorTimes } from '../../net/linux/processor-times.ts'
+import { inBackground } from '../base/async-files.ts'
 import {
   type BlockUse,
   blockFileOf,
@@ -61,16 +62,28 @@ export class Kernel {
   )
   #mounts: CgroupMounts | undefined
 
+  #disk: DiskUse | undefined
+  readonly #readDisks: () => Promise<void>
+
   /** `root` is the directory that contains proc and sys. */
-  constructor(root = '') {
+  constructor(root = '', diskDirectories: readonly string[] = []) {
     this.#root = root
+    this.#readDisks = inBackground(async () => {
+      const disks = await Promise.all(diskDirectories.map(readDisk))
+      this.#disk = disks
+        .filter((disk) => disk !== undefined)
+        .sort(
+          (one, other) => other.usedBytes / other.totalBytes - one.usedBytes / one.totalBytes,
+        )[0]
+    })
+    void this.#readDisks()
   }
 
   /**
-   * Reads the capacity and usage of the machine. Of the disks that hold the given directories, only
-   * the fullest is reported.
+   * Reads the capacity and usage of the machine. Of the disks that hold `diskDirectories`, only the
+   * fullest is reported, as it was at the previous call.
    */
-  readNode(diskDirectories: readonly string[]): {
+  readNode(): {
     readonly capacity: Capacity
     readonly amounts: Amounts
   } {
@@ -80,9 +93,8 @@ export class Kernel {
       const kilobytes = new RegExp(`^${name}: +(\\d+)`, 'm').exec(meminfo)?.[1]
       return kilobytes === undefined ? undefined : Number(kilobytes) * 1_024
     })
-    const [disk] = diskDirectories
-      .flatMap((directory) => readDisk(directory) ?? [])
-      .sort((one, other) => other.usedBytes / other.totalBytes - one.usedBytes / one.totalBytes)
+    void this.#readDisks()
+    const disk = this.#disk
     const cards = readTraffic('self', this.#root).filter(({ name }) => this.#isCard(name))
     return {
       capacity: {
@@ -187,9 +199,14 @@ function trafficOf(interfaces: readonly InterfaceUse[]): Amounts {
   }
 }
 
-function readDisk(directory: string): { usedBytes: number; totalBytes: number } | undefined {
+interface DiskUse {
+  readonly usedBytes: number
+  readonly totalBytes: number
+}
+
+async function readDisk(directory: string): Promise<DiskUse | undefined> {
   try {
-    const { blocks, bfree, bavail, bsize } = statfsSync(directory)
+    const { blocks, bfree, bavail, bsize } = await statfs(directory)
     const usedBytes = (blocks - bfree) * bsize
     const totalBytes = usedBytes + bavail * bsize
     return usedBytes >= 0 && totalBytes > 0 ? { usedBytes, totalBytes } : undefined

@@ -184,7 +184,7 @@ export class Recorder {
   }
 
   #readNode(): { readonly capacity: Capacity; readonly node: Counted } {
-    const { capacity, amounts } = this.#kernel.readNode(this.#options.diskDirectories)
+    const { capacity, amounts } = this.#kernel.readNode()
     const node = { atMs: this.#options.clock.steadyMs(), amounts }
     this.#ledger.takeNode(node)
     return { capacity, node }

@@ -9,13 +9,13 @@
 // The longer lease for an announced restart is in a second file, which only the next run of the
 // agent uses.
 
-import { rmSync } from 'node:fs'
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { restartGraceMs } from '../../core/object/agent-restart.ts'
 import { graceHeartbeats } from '../../core/object/lease.ts'
 import { bootId } from '../base/boot-id.ts'
 import type { Clock } from '../base/clock.ts'
+import { rmSync } from '../base/startup-files.ts'
 import type { Damages } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { DurableFiles } from '../storage/durable-files.ts'

@@ -1,8 +1,8 @@
 // Replaces the program of this process with execve(2). The process keeps its ID, its children, its
 // alarm and its fcntl locks, so a service manager notices nothing.
 
-import { fstatSync, readdirSync, statSync } from 'node:fs'
 import { addressOf, checked, cString, errno, libc, systemError } from '../native/ffi.ts'
+import { fstatSync, readdirSync, statSync } from './kernel-files.ts'
 import { watchProcessExit } from './process-exit.ts'
 
 const F_SETFD = 2
@@ -71,7 +71,7 @@ export function lockForWriting(fd: number): void {
   checked(`lock of descriptor ${fd}`, libc().fcntl(fd, F_SETLK, addressOf(lock)))
 }
 
-/** Returns this process's descriptors for a file. */
+/** Returns this process's descriptors for a file. It is called after the daemon has stopped. */
 export function descriptorsOf(path: string): readonly number[] {
   const file = statSync(path, { throwIfNoEntry: false })
   return openDescriptors().filter((fd) => {

@@ -115,3 +115,8 @@ function nameOf(name: string): Buffer {
 function terminated(bytes: Uint8Array): Buffer {
   return Buffer.concat([bytes], bytes.length + 1)
 }
+
+/** Reports whether an attribute belongs to the data, and not to the host or its file system. */
+export function isPortableXattr(name: string): boolean {
+  return /^(user\.|trusted\.|system\.posix_acl_|security\.(?!selinux$|ima$|evm$|SMACK))/.test(name)
+}

@@ -13,8 +13,6 @@ const S_IFIFO = 0o010000
  */
 const mknodatNumber = process.arch === 'arm64' ? 33n : 259n
 const flockNumber = process.arch === 'arm64' ? 32n : 73n
-const renameat2Number = process.arch === 'arm64' ? 276n : 316n
-const RENAME_NOREPLACE = 1n
 /** This system call number is the same on all architectures. */
 const openat2Number = 437n
 const LOCK_SH = 1n
@@ -71,15 +69,6 @@ export function makeNode(path: Uint8Array, mode: number, device = 0n): void {
     ...([device, 0n, 0n] as const),
   )
   checkedSize(`mknod of ${Buffer.from(path).toString('utf8')}`, result)
-}
-
-/** Renames a file or directory. Throws with EEXIST if the new name already exists. */
-export function renameNew(from: string, to: string): void {
-  const [old, name] = [cString(from), cString(to)]
-  const here = BigInt.asUintN(64, AT_FDCWD)
-  const places = [here, addressOf(old), here, addressOf(name)] as const
-  const result = libc().syscall(renameat2Number, ...places, RENAME_NOREPLACE, 0n)
-  checkedSize(`rename of ${from} to ${to}`, result)
 }
 
 /**

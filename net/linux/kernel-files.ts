@@ -2,7 +2,7 @@
 // cgroups and tmpfs. These calls never wait for a disk, so the daemon's main thread may make them at
 // any time. Use node:fs/promises for all other files.
 
-import { readFileSync } from 'node:fs'
+import { readFileSync, renameSync, writeFileSync } from 'node:fs'
 
 export {
   existsSync,
@@ -14,7 +14,6 @@ export {
   readlinkSync,
   readSync,
   realpathSync,
-  renameSync,
   rmdirSync,
   rmSync,
   statfsSync,
@@ -29,4 +28,10 @@ export function readTextIfAny(path: string): string {
   } catch {
     return ''
   }
+}
+
+/** Replaces a file on a tmpfs atomically. */
+export function replaceInMemory(path: string, text: string): void {
+  writeFileSync(`${path}.new`, text, { mode: 0o600 })
+  renameSync(`${path}.new`, path)
 }

@@ -26,6 +26,8 @@ const actionsBytes = 256
 
 export interface Spawned {
   readonly path: string
+  /** The command line that `ps` shows. The default is the path. */
+  readonly title?: string
   /**
    * The descriptors to pass to the program, which receives them as descriptors 0, 1, 2 and so on.
    * At most 64 are allowed. The caller still owns them.
@@ -37,7 +39,7 @@ export interface Spawned {
  * Starts the program and returns its PID after the exec has succeeded. Throws the kernel's error,
  * such as EACCES if execution is forbidden. The caller must reap the process with `waitForEnd`.
  */
-export function spawnProgram({ path, descriptors }: Spawned): number {
+export function spawnProgram({ path, title = path, descriptors }: Spawned): number {
   const { functions, copies } = { functions: libc(), copies: [] as number[] }
   const actions = Buffer.alloc(actionsBytes)
   functions.posix_spawn_file_actions_init(actions)
@@ -47,10 +49,10 @@ export function spawnProgram({ path, descriptors }: Spawned): number {
       copies.push(copy)
       functions.posix_spawn_file_actions_adddup2(actions, copy, index)
     }
-    const [pid, name] = [Buffer.alloc(4), cString(path)]
+    const [pid, file, name] = [Buffer.alloc(4), cString(path), cString(title)]
     const words = Buffer.alloc(16)
     words.writeBigUInt64LE(addressOf(name))
-    const errno = functions.posix_spawn(pid, name, actions, null, words, words.subarray(8))
+    const errno = functions.posix_spawn(pid, file, actions, null, words, words.subarray(8))
     if (errno !== 0) throw systemError(`start of ${path}`, errno)
     return pid.readInt32LE()
   } finally {
@@ -124,11 +126,6 @@ function raise(fd: number): number {
 function copyOf(fd: number, command = F_DUPFD_CLOEXEC): number {
   const copy = libc().fcntl(fd, command, BigInt(copiesFrom))
   return checked(`copy of descriptor ${fd}`, copy)
-}
-
-/** Creates a named pipe. Throws with EEXIST if the path exists. */
-export function makeFifo(path: string): void {
-  checked(`new fifo ${path}`, libc().mkfifo(cString(path), 0o600))
 }
 
 /** Creates a pair of connected Unix sockets. `flags` may be SOCK_NONBLOCK. Throws `unavailable`. */

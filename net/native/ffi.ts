@@ -61,7 +61,6 @@ const signatures = {
   eventfd: { arguments: ['uint32', 'int32'], return: 'int32' },
   pipe2: { arguments: ['pointer', 'int32'], return: 'int32' },
   lgetxattr: { arguments: ['pointer', 'pointer', 'pointer', 'uint64'], return: 'int64' },
-  mkfifo: { arguments: ['pointer', 'uint32'], return: 'int32' },
   socketpair: { arguments: ['int32', 'int32', 'int32', 'pointer'], return: 'int32' },
   memfd_create: { arguments: ['pointer', 'uint32'], return: 'int32' },
   alarm: { arguments: ['uint32'], return: 'uint32' },

@@ -32,7 +32,7 @@ const completions = {
 const initScript = '/etc/init.d/skep'
 /**
  * `agent init` writes this systemd unit if the command is given daemon flags. It creates the
- * symbolic link below with `systemctl enable` (agent/daemon/service-unit.ts).
+ * symbolic link below with `systemctl enable` (agent/daemon/unit-installer.ts).
  */
 const ownUnit = '/etc/systemd/system/skep.service'
 const unitLink = '/etc/systemd/system/multi-user.target.wants/skep.service'

@@ -302,7 +302,7 @@ const moduleRestrictions: Readonly<Record<string, readonly string[]>> = {
   'node:https': ['agent/outbound/connections.ts'],
   'node:sea': ['net/base/assets.ts', 'agent/executable.ts'],
   'node:child_process': [
-    ...['agent/base/child.ts', 'agent/daemon/service-unit.ts', 'agent/daemon/init-script.ts'],
+    ...['agent/base/child.ts', 'agent/daemon/unit-installer.ts', 'agent/daemon/init-script.ts'],
     ...[
       'agent/containers/runtime/security/apparmor.ts',
       'agent/containers/runtime/security/selinux.ts',
@@ -409,10 +409,12 @@ const nameRestrictions: readonly NameRestriction[] = [
       'agent/storage/',
       // These files write to the kernel's interfaces: /proc, /sys and cgroups.
       ...['agent/daemon/run-daemon.ts', 'net/linux/sysctl.ts', 'net/linux/selinux.ts'],
-      'net/linux/kernel-files.ts',
+      ...['net/linux/kernel-files.ts', 'agent/base/startup-files.ts'],
       ...['agent/containers/runtime/cgroup.ts', 'agent/containers/runtime/network/network.ts'],
       'agent/containers/runtime/reserve.ts',
       ...['agent/containers/freezer.ts', 'agent/local/revision/child.ts'],
+      // This file writes to a pipe.
+      'agent/containers/runtime/file-job-program.ts',
       // This file writes atomically and syncs, in a child process.
       'agent/base/path-files.ts',
       // This file writes data that is irrelevant after a reboot.
@@ -427,7 +429,7 @@ const nameRestrictions: readonly NameRestriction[] = [
       'agent/worker/task-files.ts',
       // These files write image layers. The whole file system is synced before a layer is added to
       // the index.
-      ...['agent/containers/images/layer-record.ts', 'agent/containers/images/layer-writer.ts'],
+      ...['agent/containers/images/layer-recorder.ts', 'agent/containers/images/layer-writer.ts'],
       ...['agent/containers/images/spool.ts', 'agent/containers/images/unpack.worker.ts'],
       // A partial layer is verified against its digest before it is used.
       'agent/containers/images/partial-layer.ts',
@@ -436,15 +438,15 @@ const nameRestrictions: readonly NameRestriction[] = [
       // A directory is moved into a volume relative to an open directory, which is then synced.
       'agent/containers/nested-volumes.ts',
       'agent/containers/replica-volumes.ts',
-      'agent/volume/access/directory-moves.ts',
+      'agent/base/path-moves.ts',
       'agent/daemon/log-file.ts',
       // Copies and restores are synced before they count as complete.
       ...['agent/volume/files/tree-writer.ts', 'agent/volume/sync/'],
       // These files write data at the user's request: output files, the definition of the system
       // service, and a copy of the agent executable. The copy is placed where the system service is
       // allowed to run it.
-      ...['agent/cli/process-io.ts', 'agent/daemon/service-unit.ts', 'agent/local/selinux.ts'],
-      'agent/daemon/init-script.ts',
+      ...['agent/cli/process-io.ts', 'agent/daemon/unit-installer.ts', 'agent/local/selinux.ts'],
+      ...['agent/daemon/init-script.ts', 'agent/daemon/own-service.ts'],
     ],
   },
   {
@@ -467,13 +469,18 @@ const nameRestrictions: readonly NameRestriction[] = [
     what: 'path resolution in a launcher',
     doors: [
       ...['inside-program', 'own-program', 'host-program', 'launch', 'log-program'],
-      ...['volume-program', 'remount-program', 'hook-program'],
+      ...['volume-program', 'remount-program', 'hook-program', 'file-program'],
     ].map((name) => `agent/containers/runtime/launcher/${name}.ts`),
   },
 ]
 
 /** Restrictions on external facilities that are recognized in string literals. */
 const textRestrictions: readonly NameRestriction[] = [
+  {
+    pattern: /'emptyDirectory'/,
+    what: 'deleting a volume without a permit',
+    doors: ['agent/volume/access/directory-moves.ts'],
+  },
   {
     // Access to a container's root directory is restricted, because the container controls where
     // the paths inside that directory lead.
@@ -567,6 +574,7 @@ export function tidy(sources: Sources): string[] {
     ...cycles(texts),
     ...unreached(texts),
     ...brokenImports(texts),
+    ...blockingCalls(texts),
   ]
 }
 
@@ -771,6 +779,37 @@ function cycles(texts: ReadonlyMap<string, SourceText>): string[] {
   }
   for (const path of texts.keys()) visit(path, [])
   return found
+}
+
+/**
+ * The only files that give the daemon's main thread synchronous file access, with the reasons. Other
+ * code uses node:fs/promises, or agent/base/path-process.ts for a path that a user has supplied.
+ */
+const mayBlock: Readonly<Record<string, string>> = {
+  'net/linux/kernel-files.ts': 'the kernel keeps these files in memory',
+  'agent/base/startup-files.ts': 'nothing waits yet, and a later call is logged',
+  'net/base/assets.ts': 'it reads files only when the agent runs from source',
+}
+
+/** Finds synchronous file access and programs in the code that the daemon's main thread can load. */
+function blockingCalls(texts: ReadonlyMap<string, SourceText>): string[] {
+  const reached = new Set(['agent/daemon/run-daemon.ts'])
+  for (const path of reached) {
+    for (const next of targetsOf(texts, path, { withTypes: false })) reached.add(next)
+  }
+  return [...reached].flatMap((path) =>
+    (path in mayBlock ? [] : (texts.get(path)?.imports ?? []))
+      .filter(({ path: target, isType }) => !isType && /^node:(fs|child_process)$/.test(target))
+      .flatMap(({ line, names }) =>
+        // Closing a descriptor does not wait, unless it is the last one of a deleted file.
+        (names.length === 0 ? ['*'] : names)
+          .filter((name) => name === '*' || (name.endsWith('Sync') && name !== 'closeSync'))
+          .map(
+            (name) =>
+              `${path}:${line}: ${name} blocks the daemon's main thread; see mayBlock in scripts/test/tidy.ts`,
+          ),
+      ),
+  )
 }
 
 const exportPattern =

@@ -4,6 +4,7 @@
 // check that each node runs on its machine.
 
 import { tmpdir } from 'node:os'
+import { systemClock } from '../../agent/base/clock.ts'
 import { createMachineWatch } from '../../agent/doctor/machine-watch.ts'
 import { formatNode } from '../../core/spec/node-json.ts'
 import { formatService } from '../../core/spec/service-json.ts'
@@ -97,7 +98,7 @@ printMeasurements('Overview of 50 nodes, 250 services, 5,000 tasks', measure(50,
 
 let steadyMs = 0
 const clock = { steadyMs: () => steadyMs }
-const watch = createMachineWatch({
+const watch = await createMachineWatch({
   stateDirectory: tmpdir(),
   otherDirectories: [],
   init: 'systemd',
@@ -105,9 +106,12 @@ const watch = createMachineWatch({
   longestPauseMs: () => 0,
   clock,
 })
-const hour = (): void => {
-  for (let look = 0; look < 120; look++, steadyMs += 30_000) watch.look()
+const before = process.cpuUsage()
+for (let look = 0; look < 120; look++, steadyMs += 30_000) {
+  watch.look()
+  await systemClock.sleep(5)
 }
+const { user, system } = process.cpuUsage(before)
 printMeasurements("A node's periodic check of its machine", [
-  { what: 'CPU in an hour', value: cpuMs(hour), unit: 'ms' },
+  { what: 'CPU in an hour', value: (user + system) / 1_000, unit: 'ms' },
 ])

@@ -21,7 +21,7 @@ import { join } from 'node:path'
 import { systemClock } from '../../agent/base/clock.ts'
 import { createDockerExecutor } from '../../agent/containers/docker/docker-executor.ts'
 import type { Executor } from '../../agent/containers/executor.ts'
-import { readStatus } from '../../agent/containers/runtime/launcher/launch-status.ts'
+import { readStatusNow } from '../../agent/containers/runtime/launcher/launch-status.ts'
 import { nsPerSecond } from '../../core/base/time.ts'
 import type { Task } from '../../core/object/task.ts'
 import { createSemaphore } from '../../net/base/semaphore.ts'
@@ -178,7 +178,7 @@ function launchersOf({ runtime }: TestRuntime): readonly number[] {
   const { containers } = runtime
   return containers
     .list()
-    .map(({ config }) => Number(readStatus(containers.directoryOf(config.id))?.launcher))
+    .map(({ config }) => Number(readStatusNow(containers.directoryOf(config.id))?.launcher))
 }
 
 /** Returns the pids of an engine's shims, identified by the engine's containerd namespace. */

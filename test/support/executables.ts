@@ -1,10 +1,9 @@
 // Provides the executables for tests of upgrades: other versions of the agent under test, versions
 // that fail as a daemon, and agents that run from their own copy of the executable.
 
-import { closeSync, copyFileSync, mkdirSync, openSync, readFileSync, writeFileSync } from 'node:fs'
+import { copyFileSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { zstdCompressSync } from 'node:zlib'
-import { readElf } from '../../agent/upgrade/files/elf.ts'
 import { findStamp, sealExecutable } from '../../agent/upgrade/files/stamp.ts'
 import { Agent, type AgentOptions, agentCommand } from './agent.ts'
 import type { Host } from './lab.ts'
@@ -84,10 +83,12 @@ export function writeVariant(path: string, variant: Variant = {}): string {
 
 /** Returns the ELF note in which Node stores the assets of a single executable. */
 function assetsOf(path: string, bytes: Buffer): Buffer {
-  const fd = openSync(path, 'r')
-  const elf = readElf(fd, bytes.length)
-  closeSync(fd)
-  const [note] = elf.type === 'elf' ? elf.notes.toSorted((a, b) => b.sizeBytes - a.sizeBytes) : []
+  const word = (at: number): number => Number(bytes.readBigUInt64LE(at))
+  const rows = Array.from({ length: bytes.readUInt16LE(56) }, (_, index) => word(32) + index * 56)
+  const [note] = rows
+    .filter((row) => bytes.readUInt32LE(row) === 4)
+    .map((row) => ({ offset: word(row + 8), sizeBytes: word(row + 32) }))
+    .sort((a, b) => b.sizeBytes - a.sizeBytes)
   if (note === undefined) throw new Error(`${path} has no assets`)
   return bytes.subarray(note.offset, note.offset + note.sizeBytes)
 }

@@ -10,10 +10,14 @@ const events = Object.entries(errorEvents).flatMap(([event, entry]) =>
     : [],
 )
 
-/** Returns the first lines that report a bug in the logs of the directory. */
+function isBug(line: string): boolean {
+  return /\berror\b/i.test(line) && events.some((event) => line.includes(event))
+}
+
+/** Returns the first lines that report a bug or a blocking call in the logs of the directory. */
 export function loggedBugs(directory: string): readonly string[] {
   return globSync('*.log', { cwd: directory })
     .flatMap((name) => readFileSync(join(directory, name), 'utf8').split('\n'))
-    .filter((line) => /\berror\b/i.test(line) && events.some((event) => line.includes(event)))
+    .filter((line) => isBug(line) || line.includes('disk.blocking-call'))
     .slice(0, 5)
 }

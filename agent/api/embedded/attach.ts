@@ -21,12 +21,12 @@ export async function attachContainer(call: EngineRequestContext): Promise<void>
   const { config, state } = requireContainer(call, param(call))
   const isStarted = state.status === 'running'
   const hasInput = isOn(call, 'stdin') && config.hasInput
-  const pipe = hasInput && !config.isTty && !isStarted ? attachments.hold(config.id) : undefined
   // Suspend log rotation before responding, because the client starts the container as soon as it
   // has the response. If the container then writes a lot of output, rotation could delete some of
   // it before the client has read it.
   const directory = call.parts.runtime.containers.directoryOf(config.id)
-  const releaseLog = isStarted ? () => undefined : holdLog(directory)
+  const releaseLog = isStarted ? () => undefined : await holdLog(directory)
+  const pipe = hasInput && !config.isTty && !isStarted ? attachments.hold(config.id) : undefined
   const stream = hijack(call, { isFramed: !config.isTty })
   if (pipe !== undefined) pipeInput(stream, pipe)
   const attached = { stream, id: config.id, isStarted, hasInput, releaseLog }

@@ -5,13 +5,13 @@
 //
 //   docker CLI --> agent.sock (agent/api) --pass-through--> engine.sock (here) --> runtime, images
 
-import { rmSync } from 'node:fs'
 import { type IncomingMessage, ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
 import type { Duplex } from 'node:stream'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { ownEngineVersion } from '../../base/api-version.ts'
+import { rmSync } from '../../base/startup-files.ts'
 import { createHttpListener } from '../http/http-listener.ts'
 import { answerRequest, type HttpApi } from '../http/request-handler.ts'
 import { pathOf, splitVersion } from '../http/version.ts'

@@ -1,9 +1,11 @@
 // Manages the file of a unix socket: validates its path, removes a stale socket and sets the
 // permissions.
 
-import { chmodSync, chownSync, lstatSync, readFileSync, unlinkSync } from 'node:fs'
+import { unlink } from 'node:fs/promises'
 import { CodedError } from '../../../core/base/error.ts'
+import { lstatIfAny } from '../../base/async-files.ts'
 import { isListening } from '../../base/sockets.ts'
+import { chmodSync, chownSync, readFileSync } from '../../base/startup-files.ts'
 
 /**
  * The maximum length of a socket path, which is the size of sun_path (see unix(7)) minus the
@@ -25,7 +27,7 @@ export function checkPath(path: string): void {
  * is not a socket.
  */
 export async function removeStale(path: string, flag = 'socket'): Promise<void> {
-  const stat = lstatSync(path, { throwIfNoEntry: false })
+  const stat = await lstatIfAny(path)
   if (stat === undefined) return
   if (!stat.isSocket()) {
     throw new CodedError(
@@ -39,7 +41,7 @@ export async function removeStale(path: string, flag = 'socket'): Promise<void> 
       `another daemon is listening on ${path}: stop it, or use another --${flag}`,
     )
   }
-  unlinkSync(path)
+  await unlink(path)
 }
 
 /** Sets the mode to 0660, and sets the group to docker if that group exists. */

@@ -88,7 +88,7 @@ async function checkHere({ signal }: ClusterRequestContext, address: string): Pr
 }
 
 function localReports({ api }: ClusterRequestContext): unknown {
-  const reports = api.backend.own({ isExamined: false }).node.description?.floating ?? []
+  const reports = api.backend.own().node.description?.floating ?? []
   return reports.map(({ address, state, detail }) => ({
     Address: address,
     State: state,

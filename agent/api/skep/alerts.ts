@@ -28,7 +28,7 @@ export async function sendTestAlert(call: ClusterRequestContext): Promise<void> 
     const text = `secret ${spec.name} is not an alert target: create one with "agent secret create --label ${alertLabel}=ntfy NAME -"`
     throw new CodedError('failed-precondition', text)
   }
-  const input = createViewSource(backend).examined()
+  const input = await createViewSource(backend).examined()
   const { nowMs, utcOffsetMs = 0 } = input
   const sender = {
     nowMs,

@@ -2,7 +2,6 @@
 // authentication. The metrics are computed at most once per second, regardless of the number of
 // requests.
 
-import { chmodSync } from 'node:fs'
 import type { IncomingMessage, ServerResponse } from 'node:http'
 import { dirname } from 'node:path'
 import { promisify } from 'node:util'
@@ -15,6 +14,7 @@ import type { Log } from '../../../core/base/log-record.ts'
 import type { MetricsAddress } from '../../base/config.ts'
 import { makeDirectory } from '../../base/directories.ts'
 import { metricsContentType } from '../../base/metrics.ts'
+import { chmodSync } from '../../base/startup-files.ts'
 import { createHttpListener } from '../http/http-listener.ts'
 import { removeStale } from '../http/socket-file.ts'
 import { pathOf } from '../http/version.ts'

@@ -30,7 +30,7 @@ export interface ViewSource {
   /** Returns the current data for the overview without making any network request. */
   readonly now: () => OverviewInput
   /** Works like `now`, but first runs the diagnostic checks of `agent doctor` on this machine. */
-  readonly examined: () => OverviewInput
+  readonly examined: () => Promise<OverviewInput>
 }
 
 /**
@@ -43,7 +43,7 @@ export function createViewSource(backend: ControlApi): ViewSource {
   let leaderReport: LeaderReport | undefined
   let answer: ManagerAnswer | undefined
   let firstSeen = new Map<string, number>()
-  const inputOf = (isExamined: boolean): OverviewInput => {
+  const inputOf = (examined?: OwnNode): OverviewInput => {
     const seen = new Map<string, number>()
     const since = (what: string, atMs: number): number => {
       seen.set(what, firstSeen.get(what) ?? atMs)
@@ -52,8 +52,8 @@ export function createViewSource(backend: ControlApi): ViewSource {
     const known = knownCluster(backend)
     const input =
       known === undefined
-        ? nodeOverviewInput(backend, { own: backend.own({ isExamined }), since })
-        : clusterOverviewInput(backend, { ...known, isLeaderHeard, unreachable, isExamined, since })
+        ? nodeOverviewInput(backend, { own: examined ?? backend.own(), since })
+        : clusterOverviewInput(backend, { ...known, isLeaderHeard, unreachable, examined, since })
     const managerVerdict = answer && { ...answer, sinceMs: since(keyOf(answer), input.nowMs) }
     firstSeen = seen
     const answers = defined(known === undefined ? { managerVerdict } : { leaderReport })
@@ -77,8 +77,8 @@ export function createViewSource(backend: ControlApi): ViewSource {
       unreachable = isLeaderHeard ? undefined : await probeManagers(backend)
       answer = await askManager(backend)
     },
-    now: () => inputOf(false),
-    examined: () => inputOf(true),
+    now: () => inputOf(),
+    examined: async () => inputOf(await backend.examineOwn()),
   }
 }
 
@@ -95,7 +95,7 @@ export async function judgeCluster(backend: ControlApi, workerId: NodeId): Promi
   if (input.alone !== undefined) throw notManager
   // A manager with a full disk cannot store its own description, so its current one is used.
   const own = input.view.get('node', backend.state().nodeId ?? '')
-  const { node } = backend.own({ isExamined: false })
+  const { node } = backend.own()
   const view = own === undefined ? input.view : withMachineOf(input.view, own, node)
   return verdictOf(conditionsOf(view, input), workerId)
 }
@@ -161,11 +161,11 @@ function clusterOverviewInput(
     readonly isLeaderHeard: boolean
     /** The result of `probeManagers`, if it has run since the leader was lost. */
     readonly unreachable: ReadonlySet<NodeId> | undefined
-    readonly isExamined: boolean
+    readonly examined: OwnNode | undefined
     readonly since: Since
   },
 ): OverviewInput {
-  const { view, ageMs, isLeaderHeard, unreachable, isExamined, since } = known
+  const { view, ageMs, isLeaderHeard, unreachable, examined, since } = known
   const { nowMs, wrongClocks } = backend.leaderTime()
   const own = view.get('node', backend.state().nodeId ?? '')
   const silentManagers = new Map<NodeId, number>()
@@ -179,9 +179,7 @@ function clusterOverviewInput(
   }
   return {
     view:
-      isExamined && own !== undefined
-        ? withMachineOf(view, own, backend.own({ isExamined }).node)
-        : view,
+      examined !== undefined && own !== undefined ? withMachineOf(view, own, examined.node) : view,
     ownName: own === undefined ? '' : nodeName(own),
     ...(isLed || unreachable !== undefined ? { silentManagers } : {}),
     untrustedNodes: backend

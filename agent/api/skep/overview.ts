@@ -16,7 +16,7 @@ export async function showOverview(call: ClusterRequestContext): Promise<void> {
   if (readFlag(call, 'follow')) return followOverview(call, { hasServices })
   const viewSource = createViewSource(call.api.backend)
   await viewSource.catchUp()
-  const input = viewSource.examined()
+  const input = await viewSource.examined()
   if (input.leaderlessSinceMs !== undefined) {
     call.response.setHeader(staleHeader, input.nowMs - input.leaderlessSinceMs)
   }

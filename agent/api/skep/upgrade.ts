@@ -73,7 +73,7 @@ export async function steerUpgrade(call: ClusterRequestContext): Promise<void> {
   changedUpgrade(view, change)
   if (action === 'check') return sendNothing(call, 204)
   for (const { sha256 } of change.type === 'start' ? change.files : []) {
-    if (backend.agentFiles().has(sha256)) continue
+    if (await backend.agentFiles().has(sha256)) continue
     const text = `this manager does not have the file with the SHA-256 hash "${sha256}"; upload the file first`
     throw new CodedError('failed-precondition', text)
   }

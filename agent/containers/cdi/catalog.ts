@@ -1,10 +1,11 @@
 // Reads the CDI specifications of this machine. A file is parsed again only after it has changed.
 
-import { existsSync, readdirSync, readFileSync, statSync } from 'node:fs'
+import { readdir, readFile, stat } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { startWorker } from '../../../net/base/assets.ts'
+import { exists } from '../../base/async-files.ts'
 import { type CdiEdits, type CdiSpecification, parseSpecification } from './specification.ts'
 
 export interface CdiCatalog {
@@ -36,9 +37,10 @@ export async function readCatalog(directories: readonly string[]): Promise<CdiCa
   const devices = new Map<string, CdiDevice>()
   const problems: { file: string; reason: string }[] = []
   const seen = new Set<string>()
-  for (const directory of directories.filter((each) => existsSync(each))) {
+  for (const directory of directories) {
+    if (!(await exists(directory))) continue
     const fileOf = new Map<string, string>()
-    for (const file of filesIn(directory, problems)) {
+    for (const file of await filesIn(directory, problems)) {
       seen.add(file)
       try {
         const specification = await readSpecification(file)
@@ -60,9 +62,12 @@ export async function readCatalog(directories: readonly string[]): Promise<CdiCa
   return { devices, problems }
 }
 
-function filesIn(directory: string, problems: { file: string; reason: string }[]): string[] {
+async function filesIn(
+  directory: string,
+  problems: { file: string; reason: string }[],
+): Promise<string[]> {
   try {
-    const names = readdirSync(directory).filter((name) => /\.(json|yaml)$/.test(name))
+    const names = (await readdir(directory)).filter((name) => /\.(json|yaml)$/.test(name))
     return names.sort().map((name) => join(directory, name))
   } catch (error) {
     problems.push({ file: directory, reason: reasonOf(error) })
@@ -70,8 +75,8 @@ function filesIn(directory: string, problems: { file: string; reason: string }[]
   }
 }
 
-function readSpecification(file: string): Promise<CdiSpecification> {
-  const found = statSync(file)
+async function readSpecification(file: string): Promise<CdiSpecification> {
+  const found = await stat(file)
   if (!found.isFile() || found.size > fileBytesMax) {
     const text = `it must be a regular file of at most ${fileBytesMax} bytes`
     throw new CodedError('invalid-argument', text)
@@ -79,7 +84,7 @@ function readSpecification(file: string): Promise<CdiSpecification> {
   const stamp = `${found.ino} ${found.size} ${found.ctimeMs}`
   const known = parsed.get(file)
   if (known?.stamp === stamp) return known.read
-  const read = parseDocument(file, readFileSync(file, 'utf8')).then(parseSpecification)
+  const read = parseDocument(file, await readFile(file, 'utf8')).then(parseSpecification)
   parsed.set(file, { stamp, read })
   // If the parser's thread has failed, for example for lack of memory, the file may well be valid.
   read.catch((error: unknown) => codeOf(error).startsWith('ERR_WORKER') && parsed.delete(file))

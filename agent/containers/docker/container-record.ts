@@ -5,14 +5,14 @@
 // without a clock battery makes timestamps useless. Each run of the engine is therefore identified
 // by a value. A container was interrupted if its exit is first seen in a later run.
 
-import { rmSync, statSync } from 'node:fs'
 import { hasCode, reasonOf } from '../../../core/base/error.ts'
 import type { TaskId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { number, parseJson, record, text } from '../../../core/base/loose-json.ts'
-import { readTextIfAny } from '../../../net/linux/kernel-files.ts'
+import { statIfAny } from '../../base/async-files.ts'
 import { bootId } from '../../base/boot-id.ts'
-import { writeVolatile } from '../../base/volatile-file.ts'
+import { readTextAtStartup } from '../../base/startup-files.ts'
+import { removeIfPossible, writeVolatile } from '../../base/volatile-file.ts'
 import type { Exit } from '../executor.ts'
 import { DockerClient } from './docker-client.ts'
 
@@ -33,7 +33,7 @@ export class ContainerRecord {
     this.#log = log
     if (path === undefined) return
     // A missing or damaged file matches no run. The usual reason is a power failure.
-    const stored = record(parseJson(readTextIfAny(path)))
+    const stored = record(parseJson(readTextAtStartup(path)))
     this.#run = text(stored['run'])
     for (const [id, is] of Object.entries(record(stored['exits']))) this.#exits.set(id, is === true)
     for (const [id, atMs] of Object.entries(record(stored['reclaimed']))) {
@@ -85,8 +85,8 @@ export class ContainerRecord {
   }
 
   /** Removes the record's file. */
-  erase(): void {
-    if (this.#path !== undefined) rmSync(this.#path, { force: true })
+  async erase(): Promise<void> {
+    if (this.#path !== undefined) await removeIfPossible(this.#path)
   }
 
   #save(): void {
@@ -94,12 +94,11 @@ export class ContainerRecord {
     const reclaimed = Object.fromEntries(this.#reclaimed)
     const content = JSON.stringify({ run: this.#run, exits, reclaimed })
     if (this.#path === undefined || content === this.#saved) return
-    try {
-      writeVolatile(this.#path, content)
-      this.#saved = content
-    } catch (error) {
+    this.#saved = content
+    writeVolatile(this.#path, content).catch((error: unknown) => {
+      this.#saved = ''
       this.#log('warn', 'container.record-save-failed', { error: reasonOf(error) })
-    }
+    })
   }
 }
 
@@ -119,7 +118,7 @@ export async function identifyEngineRun(socketPath: string, signal: AbortSignal)
       .catch((error: unknown) => {
         if (!hasCode(error, 'not-found')) throw error
       })
-    const socket = statSync(socketPath, { throwIfNoEntry: false })
+    const socket = await statIfAny(socketPath)
     return [bootId(), socket?.ino, socket?.mtimeMs, text(record(bridge)['Id'])].join(' ')
   } finally {
     await client.close()

@@ -428,7 +428,7 @@ class DockerExecutor {
         log,
       })
     }
-    return await this.#gate.run(async () => {
+    const start = async (): Promise<void> => {
       try {
         await this.#client.slowCall({ method: 'POST', path: `/containers/${id}/start` }, signal)
       } catch (error) {
@@ -437,8 +437,10 @@ class DockerExecutor {
         const reason = explainUlimitError(error.message, ulimits) ?? error.message
         throw new CodedError('engine', `starting container failed: ${reason}`, { cause: error })
       }
-      return startedOf(await this.#mustInspect(task.id, id, signal), this.#overlayOf)
-    }, signal)
+    }
+    const describe = async (): Promise<Started> =>
+      startedOf(await this.#mustInspect(task.id, id, signal), this.#overlayOf)
+    return await this.#gate.run({ start, describe }, signal)
   }
 
   async #stop(task: Task, graceNs: number, signal: AbortSignal): Promise<void> {
@@ -664,7 +666,7 @@ class DockerExecutor {
       const path = `/containers/${idOrName}/json`
       const answer = await this.#client.call({ method: 'GET', path }, signal)
       const found = parseInspect(answer, defaultGatewaysOf)
-      const storage = found.state === 'created' ? undefined : storageOf(answer)
+      const storage = found.state === 'created' ? undefined : await storageOf(answer)
       return { ...found, started: { ...found.started, ...defined({ storage }) } }
     })
   }

@@ -109,7 +109,7 @@ export class DockerLayers {
 
 /** Returns the uncompressed size. containerd's image store keeps layers as a registry sent them. */
 async function plainSize(range: FileRange): Promise<number> {
-  if (compressionOf(headOf(range)) === undefined) return range.size
+  if (compressionOf(await headOf(range)) === undefined) return range.size
   let sizeBytes = 0
   for await (const bytes of unpacked(range)) sizeBytes += bytes.length
   return sizeBytes

@@ -23,9 +23,10 @@ import type { DockerClient } from './docker-client.ts'
 const subpathVersion = '1.45'
 
 /** Returns the storage of a container, given Docker's inspect response. */
-export function storageOf(answer: unknown): TaskStorage | undefined {
+export function storageOf(answer: unknown): Promise<TaskStorage | undefined> {
   const mounts = list(record(answer)['Mounts']).map(record)
   return describeStorage({
+    containerId: text(record(answer)['Id']),
     binds: mounts
       .filter(({ Type, RW }) => Type === 'bind' && RW === true)
       .map(({ Source }) => text(Source)),

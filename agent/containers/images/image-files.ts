@@ -5,11 +5,13 @@
 // Images are untrusted. This file resolves symbolic links itself, because the kernel would follow
 // them out of the image.
 
-import { lstatSync, readdirSync, readlinkSync, type Stats } from 'node:fs'
+import type { Stats } from 'node:fs'
+import { lstat, readdir, readlink } from 'node:fs/promises'
+import { basename, dirname } from 'node:path'
 import { CodedError } from '../../../core/base/error.ts'
-import { overlayAttribute } from '../../../net/linux/user-namespace.ts'
-import { cString, libc } from '../../../net/native/ffi.ts'
-import { readTextAt } from './layer-directory.ts'
+import { lstatIfAny } from '../../base/async-files.ts'
+import { type ConfinedRead, partsOf, readConfined } from '../../base/confined-path.ts'
+import { findOpaque } from '../runtime/launcher/file-program.ts'
 
 /** A file or directory in an image. */
 export interface ImageEntry {
@@ -27,113 +29,112 @@ export interface ImageEntry {
  */
 const linksMax = 40
 
-/**
- * Returns the entry at a path in the image, following links. Returns undefined if the path does not
- * exist.
- */
-export function findInImage(layers: readonly string[], path: string): ImageEntry | undefined {
-  const ahead = partsOf(path)
-  const root: ImageEntry | undefined = rootOf(layers)
-  const trail: ImageEntry[] = root === undefined ? [] : [root]
-  let links = 0
-  for (let name = ahead.shift(); name !== undefined; name = ahead.shift()) {
-    if (name === '..') {
-      if (trail.length > 1) trail.pop()
-      continue
-    }
-    const found = entryIn(trail.at(-1)?.places ?? [], name)
-    if (found === undefined) return undefined
-    if (!found.stat.isSymbolicLink()) {
-      if (ahead.length > 0 && !found.stat.isDirectory()) return undefined
-      trail.push(found)
-      continue
-    }
-    if (++links > linksMax) return undefined
-    const target = readlinkSync(found.places[0] ?? '')
-    if (target.startsWith('/')) trail.splice(1)
-    ahead.unshift(...partsOf(target))
+/** The files of an image. It remembers what it has seen, so use a new one for each operation. */
+export class ImageFiles {
+  readonly #layers: readonly string[]
+  readonly #entries = new Map<string, Promise<ImageEntry | undefined>>()
+
+  /** `layers` lists the layer directories, top layer first. */
+  constructor(layers: readonly string[]) {
+    this.#layers = layers
   }
-  return trail.at(-1)
-}
 
-/**
- * Resolves all symbolic links in a path of the image. Path components that do not exist are kept
- * unchanged, so that the caller can create them. Missing components are common, because files such
- * as /etc/resolv.conf are often dangling links.
- */
-export function resolveInImage(layers: readonly string[], path: string): string {
-  const ahead = partsOf(path)
-  const trail: string[] = []
-  let links = 0
-  for (let name = ahead.shift(); name !== undefined; name = ahead.shift()) {
-    if (name === '..') {
-      trail.pop()
-      continue
-    }
-    const directories = findInImage(layers, trail.join('/'))?.places ?? []
-    const found = entryIn(directories, name)
-    if (found?.stat.isSymbolicLink() !== true) {
-      trail.push(name)
-      continue
-    }
-    if (++links > linksMax)
-      throw new CodedError('invalid-argument', `${path}: too many levels of symbolic links`)
-    const target = readlinkSync(found.places[0] ?? '')
-    if (target.startsWith('/')) trail.splice(0)
-    ahead.unshift(...partsOf(target))
+  /** Returns the entry at a path, following links. Returns undefined if the path does not exist. */
+  async find(path: string): Promise<ImageEntry | undefined> {
+    const trail = await this.#walk(path, { isMissingAllowed: false })
+    const [top] = this.#layers
+    if (trail?.length !== 0 || top === undefined) return trail?.at(-1)?.entry
+    return { stat: await lstat(top), places: this.#layers }
   }
-  return `/${trail.join('/')}`
+
+  /**
+   * Resolves all symbolic links in a path. Path components that do not exist are kept unchanged, so
+   * that the caller can create them. Missing components are common, because files such as
+   * /etc/resolv.conf are often dangling links.
+   */
+  async resolve(path: string): Promise<string> {
+    const trail = await this.#walk(path, { isMissingAllowed: true })
+    if (trail !== undefined) return `/${trail.map(({ name }) => name).join('/')}`
+    throw new CodedError('invalid-argument', `${path}: too many levels of symbolic links`)
+  }
+
+  /** Reads a regular file. Returns undefined if there is no such file. Throws `too-large`. */
+  async read(path: string, options: ConfinedRead = {}): Promise<Uint8Array | undefined> {
+    const place = (await this.find(path))?.places[0]
+    return place === undefined ? undefined : readConfined(dirname(place), basename(place), options)
+  }
+
+  /** Returns the components of the resolved path, or undefined if the path cannot be resolved. */
+  async #walk(
+    path: string,
+    { isMissingAllowed }: { readonly isMissingAllowed: boolean },
+  ): Promise<readonly Step[] | undefined> {
+    const ahead = partsOf(path)
+    const trail: Step[] = []
+    let links = 0
+    for (let name = ahead.shift(); name !== undefined; name = ahead.shift()) {
+      if (name === '..') {
+        trail.pop()
+        continue
+      }
+      const entry = await this.#entryAt(trail, name)
+      if (entry?.stat.isSymbolicLink() === true) {
+        if (++links > linksMax) return undefined
+        const target = await readlink(entry.places[0] ?? '')
+        if (target.startsWith('/')) trail.splice(0)
+        ahead.unshift(...partsOf(target))
+        continue
+      }
+      const isFound = entry !== undefined && (ahead.length === 0 || entry.stat.isDirectory())
+      if (!isFound && !isMissingAllowed) return undefined
+      trail.push({ name, entry })
+    }
+    return trail
+  }
+
+  #entryAt(trail: readonly Step[], name: string): Promise<ImageEntry | undefined> {
+    const key = [...trail.map((step) => step.name), name].join('/')
+    const directories = trail.length === 0 ? this.#layers : (trail.at(-1)?.entry?.places ?? [])
+    const entry = this.#entries.get(key) ?? entryIn(directories, name)
+    this.#entries.set(key, entry)
+    return entry
+  }
 }
 
-function rootOf(layers: readonly string[]): ImageEntry | undefined {
-  const [top] = layers
-  return top === undefined ? undefined : { stat: lstatSync(top), places: layers }
-}
-
-function partsOf(path: string): string[] {
-  return path.split('/').filter((part) => part !== '' && part !== '.')
+interface Step {
+  readonly name: string
+  readonly entry: ImageEntry | undefined
 }
 
 /** Returns the entry with the given name in a directory of the image, without following links. */
-export function entryIn(directories: readonly string[], name: string): ImageEntry | undefined {
-  const places: string[] = []
-  let stat: Stats | undefined
-  for (const directory of directories) {
-    const place = `${directory}/${name}`
-    const found = lstatSync(place, { throwIfNoEntry: false })
-    if (found === undefined) continue
-    if (isWhiteout(found)) break
-    if (!found.isDirectory()) {
-      if (stat === undefined) return { stat: found, places: [place] }
-      break
-    }
-    stat ??= found
-    places.push(place)
-    if (isOpaque(place)) break
+export async function entryIn(
+  directories: readonly string[],
+  name: string,
+): Promise<ImageEntry | undefined> {
+  const all = directories.map((directory) => `${directory}/${name}`)
+  const stats = await Promise.all(all.map(lstatIfAny))
+  const found = all.flatMap((place, at) => (stats[at] ? [{ place, stat: stats[at] }] : []))
+  const [top] = found
+  if (top === undefined || isWhiteout(top.stat)) return undefined
+  // Any entry other than a directory hides the lower layers.
+  const end = found.findIndex(({ stat }) => !stat.isDirectory())
+  const places = found.slice(0, end < 0 ? undefined : Math.max(end, 1)).map(({ place }) => place)
+  const opaque = places.length > 1 ? await findOpaque(places) : -1
+  return { stat: top.stat, places: opaque < 0 ? places : places.slice(0, opaque + 1) }
+}
+
+/** Yields the entries of a directory of the image, with their names. */
+export async function* entriesIn(
+  directories: readonly string[],
+): AsyncGenerator<readonly [string, ImageEntry]> {
+  const lists = await Promise.all(directories.map((directory) => readdir(directory)))
+  for (const name of new Set(lists.flat())) {
+    const entry = await entryIn(directories, name)
+    if (entry !== undefined) yield [name, entry]
   }
-  return stat === undefined ? undefined : { stat, places }
-}
-
-/** Lists the names in a directory of the image. */
-export function namesIn(directories: readonly string[]): readonly string[] {
-  const names = new Set(directories.flatMap((directory) => readdirSync(directory)))
-  return [...names].filter((name) => entryIn(directories, name) !== undefined)
-}
-
-/** Reads a text file from the image, or returns '' if the file does not exist. Throws `too-large`. */
-export function readTextInImage(layers: readonly string[], path: string): string {
-  const place = findInImage(layers, path)?.places[0]
-  if (place === undefined) return ''
-  return readTextAt(place)
 }
 
 /** Reports whether the entry is a whiteout, which hides a file of a lower layer. */
 function isWhiteout(stat: Stats): boolean {
   return stat.isCharacterDevice() && stat.rdev === 0
-}
-
-function isOpaque(directory: string): boolean {
-  const value = Buffer.alloc(1)
-  const name = cString(overlayAttribute('opaque'))
-  return libc().lgetxattr(cString(directory), name, value, 1n) === 1n && value.toString() === 'y'
 }

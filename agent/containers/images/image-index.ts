@@ -15,11 +15,10 @@
 // are moved to layers.damaged/ instead of being removed. An image with unreadable parts keeps its
 // names and remaining parts until it is pulled, loaded or removed.
 
-import { rmSync } from 'node:fs'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { type JsonRecord, list, number, record, text } from '../../../core/base/loose-json.ts'
 import { sha256 } from '../../../net/secure/crypto.ts'
-import { writeVolatile } from '../../base/volatile-file.ts'
+import { removeIfPossible, writeVolatile } from '../../base/volatile-file.ts'
 import { type Damages, reasonWithoutRemedy } from '../../storage/damage.ts'
 import { type Disk, unlessReadOnly } from '../../storage/disk.ts'
 import {
@@ -379,7 +378,8 @@ export class ImageIndex {
   hold(id: string, holder: string): void {
     if (!this.images.has(id)) throw new CodedError('not-found', `No such image: ${id}`)
     if (this.#holdersOf(id).has(holder)) return
-    writeVolatile(this.#holderPath(id, holder), '')
+    // The next start corrects the records on disk, so a failure to change one is harmless.
+    writeVolatile(this.#holderPath(id, holder), '').catch(() => undefined)
     this.#holdersOf(id).add(holder)
   }
 
@@ -395,19 +395,12 @@ export class ImageIndex {
       }
     }
     for (const [holder, id] of all) {
-      if (id === undefined || !this.images.has(id)) continue
-      try {
-        this.hold(id, holder)
-      } catch {
-        // If the record cannot be saved, keep it only in memory, because a full disk must not
-        // prevent the agent from starting. The records on disk are corrected at the next startup.
-        this.#holdersOf(id).add(holder)
-      }
+      if (id !== undefined && this.images.has(id)) this.hold(id, holder)
     }
   }
 
   release(id: string, holder: string): void {
-    rmSync(this.#holderPath(id, holder), { force: true })
+    removeIfPossible(this.#holderPath(id, holder)).catch(() => undefined)
     this.#holdersOf(id).delete(holder)
   }
 

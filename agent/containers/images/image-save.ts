@@ -6,9 +6,10 @@
 // layer's unpacked files. The result is identical to the original archive, so it matches the digest
 // in the image configuration.
 
-import { constants, existsSync } from 'node:fs'
+import { constants } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { CodedError } from '../../../core/base/error.ts'
+import { exists } from '../../base/async-files.ts'
 import { layerParts, readLayerRecord } from './layer-record.ts'
 import { paddingOf } from './tar/tar-reader.ts'
 import { tarEnd, tarFile, tarHeader } from './tar/tar-writer.ts'
@@ -71,11 +72,11 @@ function layerName({ diffId }: SavedLayer): string {
  */
 export async function* layerArchive(directory: string): AsyncGenerator<Uint8Array> {
   const kept = `${directory}/${layerParts.archive}`
-  if (existsSync(kept)) {
+  if (await exists(kept)) {
     yield* unpacked({ path: kept, offset: 0, size: Infinity })
     return
   }
-  for (const row of readLayerRecord(`${directory}/${layerParts.record}`)) {
+  for await (const row of readLayerRecord(`${directory}/${layerParts.record}`)) {
     if (row.type === 'rest') yield row.bytes
     else yield* fileContent(`${directory}/${layerParts.files}/${row.path}`, row.size)
   }

@@ -22,12 +22,9 @@ import {
 } from 'node:fs'
 import { list, parseJson, text } from '../../../core/base/loose-json.ts'
 import { syncFileSystem } from '../../../net/linux/file.ts'
-import { LayerDirectory, partsOf } from './layer-directory.ts'
+import { partsOf } from '../../base/confined-path.ts'
+import { LayerDirectory } from './layer-directory.ts'
 import { layerParts } from './layer-record.ts'
-
-export function hasImplied(layer: string): boolean {
-  return existsSync(listOf(layer))
-}
 
 /**
  * Corrects the owner and mode of implied directories, which contain files but have no entry of
@@ -36,7 +33,7 @@ export function hasImplied(layer: string): boolean {
  */
 export function settleImplied(layers: readonly string[]): void {
   layers.forEach((layer, at) => {
-    if (!hasImplied(layer)) return
+    if (!existsSync(listOf(layer))) return
     const below = layers.slice(0, at).toReversed()
     for (const path of list(parseJson(readFileSync(listOf(layer), 'utf8'))).map(text)) {
       const found = directoryBelow(below, path)

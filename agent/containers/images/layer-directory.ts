@@ -16,18 +16,15 @@ import {
   openSync,
   readdirSync,
   readlinkSync,
-  readSync,
   rmdirSync,
-  type Stats,
   unlinkSync,
 } from 'node:fs'
-import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { CodedError } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { O_PATH } from '../../../net/linux/constants.ts'
+import { partsOf } from '../../base/confined-path.ts'
 
 const directoryFlags = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW
-/** The size limit for files that are read into memory, such as /etc/passwd. */
-const textBytesMax = 4 * 1024 * 1024
 /**
  * The maximum number of symbolic links to follow in one path. As in the kernel, more are treated as
  * a loop.
@@ -171,44 +168,6 @@ export class LayerDirectory {
 }
 
 /**
- * Returns the attributes of a path, resolving links within `root`. Returns undefined if the path
- * does not exist.
- */
-export function statBelow(root: string, path: string): Stats | undefined {
-  const found = findBelow(root, path)
-  if (found === undefined) return undefined
-  try {
-    return fstatSync(found)
-  } finally {
-    closeSync(found)
-  }
-}
-
-/**
- * Reads a text file, resolving links within `root`. Returns an empty string if there is no such
- * file. Throws `too-large`.
- */
-export function readTextBelow(root: string, path: string): string {
-  return readText(openFileBelow(root, path), path)
-}
-
-/** Opens a regular file, resolving links within `root`. Returns undefined if there is no such file. */
-export function openFileBelow(root: string, path: string): number | undefined {
-  const found = findBelow(root, path)
-  if (found === undefined) return undefined
-  try {
-    return reopen(found)
-  } finally {
-    closeSync(found)
-  }
-}
-
-/** Reads a regular file as text. Returns '' if the path is not a regular file. Throws `too-large`. */
-export function readTextAt(place: string): string {
-  return readText(openFile(place), place)
-}
-
-/**
  * Opens a regular file for reading, or returns undefined for any other file type. The type is
  * checked because a container may have created a device node, and merely opening a device can have
  * side effects.
@@ -222,65 +181,11 @@ export function openFile(place: string | Buffer): number | undefined {
     throw error
   }
   try {
-    return reopen(found)
+    if (!fstatSync(found).isFile()) return undefined
+    return openSync(`/proc/self/fd/${found}`, constants.O_RDONLY | constants.O_NONBLOCK)
   } finally {
     closeSync(found)
   }
-}
-
-function reopen(found: number): number | undefined {
-  if (!fstatSync(found).isFile()) return undefined
-  return openSync(`/proc/self/fd/${found}`, constants.O_RDONLY | constants.O_NONBLOCK)
-}
-
-function readText(fd: number | undefined, path: string): string {
-  if (fd === undefined) return ''
-  try {
-    const { size } = fstatSync(fd)
-    if (size > textBytesMax) {
-      throw new CodedError(
-        'too-large',
-        `${path} has ${size} bytes, but the limit is ${textBytesMax}`,
-      )
-    }
-    const bytes = Buffer.alloc(size)
-    return bytes.toString('utf8', 0, readSync(fd, bytes, 0, size, 0))
-  } finally {
-    closeSync(fd)
-  }
-}
-
-/**
- * Resolves a path within `root` and returns an O_PATH descriptor, which cannot be used for reading.
- */
-function findBelow(root: string, path: string): number | undefined {
-  const directory = new LayerDirectory(root, { isChanged: false })
-  try {
-    const ahead = partsOf(Buffer.from(path).toString('latin1'))
-    for (let links = 0; links <= linksMax; links++) {
-      const name = ahead.at(-1) === '..' ? undefined : ahead.pop()
-      directory.go(ahead, missing)
-      if (name === undefined) return openSync(`/proc/self/fd/${directory.here.fd}`, O_PATH)
-      const found = openSync(directory.place(name), O_PATH | constants.O_NOFOLLOW)
-      if (!fstatSync(found).isSymbolicLink()) return found
-      closeSync(found)
-      const target = readlinkSync(directory.place(name), 'latin1')
-      const from = target.startsWith('/') ? [] : partsOf(directory.path)
-      ahead.splice(0, ahead.length, ...from, ...partsOf(target))
-    }
-    return undefined
-  } catch (error) {
-    // A path whose type changed during the lookup also counts as missing.
-    const isMissing = ['ENOENT', 'ENOTDIR', 'EINVAL'].includes(codeOf(error))
-    if (isMissing || hasCode(error, 'invalid-argument', 'not-found')) return undefined
-    throw error
-  } finally {
-    directory.close()
-  }
-}
-
-function missing(name: string): never {
-  throw new CodedError('not-found', `${name} does not exist`)
 }
 
 /**
@@ -306,11 +211,6 @@ export function removeTree(place: string | Buffer, depth = 0): void {
     closeSync(fd)
   }
   rmdirSync(place)
-}
-
-/** Splits a path into components, dropping empty components and `.` but keeping `..`. */
-export function partsOf(path: string): string[] {
-  return path.split('/').filter((part) => part !== '' && part !== '.')
 }
 
 function closeStep({ fd, mtime }: Step): void {

@@ -1,4 +1,4 @@
-// Writes and reads layer records. A record contains a layer's tar headers and padding. Instead of
+// Defines and reads layer records. A record contains a layer's tar headers and padding. Instead of
 // each file's content, it contains a reference to the unpacked file. From the record and the
 // unpacked files, the exact archive can be rebuilt for `image save` and for other nodes. Keeping
 // the archive itself would double the disk usage.
@@ -9,8 +9,8 @@
 // An archive that contains the same file twice cannot be rebuilt from the unpacked files. In that
 // case `isWhole` is false and the archive itself is kept.
 
-import { closeSync, openSync, readFileSync, writeSync } from 'node:fs'
-import { zstdCompressSync, zstdDecompressSync } from 'node:zlib'
+import { readFile } from 'node:fs/promises'
+import { zstdDecompressSync } from 'node:zlib'
 import { CodedError } from '../../../core/base/error.ts'
 
 /** The names of the entries in a layer's directory. */
@@ -30,8 +30,7 @@ export const layerParts = {
   implied: 'implied',
 } as const
 
-const kinds = { rest: 1, content: 2 } as const
-const frameBytes = 256 * 1024
+export const kinds = { rest: 1, content: 2 } as const
 
 /** One segment of the archive, which is either raw bytes or a reference to an unpacked file. */
 export type RecordRow =
@@ -39,68 +38,12 @@ export type RecordRow =
   /** Each character of the path represents one byte (latin1). */
   | { readonly type: 'content'; readonly path: string; readonly size: number }
 
-export class LayerRecorder {
-  readonly #fd: number
-  #frame: Buffer[] = []
-  #filled = 0
-  #isWhole = true
-
-  constructor(path: string) {
-    this.#fd = openSync(path, 'wx', 0o600)
-  }
-
-  get isWhole(): boolean {
-    return this.#isWhole
-  }
-
-  /** Notes that the archive can no longer be rebuilt from the unpacked files. */
-  markIncomplete(): void {
-    this.#isWhole = false
-  }
-
-  rest(bytes: Uint8Array): void {
-    // The bytes are copied because the caller reuses its buffer.
-    this.#add(kinds.rest, Buffer.from(bytes))
-  }
-
-  content(path: string, size: number): void {
-    const tail = Buffer.alloc(8)
-    tail.writeBigUInt64LE(BigInt(size))
-    this.#add(kinds.content, Buffer.concat([Buffer.from(path, 'latin1'), tail]))
-  }
-
-  close(): void {
-    this.#flush()
-    closeSync(this.#fd)
-  }
-
-  #add(kind: number, body: Buffer): void {
-    const head = Buffer.alloc(5)
-    head[0] = kind
-    head.writeUInt32LE(body.length, 1)
-    this.#frame.push(head, body)
-    this.#filled += head.length + body.length
-    if (this.#filled >= frameBytes) this.#flush()
-  }
-
-  #flush(): void {
-    if (this.#filled === 0) return
-    const packed = zstdCompressSync(Buffer.concat(this.#frame))
-    const length = Buffer.alloc(4)
-    length.writeUInt32LE(packed.length)
-    const bytes = Buffer.concat([length, packed])
-    for (let at = 0; at < bytes.length; ) at += writeSync(this.#fd, bytes, at)
-    this.#frame = []
-    this.#filled = 0
-  }
-}
-
 /**
  * Reads a layer record, which describes how to rebuild a layer's tar archive. Yields the segments
  * of the archive in order. Throws `damaged-data`.
  */
-export function* readLayerRecord(path: string): Generator<RecordRow> {
-  const file = readFileSync(path)
+export async function* readLayerRecord(path: string): AsyncGenerator<RecordRow> {
+  const file = await readFile(path)
   for (let at = 0; at < file.length; ) {
     const length = file.readUInt32LE(at)
     const frame = zstdDecompressSync(file.subarray(at + 4, at + 4 + length))

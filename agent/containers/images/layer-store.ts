@@ -7,12 +7,12 @@ import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { untilAborted } from '../../../net/base/abort.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
+import { findExisting } from '../../base/async-files.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { Disk } from '../../storage/disk.ts'
 import { type DiskReclaimer, isDiskFull } from '../disk-reclaimer.ts'
 import type { ImageIndex, ImageRow, LayerRow } from './image-index.ts'
 import { layersToCollect } from './image-removal.ts'
-import { hasImplied } from './implied-directories.ts'
 import type { LayerSource, ProgressOptions } from './incoming-image.ts'
 import { layerParts } from './layer-record.ts'
 import { createUnpacker, type FileRange, type Unpacker } from './unpack.ts'
@@ -120,7 +120,8 @@ export class LayerStore {
   async #settle(diffIds: readonly string[], signal: AbortSignal): Promise<void> {
     const rows = diffIds.flatMap((diffId) => this.#index.layers.get(diffId) ?? [])
     const layers = rows.map((row) => this.pathOf(row))
-    if (layers.some(hasImplied)) await this.#unpacker.run({ type: 'settle', layers }, signal)
+    const list = await findExisting(layers.map((layer) => `${layer}/${layerParts.implied}`))
+    if (list !== undefined) await this.#unpacker.run({ type: 'settle', layers }, signal)
   }
 
   /**

@@ -1,8 +1,8 @@
 // Keeps the part of a layer that has arrived from other nodes. The file contains the start of the
 // uncompressed archive, which is the same on all nodes, so any node can supply the remainder.
 
-import { createReadStream, rmSync } from 'node:fs'
-import { appendFile, open, readdir, stat, writeFile } from 'node:fs/promises'
+import { createReadStream } from 'node:fs'
+import { appendFile, open, readdir, rm, stat, writeFile } from 'node:fs/promises'
 import { CodedError } from '../../../core/base/error.ts'
 import { untilAborted } from '../../../net/base/abort.ts'
 import { createSha256 } from '../../../net/secure/crypto.ts'
@@ -133,8 +133,9 @@ export async function removeOldPartials(directory: string, beforeMs: number): Pr
     const found = await stat(`${directory}/${name}`).catch(() => undefined)
     if (found === undefined || found.mtimeMs >= beforeMs) continue
     if (pathsInUse.has(`${directory}/${name}`)) continue
-    // A transfer could claim the file during an asynchronous removal.
-    rmSync(`${directory}/${name}`, { force: true, recursive: true })
+    // A transfer from a node that starts during the removal then chooses another name.
+    const release = holdPartial(`${directory}/${name}`)
+    await rm(`${directory}/${name}`, { force: true, recursive: true }).finally(release)
     hasRemoved = true
   }
   return hasRemoved

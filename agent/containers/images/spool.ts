@@ -1,7 +1,7 @@
 // Writes a stream to disk so that its parts can be read in any order. Image archives need random
 // access, because the manifest that describes their files comes last.
 
-import { createWriteStream, writeSync } from 'node:fs'
+import { createWriteStream } from 'node:fs'
 import { type FileHandle, mkdtemp, open, rm, stat, statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { Readable } from 'node:stream'
@@ -142,11 +142,18 @@ export async function spoolUnnamed(
   const bytes = source[Symbol.asyncIterator]()
   const head = await takeHead(bytes)
   const { file, path, close } = await openUnnamed(directory)
-  const { fd } = file
   let [at, isKept] = [0, true]
+  const pending: { readonly part: Uint8Array; readonly position: number }[] = []
   const write = (part: Uint8Array): void => {
-    for (let done = 0; done < part.length; ) done += writeSync(fd, part, done, undefined, at + done)
+    pending.push({ part: Buffer.from(part), position: at })
     at += part.length
+  }
+  const flush = async (): Promise<void> => {
+    for (const { part, position } of pending.splice(0)) {
+      for (let done = 0; done < part.length; ) {
+        done += (await file.write(part, done, undefined, position + done)).bytesWritten
+      }
+    }
   }
   const reader = new TarReader({
     entry: ({ path: name }) => {
@@ -162,8 +169,12 @@ export async function spoolUnnamed(
     const unpacker = await unpackerFor(head)
     const all = Readable.from(prepended(head, bytes))
     all.on('error', (error) => unpacker?.destroy(error))
-    for await (const part of unpacker === undefined ? all : all.pipe(unpacker)) reader.push(part)
+    for await (const part of unpacker === undefined ? all : all.pipe(unpacker)) {
+      reader.push(part)
+      await flush()
+    }
     reader.finish()
+    await flush()
   } catch (error) {
     close()
     throw unpackFailure(error)

@@ -1,6 +1,6 @@
 // Reads and decompresses a file or a byte range of a file.
 
-import { closeSync, createReadStream, openSync, readSync } from 'node:fs'
+import { createReadStream } from 'node:fs'
 import { open } from 'node:fs/promises'
 import { type Duplex, Readable } from 'node:stream'
 import { createGunzip, createZstdDecompress } from 'node:zlib'
@@ -17,7 +17,7 @@ export const headBytes = 6
  */
 export async function* unpacked(archive: FileRange): AsyncGenerator<Uint8Array> {
   const stream = readRange(archive)
-  const unpacker = await unpackerFor(headOf(archive))
+  const unpacker = await unpackerFor(await headOf(archive))
   // A read error is passed to the decompressor, so that the loop below throws it.
   stream.on('error', (error) => unpacker?.destroy(error))
   try {
@@ -136,15 +136,15 @@ export function unpackFailure(error: unknown): unknown {
   return new CodedError('damaged-data', `${broken} (${code})`, { cause: error })
 }
 
-export function headOf(range: FileRange): Uint8Array {
+export async function headOf(range: FileRange): Promise<Uint8Array> {
   const head = Buffer.alloc(headBytes)
   // If a sparse file begins with a hole, its first bytes do not need to be read. It must be
   // uncompressed, because a compressed file never begins with zeros.
   if (range.holes !== undefined && range.holes.parts[0]?.offset !== 0) return head
-  const fd = openSync(range.path, 'r')
+  const file = await open(range.path)
   try {
-    return head.subarray(0, readSync(fd, head, 0, head.length, range.offset))
+    return head.subarray(0, (await file.read(head, 0, head.length, range.offset)).bytesRead)
   } finally {
-    closeSync(fd)
+    await file.close()
   }
 }

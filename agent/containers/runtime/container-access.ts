@@ -1,21 +1,22 @@
 // Gives access to the logs, files and processes of an existing container, and implements exec and
 // pause.
 
-import { closeSync, existsSync } from 'node:fs'
+import { closeSync } from 'node:fs'
 import { join } from 'node:path'
 import { CodedError } from '../../../core/base/error.ts'
 import { takeDescriptorOf } from '../../../net/linux/spawn.ts'
+import { exists } from '../../base/async-files.ts'
 import type { Clock } from '../../base/clock.ts'
 import { removedLogNotice } from '../disk-reclaimer.ts'
 import type { LogEntry } from '../executor.ts'
 import type { Cgroups, CgroupUsage } from './cgroup.ts'
-import type { ResolvedConfig } from './container.ts'
+import type { ContainerState, ResolvedConfig } from './container.ts'
 import { type ExecRequest, type Execution, startExec } from './exec.ts'
-import { checkRunning, type HeldContainer } from './held-container.ts'
-import { launchFiles, readStatus } from './launcher/launch-status.ts'
+import { checkRunning, type HeldContainer, isRunning } from './held-container.ts'
+import { launchFiles } from './launcher/launch-status.ts'
 import { spawnFromMemory } from './launcher/launcher.ts'
 import { type ReadOptions, readLog } from './log-reader.ts'
-import { type PlanSources, processOf } from './plan.ts'
+import { type Accounts, type PlanSources, processOf, readAccounts } from './plan.ts'
 import {
   type InterfaceUse,
   openProcess,
@@ -23,7 +24,7 @@ import {
   readProcesses,
   readTraffic,
 } from './processes.ts'
-import { type ContainerFileView, viewFiles, viewRunning } from './stopped-files.ts'
+import { type ContainerFileView, readRunning, viewFiles, viewRunning } from './stopped-files.ts'
 import { type ContainerTerminal, openTerminal } from './terminal.ts'
 
 export interface AccessOptions {
@@ -39,21 +40,24 @@ export type ContainerUsage = CgroupUsage & { readonly traffic: readonly Interfac
 
 export class ContainerAccess {
   readonly #options: AccessOptions
+  /** Health checks reuse these, so that a disk that stalls does not delay them. */
+  readonly #accounts = new WeakMap<ContainerState, Accounts>()
 
   constructor(options: AccessOptions) {
     this.#options = options
   }
 
-  logs(held: HeldContainer, options: ReadOptions, signal: AbortSignal): AsyncIterable<LogEntry> {
+  async *logs(
+    held: HeldContainer,
+    options: ReadOptions,
+    signal: AbortSignal,
+  ): AsyncIterable<LogEntry> {
     const directory = this.#options.directoryOf(held.config.id)
-    const isRunning = (): boolean => held.state.status === 'running'
-    const entries = readLog({ directory, isRunning }, options, signal)
-    if (!existsSync(join(directory, launchFiles.removedLog))) return entries
-    const { endedAtMs, startedAtMs = held.config.createdAtMs } = held.state
-    return (async function* () {
+    if (await exists(join(directory, launchFiles.removedLog))) {
+      const { endedAtMs, startedAtMs = held.config.createdAtMs } = held.state
       yield* removedLogNotice(endedAtMs ?? startedAtMs, options)
-      yield* entries
-    })()
+    }
+    yield* readLog({ directory, isRunning: () => isRunning(held) }, options, signal)
   }
 
   usage({ config, state }: HeldContainer): ContainerUsage {
@@ -75,8 +79,7 @@ export class ContainerAccess {
    * Opens the container's terminal. Throws `failed-precondition` if the container has no terminal or
    * is not running.
    */
-  terminal({ config, state }: HeldContainer): ContainerTerminal {
-    const status = readStatus(this.#options.directoryOf(config.id))
+  terminal({ config, state, status }: HeldContainer): ContainerTerminal {
     if (!config.isTty || state.status !== 'running' || status === undefined) {
       const text = `container ${config.name} has no terminal or is not running`
       throw new CodedError('failed-precondition', text)
@@ -86,7 +89,7 @@ export class ContainerAccess {
   }
 
   async files({ config, state }: HeldContainer, hasMounts: boolean): Promise<ContainerFileView> {
-    if (state.status === 'running' && hasMounts) return viewRunning(state.pid, config.id)
+    if (state.status === 'running' && hasMounts) return await viewRunning(state.pid, config.id)
     const { directory, layersDirectory, layers } = this.#options.sourcesOf(config)
     const isDisposable = config.isDisposable === true || !hasMounts
     return await viewFiles({ directory, layersDirectory, layers, isDisposable }, spawnFromMemory)
@@ -117,14 +120,25 @@ export class ContainerAccess {
   async exec(held: HeldContainer, request: ExecRequest): Promise<Execution> {
     checkRunning(held)
     const { config, state } = held
-    const { cgroups, sourcesOf } = this.#options
+    const sources = this.#options.sourcesOf(config)
     const processFd = openProcess(state.pid, config.id)
     try {
-      const sources = { ...sourcesOf(config), processFd }
-      const process = processOf(config, sources, { isTty: false, ...request })
-      const procsFiles = cgroups.procsFiles(config.id, state.pid)
+      const read = readRunning(processFd)
+      const known = request.isRepeated === true ? this.#accounts.get(state) : undefined
+      const accounts = known ?? (await readAccounts(read))
+      if (request.isRepeated === true) this.#accounts.set(state, accounts)
+      await sources.appArmor.prepare()
+      if (held.state !== state)
+        throw new CodedError('conflict', `Container ${config.id} is not running`)
+      const process = processOf(
+        config,
+        { ...sources, accounts, processFd },
+        { isTty: false, ...request },
+      )
+      const procsFiles = sources.cgroups.procsFiles(config.id, state.pid)
       const { isTty = false, hasInput = false } = request
-      return await startExec({ processFd, process, procsFiles, isTty, hasInput }, spawnFromMemory)
+      const plan = { processFd, process, read, procsFiles, isTty, hasInput }
+      return await startExec(plan, spawnFromMemory)
     } finally {
       closeSync(processFd)
     }

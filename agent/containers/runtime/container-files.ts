@@ -235,8 +235,7 @@ export class ContainerFiles {
     await this.changeRequest(whole)
     if (isHidden) {
       await this.#files.remove(this.#path(config.id, 'request'))
-      // The launcher executable is removed too, because it contains the container's command and
-      // environment.
+      // A launcher that a released agent has stored contains the command and the environment.
       await this.#files.disk.remove(`${this.at(config.id)}/${launchFiles.program}`)
     }
     await this.change(whole)

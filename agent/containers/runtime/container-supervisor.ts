@@ -6,7 +6,8 @@
 // restart, the agent adopts each container by reading the launcher's status file and reopening the
 // launcher's FIFO. The agent also cleans up after containers that exited in the meantime.
 
-import { closeSync, constants, existsSync, openSync, rmSync } from 'node:fs'
+import { closeSync, constants } from 'node:fs'
+import { rm } from 'node:fs/promises'
 import { join } from 'node:path'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
@@ -16,10 +17,11 @@ import { codeOf } from '../../../core/base/system-faults.ts'
 import { shutdownGraceSecondsMax } from '../../../core/object/defaults.ts'
 import { withDeadline } from '../../../net/base/abort.ts'
 import { SIGKILL } from '../../../net/linux/constants.ts'
-import { readTextIfAny } from '../../../net/linux/kernel-files.ts'
 import { waitForEnd } from '../../../net/linux/spawn.ts'
+import { openDescriptor } from '../../base/async-files.ts'
 import { bootId } from '../../base/boot-id.ts'
 import type { Clock } from '../../base/clock.ts'
+import { existsSync, readTextAtStartup } from '../../base/startup-files.ts'
 import { writeVolatile } from '../../base/volatile-file.ts'
 import { isDiskFull, nodeDiskFull } from '../disk-reclaimer.ts'
 import type { Cgroups } from './cgroup.ts'
@@ -34,7 +36,6 @@ import {
   isRunning,
   nextChange,
 } from './held-container.ts'
-import type { HiddenParts } from './hidden-parts.ts'
 import { examineSources, type SourceFiles, type SourceLookup } from './host-sources.ts'
 import { launchProgram } from './launcher/launch.ts'
 import {
@@ -43,15 +44,11 @@ import {
   launchFiles,
   phases,
   readStatus,
+  readStatusNow,
   runningState,
   timeMs,
 } from './launcher/launch-status.ts'
-import {
-  findNotifyFifo,
-  openNotifyFifo,
-  spawnFromMemory,
-  spawnLauncher,
-} from './launcher/launcher.ts'
+import { findNotifyFifo, openNotifyFifo, spawnFromMemory } from './launcher/launcher.ts'
 import type { Program } from './launcher/syscall-program.ts'
 import { explainInStopped } from './missing-interpreter.ts'
 import type { ForwardedPort } from './network/host-ports.ts'
@@ -64,7 +61,6 @@ import { withSharedNamespaces } from './security/shared-namespaces.ts'
 
 export interface SupervisorOptions {
   readonly files: ContainerFiles
-  readonly hidden: HiddenParts
   readonly mounts: VolumeMounts
   readonly networks: Networks
   readonly cgroups: Cgroups
@@ -78,6 +74,8 @@ export interface SupervisorOptions {
   readonly held: ReadonlyMap<string, HeldContainer>
   readonly onChange: (type: 'started' | 'ended', held: HeldContainer) => void
 }
+
+type OnNotified = (status: LaunchStatus | undefined) => void
 
 export interface StopOptions {
   readonly graceMs: number
@@ -145,26 +143,26 @@ export class ContainerSupervisor {
     const directory = files.at(id)
     if (held.hasEnd) await files.begin(id)
     held.hasEnd = false
-    rmSync(join(directory, launchFiles.status), { force: true })
-    rmSync(join(directory, volatileMark), { recursive: true, force: true })
-    const isStarted = Promise.withResolvers<void>()
+    held.status = undefined
+    const leftovers = [launchFiles.status, volatileMark].map((name) => join(directory, name))
+    await Promise.all(leftovers.map((path) => rm(path, { recursive: true, force: true })))
+    const isStarted = Promise.withResolvers<LaunchStatus | undefined>()
     let program: Program
     try {
-      writeVolatile(join(directory, 'boot'), this.#bootId)
+      await writeVolatile(join(directory, 'boot'), this.#bootId)
       const sourceFiles =
         examined ??
         (await this.prepareMounts(held, { ownFiles: [], signal: new AbortController().signal }))
       if (isAtMostOnce === true) await files.setWanted(id, true)
-      program = this.#launch(held, { input, sourceFiles, onNotified: isStarted.resolve })
+      program = await this.#launch(held, { input, sourceFiles, onNotified: isStarted.resolve })
     } catch (error) {
       const end = { status: 'ended' as const, exitCode: 128, ...explain(error) }
       await this.#ended(held, { ...createdState, ...end, endedAtMs: clock.nowMs() })
       throw error
     }
-    await isStarted.promise
-    const status = readStatus(directory)
+    const status = await isStarted.promise
     if (status !== undefined && Number(status.phase) !== phases.failed) return
-    const failure = failureOf(status, program, () => {
+    const failure = await failureOf(status, program, () => {
       const sources = this.#options.sourcesOf(held.config)
       const layers = layerPathsOf(sources)
       return explainInStopped(held.config, { layers, volumes: sources.volumes })
@@ -185,53 +183,54 @@ export class ContainerSupervisor {
   }
 
   /** Creates the container's cgroups and network namespace, and starts its launcher. */
-  #launch(
+  async #launch(
     held: HeldContainer,
     on: {
       readonly input: number | undefined
       readonly sourceFiles: SourceFiles
-      readonly onNotified: () => void
+      readonly onNotified: OnNotified
     },
-  ): Program {
+  ): Promise<Program> {
     const { config } = held
     const { id, limits } = config
-    const { cgroups, files, hidden, networks, running, sourcesOf } = this.#options
+    const { cgroups, files, networks, running, sourcesOf } = this.#options
     const directory = files.at(id)
     const descriptors: number[] = []
-    const open = (path: string, flags: number): number => {
-      const fd = openSync(path, flags)
+    const open = async (path: string, flags: number): Promise<number> => {
+      const fd = await openDescriptor(path, flags)
       descriptors.push(fd)
       return fd
     }
     try {
       const devices = deviceRulesOf(config)
       const procsFiles = cgroups.make({ id, limits, ...defined({ devices }) })
-      const nothing = open('/dev/null', constants.O_RDWR)
-      const notify = open(
+      const nothing = await open('/dev/null', constants.O_RDWR)
+      const notify = await open(
         join(directory, launchFiles.notify),
         constants.O_RDWR | constants.O_NONBLOCK,
       )
+      const sources = sourcesOf(config)
+      await sources.appArmor.prepare()
+      const hostResolvConf = await networks.readHostResolvConf()
       const joined = openJoinedNetwork(config, this.#options.held)
-      const { networkFd, portFds, ports, addresses, resolvConf } = joined ?? networks.open(config)
+      const { networkFd, portFds, ports, addresses, resolvConf } =
+        joined ?? networks.open(config, hostResolvConf)
       if (networkFd !== undefined) descriptors.push(networkFd)
       descriptors.push(...portFds)
-      writeVolatile(join(directory, 'ports.json'), JSON.stringify(ports))
+      await writeVolatile(join(directory, 'ports.json'), JSON.stringify(ports))
       const neighbors = hostsEntries(config, running(), networks)
       const host = { procsFiles, resolvConf, addresses, neighbors, sourceFiles: on.sourceFiles }
       const own = [networkFd ?? nothing, on.input ?? nothing, notify, ...portFds]
       const given = [nothing, nothing, nothing, ...own]
       const hosts = networks.hostLines(config.hosts)
       const plan = withSharedNamespaces(
-        planOf({ ...config, hosts }, { ...sourcesOf(config), ...host }),
+        await planOf({ ...config, hosts }, { ...sources, ...host }),
         { config, ownerDirectory: joined && files.at(joined.ownerId) },
       )
       const isGiven = on.input !== undefined && config.hasInput
       const program = launchProgram(isGiven ? { ...plan, input: 'given' } : plan, given.length)
-      held.notifyFifo = openNotifyFifo(directory, this.#onNotify(held, on.onNotified))
-      // The launcher executable contains the container's command and environment, which can hold
-      // passwords. If autolock is enabled, the executable must therefore not be written to disk.
-      const spawn = hidden.isHidden(config) ? spawnFromMemory : spawnLauncher.bind(null, directory)
-      waitForEnd(spawn(program.bytes, given))
+      held.notifyFifo = await openNotifyFifo(directory, this.#onNotify(held, on.onNotified))
+      waitForEnd(spawnFromMemory(program.bytes, given, join(directory, launchFiles.program)))
       return program
     } catch (error) {
       // Remove the firewall rules for published ports while the ports are still reserved. Otherwise
@@ -244,31 +243,39 @@ export class ContainerSupervisor {
     }
   }
 
-  /** Returns the handlers for the launcher's notifications. */
-  #onNotify(held: HeldContainer, onNotified: () => void): Parameters<typeof openNotifyFifo>[1] {
+  /** Returns the handlers for the launcher's notifications, which are processed in order. */
+  #onNotify(held: HeldContainer, onNotified: OnNotified): Parameters<typeof openNotifyFifo>[1] {
+    let isOver = false
+    const notice = (isGone: boolean): void => {
+      held.notified = held.notified.then(async () => {
+        if (isOver) return
+        const status = await readStatus(this.#options.files.at(held.config.id))
+        const end = this.#takeStatus(held, status, { isGone })
+        // A later notification of this launcher must not be applied to the container's next run.
+        isOver = end !== undefined || Number(status?.phase) === phases.failed
+        if (end !== undefined && !held.isEnding) void this.#ended(held, end)
+        onNotified(status)
+      })
+    }
     return {
-      change: () => {
-        void this.#recordEnd(held, this.#readStatus(held))
-        onNotified()
-      },
+      change: () => notice(false),
       end: () => {
         held.notifyFifo = undefined
-        void this.#recordEnd(held, this.#readStatus(held, { isGone: true }))
-        onNotified()
+        notice(true)
       },
     }
   }
 
-  async #recordEnd(held: HeldContainer, end: ContainerState | undefined): Promise<void> {
-    if (end !== undefined && !held.isEnding) await this.#ended(held, end)
-  }
-
   /**
-   * Updates the container's state from the status file that its launcher process writes. Returns
-   * the exit state if the container has exited.
+   * Updates the container's state from its launcher's status. Returns the exit state if the container
+   * has exited.
    */
-  #readStatus(held: HeldContainer, { isGone = false } = {}): ContainerState | undefined {
-    const status = readStatus(this.#options.files.at(held.config.id))
+  #takeStatus(
+    held: HeldContainer,
+    status: LaunchStatus | undefined,
+    { isGone }: { readonly isGone: boolean },
+  ): ContainerState | undefined {
+    held.status = status
     const phase = Number(status?.phase ?? 0)
     const hasRun = phase === phases.running || phase === phases.ended
     if (status !== undefined && hasRun && held.state.status === 'created') {
@@ -330,7 +337,7 @@ export class ContainerSupervisor {
 
   /** Releases the resources that only a running container needs. */
   #cleanUp(held: HeldContainer): void {
-    const { files, mounts, networks, log } = this.#options
+    const { mounts, networks, log } = this.#options
     held.notifyFifo?.close()
     held.notifyFifo = undefined
     const { id } = held.config
@@ -342,13 +349,6 @@ export class ContainerSupervisor {
     if (held.config.namespaces?.pid === 'host') this.#killRemaining(id)
     held.cleared = this.removeCgroups(id)
     void mounts.release(id)
-    try {
-      rmSync(join(files.at(id), launchFiles.program), { force: true })
-    } catch (error) {
-      // A failure to delete the launcher executable is only logged, because the file is removed
-      // later with the container's directory.
-      log('warn', 'container.launcher-kept', { container: id, error: reasonOf(error) })
-    }
   }
 
   /**
@@ -432,7 +432,7 @@ export class ContainerSupervisor {
     const { config } = held
     if (end !== undefined) return
     const directory = this.#options.files.at(config.id)
-    const status = readStatus(directory)
+    const status = readStatusNow(directory)
     if (missing.length > 0 && status === undefined) {
       const error = `this machine was rebooted, and with autolock enabled the container's ${missing.join(', ')} had been kept only in memory`
       this.#recordMissedExit(held, { ...createdState, ...rebooted, error })
@@ -440,7 +440,7 @@ export class ContainerSupervisor {
     }
     if (status === undefined) {
       const isBegun = Promise.withResolvers<void>()
-      this.#listen(held, isBegun.resolve)
+      this.#listen(held, () => isBegun.resolve())
       if (held.notifyFifo !== undefined) held.begun = isBegun.promise
       else if (this.#mayHaveRun(held))
         this.#recordMissedExit(held, { ...createdState, ...rebooted })
@@ -456,11 +456,12 @@ export class ContainerSupervisor {
       return
     }
     this.#options.networks.adopt(config, portsIn(directory))
-    const seen = this.#readStatus(held, { isGone: !isAlive })
+    const latest = readStatusNow(directory)
+    const seen = this.#takeStatus(held, latest, { isGone: !isAlive })
     if (seen === undefined) return
     // If the launcher was killed together with the agent, everything on the machine was killed. A
     // machine that is itself a container keeps its boot ID when it restarts.
-    const isKilled = Number(readStatus(directory)?.phase) !== phases.ended
+    const isKilled = Number(latest?.phase) !== phases.ended
     const error = 'this machine went down or its processes were killed'
     this.#recordMissedExit(held, isKilled ? { ...seen, error, cause: 'machine' } : seen)
   }
@@ -477,14 +478,14 @@ export class ContainerSupervisor {
   }
 
   #isOfThisBoot(directory: string): boolean {
-    return readTextIfAny(join(directory, 'boot')) === this.#bootId
+    return readTextAtStartup(join(directory, 'boot')) === this.#bootId
   }
 
   /**
    * Opens the FIFO through which the container's launcher notifies the agent. Returns false if the
    * launcher has exited. After a system error, another attempt is scheduled.
    */
-  #listen(held: HeldContainer, onNotified: () => void = () => undefined): boolean {
+  #listen(held: HeldContainer, onNotified: OnNotified = () => undefined): boolean {
     const { clock, files, log } = this.#options
     const { id } = held.config
     try {
@@ -493,9 +494,7 @@ export class ContainerSupervisor {
     } catch (error) {
       log('error', 'container.unheard', { container: id, error: reasonOf(error) })
       clock.after(listenAgainMs, () => {
-        if (this.#listen(held, onNotified)) return
-        void this.#recordEnd(held, this.#readStatus(held, { isGone: true }))
-        onNotified()
+        if (!this.#listen(held, onNotified)) this.#onNotify(held, onNotified).end()
       })
       return true
     }
@@ -525,15 +524,15 @@ export async function waitForExit(
 }
 
 /** Returns the reason for a failed start and the exit code that Docker uses for it. */
-function failureOf(
+async function failureOf(
   status: LaunchStatus | undefined,
   program: Program,
-  explainMissing: () => string | undefined,
-): { readonly error: CodedError; readonly exitCode: number } {
+  explainMissing: () => Promise<string | undefined>,
+): Promise<{ readonly error: CodedError; readonly exitCode: number }> {
   if (status === undefined) {
     return { error: new CodedError('engine', 'its launcher was killed'), exitCode: 128 + SIGKILL }
   }
-  const text = describeFailure(
+  const text = await describeFailure(
     program,
     Number(status.failedInstruction),
     Number(status.failedResult),
@@ -558,6 +557,6 @@ function explain(error: unknown): Pick<ContainerState, 'error' | 'cause'> {
  * has not rebooted since.
  */
 function portsIn(directory: string): readonly ForwardedPort[] {
-  const found = parseJson(readTextIfAny(join(directory, 'ports.json')))
+  const found = parseJson(readTextAtStartup(join(directory, 'ports.json')))
   return Array.isArray(found) ? (found as readonly ForwardedPort[]) : []
 }

@@ -2,7 +2,6 @@
 //
 //   containers/ID/
 //     config.json, ...     durable configuration and desired state (container-files.ts)
-//     launcher             the program that started the container and remains its parent
 //     status, bell         the launcher's status file, and the FIFO that notifies the agent (launch.ts)
 //     boot                 the ID of the boot to which the status belongs
 //     log, log.1, ...      the container's output
@@ -12,7 +11,6 @@
 // Containers keep running without the agent. At startup, the agent reads these directories and
 // adopts the running containers (see container-supervisor.ts).
 
-import { mkdirSync } from 'node:fs'
 import { join, relative } from 'node:path'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { NetworkId } from '../../../core/base/id.ts'
@@ -20,8 +18,8 @@ import type { Log } from '../../../core/base/log-record.ts'
 import { type JsonRecord, record, text } from '../../../core/base/loose-json.ts'
 import { Groups } from '../../../core/base/maps.ts'
 import { SIGKILL } from '../../../net/linux/constants.ts'
-import { makeFifo } from '../../../net/linux/spawn.ts'
 import type { Clock } from '../../base/clock.ts'
+import { mkdirSync } from '../../base/startup-files.ts'
 import { isAbsent } from '../../storage/disk.ts'
 import type { DurableFiles } from '../../storage/durable-files.ts'
 import type { ContainerEndpoint, ContainerLimits } from '../container-config.ts'
@@ -49,9 +47,11 @@ import {
 } from './held-container.ts'
 import { HiddenParts } from './hidden-parts.ts'
 import type { SourceFiles, SourceLookup } from './host-sources.ts'
+import { makeFifo } from './launcher/file-program.ts'
 import { launchFiles } from './launcher/launch-status.ts'
 import { killLauncher } from './launcher/launcher.ts'
 import type { ReadOptions } from './log-reader.ts'
+import { updateHostsEntries } from './network/hosts-entries.ts'
 import { isolateGuests } from './network/joined-network.ts'
 import type { NetworkUser } from './network/lost-networks.ts'
 import type { Networks } from './network/networks.ts'
@@ -142,6 +142,8 @@ export class Containers {
   readonly #supervisor: ContainerSupervisor
   readonly #access: ContainerAccess
   readonly #forwarding: LogForwarding
+  /** A request returns only after the other containers can resolve the names that it has changed. */
+  readonly #hostsUpdated: () => Promise<void>
   #following: Promise<void> = Promise.resolve()
   #cancelHiding: (() => void) | undefined
   #isGoingDown = false
@@ -160,7 +162,6 @@ export class Containers {
     this.#supervisor = new ContainerSupervisor({
       ...options,
       files: this.#files,
-      hidden: this.#hidden,
       sourcesOf,
       running: () => this.#configs('running'),
       held: this.#held,
@@ -199,6 +200,7 @@ export class Containers {
     this.#removeOldCgroups(gone)
     networks.rebuildLost(containers.map(userOf))
     networks.settle()
+    this.#hostsUpdated = updateHostsEntries(this, networks, options.log)
   }
 
   /**
@@ -332,7 +334,7 @@ export class Containers {
       await this.#files.prepare(id)
       if (!this.#hasUsualFilter) prepareDefaultFilter(this.#options.cgroups)
       this.#hasUsualFilter = true
-      makeFifo(join(this.directoryOf(id), launchFiles.notify))
+      await makeFifo(join(this.directoryOf(id), launchFiles.notify))
       for (const mount of config.mounts) {
         if (mount.type !== 'volume' || mount.noCopy === true) continue
         await volumes.fill(mount.name, { layers: found.layers, path: mount.target })
@@ -400,11 +402,13 @@ export class Containers {
     held.state = createdState
     try {
       await this.#supervisor.start(held, options)
-      return viewOf(held)
     } finally {
       held.isStarting = false
       for (const wake of [...held.waiting]) wake()
     }
+    const started = viewOf(held)
+    await this.#hostsUpdated()
+    return started
   }
 
   /**
@@ -482,6 +486,7 @@ export class Containers {
       })
     }
     this.#emit('removed', held)
+    await this.#hostsUpdated()
     // The directory is deleted last, so that after a crash the next agent can finish the cleanup.
     await held.cleared
     // An earlier agent may have exited before it removed the cgroups.
@@ -549,6 +554,7 @@ export class Containers {
       throw error
     }
     this.#emit('changed', held)
+    await this.#hostsUpdated()
   }
 
   /** Renames the container. Throws `conflict` if the name is taken. */

@@ -232,9 +232,8 @@ class EmbeddedExecutor {
     try {
       // A server that does not respond must not delay the starts of other containers.
       const sourceFiles = await containers.prepareMounts(id, { ownFiles, signal })
-      const start = async (): Promise<Started> =>
-        this.#startedOf(await containers.start(id, { isAtMostOnce, sourceFiles }))
-      return await this.#starts.run(start, signal)
+      const start = (): Promise<Container> => containers.start(id, { isAtMostOnce, sourceFiles })
+      return await this.#starts.run({ start, describe: (each) => this.#startedOf(each) }, signal)
     } catch (error) {
       if (!(error instanceof CodedError) || signal.aborted) throw error
       if (error.code === 'disk-full') throw error
@@ -248,7 +247,9 @@ class EmbeddedExecutor {
     const own = runtime.containers
       .list()
       .filter(({ config }) => config.labels[nodeLabel] === nodeId)
-    const found = own.map((each) => this.#existingOf(each)).filter(({ taskId }) => taskId !== '')
+    const found = await Promise.all(
+      own.filter((each) => taskOf(each) !== '').map((each) => this.#existingOf(each)),
+    )
     const alive = found.filter(({ state }) => state !== 'ended')
     await files?.sweep(new Set(alive.map(({ taskId }) => taskId)))
     return found
@@ -279,7 +280,7 @@ class EmbeddedExecutor {
     throw new CodedError('not-found', `task ${id} has no container on this node`)
   }
 
-  #startedOf({ config, state }: Container): Started {
+  async #startedOf({ config, state }: Container): Promise<Started> {
     // No warning is needed if the kernel cannot enforce the memory reservation, because the
     // scheduler has already taken the reservation into account.
     const { memoryReservationBytes: _reservation, ...limits } = config.limits
@@ -293,7 +294,7 @@ class EmbeddedExecutor {
         networkId === undefined ? [] : [{ networkId, addresses, mac }],
       ),
       resolvers: config.dns.nameservers,
-      ...defined({ storage: storageOf(config) }),
+      ...defined({ storage: await storageOf(config) }),
       hasHealthCheck: config.health !== undefined,
     }
   }
@@ -313,7 +314,7 @@ class EmbeddedExecutor {
     }
   }
 
-  #existingOf(container: Container): ExistingContainer {
+  async #existingOf(container: Container): Promise<ExistingContainer> {
     const { config, state } = container
     return {
       taskId: taskOf(container),
@@ -323,7 +324,7 @@ class EmbeddedExecutor {
       health: this.#options.runtime.health.statusOf(config.id),
       ...defined({ failedCheck: this.#options.runtime.health.failedCheckOf(config.id) }),
       ...(state.status === 'ended' ? { exit: exitOf(state) } : {}),
-      ...(state.status === 'running' ? { started: this.#startedOf(container) } : {}),
+      ...(state.status === 'running' ? { started: await this.#startedOf(container) } : {}),
     }
   }
 }

@@ -15,9 +15,10 @@ import { getSystemErrorName } from 'node:util'
 import { present } from '../../../core/base/assert.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import { PR_SET_DUMPABLE, SIGCHLD } from '../../../net/linux/constants.ts'
-import { openSync, readlinkSync } from '../../../net/linux/kernel-files.ts'
+import { openSync } from '../../../net/linux/kernel-files.ts'
 import { openSocket } from '../../../net/linux/sockets/tcp-socket.ts'
 import { openPipe, openSocketPair, takeDescriptorOf, waitForEnd } from '../../../net/linux/spawn.ts'
+import type { ReadFile } from '../../base/confined-path.ts'
 import { openHost, writeHost } from './launcher/host-program.ts'
 import { holdRoot } from './launcher/inside-program.ts'
 import {
@@ -38,7 +39,7 @@ import {
   runProgram,
 } from './launcher/process-program.ts'
 import { failureAddress, type Program, ProgramBuilder } from './launcher/syscall-program.ts'
-import { explainInRunning } from './missing-interpreter.ts'
+import { explainMissing } from './missing-interpreter.ts'
 import { killFamily, killProcess } from './process-family.ts'
 import { type ContainerTerminal, openTerminal } from './terminal.ts'
 
@@ -50,6 +51,8 @@ export interface ExecRequest {
   readonly isPrivileged?: boolean
   readonly isTty?: boolean
   readonly hasInput?: boolean
+  /** Whether the users and groups of an earlier request in this run of the container may be used. */
+  readonly isRepeated?: boolean
 }
 
 export interface Execution {
@@ -87,6 +90,7 @@ export interface ExecPlan {
    */
   readonly processFd: number
   readonly process: ProcessPlan
+  readonly read: ReadFile
   readonly procsFiles: readonly string[]
   readonly isTty: boolean
   readonly hasInput: boolean
@@ -114,9 +118,8 @@ const terminalMsMax = 10_000
  */
 export async function startExec(plan: ExecPlan, spawn: SpawnInMemory): Promise<Execution> {
   const program = execProgram(plan)
-  const root = `${readlinkSync(`/proc/self/fd/${plan.processFd}`)}/root/.`
   const describe: Describe = (instruction, result) =>
-    describeFailure(program, instruction, result, () => explainInRunning(root, plan.process))
+    describeFailure(program, instruction, result, () => explainMissing(plan.process, plan.read))
   const { control, nothing, input, output, errors } = openStreams(plan)
   const given = [input?.read, output?.write, errors?.write]
   const kept = [input?.write, output?.read, errors?.read]
@@ -208,7 +211,7 @@ function socketsOf(ends: readonly (End | undefined)[]): readonly (Socket | undef
   }
 }
 
-type Describe = (instruction: number, result: number) => string
+type Describe = (instruction: number, result: number) => Promise<string>
 
 /** The agent's end of the helper's control socket. */
 class HelperControl {
@@ -218,7 +221,7 @@ class HelperControl {
   readonly #describe: Describe
   readonly #terminal = Promise.withResolvers<number>()
   #rest: Buffer = Buffer.alloc(0)
-  #error: string | undefined
+  #error: Promise<string> | undefined
   #errno = ''
   #wait: number | undefined
   #onPid: ((pid: number) => void) | undefined
@@ -231,8 +234,8 @@ class HelperControl {
     this.ended = end.promise
     socket.on('data', (bytes: Buffer) => this.#take(bytes))
     socket.on('error', () => undefined)
-    socket.on('close', () => {
-      const result = this.#result()
+    socket.on('close', async () => {
+      const result = await this.#result()
       this.#terminal.reject(new CodedError('engine', result.error ?? 'the program has exited'))
       end.resolve(result)
     })
@@ -283,8 +286,8 @@ class HelperControl {
     }
   }
 
-  #result(): ExecExit {
-    const error = this.#error
+  async #result(): Promise<ExecExit> {
+    const error = await this.#error
     if (error !== undefined)
       return { exitCode: /not found|no such/.test(error) ? 127 : 126, error, errno: this.#errno }
     // If the helper process reported no exit status, it was killed together with the container.
@@ -305,17 +308,17 @@ const words: Readonly<Record<string, string>> = {
 
 /**
  * Describes the step that failed and the reason, using Docker's wording for well-known errors.
- * `explainMissing` returns what an existing program lacks, because execve then fails with ENOENT too.
+ * `explain` returns what an existing program lacks, because execve then fails with ENOENT too.
  */
-export function describeFailure(
+export async function describeFailure(
   program: Program,
   instruction: number,
   result: number,
-  explainMissing?: () => string | undefined,
-): string {
+  explain?: () => Promise<string | undefined>,
+): Promise<string> {
   const step = program.stepAt(instruction)
   const errno = getSystemErrorName(result)
-  const lack = errno === 'ENOENT' && step.startsWith('exec ') ? explainMissing?.() : undefined
+  const lack = errno === 'ENOENT' && step.startsWith('exec ') ? await explain?.() : undefined
   if (lack !== undefined) return `${step}: ${words[errno]}: ${lack}`
   const isByPath = step.startsWith('exec ') && !step.includes('/')
   if (errno === 'ENOENT' && isByPath) return `${step}: executable file not found in $PATH`

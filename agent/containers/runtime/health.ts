@@ -6,7 +6,6 @@
 // result. The latest status is stored in the container's
 // directory, so that a healthy container does not return to `starting` when the agent restarts.
 
-import { readFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { reasonOf } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
@@ -15,6 +14,7 @@ import { type FailedCheck, failedCheckOf } from '../../../core/object/failed-che
 import type { HealthConfig } from '../../../core/object/service.ts'
 import { hasErrno } from '../../../net/native/ffi.ts'
 import type { Clock } from '../../base/clock.ts'
+import { readFileSync } from '../../base/startup-files.ts'
 import { writeVolatile } from '../../base/volatile-file.ts'
 import type { ContainerHealth } from '../executor.ts'
 import type { Container, Containers } from './containers.ts'
@@ -136,13 +136,9 @@ export class HealthChecks {
     const log = [...before.log, result].slice(-logEntriesMax)
     this.#states.set(id, { status, failures, log })
     if (status === before.status) return
-    try {
-      const path = join(this.#options.containers.directoryOf(id), fileName)
-      writeVolatile(path, JSON.stringify(this.#states.get(id)))
-    } catch {
-      // If the disk is full, the health status is not saved. After a restart, the agent then
-      // determines the status again.
-    }
+    const path = join(this.#options.containers.directoryOf(id), fileName)
+    // If the disk is full, the next agent determines the status again.
+    writeVolatile(path, JSON.stringify(this.#states.get(id))).catch(() => undefined)
     this.#options.onChange(container, status)
   }
 
@@ -170,7 +166,7 @@ export class HealthChecks {
       output,
     })
     try {
-      const run = await containers.exec(config.id, { args: argsOf(health) })
+      const run = await containers.exec(config.id, { args: argsOf(health), isRepeated: true })
       let output = ''
       const keep = (bytes: Buffer): void => {
         if (output.length < outputBytesMax) output += bytes.toString()

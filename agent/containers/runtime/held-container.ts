@@ -5,6 +5,7 @@ import { CodedError } from '../../../core/base/error.ts'
 import type { JsonRecord } from '../../../core/base/loose-json.ts'
 import type { ContainerState, ResolvedConfig } from './container.ts'
 import type { StoredContainer } from './container-files.ts'
+import type { LaunchStatus } from './launcher/launch-status.ts'
 import type { NotifyFifo } from './launcher/launcher.ts'
 
 export interface HeldContainer {
@@ -22,6 +23,10 @@ export interface HeldContainer {
    * the launcher is running.
    */
   notifyFifo: NotifyFifo | undefined
+  /** The launcher's status file, as it was last read. */
+  status: LaunchStatus | undefined
+  /** Resolves when the launcher's notifications so far have been processed. */
+  notified: Promise<void>
   /** Callbacks to run when the container starts or exits. */
   readonly waiting: Set<() => void>
   isStarting: boolean
@@ -56,6 +61,8 @@ export function holdContainer({ config, request, end, isWanted }: StoredContaine
     isWanted,
     hasEnd: end !== undefined,
     notifyFifo: undefined,
+    status: undefined,
+    notified: Promise.resolve(),
     waiting: new Set(),
     isStarting: false,
     isEnding: false,

@@ -5,7 +5,6 @@
 //   containers/ID/config.json     the complete config, or its harmless parts and a list of the omitted parts
 //   MEMORY/ID/whole.json          the complete config and the create request
 
-import { mkdirSync, readFileSync, rmSync } from 'node:fs'
 import { join } from 'node:path'
 import {
   allowed,
@@ -18,8 +17,13 @@ import {
 import { reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import type { JsonRecord } from '../../../core/base/loose-json.ts'
+import {
+  mkdirSync,
+  readFileSync,
+  replaceInMemory,
+  rmSync,
+} from '../../../net/linux/kernel-files.ts'
 import { eraseMemory, isMemory, mountMemory } from '../../base/memory-directory.ts'
-import { writeVolatile } from '../../base/volatile-file.ts'
 import { taskLabel } from '../labels.ts'
 import type { ContainerState, ResolvedConfig } from './container.ts'
 import { parseContainer, parseRequest } from './stored-shape.ts'
@@ -154,7 +158,7 @@ export class HiddenParts {
       if (!isMemory(this.#directory)) mountMemory(this.#directory)
       const directory = join(this.#directory, config.id)
       mkdirSync(directory, { recursive: true, mode: 0o700 })
-      writeVolatile(join(directory, wholeName), JSON.stringify({ config, request }))
+      replaceInMemory(join(directory, wholeName), JSON.stringify({ config, request }))
     } catch (error) {
       // A failure to save the config in the tmpfs is only logged, because this agent process still
       // has the config in memory. After a restart of the agent, parts such as the health check will

@@ -7,10 +7,11 @@
 // is read again later. Data corrupted by a power failure is skipped up to the next plausible
 // header. For `--tail` and `--since`, log-start.ts finds the position at which to start.
 
-import { closeSync, type FSWatcher, openSync, readdirSync, statSync, watch } from 'node:fs'
-import { type FileHandle, open } from 'node:fs/promises'
+import { type FSWatcher, watch } from 'node:fs'
+import { type FileHandle, open, readdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { lockShared } from '../../../net/linux/file.ts'
+import { statIfAny } from '../../base/async-files.ts'
 import type { LogEntry, LogOptions } from '../executor.ts'
 import { launchFiles, logName } from './launcher/launch-status.ts'
 import {
@@ -56,14 +57,10 @@ export interface ReadOptions extends LogOptions {
  * Locks the log so that no output is lost before a reader starts. Returns a function that releases
  * the lock.
  */
-export function holdLog(directory: string): () => void {
-  const fd = openSync(join(directory, launchFiles.log), 'a', 0o640)
-  lockShared(fd)
-  let isHeld = true
-  return () => {
-    if (isHeld) closeSync(fd)
-    isHeld = false
-  }
+export async function holdLog(directory: string): Promise<() => void> {
+  const file = await open(join(directory, launchFiles.log), 'a', 0o640)
+  lockShared(file.fd)
+  return () => void file.close().catch(() => undefined)
 }
 
 /** Yields a container's log entries until the log ends or the signal aborts. */
@@ -167,7 +164,7 @@ async function skipOlder(directory: string, first: LogFile, options: LogOptions)
   try {
     // The loop is bounded, because a container may rotate its log faster than the files can be
     // opened.
-    for (let left = ages(directory).length - 1; left > 0; left--) {
+    for (let left = (await ages(directory)).length - 1; left > 0; left--) {
       const next = await following(directory, files.at(-1) ?? first)
       if (next === undefined) break
       files.push(next)
@@ -221,10 +218,7 @@ export async function* followRecords(
       if (file !== undefined) {
         // The next file is opened first, so that the current file is complete when it is read.
         next = await following(directory, file)
-        const { inode } = file
-        const isGone =
-          next !== undefined && !ages(directory).some((age) => inodeOf(directory, age) === inode)
-        if (isGone) onGap()
+        if (next !== undefined && (await ageOf(directory, file)) === undefined) onGap()
         yield* placedRecords(file)
       }
       if (next !== undefined) {
@@ -345,28 +339,28 @@ class LogFile {
 async function opened(
   directory: string,
   age: number,
-  isRight: () => boolean,
+  isRight: () => Promise<boolean>,
 ): Promise<LogFile | 'another' | undefined> {
   let handle: FileHandle
   try {
     handle = await open(join(directory, logName(age)), 'r')
   } catch (error) {
     if ((error as NodeJS.ErrnoException).code !== 'ENOENT') throw error
-    return isRight() ? undefined : 'another'
+    return (await isRight()) ? undefined : 'another'
   }
   let file: LogFile | undefined
   try {
     const { ino } = await handle.stat()
-    if (isRight()) file = new LogFile(handle, ino)
+    if (await isRight()) file = new LogFile(handle, ino)
     return file ?? 'another'
   } finally {
     if (file === undefined) await handle.close()
   }
 }
 
-function ages(directory: string): readonly number[] {
+async function ages(directory: string): Promise<readonly number[]> {
   const pattern = new RegExp(`^${launchFiles.log}(?:\\.(\\d+))?$`)
-  return readdirSync(directory)
+  return (await readdir(directory))
     .flatMap((name) => {
       const match = pattern.exec(name)
       return match === null ? [] : [Number(match[1] ?? 0)]
@@ -376,10 +370,10 @@ function ages(directory: string): readonly number[] {
 
 async function oldest(directory: string): Promise<LogFile | undefined> {
   for (;;) {
-    const [age] = ages(directory)
+    const [age] = await ages(directory)
     if (age === undefined) return undefined
     // The log may have been rotated between listing and opening the file.
-    const file = await opened(directory, age, () => ages(directory)[0] === age)
+    const file = await opened(directory, age, async () => (await ages(directory))[0] === age)
     if (file !== 'another') return file
   }
 }
@@ -387,12 +381,7 @@ async function oldest(directory: string): Promise<LogFile | undefined> {
 /** Opens the next newer log file, or returns undefined if `file` is the newest. */
 async function following(directory: string, file: LogFile): Promise<LogFile | undefined> {
   for (;;) {
-    const [eldest = 0] = ages(directory)
-    // The log files are searched from the newest to the oldest. A concurrent rotation moves each
-    // file to an older position, which the search has not reached yet, so the search cannot miss
-    // the file.
-    const all = Array.from({ length: eldest + 2 }, (_, age) => age)
-    const own = all.find((age) => inodeOf(directory, age) === file.inode)
+    const own = await ageOf(directory, file)
     if (own === 0) return undefined
     // If log rotation has overwritten the reader's current file, the reader has fallen behind. It
     // continues with the oldest remaining file.
@@ -400,13 +389,26 @@ async function following(directory: string, file: LogFile): Promise<LogFile | un
     // The callback verifies that log rotation did not rename the next newer file before that file
     // was opened. Rotation renames older files first. If `file` still has the same name, the newer
     // file has therefore not been renamed either.
-    const next = await opened(directory, own - 1, () => inodeOf(directory, own) === file.inode)
+    const next = await opened(directory, own - 1, () => isAt(directory, own, file))
     if (next !== 'another') return next
   }
 }
 
-function inodeOf(directory: string, age: number): number | undefined {
-  return statSync(join(directory, logName(age)), { throwIfNoEntry: false })?.ino
+/**
+ * Searches the log files from the newest to the oldest. A concurrent rotation moves each file to an
+ * older position, which the search has not reached yet, so the search cannot miss the file.
+ */
+async function ageOf(directory: string, file: LogFile): Promise<number | undefined> {
+  if (await isAt(directory, 0, file)) return 0
+  // Rotation can add files during the search, so the list is read for each step.
+  for (let age = 1; age <= ((await ages(directory))[0] ?? 0) + 1; age++) {
+    if (await isAt(directory, age, file)) return age
+  }
+  return undefined
+}
+
+async function isAt(directory: string, age: number, file: LogFile): Promise<boolean> {
+  return (await statIfAny(join(directory, logName(age))))?.ino === file.inode
 }
 
 /** Waits for changes in a directory. Changes that happened since the previous wait count too. */

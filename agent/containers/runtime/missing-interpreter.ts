@@ -2,20 +2,18 @@
 // the program is missing, but also if the interpreter of a script or the loader of an ELF file is
 // missing. This file reads the program's first bytes to find out which file it needs.
 
-import { closeSync, readSync, realpathSync } from 'node:fs'
 import { posix } from 'node:path'
 import { CodedError } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
-import { findInImage, resolveInImage } from '../images/image-files.ts'
-import { openFile, openFileBelow } from '../images/layer-directory.ts'
+import type { ReadFile } from '../../base/confined-path.ts'
+import { accessPath } from '../../base/path-process.ts'
+import { ImageFiles } from '../images/image-files.ts'
 import { commandOf, type ResolvedConfig } from './container.ts'
 import { candidates, type ProcessPlan } from './launcher/process-program.ts'
 import type { VolumeStore } from './volumes.ts'
 
 type Command = Pick<ProcessPlan, 'args' | 'env' | 'directory'>
-/** Opens a regular file by its absolute path in the container, or returns undefined. */
-type Open = (path: string) => number | undefined
 
 /** The size of the start of a file that holds a `#!` line or the ELF program headers. */
 const headBytes = 4_096
@@ -25,47 +23,50 @@ const pathBytesMax = 256
 const depthMax = 5
 const PT_INTERP = 3
 
-/** Names the file that a command lacks in the container whose root directory is `root`. */
-export function explainInRunning(root: string, command: Command): string | undefined {
-  return explain(command, (path) => openFileBelow(root, path))
-}
-
 /** Names the file that a command lacks in a container that could not be started. */
 export function explainInStopped(
   config: ResolvedConfig,
   { layers, volumes }: { readonly layers: readonly string[]; readonly volumes: VolumeStore },
-): string | undefined {
+): Promise<string | undefined> {
   const { mounts, env, folder } = config
-  const command = { args: commandOf(config), env, directory: folder }
-  return explain(command, (given) => {
-    const path = posix.resolve('/', resolveInImage(layers, given))
-    const [inner] = mounts
-      .map((mount) => ({ mount, target: posix.resolve('/', resolveInImage(layers, mount.target)) }))
-      .filter(({ target }) => `${path}/`.startsWith(`${target}/`))
-      .toSorted((one, other) => other.target.length - one.target.length)
-    if (inner === undefined) {
-      const place = findInImage(layers, path)?.places[0]
-      return place === undefined ? undefined : openFile(place)
-    }
-    const { mount, target } = inner
-    const rest = path.slice(target.length)
-    if (mount.type === 'tmpfs') return undefined
-    if (mount.type === 'volume') {
-      return openFileBelow(volumes.directoryOf(mount.name), `${mount.subpath ?? ''}${rest}`)
-    }
-    const source = realpathSync(mount.source)
-    return rest === '' ? openFile(source) : openFileBelow(source, rest)
-  })
+  const image = new ImageFiles(layers)
+  return explainMissing(
+    { args: commandOf(config), env, directory: folder },
+    async (given, options = {}) => {
+      const path = await image.resolve(given)
+      const targets = await Promise.all(mounts.map(({ target }) => image.resolve(target)))
+      const [inner] = mounts
+        .map((mount, at) => ({ mount, target: targets[at] ?? '' }))
+        .filter(({ target }) => `${path}/`.startsWith(`${target}/`))
+        .toSorted((one, other) => other.target.length - one.target.length)
+      if (inner === undefined) return await image.read(path, options)
+      const { mount, target } = inner
+      const rest = path.slice(target.length)
+      if (mount.type === 'tmpfs') return undefined
+      if (mount.type === 'volume') {
+        const below = `${mount.subpath ?? ''}${rest}`
+        return await accessPath('readConfined', [volumes.directoryOf(mount.name), below, options])
+      }
+      const source = await accessPath('realpath', [mount.source])
+      const [root, below] =
+        rest === '' ? [posix.dirname(source), posix.basename(source)] : [source, rest]
+      return await accessPath('readConfined', [root, below, options])
+    },
+  )
 }
 
-function explain({ args: [name = ''], env, directory }: Command, open: Open): string | undefined {
-  const inspect = (path: string): Need | undefined =>
-    readNeed(open(posix.resolve('/', directory, path)))
+/** Names the file that a command lacks in the container whose files `read` returns. */
+export async function explainMissing(
+  { args: [name = ''], env, directory }: Command,
+  read: ReadFile,
+): Promise<string | undefined> {
+  const inspect = (path: string): Promise<Need | undefined> =>
+    readNeed(posix.resolve('/', directory, path), read)
   try {
     for (const candidate of candidates(name, env)) {
-      let [path, need] = [candidate, inspect(candidate)]
+      let [path, need] = [candidate, await inspect(candidate)]
       for (let depth = 0; need?.path !== undefined && depth < depthMax; depth++) {
-        const next = inspect(need.path)
+        const next = await inspect(need.path)
         if (next === undefined) return describe(path, need.path, need.isScript)
         path = need.path
         need = next
@@ -98,23 +99,17 @@ interface Need {
   readonly isScript: boolean
 }
 
-/** Reads what an open program needs, and closes the descriptor. */
-function readNeed(fd: number | undefined): Need | undefined {
-  if (fd === undefined) return undefined
-  const read = (at: number, length: number): Buffer => {
-    const bytes = Buffer.alloc(length)
-    return bytes.subarray(0, readSync(fd, bytes, 0, length, at))
-  }
-  try {
-    const head = read(0, headBytes)
-    const script = /^#![ \t]*([^ \t\n\0]+)/.exec(head.toString('utf8', 0, pathBytesMax))?.[1]
-    if (script !== undefined) return { path: script, isScript: true }
-    const at = loaderOffset(head)
-    const loader = at === undefined ? '' : read(at, pathBytesMax).toString().split('\0')[0]
-    return { path: loader || undefined, isScript: false }
-  } finally {
-    closeSync(fd)
-  }
+/** Reads what a program needs. Returns undefined if the program does not exist. */
+async function readNeed(program: string, read: ReadFile): Promise<Need | undefined> {
+  const bytes = await read(program, { part: { offset: 0, sizeBytes: headBytes } })
+  if (bytes === undefined) return undefined
+  const head = Buffer.from(bytes)
+  const script = /^#![ \t]*([^ \t\n\0]+)/.exec(head.toString('utf8', 0, pathBytesMax))?.[1]
+  if (script !== undefined) return { path: script, isScript: true }
+  const offset = loaderOffset(head)
+  if (offset === undefined) return { path: undefined, isScript: false }
+  const loader = await read(program, { part: { offset, sizeBytes: pathBytesMax } })
+  return { path: new TextDecoder().decode(loader).split('\0')[0] || undefined, isScript: false }
 }
 
 /** Returns the file offset of the loader's path in a little-endian ELF file. See elf(5). */

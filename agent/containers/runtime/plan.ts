@@ -2,14 +2,16 @@
 // needs. This file looks up the details that depend on the host, such as the image's users, but
 // starts nothing.
 
-import { chmodSync, existsSync, mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
+import { chmod, mkdir, writeFile } from 'node:fs/promises'
 import { join, posix } from 'node:path'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import type { DeviceRule } from '../../../net/linux/device-filter.ts'
+import { existsSync, readdirSync } from '../../../net/linux/kernel-files.ts'
 import { isInUserNamespace } from '../../../net/linux/user-namespace.ts'
-import { readTextInImage, resolveInImage } from '../images/image-files.ts'
-import { statBelow } from '../images/layer-directory.ts'
+import { readTextOrEmpty } from '../../base/async-files.ts'
+import { type ReadFile, statConfined } from '../../base/confined-path.ts'
+import { ImageFiles } from '../images/image-files.ts'
 import type { Cgroups } from './cgroup.ts'
 import { type ContainerMount, commandOf, type ResolvedConfig } from './container.ts'
 import { fileOptionsOf } from './drivers/log-options.ts'
@@ -36,7 +38,6 @@ import { resourceLimits } from './security/resource-limits.ts'
 import { defaultFilter, profileFilter } from './security/seccomp.ts'
 import type { Selinux } from './security/selinux.ts'
 import { findUser } from './security/users.ts'
-import { readRunning } from './stopped-files.ts'
 import type { VolumeStore } from './volumes.ts'
 
 /** The host resources from which a container is built. */
@@ -65,20 +66,24 @@ export interface PlanContext extends PlanSources {
 
 const defaultEnvPath = 'PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin'
 
+/** The contents of a container's /etc/passwd and /etc/group. */
+export type Accounts = Readonly<Record<'passwd' | 'group', string>>
+
+export async function readAccounts(read: ReadFile): Promise<Accounts> {
+  const [passwd, group] = await Promise.all([read('etc/passwd'), read('etc/group')])
+  const decoder = new TextDecoder()
+  return { passwd: decoder.decode(passwd), group: decoder.decode(group) }
+}
+
 /**
  * Returns the process settings for a container's main process, or for an exec process if `request`
  * is given. Throws `invalid-argument`.
  */
 export function processOf(
   config: ResolvedConfig,
-  context: Pick<
-    PlanContext,
-    'directory' | 'layersDirectory' | 'layers' | 'cgroups' | 'appArmor' | 'selinux'
-  > & {
-    /**
-     * For a running container, a file descriptor for the /proc directory of its main process. If it
-     * is given, user names are looked up in the container's current files.
-     */
+  context: Pick<PlanContext, 'cgroups' | 'appArmor' | 'selinux'> & {
+    readonly accounts: Accounts
+    /** For a running container, a file descriptor for the /proc directory of its main process. */
     readonly processFd?: number
   },
   request: {
@@ -90,12 +95,8 @@ export function processOf(
     readonly isTty?: boolean
   } = {},
 ): ProcessPlan {
-  const { processFd } = context
-  const places = layerPathsOf(context)
-  const textOf = (path: string): string =>
-    processFd === undefined ? readTextInImage(places, path) : readRunning(processFd, path)
-  const lists = { passwd: textOf('etc/passwd'), group: textOf('etc/group') }
-  const { home, ...user } = findUser(request.user ?? config.user, lists, config.groups)
+  const { accounts, processFd } = context
+  const { home, ...user } = findUser(request.user ?? config.user, accounts, config.groups)
   const isPrivileged = request.isPrivileged ?? config.isPrivileged
   const capabilities = capabilitiesFor(config, context.cgroups, isPrivileged)
   const filter = isPrivileged ? undefined : filterOf(config, capabilities)
@@ -200,16 +201,16 @@ function deviceNodesOf(config: ResolvedConfig, user: ProcessPlan): readonly Devi
 }
 
 /** Writes the OCI bundle in which hooks look up the container's root, and returns their plan. */
-function hooksOf(
+async function hooksOf(
   { id, cdi }: ResolvedConfig,
   directory: string,
   { profile }: ProcessPlan,
-): HookPlan | undefined {
+): Promise<HookPlan | undefined> {
   if (cdi === undefined || cdi.hooks.length === 0) return undefined
   const bundle = join(directory, 'bundle')
-  mkdirSync(bundle, { recursive: true })
+  await mkdir(bundle, { recursive: true })
   const root = { path: join(directory, 'root') }
-  writeFileSync(join(bundle, 'config.json'), JSON.stringify({ ociVersion: '1.0.2', root }))
+  await writeFile(join(bundle, 'config.json'), JSON.stringify({ ociVersion: '1.0.2', root }))
   const profileDirectory = profile?.directory
   return { hooks: cdi.hooks, containerId: id, bundle, ...defined({ profileDirectory }) }
 }
@@ -233,9 +234,11 @@ function throttlePaths(): readonly string[] {
  * Builds the launch plan and writes the container's hosts, hostname and resolv.conf files. Throws
  * `invalid-argument`.
  */
-export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan {
+export async function planOf(config: ResolvedConfig, context: PlanContext): Promise<LaunchPlan> {
   const { directory, cgroups, procsFiles, layersDirectory, layers } = context
-  const process = processOf(config, context)
+  const image = new ImageFiles(layerPathsOf(context))
+  const accounts = await readAccounts((path) => image.read(path))
+  const process = processOf(config, { ...context, accounts })
   if (process.args.length === 0) {
     throw new CodedError('invalid-argument', 'No command specified')
   }
@@ -251,8 +254,8 @@ export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan
       layers,
       isDisposable: config.isDisposable === true,
       mounts: inOrder([
-        ...ownFiles(config, context),
-        ...config.mounts.map((mount) => mountOf(mount, context)),
+        ...(await ownFiles(config, context, image)),
+        ...(await Promise.all(config.mounts.map((mount) => mountOf(mount, context, image)))),
         // A process in a user namespace cannot create device nodes. In that case the host's device
         // nodes are bind-mounted, as in runc.
         ...(isMapped ? devices : []).map(({ source, path }) =>
@@ -261,14 +264,14 @@ export function planOf(config: ResolvedConfig, context: PlanContext): LaunchPlan
       ]),
       devices: isMapped ? [] : devices,
       cgroups: cgroups.view,
-      workingDirectory: resolveInImage(layerPathsOf(context), process.directory),
+      workingDirectory: await image.resolve(process.directory),
       maskedPaths: [...maskedSys, ...throttlePaths()],
       shmBytes: config.shmBytes,
       sysctls: checkedSysctls(config),
       isReadOnly: config.isReadOnly,
       isPrivileged: config.isPrivileged,
       hasMqueue: true,
-      ...defined({ hooks: hooksOf(config, directory, process) }),
+      ...defined({ hooks: await hooksOf(config, directory, process) }),
     },
     hostname: config.hostname,
     ...defined({ domainname: config.domainname }),
@@ -293,7 +296,11 @@ ff02::2\tip6-allrouters
  * Writes hosts, hostname and resolv.conf, and returns their mounts. They are writable unless the
  * container is read-only.
  */
-function ownFiles(config: ResolvedConfig, context: PlanContext): readonly MountPlan[] {
+async function ownFiles(
+  config: ResolvedConfig,
+  context: PlanContext,
+  image: ImageFiles,
+): Promise<readonly MountPlan[]> {
   const { directory, resolvConf, addresses, neighbors } = context
   const { hostname, domainname, hosts } = config
   const names = domainname === undefined ? hostname : `${hostname}.${domainname} ${hostname}`
@@ -302,23 +309,24 @@ function ownFiles(config: ResolvedConfig, context: PlanContext): readonly MountP
     ...addresses.map((address) => `${address}\t${names}`),
   ]
   // A container on the host's network also gets the entries of the host's /etc/hosts.
-  const isHosts = config.network === 'host' && existsSync(hostsPath)
-  const head = isHosts ? `${readFileSync(hostsPath, 'utf8').trimEnd()}\n` : hostsHead
+  const ofHost = config.network === 'host' ? await readTextOrEmpty(hostsPath) : ''
+  const head = ofHost === '' ? hostsHead : `${ofHost.trimEnd()}\n`
   const files = {
     hosts: `${head}${lines.map((line) => `${line}\n`).join('')}${neighbors}`,
     hostname: `${hostname}\n`,
     'resolv.conf': resolvConf,
   }
-  return Object.entries(files).map(([name, text]) => {
+  const mounts = Object.entries(files).map(async ([name, text]) => {
     const source = join(directory, name)
-    writeFileSync(source, text)
-    chmodSync(source, 0o644)
-    const target = resolveInImage(layerPathsOf(context), `/etc/${name}`)
+    await writeFile(source, text)
+    await chmod(source, 0o644)
+    const target = await image.resolve(`/etc/${name}`)
     const plan = bindOf(source, target, { isFile: true, isReadOnly: config.isReadOnly })
     // The mount is optional, because its mount point cannot be created if /etc is a read-only
     // volume that lacks the file.
     return { ...plan, isOptional: true }
   })
+  return await Promise.all(mounts)
 }
 
 function bindOf(
@@ -342,10 +350,14 @@ const propagations: Readonly<Record<string, number>> = {
   rslave: mountFlags.slave,
 }
 
-function mountOf(mount: ContainerMount, context: PlanContext): MountPlan {
+async function mountOf(
+  mount: ContainerMount,
+  context: PlanContext,
+  image: ImageFiles,
+): Promise<MountPlan> {
   const { volumes } = context
   checkTarget(mount.target)
-  const target = resolveInImage(layerPathsOf(context), mount.target)
+  const target = await image.resolve(mount.target)
   checkTarget(target)
   const { isReadOnly } = mount
   switch (mount.type) {
@@ -373,7 +385,7 @@ function mountOf(mount: ContainerMount, context: PlanContext): MountPlan {
       if (subpath === undefined) {
         return { ...bindOf(source, target, { isFile: false, isReadOnly }), isRecursive: true }
       }
-      const isFile = context.sourceFiles.get(mount.target) ?? isFileInside(source, subpath)
+      const isFile = context.sourceFiles.get(mount.target) ?? (await isFileInside(source, subpath))
       return { ...bindOf(source, target, { isFile, isReadOnly }), beneath: subpath }
     }
     case 'tmpfs':
@@ -397,10 +409,10 @@ function checkTarget(target: string): void {
  * Reports whether a volume subpath is a file, which determines the type of the mount point. This is
  * not a security check, because the launcher resolves the path safely itself.
  */
-function isFileInside(directory: string, subpath: string): boolean {
+async function isFileInside(directory: string, subpath: string): Promise<boolean> {
   const path = posix.normalize(subpath)
   const isOut = path.startsWith('/') || path.split('/')[0] === '..'
-  const found = isOut ? undefined : statBelow(directory, path)
+  const found = isOut ? undefined : await statConfined(directory, path)
   if (found !== undefined) return !found.isDirectory()
   const why = isOut ? 'it points outside the volume' : 'no such file or directory'
   throw new CodedError('invalid-argument', `volume subpath ${subpath}: ${why}`)

@@ -3,7 +3,6 @@
 //
 //   DIRECTORY/containers   DIRECTORY/volumes   DIRECTORY/mounts   DIRECTORY/networks.json
 
-import { mkdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { defined } from '../../../core/base/defined.ts'
 import type { Log } from '../../../core/base/log-record.ts'
@@ -11,6 +10,7 @@ import type { DownloadCount } from '../../../core/object/image-download.ts'
 import type { Mount } from '../../../core/object/service.ts'
 import type { Task } from '../../../core/object/task.ts'
 import type { Clock } from '../../base/clock.ts'
+import { mkdirSync } from '../../base/startup-files.ts'
 import { Forwarding, forwardingFile } from '../../firewall/forwarding.ts'
 import { Damages } from '../../storage/damage.ts'
 import { type Disk, realDisk } from '../../storage/disk.ts'
@@ -22,7 +22,6 @@ import { type Container, Containers, type ImageSource } from './containers.ts'
 import { checkVolumes, makeVolumes } from './drivers/container-volumes.ts'
 import { VolumeMounts } from './drivers/volume-mounts.ts'
 import { HealthChecks } from './health.ts'
-import { updateHostsEntries } from './network/hosts-entries.ts'
 import { Networks } from './network/networks.ts'
 import type { ImageDefaults } from './resolve-config.ts'
 import { openAppArmor } from './security/apparmor.ts'
@@ -155,7 +154,6 @@ export function openRuntime(options: RuntimeOptions): Runtime {
     if (type === 'started') health.watch(container, { isAdopted: false })
     if (type === 'ended' || type === 'removed') health.forget(container.config.id)
   })
-  updateHostsEntries(containers, networks)
   const volumeParts = { volumes, mounts, containers, clock, log }
   return {
     images,

@@ -2,27 +2,31 @@
 // container, a helper process mounts the files in its own mount namespace, and exits when the
 // caller closes the view. No mount is left behind, even if the agent crashes.
 
-import { closeSync, constants, openSync } from 'node:fs'
-import { CodedError } from '../../../core/base/error.ts'
+import { closeSync, constants } from 'node:fs'
+import { open } from 'node:fs/promises'
+import { basename } from 'node:path'
+import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { codeOf } from '../../../core/base/system-faults.ts'
 import { readPrefix } from '../../../net/base/streams.ts'
 import { CLONE_NEWNS, SIGCHLD } from '../../../net/linux/constants.ts'
+import { readlinkSync } from '../../../net/linux/kernel-files.ts'
+import { mountPoints } from '../../../net/linux/mount-points.ts'
 import { openPipe, waitForEnd } from '../../../net/linux/spawn.ts'
+import { type ReadFile, readConfined } from '../../base/confined-path.ts'
+import { accessPath } from '../../base/path-process.ts'
 import { readPipe } from '../../base/sockets.ts'
-import { LayerDirectory, readTextBelow } from '../images/layer-directory.ts'
-import { LayerWriter, type LayerWriterOptions } from '../images/layer-writer.ts'
 import { describeFailure, type SpawnInMemory } from './exec.ts'
 import { type ImageMountPlan, isolateMounts, mountImage } from './launcher/host-program.ts'
 import { failureAddress, type Program, ProgramBuilder } from './launcher/syscall-program.ts'
 import { openProcess } from './processes.ts'
 
 /**
- * Access to a container's files. This interface has functions instead of a directory path. Using a
- * path would be unsafe, because the container can change its files at any time.
+ * A container's root directory, for file-jobs.ts. Never resolve a path below it with the kernel,
+ * because the container controls where that path leads.
  */
 export interface ContainerFileView {
-  readonly enter: () => LayerDirectory
-  readonly write: (options: LayerWriterOptions) => LayerWriter
-  readonly close: () => void
+  readonly fd: number
+  readonly close: () => Promise<void>
 }
 
 /**
@@ -35,38 +39,41 @@ const reportBytes = 16
  * Opens the files of a running container, including its mounts. Throws `conflict` if its process has
  * exited.
  */
-export function viewRunning(pid: number, containerId: string): ContainerFileView {
+export async function viewRunning(pid: number, containerId: string): Promise<ContainerFileView> {
   const processFd = openProcess(pid, containerId)
   try {
-    return viewOf(`/proc/self/fd/${processFd}/root`, () => undefined)
+    return await viewOf(`/proc/self/fd/${processFd}/root`, () => undefined)
   } finally {
     closeSync(processFd)
   }
 }
 
 /**
- * Reads a text file in a running container through the /proc directory of the container's process.
- * Returns an empty string if the file does not exist.
+ * Reads the files of the running container whose main process has the /proc directory `processFd`.
+ * A file on one of its mounts is read by a child process, because the mount may not respond.
  */
-export function readRunning(processFd: number, path: string): string {
-  return readTextBelow(`/proc/self/fd/${processFd}/root/.`, path)
+export function readRunning(processFd: number): ReadFile {
+  const pid = Number(basename(readlinkSync(`/proc/self/fd/${processFd}`)))
+  const root = `/proc/${pid}/root`
+  return async (path, options = {}) => {
+    try {
+      return await readConfined(root, path, { ...options, avoided: mountPoints(pid, 'latin1') })
+    } catch (error) {
+      // A process that has exited has no mount table.
+      if (['ENOENT', 'EINVAL'].includes(codeOf(error))) return undefined
+      if (!hasCode(error, 'unavailable')) throw error
+      return await accessPath('readConfined', [root, path, options])
+    }
+  }
 }
 
 /**
  * Opens the container's root directory and keeps it open, so that the files stay accessible even if
  * the process exits.
  */
-function viewOf(path: string, end: () => void): ContainerFileView {
-  const fd = openSync(path, constants.O_RDONLY | constants.O_DIRECTORY)
-  const root = `/proc/self/fd/${fd}/.`
-  return {
-    enter: () => new LayerDirectory(root, { isChanged: false }),
-    write: (options) => new LayerWriter(root, options),
-    close: () => {
-      closeSync(fd)
-      end()
-    },
-  }
+async function viewOf(path: string, end: () => void): Promise<ContainerFileView> {
+  const directory = await open(path, constants.O_RDONLY | constants.O_DIRECTORY)
+  return { fd: directory.fd, close: () => directory.close().finally(end) }
 }
 
 /**
@@ -95,14 +102,14 @@ export async function viewFiles(
     report.length < reportBytes ? [-1] : [0, 8].map((at) => Number(report.readBigInt64LE(at)))
   if (instruction === 0) {
     try {
-      return viewOf(`/proc/${result}/root${plan.directory}/root`, () => closeSync(hold.write))
+      return await viewOf(`/proc/${result}/root${plan.directory}/root`, () => closeSync(hold.write))
     } catch (error) {
       closeSync(hold.write)
       throw error
     }
   }
   closeSync(hold.write)
-  const why = instruction < 0 ? 'killed' : describeFailure(program, instruction, result)
+  const why = instruction < 0 ? 'killed' : await describeFailure(program, instruction, result)
   throw new CodedError('engine', `cannot access the files of the container: ${why}`)
 }
 

@@ -18,9 +18,10 @@ import type { ResolvedConfig } from './container.ts'
 import type { ResolveContext } from './resolve-config.ts'
 import type { Runtime } from './runtime.ts'
 
-export function storageOf(config: ResolvedConfig): TaskStorage | undefined {
+export function storageOf(config: ResolvedConfig): Promise<TaskStorage | undefined> {
   const { mounts } = config
   return describeStorage({
+    containerId: config.id,
     binds: mounts.flatMap((mount) =>
       mount.type === 'bind' && !mount.isReadOnly ? mount.source : [],
     ),

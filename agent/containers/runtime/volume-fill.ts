@@ -7,7 +7,6 @@
 // Other containers may already be modifying the volume. The copy is therefore made in a private
 // directory, and the final move never replaces a file or follows a link.
 
-import { existsSync, lstatSync, readdirSync, renameSync } from 'node:fs'
 import {
   chmod,
   chown,
@@ -15,6 +14,7 @@ import {
   lchown,
   lutimes,
   mkdir,
+  readdir,
   readlink,
   rename,
   rm,
@@ -23,10 +23,12 @@ import {
 } from 'node:fs/promises'
 import { join } from 'node:path'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
-import { renameNew } from '../../../net/linux/file.ts'
+import { createKeyedQueue } from '../../../net/base/keyed-queue.ts'
 import { hasErrno } from '../../../net/native/ffi.ts'
-import { entryIn, findInImage, type ImageEntry, namesIn } from '../images/image-files.ts'
-import { syncFileSystem } from './sync-directory.ts'
+import { exists, lstatIfAny } from '../../base/async-files.ts'
+import { isEmptyDirectory } from '../../base/path-files.ts'
+import { entriesIn, type ImageEntry, ImageFiles } from '../images/image-files.ts'
+import { renameNew, syncFileSystem } from './launcher/file-program.ts'
 
 export interface PlaceInImage {
   /** The layer directories, top layer first. */
@@ -35,47 +37,38 @@ export interface PlaceInImage {
 }
 
 const filesMax = 200_000
-/**
- * The copies in progress, by volume directory. A second caller waits and then finds the volume
- * filled.
- */
-const turns = new Map<string, Promise<void>>()
+/** By volume directory. A second caller waits and then finds the volume filled. */
+const turns = createKeyedQueue()
 
 /**
  * Copies the image's files into a volume if the volume is empty, and resolves when the files are on
  * disk. On failure, throws `too-large` or a node:fs error, and leaves the volume empty.
  */
 export async function fillVolume(directory: string, place: PlaceInImage): Promise<void> {
-  const before = turns.get(directory) ?? Promise.resolve()
-  const own = before.catch(() => undefined).then(() => fill(directory, place))
-  turns.set(directory, own)
-  try {
-    await own
-  } finally {
-    if (turns.get(directory) === own) turns.delete(directory)
-  }
+  await turns.run(directory, () => fill(directory, place))
 }
 
 async function fill(directory: string, { layers, path }: PlaceInImage): Promise<void> {
   const [filling, filled] = [join(directory, 'filling'), join(directory, 'filled')]
   const data = join(directory, '_data')
   await rm(filling, { recursive: true, force: true })
-  if (!existsSync(filled)) {
-    const source = readdirSync(data).length > 0 ? undefined : findInImage(layers, path)
+  if (!(await exists(filled))) {
+    if (!(await isEmptyDirectory(data))) return
+    const source = await new ImageFiles(layers).find(path)
     if (source?.stat.isDirectory() !== true) return
     try {
       await mkdir(filling, { mode: 0o700 })
       await copyDirectory(source, filling, { left: filesMax, path })
-      if (readdirSync(filling).length > 0) await syncFileSystem(directory)
+      if (!(await isEmptyDirectory(filling))) await syncFileSystem(directory)
     } catch (error) {
       await rm(filling, { recursive: true, force: true })
       throw error
     }
     await rename(filling, filled)
   }
-  const names = readdirSync(filled)
+  const names = await readdir(filled)
   try {
-    for (const name of names) move(join(filled, name), join(data, name))
+    for (const name of names) await move(join(filled, name), join(data, name))
   } catch (error) {
     // The volume cannot be filled, so discard the copy of the image's files. Otherwise the copy
     // would be moved into the volume later, when the volume already contains user data.
@@ -93,14 +86,14 @@ async function fill(directory: string, { layers, path }: PlaceInImage): Promise<
  * Moves a file or directory into the volume, unless that name has been created in the volume in the
  * meantime.
  */
-function move(from: string, to: string): void {
+async function move(from: string, to: string): Promise<void> {
   try {
-    renameNew(from, to)
+    await renameNew(from, to)
   } catch (error) {
     if (hasErrno(error, 'EEXIST')) return
     // EINVAL means that the file system does not support RENAME_NOREPLACE.
-    if (hasErrno(error, 'EINVAL') && lstatSync(to, { throwIfNoEntry: false }) === undefined) {
-      return renameSync(from, to)
+    if (hasErrno(error, 'EINVAL') && (await lstatIfAny(to)) === undefined) {
+      return await rename(from, to)
     }
     if (!hasErrno(error, 'EXDEV')) throw error
     const text = `${to}: the volume cannot be filled from the image because its directory is a mount point; mount the volume with nocopy`
@@ -114,9 +107,7 @@ interface Budget {
 }
 
 async function copyDirectory(source: ImageEntry, target: string, budget: Budget): Promise<void> {
-  for (const name of namesIn(source.places)) {
-    const entry = entryIn(source.places, name)
-    if (entry === undefined) continue
+  for await (const [name, entry] of entriesIn(source.places)) {
     if (--budget.left < 0) {
       throw new CodedError(
         'too-large',

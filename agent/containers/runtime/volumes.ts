@@ -9,7 +9,9 @@
 import { dirname, join } from 'node:path'
 import { CodedError } from '../../../core/base/error.ts'
 import type { Labels } from '../../../core/object/meta.ts'
+import { createKeyedQueue } from '../../../net/base/keyed-queue.ts'
 import type { Clock } from '../../base/clock.ts'
+import { isAbsent } from '../../storage/disk.ts'
 import type { DurableFiles } from '../../storage/durable-files.ts'
 import { hasOptions } from './drivers/volume-options.ts'
 import { checkShape, type Shape } from './stored-shape.ts'
@@ -90,13 +92,16 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
    * Reads a volume from disk. A directory that has files but no volume.json still counts as a
    * volume.
    */
-  const look = (name: string): Volume | undefined => {
+  const look = (
+    name: string,
+    listData = (path: string) => files.list(path),
+  ): Volume | undefined => {
     const path = join(pathOf(name), 'volume.json')
     const remedy = "the volume's files are intact, but its labels are lost"
     const found = files.read(path, { parse: parseVolume, remedy })
     if (found.type === 'value') return { ...found.value, name }
     const isLeftover =
-      found.type === 'absent' && files.list(join(pathOf(name), '_data'))?.length === 0
+      found.type === 'absent' && listData(join(pathOf(name), '_data'))?.length === 0
     if (isLeftover) return undefined
     // A directory without volume.json is treated as a named volume. This choice is the safe one,
     // because named volumes are never removed automatically.
@@ -105,9 +110,17 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
     files.writeSoon(path, JSON.stringify(volume))
     return volume
   }
+  /** Like `look`, after the agent's start. */
+  const lookLater = async (name: string): Promise<Volume | undefined> => {
+    const names = await disk
+      .list(join(pathOf(name), '_data'))
+      .catch((error: unknown) => (isAbsent(error) ? [] : undefined))
+    await files.preload([join(pathOf(name), 'volume.json')])
+    return look(name, () => names)
+  }
   const make = async (volume: Volume): Promise<Volume> => {
     const path = pathOf(volume.name)
-    const found = known.get(volume.name) ?? look(volume.name)
+    const found = known.get(volume.name) ?? (await lookLater(volume.name))
     if (found === undefined) {
       for (const each of [path, join(path, '_data')]) await disk.makeDirectory(each, openMode)
       const named = [dirname(directory), directory].map((each) => disk.syncDirectory(each))
@@ -180,29 +193,6 @@ const shape: Shape<Volume> = {
 
 function parseVolume(text: string): Volume {
   return checkShape(shape, JSON.parse(text))
-}
-
-export interface KeyedQueue {
-  /** Runs a task after all earlier tasks with the same key have finished. */
-  readonly run: <T>(key: string, task: () => Promise<T>) => Promise<T>
-  readonly isBusy: (key: string) => boolean
-}
-
-export function createKeyedQueue(): KeyedQueue {
-  const last = new Map<string, Promise<unknown>>()
-  return {
-    run: async (key, task) => {
-      const done = (last.get(key) ?? Promise.resolve()).then(task)
-      const settled = done.catch(() => undefined)
-      last.set(key, settled)
-      try {
-        return await done
-      } finally {
-        if (last.get(key) === settled) last.delete(key)
-      }
-    },
-    isBusy: (key) => last.has(key),
-  }
 }
 
 function checkedName(name: string): string {

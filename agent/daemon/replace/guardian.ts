@@ -8,8 +8,7 @@
 import { closeSync } from 'node:fs'
 import { openPipe } from '../../../net/linux/spawn.ts'
 import { startShellDetached } from '../../base/child.ts'
-import { scriptInit, scriptPid, scriptRestartCommand } from '../init-script.ts'
-import { ownUnit } from '../service-unit.ts'
+import { ownUnit, scriptInit, scriptPid, scriptRestartCommand } from '../own-service.ts'
 import { trialMarkOf } from './executable-paths.ts'
 import { ownCommandLine } from './replace-process.ts'
 
@@ -27,7 +26,7 @@ export async function startGuardian(plan: {
   readonly installedPath: string
   readonly stateDirectory: string
 }): Promise<number | undefined> {
-  if (ownUnit() !== undefined) return undefined
+  if ((await ownUnit()) !== undefined) return undefined
   const init = scriptInit()
   const command =
     init !== undefined && scriptPid() === process.pid

@@ -6,11 +6,14 @@
 //        |-- abandon: execve of the installed file ---|
 //        '-- crash, alarm or power failure: the init system or the guardian starts the installed file
 
-import { accessSync, closeSync, constants, existsSync, rmSync } from 'node:fs'
+import { closeSync, constants } from 'node:fs'
+import { access } from 'node:fs/promises'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
+import type { AgentBuild } from '../../../core/object/agent-file.ts'
 import { terminateAfter } from '../../../net/linux/alarm.ts'
+import { exists } from '../../base/async-files.ts'
 import { bootId } from '../../base/boot-id.ts'
 import type { Clock } from '../../base/clock.ts'
 import { stateLevel } from '../../base/version.ts'
@@ -18,6 +21,7 @@ import { writeVolatile } from '../../base/volatile-file.ts'
 import { takeCrash } from '../../storage/crash-record.ts'
 import { realDisk as disk } from '../../storage/disk.ts'
 import type { Installation, Trial } from '../../upgrade/contracts.ts'
+import { ownBuild } from '../../upgrade/files/own-file.ts'
 import { allowSilence } from '../watchdog.ts'
 import { type ExecutablePaths, executablePaths, trialMarkOf } from './executable-paths.ts'
 import { guardianDelaySeconds, startGuardian } from './guardian.ts'
@@ -63,6 +67,7 @@ export class LocalInstallation implements Installation {
   readonly installedPath: string
   readonly newPath: string
   readonly oldPath: string
+  readonly build: AgentBuild
   readonly #options: InstallationOptions
   readonly #paths: ExecutablePaths
   /** The attempt that `trial` reports. */
@@ -76,8 +81,9 @@ export class LocalInstallation implements Installation {
   /** The last queued operation. Operations run one at a time. */
   #last: Promise<unknown> = Promise.resolve()
 
-  private constructor(options: InstallationOptions) {
+  private constructor(options: InstallationOptions, build: AgentBuild) {
     this.#options = options
+    this.build = build
     // During and after a trial, process.execPath names agent.new.
     this.#paths = executablePaths(options.handover?.installedPath ?? process.execPath)
     this.installedPath = this.#paths.installedPath
@@ -91,7 +97,7 @@ export class LocalInstallation implements Installation {
    * caller must hold the state directory's lock.
    */
   static async open(options: InstallationOptions): Promise<LocalInstallation> {
-    const installation = new LocalInstallation(options)
+    const installation = new LocalInstallation(options, await ownBuild())
     if (options.handover === undefined) await installation.#conclude()
     else await installation.#continueTrial()
     return installation
@@ -120,8 +126,8 @@ export class LocalInstallation implements Installation {
     return this.#startMs
   }
 
-  obstacle(): string | undefined {
-    return obstacleOf(factsOf(this.installedPath))
+  async obstacle(): Promise<string | undefined> {
+    return obstacleOf(await factsOf(this.installedPath))
   }
 
   trial(): Trial | undefined {
@@ -139,7 +145,7 @@ export class LocalInstallation implements Installation {
       try {
         return await this.#prepareTrial(attempt)
       } catch (error) {
-        this.#dismissGuardian()
+        await this.#dismissGuardian()
         await this.#tidy(this.#paths, { isInstalled: false })
         throw error
       }
@@ -170,7 +176,7 @@ export class LocalInstallation implements Installation {
       this.#cancelLimit?.()
       await this.#tidy(this.#paths, { isInstalled: true })
       await this.#report({ ...record, state: 'confirmed', wasUnconnected: false })
-      this.#dismissGuardian()
+      await this.#dismissGuardian()
       this.#options.log('info', 'upgrade.installed', { version: record.file.version })
       this.#options.onConfirmed()
     })
@@ -188,7 +194,7 @@ export class LocalInstallation implements Installation {
   restart(): Promise<never> {
     return this.#replaceWith(async () => {
       try {
-        accessSync(this.installedPath, constants.X_OK)
+        await access(this.installedPath, constants.X_OK)
       } catch (error) {
         const text = `the agent cannot restart, because ${this.installedPath} is missing or not executable; put the file back`
         throw new CodedError('failed-precondition', text, { cause: error })
@@ -203,7 +209,7 @@ export class LocalInstallation implements Installation {
     this.#isEnding = true
     return this.#inTurn(async () => {
       await this.#interrupt()
-      this.#dismissGuardian()
+      await this.#dismissGuardian()
     })
   }
 
@@ -215,7 +221,7 @@ export class LocalInstallation implements Installation {
   }: Parameters<Installation['begin']>[0]): Promise<Successor> {
     const { stateDirectory, stopSecondsMax, clock, log } = this.#options
     const { installedPath } = this
-    const obstacle = this.obstacle()
+    const obstacle = await this.obstacle()
     if (obstacle !== undefined) throw new CodedError('failed-precondition', obstacle)
     await prepareNewFile(this.#paths, { file, timeoutMs: this.#reachSeconds * 1_000 })
     const seconds = this.#reachSeconds + alarmMarginSeconds
@@ -233,7 +239,7 @@ export class LocalInstallation implements Installation {
       deadlineBootMs: deadlineIn(stopSecondsMax + seconds),
       wasUnlocked: this.#options.hasUnlockKey(),
     }
-    writeVolatile(trialMarkOf(stateDirectory), '')
+    await writeVolatile(trialMarkOf(stateDirectory), '')
     this.#guardianFd = await startGuardian({ installedPath, stateDirectory })
     // Syncing the record also syncs the mark, which is in the same directory.
     await saveRecord(disk, stateDirectory, record)
@@ -255,7 +261,7 @@ export class LocalInstallation implements Installation {
 
   /** The guardian stays until the daemon has stopped, because that may hang too. */
   #installedFile(): Successor {
-    const prepare = async (): Promise<undefined> => void this.#dismissGuardian()
+    const prepare = async (): Promise<undefined> => void (await this.#dismissGuardian())
     return { path: this.installedPath, prepare }
   }
 
@@ -286,7 +292,7 @@ export class LocalInstallation implements Installation {
       return undefined
     })
     this.#record = record
-    const wasStopped = !existsSync(trialMarkOf(stateDirectory))
+    const wasStopped = !(await exists(trialMarkOf(stateDirectory)))
     if (record?.state === 'running') {
       const paths = executablePaths(record.installedPath)
       if (await isNewFileInstalled(paths, record.file)) {
@@ -302,7 +308,7 @@ export class LocalInstallation implements Installation {
         await this.#fail(noteLock(ended))
       }
     }
-    if (!wasStopped) this.#dismissGuardian()
+    if (!wasStopped) await this.#dismissGuardian()
   }
 
   async #interrupt(): Promise<void> {
@@ -339,9 +345,9 @@ export class LocalInstallation implements Installation {
     )
   }
 
-  #dismissGuardian(): void {
+  async #dismissGuardian(): Promise<void> {
     try {
-      rmSync(trialMarkOf(this.#options.stateDirectory), { force: true })
+      await disk.remove(trialMarkOf(this.#options.stateDirectory))
     } catch (error) {
       this.#options.log('warn', 'upgrade.files-not-removed', { error: reasonOf(error) })
     }

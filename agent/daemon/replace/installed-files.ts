@@ -9,26 +9,18 @@
 //
 // Step 2 decides the result. `tidyFiles` completes or undoes the other steps.
 
-import {
-  chmodSync,
-  chownSync,
-  closeSync,
-  createReadStream,
-  existsSync,
-  openSync,
-  statSync,
-} from 'node:fs'
-import { copyFile, link } from 'node:fs/promises'
+import { createReadStream } from 'node:fs'
+import { chmod, chown, copyFile, link, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { CodedError } from '../../../core/base/error.ts'
 import type { AgentFile } from '../../../core/object/agent-file.ts'
-import { readAttribute, setAttribute } from '../../../net/linux/file.ts'
+import { hasSelinux } from '../../../net/linux/selinux.ts'
 import { createSha256 } from '../../../net/secure/crypto.ts'
+import { exists, statIfAny } from '../../base/async-files.ts'
 import { runProgram } from '../../base/child.ts'
+import { accessPath } from '../../base/path-process.ts'
 import type { Disk } from '../../storage/disk.ts'
 import type { ExecutablePaths } from './executable-paths.ts'
-
-const labelName = 'security.selinux'
 
 /**
  * Gives the new file the owner, mode and SELinux label of the installed file, and checks that the
@@ -40,28 +32,17 @@ export async function prepareNewFile(
 ): Promise<void> {
   const refuse = (problem: string): CodedError => new CodedError('failed-precondition', problem)
   if (!(await isCopyOf(newPath, file))) throw refuse(`${newPath} is missing or damaged`)
-  const { uid, gid, mode } = statSync(installedPath)
-  if (process.getuid?.() === 0) chownSync(newPath, uid, gid)
-  chmodSync(newPath, mode & 0o777)
-  copyLabel(installedPath, newPath)
+  const { uid, gid, mode } = await stat(installedPath)
+  if (process.getuid?.() === 0) await chown(newPath, uid, gid)
+  await chmod(newPath, mode & 0o777)
+  // A new file gets the label of its directory, which may not let the init system start it.
+  if (hasSelinux()) await accessPath('copyLabel', [newPath, installedPath])
   const { failure } = await runProgram([newPath, '--version'], { input: '', timeoutMs })
   if (failure === undefined) return
   // The kernel also reports a missing dynamic loader as a missing file.
   const problem =
     failure === 'is not installed' ? 'needs a C library that is not installed' : failure
   throw refuse(`the new executable does not run on this machine: "${newPath} --version" ${problem}`)
-}
-
-/** A new file gets the label of its directory, which may not let the init system start it. */
-function copyLabel(from: string, to: string): void {
-  const label = readAttribute(from, labelName)
-  if (label === undefined || label === readAttribute(to, labelName)) return
-  const fd = openSync(to, 'r')
-  try {
-    setAttribute(fd, labelName, Buffer.from(`${label}\0`))
-  } finally {
-    closeSync(fd)
-  }
 }
 
 /** Performs steps 1 and 2. If this throws, the old executable is still installed. */
@@ -83,7 +64,7 @@ export async function tidyFiles(
 ): Promise<void> {
   const directory = dirname(installedPath)
   await disk.syncDirectory(directory)
-  if (isInstalled && existsSync(asidePath)) await disk.rename(asidePath, oldPath)
+  if (isInstalled && (await exists(asidePath))) await disk.rename(asidePath, oldPath)
   for (const path of [asidePath, newPath]) await disk.remove(path)
   await disk.syncDirectory(directory)
 }
@@ -93,11 +74,11 @@ export async function isNewFileInstalled(
   paths: ExecutablePaths,
   file: AgentFile,
 ): Promise<boolean> {
-  return !existsSync(paths.newPath) && (await isCopyOf(paths.installedPath, file))
+  return !(await exists(paths.newPath)) && (await isCopyOf(paths.installedPath, file))
 }
 
 async function isCopyOf(path: string, file: AgentFile): Promise<boolean> {
-  if (statSync(path, { throwIfNoEntry: false })?.size !== file.sizeBytes) return false
+  if ((await statIfAny(path))?.size !== file.sizeBytes) return false
   const hash = createSha256()
   for await (const piece of createReadStream(path, { highWaterMark: 256 * 1024 }))
     hash.update(piece)

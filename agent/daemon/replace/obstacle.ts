@@ -1,11 +1,13 @@
 // Finds the reason why this node cannot replace its own executable.
 
-import { accessSync, constants, existsSync } from 'node:fs'
+import { constants } from 'node:fs'
+import { access } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { isExecutable } from '../../../net/base/assets.ts'
 import { mountPoints } from '../../../net/linux/mount-points.ts'
-import { ownUnit } from '../service-unit.ts'
+import { exists } from '../../base/async-files.ts'
+import { ownUnit } from '../own-service.ts'
 
 /** The facts about an installation that decide whether it can be upgraded. */
 export interface InstallationFacts {
@@ -55,28 +57,19 @@ export function obstacleOf(facts: InstallationFacts): string | undefined {
   return undefined
 }
 
-export function factsOf(path: string): InstallationFacts {
+export async function factsOf(path: string): Promise<InstallationFacts> {
   return {
     path,
-    kind: kindOf(path),
+    kind: await kindOf(path),
     isFirstProcess: process.pid === 1,
     isMountPoint: mountPoints('self').includes(path),
-    isMissing: !existsSync(path),
-    writeFault: writeFaultOf(dirname(path)),
-    unit: ownUnit(),
+    isMissing: !(await exists(path)),
+    writeFault: await access(dirname(path), constants.W_OK).then(() => undefined, codeOf),
+    unit: await ownUnit(),
   }
 }
 
-function kindOf(path: string): InstallationFacts['kind'] {
+async function kindOf(path: string): Promise<InstallationFacts['kind']> {
   if (!isExecutable()) return process.argv[1]?.includes('/node_modules/') ? 'npm' : 'source'
-  return path === '/opt/skep/agent' && existsSync('/opt/skep/ld.so') ? 'archive' : 'executable'
-}
-
-function writeFaultOf(directory: string): string | undefined {
-  try {
-    accessSync(directory, constants.W_OK)
-    return undefined
-  } catch (error) {
-    return codeOf(error)
-  }
+  return path === '/opt/skep/agent' && (await exists('/opt/skep/ld.so')) ? 'archive' : 'executable'
 }

@@ -1,14 +1,13 @@
 // Restarts the agent on request, and decides for every stop whether another agent will follow and
 // can take over the listening sockets. Otherwise the ports must close, so that clients go elsewhere.
 
-import { existsSync, statSync } from 'node:fs'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
+import { exists, statIfAny } from '../../base/async-files.ts'
 import { runProgram } from '../../base/child.ts'
 import type { Installation } from '../../upgrade/contracts.ts'
+import { ownUnit, stopMarkOf } from '../own-service.ts'
 import type { Successor } from '../replace/replace-process.ts'
-import { ownUnit } from '../service-unit.ts'
-import { stopMarkOf } from '../stop-daemon.ts'
 
 /** How long the sockets wait for the next agent. The managers wait equally long. */
 const holdSeconds = 60
@@ -64,8 +63,8 @@ export async function holdSecondsFor(stop: {
 /** Reports whether the init system is stopping the agent in order to start it again. */
 async function isServiceRestarting(socketPath: string): Promise<boolean> {
   // The init script creates this file (init-script.ts).
-  if (existsSync(`${stopMarkOf(socketPath)}.restart`)) return true
-  const unit = ownUnit()
+  if (await exists(`${stopMarkOf(socketPath)}.restart`)) return true
+  const unit = await ownUnit()
   if (unit === undefined) return false
   const { output } = await run('systemctl', 'list-jobs', '--no-legend', '--full', unit.name)
   return /\.service +(try-)?restart /.test(output)
@@ -73,17 +72,15 @@ async function isServiceRestarting(socketPath: string): Promise<boolean> {
 
 /** An executable without the `restart` command would find its ports occupied by the holder. */
 async function takesSockets(path: string): Promise<boolean> {
-  if (isRunningFile(path)) return true
+  if (await isRunningFile(path)) return true
   const late = AbortSignal.timeout(runMsMax)
   const { output } = await run(path, 'restart', '--help')
   // If the executable does not respond in time, an upgrade is more likely than a downgrade.
   return late.aborted || /^Usage:\s+\S+ restart\b/m.test(output)
 }
 
-function isRunningFile(path: string): boolean {
-  const [own, other] = ['/proc/self/exe', path].map((one) =>
-    statSync(one, { throwIfNoEntry: false }),
-  )
+async function isRunningFile(path: string): Promise<boolean> {
+  const [own, other] = await Promise.all(['/proc/self/exe', path].map(statIfAny))
   return other !== undefined && own?.ino === other.ino && own.dev === other.dev
 }
 

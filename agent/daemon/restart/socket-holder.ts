@@ -17,6 +17,7 @@ import {
   openSync,
   readFileSync,
   readlinkSync,
+  replaceInMemory,
   rmSync,
 } from '../../../net/linux/kernel-files.ts'
 import type { NamedSocket } from '../../../net/linux/sockets/kept-sockets.ts'
@@ -24,7 +25,6 @@ import { enlargeDatagramBuffer } from '../../../net/linux/sockets/socket.ts'
 import { takeDescriptorOf, withInheritable } from '../../../net/linux/spawn.ts'
 import { libc } from '../../../net/native/ffi.ts'
 import { count, list, struct, text } from '../../../net/wire/check.ts'
-import { writeVolatile } from '../../base/volatile-file.ts'
 import { spawnFromMemory } from '../../containers/runtime/launcher/launcher.ts'
 import { ProgramBuilder } from '../../containers/runtime/launcher/syscall-program.ts'
 
@@ -70,7 +70,7 @@ export function holdSockets(path: string, sockets: readonly NamedSocket[], secon
   try {
     // A holder whose descriptors cannot be copied would keep the next agent from binding its ports.
     closeSync(takeDescriptorOf({ pid: holder.pid, fd: holder.sockets[0]?.fd ?? 0 }))
-    writeVolatile(path, JSON.stringify(holder))
+    replaceInMemory(path, JSON.stringify(holder))
   } catch (error) {
     kill(holder.pid)
     throw error

@@ -1,11 +1,12 @@
 // The interface through which a node stores, serves and downloads the executables of an upgrade.
 // The code behind it is loaded on first use, and no timer runs before then.
 
-import { existsSync } from 'node:fs'
 import type { Bugs } from '../../../core/base/bugs.ts'
 import type { StreamHandler } from '../../../net/cluster/connection.ts'
+import { exists } from '../../base/async-files.ts'
 import type { Clock } from '../../base/clock.ts'
 import { Feature } from '../../base/feature.ts'
+import { existsSync } from '../../base/startup-files.ts'
 import type { FetchAgentFile } from '../contracts.ts'
 import type { FileService } from './file-service.ts'
 import { type AgentFilesOptions, fileKinds, filesDirectory } from './options.ts'
@@ -24,7 +25,7 @@ export interface AgentFiles {
    */
   readonly refresh: () => void
   /** Reports whether this manager has the file. */
-  readonly has: (sha256: string) => boolean
+  readonly has: (sha256: string) => Promise<boolean>
   /** Why this manager lacks a wanted file, with the remedy. */
   readonly problem: () => string | undefined
   /** Returns the indexes of the blocks that `finishUpload` needs. Throws `disk-full`. */
@@ -47,7 +48,9 @@ export function createAgentFiles(
     bugs: options.bugs,
     open: async ({ clock, fail }) => {
       const { FileService } = await import('./file-service.ts')
-      return new FileService({ ...options, clock, fail })
+      const service = new FileService({ ...options, clock, fail })
+      await service.open()
+      return service
     },
     close: (service) => service.close(),
     resume: refresh,
@@ -64,7 +67,8 @@ export function createAgentFiles(
       const isUsed = feature.isUsed || hadFiles || (options.wanted()?.length ?? 0) > 0
       if (isUsed) feature.tell(refresh)
     },
-    has: (sha256) => /^[0-9a-f]{64}$/.test(sha256) && existsSync(`${directory}/${sha256}`),
+    has: async (sha256) =>
+      /^[0-9a-f]{64}$/.test(sha256) && (await exists(`${directory}/${sha256}`)),
     problem: () => feature.ifOpen(({ problem }) => problem),
     beginUpload: async (...request) => (await load()).beginUpload(...request),
     finishUpload: async (...request) => (await load()).finishUpload(...request),

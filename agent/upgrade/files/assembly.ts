@@ -7,12 +7,13 @@
 // The partial file is its own record of progress, because each block can be checked against its
 // hash. Local blocks are added last, so that an interrupted transfer takes little space.
 
-import { constants, existsSync } from 'node:fs'
+import { constants } from 'node:fs'
 import { type FileHandle, stat, statfs } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { CodedError, shortReasonOf } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
+import { exists } from '../../base/async-files.ts'
 import { isAbsent, isNoSpace, realDisk } from '../../storage/disk.ts'
 import {
   allBlocks,
@@ -179,7 +180,7 @@ export class Assembly {
   async #space(): Promise<{ readonly neededBytes: number; readonly freeBytes: number }> {
     const { path, index, stateDirectory } = this.#options
     // A full disk may have had no room for the directory.
-    const directory = existsSync(dirname(path)) ? dirname(path) : dirname(dirname(path))
+    const directory = (await exists(dirname(path))) ? dirname(path) : dirname(dirname(path))
     const { bavail, bsize } = await statfs(directory)
     const isShared = (await stat(directory)).dev === (await stat(stateDirectory)).dev
     return {
@@ -193,7 +194,7 @@ export class Assembly {
     const { path, nodeName } = this.#options
     const flags = constants.O_RDWR | constants.O_CREAT | constants.O_NOFOLLOW
     try {
-      if (!existsSync(dirname(path))) {
+      if (!(await exists(dirname(path)))) {
         await realDisk.makeDirectory(dirname(path))
         await realDisk.syncDirectory(dirname(dirname(path)))
       }

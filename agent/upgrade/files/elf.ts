@@ -1,6 +1,6 @@
 // Reads the headers of an executable of any architecture. The terms are those of elf(5).
 
-import { readSync } from 'node:fs'
+import type { FileHandle } from 'node:fs/promises'
 
 export type Elf =
   | { readonly type: 'other' }
@@ -20,8 +20,8 @@ const machines: Readonly<Record<number, string>> = { 62: 'amd64', 183: 'arm64' }
 const loaderBytesMax = 256
 
 /** Reads a few hundred bytes of a file. Only 64-bit little-endian files count as `elf`. */
-export function readElf(fd: number, fileBytes: number): Elf {
-  const header = readExtent(fd, { offset: 0, sizeBytes: headerBytes })
+export async function readElf(file: FileHandle, fileBytes: number): Promise<Elf> {
+  const header = await readExtent(file, { offset: 0, sizeBytes: headerBytes })
   const start = header.subarray(0, magic.length)
   if (!start.equals(magic.subarray(0, start.length))) return { type: 'other' }
   if (header.length < headerBytes) return { type: 'truncated', expectedBytes: headerBytes }
@@ -29,30 +29,29 @@ export function readElf(fd: number, fileBytes: number): Elf {
   const sectionsEnd = word(header, 40) + header.readUInt16LE(58) * header.readUInt16LE(60)
   const tablesEnd = Math.max(table.offset + table.sizeBytes, sectionsEnd)
   if (tablesEnd > fileBytes) return { type: 'truncated', expectedBytes: tablesEnd }
-  const rows = readExtent(fd, table)
+  const rows = await readExtent(file, table)
   const segments = Array.from({ length: rows.length / segmentBytes }, (_, index) => {
     const row = rows.subarray(index * segmentBytes)
     return { type: row.readUInt32LE(0), offset: word(row, 8), sizeBytes: word(row, 32) }
   })
   const end = Math.max(0, ...segments.map(({ offset, sizeBytes }) => offset + sizeBytes))
   if (end > fileBytes) return { type: 'truncated', expectedBytes: end }
-  const loader = segments
-    .filter(
-      ({ type, sizeBytes }) => type === segmentTypes.interpreter && sizeBytes < loaderBytesMax,
-    )
-    .map((segment) => readExtent(fd, segment).toString('latin1'))
+  const interpreter = segments.find(
+    ({ type, sizeBytes }) => type === segmentTypes.interpreter && sizeBytes < loaderBytesMax,
+  )
+  const loader = interpreter && (await readExtent(file, interpreter)).toString('latin1')
   const machine = header.readUInt16LE(18)
   return {
     type: 'elf',
-    platform: `${machines[machine] ?? `machine${machine}`}${loaderSuffix(loader[0] ?? '')}`,
+    platform: `${machines[machine] ?? `machine${machine}`}${loaderSuffix(loader ?? '')}`,
     notes: segments.filter(({ type }) => type === segmentTypes.note),
   }
 }
 
 /** Reads a part of a file. The result is shorter if the file ends first. */
-export function readExtent(fd: number, { offset, sizeBytes }: Extent): Buffer {
+export async function readExtent(file: FileHandle, { offset, sizeBytes }: Extent): Promise<Buffer> {
   const bytes = Buffer.alloc(sizeBytes)
-  return bytes.subarray(0, readSync(fd, bytes, 0, sizeBytes, offset))
+  return bytes.subarray(0, (await file.read(bytes, 0, sizeBytes, offset)).bytesRead)
 }
 
 /** An executable runs only on machines that have its loader, so the loader is part of the platform. */

@@ -60,10 +60,14 @@ export class FileService {
 
   constructor(options: AgentFilesOptions) {
     this.#options = options
-    this.#store = new FileStore(options, (file, path, signal) => {
-      const basePaths = [ownPath, ...this.#store.paths()]
+    this.#store = new FileStore(options, async (file, path, signal) => {
+      const basePaths = [ownPath, ...(await this.#store.paths())]
       return this.#assemble({ file, path, basePaths, onProgress: () => undefined, signal })
     })
+  }
+
+  open(): Promise<void> {
+    return this.#store.open()
   }
 
   get problem(): string | undefined {
@@ -117,7 +121,7 @@ export class FileService {
     await this.#store.write(file.sha256, async (path, signal) => {
       if ((await indexIfSame(path, file, signal)) !== undefined) return
       await realDisk.remove(path)
-      const basePaths = [ownPath, ...this.#store.paths()]
+      const basePaths = [ownPath, ...(await this.#store.paths())]
       assembly = await this.#plan({ index, path, basePaths, signal })
     })
     this.#uploads.set(file.sha256, assembly === undefined ? { file } : { file, assembly })

@@ -4,9 +4,9 @@
 // A file is uploaded before the state names it, and a manager that has just started may not have
 // applied its whole log. A file that has not been named yet is therefore kept for `unnamedMs`.
 
-import { existsSync } from 'node:fs'
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { untilAborted } from '../../../net/base/abort.ts'
+import { exists } from '../../base/async-files.ts'
 import { realDisk } from '../../storage/disk.ts'
 import { partialSuffix } from './assembly.ts'
 import { type FileIndex, indexFile, withFile } from './blocks.ts'
@@ -46,7 +46,11 @@ export class FileStore {
     this.#options = options
     this.#copy = copy
     this.#directory = filesDirectory(options.stateDirectory)
-    for (const sha256 of this.#list()) this.keep(sha256)
+  }
+
+  /** Keeps the files of an earlier agent for a while. Call this first. */
+  async open(): Promise<void> {
+    for (const sha256 of await this.#list()) this.keep(sha256)
   }
 
   pathOf(sha256: string): string {
@@ -54,16 +58,15 @@ export class FileStore {
   }
 
   /** Returns the paths of all complete files. */
-  paths(): readonly string[] {
-    return this.#list()
-      .map((sha256) => this.pathOf(sha256))
-      .filter(existsSync)
+  async paths(): Promise<readonly string[]> {
+    const names = await realDisk.list(this.#directory)
+    return names.filter((name) => !name.endsWith(partialSuffix)).map((name) => this.pathOf(name))
   }
 
   /** Returns the block hashes of a file. Throws `not-found` if the file is absent or damaged. */
   async index(sha256: string): Promise<FileIndex> {
     const path = this.pathOf(sha256)
-    if (!existsSync(path)) throw absent()
+    if (!(await exists(path))) throw absent()
     const indexing = this.#indexes.get(sha256) ?? withFile(path, 'r', (file) => indexFile(file))
     this.#indexes.set(sha256, indexing)
     const index = await indexing.catch((error: unknown) => {
@@ -118,7 +121,7 @@ export class FileStore {
   async obtain(file: FileName): Promise<void> {
     const { sha256 } = file
     await this.#writers.get(sha256)?.done
-    if (existsSync(this.pathOf(sha256))) return
+    if (await exists(this.pathOf(sha256))) return
     await (this.#writers.get(sha256)?.done ??
       this.write(sha256, async (path, signal) => {
         this.#receivedBytes.set(sha256, await this.#copy(file, path, signal))
@@ -144,9 +147,10 @@ export class FileStore {
     for (const sha256 of hashes) this.#unnamed.delete(sha256)
     const isCurrent = (): boolean => count === this.#refreshCount && !this.#isClosed
     this.#reconcile(wanted, isCurrent)
-      .then((problem) => {
+      .then(async (problem) => {
+        const present = await Promise.all(hashes.map((sha256) => exists(this.pathOf(sha256))))
         if (!isCurrent()) return
-        if (problem !== undefined || !hashes.every((sha256) => existsSync(this.pathOf(sha256)))) {
+        if (problem !== undefined || present.includes(false)) {
           this.#cancelRetry = this.#options.clock.after(retryMs, () => this.#refreshAgain())
         }
         if (problem === this.problem) return
@@ -189,7 +193,7 @@ export class FileStore {
     const isKept = (sha256: string): boolean =>
       !isCurrent() || this.#unnamed.has(sha256) || wanted.some((file) => file.sha256 === sha256)
     const removeOthers = async (): Promise<void> => {
-      for (const sha256 of new Set([...this.#list(), ...this.#writers.keys()])) {
+      for (const sha256 of new Set([...(await this.#list()), ...this.#writers.keys()])) {
         if (!isKept(sha256)) await this.#remove(sha256)
       }
     }
@@ -210,8 +214,8 @@ export class FileStore {
   }
 
   /** Returns the hashes of the complete and the partial files. */
-  #list(): readonly string[] {
-    const names = realDisk.listNow(this.#directory)
+  async #list(): Promise<readonly string[]> {
+    const names = await realDisk.list(this.#directory)
     return [...new Set(names.map((name) => name.replace(partialSuffix, '')))]
   }
 }

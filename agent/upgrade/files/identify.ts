@@ -41,7 +41,7 @@ const archives = [
 export async function openAgentFile(path: string): Promise<OpenAgentFile> {
   let handle = await openRegular(path)
   try {
-    if (startOf(handle).startsWith(debianMagic)) {
+    if ((await startOf(handle)).startsWith(debianMagic)) {
       await handle.close()
       handle = await openPackaged(path)
     }
@@ -56,10 +56,10 @@ export async function openAgentFile(path: string): Promise<OpenAgentFile> {
 export async function identify(handle: FileHandle, name: string): Promise<OpenAgentFile> {
   const { size } = await handle.stat()
   if (size === 0) throw refusal(`${name} is empty; ${copyAgain}`)
-  const elf = readElf(handle.fd, size)
-  if (elf.type === 'other') throw notExecutable(name, startOf(handle))
+  const elf = await readElf(handle, size)
+  if (elf.type === 'other') throw notExecutable(name, await startOf(handle))
   if (elf.type === 'truncated') throw truncated(name, size, elf.expectedBytes)
-  const { stamp, lengthBytes, checksum, checksumAt } = stampIn(handle, elf.notes, name)
+  const { stamp, lengthBytes, checksum, checksumAt } = await stampIn(handle, elf.notes, name)
   if (size > agentFileBytesMax) {
     const limit = `the limit for an executable is ${agentFileBytesMax}`
     throw refusal(`${name} has ${size} bytes, but ${limit}; ${passExecutable}`)
@@ -81,9 +81,13 @@ export async function identify(handle: FileHandle, name: string): Promise<OpenAg
 }
 
 /** Finds the stamp in the ELF notes. The position of its checksum is relative to the file. */
-function stampIn(handle: FileHandle, notes: readonly Extent[], name: string): FoundStamp {
+async function stampIn(
+  handle: FileHandle,
+  notes: readonly Extent[],
+  name: string,
+): Promise<FoundStamp> {
   for (const note of notes.filter(({ sizeBytes }) => sizeBytes <= noteBytesMax)) {
-    const bytes = readExtent(handle.fd, note)
+    const bytes = await readExtent(handle, note)
     const found = findStamp(bytes)
     if (found === 'invalid') throw damaged(name)
     if (found !== 'missing') return { ...found, checksumAt: note.offset + found.checksumAt }
@@ -130,8 +134,8 @@ async function openPackaged(path: string): Promise<FileHandle> {
   }
 }
 
-function startOf(handle: FileHandle): string {
-  return readExtent(handle.fd, { offset: 0, sizeBytes: 32 }).toString('latin1')
+async function startOf(handle: FileHandle): Promise<string> {
+  return (await readExtent(handle, { offset: 0, sizeBytes: 32 })).toString('latin1')
 }
 
 function notExecutable(name: string, start: string): CodedError {

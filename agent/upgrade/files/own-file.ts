@@ -1,6 +1,6 @@
 // Describes the executable of the running agent.
 
-import { closeSync, fstatSync, openSync } from 'node:fs'
+import { open } from 'node:fs/promises'
 import type { AgentBuild, AgentFile } from '../../../core/object/agent-file.ts'
 import { commit, commitSeconds, stateLevel, version } from '../../base/version.ts'
 import { readElf } from './elf.ts'
@@ -12,8 +12,8 @@ let build: AgentBuild | undefined
 let file: AgentFile | undefined
 
 /** Describes the running executable from its headers, without reading the rest of the file. */
-export function ownBuild(): AgentBuild {
-  build ??= { version, commit, commitSeconds, platform: ownPlatform(), stateLevel }
+export async function ownBuild(): Promise<AgentBuild> {
+  build ??= { version, commit, commitSeconds, platform: await ownPlatform(), stateLevel }
   return build
 }
 
@@ -22,16 +22,16 @@ export async function ownAgentFile(): Promise<AgentFile> {
   if (file !== undefined) return file
   const { indexFile, withFile } = await import('./blocks.ts')
   const { sha256, sizeBytes } = await withFile(ownPath, 'r', (handle) => indexFile(handle))
-  file = { ...ownBuild(), sha256, sizeBytes }
+  file = { ...(await ownBuild()), sha256, sizeBytes }
   return file
 }
 
-function ownPlatform(): string {
-  const fd = openSync(ownPath, 'r')
+async function ownPlatform(): Promise<string> {
+  const handle = await open(ownPath)
   try {
-    const elf = readElf(fd, fstatSync(fd).size)
+    const elf = await readElf(handle, (await handle.stat()).size)
     return elf.type === 'elf' ? elf.platform : 'unknown'
   } finally {
-    closeSync(fd)
+    await handle.close()
   }
 }

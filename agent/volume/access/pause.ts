@@ -1,12 +1,13 @@
 // Keeps containers from writing to volumes for a while, by freezing or by stopping them.
 
-import { open, readdir, readFile, stat } from 'node:fs/promises'
+import { readdir, readFile } from 'node:fs/promises'
 import { CodedError } from '../../../core/base/error.ts'
-import { formatDuration, hourMs, nsPerMs } from '../../../core/base/time.ts'
+import { dayMs, formatDuration, hourMs, nsPerMs } from '../../../core/base/time.ts'
 import { pauseLabel } from '../../../core/object/volume/storage-labels.ts'
 import { untilAborted, withDeadline } from '../../../net/base/abort.ts'
 import { readTextIfAny } from '../../../net/linux/kernel-files.ts'
 import type { Clock } from '../../base/clock.ts'
+import { accessPath } from '../../base/path-process.ts'
 import {
   type CgroupDirectory,
   cgroupMountsIn,
@@ -135,7 +136,6 @@ async function syncMappedFiles(
   containers: readonly FrozenContainer[],
   directories: readonly string[],
 ): Promise<void> {
-  const devices = await Promise.all(directories.map(async (path) => (await stat(path)).dev))
   const pids = await Promise.all(containers.map(({ cgroup }) => processesOf(cgroup.path)))
   const mapped = new Map<string, string>()
   const collect = async (pid: string): Promise<void> => {
@@ -145,12 +145,8 @@ async function syncMappedFiles(
     }
   }
   await Promise.all(pids.flat().map(collect))
-  for (const path of mapped.values()) {
-    // The process may have exited or removed the mapping.
-    const found = await stat(path).catch(() => undefined)
-    if (found?.isFile() !== true || !devices.includes(found.dev)) continue
-    const file = await open(path, 'r').catch(() => undefined)
-    await file?.datasync().finally(() => file.close())
+  for (const directory of mapped.size === 0 ? [] : directories) {
+    await accessPath('syncFilesOn', [directory, [...mapped.values()]], { timeoutMs: dayMs })
   }
 }
 

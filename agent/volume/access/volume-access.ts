@@ -1,6 +1,5 @@
 // Implements `VolumeAccess` for named volumes and pinned directories, on either runtime.
 
-import { mkdir, rmdir } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
@@ -9,9 +8,9 @@ import type { Task } from '../../../core/object/task.ts'
 import { isSourceOf } from '../../../core/object/volume/reservation.ts'
 import { describeVolume, isDirectoryName } from '../../../core/object/volume/volume.ts'
 import type { Clock } from '../../base/clock.ts'
+import { accessPath } from '../../base/path-process.ts'
 import type { Executor, MountingContainer, VolumeHost } from '../../containers/executor.ts'
 import { mountOf, type VolumeKeeper } from '../../containers/volume-keeper.ts'
-import { realDisk } from '../../storage/disk.ts'
 import type { VolumeAccess } from '../contracts.ts'
 import { weighDirectory } from '../sync/rounds.ts'
 import { moveEntries, removeEntries } from './directory-moves.ts'
@@ -149,7 +148,7 @@ class NodeVolumeAccess implements VolumeAccess {
       await this.#keeper.discard(name, signal)
     } else if (directory !== undefined) {
       // A mount point cannot be removed, and remains as an empty directory.
-      await rmdir(name).catch(() => undefined)
+      await accessPath('rmdir', [name]).catch(() => undefined)
     }
     await this.#keeper.data.end(name)
   }
@@ -223,8 +222,8 @@ class NodeVolumeAccess implements VolumeAccess {
 }
 
 async function makeDirectory(path: string): Promise<void> {
-  await mkdir(path, { recursive: true })
-  await realDisk.syncDirectory(dirname(path))
+  await accessPath('makeDirectory', [path])
+  await accessPath('syncDirectory', [dirname(path)])
 }
 
 /** Returns the options of the task's mount of a volume. The mount's source may be a template. */

@@ -12,9 +12,7 @@ import type { GroupOrder } from '../../../core/object/volume/storage-order.ts'
 import { describeVolume } from '../../../core/object/volume/volume.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import { DockerClient } from '../../containers/docker/docker-client.ts'
-import type { Damages } from '../../storage/damage.ts'
-import { realDisk } from '../../storage/disk.ts'
-import { DurableFiles } from '../../storage/durable-files.ts'
+import type { DurableFiles } from '../../storage/durable-files.ts'
 import type { ReportSender } from '../report-sender.ts'
 import { KnownRepositories } from './known-repositories.ts'
 import type { BackupClient, BackupRequest } from './messages.ts'
@@ -32,7 +30,7 @@ export interface NodeBackupsOptions
   readonly socketPath: string
   readonly reports: Pick<ReportSender, 'report'>
   readonly isLeaseOver: () => boolean
-  readonly damages: Damages
+  readonly files: DurableFiles
   readonly log: Log
 }
 
@@ -60,8 +58,7 @@ export class NodeBackups {
   #cancelCheck: (() => void) | undefined
 
   constructor(options: NodeBackupsOptions) {
-    const { ownId, clusterId, access, directories, spool, clock, damages, log } = options
-    const files = new DurableFiles({ disk: realDisk, damages, log })
+    const { ownId, clusterId, access, directories, spool, clock, files } = options
     const client = new DockerClient(options.socketPath)
     const testName = `skep-test-restore-${ownId}`
     const staging = new Staging({

@@ -2,7 +2,6 @@
 // clone has no network, ports, devices or host namespaces. It can read the task's secrets and its
 // read-only bind mounts. Every other volume or directory is replaced by an empty volume.
 
-import { statSync } from 'node:fs'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
 import { array, parseAs } from '../../../core/base/schema.ts'
@@ -12,6 +11,7 @@ import { mountJson } from '../../../core/spec/container-json.ts'
 import { readBytes } from '../../../net/base/streams.ts'
 import type { Clock } from '../../base/clock.ts'
 import { FrameDecoder } from '../../base/log-frames.ts'
+import { accessPath } from '../../base/path-process.ts'
 import type { DockerClient } from '../../containers/docker/docker-client.ts'
 import { subpathMount } from '../../containers/docker/docker-storage.ts'
 import { findNestedVolumes } from '../../containers/nested-volumes.ts'
@@ -48,7 +48,7 @@ export async function runTestContainer(
   const original = await inspect(originalId)
   const path = `/images/${text(original['Image'])}/json`
   const image = record(record(await client.call({ method: 'GET', path }, signal))['Config'])
-  const body = cloneRequest(original, restored, Object.keys(record(image['Volumes'])))
+  const body = await cloneRequest(original, restored, Object.keys(record(image['Volumes'])))
   // An aborted request could still create the container after the caller has tried to remove it.
   const create = { method: 'POST', path: '/containers/create', query: { name }, body } as const
   await client.slowCall(create, new AbortController().signal)
@@ -85,11 +85,11 @@ export async function removeTestContainer(
 }
 
 /** Returns the body of POST /containers/create for the clone of an inspected container. */
-export function cloneRequest(
+export async function cloneRequest(
   original: JsonRecord,
   restored: TestContainer['restored'],
   imageVolumes: readonly string[],
-): object {
+): Promise<object> {
   const pick = (from: JsonRecord, names: readonly string[]): JsonRecord =>
     Object.fromEntries(names.map((name) => [name, from[name] ?? undefined]))
   const host = record(original['HostConfig'])
@@ -100,7 +100,9 @@ export function cloneRequest(
     parseAs(array(mountJson), mounts, { name: 'Mounts' }),
     imageVolumes.filter((path) => !mounted.includes(cleanPath(path))),
   ).map((volume) => mountJson.format(subpathMount(volume)))
-  const Mounts = [...mounts, ...nested].flatMap((mount) => isolate(record(mount), restored))
+  const Mounts = (
+    await Promise.all([...mounts, ...nested].map((mount) => isolate(record(mount), restored)))
+  ).flat()
   return {
     ...pick(record(original['Config']), configFields),
     Image: original['Image'],
@@ -113,7 +115,10 @@ export function cloneRequest(
   }
 }
 
-function isolate(mount: JsonRecord, restored: TestContainer['restored']): readonly JsonRecord[] {
+async function isolate(
+  mount: JsonRecord,
+  restored: TestContainer['restored'],
+): Promise<readonly JsonRecord[]> {
   const { Type, Target, ReadOnly, VolumeOptions } = mount
   if (Type !== 'bind' && Type !== 'volume') return [mount]
   const source = sourceOf(mount)
@@ -125,14 +130,14 @@ function isolate(mount: JsonRecord, restored: TestContainer['restored']): readon
   }
   const empty = [{ Type: 'volume', Target }]
   if (Type === 'volume') return empty
-  const stats = statSync(source, { throwIfNoEntry: false })
+  const stats = await accessPath('describe', [source])
   const overlaps = (name: string): boolean => isWithin(name, source) || isWithin(source, name)
   // A read-only mount does not prevent connections to a socket or writes to a device.
   const isSafe =
-    stats?.isFile() === true ||
-    (stats?.isDirectory() === true && ReadOnly === true && !isSystemPath(source))
+    stats?.isFile === true ||
+    (stats?.isDirectory === true && ReadOnly === true && !isSystemPath(source))
   if (isSafe && ![...restored.keys()].some(overlaps)) return [{ ...mount, ReadOnly: true }]
-  return stats?.isDirectory() === true ? empty : []
+  return stats?.isDirectory === true ? empty : []
 }
 
 async function lastLines(client: DockerClient, name: string, signal: AbortSignal): Promise<string> {

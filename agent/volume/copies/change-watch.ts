@@ -3,7 +3,7 @@
 // mmap cause no event, and the caller must therefore still read the volume from time to time.
 
 import { watch } from 'node:fs'
-import { opendir } from 'node:fs/promises'
+import { accessPath } from '../../base/path-process.ts'
 
 /** Each watch uses kernel memory and counts toward a limit that containers share. */
 const directoriesMax = 2_000
@@ -22,16 +22,18 @@ export async function watchForChange(
   signal.addEventListener('abort', () => {
     for (const watcher of watchers) watcher.close()
   })
-  const paths = [...roots]
   try {
-    for (const path of paths) {
-      if (signal.aborted) return
-      // The watch precedes the listing, so that no new subdirectory is missed.
-      watchers.push(watch(path, { persistent: false }, onChange).on('error', onChange))
-      for await (const entry of await opendir(path, { bufferSize: 256 })) {
-        if (entry.isDirectory()) paths.push(`${path}/${entry.name}`)
-        if (signal.aborted || paths.length > directoriesMax) return onChange()
+    for (const root of roots) {
+      const list = (countMax: number): Promise<string[] | undefined> =>
+        accessPath('listDirectories', [root, countMax], { signal })
+      const paths = await list(directoriesMax - watchers.length)
+      if (paths === undefined || signal.aborted) return onChange()
+      // The kernel has just looked up these paths, so adding a watch does not wait for the disk.
+      for (const path of paths) {
+        watchers.push(watch(path, { persistent: false }, onChange).on('error', onChange))
       }
+      // A subdirectory that was created before its parent had a watch would be missed.
+      if ((await list(paths.length)) === undefined) return onChange()
     }
   } catch {
     onChange()

@@ -6,7 +6,7 @@ import type { Log } from '../../../core/base/log-record.ts'
 import type { Semaphore } from '../../../net/base/semaphore.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { NodeStreams } from '../../peers/node-streams.ts'
-import type { Damages } from '../../storage/damage.ts'
+import type { DurableFiles } from '../../storage/durable-files.ts'
 import type { VolumeAccess } from '../contracts.ts'
 import type { ReportSender } from '../report-sender.ts'
 import type { VolumeRecords } from './volume-records.ts'
@@ -19,7 +19,7 @@ export interface CopiesOptions {
   readonly access: VolumeAccess
   readonly streams: Pick<NodeStreams, 'open'>
   readonly reports: ReportSender
-  readonly damages: Damages
+  readonly files: DurableFiles
   readonly clock: Clock
   readonly log: Log
   readonly bugs: Bugs

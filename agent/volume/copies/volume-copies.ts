@@ -11,8 +11,6 @@ import type { GroupOrder } from '../../../core/object/volume/storage-order.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { MemberPeer } from '../../../net/cluster/connection.ts'
 import type { MuxStream } from '../../../net/wire/mux-stream.ts'
-import { realDisk } from '../../storage/disk.ts'
-import { DurableFiles } from '../../storage/durable-files.ts'
 import type { Progress } from '../contracts.ts'
 import type { CopiesContext, CopiesOptions } from './copies-context.ts'
 import { OrderRun } from './order-run.ts'
@@ -32,8 +30,7 @@ export class VolumeCopies {
   #settled: Promise<unknown> = Promise.resolve()
 
   constructor(options: CopiesOptions) {
-    const { damages, log, recordsPath } = options
-    const files = new DurableFiles({ disk: realDisk, damages, log })
+    const { files, recordsPath } = options
     const queues = {
       copies: createSemaphore(1),
       moves: createSemaphore(1),

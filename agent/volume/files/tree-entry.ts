@@ -52,11 +52,6 @@ export interface ScannedEntry extends TreeEntry {
   readonly stamp: string | undefined
 }
 
-/** Reports whether an attribute belongs to the data, and not to the host or its file system. */
-export function isPortableXattr(name: string): boolean {
-  return /^(user\.|trusted\.|system\.posix_acl_|security\.(?!selinux$|ima$|evm$|SMACK))/.test(name)
-}
-
 /** Formats a path for a message. */
 export function showPath(path: string): string {
   return JSON.stringify(Buffer.from(path, 'latin1').toString())

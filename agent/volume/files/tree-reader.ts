@@ -14,11 +14,16 @@ import {
 import { CodedError } from '../../../core/base/error.ts'
 import { codeOf } from '../../../core/base/system-faults.ts'
 import { weightOf } from '../../../core/object/volume/destruction.ts'
-import { findData, readXattrs, startWriteback } from '../../../net/linux/file-metadata.ts'
+import {
+  findData,
+  isPortableXattr,
+  readXattrs,
+  startWriteback,
+} from '../../../net/linux/file-metadata.ts'
 import { systemClock } from '../../base/clock.ts'
 import { openFile } from '../../containers/images/layer-directory.ts'
 import { TreeCursor, withDirectory } from './tree-cursor.ts'
-import { entryTypes, isPortableXattr, type ScannedEntry, typeBits } from './tree-entry.ts'
+import { entryTypes, type ScannedEntry, typeBits } from './tree-entry.ts'
 
 /**
  * A file that changed this recently gets no stamp (git's "racy" rule). Some file systems store whole

@@ -20,10 +20,15 @@ import {
 import { CodedError } from '../../../core/base/error.ts'
 import { O_PATH } from '../../../net/linux/constants.ts'
 import { makeNode, syncFileSystem } from '../../../net/linux/file.ts'
-import { punchHole, replaceXattrs, setModificationTime } from '../../../net/linux/file-metadata.ts'
+import {
+  isPortableXattr,
+  punchHole,
+  replaceXattrs,
+  setModificationTime,
+} from '../../../net/linux/file-metadata.ts'
 import { removeTree } from '../../containers/images/layer-directory.ts'
 import { TreeCursor, withDirectory } from './tree-cursor.ts'
-import { isPortableXattr, showPath, type TreeEntry, typeBits } from './tree-entry.ts'
+import { showPath, type TreeEntry, typeBits } from './tree-entry.ts'
 
 const newFileFlags = constants.O_WRONLY | constants.O_CREAT | constants.O_EXCL
 const pageBytes = 4096

@@ -2,7 +2,7 @@
 // volume through one node for each part of its name, which preserves the volume's own owner and mode.
 
 import { CodedError } from '../../../core/base/error.ts'
-import { partsOf } from '../../containers/images/layer-directory.ts'
+import { partsOf } from '../../base/confined-path.ts'
 import type { Packs } from './packs.ts'
 import type { Snapshot } from './snapshots.ts'
 import { bytesOf, encodeTree, parseTree, type TreeNode } from './tree.ts'

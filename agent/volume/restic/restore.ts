@@ -1,13 +1,13 @@
 // Reads a snapshot into a directory or a stream. Every blob is checked against its hash.
 
-import { readdirSync } from 'node:fs'
+import { readdirSync, statfsSync } from 'node:fs'
 import { CodedError } from '../../../core/base/error.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
 import { paddingOf } from '../../containers/images/tar/tar-reader.ts'
 import { tarEnd, tarHeader } from '../../containers/images/tar/tar-writer.ts'
 import type { Progress } from '../contracts.ts'
 import { TreeWriter } from '../files/tree-writer.ts'
-import { spaceOf } from '../sync/state-files.ts'
+import { spaceOf } from '../sync/free-space.ts'
 import { type Item, readContents } from './contents.ts'
 import { reportDamage } from './damage.ts'
 import { withLock } from './lock.ts'
@@ -105,7 +105,7 @@ export function dump(
 
 /** Throws `disk-full`, or returns how much may be written before the next check. */
 function checkSpace(directory: string, neededBytes: number): number {
-  const { freeBytes, reserveBytes } = spaceOf(directory)
+  const { freeBytes, reserveBytes } = spaceOf(statfsSync(directory))
   // Some FUSE file systems report no size at all.
   if (reserveBytes === 0) return Infinity
   const spareBytes = freeBytes - reserveBytes

@@ -1,7 +1,7 @@
 // The copy's side of a round. An incomplete copy is written in place. Any other copy is changed only
 // from a journal that holds the whole round for all volumes. The stream is untrusted input.
 
-import { closeSync, fdatasyncSync, openSync, renameSync, rmSync } from 'node:fs'
+import { closeSync, fdatasyncSync, openSync, renameSync, rmSync, statfsSync } from 'node:fs'
 import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { decideRound, type Overwrite } from '../../../core/object/volume/destruction.ts'
@@ -12,6 +12,7 @@ import { writeFully } from '../files/tree-writer.ts'
 import { failureOf } from '../job-messages.ts'
 import type { Job } from '../job-thread.ts'
 import { Copy } from './copy.ts'
+import { spaceOf } from './free-space.ts'
 import { listInventory } from './inventory.ts'
 import {
   type Change,
@@ -22,7 +23,6 @@ import {
   writeBytes,
 } from './records.ts'
 import type { Received, RoundJob } from './rounds.ts'
-import { spaceOf } from './state-files.ts'
 
 type ReceiveJob = Extract<RoundJob, { type: 'receive' }>
 
@@ -146,7 +146,7 @@ function growthOf(change: Change): number {
 
 function checkSpace(directory: string | undefined, neededBytes: number): void {
   if (directory === undefined || neededBytes === 0) return
-  const { freeBytes, reserveBytes } = spaceOf(directory)
+  const { freeBytes, reserveBytes } = spaceOf(statfsSync(directory))
   if (freeBytes >= neededBytes + reserveBytes) return
   throw new CodedError(
     'disk-full',

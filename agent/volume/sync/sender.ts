@@ -1,7 +1,7 @@
 // The primary's side of a round. Passes run beside the containers until few changes are left. The
 // last pass runs in a pause and writes to a local spool, so the pause never waits for the network.
 
-import { closeSync, openSync, unlinkSync } from 'node:fs'
+import { closeSync, openSync, statfsSync, unlinkSync } from 'node:fs'
 import { CodedError, hasCode, shortReasonOf } from '../../../core/base/error.ts'
 import { formatBytes } from '../../../core/status/wording.ts'
 import { steadyMs } from '../../../net/linux/clock.ts'
@@ -13,6 +13,7 @@ import { writeFully } from '../files/tree-writer.ts'
 import type { Job } from '../job-thread.ts'
 import { openTagger } from './blocks.ts'
 import { CopyIndex } from './copy-index.ts'
+import { spaceOf } from './free-space.ts'
 import { readInventory } from './inventory.ts'
 import { readPass } from './pass.ts'
 import {
@@ -23,7 +24,6 @@ import {
   writeBytes,
 } from './records.ts'
 import type { RoundJob, RoundResult } from './rounds.ts'
-import { spaceOf } from './state-files.ts'
 
 type SendJob = Extract<RoundJob, { type: 'send' }>
 
@@ -154,7 +154,7 @@ class Sender {
   #spool(fd: number): undefined {
     const { stateDirectory } = this.#input
     // The containers need the disk too, so the spool takes at most a tenth of the free space.
-    const limitBytes = Math.floor(spaceOf(stateDirectory).freeBytes / 10)
+    const limitBytes = Math.floor(spaceOf(statfsSync(stateDirectory)).freeBytes / 10)
     for (const batch of this.#pass(true)) {
       if (this.#lastPass.sizeBytes > limitBytes) {
         throw noSpace(

@@ -244,6 +244,7 @@ export function createMemoryBackend(): MemoryBackend {
       const { description } = store.committed.get('node', nodeId ?? '') ?? {}
       return ownNode(backend.state(), { ...(description && { description }), found: {} })
     },
+    examineOwn: async () => backend.own(),
     stackIdentity: async (stack) => {
       const seed = (await backend.read()).cluster()?.ageSeed
       return seed && identityOf(seed, stack)

@@ -4,6 +4,7 @@ import { execFileSync } from 'node:child_process'
 import { readFileSync, symlinkSync } from 'node:fs'
 import t from 'tap'
 import { accessPath } from '../../../agent/base/path-process.ts'
+import { readTextIfAny } from '../../../net/linux/kernel-files.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
 import { waitFor } from '../../support/wait.ts'
 
@@ -13,12 +14,19 @@ execFileSync('mkfifo', [`${hung}/fifo`])
 
 const block = (timeoutMs: number) =>
   accessPath('readBelow', [hung, `${hung}/fifo`, { bytesMax: 1 }], { timeoutMs })
+/** The children that other test files of this batch have left. */
+const others: string[] = []
 const children = () =>
-  readFileSync(`/proc/self/task/${process.pid}/children`, 'utf8').match(/\d+/g) ?? []
+  (readFileSync(`/proc/self/task/${process.pid}/children`, 'utf8').match(/\d+/g) ?? []).filter(
+    (pid) => !others.includes(pid),
+  )
 const awaitNoChildren = () =>
   waitFor({ what: 'the exit of all children', timeoutMs: 60_000 }, () => children().length === 0)
 
 t.test('a child returns results and errors, and exits when it is idle', async (t) => {
+  others.push(
+    ...children().filter((pid) => !readTextIfAny(`/proc/${pid}/cmdline`).includes('__access')),
+  )
   symlinkSync(healthy, `${healthy}/link`)
   t.equal(await accessPath('realpath', [`${healthy}/link`]), healthy)
   await t.rejects(accessPath('realpath', [`${healthy}/absent`]), { code: 'ENOENT' })

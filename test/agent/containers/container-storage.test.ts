@@ -51,8 +51,8 @@ t.test('only directories and files on local file systems are reported', async (t
   const local = ['app.db', 'data', 'nas/local', 'toData'].map((name) => join(root, name))
   const others = ['nas', 'nas/db', 'toNas/db', 'toDevice', 'loop'].map((name) => join(root, name))
   const system = ['/', '/proc', '/sys/fs', '/dev/ttyUSB0', '/var/run/docker.sock', '/etc/localtime']
-  const storage = describeStorage(
-    { binds: [...system, ...others, ...local], anonymous: [] },
+  const storage = await describeStorage(
+    { containerId: 'a', binds: [...system, ...others, ...local], anonymous: [] },
     () => fileSystems,
   )
   t.same(storage?.localBinds, local)

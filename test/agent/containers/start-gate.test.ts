@@ -37,11 +37,12 @@ function open() {
     { hasHealthCheck = true, work = async () => {}, on = signal } = {},
   ) => {
     busy.add(pid)
-    return gate.run(async () => {
+    const begin = async () => {
       begun.push(pid)
       await work()
-      return { hasHealthCheck, container: { pid } }
-    }, on)
+    }
+    const describe = async () => ({ hasHealthCheck, container: { pid } })
+    return gate.run({ start: begin, describe }, on)
   }
   return { advance, busy, begun, start }
 }

@@ -6,6 +6,7 @@ import { join } from 'node:path'
 import t from 'tap'
 import { createMachineWatch, nextFullDisk } from '../../../agent/doctor/machine-watch.ts'
 import { scratchDirectory } from '../../support/scratch.ts'
+import { waitFor } from '../../support/wait.ts'
 
 t.test(
   'a disk counts as full from 90% until it is below 85%, and small changes are not reported',
@@ -37,7 +38,7 @@ t.test(
     try {
       let steadyMs = 0
       const clock = { steadyMs: () => steadyMs }
-      const watch = createMachineWatch({
+      const watch = await createMachineWatch({
         stateDirectory: directory,
         otherDirectories: ['/no/such'],
         init: 'systemd',
@@ -51,15 +52,21 @@ t.test(
       const before = watch.look()
       writeFileSync(join(directory, 'a'), Buffer.alloc(2 ** 21))
       steadyMs += 3_600_000
+      await watch.examine([])
       t.equal(watch.look(), before, 'a change in the numbers alone does not change the state')
       writeFileSync(join(directory, 'b'), Buffer.alloc(7.25 * 2 ** 20))
       const df = spawnSync('df', ['--output=pcent,avail', '-B1', directory], {
         encoding: 'utf8',
       }).stdout
       const [percent, freeBytes] = (df.match(/\d+/g) ?? []).map(Number)
+      await waitFor(
+        { what: 'the full disk', timeoutMs: 10_000 },
+        () => watch.look().fullDisk !== undefined,
+      )
       t.same(watch.look().fullDisk, { percent, freeBytes })
       t.notMatch(texts(), 'MB are free', 'the full disk is reported only once')
       rmSync(join(directory, 'b'))
+      await watch.examine([])
       t.equal(watch.look().fullDisk, undefined)
     } finally {
       spawnSync('umount', [directory])

@@ -154,7 +154,7 @@ t.test(
       }),
       'sys/class/net/enp1s0/device/vendor': '',
     })
-    t.strictSame(kernel.readNode(['/no/such/folder']), {
+    t.strictSame(kernel.readNode(), {
       capacity: { cpus: 2, memoryBytes: 8_192_000 },
       amounts: { Cpu: 1.6, Memory: 5_120_000, Received: 8, Sent: 16, Read: 5_120, Written: 10_240 },
     })

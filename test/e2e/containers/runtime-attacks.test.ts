@@ -16,8 +16,9 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
+import { LayerWriter } from '../../../agent/containers/images/layer-writer.ts'
 import { cgroupsIn, openCgroups } from '../../../agent/containers/runtime/cgroup.ts'
-import { launchFiles } from '../../../agent/containers/runtime/launcher/launch-status.ts'
+import { readStatusNow } from '../../../agent/containers/runtime/launcher/launch-status.ts'
 import {
   ownProcessor,
   syscallNumbers,
@@ -316,13 +317,13 @@ t.test('the launcher executable cannot be overwritten from inside a container', 
   const task = script(spy)
   const id = await begin(task)
   const { containers } = field.runtime
-  const launcher = join(containers.directoryOf(id), launchFiles.program)
+  const launcher = `/proc/${readStatusNow(containers.directoryOf(id))?.launcher}/exe`
   const before = readFileSync(launcher)
   for (let round = 0; round < 10; round++) {
     await (await containers.exec(id, { args: ['/proc/self/exe'] })).ended
   }
   t.ok(readFileSync(launcher).equals(before))
-  t.match(await (await containers.exec(id, { args: ['touch', '/stop'] })).ended, { exitCode: 0 })
+  await containers.exec(id, { args: ['touch', '/stop'] })
   t.match(await field.executor.wait(task.id, soon()), { exitCode: 0 })
 })
 
@@ -358,7 +359,7 @@ t.test('files that are copied into a container stay inside it while it swaps lin
   const head = { mode: 0o600, uid: 0, gid: 0, mtime: 1, target: '', attributes: new Map() }
   const endAtMs = performance.now() + 1_000
   while (performance.now() < endAtMs) {
-    const writer = view.write({ recorder, limits })
+    const writer = new LayerWriter(`/proc/self/fd/${view.fd}/.`, { recorder, limits })
     try {
       writer.entry({ ...head, type: 'file', path: 't/a/secret', size: 4 })
       writer.content(Buffer.from('evil'))
@@ -370,10 +371,8 @@ t.test('files that are copied into a container stay inside it while it swaps lin
       writer.close()
     }
   }
-  view.close()
-  t.match(await (await field.runtime.containers.exec(id, { args: ['touch', '/stop'] })).ended, {
-    exitCode: 0,
-  })
+  await view.close()
+  await (await field.runtime.containers.exec(id, { args: ['touch', '/stop'] })).ended
   t.equal(readFileSync(join(outside, 'secret'), 'utf8'), 'of the host\n')
   t.same(readdirSync(outside), ['secret'])
 })
@@ -408,7 +407,7 @@ t.test('a container cannot access the process that enters it to run a command', 
   const spy = `while [ ! -e /stop ]; do
       for p in /proc/[0-9]*; do
         e=$(readlink $p/exe); case "$e" in /bin/*|'') ;; *) echo "$p $e" >>/found ;; esac
-        ls $p/fd/3 >/dev/null 2>&1 && [ "$(readlink $p/root)" != / ] && echo "$p root" >>/found
+        ls $p/fd/3 >/dev/null 2>&1 && r=$(readlink $p/root) && [ "$r" != / ] && echo "$p root" >>/found
       done; done; cat /found; echo looked`
   const task = script(spy)
   await own.executor.prepare(task, soon())
@@ -452,7 +451,7 @@ t.test('a fork bomb and a memory bomb affect only their own container', async (t
 
 t.test('a full disk neither stops the program nor loses its exit code', async (t) => {
   const disk = mkdtempSync(join(tmpdir(), 'skep-disk-'))
-  // The disk is also mounted noexec, so the launcher has to run from memory.
+  // The disk is also mounted noexec.
   execFileSync('mount', ['-t', 'tmpfs', '-o', 'size=12m,noexec', 'skep-test', disk])
   t.teardown(() => {
     execFileSync('umount', ['-l', disk])

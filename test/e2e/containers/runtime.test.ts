@@ -6,7 +6,7 @@ import { existsSync, mkdirSync, readdirSync, readFileSync, statSync, writeFileSy
 import { join } from 'node:path'
 import t from 'tap'
 import { openCgroups } from '../../../agent/containers/runtime/cgroup.ts'
-import { readStatus } from '../../../agent/containers/runtime/launcher/launch-status.ts'
+import { readStatusNow } from '../../../agent/containers/runtime/launcher/launch-status.ts'
 import { nsPerSecond } from '../../../core/base/time.ts'
 import { addressOf, checkedSize, cString, libc } from '../../../net/native/ffi.ts'
 import { makeTask } from '../../agent/containers/task.ts'
@@ -451,7 +451,8 @@ t.test(
       const found = all.find(({ config }) => config.name.endsWith(task.id))
       return first.runtime.containers.directoryOf(found?.config.id ?? '')
     }
-    const launcherOf = (task: typeof old): number => Number(readStatus(directoryOf(task))?.launcher)
+    const launcherOf = (task: typeof old): number =>
+      Number(readStatusNow(directoryOf(task))?.launcher)
     first.runtime.close()
     // From this point on, no agent watches the containers.
     for (const task of [dies, old]) process.kill(launcherOf(task), 'SIGKILL')

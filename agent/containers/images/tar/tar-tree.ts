@@ -12,7 +12,8 @@ import {
 } from 'node:fs'
 import { CodedError } from '../../../../core/base/error.ts'
 import { codeOf } from '../../../../core/base/system-faults.ts'
-import { type LayerDirectory, openFile, partsOf } from '../layer-directory.ts'
+import { partsOf } from '../../../base/confined-path.ts'
+import { type LayerDirectory, openFile } from '../layer-directory.ts'
 import { paddingOf } from './tar-reader.ts'
 import { type TarHead, tarHeader } from './tar-writer.ts'
 

@@ -12,7 +12,7 @@ import { join } from 'node:path'
 import { CodedError, shortReasonOf } from '../../../../core/base/error.ts'
 import { list, number, parseJson, record, text } from '../../../../core/base/loose-json.ts'
 import { describeErrorCode } from '../../../../core/base/system-faults.ts'
-import { readTextIfAny } from '../../../../net/linux/kernel-files.ts'
+import { readTextOrEmpty } from '../../../base/async-files.ts'
 import type { Clock } from '../../../base/clock.ts'
 import { writeVolatile } from '../../../base/volatile-file.ts'
 import type { LogEntry } from '../../executor.ts'
@@ -62,16 +62,17 @@ class Forwarder {
   #progress: Progress | undefined
   #connection: LogConnection | undefined
   #cancelSave: (() => void) | undefined
+  #saved = Promise.resolve()
   #isFailing = false
   #lineCount = 0
 
   constructor(options: ForwarderOptions) {
     this.#options = options
-    this.#progress = parseProgress(readTextIfAny(join(options.directory, fileName)))
   }
 
   async run(): Promise<void> {
-    const { exited, signal } = this.#options
+    const { directory, exited, signal } = this.#options
+    this.#progress = parseProgress(await readTextOrEmpty(join(directory, fileName)))
     const save = (): void => this.#save()
     signal.addEventListener('abort', save)
     try {
@@ -84,6 +85,7 @@ class Forwarder {
       signal.removeEventListener('abort', save)
       this.#connection?.close()
       save()
+      await this.#saved
     }
   }
 
@@ -168,14 +170,11 @@ class Forwarder {
       ...each,
       data: each.data.toString('base64'),
     }))
-    try {
-      writeVolatile(
-        join(this.#options.directory, fileName),
-        JSON.stringify({ ...this.#progress, begun }),
-      )
-    } catch {
-      // The disk may be full. Older progress only causes lines to be sent twice after a restart.
-    }
+    const text = JSON.stringify({ ...this.#progress, begun })
+    // The disk may be full. Older progress only causes lines to be sent twice after a restart.
+    this.#saved = writeVolatile(join(this.#options.directory, fileName), text).catch(
+      () => undefined,
+    )
   }
 }
 

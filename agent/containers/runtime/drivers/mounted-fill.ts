@@ -3,47 +3,22 @@
 // A plain volume is filled in a private directory (../volume-fill.ts), but a mounted file system has
 // no private place. Other containers and other machines may replace any of its directories with a
 // symbolic link during the copy. Every entry is therefore created relative to an open directory,
-// and no existing file is replaced or followed.
+// and no existing file is replaced or followed. The copy runs in a child process (../file-jobs.ts).
 
 import { constants, createReadStream, type Stats } from 'node:fs'
-import {
-  type FileHandle,
-  lchown,
-  mkdir,
-  open,
-  opendir,
-  readlink,
-  symlink,
-  unlink,
-} from 'node:fs/promises'
+import { type FileHandle, lchown, mkdir, open, readlink, symlink, unlink } from 'node:fs/promises'
 import { codeOf } from '../../../../core/base/system-faults.ts'
-import { entryIn, type ImageEntry, namesIn } from '../../images/image-files.ts'
+import { entriesIn, type ImageEntry } from '../../images/image-files.ts'
 
 const directoryFlags = constants.O_RDONLY | constants.O_DIRECTORY | constants.O_NOFOLLOW
 
-export async function isEmptyDirectory(path: string): Promise<boolean> {
-  const directory = await opendir(path, { bufferSize: 1 })
-  try {
-    return (await directory.read()) === null
-  } finally {
-    await directory.close()
-  }
-}
-
 /** Copies the entries of the image's directory that `path` lacks. Throws node:fs errors. */
-export async function copyMissing(
-  source: ImageEntry,
-  path: string,
-  signal: AbortSignal,
-): Promise<void> {
+export async function copyMissing(source: ImageEntry, path: string): Promise<void> {
   const directory = await open(path, directoryFlags)
   try {
-    for (const name of namesIn(source.places)) {
-      signal.throwIfAborted()
-      const entry = entryIn(source.places, name)
-      if (entry === undefined) continue
+    for await (const [name, entry] of entriesIn(source.places)) {
       const target = `/proc/self/fd/${directory.fd}/${name}`
-      await copyEntry(entry, target, signal).catch(ignoring('EEXIST'))
+      await copyEntry(entry, target).catch(ignoring('EEXIST'))
     }
     await copyAttributes(source.stat, directory)
     await directory.sync().catch(ignoring('EINVAL'))
@@ -53,19 +28,19 @@ export async function copyMissing(
 }
 
 /** Copies a file, directory or link. Devices and other special files are skipped. */
-async function copyEntry(entry: ImageEntry, target: string, signal: AbortSignal): Promise<void> {
+async function copyEntry(entry: ImageEntry, target: string): Promise<void> {
   const { stat, places } = entry
   const source = places[0] ?? ''
   if (stat.isDirectory()) {
     await mkdir(target).catch(ignoring('EEXIST'))
-    await copyMissing(entry, target, signal)
+    await copyMissing(entry, target)
   } else if (stat.isSymbolicLink()) {
     await symlink(await readlink(source), target)
     await lchown(target, stat.uid, stat.gid).catch(ignoringRefusal)
   } else if (stat.isFile()) {
     const file = await open(target, 'wx', 0o600)
     try {
-      for await (const bytes of createReadStream(source, { signal })) await file.writeFile(bytes)
+      for await (const bytes of createReadStream(source)) await file.writeFile(bytes)
       await file.sync()
       await copyAttributes(stat, file)
     } catch (error) {

@@ -6,23 +6,24 @@
 // mounted data. Mounts outlive the agent, and the kernel's mount table is their only record.
 
 import { lookup } from 'node:dns/promises'
-import { mkdirSync, readdirSync, realpathSync, rmdirSync } from 'node:fs'
+import { mkdir, readdir, realpath, rmdir } from 'node:fs/promises'
 import { join } from 'node:path'
 import { parseIp } from '../../../../core/base/address.ts'
 import { CodedError, reasonOf, shortReasonOf } from '../../../../core/base/error.ts'
 import type { Log } from '../../../../core/base/log-record.ts'
 import { codeOf, describeErrorCode } from '../../../../core/base/system-faults.ts'
 import { untilAborted, withDeadline } from '../../../../net/base/abort.ts'
-import { createSemaphore } from '../../../../net/base/semaphore.ts'
+import { createKeyedQueue } from '../../../../net/base/keyed-queue.ts'
 import { mountPoints } from '../../../../net/linux/mount-points.ts'
+import { ignoreAbsent } from '../../../base/async-files.ts'
 import type { Clock } from '../../../base/clock.ts'
 import { accessPath } from '../../../base/path-process.ts'
-import { findInImage } from '../../images/image-files.ts'
+import { ImageFiles } from '../../images/image-files.ts'
 import type { ContainerMount, ResolvedConfig } from '../container.ts'
+import { runFileJob } from '../file-jobs.ts'
 import type { SourceFiles } from '../host-sources.ts'
 import { mountVolume, probeVolume, unmountVolume } from '../launcher/volume-program.ts'
-import { createKeyedQueue, type VolumeStore } from '../volumes.ts'
-import { copyMissing, isEmptyDirectory } from './mounted-fill.ts'
+import type { VolumeStore } from '../volumes.ts'
 import {
   describeSource,
   hasOptions,
@@ -62,11 +63,7 @@ export class VolumeMounts {
   /** The volumes whose copy of the image's files failed. The next container continues the copy. */
   readonly #incomplete = new Set<string>()
   readonly #queue = createKeyedQueue()
-  /**
-   * Serializes the agent's own access to mounted files. Each access to a dead server occupies one
-   * of Node's four I/O threads, which the rest of the agent needs too.
-   */
-  readonly #access = createSemaphore(1)
+  readonly #fills = createKeyedQueue()
 
   constructor(options: VolumeMountsOptions) {
     this.#options = options
@@ -79,14 +76,14 @@ export class VolumeMounts {
       if (names.length > 0) this.#used.set(user.id, names)
       for (const name of names) this.#mounted.add(name)
     }
-    for (const name of this.#listMountPoints()) void this.#unmountIfUnused(name)
+    void this.#unmountUnused()
   }
 
   /** Checks that a new volume can be mounted, and leaves no trace. Throws `failed-precondition`. */
   async verify(name: string, options: VolumeOptions, signal: AbortSignal): Promise<void> {
     const { directory: path } = this.#options
     const request = parseVolumeOptions(options)
-    mkdirSync(path, { recursive: true, mode: 0o700 })
+    await mkdir(path, { recursive: true, mode: 0o700 })
     try {
       await this.#within(responseMsMax, signal, async (limit) => {
         await mountVolume({ request: await resolved(request, limit), path, isTrial: true }, limit)
@@ -118,11 +115,11 @@ export class VolumeMounts {
 
   /**
    * Throws `failed-precondition` unless all mounted volumes of the container respond. Call this
-   * before accessing the container's files, because such access blocks the event loop.
+   * before accessing the container's files, which would otherwise wait without an explanation.
    */
   async probe(id: string): Promise<void> {
     for (const name of this.#used.get(id) ?? []) {
-      if (!this.#isMounted(name)) continue
+      if (!(await this.#isMounted(name))) continue
       const { signal } = new AbortController()
       try {
         await this.#within(responseMsMax, signal, (limit) => probeVolume(this.#pathOf(name), limit))
@@ -144,7 +141,12 @@ export class VolumeMounts {
   /** Unmounts all volumes. Call this only after all containers have been killed. */
   async releaseAll(): Promise<void> {
     this.#used.clear()
-    await Promise.all(this.#listMountPoints().map((name) => this.#unmountIfUnused(name)))
+    await this.#unmountUnused()
+  }
+
+  async #unmountUnused(): Promise<void> {
+    const names = await readdir(this.#options.directory).catch(() => [])
+    await Promise.all(names.map((name) => this.#unmountIfUnused(name)))
   }
 
   #mountsOf({ mounts }: User): readonly VolumeMount[] {
@@ -181,11 +183,13 @@ export class VolumeMounts {
 
   async #mount(name: string, request: MountRequest, signal: AbortSignal): Promise<void> {
     const path = this.#pathOf(name)
-    if (!this.#mounted.has(name) || !this.#isMounted(name)) {
+    if (!this.#mounted.has(name) || !(await this.#isMounted(name))) {
       // A leftover mount may belong to an earlier volume with the same name.
       await this.#unmount(name)
-      mkdirSync(this.#options.directory, { recursive: true, mode: 0o700 })
-      mkdirSync(path, { recursive: true })
+      await mkdir(this.#options.directory, { recursive: true, mode: 0o700 })
+      await mkdir(path).catch((error: unknown) => {
+        if (codeOf(error) !== 'EEXIST') throw error
+      })
       await mountVolume({ request: await resolved(request, signal), path, isTrial: false }, signal)
       this.#mounted.add(name)
     }
@@ -194,15 +198,18 @@ export class VolumeMounts {
 
   async #fill(mount: VolumeMount, layers: readonly string[], signal: AbortSignal): Promise<void> {
     const { name, target } = mount
-    const source = findInImage(layers, target)
+    const source = await new ImageFiles(layers).find(target)
     if (source?.stat.isDirectory() !== true) return
     const path = this.#pathOf(name)
     try {
-      await this.#withAccess(fillMsMax, signal, async (limit) => {
-        if (!this.#incomplete.has(name) && !(await isEmptyDirectory(path))) return
-        this.#incomplete.add(name)
-        await copyMissing(source, path, limit)
-        this.#incomplete.delete(name)
+      await this.#within(fillMsMax, signal, async (limit) => {
+        await this.#fills.run(name, async () => {
+          const isEmpty = await accessPath('isEmptyDirectory', [path], { signal: limit })
+          if (!isEmpty && !this.#incomplete.has(name)) return
+          this.#incomplete.add(name)
+          await runFileJob({ type: 'fill', layers, source: target, path }, { signal: limit })
+          this.#incomplete.delete(name)
+        })
       })
     } catch (error) {
       signal.throwIfAborted()
@@ -240,8 +247,7 @@ export class VolumeMounts {
   async #unmount(name: string): Promise<void> {
     const path = this.#pathOf(name)
     this.#mounted.delete(name)
-    if (!this.#listMountPoints().includes(name)) return
-    if (this.#isMounted(name)) {
+    if (await this.#isMounted(name)) {
       const { clock } = this.#options
       // The kernel detaches the mount before it waits for the server, so a timeout is harmless.
       // If the mount is still attached, rmdir fails.
@@ -249,30 +255,17 @@ export class VolumeMounts {
         unmountVolume(path, limit),
       ).catch(() => undefined)
     }
-    rmdirSync(path)
+    await rmdir(path).catch(ignoreAbsent)
   }
 
   #pathOf(name: string): string {
     return join(this.#options.directory, name)
   }
 
-  #listMountPoints(): readonly string[] {
-    try {
-      return readdirSync(this.#options.directory)
-    } catch (error) {
-      if (codeOf(error) === 'ENOENT') return []
-      throw error
-    }
-  }
-
   /** Reads the mount table instead of the mount point, because the mount point could block. */
-  #isMounted(name: string): boolean {
-    if (!this.#listMountPoints().includes(name)) return false
-    return mountPoints('self').includes(join(realpathSync(this.#options.directory), name))
-  }
-
-  #withAccess<T>(timeoutMs: number, signal: AbortSignal, work: Limited<T>): Promise<T> {
-    return this.#within(timeoutMs, signal, (limit) => this.#access.run(() => work(limit), limit))
+  async #isMounted(name: string): Promise<boolean> {
+    const directory = await realpath(this.#options.directory).catch(ignoreAbsent)
+    return directory !== undefined && mountPoints('self').includes(join(directory, name))
   }
 
   /** Rejects when the time is up or the signal aborts, even if `work` is blocked. */

@@ -1,11 +1,13 @@
 // Names the files that a launcher keeps in its container's directory, and parses its status file.
 
-import { readFileSync } from 'node:fs'
+import { readFile } from 'node:fs/promises'
 import { join } from 'node:path'
+import { readFileSync } from '../../../base/startup-files.ts'
 import type { ContainerState } from '../container.ts'
 
 /** The file names in the container's directory. */
 export const launchFiles = {
+  /** Released agents store the launcher in this file. */
   program: 'launcher',
   status: 'status',
   notify: 'bell',
@@ -36,13 +38,20 @@ export const phases = { running: 1, failed: 2, ended: 3 } as const
 export type LaunchStatus = Readonly<Record<(typeof statusWords)[number], bigint>>
 
 /** Reads the status file. Returns undefined if the launcher has not written it yet. */
-export function readStatus(directory: string): LaunchStatus | undefined {
-  let bytes: Buffer
+export function readStatus(directory: string): Promise<LaunchStatus | undefined> {
+  return readFile(join(directory, launchFiles.status)).then(parseStatus, () => undefined)
+}
+
+/** Like `readStatus`, for the agent's start. */
+export function readStatusNow(directory: string): LaunchStatus | undefined {
   try {
-    bytes = readFileSync(join(directory, launchFiles.status))
+    return parseStatus(readFileSync(join(directory, launchFiles.status)))
   } catch {
     return undefined
   }
+}
+
+function parseStatus(bytes: Buffer): LaunchStatus | undefined {
   if (bytes.length < statusWords.length * 8) return undefined
   const words = statusWords.map((word, index) => [word, bytes.readBigInt64LE(index * 8)])
   return Object.fromEntries(words) as LaunchStatus

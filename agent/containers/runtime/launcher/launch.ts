@@ -83,6 +83,7 @@ const O_CREAT = 0o100
 const O_NOCTTY = 0o400
 const O_TRUNC = 0o1000
 const SIG_BLOCK = 0
+const PR_SET_NAME = 15
 const F_SETFD = 2
 const FD_CLOEXEC = 1
 const SOCK_SEQPACKET = 5
@@ -109,6 +110,7 @@ export function launchProgram(plan: LaunchPlan, given: number): Program {
   const status = Object.fromEntries(statusWords.map((word) => [word, program.variable()])) as Status
   const statusFile = program.variable(-1)
 
+  program.call('prctl', [PR_SET_NAME, program.text(launchFiles.program)], { onError: 'ignore' })
   detachFromAgent(program, given)
   program.callPath('chdir', [program.text(plan.root.directory)])
   const statusFlags = O_WRONLY | O_CREAT | O_TRUNC | O_CLOEXEC

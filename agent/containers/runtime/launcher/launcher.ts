@@ -1,30 +1,37 @@
 // Contains the agent's code for starting launchers (see launch.ts) and reading their notifications.
 
-import { closeSync, constants, openSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { closeSync, constants } from 'node:fs'
 import { join } from 'node:path'
 import { codeOf } from '../../../../core/base/system-faults.ts'
+import { writeFileSync } from '../../../../net/linux/kernel-files.ts'
 import { openProgramFile, spawnProgram } from '../../../../net/linux/spawn.ts'
-import { hasErrno } from '../../../../net/native/ffi.ts'
+import { openDescriptor } from '../../../base/async-files.ts'
 import { readPipe } from '../../../base/sockets.ts'
+import { openSync, statSync } from '../../../base/startup-files.ts'
 import { isAbsent } from '../../../storage/disk.ts'
-import { launchFiles, readStatus } from './launch-status.ts'
+import { launchFiles, readStatusNow } from './launch-status.ts'
 
 export interface NotifyFifo {
   readonly close: () => void
 }
 
+interface NotifyHandlers {
+  readonly change: () => void
+  readonly end: () => void
+}
+
+/** Without O_NOATIME, each read would update the FIFO's inode and could wait for the disk. */
+const readFlags = constants.O_RDONLY | constants.O_NONBLOCK | constants.O_NOATIME
+
 /**
  * Reads the FIFO in a container's directory. Each byte signals a change, and EOF means that the
  * launcher has exited. No callbacks run after `close`.
  */
-export function openNotifyFifo(
-  directory: string,
-  on: { readonly change: () => void; readonly end: () => void },
-): NotifyFifo {
-  const fd = openSync(
-    join(directory, launchFiles.notify),
-    constants.O_RDONLY | constants.O_NONBLOCK,
-  )
+export async function openNotifyFifo(directory: string, on: NotifyHandlers): Promise<NotifyFifo> {
+  return readNotifyFifo(await openDescriptor(join(directory, launchFiles.notify), readFlags), on)
+}
+
+function readNotifyFifo(fd: number, on: NotifyHandlers): NotifyFifo {
   const socket = readPipe(fd)
   let isOpen = true
   socket.on('data', () => isOpen && on.change())
@@ -42,20 +49,18 @@ export function openNotifyFifo(
  * launcher has exited. A write end of the FIFO is kept open until the reader is ready, so that no
  * notification is lost. A system error is thrown, unless it proves that the launcher has exited.
  */
-export function findNotifyFifo(
-  directory: string,
-  on: Parameters<typeof openNotifyFifo>[1],
-): NotifyFifo | undefined {
+export function findNotifyFifo(directory: string, on: NotifyHandlers): NotifyFifo | undefined {
+  const path = join(directory, launchFiles.notify)
   let fd: number
   try {
-    fd = openSync(join(directory, launchFiles.notify), constants.O_WRONLY | constants.O_NONBLOCK)
+    fd = openSync(path, constants.O_WRONLY | constants.O_NONBLOCK)
   } catch (error) {
     // Either no launcher has the FIFO open, or the FIFO does not exist.
     if (codeOf(error) === 'ENXIO' || isAbsent(error)) return undefined
     throw error
   }
   try {
-    return openNotifyFifo(directory, on)
+    return readNotifyFifo(openSync(path, readFlags), on)
   } finally {
     closeSync(fd)
   }
@@ -66,7 +71,7 @@ export function findNotifyFifo(
  * exited.
  */
 export function killLauncher(directory: string): boolean {
-  const pid = Number(readStatus(directory)?.launcher ?? 0)
+  const pid = Number(readStatusNow(directory)?.launcher ?? 0)
   if (pid <= 1 || !isIn(pid, directory)) return false
   process.kill(pid, 'SIGKILL')
   return true
@@ -86,38 +91,19 @@ function isIn(pid: number, directory: string): boolean {
   }
 }
 
-/** True once the file system that holds the container directories has refused to execute a file. */
-let runsFromMemory = false
-
 /**
- * Starts a launcher from a file in its directory, or from memory if the file system is mounted
- * noexec.
+ * Starts an executable that exists only in memory. It cannot be modified afterwards, its start waits
+ * for no disk, and the passwords in a container's environment are not stored with it.
  */
-export function spawnLauncher(
-  directory: string,
+export function spawnFromMemory(
   bytes: Buffer,
   descriptors: readonly number[],
+  title = 'skep-helper',
 ): number {
-  const path = join(directory, launchFiles.program)
-  if (!runsFromMemory) {
-    try {
-      writeFileSync(path, bytes, { mode: 0o700 })
-      return spawnProgram({ path, descriptors })
-    } catch (error) {
-      if (!hasErrno(error, 'EACCES')) throw error
-      runsFromMemory = true
-      rmSync(path, { force: true })
-    }
-  }
-  return spawnFromMemory(bytes, descriptors)
-}
-
-/** Starts an executable that exists only in memory, where it cannot be modified afterwards. */
-export function spawnFromMemory(bytes: Buffer, descriptors: readonly number[]): number {
   const { path, fd } = openProgramFile('skep')
   try {
     writeFileSync(path, bytes, { mode: 0o700 })
-    return spawnProgram({ path, descriptors })
+    return spawnProgram({ path, title, descriptors })
   } finally {
     closeSync(fd)
   }

@@ -1,33 +1,21 @@
 // Mounts and unmounts the file systems of volumes. These system calls block for minutes if a server
 // does not respond, so the agent does not make them itself. A small generated program makes them,
 // and the agent can kill that program.
-//
-//   the program's report:   | its process ID 8 | result of the failed call, or 0  8 |
 
-import { closeSync } from 'node:fs'
-import { untilAborted } from '../../../../net/base/abort.ts'
 import {
   CLONE_NEWNS,
-  EINTR,
   MNT_DETACH,
   MS_BIND,
   MS_REC,
   O_PATH,
 } from '../../../../net/linux/constants.ts'
-import { openPipe, waitForEnd } from '../../../../net/linux/spawn.ts'
-import { systemError } from '../../../../net/native/ffi.ts'
-import { readPipe } from '../../../base/sockets.ts'
 import { isBind, type MountRequest } from '../drivers/volume-options.ts'
+import { runHelper } from './helper-program.ts'
 import { isolateMounts, openHost } from './host-program.ts'
-import { detachFromAgent } from './launch.ts'
-import { spawnFromMemory } from './launcher.ts'
-import { failureAddress, ProgramBuilder } from './syscall-program.ts'
 
 const MS_REMOUNT = 32
 const MS_SLAVE = 1 << 19
 const statfsBytes = 120
-const wordBytes = 8
-const reportFd = 0
 
 export interface VolumeMountPlan {
   readonly request: MountRequest
@@ -40,7 +28,7 @@ export interface VolumeMountPlan {
 export async function mountVolume(plan: VolumeMountPlan, signal: AbortSignal): Promise<void> {
   const { request, path, isTrial } = plan
   const { type, device, flags, data } = request
-  await run(signal, (program) => {
+  await runHelper({ what: 'mount', signal }, (program) => {
     if (isTrial) {
       program.call('unshare', [CLONE_NEWNS])
       isolateMounts(program)
@@ -60,7 +48,7 @@ export async function mountVolume(plan: VolumeMountPlan, signal: AbortSignal): P
 
 /** Detaches all mounts at the path. Processes that still use them are not disturbed. */
 export async function unmountVolume(path: string, signal: AbortSignal): Promise<void> {
-  await run(signal, (program) => {
+  await runHelper({ what: 'mount', signal }, (program) => {
     const [again, done] = [program.label(), program.label()]
     program.place(again)
     program.callPath('umount2', [program.text(path), MNT_DETACH], { onZero: again, onError: done })
@@ -70,58 +58,9 @@ export async function unmountVolume(path: string, signal: AbortSignal): Promise<
 
 /** Resolves when the file system responds. NFS and CIFS always ask their server for statfs(2). */
 export async function probeVolume(path: string, signal: AbortSignal): Promise<void> {
-  await run(signal, (program) => {
+  await runHelper({ what: 'mount', signal }, (program) => {
     const fd = program.variable()
     openHost(program, path, { flags: O_PATH, to: fd })
     program.call('fstatfs', [fd, program.space(statfsBytes)])
   })
-}
-
-/** Runs the instructions in a new process, and kills that process if the signal aborts. */
-async function run(signal: AbortSignal, emit: (program: ProgramBuilder) => void): Promise<void> {
-  signal.throwIfAborted()
-  const program = new ProgramBuilder()
-  const pid = program.variable()
-  detachFromAgent(program, reportFd + 1)
-  program.call('getpid', [], { to: pid })
-  program.call('write', [reportFd, pid.address, wordBytes])
-  emit(program)
-  program.place(program.fault)
-  program.call('write', [reportFd, failureAddress + wordBytes, wordBytes], { onError: 'ignore' })
-  program.call('exit_group', [0], { onError: 'ignore' })
-  const reports = openPipe()
-  try {
-    waitForEnd(spawnFromMemory(program.build().bytes, [reports.write]))
-  } catch (error) {
-    closeSync(reports.read)
-    throw error
-  } finally {
-    closeSync(reports.write)
-  }
-  const result = await readResult(reports.read, signal)
-  if (result < 0) throw systemError('mount', -result)
-}
-
-async function readResult(fd: number, signal: AbortSignal): Promise<number> {
-  const pipe = readPipe(fd)
-  let report = Buffer.alloc(0)
-  const killIfAborted = (): void => {
-    if (!signal.aborted || report.length !== wordBytes) return
-    pipe.destroy()
-    try {
-      process.kill(Number(report.readBigInt64LE()), 'SIGKILL')
-    } catch {
-      // The program has just exited.
-    }
-  }
-  pipe.on('data', (bytes: Buffer) => {
-    report = Buffer.concat([report, bytes])
-    killIfAborted()
-  })
-  try {
-    await untilAborted(new Promise((resolve) => pipe.once('close', resolve)), signal)
-  } finally {
-    killIfAborted()
-  }
-  return report.length < 2 * wordBytes ? -EINTR : Number(report.readBigInt64LE(wordBytes))
 }

@@ -5,10 +5,12 @@
 //   # neighbors ...                  the agent maintains everything below this marker
 //   172.18.0.3  db database 4f0c1b2a99de
 
-import { closeSync, ftruncateSync, openSync, writeSync } from 'node:fs'
+import { open } from 'node:fs/promises'
 import { join } from 'node:path'
-import { hasCode } from '../../../../core/base/error.ts'
-import { readTextAt } from '../../images/layer-directory.ts'
+import { hasCode, reasonOf } from '../../../../core/base/error.ts'
+import type { Log } from '../../../../core/base/log-record.ts'
+import { readConfined } from '../../../base/confined-path.ts'
+import { isAbsent } from '../../../storage/disk.ts'
 import type { ContainerState, ResolvedConfig } from '../container.ts'
 import type { Networks } from './networks.ts'
 
@@ -26,21 +28,34 @@ interface ContainerList {
 }
 
 /**
- * Updates the hosts files whenever a container changes. Returns a function that stops the updates.
+ * Updates the hosts files whenever a container changes. Returns a function that waits until the
+ * changes so far are in the files.
  */
 export function updateHostsEntries(
   containers: ContainerList,
   networks: Pick<Networks, 'locals'>,
-): () => void {
-  return containers.listen(() => {
-    if (networks.locals().length === 0) return
+  log: Log,
+): () => Promise<void> {
+  let isQueued = false
+  let updated = Promise.resolve()
+  const update = async (): Promise<void> => {
+    isQueued = false
     const running = containers.list().filter(({ state }) => state.status === 'running')
     const configs = running.map(({ config }) => config)
     for (const config of configs) {
-      const path = join(containers.directoryOf(config.id), 'hosts')
-      writeTail(path, hostsEntries(config, configs, networks))
+      const tail = hostsEntries(config, configs, networks)
+      await writeTail(containers.directoryOf(config.id), tail).catch((error: unknown) => {
+        if (isAbsent(error) || hasCode(error, 'too-large')) return
+        log('warn', 'container.hosts-not-updated', { container: config.id, error: reasonOf(error) })
+      })
     }
+  }
+  containers.listen(() => {
+    if (isQueued || networks.locals().length === 0) return
+    isQueued = true
+    updated = updated.then(update)
   })
+  return () => updated
 }
 
 /**
@@ -77,25 +92,15 @@ function linesOf({ id, name, endpoints }: ResolvedConfig, networks: readonly str
  * unchanged. The limit is needed because the container can write to the file and make it
  * arbitrarily large.
  */
-function writeTail(path: string, tail: string): void {
-  const before = readList(path)
-  if (before === undefined) return
+async function writeTail(directory: string, tail: string): Promise<void> {
+  const before = new TextDecoder().decode(await readConfined(directory, 'hosts'))
   const cut = before.indexOf(mark)
   const text = `${cut < 0 ? before : before.slice(0, cut)}${tail}`
   if (text === before) return
-  const fd = openSync(path, 'r+')
+  const file = await open(join(directory, 'hosts'), 'r+')
   try {
-    ftruncateSync(fd, writeSync(fd, text, 0))
+    await file.truncate((await file.write(text, 0)).bytesWritten)
   } finally {
-    closeSync(fd)
-  }
-}
-
-function readList(path: string): string | undefined {
-  try {
-    return readTextAt(path)
-  } catch (error) {
-    if (hasCode(error, 'too-large')) return undefined
-    throw error
+    await file.close()
   }
 }

@@ -13,6 +13,7 @@ import {
 import { linuxFeatures } from '../../../../net/linux/features.ts'
 import { readTextIfAny } from '../../../../net/linux/kernel-files.ts'
 import { closeFd } from '../../../../net/native/ffi.ts'
+import { readTextOrEmpty } from '../../../base/async-files.ts'
 import type { Forwarding } from '../../../firewall/forwarding.ts'
 import type { ContainerEndpoint } from '../../container-config.ts'
 import { resolverOptions } from '../../resolver-options.ts'
@@ -206,12 +207,17 @@ export class Networks {
     this.#updateRules()
   }
 
+  /** Returns the text that `open` needs. */
+  readHostResolvConf(): Promise<string> {
+    return readTextOrEmpty(this.#options.resolvConf ?? '/etc/resolv.conf')
+  }
+
   /**
    * Creates a container's network namespace and publishes the container's ports. Throws `conflict`
    * if a port is in use, and passes on any kernel error. A failure leaves nothing behind.
    */
-  open(config: ResolvedConfig): OpenedNetwork {
-    const resolvConf = this.#resolvConfOf(config)
+  open(config: ResolvedConfig, hostResolvConf: string): OpenedNetwork {
+    const resolvConf = this.#resolvConfOf(config, hostResolvConf)
     if (config.network === 'host') {
       const nothing = { networkFd: undefined, portFds: [], ports: [], addresses: [] }
       return { ...nothing, resolvConf }
@@ -388,12 +394,11 @@ export class Networks {
    * the DNS server. The agent answers queries at that address until the agent's DNS server inside
    * the container has started.
    */
-  #resolvConfOf({ dns, endpoints, network }: ResolvedConfig): string {
+  #resolvConfOf({ dns, endpoints, network }: ResolvedConfig, hostText: string): string {
     const gateways = endpoints.flatMap(({ networkId }) => {
       const found = networkId === undefined ? undefined : this.find(networkId)
       return found?.local === undefined ? (found?.subnets.map(({ gateway }) => gateway) ?? []) : []
     })
-    const hostText = readTextIfAny(this.#options.resolvConf ?? '/etc/resolv.conf')
     const host = parseResolvConf(hostText)
     const search = dns.search.length > 0 ? dns.search : host.search
     const given = dns.nameservers.length > 0 ? dns.nameservers : undefined

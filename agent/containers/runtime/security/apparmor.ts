@@ -8,12 +8,13 @@
 //
 // See apparmor.d(5), apparmor_parser(8) and linux/security/apparmor.
 
-import { spawn, spawnSync } from 'node:child_process'
-import { existsSync } from 'node:fs'
-import { CodedError } from '../../../../core/base/error.ts'
+import { spawn } from 'node:child_process'
+import { CodedError, reasonOf } from '../../../../core/base/error.ts'
 import type { Log } from '../../../../core/base/log-record.ts'
 import { readTextIfAny } from '../../../../net/linux/kernel-files.ts'
+import { exists } from '../../../base/async-files.ts'
 import type { Clock } from '../../../base/clock.ts'
+import { existsSync } from '../../../base/startup-files.ts'
 import type { ResolvedConfig } from '../container.ts'
 import type { ProcessProfile } from '../launcher/process-program.ts'
 
@@ -22,6 +23,8 @@ export const defaultProfile = 'skep-default'
 const dockersProfile = 'docker-default'
 
 export interface AppArmor {
+  /** Resolves when the default profile is loaded or has failed to load. Call it before `profileOf`. */
+  readonly prepare: () => Promise<void>
   /**
    * Returns the AppArmor profile for a container's process, or undefined if there is none. Throws
    * `failed-precondition` if a named profile is requested on a host without AppArmor. For a running
@@ -63,10 +66,6 @@ const attributeDirectories = ['attr/apparmor', 'attr']
 const abiFile = '/etc/apparmor.d/abi/3.0'
 const parsers = ['/usr/sbin/apparmor_parser', '/sbin/apparmor_parser']
 const parserFlags = ['--replace', '--skip-cache']
-/**
- * The timeout for apparmor_parser, which blocks the agent while it runs. It must be shorter than
- * the 30 s timeout of the agent's watchdog.
- */
 const parseMsMax = 20_000
 /**
  * The delay before retrying a failed load of the profile. Without the delay, every container start
@@ -110,22 +109,29 @@ export function openAppArmor(
     isFresh = result === undefined
   }
   const isLoaded = (): boolean => readTextIfAny(profilesPath).includes(`${defaultProfile} (`)
-  const ensure = (): boolean => {
-    if (parser === undefined) return false
-    if (isFresh && isLoaded()) return true
-    if (failure === undefined || clock.steadyMs() - failedAtMs >= retryMs) loaded(load(parser))
-    return isFresh
+  let loading: Promise<void> | undefined
+  const prepare = async (): Promise<void> => {
+    if (!isOn || parser === undefined || (isFresh && isLoaded())) return
+    if (failure !== undefined && clock.steadyMs() - failedAtMs < retryMs) return
+    loading ??= load(parser)
+      .catch(reasonOf)
+      .then(loaded)
+      .finally(() => {
+        loading = undefined
+      })
+    await loading
   }
   const isUnconfined = (processFd: number): boolean =>
     readTextIfAny(`/proc/self/fd/${processFd}/${attributes}/current`).startsWith('unconfined')
-  if (isOn && parser !== undefined) startLoading(parser, loaded)
+  void prepare()
   return {
+    prepare,
     profileOf: ({ appArmorProfile: asked, isPrivileged }, processFd) => {
       const named = asked === dockersProfile ? defaultProfile : asked
       const name = named ?? (isPrivileged ? 'unconfined' : defaultProfile)
       const isOurs = name === defaultProfile
       if (!isOn && !isOurs && name !== 'unconfined') throw notHere(name)
-      if (!isOn || (isOurs && !ensure())) return undefined
+      if (!isOn || (isOurs && !isFresh)) return undefined
       const isFree = isOurs && processFd !== undefined && isUnconfined(processFd)
       return { name: isFree ? 'unconfined' : name, directory: `/proc/self/${attributes}` }
     },
@@ -139,16 +145,6 @@ function notHere(name: string): CodedError {
   return new CodedError('failed-precondition', text)
 }
 
-/** Loads the profile synchronously. Returns the reason for a failure, or undefined on success. */
-function load(parser: string): string | undefined {
-  const { status, error, stderr } = spawnSync(parser, parserFlags, {
-    input: profileText({ hasAbi: existsSync(abiFile) }),
-    encoding: 'utf8',
-    timeout: parseMsMax,
-  })
-  return error?.message ?? failureOf(status, stderr)
-}
-
 function failureOf(status: number | null, words: string): string | undefined {
   if (status === 0) return undefined
   const end =
@@ -156,7 +152,10 @@ function failureOf(status: number | null, words: string): string | undefined {
   return words.trim() || `apparmor_parser ${end}`
 }
 
-function startLoading(parser: string, done: (failure: string | undefined) => void): void {
+/** Loads the profile. Returns the reason for a failure, or undefined on success. */
+async function load(parser: string): Promise<string | undefined> {
+  const profile = profileText({ hasAbi: await exists(abiFile) })
+  const { promise, resolve: done } = Promise.withResolvers<string | undefined>()
   const child = spawn(parser, parserFlags, {
     stdio: ['pipe', 'ignore', 'pipe'],
     timeout: parseMsMax,
@@ -173,7 +172,8 @@ function startLoading(parser: string, done: (failure: string | undefined) => voi
     // reported.
     if (code === null || code >= 0) done(failureOf(code, text))
   })
-  child.stdin.end(profileText({ hasAbi: existsSync(abiFile) }))
+  child.stdin.end(profile)
+  return await promise
 }
 
 export function profileText({ hasAbi }: { readonly hasAbi: boolean }): string {

@@ -1,10 +1,10 @@
 // Determines the devices of a container: the standard devices, and any host devices that it was
 // given.
 
-import { existsSync, readdirSync, statSync } from 'node:fs'
 import { CodedError, reasonOf } from '../../../../core/base/error.ts'
 import { parseCgroupRule } from '../../../../core/spec/hardware.ts'
 import type { DeviceRule } from '../../../../net/linux/device-filter.ts'
+import { existsSync, readdirSync, statSync } from '../../../../net/linux/kernel-files.ts'
 import type { CdiNode } from '../../cdi/specification.ts'
 import type { ContainerDevice } from '../../container-config.ts'
 

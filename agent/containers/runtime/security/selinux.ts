@@ -8,12 +8,12 @@
 // See semodule(8) and linux/security/selinux.
 
 import { spawn } from 'node:child_process'
-import { existsSync, readdirSync } from 'node:fs'
 import { join } from 'node:path'
 import { reasonOf } from '../../../../core/base/error.ts'
 import type { Log } from '../../../../core/base/log-record.ts'
-import { readTextIfAny } from '../../../../net/linux/kernel-files.ts'
+import { readdirSync, readTextIfAny } from '../../../../net/linux/kernel-files.ts'
 import { hasSelinux, isValidContext } from '../../../../net/linux/selinux.ts'
+import { exists, findExisting } from '../../../base/async-files.ts'
 import type { Clock } from '../../../base/clock.ts'
 import { writeVolatile } from '../../../base/volatile-file.ts'
 import type { ResolvedConfig } from '../container.ts'
@@ -56,7 +56,7 @@ export interface PolicyHost {
   readonly isOn: boolean
   readonly procDirectory: string
   readonly isValid: (context: string) => boolean
-  readonly findSemodule: () => string | undefined
+  readonly findSemodule: () => Promise<string | undefined>
 }
 
 /** semodule names a module after its file. */
@@ -80,7 +80,7 @@ function thisHost(): PolicyHost {
     isOn: hasSelinux(),
     procDirectory: '/proc',
     isValid: isValidContext,
-    findSemodule: () => ['/usr/sbin/semodule', '/sbin/semodule'].find((path) => existsSync(path)),
+    findSemodule: () => findExisting(['/usr/sbin/semodule', '/sbin/semodule']),
   }
 }
 
@@ -103,7 +103,7 @@ export function openSelinux(
   let failure: { readonly text: string; readonly atMs: number } | undefined
   const install = async (): Promise<void> => {
     try {
-      writeVolatile(join(directory, moduleFile), text)
+      await writeVolatile(join(directory, moduleFile), text)
       await runSemodule(['--install', join(directory, moduleFile)], { host, clock })
       if (!isLoaded())
         throw new Error(`the kernel rejects the context ${withType(own, containerType)}`)
@@ -171,7 +171,8 @@ export async function removeSelinuxModule(
     host.isOn && host.isValid(withType(readContext(`${procDirectory}/self`), containerType))
   // If the module file exists but the module is not loaded, the agent has tried to install the
   // module. That agent has just exited, but its semodule process may still be running.
-  const wasTried = existsSync(join(directory, moduleFile)) && host.findSemodule() !== undefined
+  const wasTried =
+    (await exists(join(directory, moduleFile))) && (await host.findSemodule()) !== undefined
   if (!isLoaded && !wasTried) return
   const stays = (why: string): void =>
     say(
@@ -206,7 +207,7 @@ async function runSemodule(
   words: readonly string[],
   { host, clock }: Pick<SelinuxOptions, 'clock'> & { readonly host: PolicyHost },
 ): Promise<void> {
-  const program = host.findSemodule()
+  const program = await host.findSemodule()
   if (program === undefined)
     throw new Error('semodule is missing; install the package policycoreutils')
   const endMs = clock.steadyMs() + semoduleMsMax

@@ -1,15 +1,20 @@
 // Tests path lookups in a two-layer image whose links point outside it.
 
-import { mkdirSync, mkdtempSync, rmSync, symlinkSync, writeFileSync } from 'node:fs'
+import {
+  closeSync,
+  mkdirSync,
+  mkdtempSync,
+  openSync,
+  rmSync,
+  symlinkSync,
+  writeFileSync,
+} from 'node:fs'
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
-import {
-  findInImage,
-  namesIn,
-  readTextInImage,
-  resolveInImage,
-} from '../../../../agent/containers/images/image-files.ts'
+import { entriesIn, ImageFiles } from '../../../../agent/containers/images/image-files.ts'
+import { setAttribute } from '../../../../net/linux/file.ts'
+import { overlayAttribute } from '../../../../net/linux/user-namespace.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'skep-layers-'))
 t.teardown(() => rmSync(directory, { recursive: true }))
@@ -26,16 +31,18 @@ symlinkSync(join(directory, 'outside'), join(top, 'etc/absolute'))
 symlinkSync('../run/systemd/resolv.conf', join(top, 'etc/resolv.conf'))
 symlinkSync('/var/lib', join(top, 'data'))
 symlinkSync('ring', join(top, 'ring'))
-const layers = [top, base]
+const image = new ImageFiles([top, base])
+const read = async (path: string, from = image) => new TextDecoder().decode(await from.read(path))
 
 t.test('the topmost layer wins, and links stay inside the image', async (t) => {
-  t.equal(readTextInImage(layers, '/etc/passwd'), 'new')
-  t.equal(readTextInImage(layers, 'etc/../etc/group'), 'base')
-  t.same([...namesIn(findInImage(layers, 'etc')?.places ?? [])].sort(), [
+  t.equal(await read('/etc/passwd'), 'new')
+  t.equal(await read('etc/../etc/group'), 'base')
+  const entries = await Array.fromAsync(entriesIn((await image.find('etc'))?.places ?? []))
+  t.same(entries.map(([name]) => name).sort(), [
     ...['absolute', 'group', 'passwd', 'resolv.conf', 'up'],
   ])
   for (const path of ['etc/up', 'etc/absolute', 'etc/passwd/x', 'ring', 'nothing']) {
-    t.equal(readTextInImage(layers, path), '', path)
+    t.equal(await read(path), '', path)
   }
 })
 
@@ -47,9 +54,25 @@ t.test('a missing path resolves to the location where it can be created', async 
     ['/../../y', '/y'],
     ['/etc/up/z', '/outside/z'],
   ] as const) {
-    t.equal(resolveInImage(layers, path), want, path)
+    t.equal(await image.resolve(path), want, path)
   }
-  t.throws(() => resolveInImage(layers, '/ring/x'), {
+  await t.rejects(image.resolve('/ring/x'), {
     message: /too many levels of symbolic links/,
   })
 })
+
+t.test(
+  'an opaque directory hides the lower layers',
+  { skip: process.getuid?.() !== 0 && 'needs root' },
+  async (t) => {
+    const middle = join(directory, 'middle')
+    mkdirSync(join(middle, 'etc'), { recursive: true })
+    writeFileSync(join(middle, 'etc/hosts'), 'middle')
+    const fd = openSync(join(middle, 'etc'), 'r')
+    setAttribute(fd, overlayAttribute('opaque'), Buffer.from('y'))
+    closeSync(fd)
+    const layered = new ImageFiles([top, middle, base])
+    const texts = ['passwd', 'hosts', 'group'].map((name) => read(`etc/${name}`, layered))
+    t.strictSame(await Promise.all(texts), ['new', 'middle', ''])
+  },
+)

@@ -15,12 +15,11 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
+import { readConfined, statConfined } from '../../../../agent/base/confined-path.ts'
 import {
   LayerDirectory,
   openFile,
-  readTextBelow,
   removeTree,
-  statBelow,
 } from '../../../../agent/containers/images/layer-directory.ts'
 
 const directory = mkdtempSync(join(tmpdir(), 'skep-below-'))
@@ -44,24 +43,33 @@ for (const [name, target] of [
   symlinkSync(target, join(root, 'etc', name))
 }
 
+const readText = async (top: string, path: string) =>
+  new TextDecoder().decode(await readConfined(top, path))
+
+t.test('a path that is to be avoided is not entered, even through a link', async (t) => {
+  await t.rejects(readConfined(root, 'etc/chain', { avoided: ['/etc/near'] }), {
+    code: 'unavailable',
+  })
+})
+
 t.test('links are resolved inside the directory', async (t) => {
   for (const name of ['near', 'absolute', 'chain', 'folder/deep/passwd', '../etc/near']) {
-    t.equal(readTextBelow(root, `etc/${name}`), 'inside', name)
+    t.equal(await readText(root, `etc/${name}`), 'inside', name)
   }
   for (const name of ['up', 'host', 'ring', 'magic', 'nothing', 'near/x', 'folder', 'pipe']) {
-    t.equal(readTextBelow(root, `/etc/${name}`), '', name)
+    t.equal(await readText(root, `/etc/${name}`), '', name)
   }
-  t.equal(statBelow(root, 'etc/folder')?.isDirectory(), true)
-  t.equal(statBelow(root, 'etc/../..')?.isDirectory(), true)
-  t.equal(statBelow(root, 'etc/up'), undefined)
+  t.equal((await statConfined(root, 'etc/folder'))?.isDirectory(), true)
+  t.equal((await statConfined(root, 'etc/../..'))?.isDirectory(), true)
+  t.equal(await statConfined(root, 'etc/up'), undefined)
 })
 
 t.test('devices are not opened, and oversized files are not read', async (t) => {
   t.equal(openFile('/dev/null'), undefined)
-  t.equal(readTextBelow('/dev', 'null'), '')
+  t.equal(await readText('/dev', 'null'), '')
   writeFileSync(join(root, 'etc/large'), '')
   truncateSync(join(root, 'etc/large'), 2 ** 40)
-  t.throws(() => readTextBelow(root, 'etc/large'), { code: 'too-large' })
+  await t.rejects(readConfined(root, 'etc/large'), { code: 'too-large' })
 })
 
 t.test('step does not follow a link to a directory', async (t) => {

@@ -39,5 +39,5 @@ t.test('each obstacle names its remedy', async (t) => {
 })
 
 t.test('an agent that runs from source never replaces Node', async (t) => {
-  t.match(obstacleOf(factsOf(process.execPath)), /runs from source/)
+  t.match(obstacleOf(await factsOf(process.execPath)), /runs from source/)
 })

@@ -25,7 +25,7 @@ const bytes = smallExecutable({ body: Buffer.concat([shared, randomBytes(newByte
 const file = describe(bytes)
 const needsRoot = { skip: process.getuid?.() !== 0 && 'mounting a tmpfs needs root' }
 
-const until = (what: string, ask: () => boolean) =>
+const until = (what: string, ask: () => boolean | Promise<boolean>) =>
   waitFor({ what, timeoutMs: 20_000, everyMs: 5 }, ask)
 
 /** Nodes whose names start with "m" are managers. */
@@ -216,7 +216,7 @@ t.test('an upload sends only what the manager lacks, also after an interruption'
   const { m1 } = makeCluster(t, ['m1'])
   await m1.upload(base)
   await t.rejects(m1.upload(bytes, { cutAfterBytes: newBytes / 2 }), /the client is gone/)
-  t.notOk(m1.files.has(file.sha256))
+  t.notOk(await m1.files.has(file.sha256))
   const { sentBytes } = await m1.upload()
   t.ok(sentBytes < newBytes * 0.75, `${sentBytes} bytes`)
   t.ok(readFileSync(m1.storedPath).equals(bytes))
@@ -291,17 +291,17 @@ t.test('a file is deleted when the state stops naming it, or has never named it'
   want([file])
   await m1.fetch()
   want([])
-  await until('deletion', () => !m1.files.has(file.sha256))
-  t.ok(m1.files.has(other.sha256), 'a recent upload stays')
+  await until('deletion', async () => !(await m1.files.has(file.sha256)))
+  t.ok(await m1.files.has(other.sha256), 'a recent upload stays')
   await m1.restart()
   want([])
   await m1.upload()
-  t.ok(m1.files.has(other.sha256), 'a manager that is still applying its log deletes nothing')
+  t.ok(await m1.files.has(other.sha256), 'a manager that is still applying its log deletes nothing')
   want([file])
   await m1.fetch()
   clock.advance(unnamedMs)
-  await until('deletion', () => !m1.files.has(other.sha256))
-  t.ok(m1.files.has(file.sha256))
+  await until('deletion', async () => !(await m1.files.has(other.sha256)))
+  t.ok(await m1.files.has(file.sha256))
 })
 
 t.test('a full disk is reported with the sizes, and no file is left', needsRoot, async (t) => {

@@ -114,7 +114,7 @@ t.test(
 )
 
 t.test('the running executable is described', async (t) => {
-  t.equal(ownBuild().platform, process.arch === 'x64' ? 'amd64' : 'arm64')
+  t.equal((await ownBuild()).platform, process.arch === 'x64' ? 'amd64' : 'arm64')
   const { sha256, sizeBytes } = describe(readFileSync(process.execPath))
-  t.same(await ownAgentFile(), { ...ownBuild(), sha256, sizeBytes })
+  t.same(await ownAgentFile(), { ...(await ownBuild()), sha256, sizeBytes })
 })

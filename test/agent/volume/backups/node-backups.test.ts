@@ -1,6 +1,7 @@
 // Tests a node's scheduled jobs with real threads and a real repository. The test plays the managers,
 // and decides on the identity of the data.
 
+import { DurableFiles } from '../../../../agent/storage/durable-files.ts'
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
@@ -45,7 +46,7 @@ function openNode(t: Test, { hasSucceeded = false, name = 'db' } = {}) {
     socketPath: `${root}/socket`,
     reports: { report: (report) => void reports.push(report) },
     isLeaseOver: () => state.isLeaseOver,
-    damages: new Damages({ disk, log }),
+    files: new DurableFiles({ disk, damages: new Damages({ disk, log }), log }),
     log,
   })
   t.teardown(() => node.close())

@@ -43,7 +43,7 @@ t.test("a test container can reach neither the task's data nor the host", async 
     ['data', 'data_restoring'],
     [at('pinned'), at('pinned_restoring')],
   ])
-  t.strictSame(JSON.parse(JSON.stringify(cloneRequest(original, restored, ['/data/db']))), {
+  t.strictSame(JSON.parse(JSON.stringify(await cloneRequest(original, restored, ['/data/db']))), {
     Image: 'sha256:1',
     Env: ['A=1'],
     HostConfig: {

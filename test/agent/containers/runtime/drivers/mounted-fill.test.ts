@@ -11,7 +11,7 @@ import {
 } from 'node:fs'
 import { join } from 'node:path'
 import t, { type Test } from 'tap'
-import { findInImage } from '../../../../../agent/containers/images/image-files.ts'
+import { ImageFiles } from '../../../../../agent/containers/images/image-files.ts'
 import { copyMissing } from '../../../../../agent/containers/runtime/drivers/mounted-fill.ts'
 import { scratchDirectory } from '../../../../support/scratch.ts'
 
@@ -23,9 +23,9 @@ function setUp(t: Test): { at: (path: string) => string; copy: () => Promise<voi
   writeFileSync(at('layer/data/file'), 'image')
   writeFileSync(at('layer/data/sub/large'), 'x'.repeat(200_000), { mode: 0o640 })
   symlinkSync('file', at('layer/data/link'))
-  const source = findInImage([at('layer')], '/data')
-  if (source === undefined) throw new Error('the layer has no /data')
-  return { at, copy: () => copyMissing(source, at('volume'), new AbortController().signal) }
+  const copy = async () =>
+    copyMissing(await new ImageFiles([at('layer')]).find('/data'), at('volume'))
+  return { at, copy }
 }
 
 t.test('files, modes and links are copied, and existing files are kept', async (t) => {

@@ -8,7 +8,6 @@ import {
   type AppArmor,
   openAppArmor,
 } from '../../../../../agent/containers/runtime/security/apparmor.ts'
-import { waitFor } from '../../../../support/wait.ts'
 
 interface TestHost {
   readonly appArmor: AppArmor
@@ -46,38 +45,37 @@ function openHost(t: Test, words: string): TestHost {
 
 const wish = { isPrivileged: false }
 
+async function profileOf(appArmor: AppArmor, config: Parameters<AppArmor['profileOf']>[0] = wish) {
+  await appArmor.prepare()
+  return appArmor.profileOf(config)
+}
+
 t.test('a profile that cannot be loaded delays only one container start', async (t) => {
   const { appArmor, clock, logged, tries } = openHost(t, 'echo no such abi >&2; exit 1')
-  // The parser runs once when the agent starts, and once for the first container.
-  for (let start = 0; start < 5; start++) t.equal(appArmor.profileOf(wish), undefined)
-  await waitFor({ what: 'both tries', timeoutMs: 10_000 }, () => tries() === 2)
+  for (let start = 0; start < 5; start++) t.equal(await profileOf(appArmor), undefined)
+  t.equal(tries(), 1)
   t.equal(appArmor.lack(), 'not confined by an AppArmor profile: no such abi')
+  clock.nowMs += 60_000
+  for (let start = 0; start < 5; start++) await profileOf(appArmor)
+  t.equal(tries(), 2)
   t.same(logged, ['apparmor.not-loaded {"error":"no such abi"}'])
-  await waitFor({ what: 'one more after a minute', timeoutMs: 10_000 }, () => {
-    clock.nowMs += 60_000
-    appArmor.profileOf(wish)
-    return tries() === 3
-  })
-  for (let start = 0; start < 5; start++) appArmor.profileOf(wish)
-  t.equal(tries(), 3)
 })
 
 t.test('a parser that fails without output is reported with its exit code', async (t) => {
   const { appArmor } = openHost(t, 'exit 3')
-  appArmor.profileOf(wish)
+  await appArmor.prepare()
   t.match(appArmor.lack(), /apparmor_parser exited with code 3$/)
 })
 
 t.test('a profile that was unloaded is loaded again', async (t) => {
   const { appArmor, profilesPath, tries } = openHost(t, 'echo "skep-default (enforce)" >$PROFILES')
   const confined = { name: 'skep-default', directory: '/proc/self/attr' }
-  t.same(appArmor.profileOf(wish), confined)
-  await waitFor({ what: 'both tries', timeoutMs: 10_000 }, () => tries() === 2)
-  t.same(appArmor.profileOf({ ...wish, appArmorProfile: 'docker-default' }), confined)
-  t.match(appArmor.profileOf({ isPrivileged: true }), { name: 'unconfined' })
-  t.equal(tries(), 2)
+  t.same(await profileOf(appArmor), confined)
+  t.same(await profileOf(appArmor, { ...wish, appArmorProfile: 'docker-default' }), confined)
+  t.match(await profileOf(appArmor, { isPrivileged: true }), { name: 'unconfined' })
+  t.equal(tries(), 1)
   rmSync(profilesPath)
-  t.same(appArmor.profileOf(wish), confined)
-  t.equal(tries(), 3)
+  t.same(await profileOf(appArmor), confined)
+  t.equal(tries(), 2)
   t.equal(appArmor.lack(), undefined)
 })

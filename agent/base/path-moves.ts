@@ -1,0 +1,79 @@
+// The operations of path-operations.ts that move and remove the contents of a user's directory.
+// Each can be repeated after a crash.
+
+import { chmod, chown, lstat, open, readdir, rename, rm, stat } from 'node:fs/promises'
+import { CodedError } from '../../core/base/error.ts'
+import { codeOf } from '../../core/base/system-faults.ts'
+import { isWithin } from '../../core/object/volume/task-storage.ts'
+import { readAttribute, setAttribute } from '../../net/linux/file.ts'
+import { isPortableXattr, readXattrs, replaceXattrs } from '../../net/linux/file-metadata.ts'
+import { mountPoints } from '../../net/linux/mount-points.ts'
+import { ignoreAbsent } from './async-files.ts'
+import { syncDirectory } from './path-files.ts'
+
+/** Removes all entries. Symbolic links are not followed. */
+export async function emptyDirectory(directory: string): Promise<void> {
+  for (const name of await entriesOf(directory)) {
+    await rm(pathOf(directory, name), { recursive: true, force: true })
+  }
+  await syncDirectory(directory)
+}
+
+/** Returns false if the directories are on different file systems. No entry is ever replaced. */
+export async function renameAll(from: string, to: string): Promise<boolean> {
+  const names = await entriesOf(from)
+  const mountOf = (path: string): string | undefined =>
+    mountPoints('self')
+      .filter((point) => isWithin(path, point))
+      .sort()
+      .at(-1)
+  if (mountOf(from) !== mountOf(to)) return false
+  for (const name of names) {
+    if ((await lstat(pathOf(to, name)).catch(ignoreAbsent)) !== undefined) {
+      const text = `cannot move ${name} from ${from}, because ${to} has a file with that name; move or remove one of the files`
+      throw new CodedError('conflict', text)
+    }
+    try {
+      await rename(pathOf(from, name), pathOf(to, name))
+    } catch (error) {
+      // Subvolumes and project quotas can separate two directories of one mount.
+      if (codeOf(error) === 'EXDEV') return false
+      throw error
+    }
+  }
+  return true
+}
+
+/** Gives `to` the owner, mode and extended attributes of `from`, and syncs both directories. */
+export async function copyMetadata(to: string, from: string): Promise<void> {
+  const { uid, gid, mode } = await stat(from)
+  await chown(to, uid, gid)
+  replaceXattrs(Buffer.from(to), readXattrs(Buffer.from(from), isPortableXattr), isPortableXattr)
+  await chmod(to, mode & 0o7777)
+  for (const directory of [to, from]) await syncDirectory(directory)
+}
+
+/** Gives the file `to` the SELinux label of `from`. */
+export async function copyLabel(to: string, from: string): Promise<void> {
+  const name = 'security.selinux'
+  const label = readAttribute(from, name)
+  if (label === undefined || label === readAttribute(to, name)) return
+  const file = await open(to)
+  try {
+    setAttribute(file.fd, name, Buffer.from(`${label}\0`))
+  } finally {
+    await file.close()
+  }
+}
+
+/** Lists the entries. Throws `conflict` if another file system is mounted below the directory. */
+async function entriesOf(directory: string): Promise<readonly Buffer[]> {
+  const mounted = mountPoints('self').find((point) => point.startsWith(`${directory}/`))
+  if (mounted === undefined) return await readdir(directory, 'buffer')
+  const text = `cannot move or remove the files in ${directory}, because another file system is mounted at ${mounted}; unmount it`
+  throw new CodedError('conflict', text)
+}
+
+function pathOf(directory: string, name: Buffer): Buffer {
+  return Buffer.concat([Buffer.from(`${directory}/`), name])
+}

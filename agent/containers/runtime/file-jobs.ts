@@ -1,0 +1,68 @@
+// Copies files into and out of containers and mounted volumes in a child process. Such a copy makes
+// many blocking calls, and any mount on its way may stop responding. file-job-program.ts is the child.
+//
+//   stdin    an archive to extract          descriptor 3   the root directory of the container
+//   stdout   the archive that was packed    descriptor 4   one `FileJobReport` in JSON on each line
+
+import type { Readable } from 'node:stream'
+import { pipeline } from 'node:stream/promises'
+import { present } from '../../../core/base/assert.ts'
+import { CodedError, type ErrorCode } from '../../../core/base/error.ts'
+import { untilAborted } from '../../../net/base/abort.ts'
+import { readLines } from '../../../net/base/streams.ts'
+import { ownProgram, startWithDescriptor } from '../../base/child.ts'
+
+/** `container` is the name for error messages. */
+export type FileJob =
+  | { readonly type: 'stat' | 'pack'; readonly container: string; readonly path: string }
+  | { readonly type: 'export' }
+  | {
+      readonly type: 'extract'
+      readonly container: string
+      readonly path: string
+      /** The mount points in the container, in latin1. */
+      readonly mounts: readonly string[]
+      readonly mayChangeType: boolean
+    }
+  | {
+      readonly type: 'fill'
+      readonly layers: readonly string[]
+      readonly source: string
+      readonly path: string
+    }
+
+export type FileJobReport =
+  /** The path exists. `stat` is the value of Docker's X-Docker-Container-Path-Stat header. */
+  | { readonly type: 'found'; readonly stat: string }
+  | { readonly type: 'done' }
+  | { readonly type: 'coded-error'; readonly code: ErrorCode; readonly message: string }
+  | { readonly type: 'system-error'; readonly code: string; readonly message: string }
+
+export interface FileJobOptions {
+  /** Kills the child. */
+  readonly signal: AbortSignal
+  readonly rootFd?: number
+  readonly input?: AsyncIterable<Uint8Array>
+  /** Called when the path has been found. It must read all of `output`. */
+  readonly onFound?: (stat: string, output: Readable) => Promise<void>
+}
+
+/** Runs a job to its end. Throws the job's error with its `code`, or `unavailable`. */
+export async function runFileJob(job: FileJob, options: FileJobOptions): Promise<void> {
+  const { signal, rootFd, input, onFound } = options
+  const words = [...ownProgram(), '__copy-files', JSON.stringify(job)] as const
+  const child = await startWithDescriptor(words, rootFd)
+  // The child stops reading after an error, which its report explains.
+  if (input !== undefined) pipeline(input, child.input).catch(() => undefined)
+  const follow = async (): Promise<void> => {
+    for await (const line of readLines(child.reports)) {
+      const report: FileJobReport = JSON.parse(line)
+      if (report.type === 'done') return
+      if (report.type === 'found') await present(onFound, 'a receiver')(report.stat, child.output)
+      else if (report.type === 'coded-error') throw new CodedError(report.code, report.message)
+      else throw Object.assign(new Error(report.message), { code: report.code })
+    }
+    throw new CodedError('unavailable', 'the process that copies the files was killed')
+  }
+  await untilAborted(follow(), signal).finally(child.kill)
+}

@@ -1,0 +1,14 @@
+// Decides how much of a disk copies and restores may use.
+
+import type { StatsFs } from 'node:fs'
+
+/** Returns the free space, and the part of it that copies leave to tasks and to the Raft log. */
+export function spaceOf({ bavail, blocks, bsize }: Pick<StatsFs, 'bavail' | 'blocks' | 'bsize'>): {
+  readonly freeBytes: number
+  readonly reserveBytes: number
+} {
+  return {
+    freeBytes: bavail * bsize,
+    reserveBytes: Math.min(512 * 1024 * 1024, (blocks * bsize) / 20),
+  }
+}
