@@ -134,10 +134,7 @@ async function startParts(
       : undefined
   const runtime = embedded ?? (await import('./docker-runtime.ts')).openDockerRuntime(options)
   const socketMounts = createSocketMounts({ socketPath: config.socketPath, clock, log })
-  const checkMemory = watchMemory(log, {
-    ...realKernel,
-    describeLargest: () => embedded?.describeLargest(),
-  })
+  const checkMemory = watchMemory(log, realKernel, embedded?.shortages)
   const longestPauseMs = watchPauses(clock)
   const machine = createMachineWatch({
     longestPauseMs,

@@ -15,7 +15,7 @@ import { storePulls } from '../containers/images/store-pulls.ts'
 import type { Neighbors } from '../containers/neighbor-images.ts'
 import { createEmbeddedExecutor } from '../containers/runtime/embedded-executor.ts'
 import { finishedTaskSources } from '../containers/runtime/finished-tasks.ts'
-import { openRuntime } from '../containers/runtime/runtime.ts'
+import { openRuntime, type Runtime } from '../containers/runtime/runtime.ts'
 import { imageOf } from '../containers/task-container.ts'
 import { registryOptions } from '../outbound/docker-settings.ts'
 import type { Damages } from '../storage/damage.ts'
@@ -25,8 +25,7 @@ import type { TaskRuntime } from './runtime-choice.ts'
 export interface Embedded extends TaskRuntime {
   /** The socket on which the built-in engine serves Docker's API. */
   readonly engineSocket: string
-  /** Names the container that uses the most memory, if there is one. */
-  readonly describeLargest: () => string | undefined
+  readonly shortages: Runtime['shortages']
   /** Returns a message for each feature that containers need and that this machine lacks. */
   readonly lacks: () => readonly string[]
   /**
@@ -123,7 +122,7 @@ export async function openEmbedded({
         reclaimer: images.reclaimer,
       })
     },
-    describeLargest: () => runtime.describeLargest('memory'),
+    shortages: runtime.shortages,
     lacks: runtime.lacks,
     rest: () => runtime.networks.releaseIfIdle(),
     repair: () => runtime.networks.repair(),

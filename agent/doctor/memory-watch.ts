@@ -6,6 +6,7 @@ import { freemem, totalmem, uptime } from 'node:os'
 import { incidentMs } from '../../core/base/bugs.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { countOomKills, type OomKill, readOomKills } from '../../net/linux/oom-kills.ts'
+import type { ShortageWatch } from '../containers/runtime/shortage-watch.ts'
 
 export interface MemoryFacts {
   /** Returns the time since the boot, from which the clock of the kernel's log can drift. */
@@ -14,8 +15,6 @@ export interface MemoryFacts {
   readonly totalBytes: () => number
   readonly countKills: () => number
   readonly readKills: () => readonly OomKill[]
-  /** Names the container that uses the most memory, if the runtime knows it. */
-  readonly describeLargest?: () => string | undefined
 }
 
 /**
@@ -36,8 +35,15 @@ export const realKernel: MemoryFacts = {
   readKills: readOomKills,
 }
 
-/** Returns a function that checks the memory, and that the caller must call periodically. */
-export function watchMemory(log: Log, kernel: MemoryFacts): () => void {
+/**
+ * Returns a function that checks the memory, and that the caller must call periodically. Only the
+ * built-in runtime provides `containers`.
+ */
+export function watchMemory(
+  log: Log,
+  kernel: MemoryFacts,
+  containers?: Omit<ShortageWatch, 'close'>,
+): () => void {
   /** The kills that were seen so far. It is undefined before the first check. */
   let seen: { readonly count: number; readonly untilMs: number } | undefined
   let lowSinceMs: number | undefined
@@ -54,15 +60,16 @@ export function watchMemory(log: Log, kernel: MemoryFacts): () => void {
     const fromMs = seen?.untilMs ?? kernel.nowMs() - incidentMs
     const kills = count === 0 ? [] : kernel.readKills()
     seen = { count, untilMs: kills.at(-1)?.atMs ?? seen?.untilMs ?? 0 }
-    for (const { atMs, pid, name, isAtLimit } of kills) {
+    for (const { atMs, pid, name, isAtLimit, containerId: id } of kills) {
       if (atMs <= fromMs || isAtLimit) continue
-      log('error', 'memory.process-killed', { reason: `${name} (PID ${pid})` })
+      const place = id && ` in container ${containers?.nameOf(id) ?? id.slice(0, 12)}`
+      log('error', 'memory.process-killed', { reason: `${name} (PID ${pid})${place ?? ''}` })
     }
   }
 
   function checkAvailable(): void {
-    const [nowMs, availableBytes] = [kernel.nowMs(), kernel.availableBytes()]
-    const limitBytes = Math.min(low.bytes, low.share * kernel.totalBytes())
+    const nowMs = kernel.nowMs()
+    const { availableBytes, limitBytes, scope } = findScarcest()
     if (availableBytes >= limitBytes * (isReported ? recoveredFactor : 1)) {
       if (isReported) log('info', 'memory.recovered', { availableBytes })
       lowSinceMs = undefined
@@ -72,8 +79,29 @@ export function watchMemory(log: Log, kernel: MemoryFacts): () => void {
     lowSinceMs ??= nowMs
     if (isReported || nowMs - lowSinceMs < lowMsMin) return
     isReported = true
-    const shortage = `less than ${Math.round(limitBytes / 1e6)} MB is available`
-    const reason = [shortage, kernel.describeLargest?.()].filter(Boolean).join(', and ')
+    const shortage = `less than ${Math.round(limitBytes / 1e6)} MB is available${scope}`
+    const reason = [shortage, containers?.describeLargest('memory')].filter(Boolean).join(', and ')
     log('error', 'memory.low', { reason, availableBytes })
   }
+
+  /** Because of the agent's reserve, containers can be short of memory while the machine is not. */
+  function findScarcest(): Pool {
+    const machine = poolOf(kernel.availableBytes(), kernel.totalBytes(), '')
+    const share = containers?.memoryShare()
+    if (share === undefined) return machine
+    const shared = poolOf(share.limit - share.used, share.limit, ' to containers')
+    const slackOf = ({ availableBytes, limitBytes }: Pool): number => availableBytes / limitBytes
+    return slackOf(shared) < slackOf(machine) ? shared : machine
+  }
+}
+
+interface Pool {
+  readonly availableBytes: number
+  /** The pool is low below this value. */
+  readonly limitBytes: number
+  readonly scope: string
+}
+
+function poolOf(availableBytes: number, totalBytes: number, scope: string): Pool {
+  return { availableBytes, limitBytes: Math.min(low.bytes, low.share * totalBytes), scope }
 }

@@ -98,6 +98,11 @@ export const errorEvents = {
     'check that the agent has not run out of file descriptors',
     1_000,
   ),
+  'cpu.starved': {
+    text: 'the agent is short of CPU time, so its ports and heartbeats may be late',
+    remedy: 'limit that service with --limit-cpu, or move it to another node',
+    endsWith: ['cpu.recovered'],
+  },
   'disk.full': {
     text: 'the manager cannot write the cluster state because its disk is full',
     remedy: 'free some disk space; the agent retries automatically',
@@ -186,6 +191,12 @@ export const errorEvents = {
     remedy:
       'change nothing on this node; shut the copy down, or make it a node of its own: run "agent leave --force" ON THE COPY, which erases the copied keys and cluster state, and join again',
     endsWith: ['peer.twin-gone', 'cluster.left'],
+  },
+  'processes.exhausted': {
+    text: 'a container cannot start more processes or threads',
+    remedy:
+      'restart that service if it leaks them; otherwise raise its --limit-pids, or move it to another node',
+    endsWith: ['processes.recovered'],
   },
   'raft.leadership-unstable': {
     text: 'the manager keeps losing its leadership, so changes to the cluster may fail',

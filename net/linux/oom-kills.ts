@@ -3,6 +3,7 @@
 // (see Documentation/ABI/testing/dev-kmsg and mm/oom_kill.c in the kernel's source).
 
 import { closeSync, constants } from 'node:fs'
+import { defined } from '../../core/base/defined.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { openSync, readSync, readTextIfAny } from './kernel-files.ts'
 
@@ -13,13 +14,16 @@ export interface OomKill {
   readonly name: string
   /** Whether a cgroup had reached its limit. The limit of all of Skep's containers does not count. */
   readonly isAtLimit: boolean
+  /** The container of the process, with the built-in runtime or Docker. */
+  readonly containerId?: string
 }
 
 /** A priority below 8 proves that the kernel wrote the record, and not a process. */
 const killPattern =
   /^[0-7],\d+,(\d+),[^;]*;(Memory cgroup out|Out) of memory[^:]*: Killed process (\d+) \((.*)\) total-vm:/
-/** This record precedes a kill for which all containers together had reached their limit. */
-const sharedLimitPattern = /^[0-7],[^;]*;oom-kill:.*,oom_memcg=[^,]*\/skep,.*,pid=(\d+),/
+/** This record precedes a kill. It names the cgroup that is at its limit, and that of the victim. */
+const summaryPattern = /^[0-7],[^;]*;oom-kill:.*,task_memcg=([^,]*),.*,pid=(\d+),/
+const sharedLimitPattern = /,oom_memcg=[^,]*\/skep,/
 /** A read fails if the buffer is smaller than the record (CONSOLE_EXT_LOG_MAX). */
 const recordBytesMax = 8192
 
@@ -36,15 +40,14 @@ export function readOomKills(): OomKill[] {
   const kills: OomKill[] = []
   const record = Buffer.allocUnsafe(recordBytesMax)
   let fd: number | undefined
-  let sharedPid: string | undefined
+  let summary = ''
   try {
     fd = openSync('/dev/kmsg', constants.O_RDONLY | constants.O_NONBLOCK)
     for (let length = readRecord(fd, record); length > 0; length = readRecord(fd, record)) {
       const text = record.toString('utf8', 0, length)
-      sharedPid = sharedLimitPattern.exec(text)?.[1] ?? sharedPid
-      const kill = parseOomKill(text)
-      if (kill === undefined) continue
-      kills.push(kill.pid === Number(sharedPid) ? { ...kill, isAtLimit: false } : kill)
+      const kill = parseOomKill(text, summary)
+      if (kill !== undefined) kills.push(kill)
+      if (summaryPattern.test(text)) summary = text
     }
   } catch (error) {
     // The log ends with EAGAIN.
@@ -55,11 +58,18 @@ export function readOomKills(): OomKill[] {
   return kills
 }
 
-/** Parses a record of /dev/kmsg. Returns undefined unless the record reports an OOM kill. */
-export function parseOomKill(record: string): OomKill | undefined {
+/**
+ * Parses a record of /dev/kmsg, with the last summary before it. Returns undefined unless the record
+ * reports an OOM kill.
+ */
+export function parseOomKill(record: string, summary = ''): OomKill | undefined {
   const [, atUs, scope, pid, name] = killPattern.exec(record) ?? []
   if (name === undefined) return undefined
-  return { atMs: Number(atUs) / 1000, pid: Number(pid), name, isAtLimit: scope !== 'Out' }
+  const kill = { atMs: Number(atUs) / 1000, pid: Number(pid), name, isAtLimit: scope !== 'Out' }
+  const [, cgroup = '', victim] = summaryPattern.exec(summary) ?? []
+  if (victim !== pid) return kill
+  const isAtLimit = kill.isAtLimit && !sharedLimitPattern.test(summary)
+  return { ...kill, isAtLimit, ...defined({ containerId: /[0-9a-f]{64}/.exec(cgroup)?.[0] }) }
 }
 
 function readRecord(fd: number, record: Buffer): number {

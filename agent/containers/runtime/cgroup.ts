@@ -39,7 +39,7 @@ import {
   readNumber,
 } from '../cgroup-usage.ts'
 import type { ContainerLimits } from '../container-config.ts'
-import { reserveMemory, reserveProcesses } from './reserve.ts'
+import { reserveCpu, reserveMemory, reserveProcesses, type Share } from './reserve.ts'
 
 export interface CgroupPlan {
   readonly id: string
@@ -107,6 +107,10 @@ export interface Cgroups {
   readonly usage: (id: string) => CgroupUsage
   /** Returns how many of the container's processes the kernel's OOM killer has killed. */
   readonly oomKills: (id: string) => number
+  /** Returns how often a limit has kept the container from starting a process or thread. */
+  readonly refusedForks: (id: string) => number
+  /** Adjusts the limits of all containers together, and returns them. */
+  readonly reserve: () => Shares
   readonly freeze: (id: string, isFrozen: boolean) => void
   readonly isFrozen: (id: string) => boolean
   /**
@@ -117,6 +121,9 @@ export interface Cgroups {
   /** Changes the limits of a running container. */
   readonly limit: (id: string, limits: ContainerLimits) => void
 }
+
+/** A share is undefined if its cgroup controller is unavailable. */
+export type Shares = Readonly<Record<'memory' | 'processes', Share | undefined>>
 
 export type Controller = 'cpu' | 'memory' | 'pids'
 
@@ -230,11 +237,13 @@ function firstVersion(
     }
   }
   const offers = (controller: Controller): boolean => trees.has(controller)
-  const reserve = (): ContainerLimits => {
-    if (offers('memory')) reserveMemory({ version: 1, path: directory('memory', '') })
-    return offers('pids') ? { pids: reserveProcesses(directory('pids', '')) } : {}
-  }
-  reserve()
+  const reserve = (): Shares => ({
+    memory: offers('memory')
+      ? reserveMemory({ version: 1, path: directory('memory', '') })
+      : undefined,
+    processes: offers('pids') ? reserveProcesses(directory('pids', '')) : undefined,
+  })
+  let defaults: ContainerLimits | undefined
   const denyAll = (path: string): void => writeFileSync(join(path, 'devices.deny'), 'a')
   const [devicesTree, cpusetTree] = [trees.get('devices'), trees.get('cpuset')]
   const filter =
@@ -255,7 +264,8 @@ function firstVersion(
           inheritCpuset(cpusetTree, parent)
           inheritCpuset(join(cpusetTree, parent), id)
         }
-        limit(id, { ...reserve(), ...limits })
+        defaults ??= defaultsOf(reserve())
+        limit(id, { ...defaults, ...limits })
         if (devices === undefined || filter !== undefined) return
         denyAll(directory('devices', id))
         for (const rule of devices) {
@@ -283,6 +293,8 @@ function firstVersion(
     },
     oomKills: (id) =>
       readField(join(directory('memory', id), 'memory.oom_control'), 'oom_kill') ?? 0,
+    refusedForks: (id) => readField(join(directory('pids', id), 'pids.events'), 'max') ?? 0,
+    reserve,
     freeze: (id, isFrozen) => {
       writeFileSync(join(directory('freezer', id), 'freezer.state'), isFrozen ? 'FROZEN' : 'THAWED')
     },
@@ -296,6 +308,11 @@ function firstVersion(
     ],
     limit,
   }
+}
+
+/** Returns the default limits, with which a leak of processes leaves room for other containers. */
+function defaultsOf({ processes }: Shares): ContainerLimits {
+  return processes === undefined ? {} : { pids: Math.floor(processes.limit * 0.75) }
 }
 
 function firstSettings(limits: ContainerLimits): readonly Setting[] {
@@ -345,11 +362,14 @@ function secondVersion(root: string): Cgroups {
     }
   }
   const offers = (controller: Controller): boolean => offered.has(controller)
-  const reserve = (): ContainerLimits => {
-    if (offers('memory')) reserveMemory({ version: 2, path: directory('') })
-    return offers('pids') ? { pids: reserveProcesses(directory('')) } : {}
+  const reserve = (): Shares => {
+    if (offers('cpu')) reserveCpu(directory(''))
+    return {
+      memory: offers('memory') ? reserveMemory({ version: 2, path: directory('') }) : undefined,
+      processes: offers('pids') ? reserveProcesses(directory('')) : undefined,
+    }
   }
-  reserve()
+  let defaults: ContainerLimits | undefined
   const lacks = lacksOf(offers)
   const filter = tryFilter(root, (path) => filterDevices(path, []))
   return {
@@ -364,7 +384,8 @@ function secondVersion(root: string): Cgroups {
       // have changed them.
       offered = enableControllers(root)
       return made([directory(id)], () => {
-        limit(id, { ...reserve(), ...limits })
+        defaults ??= defaultsOf(reserve())
+        limit(id, { ...defaults, ...limits })
         if (devices !== undefined && filter === undefined) filterDevices(directory(id), devices)
       })
     },
@@ -386,6 +407,8 @@ function secondVersion(root: string): Cgroups {
       processesMax: numberIn(join(directory(id), 'pids.max')),
     }),
     oomKills: (id) => readField(join(directory(id), 'memory.events'), 'oom_kill') ?? 0,
+    refusedForks: (id) => readField(join(directory(id), 'pids.events'), 'max') ?? 0,
+    reserve,
     freeze: (id, isFrozen) => {
       writeFileSync(join(directory(id), 'cgroup.freeze'), isFrozen ? '1' : '0')
     },

@@ -27,6 +27,7 @@ import { Networks } from './network/networks.ts'
 import type { ImageDefaults } from './resolve-config.ts'
 import { openAppArmor } from './security/apparmor.ts'
 import { openSelinux } from './security/selinux.ts'
+import { type ShortageWatch, watchShortages } from './shortage-watch.ts'
 import { mountsDirectoryOf, openVolumes, type VolumeStore } from './volumes.ts'
 
 /** The runtime's interface to the image store. */
@@ -44,8 +45,7 @@ export interface RuntimeImages extends ImageSource {
 }
 
 export interface Runtime {
-  /** Names the running container that uses the most of a resource, if there is one. */
-  readonly describeLargest: (resource: 'memory' | 'processes') => string | undefined
+  readonly shortages: ShortageWatch
   readonly images: RuntimeImages
   readonly volumes: VolumeStore
   readonly networks: Networks
@@ -121,19 +121,7 @@ export function openRuntime(options: RuntimeOptions): Runtime {
     log,
   })
   const listeners = new Set<HealthListener>()
-  const describeLargest: Runtime['describeLargest'] = (resource) => {
-    const [largest] = containers
-      .list()
-      .filter(({ state }) => state.status === 'running')
-      .map(({ config: { id, name } }) => {
-        const { processes, memoryBytes, cacheBytes } = cgroups.usage(id)
-        return { name, amount: resource === 'memory' ? memoryBytes - cacheBytes : processes }
-      })
-      .sort((a, b) => b.amount - a.amount)
-    if (!largest?.amount) return undefined
-    const amount = resource === 'memory' ? `${Math.round(largest.amount / 1e6)} MB` : largest.amount
-    return `container ${largest.name} has the most (${amount})`
-  }
+  const shortages = watchShortages({ containers, cgroups, clock, log })
   const health = new HealthChecks({
     containers,
     clock,
@@ -143,7 +131,11 @@ export function openRuntime(options: RuntimeOptions): Runtime {
       return processesMax > 0 && processes + 1 >= processesMax
     },
     onShortage: () =>
-      log('error', 'health.not-started', defined({ reason: describeLargest('processes') })),
+      log(
+        'error',
+        'health.not-started',
+        defined({ reason: shortages.describeLargest('processes') }),
+      ),
     onChange: (container, status) => {
       for (const listener of [...listeners]) listener(container, status)
     },
@@ -164,7 +156,7 @@ export function openRuntime(options: RuntimeOptions): Runtime {
     containers,
     cgroups,
     health,
-    describeLargest,
+    shortages,
     lacks: () =>
       [...cgroups.lacks, appArmor.lack(), selinux.lack(containers.list())].filter(
         (text) => text !== undefined,
@@ -176,6 +168,7 @@ export function openRuntime(options: RuntimeOptions): Runtime {
       return () => listeners.delete(listener)
     },
     close: () => {
+      shortages.close()
       health.close()
       containers.close()
     },

@@ -1,5 +1,5 @@
 // Tests when a shortage of memory and an OOM kill become findings. The real kernel is used in
-// test/machines/small-machines.test.ts.
+// test/machines/small-machines.test.ts and test/machines/reserve.test.ts.
 
 import t from 'tap'
 import { trackErrors } from '../../../agent/doctor/logged-errors.ts'
@@ -9,19 +9,23 @@ import { type OomKill, parseOomKill } from '../../../net/linux/oom-kills.ts'
 const hourMs = 3_600_000
 const killed = 'the machine ran out of memory, and the kernel killed a process'
 
-function open(totalBytes = 220e6) {
+function open(totalBytes = 220e6, containers?: Parameters<typeof watchMemory>[2]) {
   const machine = { nowMs: hourMs, availableBytes: totalBytes, kills: [] as OomKill[], reads: 0 }
   const errors = trackErrors(() => undefined, { steadyMs: () => machine.nowMs })
-  const check = watchMemory(errors.log, {
-    nowMs: () => machine.nowMs,
-    availableBytes: () => machine.availableBytes,
-    totalBytes: () => totalBytes,
-    countKills: () => machine.kills.length,
-    readKills: () => {
-      machine.reads++
-      return machine.kills
+  const check = watchMemory(
+    errors.log,
+    {
+      nowMs: () => machine.nowMs,
+      availableBytes: () => machine.availableBytes,
+      totalBytes: () => totalBytes,
+      countKills: () => machine.kills.length,
+      readKills: () => {
+        machine.reads++
+        return machine.kills
+      },
     },
-  })
+    containers,
+  )
   const textsAfter = (ms: number): string[] => {
     machine.nowMs += ms
     check()
@@ -78,6 +82,49 @@ t.test('a lasting shortage is reported until memory is clearly available again',
     t.same([limitMb - 1, limitMb + 1, 2 * limitMb].map(textsWith), [low, low, []])
   }
 })
+
+t.test(
+  'a shortage among the containers names the largest one, and a kill its victim',
+  async (t) => {
+    const share = { limit: 80e6, used: 70e6 }
+    const { machine, textsAfter } = open(220e6, {
+      memoryShare: () => share,
+      describeLargest: () => 'container hog uses the most (70 MB)',
+      nameOf: () => 'hog',
+    })
+    t.same([textsAfter(0), textsAfter(30_000)], [[], []])
+    share.used = 75e6
+    textsAfter(30_000)
+    t.match(textsAfter(30_000), [/less than 8 MB is available to containers, and container hog/])
+    share.used = 5e6
+    machine.kills.push({
+      atMs: machine.nowMs,
+      pid: 7,
+      name: 'awk',
+      isAtLimit: false,
+      containerId: 'a',
+    })
+    t.same(textsAfter(30_000), [`${killed}: awk (PID 7) in container hog`])
+  },
+)
+
+t.test(
+  "the summary before a kill identifies the container and the containers' limit",
+  async (t) => {
+    const containerId = 'ab'.repeat(32)
+    const record = '3,9,2500,-;Memory cgroup out of memory: Killed process 41 (a) total-vm:9kB'
+    const parse = (limited: string, own: string, pid = 41) =>
+      parseOomKill(
+        record,
+        `6,8,2400,-;oom-kill:constraint=CONSTRAINT_MEMCG,oom_memcg=${limited},task_memcg=${own},task=a,pid=${pid},uid=0`,
+      )
+    const [own, docker] = [`/skep/${containerId}`, `/system.slice/docker-${containerId}.scope`]
+    t.match(parse('/skep', own), { isAtLimit: false, containerId })
+    t.match(parse(own, own), { isAtLimit: true, containerId })
+    t.match(parse(docker, docker), { isAtLimit: true, containerId })
+    t.strictSame(parse('/skep', own, 40), { atMs: 2.5, pid: 41, name: 'a', isAtLimit: true })
+  },
+)
 
 t.test("only the kernel's own records of a kill are parsed", async (t) => {
   const sizes = 'total-vm:9kB, anon-rss:8kB, file-rss:0kB, shmem-rss:0kB, UID:0 oom_score_adj:0\n'
