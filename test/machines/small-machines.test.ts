@@ -1,11 +1,14 @@
 // Follows the README on three virtual machines that have 256 MB of RAM and no swap, with 20 services.
-// The cluster then endures churn, during which the kernel must not kill any process for lack of memory.
+// The cluster then endures four kinds of churn. While they take turns, nothing may fail, and the kernel
+// must not kill any process for lack of memory. While they run at once, no agent may die.
 //
-// `make machines` runs this test. CHURN_MINUTES (default 30) sets the duration of the churn.
-// As in the README, two machines join as workers. With ROLE=manager, they join as managers.
+// `make machines` runs this test. CHURN_MINUTES (default 30) and AT_ONCE_MINUTES (default 5) set the
+// durations. As in the README, two machines join as workers. With ROLE=manager, they join as managers.
+// MACHINE_COUNT=1 or 2 runs fewer machines, each with the same share of the services.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
 import { freshAgent } from '../../scripts/build/fresh-agent.ts'
 import { machineParts, withMemory } from '../../scripts/lab/machines.ts'
@@ -23,10 +26,12 @@ import { installedPath, loadPageImage, skipReasonOf } from '../support/machines/
 import { waitFor } from '../support/wait.ts'
 
 const churnMs = 60_000 * Number(process.env['CHURN_MINUTES'] ?? 30)
+const atOnceMs = 60_000 * Number(process.env['AT_ONCE_MINUTES'] ?? 5)
+const machineCount = Number(process.env['MACHINE_COUNT'] ?? 3)
 const role = process.env['ROLE'] ?? 'worker'
 const web = 'nigelpoulton/ddd-web:1.0'
-/** With `web-fe`, the cluster has 20 services. */
-const stackServices = 19
+/** With `web-fe`, three machines have 20 services. */
+const stackServices = Math.round((19 * machineCount) / 3)
 
 /**
  * Appends the available memory, the agent's anonymous memory (both in kB) and the number of OOM kills
@@ -43,7 +48,7 @@ done 2>/dev/null`
 
 t.setTimeout(0) // The test runner's time limit still applies.
 
-t.test('three machines with 256 MB of RAM', { skip: skipReasonOf('debian') }, async (t) => {
+t.test('machines with 256 MB of RAM', { skip: skipReasonOf('debian') }, async (t) => {
   const parts = withMemory(await machineParts('debian'), 256)
   const lab = await openLab({ hosts: 0 })
   t.teardown(() => lab.close())
@@ -55,11 +60,15 @@ t.test('three machines with 256 MB of RAM', { skip: skipReasonOf('debian') }, as
     await startSampler(machine)
     return machine
   }
-  const machines = await Promise.all([prepare(1), prepare(2), prepare(3)])
+  const machines = await Promise.all([
+    prepare(1),
+    ...[2, 3].slice(0, machineCount - 1).map(prepare),
+  ])
   const [first, ...others] = machines
 
-  /** Reports the memory usage since the previous call, and checks that no process was killed. */
-  const checkMemory = async (step: string): Promise<void> => {
+  /** Prints the memory usage since the previous call, and returns the number of OOM kills. */
+  const reportMemory = async (): Promise<number> => {
+    let kills = 0
     for (const machine of machines) {
       const lines = await machine.must('mv samples taken && cat taken')
       const samples = lines.split('\n').map((line) => line.split(' ').map(Number))
@@ -67,23 +76,32 @@ t.test('three machines with 256 MB of RAM', { skip: skipReasonOf('debian') }, as
       const megabytes = (kB: number): string => (kB * 0.001024).toFixed(0)
       const [available, peak] = [Math.min(...column(0)), Math.max(...column(1))].map(megabytes)
       note(`${machine.name}: at least ${available} MB available, agent at most ${peak} MB`)
-      t.equal(Math.max(...column(2)), 0, `${step}: ${machine.name} had no OOM kill`)
+      kills += Math.max(...column(2))
     }
+    return kills
   }
-  const awaitHealthy = async (): Promise<void> => {
-    await waitFor({ what: 'a healthy cluster', ...patience, everyMs: 5_000 }, async () => {
-      const counts = (await first.must("agent service ls --format '{{.Replicas}}'")).split('\n')
-      if (counts.length !== stackServices + 1 || counts.some((line) => !/^(\d+)\/\1$/.test(line))) {
+  const awaitServices = async (): Promise<void> => {
+    const list = "agent service ls --format '{{.Name}} {{.Replicas}}' | grep -E '^(site|web)'"
+    await waitFor({ what: 'running services', ...patience, everyMs: 5_000 }, async () => {
+      const counts = (await first.must(list)).split('\n')
+      if (counts.length !== stackServices + 1 || counts.some((line) => !/ (\d+)\/\1$/.test(line))) {
         throw new Error(counts.join(' '))
       }
-      return await first.must('agent status')
+      return true
     })
     for (const machine of machines) await awaitPage(lab, machine)
+  }
+  const awaitHealthy = async (): Promise<void> => {
+    await awaitServices()
+    const wait = { what: 'a healthy cluster', ...patience, everyMs: 5_000 }
+    await waitFor(wait, () => first.must('agent status'))
   }
 
   await first.must('agent init')
   await loadPageImage(lab, first)
-  await first.must(`agent service create --name web-fe --replicas 3 -p 8080:8080 ${web}`)
+  await first.must(
+    `agent service create --name web-fe --replicas ${machineCount} -p 8080:8080 ${web}`,
+  )
   const token = await first.must(`agent token ${role} --quiet`)
   for (const machine of others) await machine.must(`agent join ${token}`)
   await first.copy(writeStackFile(lab), 'compose.yaml')
@@ -91,31 +109,56 @@ t.test('three machines with 256 MB of RAM', { skip: skipReasonOf('debian') }, as
   await addPageDomain(first)
   for (const machine of machines) await awaitNamedPage(lab, machine, first)
   await awaitHealthy()
-  await checkMemory('deployment')
+  t.equal(await reportMemory(), 0, 'the deployment caused no OOM kill')
 
   const agents = (): Promise<string[]> =>
     Promise.all(machines.map((machine) => machine.must('systemctl show skep -p MainPID')))
   const agentsBefore = await agents()
-  const endMs = performance.now() + churnMs
-  await first.must(
-    `agent service create --detach --name crash --network site_default \\
-      ${web} sh -c 'sleep 30; echo bye; exit 1'`,
-  )
-  // The kinds take turns, because each emulated machine has the speed of a twentieth of a core.
-  const failures: string[] = []
-  for (let round = 0; performance.now() < endMs; round++) {
-    for (const act of Object.values(kindsOfChurn(lab, machines))) {
-      await act(round).catch((error: Error) => failures.push(error.message))
+  const kinds = Object.entries(kindsOfChurn(lab, machines))
+  let round = 0
+  /** Runs the lanes at the same time, and the kinds of each lane in turns. Returns the failures. */
+  const churn = async (lanes: readonly (typeof kinds)[], ms: number): Promise<string[]> => {
+    await first.must(
+      `agent service create --detach --name crash --network site_default \\
+        ${web} sh -c 'sleep 30; echo bye; exit 1'`,
+    )
+    const endMs = performance.now() + ms
+    const failures: string[] = []
+    const runLane = async (lane: typeof kinds): Promise<void> => {
+      while (performance.now() < endMs) {
+        const number = round++
+        for (const [name, act] of lane) {
+          await act(number).catch((error: Error) => {
+            failures.push(error.message)
+            return sleep(patience.everyMs)
+          })
+          note(`${name}: round ${number} has ended, with ${failures.length} failures so far`)
+        }
+      }
     }
-    note(`round ${round} of the churn has ended, with ${failures.length} failures so far`)
+    await Promise.all(lanes.map(runLane))
+    await first.must('agent service rm crash').catch((error: Error) => failures.push(error.message))
+    return failures
   }
-  t.strictSame(failures, [], 'all commands and requests succeeded')
-  await first.must('agent service rm crash')
-  await awaitHealthy()
-  t.strictSame(await agents(), agentsBefore, 'no agent was restarted')
-  await checkMemory('churn')
+
+  if (churnMs > 0) {
+    t.strictSame(await churn([kinds], churnMs), [], 'all commands and requests succeeded')
+    await awaitHealthy()
+    t.strictSame(await agents(), agentsBefore, 'no agent was restarted')
+    t.equal(await reportMemory(), 0, 'churn in turns caused no OOM kill')
+  }
+
+  // Commands may time out now, because each emulated machine has the speed of a twentieth of a core.
+  const lanes = kinds.map((kind) => [kind])
+  for (const failure of await churn(lanes, atOnceMs)) note(failure)
+  note(`${await reportMemory()} OOM kills\n${(await first.run('agent status')).stdout}`)
+  if (!t.strictSame(await agents(), agentsBefore, 'no agent died of all kinds of churn at once')) {
+    for (const machine of machines) note(await machine.must('journalctl -n 150 -o short-monotonic'))
+  }
+  await awaitServices()
 
   const [limited, exhausted] = others
+  if (limited === undefined || exhausted === undefined) return
   await limited.run('systemd-run --wait -p MemoryMax=10M tail /dev/zero')
   await exhausted.run('choom -n 1000 -- tail /dev/zero')
   const status = await waitFor({ what: 'a report', ...patience, everyMs: 5_000 }, async () => {
@@ -140,8 +183,9 @@ function writeStackFile(lab: Lab): string {
 /** Returns the kinds of churn. Each function performs one round. */
 function kindsOfChurn(
   lab: Lab,
-  [first, second, third]: readonly [Machine, Machine, Machine],
+  machines: readonly [Machine, ...Machine[]],
 ): Record<string, (round: number) => Promise<unknown>> {
+  const [first] = machines
   return {
     'rolling updates': (round) =>
       first.must(`agent service update --force --quiet site_s${1 + (round % (stackServices - 1))}`),
@@ -155,7 +199,7 @@ function kindsOfChurn(
         'agent exec site_s0.1 true && { timeout 10 agent service logs -f crash; [ $? = 124 ]; }',
       ),
     'HTTPS requests': async () => {
-      for (const { address } of [first, second, third]) {
+      for (const { address } of machines) {
         const { code, stderr } = await lab.runOnSwitch(
           [
             ...['curl', '-skfS', '--fail-early', '--rate', '2/s', '--noproxy', '*', '--http1.1'],
