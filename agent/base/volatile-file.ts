@@ -4,6 +4,7 @@
 import { rename, unlink, writeFile } from 'node:fs/promises'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { createKeyedQueue } from '../../net/base/keyed-queue.ts'
+import { timeWrite } from './stalls.ts'
 
 const changes = createKeyedQueue()
 
@@ -13,7 +14,7 @@ const changes = createKeyedQueue()
  */
 export function writeVolatile(path: string, text: string): Promise<void> {
   return changes.run(path, async () => {
-    await writeFile(`${path}.new`, text, { mode: 0o600 })
+    await timeWrite(writeFile(`${path}.new`, text, { mode: 0o600 }))
     await rename(`${path}.new`, path)
   })
 }

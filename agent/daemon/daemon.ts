@@ -12,6 +12,7 @@ import type { MetricsServer } from '../api/skep/metrics-server.ts'
 import type { Clock } from '../base/clock.ts'
 import type { DaemonConfig } from '../base/config.ts'
 import type { RecentLog } from '../base/recent-log.ts'
+import { longestDiskStallMs } from '../base/stalls.ts'
 import { mkdirSync } from '../base/startup-files.ts'
 import { version } from '../base/version.ts'
 import { type BugReports, trackBugs } from '../doctor/bug-reports.ts'
@@ -137,7 +138,7 @@ async function startParts(
   const checkMemory = watchMemory(log, realKernel, embedded?.shortages)
   const longestPauseMs = watchPauses(clock)
   const machine = await createMachineWatch({
-    longestPauseMs,
+    longestPauseMs: () => Math.max(longestPauseMs(), longestDiskStallMs()),
     stateDirectory: config.stateDirectory,
     init: initKind(),
     errors: () => {

@@ -30,7 +30,7 @@ export interface MachineWatchOptions {
   readonly clock: Pick<Clock, 'steadyMs'>
   /** Returns the errors of the running agent that have not ended. */
   readonly errors: () => readonly Finding[]
-  /** Returns the longest pause of the main thread in the last hour. */
+  /** Returns the longest stall of the main thread or of a disk in the last hour. */
   readonly longestPauseMs: () => number
 }
 

@@ -9,9 +9,11 @@
 
 import { closeSync, constants, fdatasync } from 'node:fs'
 import { chmod, type FileHandle, mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises'
+import { promisify } from 'node:util'
 import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
+import { timeWrite } from '../base/stalls.ts'
 import { fstatSync, openSync, readdirSync, readSync } from '../base/startup-files.ts'
 
 /** An open file. Positions and sizes are in bytes. */
@@ -59,6 +61,8 @@ export interface Disk {
   readonly syncDirectory: (path: string) => Promise<void>
 }
 
+const datasync = promisify(fdatasync)
+
 const flags = {
   read: constants.O_RDONLY,
   write: constants.O_RDWR,
@@ -67,21 +71,21 @@ const flags = {
 
 /** The real file system. */
 export const realDisk: Disk = {
-  open: async (path, mode) => realFile(path, await open(path, flags[mode], 0o600)),
+  open: async (path, mode) => realFile(path, await timeWrite(open(path, flags[mode], 0o600))),
   list: async (directory) => (await readdir(directory).catch(noneIfMissing)).sort(),
   listNow,
   readNow,
   makeDirectory: async (path, mode = 0o700) => {
-    await mkdir(path, { recursive: true, mode: 0o700 })
+    await timeWrite(mkdir(path, { recursive: true, mode: 0o700 }))
     // A read-only disk refuses even a change to the same mode.
     if (((await stat(path)).mode & 0o7777) !== mode) await chmod(path, mode)
   },
-  rename,
+  rename: (from, to) => timeWrite(rename(from, to)),
   remove: (path) => rm(path, { recursive: true, force: true }),
   syncDirectory: async (path) => {
     const directory = await open(path, constants.O_RDONLY)
     try {
-      await directory.sync()
+      await timeWrite(directory.sync())
     } finally {
       await directory.close()
     }
@@ -148,16 +152,13 @@ function realFile(path: string, handle: FileHandle): DiskFile {
       let done = 0
       while (done < bytes.length) {
         const rest = bytes.length - done
-        const { bytesWritten } = await handle.write(bytes, done, rest, position + done)
+        const { bytesWritten } = await timeWrite(handle.write(bytes, done, rest, position + done))
         assert(bytesWritten > 0, 'a write makes progress or throws')
         done += bytesWritten
       }
     },
     resize: (sizeBytes) => handle.truncate(sizeBytes),
-    sync: () =>
-      new Promise((resolve, reject) => {
-        fdatasync(handle.fd, (error) => (error === null ? resolve() : reject(error)))
-      }),
+    sync: () => timeWrite(datasync(handle.fd)),
     close: () => handle.close(),
   }
 }

@@ -209,7 +209,7 @@ export interface NodeDescription {
   readonly fullDisk?: FullDisk
   /** Set if the node cannot create containers, because its disk refuses all writes. */
   readonly isDiskReadOnly?: boolean
-  /** The longest pause of the agent's main thread in the last hour, if that pause was noticeable. */
+  /** The longest stall of the agent's main thread or of a disk in the last hour, if it was noticeable. */
   readonly stallSeconds?: number
   /**
    * The machine's problems, most severe first. Absent if there are none, or if the agent is too old

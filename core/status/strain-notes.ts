@@ -20,7 +20,7 @@ export function strainNotes(view: View, { nowMs }: StatusContext): readonly stri
   const notes: string[] = []
   if (stalled.length > 0) {
     notes.push(
-      `The agent on ${namesOf(stalled)} stalled for up to ${formatAge(1_000 * stallSeconds)} in the last hour, so clients may have waited. If this recurs, check the disk, and look for a shortage with "agent top".`,
+      `The agent or a disk on ${namesOf(stalled)} stalled for up to ${formatAge(1_000 * stallSeconds)} in the last hour, so clients or changes may have waited. If this recurs, check the disk, and look for a shortage with "agent top".`,
     )
   }
   if (dropped.length > 0) {

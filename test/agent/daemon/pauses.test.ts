@@ -2,7 +2,8 @@
 
 import t from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
-import { pauseCheckMs, pauseKeptMs, watchPauses } from '../../../agent/daemon/pauses.ts'
+import { stallKeptMs } from '../../../agent/base/stalls.ts'
+import { pauseCheckMs, watchPauses } from '../../../agent/daemon/pauses.ts'
 import { manualClock } from '../../support/memory-net.ts'
 
 t.test('a blocking call is reported, both before and after the overdue timer runs', async (t) => {
@@ -25,7 +26,7 @@ t.test('the longest pause is reported for an hour, and then the next longest', a
     timers.advance(60_000)
   }
   t.equal(longestMs(), 3_000)
-  timers.advance(pauseKeptMs - 190_000)
+  timers.advance(stallKeptMs - 190_000)
   t.equal(longestMs(), 3_000)
   timers.advance(20_000)
   t.equal(longestMs(), 700)

@@ -1,0 +1,47 @@
+// Remembers the longest stalls of the last hour, which `agent status` notes.
+
+import { systemClock } from './clock.ts'
+
+/** A stall is forgotten after an hour, so that it does not hide later stalls that are shorter. */
+export const stallKeptMs = 3_600_000
+
+export class RecentStalls {
+  /** Each stall is shorter and more recent than the one before it. */
+  readonly #stalls: { readonly endMs: number; readonly lengthMs: number }[] = []
+
+  add(endMs: number, lengthMs: number): void {
+    while ((this.#stalls.at(-1)?.lengthMs ?? Infinity) <= lengthMs) this.#stalls.pop()
+    this.#stalls.push({ endMs, lengthMs })
+    this.longestMs(endMs)
+  }
+
+  longestMs(nowMs: number): number {
+    while ((this.#stalls[0]?.endMs ?? nowMs) <= nowMs - stallKeptMs) this.#stalls.shift()
+    return this.#stalls[0]?.lengthMs ?? 0
+  }
+}
+
+/** A shorter wait is normal for a sync on an SD card. */
+const diskStallMsMin = 5_000
+const diskStalls = new RecentStalls()
+/** The writes that are under way, oldest first. */
+const writes = new Set<{ readonly startMs: number }>()
+
+/** Measures how long a small write or a sync waits for its disk. */
+export function timeWrite<T>(work: Promise<T>): Promise<T> {
+  const write = { startMs: systemClock.steadyMs() }
+  writes.add(write)
+  return work.finally(() => {
+    const endMs = systemClock.steadyMs()
+    writes.delete(write)
+    if (endMs - write.startMs >= diskStallMsMin) diskStalls.add(endMs, endMs - write.startMs)
+  })
+}
+
+/** Returns the longest stall of a disk in the last hour, including one that has not ended, or 0. */
+export function longestDiskStallMs(): number {
+  const nowMs = systemClock.steadyMs()
+  const [oldest] = writes
+  const waitedMs = nowMs - (oldest?.startMs ?? nowMs)
+  return Math.max(diskStalls.longestMs(nowMs), waitedMs >= diskStallMsMin ? waitedMs : 0)
+}
