@@ -1,13 +1,14 @@
 // After a node has joined or returned, this controller moves a service's tasks to nodes that have
 // fewer tasks of that service. The controller runs continuously for services with the label
 // skep.rebalance=true. For other services, it runs once for each request, and it returns the
-// replicas that a lost node has displaced.
+// replicas that a lost node has displaced, unless they have local data.
 //
 //   n1: 1 2 3 4   n2: -      ->   n1: 1 2 3   n2: 4   ->   n1: 1 2   n2: 3 4
 //
 // Tasks move one at a time, with the order and delay of a rolling update. A working task stops only
 // when its replacement is ready.
 
+import { supports } from '../object/agent-capability.ts'
 import { fullUpdate } from '../object/defaults.ts'
 import type { Node } from '../object/node.ts'
 import { isRebalanced, returnsDisplaced } from '../object/rebalance.ts'
@@ -15,6 +16,7 @@ import type { Service } from '../object/service.ts'
 import { isUp, type Task } from '../object/task.ts'
 import { findMisplaced } from '../schedule/scheduler.ts'
 import { isAwaitingHealth } from '../spec/lifecycle-labels.ts'
+import { allManagersSupport } from '../store/level.ts'
 import type { ControlPass } from './controller.ts'
 import { isActive, putTask, slotsOf } from './slots.ts'
 import { isUnderWay, isUnsettled } from './update.ts'
@@ -46,7 +48,7 @@ export function rebalanceTasks(pass: ControlPass, service: Service): void {
   // The operator has not requested this move, so it waits until all replicas serve.
   if (!isWhole && !tasks.every((task) => isServing(pass, task))) return
   const task = findMisplaced(pass.draft, {
-    tasks: isWhole ? tasks : tasks.filter(({ restarts }) => restarts?.displacedFrom),
+    tasks: isWhole ? tasks : tasks.filter((task) => mayReturn(pass, task)),
     mayTake: (node) =>
       (isWhole || homes.has(node.id)) && (service.isRebalancing === true || isSettled(pass, node)),
   })
@@ -56,6 +58,22 @@ export function rebalanceTasks(pass: ControlPass, service: Service): void {
     const { isRebalancing: _done, ...rest } = service
     pass.draft.put<Service>(rest)
   }
+}
+
+/**
+ * Reports whether the task is displaced and is known to have no local data. Only its node can see
+ * the volumes of the image and the file systems of bind mounts. An older agent does not report them,
+ * and the report of an agent that has just been upgraded may not have arrived.
+ */
+function mayReturn(pass: ControlPass, { restarts, status, nodeId }: Task): boolean {
+  if (restarts?.displacedFrom === undefined || status.storage !== undefined) return false
+  const node = pass.draft.get('node', nodeId ?? '')
+  return (
+    node !== undefined &&
+    supports(node, 'storage-reports') &&
+    allManagersSupport(pass.draft, 'storage-reports') &&
+    isSettled(pass, node)
+  )
 }
 
 function isServing({ draft }: ControlPass, task: Task): boolean {

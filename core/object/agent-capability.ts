@@ -50,6 +50,8 @@ export const agentCapabilities = {
   /** Managers keep the records. A leader that does not know the commands rejects them. */
   'stack-revisions': level(levelOfKind.stack, 'the revisions of stacks'),
   'state-backups': level(levelOfKind['volume-group'], 'scheduled backups of the cluster state'),
+  /** Nodes report the local data of their tasks, and managers store the reports. */
+  'storage-reports': level(4, 'the reports of local data'),
   /** Managers store the progress of an upgrade. Nodes need `self-upgrade`. */
   'upgrade-records': level(levelOfKind.upgrade, '"agent upgrade"'),
   'volume-groups': level(levelOfKind['volume-group'], 'copies and backups of volumes'),

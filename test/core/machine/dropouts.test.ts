@@ -170,6 +170,56 @@ t.test(
   },
 )
 
+const bind = (source: string, readOnly = false) => ({
+  container: { image: 'good', mounts: [{ type: 'bind', source, target: '/data', readOnly }] },
+})
+
+/** Displaces the replica of n2, and reports whether it returns. */
+function returnsTo({ cluster, serving }: ReturnType<typeof open>): boolean {
+  cluster.cut('n2')
+  cluster.advance(30_000)
+  cluster.repair('n2')
+  cluster.advance(120_000)
+  return serving().includes('n2')
+}
+
+t.test('a displaced replica returns only if it has no local data', async (t) => {
+  for (const [what, task, isReturned] of [
+    ['a writable bind mount', bind('/srv/data'), false],
+    ['a volume that the image declares', { container: { image: 'volume' } }, false],
+    ['a read-only bind mount', bind('/srv/data', true), true],
+    ['a network file system', bind('/nfs/data'), true],
+  ] as const) {
+    t.equal(returnsTo(open(4, {}, task)), isReturned, what)
+  }
+})
+
+t.test('the label skep.rebalance=true also moves a replica with local data', async (t) => {
+  t.ok(returnsTo(open(4, { labels: { 'skep.rebalance': 'true' } }, bind('/srv/data'))))
+})
+
+t.test('a displaced replica stays until its storage can have been reported', async (t) => {
+  for (const older of [['n3', 'n4'], ['n1']]) {
+    const opened = open(3, {}, onWorkers)
+    const { cluster, serving } = opened
+    const { stateLevel } = cluster
+    const install = (level: number): void => {
+      cluster.stateLevel = level
+      for (const name of older) cluster.restart(name, { isReboot: false })
+      cluster.stateLevel = stateLevel
+    }
+    install(3)
+    t.notOk(returnsTo(opened), `while ${older} run an older agent`)
+    install(stateLevel)
+    // The upgrade of the only manager starts a new term.
+    if (older.includes('n1')) cluster.changeLeader()
+    cluster.advance(10_000)
+    if (older.includes('n3')) t.notOk(serving().includes('n2'), 'directly after the upgrade')
+    cluster.advance(60_000)
+    t.ok(serving().includes('n2'), `after the upgrade of ${older}`)
+  }
+})
+
 t.test(
   'a task that is never restarted is not reported separately while its node is down',
   async (t) => {
