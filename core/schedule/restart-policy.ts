@@ -15,8 +15,11 @@ import { hasLostOwner } from './shared-network.ts'
 export const stableMs = 30_000
 /** The maximum backoff delay at first. A restart policy may still specify a longer delay. */
 export const delayMsMax = 60_000
-/** Each attempt writes about 400 kB, so a slot that has failed for an hour slows down to spare the flash. */
-const lasting = { failures: 60, delayMs: 7 * 60_000 } as const
+/**
+ * Each attempt writes up to 900 kB to ext4 (test/bench/strain.bench.ts). A slot that has failed for an
+ * hour therefore slows down, so that it writes less than 100 MB a day to the flash.
+ */
+const lasting = { failures: 60, delayMs: 15 * 60_000 } as const
 /** The delay before another attempt, if a problem outside the service kept a task from starting. */
 const preventedDelayMs = 10_000
 /**
