@@ -75,6 +75,8 @@ export const chaosNeeds: readonly Need[] = [
   { program: faketimeLibrary, debianPackage: 'libfaketime' },
   { program: 'git', debianPackage: 'git' },
   { program: 'docker-registry', debianPackage: 'docker-registry' },
+  // Skep creates its nftables rules without nft, but tests use nft to list rules and to drop packets.
+  { program: 'nft', debianPackage: 'nftables' },
   // restic checks and restores the backups, and writes backups that Skep must restore.
   { program: 'restic', debianPackage: 'restic' },
 ]
@@ -100,8 +102,6 @@ export const testNeeds: readonly Need[] = [
   // Image archives can also be compressed with xz and bzip2.
   { program: 'xz', debianPackage: 'xz-utils' },
   { program: 'bzip2', debianPackage: 'bzip2' },
-  // Skep creates its nftables rules without nft, but tests use nft to list those rules.
-  { program: 'nft', debianPackage: 'nftables' },
   // Tests open a page in Chromium through every node.
   { program: 'chromium', debianPackage: 'chromium' },
   // certutil makes Chromium trust the root certificate of a CA.

@@ -16,7 +16,7 @@ import type { Host } from '../support/lab.ts'
 import { thawAll } from '../support/lab-cleanup.ts'
 import { type Answer, type Ask, request } from '../support/unix-http.ts'
 import { waitFor } from '../support/wait.ts'
-import { awaitRelease, dropUnsyncedData } from './disk.ts'
+import { awaitRelease, dropUnsyncedData, whileFrozen } from './disk.ts'
 
 /** All machines use the same paths, so that a copy of a disk can boot on another machine. */
 export const mountPath = '/run/disk'
@@ -37,6 +37,8 @@ export class Machine {
   bootHook = ''
   /** Additional flags for `agent daemon`. */
   flags: readonly string[] = []
+  /** The share of one CPU that the agent and its containers have after the next start of the agent. */
+  cpuPercent: number | undefined
   readonly #clockPath: string
   #address: string
   #agent: Daemon | undefined
@@ -98,7 +100,9 @@ export class Machine {
 
   async startAgent(): Promise<void> {
     const flags = ['--state-dir', `${mountPath}/skep`, '--runtime', 'embedded', ...this.flags]
-    const agent = this.host.start('agent', [...this.#command(), 'daemon', ...flags])
+    const { cpuPercent } = this
+    const limit = cpuPercent === undefined ? [] : ['sh', '-ec', cpuScript, 'sh', `${cpuPercent}`]
+    const agent = this.host.start('agent', [...limit, ...this.#command(), 'daemon', ...flags])
     this.#agent = agent
     const what = `response from the agent on ${this.name}`
     await waitFor(
@@ -146,6 +150,55 @@ export class Machine {
   async freeDisk(): Promise<void> {
     // Without the sync, a power cut in the next round would bring the files back.
     await this.shell(`rm ${mountPath}/filler-* && sync --file-system ${mountPath}`)
+  }
+
+  /** Lets every write to the disk wait while `act` runs. */
+  whileDiskStalls<T>(act: () => Promise<T>): Promise<T> {
+    return whileFrozen(this.image, this.host.pathOf(mountPath), act)
+  }
+
+  /** Makes ext4 find an error, and refuse all writes until the next boot. */
+  async breakDisk(): Promise<void> {
+    await this.shell(breakScript)
+  }
+
+  /** Drops the packets to and from other machines while `act` runs. The link stays up. */
+  whileSilent(act: () => Promise<unknown>): Promise<void> {
+    return this.#whileDropping({ sent: '', received: '' }, act)
+  }
+
+  /** Drops the packets of the existing TCP connections while `act` runs, as after a NAT reset. */
+  async whileFlowsAreLost(act: () => Promise<unknown>): Promise<void> {
+    const { stdout } = await this.host.run(['ss', '-Htn', 'state', 'established'])
+    const flows = [...stdout.matchAll(/:(\d+) +\S+:(\d+)\s/g)].map(([, own, other]) => {
+      return `${own} . ${other}`
+    })
+    const sent = `tcp sport . tcp dport { ${flows} }`
+    await this.#whileDropping({ sent, received: `tcp dport . tcp sport { ${flows} }` }, act)
+  }
+
+  /** The switch drops the packets, because the machine's own firewall would tell TCP about the loss. */
+  async #whileDropping(
+    { sent, received }: { readonly sent: string; readonly received: string },
+    act: () => Promise<unknown>,
+  ): Promise<void> {
+    const [table, port] = [`table bridge ${this.name}`, `p${this.name.slice(1)}`]
+    const nft = async (script: string): Promise<void> => {
+      const { code, stderr } = await this.host.lab.runOnSwitch(['nft', script])
+      if (code !== 0) throw new Error(stderr.trim())
+    }
+    await nft(`${table} {
+      chain losses {
+        type filter hook forward priority 0
+        iifname ${port} ${sent} drop
+        oifname ${port} ${received} drop
+      }
+    }`)
+    try {
+      await act()
+    } finally {
+      await nft(`delete ${table}`)
+    }
   }
 
   /** Runs `agent ARGS` on this machine. Throws if the machine is off. */
@@ -229,4 +282,25 @@ timeout 0.2 busybox arping -q -U -c 1 -I eth0 "$1" || true
 const fillScript = `
 fallocate --length 1G ${mountPath}/filler-1 || true
 cat /dev/zero >${mountPath}/filler-2 || true
+`
+
+const breakScript = `
+mount -o remount,errors=remount-ro ${mountPath}
+echo test >"/sys/fs/ext4/$(basename "$(findmnt -fno SOURCE ${mountPath})")/trigger_fs_error"
+`
+
+/** Limits the boot's cgroup, and runs a command in it. With version 2, only a leaf can have processes. */
+const cpuScript = `
+quota=$(($1 * 200)) cgroup=/sys/fs/cgroup
+shift
+if [ -e $cgroup/cpu.max ]; then
+  echo "$quota 20000" >$cgroup/cpu.max
+  mkdir -p $cgroup/agent
+  echo $$ >$cgroup/agent/cgroup.procs
+else
+  echo 20000 >$cgroup/cpu/cpu.cfs_period_us
+  echo $quota >$cgroup/cpu/cpu.cfs_quota_us
+  echo $$ >$cgroup/cpu/cgroup.procs
+fi
+exec "$@"
 `

@@ -46,9 +46,14 @@ export interface ServiceJson extends Stored {
 export interface TaskJson extends Stored {
   readonly ServiceID: string
   readonly NodeID?: string
+  readonly Slot?: number
   readonly Spec: TaskSpec
   readonly DesiredState: string
-  readonly Status: { readonly State: string; readonly Err?: string }
+  readonly Status: {
+    readonly State: string
+    readonly Err?: string
+    readonly ContainerStatus?: { readonly ContainerID: string }
+  }
   readonly JobIteration?: { readonly Index?: number }
 }
 

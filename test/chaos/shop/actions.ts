@@ -17,7 +17,15 @@ import {
   renameDatabase,
   rollBack,
 } from './deployments.ts'
-import { hangBindMount } from './local-faults.ts'
+import {
+  bootLate,
+  breakDisk,
+  dropOut,
+  hangBindMount,
+  resetNat,
+  stallManager,
+  stallWorker,
+} from './local-faults.ts'
 import { restore } from './saved-data.ts'
 
 export const actions = {
@@ -41,6 +49,12 @@ export const actions = {
   'unmounted-target': { run: unmountTarget, keepsConnections: true },
   'hung-target': { run: hangTarget, keepsConnections: true },
   'hung-bind-mount': { run: hangBindMount, keepsConnections: true },
+  'manager-disk-stall': { run: stallManager, keepsConnections: true },
+  'worker-disk-stall': { run: stallWorker, keepsConnections: true },
+  'read-only-disk': { run: breakDisk },
+  dropout: { run: dropOut },
+  'nat-reset': { run: resetNat },
+  'late-node': { run: bootLate },
   'deploy-again': { run: deployAgain, keepsConnections: true },
   'unrelated-commit': { run: commitReadme, keepsConnections: true },
   rename: { run: renameDatabase },

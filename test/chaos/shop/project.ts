@@ -25,6 +25,7 @@ export const ports = {
   notes: 8082,
   admin: 8083,
   front: 8084,
+  witness: 8085,
 } as const
 /** The directory that Skep chooses for ./data. */
 export const dataPath = '/var/lib/skep-projects/shop/data/data'

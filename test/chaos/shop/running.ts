@@ -75,6 +75,6 @@ export async function requirePassword(shop: Shop, domain: string, path: string):
     throw new Error(`a client of ${domain} without a password got ${refusal}`)
 }
 
-async function get({ site }: Shop, ...args: readonly string[]): Promise<string> {
+export async function get({ site }: Shop, ...args: readonly string[]): Promise<string> {
   return (await site.lab.runOnSwitch(['curl', '-si', '--noproxy', '*', '-m', '5', ...args])).stdout
 }
