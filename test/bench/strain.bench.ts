@@ -23,13 +23,14 @@ import { isRunning, type TaskJson } from '../chaos/state.ts'
 import { detached } from '../chaos/workloads.ts'
 import { hungMountCommand } from '../support/hung-mount.ts'
 import { waitFor } from '../support/wait.ts'
-import { builtAgent, pageImage } from './support/contenders.ts'
+import { builtAgent } from './support/contenders.ts'
 import { type Measurement, printMeasurements } from './support/measurements.ts'
 import {
   awaitState,
   countReplaced,
   create,
   healthFlags,
+  imageName,
   machineIn,
   measureWaits,
   onMachine,
@@ -136,7 +137,7 @@ function changeLabels({ name }: Machine): readonly string[][] {
 
 function startContainer(victim: Machine): readonly string[][] {
   const flags = [...detached, '--name=new', '--network=net', onMachine(victim)]
-  return [['service', 'create', ...flags, pageImage]]
+  return [['service', 'create', ...flags, imageName]]
 }
 
 function disconnect(fault: (worker: Machine) => Promise<unknown>): Case {

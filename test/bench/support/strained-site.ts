@@ -9,8 +9,8 @@ import { detached } from '../../chaos/workloads.ts'
 import { startTraffic } from '../../e2e/support/traffic.ts'
 import { importImage, webImage } from '../../support/images/images.ts'
 import { waitFor } from '../../support/wait.ts'
-import { pageImage } from './contenders.ts'
 
+export const imageName = 'localhost/web:1.0'
 export const timeoutMs = 300_000
 export const healthFlags = ['--health-interval=5s', '--health-start-period=10s'] as const
 /** The time after a fault in which its late consequences still count. */
@@ -26,7 +26,8 @@ export async function withCluster<T>(
   const site = await Site.open({ ...shape, diskSize: '1G' }, console.log)
   try {
     await site.install()
-    await inParallel(site.machines, async (each) => void (await importImage(each, webImage('1.0'))))
+    const image = webImage('1.0', 'localhost/web')
+    await inParallel(site.machines, async (each) => void (await importImage(each, image)))
     await insist(pick(site.machines, 0), ['network', 'create', '--driver=overlay', 'net'])
     return await run(site)
   } finally {
@@ -61,7 +62,7 @@ export async function create(
   ...command: readonly string[]
 ): Promise<void> {
   const start = ['service', 'create', ...detached, `--name=${name}`, '--network=net']
-  await insist(pick(site.managers, 0), [...start, ...flags, pageImage, ...command])
+  await insist(pick(site.managers, 0), [...start, ...flags, imageName, ...command])
 }
 
 export function onMachine({ name }: Machine): string {
@@ -74,7 +75,7 @@ export async function awaitState(
   what: string,
   isMet: (state: State) => boolean,
 ): Promise<State> {
-  site.state = await waitFor({ what, timeoutMs, everyMs: 1_000 }, async () => {
+  site.state = await waitFor({ what, timeoutMs, everyMs: 3_000 }, async () => {
     const state = await readState(pick(site.managers, 0))
     return isMet(state) && state
   })
