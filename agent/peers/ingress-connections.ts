@@ -9,6 +9,9 @@
 //                                 v  |
 //                       ask the other node to dial
 //
+// A tunnel that has fallen silent gets no new clients, but its TCP clients wait for the end of a
+// dropout (net/cluster/dropout-guard.ts).
+//
 // Both nodes use a tunnel, regardless of which node dialed. If both nodes dial concurrently, both
 // tunnels are used.
 
@@ -19,6 +22,7 @@ import type { Ingress } from '../../net/balance/ingress.ts'
 import { IngressTunnel } from '../../net/balance/mesh/tunnel.ts'
 import { type RelayTools, tryRelayTools } from '../../net/balance/relay-tools.ts'
 import type { RequestHandler } from '../../net/cluster/connection.ts'
+import { DropoutGuard, dropoutMsMax } from '../../net/cluster/dropout-guard.ts'
 import {
   addressGone,
   type ConnectionEnds,
@@ -67,7 +71,7 @@ const refusedPauseMs = 60_000
 const checkMs = 2_000
 /**
  * A tunnel is pinged after this many periodic checks (4 s in total) have found no incoming data.
- * The tunnel is closed after 12 s without data. Other connections between nodes use the same
+ * After 12 s without data, it is kept only for its TCP clients. Other connections between nodes use the same
  * timeouts.
  */
 const silentChecksToPing = 2
@@ -168,6 +172,8 @@ interface PooledTunnel {
   readonly connection: PortsConnection
   readonly nodeId: NodeId
   readonly ends: ConnectionEnds
+  readonly fd: number
+  readonly guard: DropoutGuard
   /** The tunnel's count of reads (`tunnel.heard`) at the last check. */
   heard: number
   silentChecks: number
@@ -208,12 +214,13 @@ class TunnelPool {
     const { nodeId } = proof.certificate
     // The addresses are read first, because the tunnel takes the descriptor from the socket.
     const ends = endsOf(nodeId, connection.socket)
-    const tunnel = this.#open(connection, {
+    const { tunnel, fd } = this.#open(connection, {
       tools,
       onClosed: (error) => this.#forget(pooled, error),
     })
+    const guard = new DropoutGuard(this.#options.clock.steadyMs())
     const counts = { heard: 0, silentChecks: 0, idleChecks: 0, supersededAtMs: undefined }
-    const pooled: PooledTunnel = { tunnel, connection, nodeId, ends, ...counts }
+    const pooled: PooledTunnel = { tunnel, connection, nodeId, ends, fd, guard, ...counts }
     this.#makeRoom(pooled)
     this.#all.add(pooled)
     this.#current.set(nodeId, pooled)
@@ -256,11 +263,12 @@ class TunnelPool {
   #open(
     { stream, socket, isDialer }: PortsConnection,
     { tools, onClosed }: { readonly tools: RelayTools; readonly onClosed: OnClosed },
-  ): IngressTunnel {
+  ): Pick<PooledTunnel, 'tunnel' | 'fd'> {
     const { rest, sendKey, receiveKey } = stream.release()
-    return new IngressTunnel({
+    const fd = takeDescriptor(socket)
+    const tunnel = new IngressTunnel({
       tools,
-      fd: takeDescriptor(socket),
+      fd,
       rest,
       sendKey,
       receiveKey,
@@ -270,6 +278,7 @@ class TunnelPool {
       onOpenFlow: (from, id, to) => this.#options.ingress().carryFlow(from, id, to),
       onClosed: (_tunnel, error) => onClosed(error),
     })
+    return { tunnel, fd }
   }
 
   #forget(pooled: PooledTunnel, error: CodedError | undefined): void {
@@ -307,7 +316,7 @@ class TunnelPool {
     const { nodeId } = pooled
     if (this.#current.get(nodeId) !== pooled) return
     const other = [...this.#all].find(
-      (one) => one !== pooled && one.nodeId === nodeId && one.supersededAtMs === undefined,
+      (one) => one !== pooled && one.nodeId === nodeId && takesClients(one),
     )
     if (other === undefined) this.#current.delete(nodeId)
     else this.#current.set(nodeId, other)
@@ -328,19 +337,30 @@ class TunnelPool {
   }
 
   #check(pooled: PooledTunnel, wasStopped: boolean): void {
-    const { tunnel, connection, supersededAtMs } = pooled
+    const { tunnel, connection, nodeId, supersededAtMs } = pooled
     pooled.silentChecks = tunnel.heard !== pooled.heard || wasStopped ? 0 : pooled.silentChecks + 1
     pooled.heard = tunnel.heard
     pooled.idleChecks = tunnel.streamCount === 0 ? pooled.idleChecks + 1 : 0
+    const nowMs = this.#options.clock.steadyMs()
+    pooled.guard.check(pooled.fd, { nowMs, isSilent: pooled.silentChecks > 0 })
+    if (takesClients(pooled) && !this.#current.has(nodeId)) this.#current.set(nodeId, pooled)
     if (pooled.silentChecks >= silentChecksMax) {
-      return tunnel.close(lost(`nothing received for ${(silentChecksMax * checkMs) / 1_000} s`))
+      this.#replace(pooled)
+      tunnel.endFlows()
+      const silentMs = pooled.silentChecks * checkMs
+      if (tunnel.streamCount === 0 || silentMs >= dropoutMsMax) {
+        return tunnel.close(lost(`nothing received for ${silentMs / 1_000} s`))
+      }
     }
     if (pooled.silentChecks >= silentChecksToPing) tunnel.ping()
-    const nowMs = this.#options.clock.steadyMs()
     const isOver = nowMs - (supersededAtMs ?? Number.POSITIVE_INFINITY) >= supersededMs
     const isUnused = connection.isDialer && pooled.idleChecks >= idleChecksMax
     if (isOver || isUnused) tunnel.close()
   }
+}
+
+function takesClients({ silentChecks, supersededAtMs }: PooledTunnel): boolean {
+  return silentChecks < silentChecksMax && supersededAtMs === undefined
 }
 
 type OnClosed = (error: CodedError | undefined) => void

@@ -68,12 +68,23 @@ export function createMeshDialer(options: {
       await readFirst(stream, signal)
       stream.end()
     })
+  const responds = (nodeId: NodeId): Promise<boolean> =>
+    ping(nodeId).then(
+      () => true,
+      (error: unknown) => {
+        if (!(error instanceof CodedError)) throw error
+        // Any other error is a response. For example, older agents reject the ping as unknown.
+        return !hasCode(error, 'unavailable', 'timeout')
+      },
+    )
   return {
-    silentNodes: createSilentNodes({ ping, clock }),
+    silentNodes: createSilentNodes({ responds, clock }),
+    responds,
     connect: (to, { client, timeoutMs }) =>
       withDeadline({ clock, timeoutMs }, async (signal) => {
         const stream = await openStream(meshKinds.connect, to, { client, signal })
         const first = await readFirst(stream, signal)
+        stream.isLasting = true
         if (first?.[0] === 0) return asDuplex(stream, first.subarray(1))
         stream.reset()
         throw new CodedError('unavailable', 'the task did not respond')
@@ -119,6 +130,7 @@ export function meshHandlers(options: {
         from: ['manager', 'worker'],
         handle: async (_peer, stream) => {
           const to = readTarget(stream.header)
+          stream.isLasting = true
           const client = asDuplex(stream, new Uint8Array(0))
           await ingress.carry(to, client, () => {
             stream.write(new Uint8Array(1)).catch(() => undefined)

@@ -19,6 +19,7 @@ import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import { joinStreams } from '../../net/wire/stream-failure.ts'
 import type { Clock } from '../base/clock.ts'
 import { answerGatewaySearch, findGateway } from './gateway.ts'
+import { meshKinds } from './ingress-mesh.ts'
 
 export interface NodeStreamsOptions {
   readonly ownId: NodeId
@@ -227,6 +228,7 @@ async function relay(
   }
   await row.check?.(peer, header)
   const onward = await opener.openOnward(nodeId, { kind, header, signal: stream.signal })
+  for (const each of [stream, onward]) each.isLasting = kind === meshKinds.connect
   await joinStreams(stream, onward)
 }
 

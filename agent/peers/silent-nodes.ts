@@ -6,7 +6,6 @@
 //
 // A silent node is pinged only while clients ask for it, so an idle node sends nothing.
 
-import { CodedError, hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { SilentNodes } from '../../net/balance/backend.ts'
 import type { Clock } from '../base/clock.ts'
@@ -15,25 +14,16 @@ import type { Clock } from '../base/clock.ts'
 const pauseMs = 1_000
 
 export function createSilentNodes(options: {
-  /** Rejects with `unavailable` or `timeout` if the node does not respond. */
-  readonly ping: (nodeId: NodeId) => Promise<void>
+  /** Pings the node. */
+  readonly responds: (nodeId: NodeId) => Promise<boolean>
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
 }): SilentNodes {
-  const { ping, clock } = options
+  const { responds, clock } = options
   /** The earliest time of each silent node's next ping. It is Infinity during a ping. */
   const pingAtMs = new Map<NodeId, number>()
   const check = async (nodeId: NodeId): Promise<void> => {
-    try {
-      await ping(nodeId)
-    } catch (error) {
-      if (!(error instanceof CodedError)) throw error
-      // Any other error is a response. For example, older agents reject the ping as unknown.
-      if (hasCode(error, 'unavailable', 'timeout')) {
-        pingAtMs.set(nodeId, clock.steadyMs() + pauseMs)
-        return
-      }
-    }
-    pingAtMs.delete(nodeId)
+    if (await responds(nodeId)) pingAtMs.delete(nodeId)
+    else pingAtMs.set(nodeId, clock.steadyMs() + pauseMs)
   }
   const startCheck = (nodeId: NodeId): void => {
     pingAtMs.set(nodeId, Infinity)

@@ -85,6 +85,8 @@ export interface TaskBackend {
   connecting: number
   /** True while the load balancer is allowed to send new connections to this backend. */
   isChosen: boolean
+  /** True if a new backend has appeared since this backend left the table. */
+  isReplaced: boolean
   flowCount: number
   /** The number of connections in `flowCount` that other nodes forwarded to this node. */
   carriedCount: number
@@ -201,12 +203,17 @@ export class BackendPool {
     policy: Pick<IngressPolicy, 'prefer' | 'affinity'> = defaultIngressPolicy,
   ): void {
     this.#policy = policy
+    const knownCount = this.#backends.size
     for (const backend of this.#backends.values()) backend.isChosen = false
     for (const address of addresses) {
       const key = `${address.taskId} ${placeOf(address)} ${address.port}`
       const backend = this.#backends.get(key) ?? makeBackend(key, address)
       backend.isChosen = true
       this.#backends.set(key, backend)
+    }
+    const hasNew = this.#backends.size > knownCount
+    for (const backend of this.#backends.values()) {
+      backend.isReplaced = !backend.isChosen && (backend.isReplaced || hasNew)
     }
     this.sweep()
   }
@@ -398,6 +405,7 @@ function makeBackend(key: string, place: BackendAddress): TaskBackend {
     hidden: new Map(),
     connecting: 0,
     isChosen: true,
+    isReplaced: false,
     flowCount: 0,
     carriedCount: 0,
     bytesIn: 0,

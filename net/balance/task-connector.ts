@@ -275,8 +275,9 @@ export class TaskConnector {
     this.pool.sweep()
   }
 
-  /** Resets the connections that have been idle for too long. */
+  /** Resets the connections that have been idle for too long, or that wait for a lost task. */
   expire(nowMs: number): void {
+    this.#resetLost()
     const idleMs = this.policy?.idleTimeoutMs ?? this.#options.limits.tcpIdleMs
     for (const backend of this.pool.all()) {
       for (const flow of [...backend.flows]) {
@@ -287,6 +288,24 @@ export class TaskConnector {
         if (flow.isAwaited()) noteBreak(backend, nowMs)
         flow.destroy()
       }
+    }
+  }
+
+  /**
+   * A connection to a silent node waits for the end of the dropout. That is pointless once its task
+   * has been replaced, because the client could connect to the replacement.
+   */
+  #resetLost(): void {
+    const replaced = this.pool.all().filter(({ isReplaced }) => isReplaced)
+    const byNode = Map.groupBy(replaced, ({ place }) =>
+      'nodeId' in place ? place.nodeId : undefined,
+    )
+    for (const [nodeId, backends] of byNode) {
+      if (nodeId === undefined) continue
+      void this.#options.mesh.responds?.(nodeId).then((responds) => {
+        const lost = backends.filter(({ isReplaced }) => isReplaced && !responds)
+        for (const flow of lost.flatMap(({ flows }) => [...flows])) flow.destroy()
+      })
     }
   }
 

@@ -1,10 +1,13 @@
 // Detects dead and idle connections with one timer that runs every 2 s. A connection that receives
-// nothing is pinged after 4 s and closed after 12 s. A bulk connection that is unused for a minute
-// is closed by the side that dialed it.
+// nothing is pinged after 4 s and closed after 12 s. Only the clients of published ports on a bulk
+// connection wait longer (dropout-guard.ts). A bulk connection that is unused for a minute is closed
+// by the side that dialed it.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { SteadyClock } from '../base/clock.ts'
+import { descriptorOf } from '../linux/sockets/socket.ts'
 import { type Connection, closeGraceMs } from './connection.ts'
+import { DropoutGuard, dropoutMsMax } from './dropout-guard.ts'
 
 const checkMs = 2_000
 /**
@@ -30,6 +33,7 @@ const bulkGraceMs = 60_000
 
 /** The counters of a connection at the last check. */
 interface Watch {
+  readonly guard: DropoutGuard
   records: number
   silentChecks: number
   messagesMoved: number
@@ -53,7 +57,8 @@ export class Keepalive {
 
   add(connection: Connection): void {
     const none = { records: 0, silentChecks: 0, messagesMoved: 0, idleChecks: 0 }
-    this.#watches.set(connection, { ...none, supersededAtMs: undefined })
+    const guard = new DropoutGuard(this.#clock.steadyMs())
+    this.#watches.set(connection, { ...none, guard, supersededAtMs: undefined })
     this.#scheduleCheck()
   }
 
@@ -102,14 +107,20 @@ export class Keepalive {
     watch.messagesMoved = mux.messagesMoved
   }
 
-  #act({ mux, connectionClass, isDialer }: Connection, watch: Watch): void {
+  #act({ mux, socket, connectionClass, isDialer }: Connection, watch: Watch): void {
     const { silentChecks, idleChecks, supersededAtMs = Infinity } = watch
     const isBulk = connectionClass === 'bulk'
+    const nowMs = this.#clock.steadyMs()
+    const fd = isBulk ? descriptorOf(socket) : undefined
+    if (fd !== undefined) watch.guard.check(fd, { nowMs, isSilent: silentChecks > 0 })
     if (silentChecks >= silentChecksMax) {
-      const seconds = (silentChecksMax * checkMs) / 1_000
-      mux.destroy(new CodedError('timeout', `nothing received for ${seconds} s`))
-    } else if (silentChecks >= silentChecksToPing) mux.ping().catch(() => {})
-    if (this.#clock.steadyMs() - supersededAtMs >= supersededMs) {
+      const silentMs = silentChecks * checkMs
+      const error = new CodedError('timeout', `nothing received for ${silentMs / 1_000} s`)
+      if (silentMs >= dropoutMsMax) mux.destroy(error)
+      else mux.retire(error)
+    }
+    if (silentChecks >= silentChecksToPing) mux.ping().catch(() => {})
+    if (nowMs - supersededAtMs >= supersededMs) {
       void mux.close(isBulk ? bulkGraceMs : closeGraceMs)
     }
     if (isBulk && isDialer && idleChecks >= idleChecksMax) void mux.close(closeGraceMs)

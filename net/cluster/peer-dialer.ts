@@ -124,7 +124,7 @@ export class PeerDialer {
       await new Promise<void>((resolve) => void clock.after(silenceMs, resolve))
       if (mux.recordsReceived() !== records || mux.loss !== undefined) return
       const silent = new CodedError('timeout', 'the node responds only on a new connection')
-      for (const each of connections.all()) each.mux.destroy(silent)
+      for (const each of connections.all()) each.mux.retire(silent)
     }
     this.#retryAtMs = 0
     await this.connect('control')

@@ -647,7 +647,9 @@ class PeerTable implements Peers {
       old?.mux.detachQueue()
       mux.attachQueue(peer.sendQueue)
     }
-    if (old !== undefined && this.#connections.has(old)) void old.mux.close(closeGraceMs)
+    if (old?.mux.hasLastingStreams === true) {
+      old.mux.retire(new CodedError('unavailable', 'the connection has been replaced'))
+    } else if (old !== undefined && this.#connections.has(old)) void old.mux.close(closeGraceMs)
     const member = connection.peer()
     if (connectionClass !== 'control' || peer.isUp || member === undefined) return
     peer.isUp = true

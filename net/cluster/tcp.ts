@@ -26,7 +26,7 @@ export function formatAddress({ host, port }: Address): string {
 /** The timeout for the TCP handshake, which excludes the Noise handshake. */
 const connectTimeoutMs = 3_000
 const keepAliveMs = 10_000
-/** The value of TCP_USER_TIMEOUT. It equals the timeout in keepalive.ts. */
+/** The value of TCP_USER_TIMEOUT. It equals the timeout in keepalive.ts. dropout-guard.ts overrides it. */
 const userTimeoutMs = 12_000
 /**
  * The maximum amount of unsent data in the socket's kernel buffer. The limit is small because a new

@@ -217,11 +217,17 @@ export class MuxSender {
     return new Promise((resolve) => this.#emptied.push(resolve))
   }
 
+  /** Gives the queue back, and resolves the promises of `emptied` without waiting for the link. */
+  abandonQueue(): void {
+    this.detachQueue()
+    for (const resolve of this.#emptied.splice(0)) resolve()
+  }
+
   /** Stops sending and drops all queued frames. */
   close(): void {
     this.#isClosed = true
     this.#wait?.cancel()
-    for (const resolve of this.#emptied.splice(0)) resolve()
+    this.abandonQueue()
     this.#control.length = 0
     this.#small.length = 0
     this.#large.length = 0

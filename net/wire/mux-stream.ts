@@ -64,6 +64,11 @@ export class MuxStream {
   readonly id: number
   readonly kind: string
   readonly header: unknown
+  /**
+   * Set this at both ends if the stream cannot be repeated and should wait for the end of a dropout
+   * (see `Mux.retire`).
+   */
+  isLasting = false
   readonly #host: StreamHost
   #windowBytes: number
   readonly #gone = new AbortController()

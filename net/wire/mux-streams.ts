@@ -92,6 +92,15 @@ export class MuxStreams {
     return stream
   }
 
+  get hasLasting(): boolean {
+    return [...this.#byId.values()].some(({ isLasting }) => isLasting)
+  }
+
+  /** Resets the streams that are not lasting. */
+  resetTransient(error: CodedError): void {
+    for (const stream of [...this.#byId.values()]) if (!stream.isLasting) stream.reset(error)
+  }
+
   /** Fails all streams after the connection has closed. */
   close(error: CodedError): void {
     for (const stream of [...this.#byId.values()]) stream.fail(error)

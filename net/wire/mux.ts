@@ -6,7 +6,7 @@
 //               message-parts.ts  reassembles messages that are larger than a record
 //   both        mux-requests.ts, mux-streams.ts, mux-stream.ts
 //
-//   open --close()--> leaving --both sides have left, all requests and streams are done--> closed
+//   open --close(), retire()--> leaving --both have left, all requests and streams are done--> closed
 //
 // net/cluster handles authorization. The connection is an abstract RecordLink, so this module knows
 // nothing about sockets or keys.
@@ -152,6 +152,8 @@ export class Mux {
   #nextId: number
   #agreement: Agreement | undefined
   #isLeaving = false
+  #hasDeadline = false
+  #retired: CodedError | undefined
   #isPeerLeaving = false
   #isReceivingAes = false
   #closed: { readonly error: CodedError | undefined } | undefined
@@ -321,6 +323,7 @@ export class Mux {
    */
   async flushed(): Promise<void> {
     if (this.#sender.hasOneWay()) await this.#sender.emptied()
+    if (this.#retired !== undefined) throw this.#retired
     await this.ping()
   }
 
@@ -330,13 +333,39 @@ export class Mux {
    * connection has closed.
    */
   close(graceMs: number = closeGraceMs): Promise<void> {
-    if (this.#isLeaving || this.#closed !== undefined) return this.#ended.promise
-    this.#isLeaving = true
-    this.#sender.leave()
+    if (this.#hasDeadline || this.#closed !== undefined) return this.#ended.promise
+    this.#hasDeadline = true
     const cancel = this.#options.timers.after(graceMs, () => this.#link.close())
     this.#ended.promise.then(cancel)
-    this.#closeIfIdle()
+    this.#leave()
     return this.#ended.promise
+  }
+
+  get hasLastingStreams(): boolean {
+    return this.#streams.hasLasting
+  }
+
+  /**
+   * Gives up a connection that has fallen silent. Everything fails as with `destroy`, except for the
+   * lasting streams. The connection stays open until they have ended.
+   */
+  retire(error: CodedError): void {
+    if (!this.hasLastingStreams) return this.destroy(error)
+    const lost = new CodedError('unavailable', error.message, { cause: error })
+    this.#retired = lost
+    this.#sender.abandonQueue()
+    this.#requests.close(lost)
+    for (const { reject } of this.#pings.splice(0)) reject(lost)
+    this.#streams.resetTransient(lost)
+    this.#leave()
+  }
+
+  #leave(): void {
+    if (!this.#isLeaving) {
+      this.#isLeaving = true
+      this.#sender.leave()
+    }
+    this.#closeIfIdle()
   }
 
   /** Closes the connection immediately. If an error is given, it is sent to the peer. */

@@ -35,6 +35,8 @@ export interface DatagramEvents {
 /** Opens connections to tasks on other nodes. */
 export interface MeshDialer {
   readonly silentNodes?: SilentNodes
+  /** Pings the node, and reports whether it has responded within a few seconds. */
+  readonly responds?: (nodeId: NodeId) => Promise<boolean>
   /**
    * Returns the tunnel to the node. If there is no tunnel yet, starts to establish one and returns
    * undefined.

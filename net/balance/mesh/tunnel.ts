@@ -359,6 +359,15 @@ export class IngressTunnel implements PolledDescriptor {
     this.send(frame.ping, 0)
   }
 
+  /** Ends the UDP flows, so that their next datagrams can go to other tasks. */
+  endFlows(): void {
+    for (const [id, user] of [...this.#flows]) {
+      this.drop(id)
+      user.onLost()
+      this.send(frame.reset, id)
+    }
+  }
+
   /** Closes the tunnel and all of its streams. */
   close(error?: CodedError): void {
     this.#end(error)

@@ -44,6 +44,8 @@ export interface UpstreamDescriptor {
    * of the pair.
    */
   readonly release?: (isAborted: boolean) => void
+  /** Resets the connection of a socket pair, which calls `onBroken`. */
+  readonly abort?: () => void
 }
 
 type SocketPair = ReturnType<typeof openSocketPair>
@@ -108,7 +110,7 @@ function join(
     if (isBroken) tools.calls.close(pair.own)
     else if (isAborted) relay.destroy()
   }
-  return { fd: pair.other, start: () => relay.start(), release }
+  return { fd: pair.other, start: () => relay.start(), release, abort: () => relay.destroy() }
 }
 
 /** Opens a socket pair and counts it against the descriptor budget. Returns undefined if the budget is used up. */

@@ -240,13 +240,13 @@ export class WebThread {
     })
     if (descriptor === undefined) return false
     const { backend } = upstream
-    const { fd, start, release } = descriptor
+    const { fd, start, release, abort } = descriptor
     // Only the web thread knows whether the connection is idle, so the main thread always treats it as busy.
     const flow: ClientFlow = {
       activeAtMs: clock.nowMs,
       isAwaited: () => true,
       end: () => undefined,
-      destroy: () => undefined,
+      destroy: () => abort?.(),
     }
     backend.flows.add(flow)
     lent.joined = { backend, flow, release, isStream: upstream.type === 'stream' }

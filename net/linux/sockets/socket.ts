@@ -35,6 +35,7 @@ const SO_TYPE = 3
 const SO_RCVBUFFORCE = 33
 const SIOCOUTQ = 0x5411n
 const TCP_INFO = 11
+const TCP_CA_RECOVERY = 3
 const TCP_THIN_LINEAR_TIMEOUTS = 16
 
 /**
@@ -85,6 +86,7 @@ export interface SocketOptions {
  */
 const infoBytes = 220
 const infoAt = {
+  lossState: 1,
   timeouts: 2,
   rtt: 68,
   retransmitted: 100,
@@ -122,8 +124,13 @@ export function setTcpOptions(fd: number, options: TcpOptions): void {
   // This option stops the retransmission timeout from doubling after each loss. It applies only
   // while few packets are in flight.
   setOption(fd, { level: IPPROTO_TCP, name: TCP_THIN_LINEAR_TIMEOUTS, value: 1 })
-  setOption(fd, { level: IPPROTO_TCP, name: TCP_USER_TIMEOUT, value: options.userTimeoutMs })
+  setUserTimeout(fd, options.userTimeoutMs)
   setOption(fd, { level: IPPROTO_TCP, name: TCP_NOTSENT_LOWAT, value: options.unsentBytesMax })
+}
+
+/** Changes only `TcpOptions.userTimeoutMs`. */
+export function setUserTimeout(fd: number, timeoutMs: number): void {
+  setOption(fd, { level: IPPROTO_TCP, name: TCP_USER_TIMEOUT, value: timeoutMs })
 }
 
 /**
@@ -151,6 +158,11 @@ export function tcpInfoOf(fd: number): TcpInfo {
 /** Reports whether the kernel is repeating data because the peer has stopped acknowledging any. */
 export function isRetransmitting(fd: number): boolean {
   return readInfo(fd).readUInt8(infoAt.timeouts) > 0
+}
+
+/** Reports whether the kernel is repairing a loss, with or without acknowledgements from the peer. */
+export function isRecovering(fd: number): boolean {
+  return readInfo(fd).readUInt8(infoAt.lossState) >= TCP_CA_RECOVERY
 }
 
 /**

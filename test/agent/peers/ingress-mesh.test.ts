@@ -79,6 +79,24 @@ t.test('a client of a task that no longer exists is rejected without side effect
   t.equal(mux.openCount(), 0)
 })
 
+t.test('both ends of a TCP client wait for the end of a dropout', async (t) => {
+  const carry = async (_to: unknown, _client: unknown, onConnected: () => void) => onConnected()
+  const { streams } = meshHandlers({ ingress: { carry } as never, log: () => undefined })
+  const ends: MuxStream[] = []
+  const mux = await twoNodes(t, (stream) => {
+    ends.push(stream)
+    void streams[stream.kind]?.handle({} as MemberPeer, stream)
+  })
+  const open = async (_: NodeId, ask: { kind: string; header: unknown }): Promise<MuxStream> =>
+    mux.openStream(ask.kind, ask.header)
+  const to = { taskId: asId<TaskId>('a'), nodeId: asId<NodeId>('n'), port: 80 }
+  const client = { address: '10.0.0.9', port: 4_711 }
+  const dialer = createMeshDialer({ streams: { open }, clock: systemClock })
+  const duplex = await dialer.connect(to, { client, timeoutMs: 60_000 })
+  t.same([mux.hasLastingStreams, ends[0]?.isLasting], [true, true])
+  duplex.destroy()
+})
+
 t.test('a silent node gets no clients until it answers a ping', async (t) => {
   const { streams } = meshHandlers({ ingress: {} as never, log: () => undefined })
   const mux = await twoNodes(t, (stream) => streams[stream.kind]?.handle({} as MemberPeer, stream))

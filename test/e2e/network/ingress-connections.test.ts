@@ -71,6 +71,7 @@ async function startNode(
         asked.push(taskId)
         line.send(frame.refused, id)
       },
+      carryFlow: () => undefined,
     }),
   })
   if (!isOld) Object.assign(requests, lines.handlers.requests)
@@ -170,6 +171,31 @@ t.test('a connection is closed when its peer stops responding or is removed', as
   cluster.removed.add(two.id)
   one.lines.recheck()
   t.notOk(second.isUsable, 'removed')
+})
+
+t.test('a silent connection keeps its TCP clients for 90 s, but gets no new ones', async (t) => {
+  const cluster = makeClusterKeys()
+  const [one, two] = [
+    await startNode(t, cluster, { number: 1 }),
+    await startNode(t, cluster, { number: 2 }),
+  ]
+  one.peers.setAddresses(two.id, [two.address])
+  const tunnel = await tunnelTo(one, two)
+  await ask(t, tunnel, 'a')
+  one.peers.setAddresses(two.id, [])
+  const lost: string[] = []
+  const user = (name: string) => ({ onFrame: () => undefined, onLost: () => lost.push(name) })
+  const to = { taskId: asId<TaskId>('a'), port: 80, client: { address: '10.0.0.1', port: 1 } }
+  tunnel.open(to, user('tcp'))
+  tunnel.openFlow(to, user('udp'))
+  one.clock.advance(70_000)
+  t.strictSame(lost, ['udp'])
+  t.equal(one.lines.tunnelTo(two.id), undefined)
+  await ask(t, tunnel, 'b')
+  one.clock.advance(2_000)
+  t.equal(one.lines.tunnelTo(two.id), tunnel, 'it is used again when the peer responds')
+  one.clock.advance(92_000)
+  t.strictSame(lost, ['udp', 'tcp'])
 })
 
 t.test('a node that is removed during the handshake gets no connection', async (t) => {

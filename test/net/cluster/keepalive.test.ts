@@ -47,6 +47,33 @@ t.test('a connection that receives nothing is closed after 12 s', async (t) => {
   t.match(peer.closed, [{ code: 'timeout', message: 'nothing received for 12 s' }])
 })
 
+t.test('a lasting stream survives a dropout of a minute, and nothing else does', async (t) => {
+  const peer = await watch({ connectionClass: 'bulk' })
+  const { mux } = peer.connection
+  const [client, image] = [mux.openStream('client', null), mux.openStream('image', null)]
+  client.isLasting = true
+  await peer.deliver()
+  mux.send('large', new Uint8Array(100_000))
+  const waits = [mux.request('any', null, { timeoutMs: 600_000 }), mux.flushed(), image.read()]
+  const failures = waits.map((wait) => t.rejects(wait, { code: 'unavailable' }))
+  t.equal(await secondsToEnd(peer, { isSilent: true, secondsMax: 70 }), undefined)
+  await Promise.all(failures)
+  t.notOk(mux.isUsable, 'new streams need a new connection')
+  t.equal(await secondsToEnd(peer, { secondsMax: 120 }), undefined)
+  t.equal(client.failure, undefined)
+  client.reset()
+  t.equal(await secondsToEnd(peer, { secondsMax: 60 }), 1, 'the connection ends with its client')
+})
+
+t.test('a lasting stream to a dead node ends after 90 s, or when the agent stops', async (t) => {
+  const [dead, stopping] = [await watch(), await watch()]
+  for (const { connection } of [dead, stopping]) connection.mux.openStream('a', 0).isLasting = true
+  t.equal(await secondsToEnd(dead, { isSilent: true, secondsMax: 300 }), 92)
+  await secondsToEnd(stopping, { isSilent: true, secondsMax: 20 })
+  void stopping.connection.mux.close(2_000)
+  t.equal(await secondsToEnd(stopping, { isSilent: true, secondsMax: 60 }), 2)
+})
+
 t.test('an idle connection that responds to pings stays open', async (t) => {
   t.equal(await secondsToEnd(await watch(), { secondsMax: 300 }), undefined)
 })
