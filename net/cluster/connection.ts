@@ -16,6 +16,8 @@ import type { Agreement, Hello } from '../wire/messages.ts'
 import { bulkRecordBytes, Mux, type MuxHandlers } from '../wire/mux.ts'
 import type { RequestContext } from '../wire/mux-requests.ts'
 import type { MuxStream } from '../wire/mux-stream.ts'
+import { pacedLink } from './paced-link.ts'
+import { progressOf } from './tcp.ts'
 
 /** A peer that has authenticated as a member, with its current role from the member table. */
 export interface MemberPeer {
@@ -147,7 +149,7 @@ export function createConnection(options: ConnectionOptions): Connection {
     return { nodeId: certificate.nodeId, role, certificate, incarnation, host, agreement }
   }
   const mux = new Mux({
-    link: stream,
+    link: connectionClass === 'bulk' ? pacedLink(stream, () => progressOf(socket), clock) : stream,
     isDialer,
     hello: options.hello,
     timers: clock,

@@ -10,7 +10,7 @@
 //   dialer.ts         dials addresses            peer-connections.ts  resolves duplicate connections
 //   peer-dialer.ts    retries with backoff       keepalive.ts         closes dead and idle connections
 //   bulk-routing.ts   chooses control or bulk    newcomer-call.ts     sends a joining node's request
-//   clone-guard.ts    refuses copies of a node
+//   clone-guard.ts    refuses copies of a node   paced-link.ts        makes transfers yield
 //
 // The handlers define the meaning of each kind of message.
 

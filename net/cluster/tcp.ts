@@ -8,7 +8,9 @@ import {
   isRetransmitting,
   roundTripMsOf,
   setTcpOptions,
+  type TcpProgress,
   tcpInfoOf,
+  tcpProgressOf,
 } from '../linux/sockets/socket.ts'
 import { dialTcp } from '../linux/sockets/tcp-socket.ts'
 
@@ -79,15 +81,7 @@ export function dial(
 export function tune(socket: Socket): void {
   socket.setNoDelay(true)
   socket.setKeepAlive(true, keepAliveMs)
-  const fd = descriptorOf(socket)
-  if (fd === undefined) return
-  try {
-    setTcpOptions(fd, { userTimeoutMs, unsentBytesMax })
-  } catch (error) {
-    // The kernel may not support these options, or the socket may have just closed. The options are
-    // not essential.
-    if (!(error instanceof CodedError)) throw error
-  }
+  withDescriptor(socket, (fd) => setTcpOptions(fd, { userTimeoutMs, unsentBytesMax }))
 }
 
 /**
@@ -95,24 +89,28 @@ export function tune(socket: Socket): void {
  * time describes only the network, whereas the `smoothed` time includes delayed acknowledgements.
  */
 export function roundTripMs(socket: Socket, kind: 'smoothed' | 'shortest' = 'smoothed'): number {
-  const fd = descriptorOf(socket)
-  if (fd === undefined) return 0
-  try {
-    return kind === 'smoothed' ? roundTripMsOf(fd) : tcpInfoOf(fd).roundTripMsMin
-  } catch (error) {
-    if (!(error instanceof CodedError)) throw error
-    return 0
-  }
+  const read = (fd: number): number =>
+    kind === 'smoothed' ? roundTripMsOf(fd) : tcpInfoOf(fd).roundTripMsMin
+  return withDescriptor(socket, read) ?? 0
 }
 
 /** Reports whether packets are being lost. The kernel of a peer that is only busy still acknowledges them. */
 export function isPathSilent(socket: Socket): boolean {
+  return withDescriptor(socket, isRetransmitting) ?? false
+}
+
+export function progressOf(socket: Socket): TcpProgress | undefined {
+  return withDescriptor(socket, tcpProgressOf)
+}
+
+/** Returns undefined if the socket has closed, or if the kernel does not support the call. */
+function withDescriptor<T>(socket: Socket, call: (fd: number) => T): T | undefined {
   const fd = descriptorOf(socket)
   try {
-    return fd !== undefined && isRetransmitting(fd)
+    return fd === undefined ? undefined : call(fd)
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
-    return false
+    return undefined
   }
 }
 

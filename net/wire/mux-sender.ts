@@ -30,6 +30,8 @@ export interface RecordWriter {
    * never. The writer must not use the bytes after this call returns.
    */
   readonly send: (record: Uint8Array, onSent: () => void) => void
+  /** Limits the data of messages and streams in the next record, if the link is slow. */
+  readonly dataBytesMax?: () => number
   /** Encrypts all further records with AES-256-GCM. */
   readonly useAes: (direction: 'send') => void
 }
@@ -305,9 +307,11 @@ export class MuxSender {
         add(makeFrame('credit', stream.id, encodeCount(stream.takeCredit())))
       }
       while (room >= roomBytesMin && add(this.#takeUrgent(room)));
-      const share = this.#readyStreams.size > 0 ? recordBytes / 4 : 0
+      const dataBytes = Math.min(recordBytes, this.#options.link.dataBytesMax?.() ?? recordBytes)
+      room = Math.min(room, dataBytes)
+      const share = this.#readyStreams.size > 0 ? dataBytes >> 2 : 0
       // Small requests have priority because workers send their heartbeats as small requests.
-      while (room > recordBytes / 2 && add(takeFrom(this.#small, room - share)));
+      while (room > dataBytes / 2 && add(takeFrom(this.#small, room - share)));
       while (room - share >= roomBytesMin && add(this.#takeMessage(room - share)));
       while (room >= roomBytesMin && add(this.#takeData(room)));
       if (!this.hasOneWay()) for (const resolve of this.#emptied.splice(0)) resolve()

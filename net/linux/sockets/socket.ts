@@ -88,8 +88,11 @@ const infoBytes = 220
 const infoAt = {
   lossState: 1,
   timeouts: 2,
+  segmentBytes: 16,
+  sacked: 28,
   rtt: 68,
   retransmitted: 100,
+  acknowledgedBytes: 120,
   sent: 136,
   rttMin: 148,
   duplicates: 216,
@@ -107,6 +110,13 @@ export interface TcpInfo {
    * 4.19.
    */
   readonly duplicates: number
+}
+
+/** The state of a connection's sending direction. Selectively acknowledged data counts as delivered. */
+export interface TcpProgress extends Pick<TcpInfo, 'roundTripMsMin'> {
+  readonly deliveredBytes: number
+  /** The data that has been written, but not delivered. */
+  readonly pendingBytes: number
 }
 
 export interface TcpOptions {
@@ -152,6 +162,17 @@ export function tcpInfoOf(fd: number): TcpInfo {
     sent: info.readUInt32LE(infoAt.sent),
     retransmitted: info.readUInt32LE(infoAt.retransmitted),
     duplicates: info.readUInt32LE(infoAt.duplicates),
+  }
+}
+
+/** Throws like `tcpInfoOf`. */
+export function tcpProgressOf(fd: number): TcpProgress {
+  const info = readInfo(fd)
+  const sackedBytes = info.readUInt32LE(infoAt.sacked) * info.readUInt32LE(infoAt.segmentBytes)
+  return {
+    roundTripMsMin: info.readUInt32LE(infoAt.rttMin) / 1_000,
+    deliveredBytes: Number(info.readBigUInt64LE(infoAt.acknowledgedBytes)) + sackedBytes,
+    pendingBytes: unacknowledgedBytesOf(fd) - sackedBytes,
   }
 }
 
