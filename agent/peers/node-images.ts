@@ -34,6 +34,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import type { OnDownload } from '../../core/object/image-download.ts'
 import { formatImage, type ImageReference, parseImage } from '../../core/spec/image.ts'
 import { untilAborted, withDeadline } from '../../net/base/abort.ts'
+import { AdaptiveTimeout } from '../../net/base/adaptive-timeout.ts'
 import { createSemaphore, type Semaphore } from '../../net/base/semaphore.ts'
 import type { MemberPeer, PeerHandlers, StreamHandler } from '../../net/cluster/connection.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
@@ -92,7 +93,10 @@ export interface NodeImages extends Neighbors {
  */
 const askedMax = 8
 const askedInAllMax = 64
-/** How long a node may take to report whether it has the image. */
+/**
+ * How long a node may take to report whether it has the image. The time adapts to slow machines only
+ * for managers, so that a worker cannot lengthen searches.
+ */
 const answerMsMax = 4_000
 /**
  * The maximum number of images that a node sends concurrently. Further requesters wait. They can
@@ -129,6 +133,11 @@ interface ImageSearch {
   diskFull?: CodedError
 }
 
+interface Question {
+  readonly header: object
+  readonly signal: AbortSignal
+}
+
 type Member = ReturnType<NodeImagesOptions['members']>[number]
 
 /** Downloads images from other nodes. */
@@ -142,6 +151,7 @@ class ImageFetcher {
    */
   readonly #downloads = new Map<ImageOffer['role'], Promise<unknown>>()
   #downloadCount = 0
+  readonly #managerTimeouts = new Map<NodeId, AdaptiveTimeout>()
   readonly #arriving: Map<string, PartialLayer>
 
   constructor(options: NodeImagesOptions, arriving: Map<string, PartialLayer>) {
@@ -218,12 +228,20 @@ class ImageFetcher {
   /**
    * Asks one node for the image. Rejects if the node lacks the image or does not respond in time.
    */
-  async #ask(
+  #ask(member: Member, question: Question): Promise<ImageOffer> {
+    const timeout =
+      this.#managerTimeouts.get(member.id) ?? new AdaptiveTimeout(answerMsMax, this.#options.clock)
+    if (member.role === 'manager') this.#managerTimeouts.set(member.id, timeout)
+    return timeout.run((timeoutMs) => this.#askWithin(member, question, timeoutMs))
+  }
+
+  async #askWithin(
     { id: nodeId, role }: Member,
-    { header, signal }: { readonly header: object; readonly signal: AbortSignal },
+    { header, signal }: Question,
+    timeoutMs: number,
   ): Promise<ImageOffer> {
     const { streams, clock } = this.#options
-    return await withDeadline({ clock, timeoutMs: answerMsMax }, async (deadline) => {
+    return await withDeadline({ clock, timeoutMs }, async (deadline) => {
       const either = AbortSignal.any([signal, deadline])
       const stream = await streams.open(nodeId, { kind: imageKind, header, signal: either })
       const giveUp = (): void => stream.reset()

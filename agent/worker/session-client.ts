@@ -10,6 +10,7 @@ import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { heartbeatPauseMs } from '../../core/dispatch/heartbeat-slot.ts'
+import { slowMsOf } from '../../core/dispatch/liveness.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import type { TaskReport } from '../../core/object/task.ts'
 import type { NodeVolumes } from '../../core/object/volume/volume.ts'
@@ -125,6 +126,11 @@ const silenceMsMin = 1_500
  * this factor.
  */
 const silenceRoundTrips = 4
+/**
+ * Timers run before sockets are read. If this agent has stalled, it takes this long to read what the
+ * manager has sent in the meantime.
+ */
+const rereadMs = 100
 /** The timeout for a heartbeat response while other data is still arriving from the manager. */
 const heartbeatTimeoutMs = 10_000
 /**
@@ -152,6 +158,8 @@ export class SessionClient {
   /** The time at which the last acknowledged heartbeat was sent (Clock.bootMs). */
   #answeredAtMs: number
   #roundTripMs = 0
+  /** The extra time that the leader allows this machine. The node's own timeouts grow with it. */
+  #slowMs = 0
   readonly #choice = new GatewayChoice()
   /** Abandons the attempt to open a session, if one is in progress. */
   #abandonOpen = (): void => {}
@@ -346,6 +354,7 @@ export class SessionClient {
     const { clock, openRequest } = this.#options
     const early = openRequest()
     if (early === undefined) return undefined
+    this.#slowMs = slowMsOf(early.startCpuMs ?? 0)
     const id = Buffer.from(clock.randomBytes(8)).toString('hex')
     const heldReports = new Map<TaskId, TaskReport>()
     this.#session = { id, gateway, seq: 0, heldReports }
@@ -373,7 +382,7 @@ export class SessionClient {
       router.open(ownId, request()).then(resolve, reject)
       return promise
     }
-    const timeoutMs = openTimeoutMs * 2 ** Math.min(this.#failures, openDoublingsMax)
+    const timeoutMs = (openTimeoutMs + this.#slowMs) * 2 ** Math.min(this.#failures, openDoublingsMax)
     const done = new AbortController()
     peers
       .request(gateway, 'session.open', request, { timeoutMs, signal: done.signal })
@@ -404,7 +413,7 @@ export class SessionClient {
 
   /** Returns how long a manager may be silent before the node switches to another manager. */
   #silenceMs(): number {
-    return Math.max(silenceMsMin, silenceRoundTrips * this.#roundTripMs)
+    return Math.max(silenceMsMin + this.#slowMs / 2, silenceRoundTrips * this.#roundTripMs)
   }
 
   #opened(session: Session, welcome: SessionWelcome): void {
@@ -522,16 +531,22 @@ export class SessionClient {
   #watchSilence(gateway: NodeId, ms: number, onSilence: (error: CodedError) => void): () => void {
     const { peers, clock } = this.#options
     let heard = peers.heard(gateway)
-    const look = (): void => {
+    let cancel: () => void
+    const lookAfter = (waitMs: number): void => {
+      const dueMs = clock.steadyMs() + waitMs
+      cancel = clock.after(waitMs, () => look(waitMs === ms && clock.steadyMs() - dueMs >= rereadMs))
+    }
+    const look = (wasStalled: boolean): void => {
       const before = heard
       heard = peers.heard(gateway)
-      if (heard !== before) cancel = clock.after(ms, look)
+      if (heard !== before) lookAfter(ms)
+      else if (wasStalled) lookAfter(rereadMs)
       else {
         const text = `no message from manager ${gateway} within ${Math.round(ms) / 1_000} s`
         onSilence(new CodedError('timeout', text))
       }
     }
-    let cancel = clock.after(ms, look)
+    lookAfter(ms)
     return () => cancel()
   }
 

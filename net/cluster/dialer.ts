@@ -9,7 +9,7 @@ import { withDeadline } from '../base/abort.ts'
 import type { Timers } from '../base/clock.ts'
 import type { Certificate } from '../secure/certificate.ts'
 import type { Identity, InitiatorOptions, TrustPolicy } from '../secure/handshake.ts'
-import { dialSecure, type SecureStream } from '../secure/secure-stream.ts'
+import { dialSecure, type HandshakeOptions, type SecureStream } from '../secure/secure-stream.ts'
 import { type Address, dial, formatAddress } from './tcp.ts'
 
 /** The delay between attempts on different addresses. */
@@ -35,7 +35,7 @@ export interface DialedStream {
 export async function dialStream(
   address: Address,
   initiator: InitiatorOptions,
-  options: DialOptions,
+  options: DialOptions & Pick<HandshakeOptions, 'timeoutMs'>,
 ): Promise<DialedStream> {
   const socket = await dial(address, options)
   try {

@@ -6,12 +6,13 @@ import type { Server, Socket } from 'node:net'
 import { CodedError, hasCode, reasonOf, shortReasonOf } from '../../core/base/error.ts'
 import type { CredentialId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { slowFactorMax } from '../base/adaptive-timeout.ts'
 import type { SteadyClock } from '../base/clock.ts'
 import { findPortHolder } from '../linux/port-holder.ts'
 import { makeTcpServer } from '../linux/sockets/tcp-socket.ts'
 import type { CertificateRole } from '../secure/certificate.ts'
 import type { Identity, TrustPolicy } from '../secure/handshake.ts'
-import { acceptSecure, type SecureStream } from '../secure/secure-stream.ts'
+import { acceptSecure, handshakeTimeoutMs, type SecureStream } from '../secure/secure-stream.ts'
 import { type AdmissionLimits, createAdmission } from './admission.ts'
 import { isTakenByOther, type OtherProtocol } from './protocol-detection.ts'
 import { type Address, formatAddress, tune } from './tcp.ts'
@@ -106,7 +107,9 @@ export async function openListener(options: ListenerOptions): Promise<Listener> 
       admitGuest: counted(admitGuest, 'token'),
       ...(admitKey && { admitKey: counted(admitKey, 'key') }),
     }
-    const how = { timers: clock, admit: pending.turn, refuse }
+    // The dialer adapts its timeout to slow machines, so the listener allows the longest one.
+    const timeoutMs = slowFactorMax * handshakeTimeoutMs
+    const how = { timers: clock, timeoutMs, admit: pending.turn, refuse }
     const stream = await acceptSecure(socket, responder, how)
     pending.leave()
     options.onStream(stream, { host, socket })

@@ -1,5 +1,5 @@
 // Tracks all open connections of this node: to cluster members, to joining nodes and to the holders
-// of access keys. After the handshake, the peer has 5 s to send its hello message. keepalive.ts then
+// of access keys. After the handshake, the peer has 12 s to send its hello message. keepalive.ts then
 // monitors the connection until it closes.
 
 import type { Socket } from 'node:net'
@@ -62,7 +62,8 @@ export function addressGone(): CodedError {
   return new CodedError('unavailable', 'the address of one of the two nodes has changed')
 }
 
-const helloTimeoutMs = 5_000
+/** A slow peer may be silent for as long as on an open connection. */
+const helloTimeoutMs = 12_000
 const newcomersMax = 64
 const newcomerMs = 60_000
 const keyConnectionsMax = 32

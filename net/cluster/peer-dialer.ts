@@ -10,8 +10,10 @@
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { AdaptiveTimeout } from '../base/adaptive-timeout.ts'
 import type { SteadyClock } from '../base/clock.ts'
 import type { ConnectionClass } from '../secure/handshake.ts'
+import { handshakeTimeoutMs } from '../secure/secure-stream.ts'
 import type { Mux } from '../wire/mux.ts'
 import type { SendQueue } from '../wire/send-queue.ts'
 import { type Connection, closeGraceMs } from './connection.ts'
@@ -41,6 +43,8 @@ export interface DialedMember {
   readonly connectionClass: ConnectionClass
   readonly nodeId: NodeId
   readonly signal: AbortSignal
+  /** The timeout of the handshake. */
+  readonly timeoutMs: number
 }
 
 const backoffMsMin = 100
@@ -71,6 +75,7 @@ const silenceMsMin = 2_000
 const silenceRoundTrips = 4
 
 export class PeerDialer {
+  readonly handshakeTimeout: AdaptiveTimeout
   readonly #options: PeerDialerOptions
   readonly #dials = new Map<ConnectionClass, Promise<Connection>>()
   /** The recorded addresses, followed by the found address. */
@@ -92,6 +97,7 @@ export class PeerDialer {
 
   constructor(options: PeerDialerOptions) {
     this.#options = options
+    this.handshakeTimeout = new AdaptiveTimeout(handshakeTimeoutMs, options.clock)
   }
 
   get addresses(): readonly Address[] {
@@ -265,12 +271,12 @@ export class PeerDialer {
     const { clock, connections, dialMember, log, nodeId } = this.#options
     const outdated = this.#outdated.signal
     try {
-      const dialed = await dialFirst(this.#addresses, {
+      const dialed = await this.handshakeTimeout.run((timeoutMs) => dialFirst(this.#addresses, {
         timers: clock,
         signal: AbortSignal.any([this.#options.signal, outdated]),
-        attempt: (address, signal) => dialMember(address, { connectionClass, nodeId, signal }),
+        attempt: (address, signal) => dialMember(address, { connectionClass, nodeId, signal, timeoutMs }),
         dispose: ({ mux }) => void mux.close(closeGraceMs),
-      })
+      }))
       // If both nodes dialed simultaneously, the peer's connection may have been kept instead of
       // this one.
       const chosen = connections.get(connectionClass) ?? dialed

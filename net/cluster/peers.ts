@@ -396,7 +396,7 @@ class PeerTable implements Peers {
 
   async dialPorts(nodeId: NodeId): Promise<PortsConnection> {
     const { identity, trust, clock: timers } = this.#options
-    const { addresses } = this.#ensurePeer(nodeId).dialer
+    const { addresses, handshakeTimeout } = this.#ensurePeer(nodeId).dialer
     if (addresses.length === 0) {
       throw new CodedError('unavailable', `the address of node ${nodeId} is not known`)
     }
@@ -407,12 +407,12 @@ class PeerTable implements Peers {
       lane: 'ports',
       nodeId,
     } as const
-    const { stream, socket } = await dialFirst(addresses, {
+    const { stream, socket } = await handshakeTimeout.run((timeoutMs) => dialFirst(addresses, {
       timers,
       signal: this.#closing.signal,
-      attempt: (address, signal) => dialStream(address, initiator, { timers, signal }),
+      attempt: (address, signal) => dialStream(address, initiator, { timers, signal, timeoutMs }),
       dispose: (late) => late.stream.destroy(),
-    })
+    }))
     const { peer: proof } = stream
     assert(proof.type === 'member', 'a responder is a member')
     return { stream, proof, socket, isDialer: true }
@@ -580,9 +580,9 @@ class PeerTable implements Peers {
 
   async #dialMember(address: Address, want: DialedMember): Promise<Connection> {
     const { identity, trust, clock: timers, handlers, onKeyRefused } = this.#options
-    const { connectionClass: lane, nodeId, signal } = want
+    const { connectionClass: lane, nodeId, signal, timeoutMs } = want
     const initiator = { type: 'member' as const, identity: identity(), trust, lane, nodeId }
-    const { stream, socket } = await dialStream(address, initiator, { timers, signal }).catch(
+    const { stream, socket } = await dialStream(address, initiator, { timers, signal, timeoutMs }).catch(
       (error: unknown) => {
         if (hasCode(error, 'not-a-member', 'permission-denied')) onKeyRefused?.(nodeId, address)
         throw error

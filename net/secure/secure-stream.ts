@@ -2,7 +2,7 @@
 // complete, in order and from the authenticated peer. The stream distinguishes a graceful close
 // from a lost connection.
 //
-//   dialing/accepting --handshake, at most 5 s--> open --graceful close or loss--> closed
+//   dialing/accepting --handshake, usually at most 5 s--> open --graceful close or loss--> closed
 //
 // net/wire/mux.ts defines the contents of the records.
 
@@ -36,7 +36,7 @@ import {
 } from './records.ts'
 
 /**
- * The time limit for the whole handshake, including the final message in which the responder
+ * The usual time limit for the whole handshake, including the final message in which the responder
  * accepts or rejects the connection.
  */
 export const handshakeTimeoutMs = 5_000
