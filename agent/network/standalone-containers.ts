@@ -364,7 +364,7 @@ class Keeper {
 function ownAttachments(state: OverlayState, ownId: NodeId): readonly LocalAttachment[] {
   return [...state.networks].flatMap(([networkId, { endpoints }]) =>
     [...endpoints.values()]
-      .filter(({ nodeId, serviceId }) => nodeId === ownId && serviceId === undefined)
+      .filter(({ nodeId, serviceId, orphanOf }) => nodeId === ownId && !(serviceId ?? orphanOf))
       .map((endpoint) => ({ id: endpoint.id as AttachmentId, networkId, endpoint })),
   )
 }

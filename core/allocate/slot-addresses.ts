@@ -30,16 +30,17 @@ export function sharesAddress(task: Task, other: Task): boolean {
   )
 }
 
-/** Returns the task that owns an address, given the unfinished tasks that have the address. */
+/** Returns the task that owns an address, given the unfinished and orphaned tasks that have the address. */
 export function addressOwner(tasks: readonly Task[]): Task | undefined {
   return tasks.toSorted((a, b) => claimOf(a) - claimOf(b) || compareInSlot(a, b)).at(-1)
 }
 
 /**
  * Ranks a task's claim to its address. A task that was told to stop never outranks a task that may
- * run, regardless of what its node reports.
+ * run, regardless of what its node reports. An orphaned task yields to any other task.
  */
 function claimOf(task: Task): number {
+  if (task.status.state === 'orphaned') return -1
   if (!mayRun(task)) return isStarted(task) ? 1 : 0
   if (task.status.state === 'running') return 4
   return isPrepared(task) ? 3 : 2

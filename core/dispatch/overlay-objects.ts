@@ -11,7 +11,7 @@ import { linksOf, namespaceLabel, resolvesToAllTasks } from '../object/name-scop
 import { mtuOption, type Network } from '../object/network.ts'
 import type { NetworkDescription, Node } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
-import { isEnded, shownSlot, type Task, taskName } from '../object/task.ts'
+import { isEnded, mayRun, shownSlot, type Task, taskName } from '../object/task.ts'
 import type { View } from '../store/view.ts'
 import { hostsOf } from './node-hosts.ts'
 import type { OverlayEndpoint, OverlayNetwork, OverlayNode, OverlayService } from './overlay.ts'
@@ -82,20 +82,25 @@ export function endpointOf(
 function taskEndpoint(view: View, networkId: NetworkId, task: Task): OverlayEndpoint | undefined {
   const { nodeId, status, desiredState } = task
   const place = task.networks.find((each) => each.networkId === networkId)
-  if (place === undefined || nodeId === undefined || isEnded(status.state)) return undefined
-  const node = view.get('node', nodeId)
-  if (node === undefined) return undefined
+  const node = view.get('node', nodeId ?? '')
+  if (place === undefined || node === undefined) return undefined
+  const mayReturn = status.state === 'orphaned' && mayRun(task) && node.status.state === 'down'
+  if (isEnded(status.state) && !mayReturn) return undefined
   const addresses = place.addresses.map(plainAddress)
   const reported = status.endpoints?.find((each) => each.networkId === networkId)
   const isWanted = desiredState !== 'shutdown' && desiredState !== 'remove'
-  return {
+  const location = {
     id: task.id,
-    nodeId,
+    nodeId: node.id,
     addresses,
     mac: endpointMac({ addresses, subnets: place.addresses }, reported?.mac),
+    slot: String(shownSlot(task) || nodeId),
+  }
+  if (mayReturn) return { ...location, orphanOf: task.serviceId, names: [], isServing: false }
+  return {
+    ...location,
     serviceId: task.serviceId,
     names: [taskName(task)],
-    slot: String(shownSlot(task) || nodeId),
     ...hostnameOf(task, node),
     isServing: status.state === 'running' && isWanted && getsConnections(view, node, task),
   }

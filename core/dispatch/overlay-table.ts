@@ -451,8 +451,8 @@ function setClaim(entry: Entry, id: string, claim: OverlayEndpoint | undefined):
 }
 
 /** Returns a key that is the same for the tasks of a slot that have the same addresses. */
-function addressKey({ id, serviceId, slot, addresses }: OverlayEndpoint): string {
-  return slot === undefined ? id : `${serviceId} ${slot} ${addresses[0]}`
+function addressKey({ id, serviceId, orphanOf, slot, addresses }: OverlayEndpoint): string {
+  return slot === undefined ? id : `${serviceId ?? orphanOf} ${slot} ${addresses[0]}`
 }
 
 function deltaOf(deltas: Map<NetworkId, Delta>, id: NetworkId): Delta {

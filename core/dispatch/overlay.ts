@@ -48,6 +48,11 @@ export interface OverlayEndpoint {
   readonly mac: string
   readonly serviceId?: ServiceId
   /**
+   * Replaces `serviceId` for an orphaned task, which may still be running. Its endpoint has no names
+   * and only keeps the open connections alive, including those through the service's virtual IPs.
+   */
+  readonly orphanOf?: ServiceId
+  /**
    * The DNS names that resolve only to this endpoint, such as "web.1.<task id>", a container name
    * or container aliases.
    */

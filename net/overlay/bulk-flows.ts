@@ -62,7 +62,7 @@ export class BulkFlows {
 }
 
 /** Returns a 32-bit hash of a TCP flow, or undefined if the frame is not TCP. */
-function flowNumber(frame: {
+export function flowNumber(frame: {
   readonly view: DataView
   readonly at: number
   readonly length: number

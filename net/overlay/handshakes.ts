@@ -46,7 +46,9 @@ const oldHelloMs = 800
 const pendingMax = 4_096
 const pendingMsMax = 10_000
 const attemptMs = 900
-const attemptMsMax = 8_000
+const attemptMsMax = 4_000
+/** A node that is down starts its own handshakes when it returns, and the managers announce it. */
+const downAttemptMsMax = 60_000
 
 export interface HandshakesOptions {
   readonly ownTag: number
@@ -107,6 +109,9 @@ export class Handshakes {
   }
 
   setNodes(nodes: readonly TaggedNode[]): void {
+    for (const { id, isDown } of nodes) {
+      if (!isDown && this.#byId.get(id)?.isDown === true) this.#attempts.delete(id)
+    }
     this.#byId = new Map(nodes.map((node) => [node.id, node]))
     this.#byTag = new Map(nodes.map((node) => [node.tag, node]))
     for (const peer of this.#attempts.keys()) if (!this.#byId.has(peer)) this.#attempts.delete(peer)
@@ -125,7 +130,8 @@ export class Handshakes {
     if (node === undefined || this.#pending.size >= pendingMax) return
     const nowMs = this.#options.steadyMs()
     const last = this.#attempts.get(peer) ?? { count: 0, lastMs: Number.NEGATIVE_INFINITY }
-    const pauseMs = Math.min(attemptMsMax, attemptMs * 2 ** Math.max(0, last.count - 6))
+    const mostMs = node.isDown ? downAttemptMsMax : attemptMsMax
+    const pauseMs = Math.min(mostMs, attemptMs * 2 ** Math.max(0, last.count - 6))
     if (nowMs - last.lastMs < pauseMs) return
     this.#attempts.set(peer, { count: last.count + 1, lastMs: nowMs })
     this.#sendHello(node)

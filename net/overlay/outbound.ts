@@ -7,6 +7,7 @@ import type { Memory } from '../native/memory.ts'
 import { BulkFlows } from './bulk-flows.ts'
 import { writeMac } from './ethernet.ts'
 import { type GsoShape, readGsoShape, sliceLength } from './gso-frame.ts'
+import { HeldFrames } from './held-frames.ts'
 import type { AttachedNetwork } from './network.ts'
 import { type OverlayPeer, type Path, type PeerLink, pathMtuMin, strideOf } from './peer.ts'
 import type { SendBatch } from './send-batch.ts'
@@ -74,6 +75,7 @@ export class Outbound {
   readonly #headAt: number
   readonly #relayAt: number
   readonly #flows = new BulkFlows()
+  readonly #held: HeldFrames
   readonly #onBulk: (peer: OverlayPeer) => void
   #frameId = 0
 
@@ -92,6 +94,7 @@ export class Outbound {
     this.#onBulk = options.onBulk
     this.#headAt = memory.take(sliceHeadBytes + copyBytesMax)
     this.#relayAt = memory.take(groupBytesMax)
+    this.#held = new HeldFrames(memory)
   }
 
   /**
@@ -100,7 +103,10 @@ export class Outbound {
    */
   sendFrame(peer: OverlayPeer, frame: OutboundFrame): boolean {
     const { path } = peer
-    if (path === undefined || peer.current === undefined) return drop(peer, 'no-session')
+    if (path === undefined || peer.current === undefined) {
+      this.#held.add(peer, frame, this.nowMs)
+      return drop(peer, 'no-session')
+    }
     const chosenPath = path.type === 'udp' ? (this.#bulkPath(peer, frame) ?? path) : path
     const isSent =
       chosenPath.type === 'tcp'
@@ -112,6 +118,11 @@ export class Outbound {
     frame.network.tally.sentPackets++
     frame.network.tally.sentBytes += frame.length
     return true
+  }
+
+  /** Sends the frames that were held for peers without a path, if those peers have one now. */
+  sendHeld(): void {
+    this.#held.release(this.nowMs, (peer, frame) => this.sendFrame(peer, frame))
   }
 
   /** Returns the peer's TCP path for bulk traffic if the frame belongs to a bulk flow. */

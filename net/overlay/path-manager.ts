@@ -391,6 +391,7 @@ export class PathManager {
       this.#tickPeer(peer, nowMs)
       this.#followSilence(peer, nowMs)
     }
+    this.#options.outbound.sendHeld()
     this.links.expire(nowMs)
     this.#probes.expire(nowMs)
   }

@@ -385,6 +385,39 @@ t.test('the addresses of a lost node are not reused until the node returns', asy
   checkTold(t, cluster, ['n1', 'n2'])
 })
 
+t.test('an orphaned task keeps a nameless endpoint until it is replaced', async (t) => {
+  const cluster = new SmallCluster()
+  cluster.startWorker('n2')
+  const net = makeNetwork(cluster, 'net')
+  const pin = (spec: ServiceSpec, ...constraints: string[]): ServiceSpec => ({
+    ...spec,
+    task: { ...spec.task, placement: { constraints, preferences: [], platforms: [], maxReplicas: 0 } },
+  })
+  makeService(cluster, pin(serviceSpec('client', [net]), 'node.hostname==n1'))
+  const db = makeService(cluster, pin(serviceSpec('db', [net]), 'node.hostname==n2'))
+  cluster.advance(1_000)
+  const id = tasks(cluster, db)[0]?.id ?? ''
+  const endpoint = () => cluster.worker('n1').overlay.networks.get(net)?.endpoints.get(id)
+  const before = endpoint()
+  cluster.cut('n2')
+  cluster.advance(60_000)
+  t.equal(cluster.view.get('task', id)?.status.state, 'orphaned')
+  t.match(endpoint(), { addresses: before?.addresses, orphanOf: db, isServing: false })
+  t.same([endpoint()?.serviceId, endpoint()?.names], [undefined, []], 'DNS does not list it')
+  checkTold(t, cluster, ['n1'])
+  cluster.repair('n2')
+  cluster.advance(5_000)
+  t.same(endpoint(), before)
+
+  cluster.cut('n2')
+  cluster.advance(60_000)
+  update(cluster, db, pin(serviceOf(cluster, db).spec))
+  cluster.advance(5_000)
+  t.equal(living(cluster, db).length, 1)
+  t.equal(endpoint(), undefined)
+  checkTold(t, cluster, ['n1'])
+})
+
 t.test('removing a node removes its tasks and frees their addresses', async (t) => {
   const cluster = new SmallCluster()
   cluster.startWorker('n2')

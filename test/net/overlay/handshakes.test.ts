@@ -217,3 +217,14 @@ t.test('hellos to an unreachable peer are retried with backoff', async (t) => {
   for (; now < start + 120_000; now += 100) a.handshakes.request('b')
   t.ok(a.sent.length > 10 && a.sent.length < 40, `${a.sent.length} hellos in two minutes`)
 })
+
+t.test('a node that is down gets few hellos, and one as soon as it is back', async (t) => {
+  const [a, b] = pair()
+  a.handshakes.setNodes([{ ...b.node, isDown: true }])
+  for (const start = now; now < start + 600_000; now += 100) a.handshakes.request('b')
+  const count = a.sent.length
+  t.ok(count < 25, `${count} hellos in ten minutes`)
+  a.handshakes.setNodes([b.node])
+  a.handshakes.request('b')
+  t.equal(a.sent.length, count + 1)
+})

@@ -51,6 +51,7 @@ function tcpFrame(length: number, gsoSize?: number): Uint8Array {
 
 interface Nodes {
   readonly peer: OverlayPeer
+  readonly outbound: Outbound
   /** Sends a frame, and returns false if it was dropped. */
   readonly send: (bytes: Uint8Array) => boolean
   /** Returns the bytes written to the receiver's TAP device. */
@@ -88,6 +89,7 @@ function openNodes(t: Test): Nodes {
   })
   return {
     peer: near.peer,
+    outbound,
     send: (bytes) => {
       near.memory.bytes.set(bytes, frameAt - vnetBytes)
       const length = bytes.length - vnetBytes
@@ -178,4 +180,24 @@ t.test('a frame that cannot be sent is dropped and counted', async (t) => {
   peer.current = undefined
   t.notOk(send(tcpFrame(60)))
   t.same(peer.tally.dropped, { 'too-long': 1, 'no-session': 1 })
+})
+
+t.test('the last frame of a TCP connection is sent when a lost path returns', async (t) => {
+  const { peer, outbound, send, received } = openNodes(t)
+  const { path } = peer
+  const sendAfterDropout = (frames: readonly Uint8Array[], dropoutMs: number): void => {
+    peer.path = undefined
+    for (const each of frames) t.notOk(send(each))
+    outbound.sendHeld()
+    outbound.nowMs += dropoutMs
+    peer.path = path
+    outbound.sendHeld()
+    outbound.flush()
+  }
+  const udp = tcpFrame(300)
+  udp[vnetBytes + 23] = 17
+  sendAfterDropout([tcpFrame(400)], 120_000)
+  sendAfterDropout([tcpFrame(100), tcpFrame(200), udp], 60_000)
+  await waitFor({ what: 'the frame', timeoutMs: 20_000 }, () => received().length > 0)
+  t.same([...received()], [...tcpFrame(200)])
 })

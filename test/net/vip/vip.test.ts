@@ -351,3 +351,21 @@ t.test('the flows to a task are deleted when its replacement inherits the addres
     { originalDestination: vip, replySource: '10.0.0.11', protocol: undefined },
   ])
 })
+
+t.test('the TCP flows to an orphaned task stay until its endpoint is removed', async (t) => {
+  const state = stateOf(web('11'))
+  const before = planVips(state)
+  const orphans = [...state.endpoints.values()].map(({ serviceId, ...one }) => ({
+    ...one,
+    orphanOf: asId<ServiceId>(serviceId ?? ''),
+    isServing: false,
+  }))
+  const lost = planVips({ ...state, endpoints: new Map(orphans.map((one) => [one.id, one])) }, before)
+  t.equal(backends(lost.plan), '')
+  t.same(
+    flowsToDelete(before.plan, lost.plan).map(({ protocol }) => protocol),
+    ['udp', 'icmp', 'icmpv6'],
+  )
+  const gone = planVips({ ...state, endpoints: new Map() }, lost)
+  t.match(flowsToDelete(lost.plan, gone.plan), [{ replySource: '10.0.0.11', protocol: undefined }])
+})
