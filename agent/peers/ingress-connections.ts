@@ -342,7 +342,7 @@ class TunnelPool {
     pooled.heard = tunnel.heard
     pooled.idleChecks = tunnel.streamCount === 0 ? pooled.idleChecks + 1 : 0
     const nowMs = this.#options.clock.steadyMs()
-    pooled.guard.check(pooled.fd, { nowMs, isSilent: pooled.silentChecks > 0 })
+    pooled.guard.check(pooled.fd, nowMs)
     if (takesClients(pooled) && !this.#current.has(nodeId)) this.#current.set(nodeId, pooled)
     if (pooled.silentChecks >= silentChecksMax) {
       this.#replace(pooled)

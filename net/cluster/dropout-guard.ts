@@ -1,19 +1,25 @@
 // Lets a TCP connection that carries clients survive a dropout of its link, and resume soon after it.
 //
 // The kernel doubles its pause after each retransmission, so after a dropout of a minute it would wait
-// for most of another minute. Since Linux 4.19, no pause extends beyond the connection's user timeout.
-// The guard therefore keeps that timeout a few seconds ahead of the dropout, and postpones it at every
-// check. TCP_RTO_MAX_MS would be simpler, but it needs Linux 6.15.
+// for most of another minute. Since Linux 6.15, a socket option limits that pause. Older kernels, from
+// 4.19, only end a pause at the connection's user timeout. There the guard keeps that timeout a few
+// seconds ahead, and postpones it at every check. An ICMP error late in a dropout defeats this method,
+// because the kernel then restarts its timer with a pause of up to two minutes.
 
 import { CodedError } from '../../core/base/error.ts'
-import { isRecovering, isRetransmitting, setUserTimeout } from '../linux/sockets/socket.ts'
+import {
+  isRecovering,
+  isRetransmitting,
+  limitRetransmissionPause,
+  setUserTimeout,
+} from '../linux/sockets/socket.ts'
 
-/** Covers a dropout of a minute, the silence before it, and the last pause between retransmissions. */
-export const dropoutMsMax = 90_000
-/**
- * The distance of the user timeout, which is about the longest pause between retransmissions. If the
- * next check is later than this, the kernel may abort the connection.
- */
+/** The kernel's own limit on the pause between retransmissions. */
+const usualPauseMsMax = 120_000
+const cutOffPauseMsMax = 2_000
+/** Covers a dropout of a minute, the silence before it, and the longest pause after it. */
+export const dropoutMsMax = 70_000 + usualPauseMsMax
+/** The distance of the user timeout. If the next check is later, the kernel may abort the connection. */
 const aheadMs = 5_000
 
 export class DropoutGuard {
@@ -24,12 +30,14 @@ export class DropoutGuard {
     this.#losslessAtMs = nowMs
   }
 
-  /** Call this every 2 s. `isSilent` means that nothing has arrived since the previous call. */
-  check(fd: number, { nowMs, isSilent }: { nowMs: number; isSilent: boolean }): void {
+  /** Call this every 2 s. */
+  check(fd: number, nowMs: number): void {
     try {
       if (!isRecovering(fd)) this.#losslessAtMs = nowMs
-      const isCutOff = isSilent && isRetransmitting(fd)
-      setUserTimeout(fd, isCutOff ? Math.ceil(nowMs - this.#losslessAtMs) + aheadMs : dropoutMsMax)
+      const isCutOff = isRetransmitting(fd)
+      const isLimited = limitRetransmissionPause(fd, isCutOff ? cutOffPauseMsMax : usualPauseMsMax)
+      const soonMs = Math.ceil(nowMs - this.#losslessAtMs) + aheadMs
+      setUserTimeout(fd, isCutOff && !isLimited ? soonMs : dropoutMsMax)
     } catch (error) {
       // The socket may have just closed.
       if (!(error instanceof CodedError)) throw error

@@ -37,6 +37,7 @@ const SIOCOUTQ = 0x5411n
 const TCP_INFO = 11
 const TCP_CA_RECOVERY = 3
 const TCP_THIN_LINEAR_TIMEOUTS = 16
+const TCP_RTO_MAX_MS = 44
 
 /**
  * The `level` and `optname` arguments of setsockopt(2) for each socket option that has an integer
@@ -136,6 +137,13 @@ export function setTcpOptions(fd: number, options: TcpOptions): void {
   setOption(fd, { level: IPPROTO_TCP, name: TCP_THIN_LINEAR_TIMEOUTS, value: 1 })
   setUserTimeout(fd, options.userTimeoutMs)
   setOption(fd, { level: IPPROTO_TCP, name: TCP_NOTSENT_LOWAT, value: options.unsentBytesMax })
+}
+
+/** Limits the retransmission timeout to between 1 s and 120 s. Returns false before Linux 6.15. */
+export function limitRetransmissionPause(fd: number, pauseMs: number): boolean {
+  const value = Buffer.alloc(4)
+  value.writeUInt32LE(pauseMs)
+  return libc().setsockopt(fd, IPPROTO_TCP, TCP_RTO_MAX_MS, value, value.length) === 0
 }
 
 /** Changes only `TcpOptions.userTimeoutMs`. */

@@ -173,7 +173,7 @@ t.test('a connection is closed when its peer stops responding or is removed', as
   t.notOk(second.isUsable, 'removed')
 })
 
-t.test('a silent connection keeps its TCP clients for 90 s, but gets no new ones', async (t) => {
+t.test('a silent connection keeps its TCP clients for 190 s, but gets no new ones', async (t) => {
   const cluster = makeClusterKeys()
   const [one, two] = [
     await startNode(t, cluster, { number: 1 }),
@@ -194,7 +194,7 @@ t.test('a silent connection keeps its TCP clients for 90 s, but gets no new ones
   await ask(t, tunnel, 'b')
   one.clock.advance(2_000)
   t.equal(one.lines.tunnelTo(two.id), tunnel, 'it is used again when the peer responds')
-  one.clock.advance(92_000)
+  one.clock.advance(192_000)
   t.strictSame(lost, ['udp', 'tcp'])
 })
 

@@ -233,7 +233,7 @@ setInterval(() => {}, 1000)
 `
 
 t.test(
-  'a client that reads from a disconnected node gets a reset instead of a normal end',
+  'a client that reads from a disconnected node gets a reset when its task is replaced',
   async (t) => {
     await cluster.must(manager, 'node', 'update', '--availability', 'active', nameOf(worker))
     // The body is much larger than all buffers along the path.
@@ -250,6 +250,8 @@ t.test(
       reader.log().includes('begun'),
     )
     cluster.lab.host(worker).cut()
+    const constraint = `--constraint-rm=node.hostname==${nameOf(worker)}`
+    await cluster.must(manager, 'service', 'update', '--detach', constraint, 'long')
     const end = await waitFor({ what: 'end of the stream', timeoutMs: 60_000, describe }, () => {
       return /(broken by \w+|ended)/.exec(reader.log())?.[1]
     })
