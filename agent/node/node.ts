@@ -17,6 +17,7 @@ import type { OverlayState } from '../../core/dispatch/overlay.ts'
 import type { FoundPath, MachineState, ManagerStatus } from '../../core/object/node.ts'
 import type { LeaderTime } from '../../core/object/node-clock.ts'
 import type { Task } from '../../core/object/task.ts'
+import { heartbeatMsOf } from '../../core/object/traffic-profile.ts'
 import type { Restored } from '../../core/raft/types.ts'
 import type { View } from '../../core/store/view.ts'
 import type { Ingress } from '../../net/balance/ingress.ts'
@@ -679,6 +680,7 @@ export class ClusterNode {
       onPortsConnection: (connection) => this.#services.connections.adopt(connection),
       agentVersion: version,
       features: levelFeatures,
+      isMetered: () => this.#heartbeatMs >= heartbeatMsOf.metered,
       clock,
       log,
       clones: {

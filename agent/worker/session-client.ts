@@ -382,7 +382,8 @@ export class SessionClient {
       router.open(ownId, request()).then(resolve, reject)
       return promise
     }
-    const timeoutMs = (openTimeoutMs + this.#slowMs) * 2 ** Math.min(this.#failures, openDoublingsMax)
+    const timeoutMs =
+      (openTimeoutMs + this.#slowMs) * 2 ** Math.min(this.#failures, openDoublingsMax)
     const done = new AbortController()
     peers
       .request(gateway, 'session.open', request, { timeoutMs, signal: done.signal })
@@ -534,7 +535,9 @@ export class SessionClient {
     let cancel: () => void
     const lookAfter = (waitMs: number): void => {
       const dueMs = clock.steadyMs() + waitMs
-      cancel = clock.after(waitMs, () => look(waitMs === ms && clock.steadyMs() - dueMs >= rereadMs))
+      cancel = clock.after(waitMs, () =>
+        look(waitMs === ms && clock.steadyMs() - dueMs >= rereadMs),
+      )
     }
     const look = (wasStalled: boolean): void => {
       const before = heard

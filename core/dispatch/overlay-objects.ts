@@ -12,6 +12,7 @@ import { mtuOption, type Network } from '../object/network.ts'
 import type { NetworkDescription, Node } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, mayRun, shownSlot, type Task, taskName } from '../object/task.ts'
+import { trafficProfileLabel } from '../object/traffic-profile.ts'
 import type { View } from '../store/view.ts'
 import { hostsOf } from './node-hosts.ts'
 import type { OverlayEndpoint, OverlayNetwork, OverlayNode, OverlayService } from './overlay.ts'
@@ -34,6 +35,7 @@ export function overlayNetworkOf({ id, spec, ipam, vni = 0 }: Network): OverlayN
 /** Converts a node to the form that is sent to the nodes that share a network with it. */
 export function overlayNodeOf(view: View, node: Node): OverlayNode {
   const network = node.description?.network
+  const isMetered = view.cluster()?.spec.labels[trafficProfileLabel] === 'metered'
   return {
     id: node.id,
     addresses: dataPathHostsOf(node),
@@ -42,6 +44,7 @@ export function overlayNodeOf(view: View, node: Node): OverlayNode {
     hasAes: network?.hasAes ?? false,
     isManager: node.spec.role === 'manager' && node.managerAddress !== undefined,
     isDown: node.status.state === 'down',
+    ...(isMetered ? { isMetered } : {}),
   }
 }
 

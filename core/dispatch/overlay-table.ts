@@ -14,6 +14,7 @@ import type { NetworkId, NodeId, ServiceId } from '../base/id.ts'
 import { Groups } from '../base/maps.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import type { ClusterObject } from '../object/object.ts'
+import { timingOf } from '../object/traffic-profile.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 import type {
@@ -107,6 +108,9 @@ export class OverlayTable {
     for (const { before, after } of applied) {
       const object = after ?? before
       if (object?.kind === 'node') this.#takeNode(object.id, { deltas, changedNodes })
+      if (before?.kind === 'cluster' && timingOf(before) !== timingOf(this.#view.cluster())) {
+        for (const id of [...this.#nodes.keys()]) this.#takeNode(id, { deltas, changedNodes })
+      }
       if (before !== undefined) this.#touch(before, deltas)
       if (after !== undefined) this.#touch(after, deltas)
     }

@@ -105,6 +105,8 @@ export interface OverlayNode {
   /** Whether the node is a manager and can therefore relay traffic. */
   readonly isManager: boolean
   readonly isDown: boolean
+  /** Set if the cluster's links are metered, so that an idle path to the node is rarely probed. */
+  readonly isMetered?: true
 }
 
 /** A change to one network, or the whole network if `isComplete` is set. */

@@ -90,6 +90,7 @@ export const agentCapabilities = {
   'aes-records': handshake('aes'),
   'delta-encoding': handshake('echo'),
   'entry-bytes': handshake('entry-bytes'),
+  'request-deltas': handshake('request-echo'),
 } as const
 
 type Table = typeof agentCapabilities

@@ -2,6 +2,9 @@
 // nothing is pinged after 4 s and closed after 12 s. Only the clients of published ports on a bulk
 // connection wait longer (dropout-guard.ts). A bulk connection that is unused for a minute is closed
 // by the side that dialed it.
+//
+// On a metered link, pings would cost as much as the heartbeats. A control connection there is pinged
+// after 24 s, which is still often enough for NATs, and closed after 32 s.
 
 import { CodedError } from '../../core/base/error.ts'
 import type { SteadyClock } from '../base/clock.ts'
@@ -11,11 +14,11 @@ import { DropoutGuard, dropoutMsMax } from './dropout-guard.ts'
 
 const checkMs = 2_000
 /**
- * A ping is sent if nothing was received for this many consecutive keepalive checks. If nothing was
+ * A ping is sent if nothing was received for `silentChecksToPing` consecutive checks. If nothing was
  * received for `silentChecksMax` checks, the connection is closed.
  */
-const silentChecksToPing = 2
-const silentChecksMax = 6
+const usualLimits = { silentChecksToPing: 2, silentChecksMax: 6 }
+const meteredLimits = { silentChecksToPing: 12, silentChecksMax: 16 }
 /**
  * A bulk connection is closed after it has been unused for this many consecutive keepalive checks.
  * These checks take one minute in total.
@@ -47,11 +50,14 @@ interface Watch {
 
 export class Keepalive {
   readonly #clock: SteadyClock
+  readonly #isMetered: () => boolean
+  #wasMetered = false
   readonly #watches = new Map<Connection, Watch>()
   #cancelCheck: (() => void) | undefined
   #isStopped = false
 
-  constructor(clock: SteadyClock) {
+  constructor(clock: SteadyClock, isMetered = (): boolean => false) {
+    this.#isMetered = isMetered
     this.#clock = clock
   }
 
@@ -90,17 +96,20 @@ export class Keepalive {
       // A late timer means that this process was suspended. The peers must not be considered dead
       // in that case, because data that they sent in the meantime may still be unread.
       const wasStopped = this.#clock.steadyMs() - dueAtMs > checkMs
+      // Silence that was usual on a metered link must not count against the shorter limits.
+      const hasSwitched = this.#wasMetered !== this.#isMetered()
+      this.#wasMetered = this.#isMetered()
       for (const [connection, watch] of [...this.#watches]) {
-        this.#update(connection, watch, wasStopped)
+        this.#update(connection, watch, wasStopped || hasSwitched)
         this.#act(connection, watch)
       }
       this.#scheduleCheck()
     })
   }
 
-  #update({ mux }: Connection, watch: Watch, wasStopped: boolean): void {
+  #update({ mux }: Connection, watch: Watch, isExcused: boolean): void {
     const records = mux.recordsReceived()
-    watch.silentChecks = records !== watch.records || wasStopped ? 0 : watch.silentChecks + 1
+    watch.silentChecks = records !== watch.records || isExcused ? 0 : watch.silentChecks + 1
     watch.records = records
     const isIdle = mux.openCount() === 0 && mux.messagesMoved === watch.messagesMoved
     watch.idleChecks = isIdle ? watch.idleChecks + 1 : 0
@@ -110,9 +119,11 @@ export class Keepalive {
   #act({ mux, socket, connectionClass, isDialer }: Connection, watch: Watch): void {
     const { silentChecks, idleChecks, supersededAtMs = Infinity } = watch
     const isBulk = connectionClass === 'bulk'
+    const { silentChecksToPing, silentChecksMax } =
+      this.#wasMetered && !isBulk ? meteredLimits : usualLimits
     const nowMs = this.#clock.steadyMs()
     const fd = isBulk ? descriptorOf(socket) : undefined
-    if (fd !== undefined) watch.guard.check(fd, { nowMs, isSilent: silentChecks > 0 })
+    if (fd !== undefined) watch.guard.check(fd, nowMs)
     if (silentChecks >= silentChecksMax) {
       const silentMs = silentChecks * checkMs
       const error = new CodedError('timeout', `nothing received for ${silentMs / 1_000} s`)

@@ -10,7 +10,7 @@ import type { SteadyClock } from '../base/clock.ts'
 import { hasAes } from '../linux/features.ts'
 import type { PeerProof, TrustPolicy } from '../secure/handshake.ts'
 import type { SecureStream } from '../secure/secure-stream.ts'
-import { deltaFeature } from '../wire/delta-encoding.ts'
+import { deltaFeature, requestDeltaFeature } from '../wire/delta-encoding.ts'
 import { entryBytesFeature } from '../wire/entry-bytes.ts'
 import { aesFeature, type Hello, protocolVersions } from '../wire/messages.ts'
 import { keyHolderLimits, muxLimits, newcomerLimits } from '../wire/mux.ts'
@@ -22,6 +22,7 @@ export interface OpenConnectionsOptions {
   readonly agentVersion: string
   /** The optional protocol features that this agent supports. */
   readonly features: readonly string[]
+  readonly isMetered?: (() => boolean) | undefined
   readonly clock: SteadyClock
   readonly log: Log
   readonly onFault: (error: unknown, streamKind?: string) => void
@@ -84,7 +85,7 @@ export class OpenConnections {
 
   constructor(options: OpenConnectionsOptions) {
     this.#options = options
-    this.#keepalive = new Keepalive(options.clock)
+    this.#keepalive = new Keepalive(options.clock, options.isMetered)
   }
 
   has(connection: Connection): boolean {
@@ -245,6 +246,7 @@ export class OpenConnections {
       agentVersion,
       features: [
         deltaFeature,
+        requestDeltaFeature,
         entryBytesFeature,
         ...(this.#isAesQuick ? [aesFeature] : []),
         ...features,

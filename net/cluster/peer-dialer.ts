@@ -271,12 +271,15 @@ export class PeerDialer {
     const { clock, connections, dialMember, log, nodeId } = this.#options
     const outdated = this.#outdated.signal
     try {
-      const dialed = await this.handshakeTimeout.run((timeoutMs) => dialFirst(this.#addresses, {
-        timers: clock,
-        signal: AbortSignal.any([this.#options.signal, outdated]),
-        attempt: (address, signal) => dialMember(address, { connectionClass, nodeId, signal, timeoutMs }),
-        dispose: ({ mux }) => void mux.close(closeGraceMs),
-      }))
+      const dialed = await this.handshakeTimeout.run((timeoutMs) =>
+        dialFirst(this.#addresses, {
+          timers: clock,
+          signal: AbortSignal.any([this.#options.signal, outdated]),
+          attempt: (address, signal) =>
+            dialMember(address, { connectionClass, nodeId, signal, timeoutMs }),
+          dispose: ({ mux }) => void mux.close(closeGraceMs),
+        }),
+      )
       // If both nodes dialed simultaneously, the peer's connection may have been kept instead of
       // this one.
       const chosen = connections.get(connectionClass) ?? dialed

@@ -53,6 +53,8 @@ export interface PeersOptions {
   readonly agentVersion: string
   /** The optional protocol features that this agent supports. */
   readonly features?: readonly string[]
+  /** Reports whether heartbeats are rare to save traffic. Pings are then rare as well. */
+  readonly isMetered?: () => boolean
   readonly clock: PeersClock
   readonly log: Log
   /**
@@ -276,6 +278,7 @@ class PeerTable implements Peers {
       trust,
       agentVersion,
       features,
+      isMetered: options.isMetered,
       clock,
       log,
       onFault,
@@ -407,12 +410,14 @@ class PeerTable implements Peers {
       lane: 'ports',
       nodeId,
     } as const
-    const { stream, socket } = await handshakeTimeout.run((timeoutMs) => dialFirst(addresses, {
-      timers,
-      signal: this.#closing.signal,
-      attempt: (address, signal) => dialStream(address, initiator, { timers, signal, timeoutMs }),
-      dispose: (late) => late.stream.destroy(),
-    }))
+    const { stream, socket } = await handshakeTimeout.run((timeoutMs) =>
+      dialFirst(addresses, {
+        timers,
+        signal: this.#closing.signal,
+        attempt: (address, signal) => dialStream(address, initiator, { timers, signal, timeoutMs }),
+        dispose: (late) => late.stream.destroy(),
+      }),
+    )
     const { peer: proof } = stream
     assert(proof.type === 'member', 'a responder is a member')
     return { stream, proof, socket, isDialer: true }
@@ -582,12 +587,14 @@ class PeerTable implements Peers {
     const { identity, trust, clock: timers, handlers, onKeyRefused } = this.#options
     const { connectionClass: lane, nodeId, signal, timeoutMs } = want
     const initiator = { type: 'member' as const, identity: identity(), trust, lane, nodeId }
-    const { stream, socket } = await dialStream(address, initiator, { timers, signal, timeoutMs }).catch(
-      (error: unknown) => {
-        if (hasCode(error, 'not-a-member', 'permission-denied')) onKeyRefused?.(nodeId, address)
-        throw error
-      },
-    )
+    const { stream, socket } = await dialStream(address, initiator, {
+      timers,
+      signal,
+      timeoutMs,
+    }).catch((error: unknown) => {
+      if (hasCode(error, 'not-a-member', 'permission-denied')) onKeyRefused?.(nodeId, address)
+      throw error
+    })
     const how = { host: address.host, socket, isDialer: true, handlers }
     const refusal = await this.#refuseClone(stream, how)
     // The refusal is about the peer. Its code and detail must not look like a refusal of this node.

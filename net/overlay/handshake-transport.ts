@@ -100,7 +100,7 @@ export class HandshakeTransport {
     }
   }
 
-  /** Sends a handshake message as a UDP datagram. */
+  /** Sends a handshake message or a NAT keepalive as a UDP datagram. */
   sendTo(address: Uint8Array, bytes: Uint8Array): void {
     const { memory, socket } = this.#options
     memory.bytes.set(address, this.#addressAt)

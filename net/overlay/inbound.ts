@@ -29,6 +29,7 @@ import {
   groupTagBytes,
   handshakeBytes,
   headerBytes,
+  natKeepalive,
   pingBytes,
   pongBytes,
   readCounter,
@@ -124,6 +125,7 @@ export class Inbound {
     const { drops, sessions } = this.#options
     const { memory, at, length } = datagram
     const { view } = memory
+    if (length === natKeepalive.length && view.getUint8(at) === natKeepalive[0]) return
     if (length <= headerBytes) return count(drops, 'truncated')
     const type = view.getUint8(at)
     if (type === datagramType.hello || type === datagramType.welcome) {

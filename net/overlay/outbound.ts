@@ -143,6 +143,7 @@ export class Outbound {
    * dropped, and counts the drop.
    */
   send(peer: OverlayPeer, path: Path, plain: Plain): boolean {
+    peer.usedMs = this.nowMs
     const session = peer.current
     if (session === undefined) return drop(peer, 'no-session')
     if (session.isUsedUp) return drop(peer, 'key-used-up')

@@ -5,6 +5,9 @@
 //
 // The current path is pinged often enough to detect a failure within a few seconds. Better paths
 // are pinged periodically, so that they are used as soon as they work.
+//
+// On a metered link, a peer without traffic is quiet. Its path is only kept open in NATs, and is
+// checked when traffic resumes.
 
 import type { PathKind } from './plane.ts'
 import { piecesMax } from './wire.ts'
@@ -56,6 +59,13 @@ const busyMs = 250
 const idleMs = 10_000
 const upgradeMs = 5_000
 const retryMsMax = 8_000
+/** A peer on a metered link becomes quiet after this time without traffic. */
+export const quietAfterMs = 15_000
+/** Many NATs forget a UDP flow after 30 s. */
+export const quietPingMs = 25_000
+/** This is longer than `quietPingMs`, so that a node which answers pings sends nothing else. */
+export const quietKeepaliveMs = 27_000
+const quietUpgradeMs = 120_000
 
 /**
  * Returns the time of the path's next ping. `isBusy` means that frames were sent since the last
@@ -64,15 +74,20 @@ const retryMsMax = 8_000
  */
 export function nextPingMs(
   path: PathState,
-  use: { readonly current: PathKind | undefined; readonly isBusy: boolean },
+  use: {
+    readonly current: PathKind | undefined
+    readonly isBusy: boolean
+    readonly isQuiet?: boolean
+  },
 ): number {
-  const { current, isBusy } = use
+  const { current, isBusy, isQuiet = false } = use
   if (current !== undefined && isWorse(path.kind, current)) return Number.POSITIVE_INFINITY
   if (path.kind === current) {
     if (path.unanswered > 0) return path.pingMs + retryMs
+    if (isQuiet) return path.pingMs + quietPingMs
     return path.pingMs + (isBusy ? busyMs : idleMs)
   }
-  if (current !== undefined) return path.pingMs + upgradeMs
+  if (current !== undefined) return path.pingMs + (isQuiet ? quietUpgradeMs : upgradeMs)
   const waits = Math.max(0, path.unanswered - unansweredMax)
   return path.pingMs + Math.min(retryMsMax, retryMs * 2 ** Math.min(waits, 10))
 }

@@ -5,6 +5,7 @@
 //   tcp-links            manages the TCP connections
 //   handshake-transport  sends handshake messages, which try all paths until one responds
 
+import { equal } from '../../core/base/equal.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { Epoll } from '../linux/sockets/epoll.ts'
 import type { UdpSocket } from '../linux/sockets/udp.ts'
@@ -21,6 +22,9 @@ import {
   type PathState,
   pinged,
   ponged,
+  quietAfterMs,
+  quietKeepaliveMs,
+  quietPingMs,
 } from './path-choice.ts'
 import { PathProbes } from './path-probes.ts'
 import type { OverlayPeer, Path, PeerLink } from './peer.ts'
@@ -31,6 +35,7 @@ import type { OverlaySession } from './session.ts'
 import { SocketAddresses } from './socket-addresses.ts'
 import { countersOf } from './tally.ts'
 import { TcpLinks } from './tcp-links.ts'
+import { natKeepalive } from './wire.ts'
 
 /**
  * These values apply to the TCP connection for bulk transfers. `bulkTryMs` is the interval between
@@ -57,6 +62,8 @@ const rekeyGraceMs = 10_000
 const rekeyBytes = 2 ** 36
 /** Keys older than this are never used, even if rekeying fails. */
 const keyMsMax = 600_000
+/** The keys of a quiet peer encrypt only pings, so they are renewed as late as possible. */
+const quietRekeyMs = keyMsMax - 60_000
 const handshakeRetryMs = 1_000
 /**
  * A peer is reported as silent after it has had no path for this long. The delay leaves time for
@@ -78,6 +85,8 @@ interface PeerState {
   handshakesSent: number
   handshakeWantedMs: number
   extraPingMs: number
+  /** The time of the last pong or NAT keepalive that was sent by UDP. */
+  refreshedMs: number
   sentAtPing: number
   receivedAtTick: number
   /** The time at which the peer counts as silent. It is Infinity while the peer has a path. */
@@ -107,6 +116,8 @@ export class PathManager {
   readonly #probes: PathProbes
   readonly #handshakes: HandshakeTransport
   readonly #states = new Map<OverlayPeer, PeerState>()
+  /** The manager that is pinged even while it is quiet (see `#keepOpen`). */
+  #anchor: OverlayPeer | undefined
 
   constructor(options: PathManagerOptions) {
     this.#options = options
@@ -162,8 +173,9 @@ export class PathManager {
     const { path } = peer
     const count = ++state.handshakesSent
     for (const address of state.candidates) this.#handshakes.sendTo(address, bytes)
-    if (path?.type === 'udp') {
-      this.#handshakes.sendTo(this.#addresses.copy(peer.addressAt), bytes)
+    const inUse = path?.type === 'udp' ? this.#addresses.copy(peer.addressAt) : undefined
+    if (inUse !== undefined && !state.candidates.some((address) => equal(address, inUse))) {
+      this.#handshakes.sendTo(inUse, bytes)
     }
     if (state.link !== undefined && !state.link.isBroken) state.link.writeHandshake(bytes)
     else if (count >= 2) this.#dial(peer, state, nowMs)?.writeHandshake(bytes)
@@ -305,6 +317,7 @@ export class PathManager {
   }
 
   onPing(peer: OverlayPeer, origin: Origin, ping: OpenedDatagram): void {
+    if (origin.type === 'udp') this.#stateOf(peer).refreshedMs = peer.receivedMs
     this.#probes.pong(peer, origin, ping)
   }
 
@@ -387,6 +400,7 @@ export class PathManager {
   /** Runs the scheduled handshakes, pings and expirations. */
   tick(nowMs: number): void {
     this.wakeAtMs = nowMs + 60_000
+    this.#anchor = chooseAnchor(this.#options.peers())
     for (const peer of this.#options.peers()) {
       this.#tickPeer(peer, nowMs)
       this.#followSilence(peer, nowMs)
@@ -410,7 +424,7 @@ export class PathManager {
     state.receivedAtTick = peer.receivedPieces
     if (isFlooded && state.link === undefined) this.openBulk(peer, nowMs)
     this.#pingDue(peer, state, nowMs)
-    if (peer.path?.type !== 'udp') return
+    if (peer.path?.type !== 'udp' || isQuietAt(peer, nowMs)) return
     const nextMs = this.#probes.probeMtu(peer, nowMs)
     if (nextMs !== undefined) this.#wake(nextMs)
   }
@@ -437,9 +451,13 @@ export class PathManager {
     const current = peer.path?.type
     const isBusy = peer.sentPieces - state.sentAtPing > 3
     const hasBulk = peer.bulk !== undefined
+    const isQuiet = !hasBulk && isQuietAt(peer, nowMs)
+    if (isQuiet && current === 'udp' && state.paths.udp.unanswered === 0) {
+      return this.#keepOpen(peer, state, nowMs)
+    }
     for (const path of Object.values(state.paths)) {
       const isBeside = hasBulk && path.kind === 'tcp'
-      const use = isBeside ? { current: path.kind, isBusy: true } : { current, isBusy }
+      const use = isBeside ? { current: path.kind, isBusy: true } : { current, isBusy, isQuiet }
       const dueMs = nextPingMs(path, use)
       if (dueMs > nowMs) {
         this.#wake(Math.max(dueMs, nowMs))
@@ -454,13 +472,32 @@ export class PathManager {
   }
 
   /**
+   * Keeps the UDP path to a quiet peer open in NATs. A keepalive costs a fifth of a ping, but does not
+   * reveal that the peer has restarted or that the NAT has changed its port. One manager therefore
+   * still gets pings, and other nodes can always reach this node through that manager.
+   */
+  #keepOpen(peer: OverlayPeer, state: PeerState, nowMs: number): void {
+    const isPinged = this.#anchor === undefined || this.#anchor === peer
+    const dueMs = Math.max(
+      state.paths.udp.pingMs + (isPinged ? quietPingMs : quietKeepaliveMs),
+      state.refreshedMs + quietKeepaliveMs,
+    )
+    // The thread wakes within a second to check for new traffic.
+    this.#wake(nowMs + 1_000)
+    if (dueMs > nowMs) return this.#wake(dueMs)
+    if (isPinged) return this.#pingPath(peer, state, { kind: 'udp', nowMs })
+    state.refreshedMs = nowMs
+    this.#handshakes.sendTo(this.#addresses.copy(peer.addressAt), natKeepalive)
+  }
+
+  /**
    * Requests a handshake if a session is needed and missing, or if the keys are due for renewal.
    */
   #requestHandshake(peer: OverlayPeer, state: PeerState, nowMs: number): void {
     const session = peer.current
     const isNeeded = peer.isNeighbor || state.handshakesSent > 0
     const graceMs = session?.isInitiator === false ? rekeyGraceMs : 0
-    const oldMs = this.#options.rekeyMs + graceMs
+    const oldMs = (isQuietAt(peer, nowMs) ? quietRekeyMs : this.#options.rekeyMs) + graceMs
     const isOld =
       session !== undefined && (nowMs - session.createdMs > oldMs || session.sentBytes > rekeyBytes)
     if (session !== undefined && nowMs - session.createdMs > keyMsMax) peer.current = undefined
@@ -556,6 +593,7 @@ export class PathManager {
       handshakesSent: 0,
       handshakeWantedMs: 0,
       extraPingMs: 0,
+      refreshedMs: 0,
       sentAtPing: 0,
       receivedAtTick: 0,
       silentAtMs: Infinity,
@@ -603,4 +641,18 @@ export class PathManager {
     if (path.type === 'relay') return path.via.id
     return path.type === 'udp' ? this.#addresses.format(addressAt) : node?.addresses[0]
   }
+}
+
+function isQuietAt({ node, usedMs }: OverlayPeer, nowMs: number): boolean {
+  return node?.isMetered === true && nowMs - usedMs > quietAfterMs
+}
+
+/** Returns the manager with the smallest ID among those that are reached by UDP. */
+function chooseAnchor(peers: Iterable<OverlayPeer>): OverlayPeer | undefined {
+  let anchor: OverlayPeer | undefined
+  for (const peer of peers) {
+    const isFit = peer.node?.isManager === true && peer.path?.type === 'udp'
+    if (isFit && (anchor === undefined || peer.id < anchor.id)) anchor = peer
+  }
+  return anchor
 }

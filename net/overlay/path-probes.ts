@@ -124,7 +124,9 @@ export class PathProbes {
   }
 
   #send(peer: OverlayPeer, path: Path, length: number): void {
+    const { usedMs } = peer
     this.#outbound.send(peer, path, { headAt: this.#plainAt, headLength: length, at: 0, length: 0 })
+    peer.usedMs = usedMs
   }
 
   #pathBack(peer: OverlayPeer, origin: Origin): Path {

@@ -37,6 +37,8 @@ export class OverlayPeer {
   bulk: Extract<Path, { type: 'tcp' }> | undefined
   /** The time at which a frame of a bulk flow was last sent to this peer. */
   bulkMs = Number.NEGATIVE_INFINITY
+  /** The time at which anything other than a ping or a pong was last sent to this peer. */
+  usedMs = Number.NEGATIVE_INFINITY
   /** The offset of the peer's UDP socket address in the thread's memory. */
   readonly addressAt: number
   pathMtu = pathMtuMin

@@ -82,6 +82,9 @@ export const unitBytesMax = headerBytes + frameHeadBytes + frameBytesMax + group
  */
 export const handshakeBytes = headerBytes + 32 + 16 + 5
 
+/** A datagram that only keeps a NAT's mapping open, as in RFC 3948. The receiver ignores it. */
+export const natKeepalive = Uint8Array.of(0xff)
+
 /** The first bytes of every TCP connection of the data plane. */
 export const tcpGreeting = Uint8Array.from([0xff, 0x73, 0x6b, 0x65, 0x70, 0x6f, 0x76, wireVersion])
 

@@ -81,9 +81,9 @@ export function planVips(state: NetworkState, before?: NetworkVips): NetworkVips
 function changedServices(before: NetworkState, after: NetworkState): ReadonlySet<ServiceId> {
   const ofEndpoints = changedKeys(before.endpoints, after.endpoints).flatMap((id) =>
     [before, after].flatMap(({ endpoints }) => {
- const { serviceId, orphanOf } = endpoints.get(id) ?? {}
- return serviceId ?? orphanOf ?? []
-}),
+      const { serviceId, orphanOf } = endpoints.get(id) ?? {}
+      return serviceId ?? orphanOf ?? []
+    }),
   )
   return new Set([...changedKeys(before.services, after.services), ...ofEndpoints])
 }
@@ -160,7 +160,13 @@ const noGroup = emptyGroup()
 /** Collects the task addresses of the services in `ids`. */
 function groupsOf(state: NetworkState, ids: ReadonlySet<ServiceId>): ReadonlyMap<ServiceId, Group> {
   const groups = new Map<ServiceId, Group>()
-  for (const { id, orphanOf, serviceId = orphanOf, isServing, addresses } of state.endpoints.values()) {
+  for (const {
+    id,
+    orphanOf,
+    serviceId = orphanOf,
+    isServing,
+    addresses,
+  } of state.endpoints.values()) {
     if (serviceId === undefined || !ids.has(serviceId)) continue
     const group = groups.get(serviceId) ?? emptyGroup()
     groups.set(serviceId, group)

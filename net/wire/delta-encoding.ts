@@ -1,5 +1,5 @@
 // Delta-encodes urgent messages such as heartbeats, which repeat with small changes several times a
-// second. Both ends of a connection remember the last few messages, and the sender transmits only
+// second, and the short requests and replies that are the heartbeats of workers. Both ends of a connection remember the last few messages, and the sender transmits only
 // the difference from one of them.
 //
 //   delta   slot u8, then runs of   offset u16 BE | length u8 | bytes        (frame type `echo`)
@@ -10,9 +10,20 @@
 
 import { CodedError } from '../../core/base/error.ts'
 import { agentCapabilities } from '../../core/object/agent-capability.ts'
+import type { MuxFrame } from './frames.ts'
 
 /** Delta encoding is used only if both agents announce this feature in their hello messages. */
 export const deltaFeature: string = agentCapabilities['delta-encoding'].feature
+
+/** With this feature, the frames that `isShortCall` selects are encoded as deltas too. */
+export const requestDeltaFeature: string = agentCapabilities['request-deltas'].feature
+
+/** A worker's heartbeat has about 45 bytes. Both ends must use the same limit. */
+const shortCallBytesMax = 64
+
+export function isShortCall({ type, isPart, payload }: MuxFrame): boolean {
+  return (type === 'request' || type === 'reply') && !isPart && payload.length <= shortCallBytesMax
+}
 
 const slotsMax = 8
 /** Messages longer than this are not stored as a base for delta encoding. */

@@ -31,6 +31,8 @@ const frameTypes = [
   'leave', // Starts a graceful close or, with { code, message }, closes immediately.
   'echo', // An urgent message, encoded as a delta from an earlier message.
   'aes', // All later records are encrypted with AES.
+  'request-echo', // A short request, encoded as a delta.
+  'reply-echo', // A short reply, encoded as a delta.
 ] as const
 
 export type FrameType = (typeof frameTypes)[number]

@@ -9,7 +9,7 @@
 //   5 streams   round-robin within their credit; a quarter of the record is reserved for them
 
 import type { Timers } from '../base/clock.ts'
-import { DeltaHistory, deltaFeature } from './delta-encoding.ts'
+import { DeltaHistory, deltaFeature, isShortCall, requestDeltaFeature } from './delta-encoding.ts'
 import {
   encodeRecord,
   type FrameType,
@@ -87,6 +87,8 @@ export class MuxSender {
    * feature.
    */
   #sentUrgent: DeltaHistory | undefined
+  /** The same for short requests and replies. */
+  #sentCalls: DeltaHistory | undefined
   /** Whether the peer's hello has arrived. */
   #isOpen = false
   #isSending = false
@@ -147,6 +149,7 @@ export class MuxSender {
   open(features: ReadonlySet<string>): void {
     this.#isOpen = true
     if (features.has(deltaFeature)) this.#sentUrgent = new DeltaHistory()
+    if (features.has(requestDeltaFeature)) this.#sentCalls = new DeltaHistory()
     this.#isAesDue = features.has(aesFeature)
   }
 
@@ -293,7 +296,7 @@ export class MuxSender {
     let room = recordBytes
     const add = (next: MuxFrame | undefined): boolean => {
       if (next === undefined) return false
-      frames.push(next)
+      frames.push(this.#shortened(next))
       room -= frameBytes(next)
       return true
     }
@@ -325,6 +328,16 @@ export class MuxSender {
     // No record is sent if it would contain only the frame that switches to AES. That frame waits
     // until there are other frames to send.
     return frames.every(({ type }) => type === 'aes') ? undefined : encodeRecord(frames)
+  }
+
+  #shortened(frame: MuxFrame): MuxFrame {
+    if (this.#sentCalls === undefined || !isShortCall(frame)) return frame
+    const { type, id, payload } = frame
+    const delta = this.#sentCalls.shorten(payload)
+    if (delta !== undefined)
+      return makeFrame(type === 'reply' ? 'reply-echo' : 'request-echo', id, delta)
+    this.#sentCalls.remember(payload)
+    return frame
   }
 
   #controlBytes(): number {

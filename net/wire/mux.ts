@@ -14,7 +14,7 @@
 import { CodedError } from '../../core/base/error.ts'
 import type { Timers } from '../base/clock.ts'
 import { decodeLimits } from './codec.ts'
-import { DeltaHistory } from './delta-encoding.ts'
+import { DeltaHistory, isShortCall } from './delta-encoding.ts'
 import {
   decodeFrames,
   encodeFrame,
@@ -149,6 +149,7 @@ export class Mux {
   readonly #pings: { resolve: () => void; reject: (error: CodedError) => void }[] = []
   /** The recently received urgent messages, for delta decoding. */
   readonly #receivedUrgent = new DeltaHistory()
+  readonly #receivedCalls = new DeltaHistory()
   #nextId: number
   #agreement: Agreement | undefined
   #isLeaving = false
@@ -400,6 +401,7 @@ export class Mux {
     if (this.#agreement === undefined && frame.type !== 'hello' && frame.type !== 'leave') {
       throw protocolError(`sends ${frame.type} before its hello`)
     }
+    if (isShortCall(frame)) this.#receivedCalls.remember(frame.payload)
     this.#frameHandlers[frame.type](frame)
   }
 
@@ -435,6 +437,10 @@ export class Mux {
       const bytes = this.#parts.add(frame)
       if (bytes !== undefined) this.#requests.replied(frame.id, bytes)
     },
+    'request-echo': ({ id, payload }) =>
+      this.#frameHandlers.request(makeFrame('request', id, this.#receivedCalls.restore(payload))),
+    'reply-echo': ({ id, payload }) =>
+      this.#frameHandlers.reply(makeFrame('reply', id, this.#receivedCalls.restore(payload))),
     failure: ({ id, payload }) => this.#requests.failed(id, payload),
     cancel: ({ id }) => this.#requests.cancelled(id),
     open: (frame) => {

@@ -2,6 +2,7 @@
 // receives.
 
 import t, { type Test } from 'tap'
+import { present } from '../../../core/base/assert.ts'
 import { asId, type NetworkId, type NodeId, type ServiceId } from '../../../core/base/id.ts'
 import { numberedRandom } from '../../../core/base/random.ts'
 import { runControllers } from '../../../core/control/pipeline.ts'
@@ -10,6 +11,7 @@ import { OverlayTable } from '../../../core/dispatch/overlay-table.ts'
 import type { NetworkSpec } from '../../../core/object/network.ts'
 import type { Service, ServiceSpec } from '../../../core/object/service.ts'
 import { isEnded, type Task } from '../../../core/object/task.ts'
+import { trafficProfileLabel } from '../../../core/object/traffic-profile.ts'
 import { Store } from '../../../core/store/store.ts'
 import { plainNetwork, SmallCluster } from './support/small-cluster.ts'
 
@@ -385,13 +387,31 @@ t.test('the addresses of a lost node are not reused until the node returns', asy
   checkTold(t, cluster, ['n1', 'n2'])
 })
 
+t.test('nodes learn that the links between them are metered', async (t) => {
+  const cluster = new SmallCluster()
+  cluster.startWorker('n2')
+  makeService(cluster, serviceSpec('web', [makeNetwork(cluster, 'net')], { replicas: 2 }))
+  for (const link of ['metered', 'lan']) {
+    cluster.advance(1_000)
+    const { version, spec } = present(cluster.view.cluster(), 'the cluster')
+    const labels = { [trafficProfileLabel]: link }
+    cluster.submit({ type: 'cluster.update', version, spec: { ...spec, labels } })
+    cluster.advance(1_000)
+    const { isMetered = false } = cluster.worker('n2').overlay.nodes.get(asId<NodeId>('n1')) ?? {}
+    t.equal(isMetered, link === 'metered')
+  }
+})
+
 t.test('an orphaned task keeps a nameless endpoint until it is replaced', async (t) => {
   const cluster = new SmallCluster()
   cluster.startWorker('n2')
   const net = makeNetwork(cluster, 'net')
   const pin = (spec: ServiceSpec, ...constraints: string[]): ServiceSpec => ({
     ...spec,
-    task: { ...spec.task, placement: { constraints, preferences: [], platforms: [], maxReplicas: 0 } },
+    task: {
+      ...spec.task,
+      placement: { constraints, preferences: [], platforms: [], maxReplicas: 0 },
+    },
   })
   makeService(cluster, pin(serviceSpec('client', [net]), 'node.hostname==n1'))
   const db = makeService(cluster, pin(serviceSpec('db', [net]), 'node.hostname==n2'))

@@ -5,9 +5,12 @@ import { Keepalive } from '../../../net/cluster/keepalive.ts'
 import { manualClock } from '../../support/memory-net.ts'
 import { connectPeer, type MemoryConnection } from './memory-connection.ts'
 
-async function watch(options: Partial<Parameters<typeof connectPeer>[1]> = {}) {
+async function watch(
+  options: Partial<Parameters<typeof connectPeer>[1]> = {},
+  link = { isMetered: false },
+) {
   const clock = manualClock()
-  const keepalive = new Keepalive(clock)
+  const keepalive = new Keepalive(clock, () => link.isMetered)
   const peer = await connectPeer(clock, {
     number: 2,
     isDialer: true,
@@ -65,10 +68,10 @@ t.test('a lasting stream survives a dropout of a minute, and nothing else does',
   t.equal(await secondsToEnd(peer, { secondsMax: 60 }), 1, 'the connection ends with its client')
 })
 
-t.test('a lasting stream to a dead node ends after 90 s, or when the agent stops', async (t) => {
+t.test('a lasting stream to a dead node ends after 190 s, or when the agent stops', async (t) => {
   const [dead, stopping] = [await watch(), await watch()]
   for (const { connection } of [dead, stopping]) connection.mux.openStream('a', 0).isLasting = true
-  t.equal(await secondsToEnd(dead, { isSilent: true, secondsMax: 300 }), 92)
+  t.equal(await secondsToEnd(dead, { isSilent: true, secondsMax: 300 }), 192)
   await secondsToEnd(stopping, { isSilent: true, secondsMax: 20 })
   void stopping.connection.mux.close(2_000)
   t.equal(await secondsToEnd(stopping, { isSilent: true, secondsMax: 60 }), 2)
@@ -76,6 +79,18 @@ t.test('a lasting stream to a dead node ends after 90 s, or when the agent stops
 
 t.test('an idle connection that responds to pings stays open', async (t) => {
   t.equal(await secondsToEnd(await watch(), { secondsMax: 300 }), undefined)
+})
+
+t.test('on a metered link, a control connection is pinged rarely', async (t) => {
+  const link = { isMetered: true }
+  const peer = await watch({}, link)
+  const before = peer.connection.mux.recordsReceived()
+  t.equal(await secondsToEnd(peer, { secondsMax: 280 }), undefined)
+  t.equal(peer.connection.mux.recordsReceived() - before, 10)
+  link.isMetered = false
+  t.equal(await secondsToEnd(peer, { secondsMax: 60 }), undefined, 'the limits can be lowered')
+  const dead = await watch({}, { isMetered: true })
+  t.equal(await secondsToEnd(dead, { isSilent: true, secondsMax: 60 }), 34)
 })
 
 t.test('the dialer closes an idle bulk connection after a minute', async (t) => {

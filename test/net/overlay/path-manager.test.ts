@@ -37,6 +37,10 @@ interface Side {
   readonly tcpPort: number
   readonly socket: UdpSocket
   isDeaf: boolean
+  /** The sizes of the datagrams that have arrived. */
+  readonly sizes: number[]
+  /** Other peers, which never respond. */
+  readonly others: OverlayPeer[]
   readonly serve: () => void
 }
 
@@ -47,6 +51,7 @@ async function openSide(t: Test, isFirst: boolean): Promise<Side> {
   const reports: PlaneReport[] = []
   const peer = new OverlayPeer({ index: 1, id: isFirst ? 'b' : 'a', addressAt: memory.take(32) })
   peer.isNeighbor = true
+  const others: OverlayPeer[] = []
   const batch = new SendBatch({
     memory,
     socket,
@@ -76,7 +81,7 @@ async function openSide(t: Test, isFirst: boolean): Promise<Side> {
     epoll,
     rekeyMs: 120_000,
     inbound: () => inbound,
-    peers: () => [peer],
+    peers: () => [peer, ...others],
     peerOfId: () => undefined,
     report: (report) => void reports.push(report),
     log: () => undefined,
@@ -109,6 +114,8 @@ async function openSide(t: Test, isFirst: boolean): Promise<Side> {
     reports,
     socket,
     isDeaf: false,
+    sizes: [],
+    others,
     tcpPort: (server.address() as AddressInfo).port,
     serve: () => {
       for (let count = socket.receive(); count > 0; count = socket.receive()) {
@@ -118,6 +125,7 @@ async function openSide(t: Test, isFirst: boolean): Promise<Side> {
           const end = start + socket.received.lengthOf(index)
           const bytes = socket.received.pieceBytesOf(index)
           for (let at = start; at < end; at += bytes) {
+            side.sizes.push(Math.min(bytes, end - at))
             inbound.take({ memory, at, length: Math.min(bytes, end - at), origin })
           }
         }
@@ -222,6 +230,50 @@ t.test('a handshake message reaches the main thread only if it is expected', asy
   }
   await serveUntil([a], 'the answer', () => received(a).length > 0)
   t.equal(received(a).length, 1, 'a response to a hello that was never sent is dropped')
+})
+
+/** Opens a path on a metered link. */
+async function openMeteredPair(t: Test): Promise<readonly [Side, Side]> {
+  const sides = await openPair(t)
+  for (const { peer } of sides) peer.node &&= { ...peer.node, isMetered: true }
+  await serveUntil(sides, 'a path', () => sides.every(({ peer }) => peer.path?.type === 'udp'))
+  return sides
+}
+
+/** Returns the sizes of the datagrams that each side receives in this time. */
+function pass(sides: readonly Side[], ms: number): readonly (readonly number[])[] {
+  for (const endMs = nowMs + ms; nowMs < endMs; nowMs += 100) for (const side of sides) side.serve()
+  return sides.map(({ sizes }) => sizes.splice(0))
+}
+
+t.test('an idle path on a metered link has one ping within the timeout of a NAT', async (t) => {
+  const sides = await openMeteredPair(t)
+  const [a] = sides
+  pass(sides, 60_000)
+  t.same(
+    pass(sides, 250_000).map(({ length }) => length),
+    [10, 10],
+  )
+  t.same(a.reports, [], 'the keys are not renewed yet')
+  a.peer.usedMs = nowMs
+  pass([a], 14_000)
+  t.same(silences(a), [true], 'traffic reveals that the peer is dead')
+})
+
+t.test('while a manager is pinged, other idle peers get only NAT keepalives', async (t) => {
+  const sides = await openMeteredPair(t)
+  const [a] = sides
+  for (const { others, peer } of sides) {
+    const manager = new OverlayPeer({ index: 2, id: 'manager', addressAt: peer.addressAt })
+    manager.node = peer.node && { ...peer.node, isManager: true }
+    manager.path = peer.path
+    others.push(manager)
+  }
+  pass(sides, 60_000)
+  t.same(pass(sides, 270_000), [Array(10).fill(1), Array(10).fill(1)])
+  a.peer.usedMs = nowMs
+  pass([a], 5_000)
+  t.same(silences(a), [true], 'traffic reveals that the peer is dead')
 })
 
 function silences({ reports }: Side): readonly boolean[] {

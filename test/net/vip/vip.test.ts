@@ -360,7 +360,10 @@ t.test('the TCP flows to an orphaned task stay until its endpoint is removed', a
     orphanOf: asId<ServiceId>(serviceId ?? ''),
     isServing: false,
   }))
-  const lost = planVips({ ...state, endpoints: new Map(orphans.map((one) => [one.id, one])) }, before)
+  const lost = planVips(
+    { ...state, endpoints: new Map(orphans.map((one) => [one.id, one])) },
+    before,
+  )
   t.equal(backends(lost.plan), '')
   t.same(
     flowsToDelete(before.plan, lost.plan).map(({ protocol }) => protocol),

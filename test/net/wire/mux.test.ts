@@ -4,6 +4,7 @@
 import t, { type Test } from 'tap'
 import { CodedError } from '../../../core/base/error.ts'
 import { encode } from '../../../net/wire/codec.ts'
+import { requestDeltaFeature } from '../../../net/wire/delta-encoding.ts'
 import { encodeFrame, type FrameType, recordTargetBytes } from '../../../net/wire/frames.ts'
 import { encodeEnvelope, encodeHello, type Hello } from '../../../net/wire/messages.ts'
 import { Mux, type MuxHandlers, muxLimits } from '../../../net/wire/mux.ts'
@@ -104,6 +105,21 @@ t.test('messages arrive in order, and requests get replies in both directions', 
   await settle(one, two)
   t.same(two.messages, ['a', 'b', 'c'])
   t.same(await Promise.all(asked), [{ n: 1 }, 'two'])
+})
+
+t.test('repeated short requests are sent as deltas, but not to an older peer', async (t) => {
+  const current = { hello: { features: [requestDeltaFeature] } }
+  for (const peer of [current, {}]) {
+    const { one, two } = await established(current, peer)
+    const sizes: number[] = []
+    for (const body of ['a', 'b', 'long'.repeat(30), 'c', 'c'].map((end) => `a session ${end}`)) {
+      const reply = one.mux.request('beat', body, { timeoutMs: 1_000 })
+      sizes.push(one.link.waiting[0]?.length ?? 0)
+      await settle(one, two)
+      t.equal(await reply, body)
+    }
+    t.equal(sizes.at(-1), peer === current ? 8 : sizes[0])
+  }
 })
 
 t.test('messages of all sizes arrive complete', async (t) => {
