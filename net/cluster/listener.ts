@@ -107,10 +107,15 @@ export async function openListener(options: ListenerOptions): Promise<Listener> 
       admitGuest: counted(admitGuest, 'token'),
       ...(admitKey && { admitKey: counted(admitKey, 'key') }),
     }
-    // The dialer adapts its timeout to slow machines, so the listener allows the longest one.
-    const timeoutMs = slowFactorMax * handshakeTimeoutMs
-    const how = { timers: clock, timeoutMs, admit: pending.turn, refuse }
-    const stream = await acceptSecure(socket, responder, how)
+    // The dialer adapts its timeout to slow machines, so the listener allows the longest one, but only
+    // to a client that has sent its first message in the usual time.
+    const cancel = clock.after(handshakeTimeoutMs, () => socket.destroy())
+    const admit = (): Promise<void> => {
+      cancel()
+      return pending.turn()
+    }
+    const how = { timers: clock, timeoutMs: slowFactorMax * handshakeTimeoutMs, admit, refuse }
+    const stream = await acceptSecure(socket, responder, how).finally(cancel)
     pending.leave()
     options.onStream(stream, { host, socket })
   }
