@@ -22,6 +22,7 @@ function makeNode(
   parts: {
     readonly images: Partial<LocalImages>
     readonly others?: ReadonlyMap<NodeId, Handle>
+    readonly role?: 'manager'
     readonly clock?: ReturnType<typeof manualClock>
   },
 ): NodeImages {
@@ -31,7 +32,7 @@ function makeNode(
     clock,
     log: () => {},
     permits: { mayHave: async () => true },
-    members: () => [...others.keys()].map((id) => ({ id, role: 'worker' })),
+    members: () => [...others.keys()].map((id) => ({ id, role: parts.role ?? 'worker' })),
     images: { layers: () => [], open: async () => undefined, take: async () => {}, ...images },
     streams: {
       open: async (nodeId, { kind, header }) => {
@@ -139,4 +140,16 @@ t.test('images that are needed at the same time bring their shared layer once', 
   const brought = ['a', 'b', 'c'].map((path) => node.bring({ ...image, path }, signal))
   t.same(await Promise.all(brought), [true, true, true])
   t.same(received, ['base and top', 'top', 'top'])
+})
+
+t.test('a slow manager gets more time to answer the next request for an image', async (t) => {
+  const clock = manualClock()
+  const answerSlowly: Handle = async (_peer, stream) => {
+    clock.advance(6_000)
+    if (stream.failure === undefined) await stream.write(Uint8Array.of(1))
+  }
+  const others = new Map([[good, answerSlowly]])
+  const node = makeNode(asker, { images: {}, others, clock, role: 'manager' })
+  await t.rejects(node.bring(image, signal), { code: 'unavailable' })
+  t.ok(await node.bring(image, signal))
 })

@@ -17,9 +17,13 @@ function makeDialer() {
   const connections = new PeerConnections(nodeIdOf(2))
   const sendQueue = createSendQueue()
   const dials: number[] = []
-  const peer = { isReachable: false }
-  const dialMember = async ({ connectionClass }: DialedMember) => {
+  const peer = { isReachable: false, handshakeMs: 0 }
+  const dialMember = async ({ connectionClass, timeoutMs }: DialedMember) => {
     dials.push(clock.steadyMs())
+    if (peer.handshakeMs > 0) {
+      await new Promise<void>((done) => clock.after(Math.min(timeoutMs, peer.handshakeMs), done))
+      if (peer.handshakeMs > timeoutMs) throw new CodedError('timeout', 'no handshake')
+    }
     if (!peer.isReachable) throw new CodedError('unavailable', 'connection refused')
     const { connection } = await connectPeer(clock, { number: 2, isDialer: true, connectionClass })
     connections.add(connection, () => nodeIdOf(1))
@@ -148,4 +152,17 @@ t.test('reach replaces a connection only if it does not respond', async (t) => {
   await Promise.all([dialer.reach(), pass(3_000)])
   t.notOk(connection.mux.isUsable)
   t.equal(dials.length, 1)
+})
+
+t.test('the timeout of a handshake grows until a slow machine meets it', async (t) => {
+  const { connections, dialer, dials, pass, peer, sendQueue } = makeDialer()
+  Object.assign(peer, { isReachable: true, handshakeMs: 13_000 })
+  dialer.setAddresses([address])
+  sendQueue.push('note', 1)
+  await pass(35_000)
+  t.ok(connections.usable('control'))
+  t.equal(dials.length, 3)
+  void dialer.connect('bulk')
+  await pass(15_000)
+  t.ok(connections.usable('bulk'), 'the next dial succeeds at once')
 })
