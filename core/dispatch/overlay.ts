@@ -48,6 +48,11 @@ export interface OverlayEndpoint {
   readonly mac: string
   readonly serviceId?: ServiceId
   /**
+   * Replaces `serviceId` for an orphaned task, which may still be running. Its endpoint has no names
+   * and only keeps the open connections alive, including those through the service's virtual IPs.
+   */
+  readonly orphanOf?: ServiceId
+  /**
    * The DNS names that resolve only to this endpoint, such as "web.1.<task id>", a container name
    * or container aliases.
    */
@@ -100,6 +105,8 @@ export interface OverlayNode {
   /** Whether the node is a manager and can therefore relay traffic. */
   readonly isManager: boolean
   readonly isDown: boolean
+  /** Set if the cluster's links are metered, so that an idle path to the node is rarely probed. */
+  readonly isMetered?: true
 }
 
 /** A change to one network, or the whole network if `isComplete` is set. */

@@ -1,5 +1,5 @@
 // Tracks all open connections of this node: to cluster members, to joining nodes and to the holders
-// of access keys. After the handshake, the peer has 5 s to send its hello message. keepalive.ts then
+// of access keys. After the handshake, the peer has 12 s to send its hello message. keepalive.ts then
 // monitors the connection until it closes.
 
 import type { Socket } from 'node:net'
@@ -10,7 +10,7 @@ import type { SteadyClock } from '../base/clock.ts'
 import { hasAes } from '../linux/features.ts'
 import type { PeerProof, TrustPolicy } from '../secure/handshake.ts'
 import type { SecureStream } from '../secure/secure-stream.ts'
-import { deltaFeature } from '../wire/delta-encoding.ts'
+import { deltaFeature, requestDeltaFeature } from '../wire/delta-encoding.ts'
 import { entryBytesFeature } from '../wire/entry-bytes.ts'
 import { aesFeature, type Hello, protocolVersions } from '../wire/messages.ts'
 import { keyHolderLimits, muxLimits, newcomerLimits } from '../wire/mux.ts'
@@ -22,6 +22,7 @@ export interface OpenConnectionsOptions {
   readonly agentVersion: string
   /** The optional protocol features that this agent supports. */
   readonly features: readonly string[]
+  readonly isMetered?: (() => boolean) | undefined
   readonly clock: SteadyClock
   readonly log: Log
   readonly onFault: (error: unknown, streamKind?: string) => void
@@ -62,7 +63,8 @@ export function addressGone(): CodedError {
   return new CodedError('unavailable', 'the address of one of the two nodes has changed')
 }
 
-const helloTimeoutMs = 5_000
+/** A slow peer may be silent for as long as on an open connection. */
+const helloTimeoutMs = 12_000
 const newcomersMax = 64
 const newcomerMs = 60_000
 const keyConnectionsMax = 32
@@ -83,7 +85,7 @@ export class OpenConnections {
 
   constructor(options: OpenConnectionsOptions) {
     this.#options = options
-    this.#keepalive = new Keepalive(options.clock)
+    this.#keepalive = new Keepalive(options.clock, options.isMetered)
   }
 
   has(connection: Connection): boolean {
@@ -244,6 +246,7 @@ export class OpenConnections {
       agentVersion,
       features: [
         deltaFeature,
+        requestDeltaFeature,
         entryBytesFeature,
         ...(this.#isAesQuick ? [aesFeature] : []),
         ...features,

@@ -10,7 +10,7 @@
 //   dialer.ts         dials addresses            peer-connections.ts  resolves duplicate connections
 //   peer-dialer.ts    retries with backoff       keepalive.ts         closes dead and idle connections
 //   bulk-routing.ts   chooses control or bulk    newcomer-call.ts     sends a joining node's request
-//   clone-guard.ts    refuses copies of a node
+//   clone-guard.ts    refuses copies of a node   paced-link.ts        makes transfers yield
 //
 // The handlers define the meaning of each kind of message.
 
@@ -53,6 +53,8 @@ export interface PeersOptions {
   readonly agentVersion: string
   /** The optional protocol features that this agent supports. */
   readonly features?: readonly string[]
+  /** Reports whether heartbeats are rare to save traffic. Pings are then rare as well. */
+  readonly isMetered?: () => boolean
   readonly clock: PeersClock
   readonly log: Log
   /**
@@ -276,6 +278,7 @@ class PeerTable implements Peers {
       trust,
       agentVersion,
       features,
+      isMetered: options.isMetered,
       clock,
       log,
       onFault,
@@ -396,7 +399,7 @@ class PeerTable implements Peers {
 
   async dialPorts(nodeId: NodeId): Promise<PortsConnection> {
     const { identity, trust, clock: timers } = this.#options
-    const { addresses } = this.#ensurePeer(nodeId).dialer
+    const { addresses, handshakeTimeout } = this.#ensurePeer(nodeId).dialer
     if (addresses.length === 0) {
       throw new CodedError('unavailable', `the address of node ${nodeId} is not known`)
     }
@@ -407,12 +410,14 @@ class PeerTable implements Peers {
       lane: 'ports',
       nodeId,
     } as const
-    const { stream, socket } = await dialFirst(addresses, {
-      timers,
-      signal: this.#closing.signal,
-      attempt: (address, signal) => dialStream(address, initiator, { timers, signal }),
-      dispose: (late) => late.stream.destroy(),
-    })
+    const { stream, socket } = await handshakeTimeout.run((timeoutMs) =>
+      dialFirst(addresses, {
+        timers,
+        signal: this.#closing.signal,
+        attempt: (address, signal) => dialStream(address, initiator, { timers, signal, timeoutMs }),
+        dispose: (late) => late.stream.destroy(),
+      }),
+    )
     const { peer: proof } = stream
     assert(proof.type === 'member', 'a responder is a member')
     return { stream, proof, socket, isDialer: true }
@@ -580,14 +585,16 @@ class PeerTable implements Peers {
 
   async #dialMember(address: Address, want: DialedMember): Promise<Connection> {
     const { identity, trust, clock: timers, handlers, onKeyRefused } = this.#options
-    const { connectionClass: lane, nodeId, signal } = want
+    const { connectionClass: lane, nodeId, signal, timeoutMs } = want
     const initiator = { type: 'member' as const, identity: identity(), trust, lane, nodeId }
-    const { stream, socket } = await dialStream(address, initiator, { timers, signal }).catch(
-      (error: unknown) => {
-        if (hasCode(error, 'not-a-member', 'permission-denied')) onKeyRefused?.(nodeId, address)
-        throw error
-      },
-    )
+    const { stream, socket } = await dialStream(address, initiator, {
+      timers,
+      signal,
+      timeoutMs,
+    }).catch((error: unknown) => {
+      if (hasCode(error, 'not-a-member', 'permission-denied')) onKeyRefused?.(nodeId, address)
+      throw error
+    })
     const how = { host: address.host, socket, isDialer: true, handlers }
     const refusal = await this.#refuseClone(stream, how)
     // The refusal is about the peer. Its code and detail must not look like a refusal of this node.
@@ -647,7 +654,9 @@ class PeerTable implements Peers {
       old?.mux.detachQueue()
       mux.attachQueue(peer.sendQueue)
     }
-    if (old !== undefined && this.#connections.has(old)) void old.mux.close(closeGraceMs)
+    if (old?.mux.hasLastingStreams === true) {
+      old.mux.retire(new CodedError('unavailable', 'the connection has been replaced'))
+    } else if (old !== undefined && this.#connections.has(old)) void old.mux.close(closeGraceMs)
     const member = connection.peer()
     if (connectionClass !== 'control' || peer.isUp || member === undefined) return
     peer.isUp = true

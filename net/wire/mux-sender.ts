@@ -9,7 +9,7 @@
 //   5 streams   round-robin within their credit; a quarter of the record is reserved for them
 
 import type { Timers } from '../base/clock.ts'
-import { DeltaHistory, deltaFeature } from './delta-encoding.ts'
+import { DeltaHistory, deltaFeature, isShortCall, requestDeltaFeature } from './delta-encoding.ts'
 import {
   encodeRecord,
   type FrameType,
@@ -30,6 +30,8 @@ export interface RecordWriter {
    * never. The writer must not use the bytes after this call returns.
    */
   readonly send: (record: Uint8Array, onSent: () => void) => void
+  /** Limits the data of messages and streams in the next record, if the link is slow. */
+  readonly dataBytesMax?: () => number
   /** Encrypts all further records with AES-256-GCM. */
   readonly useAes: (direction: 'send') => void
 }
@@ -85,6 +87,8 @@ export class MuxSender {
    * feature.
    */
   #sentUrgent: DeltaHistory | undefined
+  /** The same for short requests and replies. */
+  #sentCalls: DeltaHistory | undefined
   /** Whether the peer's hello has arrived. */
   #isOpen = false
   #isSending = false
@@ -145,6 +149,7 @@ export class MuxSender {
   open(features: ReadonlySet<string>): void {
     this.#isOpen = true
     if (features.has(deltaFeature)) this.#sentUrgent = new DeltaHistory()
+    if (features.has(requestDeltaFeature)) this.#sentCalls = new DeltaHistory()
     this.#isAesDue = features.has(aesFeature)
   }
 
@@ -217,11 +222,17 @@ export class MuxSender {
     return new Promise((resolve) => this.#emptied.push(resolve))
   }
 
+  /** Gives the queue back, and resolves the promises of `emptied` without waiting for the link. */
+  abandonQueue(): void {
+    this.detachQueue()
+    for (const resolve of this.#emptied.splice(0)) resolve()
+  }
+
   /** Stops sending and drops all queued frames. */
   close(): void {
     this.#isClosed = true
     this.#wait?.cancel()
-    for (const resolve of this.#emptied.splice(0)) resolve()
+    this.abandonQueue()
     this.#control.length = 0
     this.#small.length = 0
     this.#large.length = 0
@@ -285,7 +296,7 @@ export class MuxSender {
     let room = recordBytes
     const add = (next: MuxFrame | undefined): boolean => {
       if (next === undefined) return false
-      frames.push(next)
+      frames.push(this.#shortened(next))
       room -= frameBytes(next)
       return true
     }
@@ -299,9 +310,11 @@ export class MuxSender {
         add(makeFrame('credit', stream.id, encodeCount(stream.takeCredit())))
       }
       while (room >= roomBytesMin && add(this.#takeUrgent(room)));
-      const share = this.#readyStreams.size > 0 ? recordBytes / 4 : 0
+      const dataBytes = Math.min(recordBytes, this.#options.link.dataBytesMax?.() ?? recordBytes)
+      room = Math.min(room, dataBytes)
+      const share = this.#readyStreams.size > 0 ? dataBytes >> 2 : 0
       // Small requests have priority because workers send their heartbeats as small requests.
-      while (room > recordBytes / 2 && add(takeFrom(this.#small, room - share)));
+      while (room > dataBytes / 2 && add(takeFrom(this.#small, room - share)));
       while (room - share >= roomBytesMin && add(this.#takeMessage(room - share)));
       while (room >= roomBytesMin && add(this.#takeData(room)));
       if (!this.hasOneWay()) for (const resolve of this.#emptied.splice(0)) resolve()
@@ -315,6 +328,16 @@ export class MuxSender {
     // No record is sent if it would contain only the frame that switches to AES. That frame waits
     // until there are other frames to send.
     return frames.every(({ type }) => type === 'aes') ? undefined : encodeRecord(frames)
+  }
+
+  #shortened(frame: MuxFrame): MuxFrame {
+    if (this.#sentCalls === undefined || !isShortCall(frame)) return frame
+    const { type, id, payload } = frame
+    const delta = this.#sentCalls.shorten(payload)
+    if (delta !== undefined)
+      return makeFrame(type === 'reply' ? 'reply-echo' : 'request-echo', id, delta)
+    this.#sentCalls.remember(payload)
+    return frame
   }
 
   #controlBytes(): number {

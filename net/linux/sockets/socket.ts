@@ -35,7 +35,9 @@ const SO_TYPE = 3
 const SO_RCVBUFFORCE = 33
 const SIOCOUTQ = 0x5411n
 const TCP_INFO = 11
+const TCP_CA_RECOVERY = 3
 const TCP_THIN_LINEAR_TIMEOUTS = 16
+const TCP_RTO_MAX_MS = 44
 
 /**
  * The `level` and `optname` arguments of setsockopt(2) for each socket option that has an integer
@@ -85,9 +87,13 @@ export interface SocketOptions {
  */
 const infoBytes = 220
 const infoAt = {
+  lossState: 1,
   timeouts: 2,
+  segmentBytes: 16,
+  sacked: 28,
   rtt: 68,
   retransmitted: 100,
+  acknowledgedBytes: 120,
   sent: 136,
   rttMin: 148,
   duplicates: 216,
@@ -107,6 +113,13 @@ export interface TcpInfo {
   readonly duplicates: number
 }
 
+/** The state of a connection's sending direction. Selectively acknowledged data counts as delivered. */
+export interface TcpProgress extends Pick<TcpInfo, 'roundTripMsMin'> {
+  readonly deliveredBytes: number
+  /** The data that has been written, but not delivered. */
+  readonly pendingBytes: number
+}
+
 export interface TcpOptions {
   /** The kernel aborts the connection if sent data stays unacknowledged for this long. */
   readonly userTimeoutMs: number
@@ -122,8 +135,20 @@ export function setTcpOptions(fd: number, options: TcpOptions): void {
   // This option stops the retransmission timeout from doubling after each loss. It applies only
   // while few packets are in flight.
   setOption(fd, { level: IPPROTO_TCP, name: TCP_THIN_LINEAR_TIMEOUTS, value: 1 })
-  setOption(fd, { level: IPPROTO_TCP, name: TCP_USER_TIMEOUT, value: options.userTimeoutMs })
+  setUserTimeout(fd, options.userTimeoutMs)
   setOption(fd, { level: IPPROTO_TCP, name: TCP_NOTSENT_LOWAT, value: options.unsentBytesMax })
+}
+
+/** Limits the retransmission timeout to between 1 s and 120 s. Returns false before Linux 6.15. */
+export function limitRetransmissionPause(fd: number, pauseMs: number): boolean {
+  const value = Buffer.alloc(4)
+  value.writeUInt32LE(pauseMs)
+  return libc().setsockopt(fd, IPPROTO_TCP, TCP_RTO_MAX_MS, value, value.length) === 0
+}
+
+/** Changes only `TcpOptions.userTimeoutMs`. */
+export function setUserTimeout(fd: number, timeoutMs: number): void {
+  setOption(fd, { level: IPPROTO_TCP, name: TCP_USER_TIMEOUT, value: timeoutMs })
 }
 
 /**
@@ -148,9 +173,25 @@ export function tcpInfoOf(fd: number): TcpInfo {
   }
 }
 
+/** Throws like `tcpInfoOf`. */
+export function tcpProgressOf(fd: number): TcpProgress {
+  const info = readInfo(fd)
+  const sackedBytes = info.readUInt32LE(infoAt.sacked) * info.readUInt32LE(infoAt.segmentBytes)
+  return {
+    roundTripMsMin: info.readUInt32LE(infoAt.rttMin) / 1_000,
+    deliveredBytes: Number(info.readBigUInt64LE(infoAt.acknowledgedBytes)) + sackedBytes,
+    pendingBytes: unacknowledgedBytesOf(fd) - sackedBytes,
+  }
+}
+
 /** Reports whether the kernel is repeating data because the peer has stopped acknowledging any. */
 export function isRetransmitting(fd: number): boolean {
   return readInfo(fd).readUInt8(infoAt.timeouts) > 0
+}
+
+/** Reports whether the kernel is repairing a loss, with or without acknowledgements from the peer. */
+export function isRecovering(fd: number): boolean {
+  return readInfo(fd).readUInt8(infoAt.lossState) >= TCP_CA_RECOVERY
 }
 
 /**
