@@ -66,7 +66,8 @@ export class RegistryPulls {
       return { failure: `${domain} was unreachable a moment ago` }
     }
     const key = keyOf(wanted)
-    const pull = this.#pulls.get(key) ?? this.#begin(key, wanted)
+    const shared = this.#pulls.get(key)
+    const pull = shared?.controller.signal.aborted === false ? shared : this.#begin(key, wanted)
     const leaving = new AbortController()
     pull.waiters += 1
     try {
@@ -128,7 +129,7 @@ export class RegistryPulls {
     // The work is deferred so that `pull` is initialized before the work starts.
     const result = Promise.resolve()
       .then(() => this.#slots.run(work, signal))
-      .finally(() => this.#pulls.delete(key))
+      .finally(() => this.#pulls.get(key) === pull && this.#pulls.delete(key))
     // This prevents an unhandled rejection when no caller is waiting any more.
     result.catch(() => undefined)
     const pull: Pull = { result, controller, waiters: 0, isBegun: false, isAnswered: false }

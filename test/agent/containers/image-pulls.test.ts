@@ -222,3 +222,24 @@ t.test('a pull is aborted when no task waits for it any more', async (t) => {
   await t.rejects(waiting, { message: 'the task was removed' })
   t.ok(pullSignal.aborted)
 })
+
+t.test('a task does not join a pull that is being aborted', async (t) => {
+  const made = fixture()
+  const [begun, ending] = [Promise.withResolvers<void>(), Promise.withResolvers<void>()]
+  made.answer = async (signal) => {
+    begun.resolve()
+    await ending.promise
+    signal.throwIfAborted()
+    return {}
+  }
+  const task = makeTask({ image: 'db:1' })
+  const leaving = new AbortController()
+  const first = made.pulls.ensure(task, leaving.signal)
+  await begun.promise
+  leaving.abort()
+  await t.rejects(first)
+  const second = made.pulls.ensure(task, signal)
+  await new Promise(setImmediate)
+  ending.resolve()
+  t.strictSame(await second, {})
+})
