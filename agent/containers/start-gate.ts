@@ -6,6 +6,7 @@
 
 import { availableParallelism } from 'node:os'
 import { createSemaphore, type Semaphore } from '../../net/base/semaphore.ts'
+import { readTextIfAny } from '../../net/linux/kernel-files.ts'
 import { isTreeBusy } from '../../net/linux/process-tree.ts'
 import type { Clock } from '../base/clock.ts'
 import type { Started } from './executor.ts'
@@ -33,12 +34,13 @@ export interface StartGateOptions {
 const startMsMax = 10_000
 /** A program that is still busy after this time is working, not warming up. */
 const warmUpMsMax = 60_000
+const placesPerCpu = 2
 const sampleMs = 100
 /** A program is idle after this many samples in a row. A single one may fall into a short sleep. */
 const idleSamplesMin = 2
 
 export function createStartGate(options: StartGateOptions): StartGate {
-  const { starts, clock, placeCount = 2 * availableParallelism(), isBusy = isTreeBusy } = options
+  const { starts, clock, placeCount = countPlaces(), isBusy = isTreeBusy } = options
   const places = createSemaphore(placeCount)
   const pause = (ms: number): Promise<void> => new Promise((resolve) => clock.after(ms, resolve))
   const untilIdle = async ({ hasHealthCheck, container }: Started): Promise<void> => {
@@ -65,4 +67,12 @@ export function createStartGate(options: StartGateOptions): StartGate {
       return result.promise
     },
   }
+}
+
+/** Node ignores a quota of less than one CPU, which a machine that is itself a container may have. */
+function countPlaces(): number {
+  const files = ['cpu.max', 'cpu/cpu.cfs_quota_us', 'cpu/cpu.cfs_period_us']
+  const text = files.map((name) => readTextIfAny(`/sys/fs/cgroup/${name}`)).join('')
+  const [quotaUs = 0, periodUs = 0] = text.split(/\s/).map(Number)
+  return quotaUs > 0 && quotaUs < periodUs ? placesPerCpu : placesPerCpu * availableParallelism()
 }

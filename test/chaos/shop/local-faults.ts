@@ -83,6 +83,8 @@ function stallDisk(shop: Shop, victim: Machine, work: () => Promise<unknown>): P
     const after = await runningTaskIds(shop)
     const lost = before.filter((id) => !after.includes(id))
     if (lost.length > 0) throw new Error(`The stall has ended the tasks ${lost.join(', ')}.`)
+    const note = new RegExp(`a disk on .*${victim.name}.* stalled`)
+    await shop.until('note of the stall', async () => note.test((await shop.status()).text))
   })
 }
 
