@@ -180,7 +180,9 @@ export class PeerServices {
   #relayedStreams(): ReadonlyMap<string, RelayRow> {
     const anyNode = ['manager', 'worker'] as const
     return new Map<string, RelayRow>([
-      ...Object.values(meshKinds).map((kind) => [kind, { from: anyNode }] as const),
+      [meshKinds.ping, { from: anyNode }],
+      [meshKinds.datagrams, { from: anyNode }],
+      [meshKinds.connect, { from: anyNode, isLasting: true }],
       [imageKind, { from: anyNode, check: (...request) => this.images.check(...request) }],
       [roundKind, { from: anyNode, check: checkRoundSender }],
       [checkKind, { from: anyNode }],

@@ -19,7 +19,6 @@ import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import { joinStreams } from '../../net/wire/stream-failure.ts'
 import type { Clock } from '../base/clock.ts'
 import { answerGatewaySearch, findGateway } from './gateway.ts'
-import { meshKinds } from './ingress-mesh.ts'
 
 export interface NodeStreamsOptions {
   readonly ownId: NodeId
@@ -66,6 +65,8 @@ export interface NodeStreams {
  */
 export interface RelayRow {
   readonly from: StreamHandler['from']
+  /** See `MuxStream.isLasting`. */
+  readonly isLasting?: boolean
   /**
    * Checks the authorization of the node that opened the stream. The relaying manager must do this,
    * because the destination sees only that manager as the sender. If this function throws, the
@@ -228,7 +229,7 @@ async function relay(
   }
   await row.check?.(peer, header)
   const onward = await opener.openOnward(nodeId, { kind, header, signal: stream.signal })
-  for (const each of [stream, onward]) each.isLasting = kind === meshKinds.connect
+  for (const each of [stream, onward]) each.isLasting = row.isLasting === true
   await joinStreams(stream, onward)
 }
 

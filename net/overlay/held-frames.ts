@@ -5,8 +5,7 @@
 
 import type { Memory } from '../native/memory.ts'
 import { flowNumber } from './bulk-flows.ts'
-import type { AttachedNetwork } from './network.ts'
-import type { OutboundFrame } from './outbound.ts'
+import type { AttachedNetwork, OutboundFrame } from './network.ts'
 import type { OverlayPeer } from './peer.ts'
 import { frameHeadBytes } from './wire.ts'
 

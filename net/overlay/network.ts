@@ -40,3 +40,13 @@ export class AttachedNetwork {
     return true
   }
 }
+
+/**
+ * The location in memory of a frame that was read from a TAP device. The frame's virtio_net_hdr is
+ * stored immediately before it.
+ */
+export interface OutboundFrame {
+  readonly network: AttachedNetwork
+  readonly at: number
+  readonly length: number
+}

@@ -8,7 +8,7 @@ import { BulkFlows } from './bulk-flows.ts'
 import { writeMac } from './ethernet.ts'
 import { type GsoShape, readGsoShape, sliceLength } from './gso-frame.ts'
 import { HeldFrames } from './held-frames.ts'
-import type { AttachedNetwork } from './network.ts'
+import type { OutboundFrame } from './network.ts'
 import { type OverlayPeer, type Path, type PeerLink, pathMtuMin, strideOf } from './peer.ts'
 import type { SendBatch } from './send-batch.ts'
 import type { OverlaySession } from './session.ts'
@@ -43,16 +43,6 @@ const copyBytesMax = 256
  * The calculation assumes the minimum MTU.
  */
 const relayedBytesMax = piecesMax * strideOf(pathMtuMin, 6) - groupTagBytes
-
-/**
- * The location in memory of a frame that was read from a TAP device. The frame's virtio_net_hdr is
- * stored immediately before it.
- */
-export interface OutboundFrame {
-  readonly network: AttachedNetwork
-  readonly at: number
-  readonly length: number
-}
 
 /** The plaintext of one message (group), given as two ranges of memory. */
 export interface Plain {

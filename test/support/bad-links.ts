@@ -37,7 +37,12 @@ export async function formSite(
     await loadLayers(agent, 'base:1', [])
     if (agent === manager) continue
     const role = agent === worker ? 'worker' : 'manager'
-    await agent.mustCli('join', await manager.mustCli('token', role, '-q'))
+    const token = await manager.mustCli('token', role, '-q')
+    // On a narrow link and a busy machine, one attempt may exceed the time limit of `join`.
+    await waitFor(
+      { what: 'the join', timeoutMs },
+      async () => (await agent.cli('join', token)).code === 0,
+    )
   }
   return { manager, worker }
 }

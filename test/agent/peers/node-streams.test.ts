@@ -3,6 +3,8 @@
 
 import t, { type Test } from 'tap'
 import { createNodeStreams, type NodeStreams } from '../../../agent/peers/node-streams.ts'
+import { present } from '../../../core/base/assert.ts'
+import type { MuxStream } from '../../../net/wire/mux-stream.ts'
 import { manualClock } from '../../support/memory-net.ts'
 import { connectNodes, type MemoryNode, makeMemoryNode } from './memory-cluster.ts'
 
@@ -22,7 +24,7 @@ async function makeCluster(t: Test): Promise<readonly StreamNode[]> {
     const nodeStreams = createNodeStreams(
       { ownId: node.id, peers: node.peers, managers, isManager, clock: manualClock() },
       new Map([
-        [echo, { from: ['manager', 'worker'] }],
+        [echo, { from: ['manager', 'worker'], isLasting: true }],
         [onlyManagers, { from: ['manager'] }],
       ]),
     )
@@ -69,6 +71,25 @@ t.test(
     t.equal(await say(four, three, echo), 'hello', 'through two managers')
   },
 )
+
+t.test('a manager relays a lasting stream on lasting streams', async (t) => {
+  const [one, , three, four] = await makeCluster(t)
+  if (one === undefined || three === undefined || four === undefined) return t.fail()
+  const relayed: MuxStream[] = []
+  const { from, handle } = present(one.streams['stream.relay'], 'the relay')
+  one.streams['stream.relay'] = {
+    from,
+    handle: (peer, stream) => {
+      relayed.push(stream)
+      return handle(peer, stream)
+    },
+  }
+  await say(four, three, echo)
+  t.same(
+    relayed.map(({ isLasting }) => isLasting),
+    [true],
+  )
+})
 
 t.test('a manager relays for a worker only the streams that a worker may open', async (t) => {
   const [one, , three, four] = await makeCluster(t)
