@@ -62,7 +62,8 @@ export interface JoiningNode {
   readonly managerKeys: StoredManagerKeys
 }
 
-const joinMsMax = 4_500
+/** Only a manager that is slow takes this long. An unreachable one fails the connection after 3 s. */
+const joinMsMax = 15_000
 const retryMs = 250
 
 /** Generates the ID and keys of a joining node. */

@@ -38,11 +38,7 @@ export async function formSite(
     if (agent === manager) continue
     const role = agent === worker ? 'worker' : 'manager'
     const token = await manager.mustCli('token', role, '-q')
-    // On a narrow link and a busy machine, one attempt may exceed the time limit of `join`.
-    await waitFor(
-      { what: 'the join', timeoutMs },
-      async () => (await agent.cli('join', token)).code === 0,
-    )
+    await agent.mustCli('join', token)
   }
   return { manager, worker }
 }
