@@ -11,6 +11,7 @@ import { scrapeCluster } from '../api/skep/metrics.ts'
 import type { MetricsServer } from '../api/skep/metrics-server.ts'
 import type { Clock } from '../base/clock.ts'
 import type { DaemonConfig } from '../base/config.ts'
+import { findReadOnly } from '../base/read-only-disk.ts'
 import type { RecentLog } from '../base/recent-log.ts'
 import { longestDiskStallMs } from '../base/stalls.ts'
 import { mkdirSync } from '../base/startup-files.ts'
@@ -21,6 +22,7 @@ import { createMachineWatch } from '../doctor/machine-watch.ts'
 import { realKernel, watchMemory } from '../doctor/memory-watch.ts'
 import { eraseUnfinished, loadIdentity } from '../keys/identity.ts'
 import type { NodeOptions } from '../node/node-options.ts'
+import { loadDockerSettings } from '../outbound/docker-settings.ts'
 import { reportCrash, reportUnitResult } from '../storage/crash-record.ts'
 import { type Damages, isUnreadable } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
@@ -124,6 +126,7 @@ async function startParts(
   reportCrash(config.stateDirectory, log)
   if (isUnit('self')) reportUnitResult(unitResultPath, log)
   await loadKernelModules()
+  loadDockerSettings()
   if (await eraseUnfinished(config.stateDirectory)) log('warn', 'cluster.unfinished', {})
   const files = new DurableFiles({ disk: realDisk, damages, log })
   const kind = await chooseRuntime(config, { isMember: await isMember(config), files, log })
@@ -165,7 +168,10 @@ async function startParts(
   await local.resume()
   sockets.start({ hasWorker: local.node !== undefined })
   if (options.unlockKey !== undefined && local.node?.isLocked === true) {
-    await local.node.unlock(options.unlockKey)
+    await local.node.unlock(options.unlockKey).catch((error: unknown) => {
+      // The node still serves its containers, and reports the disk.
+      if (findReadOnly([config.stateDirectory]) === undefined) throw error
+    })
   }
   const backend = new LocalControlApi({
     config,

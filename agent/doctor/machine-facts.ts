@@ -19,7 +19,7 @@ const controllers = ['memory', 'cpu', 'pids'] as const
 /** The f_type values of tmpfs and ramfs. */
 const memoryFileSystems = [0x01021994, 0x858458f6]
 /** Node does not expose ST_RDONLY, so the mount options are checked instead. */
-const readOnlyOption = /(^|,)ro(,|$)/
+const readOnlyOption = /(^|,)(emergency_)?ro(,|$)/
 
 export interface MachinePaths {
   readonly stateDirectory: string

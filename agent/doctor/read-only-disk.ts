@@ -12,7 +12,7 @@ export function withReadOnlyDisk(point: string, findings: readonly Finding[]): r
       level: 'fault',
       text: `the disk at ${point} is read-only and may be failing, so the node gets no new tasks`,
       remedy:
-        'read the cause with "dmesg --level=err", move the volumes to another node, and then repair the file system or replace the disk',
+        'read the cause with "dmesg --level=err", copy important volumes by hand, because Skep cannot move or back them up now, and then repair the file system or replace the disk',
     },
     ...findings.filter((each) => !isSymptom(each)),
   ]

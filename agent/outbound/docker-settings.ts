@@ -60,9 +60,30 @@ export function registryOptions(
   }
 }
 
+let loaded: (() => string) | undefined
+
+/**
+ * Reads the file once, as dockerd does. The daemon calls this at its start. The result returns the
+ * text, or throws the error of the read.
+ */
+export function loadDockerSettings(): () => string {
+  if (loaded !== undefined) return loaded
+  try {
+    const json = readFileSync(dockerSettingsPath, 'utf8')
+    loaded = () => json
+  } catch (error) {
+    loaded = () => {
+      throw error
+    }
+  }
+  return loaded
+}
+
 function readSettings(path: string, fail: (reason: string) => void): JsonRecord {
   try {
-    return record(readJson(readFileSync(path, 'utf8')))
+    return record(
+      readJson(path === dockerSettingsPath ? loadDockerSettings()() : readFileSync(path, 'utf8')),
+    )
   } catch (error) {
     const isThere = !(error instanceof Error && 'code' in error && error.code === 'ENOENT')
     if (isThere) fail(reasonOf(error))

@@ -4,7 +4,7 @@
 // therefore resolved one component at a time, in the same way as when a layer is unpacked
 // (images/layer-directory.ts).
 
-import { fstatSync, lstatSync, readlinkSync, type Stats, writeSync } from 'node:fs'
+import { fstatSync, lstatSync, readlinkSync, type Stats, statfsSync, writeSync } from 'node:fs'
 import { posix } from 'node:path'
 import { pipeline } from 'node:stream/promises'
 import { present } from '../../../core/base/assert.ts'
@@ -25,8 +25,8 @@ type Extraction = Extract<FileJob, { readonly type: 'extract' }>
 const root = '/proc/self/fd/3/.'
 const reportFd = 4
 const limits = { bytesMax: Number.POSITIVE_INFINITY, entriesMax: Number.POSITIVE_INFINITY }
-/** Copying into a container must leave at least this much free space on the host's disk. */
-const freeBytesMin = 256 * 1024 * 1024
+/** Copying into a container must leave the smaller of these amounts free on the host's disk. */
+const freeMin = { share: 0.05, bytes: 256 * 1024 * 1024 } as const
 
 interface Place {
   readonly directory: LayerDirectory
@@ -102,6 +102,8 @@ async function extract(job: Extraction): Promise<void> {
     content: () => undefined,
     markIncomplete: () => undefined,
   }
+  const { blocks, bsize } = statfsSync(root)
+  const freeBytesMin = Math.min(freeMin.bytes, Math.floor(blocks * bsize * freeMin.share))
   const writer = new LayerWriter(root, {
     recorder,
     limits: { ...limits, freeBytesMin },
@@ -118,6 +120,10 @@ async function extract(job: Extraction): Promise<void> {
     for await (const bytes of process.stdin) reader.push(bytes)
     reader.finish()
     writer.finish()
+  } catch (error) {
+    if (!hasCode(error, 'disk-full') && !['ENOSPC', 'EDQUOT'].includes(codeOf(error))) throw error
+    const text = `not enough space for the copy at ${path} in container ${container}, where ${freeBytesMin} bytes of the node's disk must remain free; free some space there, or copy less`
+    throw new CodedError('disk-full', text)
   } finally {
     writer.close()
   }

@@ -20,6 +20,7 @@ import { stateLevel } from '../../base/version.ts'
 import { writeVolatile } from '../../base/volatile-file.ts'
 import { takeCrash } from '../../storage/crash-record.ts'
 import { realDisk as disk } from '../../storage/disk.ts'
+import { replaceFile } from '../../storage/files.ts'
 import type { Installation, Trial } from '../../upgrade/contracts.ts'
 import { ownBuild } from '../../upgrade/files/own-file.ts'
 import { allowSilence } from '../watchdog.ts'
@@ -199,6 +200,7 @@ export class LocalInstallation implements Installation {
         const text = `the agent cannot restart, because ${this.installedPath} is missing or not executable; put the file back`
         throw new CodedError('failed-precondition', text, { cause: error })
       }
+      await this.#awaitDisk()
       await this.#interrupt()
       return this.#installedFile()
     })
@@ -343,6 +345,13 @@ export class LocalInstallation implements Installation {
     await tidyFiles(disk, paths, result).catch((error: unknown) =>
       this.#options.log('warn', 'upgrade.files-not-removed', { error: reasonOf(error) }),
     )
+  }
+
+  /** The next agent could not start while the disk stalls, so this one serves until a write completes. */
+  async #awaitDisk(): Promise<void> {
+    const path = `${this.#options.stateDirectory}/restart-probe`
+    await replaceFile(disk, path, new Uint8Array(0)).catch(() => undefined)
+    await disk.remove(path).catch(() => undefined)
   }
 
   async #dismissGuardian(): Promise<void> {

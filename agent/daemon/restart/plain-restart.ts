@@ -33,7 +33,7 @@ export async function beginRestart(
       'this node is testing a new executable, and a restart would roll it back; wait until "agent upgrade" shows that the node is done'
     throw new CodedError('conflict', text)
   }
-  if (!isRunningFile(installedPath)) {
+  if (!(await isRunningFile(installedPath))) {
     const { failure } = await run(installedPath, '--version')
     if (failure !== undefined) {
       const text = `the agent was not restarted, because its executable ${installedPath} ${failure}; put a working executable there`

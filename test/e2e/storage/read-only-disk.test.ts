@@ -82,7 +82,11 @@ t.test('a restarted worker serves its containers from a read-only disk', async (
 
 t.test('a restarted manager serves its containers from a read-only disk', async (t) => {
   const page = await fetchPage(manager, 8001)
+  await manager.mustCli('swarm', 'update', '--autolock=true')
   await breakDisk(manager)
+  // This restart hands the unlock key over.
+  await manager.mustCli('restart')
+  t.equal(await fetchPage(manager, 8001), page)
   await manager.stop()
   await manager.start()
   t.equal(await fetchPage(manager, 8001), page)
