@@ -71,6 +71,8 @@ export class Forwarding {
   readonly #versions: readonly IpVersion[]
   #bridges: readonly string[] = []
   #original: OriginalSettings
+  /** False after a failed write. Without the file, the next agent would leave forwarding unfiltered. */
+  #isSaved = true
   /** The IP versions for which containers need forwarding. */
   #opened: readonly IpVersion[] = []
   /** The number of rules that were last written to Skep's table. */
@@ -134,6 +136,7 @@ export class Forwarding {
    * Throws the kernel's error.
    */
   repair(): readonly string[] {
+    if (!this.#isSaved) this.#saveOriginal(this.#original)
     const isClosed = this.open(this.#opened)
     const isBare = this.#ruleCount > 0 && countRules([table]) < this.#ruleCount
     if (isBare) this.#writeRules()
@@ -179,8 +182,10 @@ export class Forwarding {
     const text = JSON.stringify({ boot: bootId(), former } satisfies OriginalSettingsFile)
     const isEmpty = Object.keys(former).length === 0
     const saved = isEmpty ? removeIfPossible(this.#path) : writeVolatile(this.#path, text)
-    // Without the file, the next agent leaves the settings as they are.
-    saved.catch(() => undefined)
+    this.#isSaved = true
+    saved.catch(() => {
+      this.#isSaved = false
+    })
   }
 
   #writeRules(): void {

@@ -11,6 +11,7 @@ import type { Clock } from '../base/clock.ts'
 import { defaultSocket, defaultStateDirectory } from '../base/daemon-flags.ts'
 import { eraseMemory } from '../base/memory-directory.ts'
 import { isListening } from '../base/sockets.ts'
+import { finishVolatileWrites } from '../base/volatile-file.ts'
 import { eraseRuntime, namedVolumes } from '../containers/runtime/erase.ts'
 import { removeSelinuxModule } from '../containers/runtime/security/selinux.ts'
 import { removeBootService } from '../daemon/boot-service.ts'
@@ -59,6 +60,7 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   const ended = await eraseRuntime(runtime)
   if (ended > 0) say(`Stopped ${ended} containers.`)
   eraseHostNetwork(stateDirectory, say)
+  await finishVolatileWrites()
   await eraseTaskFiles(stateDirectory, dirname(socketPath))
   eraseMemory(`${socketPath}.kept`)
   await removeSelinuxModule({ ...runtime, say })
