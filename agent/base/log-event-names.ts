@@ -22,7 +22,6 @@ export const standardEventNames: ReadonlyMap<string, string> = new Map([
   ['container.end-not-kept', 'container.exit-status-save-failed'],
   ['container.files-kept', 'container.files-remove-failed'],
   ['container.hiding-not-followed', 'container.autolock-update-failed'],
-  ['container.launcher-kept', 'container.launcher-remove-failed'],
   ['container.network-kept', 'container.network-cleanup-failed'],
   ['container.not-in-memory', 'container.tmpfs-write-failed'],
   ['container.unheard', 'container.watch-failed'],

@@ -5,8 +5,8 @@
 // The mounts are found in /proc and not through the container engine, so it does not matter which
 // runtime or which version of the agent has started a container.
 
-import { realpath } from 'node:fs/promises'
 import { closeSync } from 'node:fs'
+import { realpath } from 'node:fs/promises'
 import { posix } from 'node:path'
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'

@@ -71,7 +71,7 @@ export function openContainers(
       find: () => ({ id: '', layers: [] }),
     },
     mounts: { adopt: none, probe: none, release: none },
-    networks: { rebuildLost: none, settle: none, adopt: none, close: none },
+    networks: { locals: () => [], rebuildLost: none, settle: none, adopt: none, close: none },
     cgroups: { list: () => [], remove: () => true, limit: none, oomKills: () => 0 },
     clock: { nowMs: () => 5, after },
   } as unknown as ContainersOptions

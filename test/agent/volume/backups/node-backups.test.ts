@@ -1,12 +1,12 @@
 // Tests a node's scheduled jobs with real threads and a real repository. The test plays the managers,
 // and decides on the identity of the data.
 
-import { DurableFiles } from '../../../../agent/storage/durable-files.ts'
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
 import { Damages } from '../../../../agent/storage/damage.ts'
 import { realDisk as disk } from '../../../../agent/storage/disk.ts'
+import { DurableFiles } from '../../../../agent/storage/durable-files.ts'
 import { NodeBackups } from '../../../../agent/volume/backups/node-backups.ts'
 import { BackupDirectories } from '../../../../agent/volume/stores/directory-streams.ts'
 import { dayMs } from '../../../../core/base/time.ts'

@@ -39,7 +39,9 @@ t.test('hosts files are updated, but an oversized file is not read', async (t) =
   }
   const local = { createdAtMs: 0, labels: {}, options: {} }
   const network = { name: 'n', bridge: 'b', mtu: 1500, isInternal: false, subnets: [] }
-  updateHostsEntries(containers, { locals: () => [{ ...network, id: networkId, local }] })
+  const networks = { locals: () => [{ ...network, id: networkId, local }] }
+  const updated = updateHostsEntries(containers, networks, (_, event) => t.fail(event))
   for (const listener of listeners) listener({ type: 'started', container: one })
+  await updated()
   t.match(readFileSync(join(directory, 'one/hosts'), 'utf8'), /\n10\.0\.0\.2\ttwo\n$/)
 })
