@@ -58,6 +58,7 @@ export async function openStateDirectory(
   const lock: DirectoryLock = isLocked ? { release: () => undefined } : await lockDirectory(path)
   try {
     const damages = new Damages({ disk, log, recordPath: `${path}/damaged.json` })
+    await damages.refresh()
     const hasVersion = await checkVersion(disk, path, damages)
     // Remove temporary files left by a crash. They are never read and may contain keys.
     for (const directory of [path, `${path}/worker`]) {

@@ -63,12 +63,13 @@ export class Kernel {
   #mounts: CgroupMounts | undefined
 
   #disk: DiskUse | undefined
-  readonly #readDisks: () => Promise<void>
+  /** `readNode` reports the result of the last call. */
+  readonly readDisks: () => Promise<void>
 
   /** `root` is the directory that contains proc and sys. */
   constructor(root = '', diskDirectories: readonly string[] = []) {
     this.#root = root
-    this.#readDisks = inBackground(async () => {
+    this.readDisks = inBackground(async () => {
       const disks = await Promise.all(diskDirectories.map(readDisk))
       this.#disk = disks
         .filter((disk) => disk !== undefined)
@@ -76,7 +77,6 @@ export class Kernel {
           (one, other) => other.usedBytes / other.totalBytes - one.usedBytes / one.totalBytes,
         )[0]
     })
-    void this.#readDisks()
   }
 
   /**
@@ -93,7 +93,7 @@ export class Kernel {
       const kilobytes = new RegExp(`^${name}: +(\\d+)`, 'm').exec(meminfo)?.[1]
       return kilobytes === undefined ? undefined : Number(kilobytes) * 1_024
     })
-    void this.#readDisks()
+    void this.readDisks()
     const disk = this.#disk
     const cards = readTraffic('self', this.#root).filter(({ name }) => this.#isCard(name))
     return {

@@ -68,7 +68,9 @@ export class LazyUsage {
 async function openUsage(options: Options & FeatureScope): Promise<Usage> {
   const { Kernel } = await import('./kernel.ts')
   const { Recorder } = await import('./recorder.ts')
-  const recorder = new Recorder(new Kernel('', options.diskDirectories), options)
+  const kernel = new Kernel('', options.diskDirectories)
+  await kernel.readDisks()
+  const recorder = new Recorder(kernel, options)
   let cluster: ClusterUsage | undefined
   options.signal.addEventListener('abort', () => cluster?.close())
   return {

@@ -49,7 +49,8 @@ function open(t: Test, trial?: Trial) {
     newPath: join(directory, 'agent.new'),
     oldPath: join(directory, 'agent.old'),
     restartMsMax: 1,
-    obstacle: () => node.obstacle,
+    build: file,
+    obstacle: async () => node.obstacle,
     trial: () => node.trial,
     stateLevel: () => (node.trial?.state === 'running' ? 3 : 4),
     begin: ({ id, knownBugs }) => {
