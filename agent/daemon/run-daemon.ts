@@ -64,6 +64,8 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
   }
   // Set the process name. Otherwise top, ps and pgrep would show Node's thread name, MainThread.
   writeFileSync('/proc/self/comm', 'agent')
+  // The starts of containers can occupy libuv's default of four threads, which Raft needs too.
+  process.env['UV_THREADPOOL_SIZE'] ??= '8'
   // A full disk or a closed log collector must not crash the node.
   process.stderr.on('error', () => undefined)
   forbidCoreDumps()

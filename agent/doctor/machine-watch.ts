@@ -113,6 +113,8 @@ export async function createMachineWatch(options: MachineWatchOptions): Promise<
     return state
   }
   await lookAtDisks()
+  // The first look resolves the directories, which must happen before the daemon serves.
+  look()
   return {
     look,
     examine: async (agentWarnings) => {

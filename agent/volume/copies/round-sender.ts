@@ -24,7 +24,7 @@ interface SenderRun {
 
 /** A volume is read this often even without events, because writes through mmap cause none. */
 const fullScanMs = 15 * 60_000
-/** The wait after a round is at least this many times its duration, which limits the load. */
+/** The wait after a round is at least this many times the usual duration, which limits the load. */
 const restFactor = 10
 const retryMsMin = 1_000
 const moveRetryMsMax = 10_000
@@ -81,7 +81,7 @@ export class RoundSender {
   async #keepCopying(nodeId: NodeId): Promise<never> {
     const { access, queues, clock } = this.#context
     const { order, signal } = this.#run
-    for (let failures = 0, isUrgent = true; ; ) {
+    for (let failures = 0, isUrgent = true, lastRestMs = 0; ; ) {
       const changed = new AbortController()
       let startedAtMs = clock.steadyMs()
       const restMs = (): number => restFactor * (clock.steadyMs() - startedAtMs)
@@ -92,8 +92,9 @@ export class RoundSender {
           return await this.#send(nodeId, 'routine')
         }, signal)
         this.#reportCopy(nodeId, ageMs, isUrgent)
-        // The first round may copy everything, so its duration says nothing about the next one.
-        const waitMs = Math.max(order.intervalMs, isUrgent ? 0 : restMs())
+        // One long round may have copied everything or met a stall, so only a second one counts.
+        const waitMs = Math.max(order.intervalMs, Math.min(lastRestMs, restMs()))
+        lastRestMs = restMs()
         failures = 0
         isUrgent = false
         await clock.sleep(waitMs, signal)
