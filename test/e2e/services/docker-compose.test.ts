@@ -36,8 +36,8 @@ const images = [
   // The arguments are the name to report to the counter, and the exit status.
   scriptImage(
     'reporter',
-    `until nc -w 2 counter 80 -e true; do sleep 0.5; done
-    wget -qO- "http://counter/ran/$1"
+    `report() { wget -qO- "http://counter/ran/$1" 2>&1 | grep -q 404; }
+    until nc -w 2 counter 80 -e true && report "$1"; do sleep 0.5; done
     exit "$2"`,
   ),
   scriptImage('wrapped', 'touch /tmp/wrapped; exec "$@"'),
