@@ -294,7 +294,7 @@ export class Manager {
     isFull: boolean,
     { directory, log }: Pick<ManagerOptions, 'directory' | 'log'>,
   ): void {
-    const remedy = 'free some disk space; the agent retries every second'
+    const remedy = 'free some space, or repair a read-only disk; the agent retries every second'
     if (isFull) log('error', 'disk.full', { folder: directory, remedy })
     else log('info', 'disk.has-room', { folder: directory })
     this.host.dispatch({ type: isFull ? 'diskFull' : 'diskFreed', nowMs: this.#clock.nowMs() })
