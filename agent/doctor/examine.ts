@@ -2,6 +2,7 @@
 // includes one suggested fix. The rules are ordered by the severity of the problem.
 
 import type { Finding } from '../../core/object/node.ts'
+import { readOnlyFault } from './read-only-disk.ts'
 
 /**
  * The facts about this machine that `agent doctor` checks. If a fact cannot be determined, its
@@ -91,10 +92,7 @@ const rules: readonly Rule[] = [
           'reboot',
         )
   },
-  ({ disk }) =>
-    disk.isReadOnly
-      ? fault(`${disk.path} is read-only`, `mount -o remount,rw ${disk.path}; dmesg --level=err`)
-      : undefined,
+  ({ disk }) => (disk.isReadOnly ? readOnlyFault(disk.path) : undefined),
   ({ disk }) => {
     if (disk.freeBytes >= freeBytesSmall) return undefined
     const text = `only ${Math.floor(disk.freeBytes / MB)} MB are free on ${disk.path}`

@@ -3,10 +3,19 @@
 import { checkDisk, errorEvents } from '../../core/base/error-events.ts'
 import type { Finding } from '../../core/object/node.ts'
 
-/** Returns the findings with the cause in place of the errors that blame a lack of space. */
+const remount = 'mount -o remount,rw'
+
+/** Returns the finding that `agent doctor` prints, whose remedy is a command. */
+export function readOnlyFault(path: string): Finding {
+  const remedy = `${remount} ${path}; dmesg --level=err`
+  return { level: 'fault', text: `${path} is read-only`, remedy }
+}
+
+/** Returns the findings with one finding for the disk, and without errors that blame a lack of space. */
 export function withReadOnlyDisk(point: string, findings: readonly Finding[]): readonly Finding[] {
   const isSymptom = ({ text, remedy }: Finding): boolean =>
-    text.startsWith(errorEvents['disk.full'].text) || remedy.startsWith(checkDisk)
+    text.startsWith(errorEvents['disk.full'].text) ||
+    [checkDisk, remount].some((start) => remedy.startsWith(start))
   return [
     {
       level: 'fault',
