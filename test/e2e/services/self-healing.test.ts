@@ -75,7 +75,8 @@ t.test('--restart-condition and --restart-max-attempts are honored', async (t) =
 })
 
 t.test('running out of memory and failing a health check produce different errors', async (t) => {
-  const eat = 'x=a; while :; do x=$x$x; done'
+  // Docker receives the OOM kill and the exit as separate events, so the shell outlives its child.
+  const eat = '(x=a; while :; do x=$x$x; done); sleep 3; exit 137'
   const limits = ['--limit-memory', '16m', '--restart-condition', 'none']
   await node.create('hungry', ...limits, shell, 'sh', '-c', eat)
   const health = ['--health-interval', '200ms', '--health-retries', '2', '--health-timeout', '5s']

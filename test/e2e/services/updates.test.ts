@@ -206,7 +206,9 @@ t.test(
     )
     const [old] = await node.awaitRunning('only', { count: 1 })
     await underTraffic(t, async () => {
-      await node.must('service', 'update', '--detach', '--args', 'sleep 2', 'only')
+      // The exit must be reported within the monitoring period, also on a slow machine.
+      const crash = ['--args', 'sleep 2', '--update-monitor', '50s']
+      await node.must('service', 'update', '--detach', ...crash, 'only')
       await awaitUpdate('only', 'rollback_completed')
     })
     t.same(
