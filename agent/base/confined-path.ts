@@ -17,7 +17,7 @@ export interface ConfinedRead {
   readonly avoided?: readonly string[]
 }
 
-/** Reads a regular file by its path in a container. Returns undefined if there is no such file. */
+/** Reads a regular file by its path in a container. Returns undefined if it does not exist. */
 export type ReadFile = (path: string, options?: ConfinedRead) => Promise<Uint8Array | undefined>
 
 /** The size limit for files that are read into memory, such as /etc/passwd. */

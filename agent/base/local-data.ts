@@ -1,4 +1,4 @@
-// Tells whether a path on the host holds data that only this machine has. path-operations.ts runs
+// Checks whether a path on the host holds data that only this machine has. path-operations.ts runs
 // this check in a child process.
 
 import { lstat, readlink } from 'node:fs/promises'

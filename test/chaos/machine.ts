@@ -177,7 +177,7 @@ export class Machine {
     await this.#whileDropping({ sent, received: `tcp dport . tcp sport { ${flows} }` }, act)
   }
 
-  /** The switch drops the packets, because the machine's own firewall would tell TCP about the loss. */
+  /** The switch drops the packets, because the machine's firewall would report the loss to TCP. */
   async #whileDropping(
     { sent, received }: { readonly sent: string; readonly received: string },
     act: () => Promise<unknown>,

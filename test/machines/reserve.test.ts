@@ -86,7 +86,7 @@ t.test(
     await whileServing('busy CPU', async () => {
       await start('spinner')
       await sleep(quietMs)
-      t.notMatch(await status(), 'm1:', 'a busy container is no problem')
+      t.notMatch(await status(), 'm1:', 'a busy container is not a problem')
     })
     const percent = await measureContainersCpu(machine)
     note(`beside a busy program in the agent's slice, containers got ${percent}% of the CPU`)

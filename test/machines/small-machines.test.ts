@@ -1,6 +1,6 @@
 // Follows the README on three virtual machines that have 256 MB of RAM and no swap, with 20 services.
 // The cluster then endures four kinds of churn. While they take turns, nothing may fail, and the kernel
-// must not kill any process for lack of memory. While they run at once, no agent may die.
+// must not kill any process for lack of memory. While they run concurrently, no agent may die.
 //
 // `make machines` runs this test. CHURN_MINUTES (default 30) and AT_ONCE_MINUTES (default 5) set the
 // durations. As in the README, two machines join as workers. With ROLE=manager, they join as managers.
@@ -152,7 +152,7 @@ t.test('machines with 256 MB of RAM', { skip: skipReasonOf('debian') }, async (t
   const lanes = kinds.map((kind) => [kind])
   for (const failure of await churn(lanes, atOnceMs)) note(failure)
   note(`${await reportMemory()} OOM kills\n${(await first.run('agent status')).stdout}`)
-  if (!t.strictSame(await agents(), agentsBefore, 'no agent died of all kinds of churn at once')) {
+  if (!t.strictSame(await agents(), agentsBefore, 'no agent died during concurrent churn')) {
     for (const machine of machines) note(await machine.must('journalctl -n 150 -o short-monotonic'))
   }
   await awaitServices()

@@ -58,7 +58,7 @@ export class ImageFiles {
     throw new CodedError('invalid-argument', `${path}: too many levels of symbolic links`)
   }
 
-  /** Reads a regular file. Returns undefined if there is no such file. Throws `too-large`. */
+  /** Reads a regular file. Returns undefined if it does not exist. Throws `too-large`. */
   async read(path: string, options: ConfinedRead = {}): Promise<Uint8Array | undefined> {
     const place = (await this.find(path))?.places[0]
     return place === undefined ? undefined : readConfined(dirname(place), basename(place), options)

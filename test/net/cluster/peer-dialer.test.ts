@@ -164,5 +164,5 @@ t.test('the timeout of a handshake grows until a slow machine meets it', async (
   t.equal(dials.length, 3)
   void dialer.connect('bulk')
   await pass(15_000)
-  t.ok(connections.usable('bulk'), 'the next dial succeeds at once')
+  t.ok(connections.usable('bulk'), 'the next dial succeeds immediately')
 })

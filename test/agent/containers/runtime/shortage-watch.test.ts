@@ -55,7 +55,7 @@ t.test('a container is reported while it stays at a limit that has refused a for
   const { web, hog, reasonsAfter } = open()
   const full = ['container hog has reached its limit of 750']
   hog.processes = 750
-  t.same(reasonsAfter(), [], 'using the whole limit is no problem')
+  t.same(reasonsAfter(), [], 'using the whole limit is not a problem')
   hog.refusedForks = 1
   t.same(reasonsAfter(), full)
   hog.processes = 650
