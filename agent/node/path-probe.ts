@@ -10,6 +10,7 @@ import { posix } from 'node:path'
 import type { FoundPath, PathKind } from '../../core/object/node.ts'
 import { mountEntries } from '../../net/linux/mount-points.ts'
 import type { Clock } from '../base/clock.ts'
+import { partsOf } from '../base/confined-path.ts'
 
 /**
  * The file systems that depend on a server or another process. `proc` is listed because its links
@@ -63,7 +64,7 @@ export function createPathProbe(options: PathProbeOptions): PathProbe {
 }
 
 async function kindOf(path: string, unsafePoints: ReadonlySet<string>): Promise<PathKind> {
-  const names = namesIn(path)
+  const names = partsOf(path)
   let [current, linkCount] = ['/', 0]
   let kind: PathKind = 'directory'
   try {
@@ -74,7 +75,7 @@ async function kindOf(path: string, unsafePoints: ReadonlySet<string>): Promise<
       if (found.isSymbolicLink()) {
         if (++linkCount > linksMax) return 'missing'
         const target = await readlink(next)
-        names.unshift(...namesIn(target))
+        names.unshift(...partsOf(target))
         if (target.startsWith('/')) current = '/'
         continue
       }
@@ -88,8 +89,4 @@ async function kindOf(path: string, unsafePoints: ReadonlySet<string>): Promise<
     const code = error instanceof Error && 'code' in error ? error.code : undefined
     return code === 'ENOENT' || code === 'ENOTDIR' ? 'missing' : 'unchecked'
   }
-}
-
-function namesIn(path: string): string[] {
-  return path.split('/').filter((name) => name !== '')
 }
