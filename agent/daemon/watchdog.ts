@@ -37,6 +37,8 @@ export interface WatchdogOptions {
   readonly watchdogUsec: string | undefined
   /** The CPU time that startup took. */
   readonly startCpuMs: number
+  /** Reports whether the kernel may be evicting the agent's code. */
+  readonly isShortOfMemory?: () => boolean
   readonly clock: Pick<Clock, 'after'>
   readonly log: Log
 }
@@ -49,9 +51,14 @@ export function startWatchdog(options: WatchdogOptions): () => void {
     Math.min(silenceMsMax, Math.max(silenceMsMin, silenceStarts * startCpuMs)),
   )
   let cancel = (): void => undefined
+  let shortCount = 0
   const speak = (): void => {
     cancel = clock.after(notifyIntervalMs, speak)
-    setTimeoutMs(socketPath, { silenceMs, log })
+    // An agent that waits for its evicted code is slow but not hung. A restart would need even more
+    // memory, so the longest timeout applies during a shortage and for as long after it.
+    shortCount =
+      options.isShortOfMemory?.() === true ? silenceMsMax / notifyIntervalMs : shortCount - 1
+    setTimeoutMs(socketPath, { silenceMs: shortCount > 0 ? silenceMsMax : silenceMs, log })
   }
   speak()
   return () => cancel()

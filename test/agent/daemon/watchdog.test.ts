@@ -46,6 +46,26 @@ t.test('a running agent notifies the watchdog often enough', async (t) => {
     next()
     t.match(hear(), /^WATCHDOG=1$/m)
     t.same(waits, [5_000, 5_000, 5_000, 5_000])
+    let isShort = true
+    startWatchdog({
+      socketPath,
+      watchdogUsec,
+      startCpuMs: 400,
+      isShortOfMemory: () => isShort,
+      clock,
+      log,
+    })
+    isShort = false
+    const timeouts = Array.from({ length: 61 }, () => {
+      const heard = hear()
+      next()
+      return Number.parseInt(heard.slice('WATCHDOG_USEC='.length), 10) / 1e6
+    })
+    t.same(
+      timeouts,
+      [...Array(60).fill(305), 35],
+      'a shortage of memory extends the timeout for five minutes',
+    )
     closeFd(fd)
     rmSync(socketPath, { force: true })
     next()
