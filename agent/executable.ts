@@ -5,6 +5,7 @@
 //   commands  <- run-command.ts   every command except `agent daemon`; 1 MB
 //   daemon    <- run-daemon.ts    compressed chunks, each of which is loaded on first use
 //   paths     <- base/path-operations.ts   the child process that accesses users' paths
+//   traffic   <- traffic/process/run-traffic.ts   the process that serves ports, domains and DNS
 //
 // The first two programs have a code cache that was filled by running common commands at build
 // time. Node can create its own cache for the main file of a single executable. Node's cache is not
@@ -63,6 +64,7 @@ function requireModule(name: string): unknown {
   if (name.endsWith('/run-daemon.ts')) return loadChunk('daemon.cjs')
   if (name.endsWith('/run-command.ts')) return loadProgram('commands')
   if (name.endsWith('/path-operations.ts')) return loadChunk('paths.cjs')
+  if (name.endsWith('/run-traffic.ts')) return loadChunk('traffic.cjs')
   if (name.startsWith('./')) return loadChunk(name.slice(2))
   const found = process.getBuiltinModule(name)
   if (found === undefined) throw new Error(`the executable does not contain the module ${name}`)

@@ -11,6 +11,10 @@ async function main(args: readonly string[]): Promise<number> {
     const { servePathOperations } = await import('./base/path-operations.ts')
     return servePathOperations()
   }
+  if (word === '__traffic') {
+    const { runTraffic } = await import('./traffic/process/run-traffic.ts')
+    return runTraffic(rest)
+  }
   const { runCommand } = await import('./run-command.ts')
   return runCommand(args)
 }

@@ -212,7 +212,9 @@ export interface ControlApi {
   /** This agent's most recent log lines. */
   readonly recentLog: RecentLog
   /** Returns this node's metrics, even outside a cluster. */
-  readonly metrics: () => readonly Metric[]
+  readonly metrics: () => Promise<readonly Metric[]>
+  /** Reports whether this run of the agent serves its published ports, domains and DNS. */
+  readonly isServing: () => boolean
   /**
    * Returns the resource usage of nodes and tasks. On a manager, the result covers all nodes. On a
    * worker, it covers only that worker. Throws `not-in-swarm`.

@@ -6,6 +6,7 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import { Duplex, PassThrough, Readable, type Writable } from 'node:stream'
 import { assert } from '../../core/base/assert.ts'
+import { CodedError } from '../../core/base/error.ts'
 import { isExecutable } from '../../net/base/assets.ts'
 
 /**
@@ -190,6 +191,32 @@ export function startWithChannel([program, ...args]: readonly [string, ...string
   child.unref()
   child.channel?.unref()
   return child
+}
+
+/**
+ * Starts a program in its own session, which gets `fd` as its descriptor 3 and outlives this process.
+ * Returns its ID, or throws `unavailable`.
+ */
+export function startIndependent(
+  [program, ...args]: readonly [string, ...string[]],
+  { fd, onExit }: { readonly fd: number; readonly onExit: (how: string) => void },
+): number {
+  const child = spawn(program, args, {
+    // One malloc arena saves memory.
+    env: { LD_LIBRARY_PATH: process.env['LD_LIBRARY_PATH'], MALLOC_ARENA_MAX: '1' },
+    cwd: '/',
+    stdio: ['ignore', 'ignore', 'ignore', fd],
+    detached: true,
+  })
+  child.on('error', () => undefined).unref()
+  child.on('exit', (code, signal) =>
+    onExit(signal === null ? `exited with code ${code}` : `was killed by ${signal}`),
+  )
+  if (child.pid !== undefined) return child.pid
+  throw new CodedError(
+    'unavailable',
+    'the machine has run out of processes, memory or file descriptors',
+  )
 }
 
 /** Returns the command that starts this agent. After an upgrade, the installed file may differ. */

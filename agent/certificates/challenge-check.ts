@@ -1,7 +1,7 @@
 // Checks that the nodes respond to an http-01 challenge before the CA is asked to validate the
 // challenge. The check is needed because a CA validates only once and counts failures against a
 // rate limit. To respond, a node does not need to know the ACME order. It must know the host name
-// and the account, and must have started its web thread.
+// and the account, and must have started its web proxy.
 //
 // The check can delay an order but never makes it fail, because a node that this manager cannot
 // reach may still be reachable from outside. Nodes are contacted by address, because behind NAT the

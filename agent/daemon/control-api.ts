@@ -51,6 +51,7 @@ import type { InitRequest, RecoveryPlan } from '../node/requests.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
 import type { Damages } from '../storage/damage.ts'
 import { formatUnlockKey, makeUnlockKey, parseUnlockKey } from '../storage/keystore.ts'
+import type { Traffic } from '../traffic/traffic.ts'
 import type { Embedded } from './embedded.ts'
 import type { LocalNode } from './local-node.ts'
 import { nodeMetrics } from './metrics.ts'
@@ -67,6 +68,7 @@ export interface LocalControlApiOptions {
   readonly config: Pick<DaemonConfig, 'advertiseAddress'>
   readonly clock: Pick<Clock, 'nowMs' | 'steadyMs' | 'after'>
   readonly local: LocalNode
+  readonly traffic: Traffic
   /** The built-in runtime, which is absent on a node with Docker. */
   readonly embedded?: Pick<Embedded, 'lacks' | 'rest'> | undefined
   readonly damages: Pick<Damages, 'texts' | 'refresh'>
@@ -395,15 +397,21 @@ export class LocalControlApi implements ControlApi {
     return this.#local.node?.overlay ?? emptyOverlay
   }
 
-  metrics(): readonly Metric[] {
-    const ingress = this.#local.node?.ingress
-    const ports = ingress?.status().filter(({ isOfHosts }) => isOfHosts !== true) ?? []
+  async metrics(): Promise<readonly Metric[]> {
+    const { traffic, longestPauseMs } = this.#options
+    const statistics = await traffic.statistics()
+    const { ports = traffic.status(), hosts = [], overflows = [] } = statistics ?? {}
     return nodeMetrics({
-      longestPauseMs: this.#options.longestPauseMs(),
-      ports,
-      hosts: ingress?.hostStats() ?? [],
-      overflows: ingress?.overflows() ?? [],
+      longestPauseMs: longestPauseMs(),
+      ports: ports.filter(({ isOfHosts }) => isOfHosts !== true),
+      hosts,
+      overflows,
+      ...defined({ traffic: statistics }),
     })
+  }
+
+  isServing(): boolean {
+    return this.#options.traffic.isServing
   }
 
   kernelLacks(): readonly string[] {
@@ -433,7 +441,7 @@ export class LocalControlApi implements ControlApi {
     if (node === undefined || !linuxFeatures().hasNftables) return []
     const own = node.isManager ? [parseHostPort(node.identity.listenAddress).port] : []
     // A firewall rule is not needed for a port that other machines cannot reach on this node.
-    const reachable = node.ingress
+    const reachable = this.#options.traffic
       .status()
       .filter(
         ({ hostAddress = '', isAddressMissing }) =>

@@ -9,17 +9,19 @@ import { watchKernelChanges } from '../../net/linux/netlink/kernel-changes.ts'
 import { type ApiServer, createApiServer } from '../api/server.ts'
 import { scrapeCluster } from '../api/skep/metrics.ts'
 import type { MetricsServer } from '../api/skep/metrics-server.ts'
+import { ownProgram } from '../base/child.ts'
 import type { Clock } from '../base/clock.ts'
 import type { DaemonConfig } from '../base/config.ts'
+import { ownCpuMs, startTrimming } from '../base/memory.ts'
 import { findReadOnly } from '../base/read-only-disk.ts'
 import type { RecentLog } from '../base/recent-log.ts'
 import { longestDiskStallMs } from '../base/stalls.ts'
-import { mkdirSync } from '../base/startup-files.ts'
+import { mkdirSync, statSync } from '../base/startup-files.ts'
 import { version } from '../base/version.ts'
 import { type BugReports, trackBugs } from '../doctor/bug-reports.ts'
 import { type LoggedErrors, trackErrors } from '../doctor/logged-errors.ts'
 import { createMachineWatch } from '../doctor/machine-watch.ts'
-import { realKernel, watchMemory } from '../doctor/memory-watch.ts'
+import { isMemoryShort, realKernel, watchMemory } from '../doctor/memory-watch.ts'
 import { eraseUnfinished, loadIdentity } from '../keys/identity.ts'
 import type { NodeOptions } from '../node/node-options.ts'
 import { loadDockerSettings } from '../outbound/docker-settings.ts'
@@ -28,15 +30,15 @@ import { type Damages, isUnreadable } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { DurableFiles } from '../storage/durable-files.ts'
 import { openStateDirectory, type StateDirectory } from '../storage/state-directory.ts'
+import type { Fate } from '../traffic/messages.ts'
+import { Traffic } from '../traffic/traffic.ts'
 import type { Installation } from '../upgrade/contracts.ts'
 import { LocalControlApi } from './control-api.ts'
 import { loadKernelModules } from './kernel-modules.ts'
 import { LocalNode } from './local-node.ts'
-import { ownCpuMs, startTrimming } from './memory.ts'
 import { initKind, isUnit } from './own-service.ts'
 import { watchPauses } from './pauses.ts'
 import { startRepairLoop } from './repair-loop.ts'
-import { openSocketHandover, type SocketHandover } from './restart/socket-handover.ts'
 import { chooseRuntime, type TaskRuntime } from './runtime-choice.ts'
 import { unitResultPath } from './service-unit.ts'
 import { createSocketMounts } from './socket-mounts.ts'
@@ -45,12 +47,11 @@ export interface Daemon {
   /**
    * Stops the daemon. It normally leaves containers running and announces a restart to the
    * managers. If the machine is shutting down, it stops the containers gracefully, and the managers
-   * replace the tasks immediately. With `holdSeconds`, the listening sockets wait that long for the
-   * next agent.
+   * replace the tasks immediately. The traffic processes end, unless they are given another fate.
    */
   readonly close: (why?: {
     readonly isMachineStopping: boolean
-    readonly holdSeconds?: number | undefined
+    readonly fate?: Fate
   }) => Promise<void>
   /** Returns the unlock key of an unlocked manager with autolock. It also works after `close`. */
   readonly unlockKey: () => Uint8Array | undefined
@@ -85,12 +86,6 @@ export async function startDaemon(given: DaemonOptions): Promise<Daemon> {
   const { config, log } = options
   const isLocked = given.installation !== undefined
   const directory = await openStateDirectory(realDisk, config.stateDirectory, log, { isLocked })
-  const sockets = await openSocketHandover({
-    socketPath: config.socketPath,
-    isOnTrial: () => given.installation?.trial()?.state === 'running',
-    clock: given.clock,
-    log,
-  })
   // Bind the metrics address first. If the address is unavailable, the agent then fails before it
   // has started anything.
   const metrics =
@@ -101,7 +96,7 @@ export async function startDaemon(given: DaemonOptions): Promise<Daemon> {
           log,
         )
   try {
-    return await startParts(options, { directory, metrics, sockets })
+    return await startParts(options, { directory, metrics })
   } catch (error) {
     // An open metrics server would keep the process alive.
     await metrics?.close()
@@ -114,15 +109,15 @@ async function startParts(
   {
     directory,
     metrics,
-    sockets,
   }: {
     readonly directory: StateDirectory
     readonly metrics: MetricsServer | undefined
-    readonly sockets: SocketHandover
   },
 ): Promise<Daemon> {
   const { config, clock, log, recentLog, errors, bugs } = options
   const { damages } = directory
+  let startCpuMs = 0
+  const traffic = await openTraffic(options, () => startCpuMs)
   reportCrash(config.stateDirectory, log)
   if (isUnit('self')) reportUnitResult(unitResultPath, log)
   await loadKernelModules()
@@ -157,6 +152,7 @@ async function startParts(
   const local = new LocalNode({
     ...nodeOptions(options, { damages, runtime, files }),
     ...defined({ installation: options.installation }),
+    traffic,
     machine: machine.look,
     watchMachine: errors.watch,
     judgeCluster: async (workerId) => {
@@ -166,7 +162,8 @@ async function startParts(
     serveScoped: async (...client) => (await apiServer.promise).serveScoped(...client),
   })
   await local.resume()
-  sockets.start({ hasWorker: local.node !== undefined })
+  startCpuMs = ownCpuMs()
+  if (local.node === undefined) traffic.noteListed()
   if (options.unlockKey !== undefined && local.node?.isLocked === true) {
     await local.node.unlock(options.unlockKey).catch((error: unknown) => {
       // The node still serves its containers, and reports the disk.
@@ -177,6 +174,7 @@ async function startParts(
     config,
     clock,
     local,
+    traffic,
     embedded,
     damages,
     machine,
@@ -215,7 +213,7 @@ async function startParts(
   })
   return {
     unlockKey: () => local.node?.unlockKey,
-    close: async ({ isMachineStopping, holdSeconds } = { isMachineStopping: false }) => {
+    close: async ({ isMachineStopping, fate = 'end' } = { isMachineStopping: false }) => {
       stopTrimming()
       stopRepairLoop()
       socketMounts.close()
@@ -223,7 +221,8 @@ async function startParts(
       if (!isMachineStopping) await local.node?.announceRestart()
       await metrics?.close()
       await server.close()
-      await sockets.close(holdSeconds)
+      // At a shutdown, clients are served until their containers have stopped.
+      if (fate !== 'end') await traffic.close(fate)
       if (isMachineStopping) {
         log('info', 'machine.stopping', {})
         const signal = AbortSignal.timeout(stopMsMax)
@@ -232,11 +231,30 @@ async function startParts(
         await embedded?.stopAll(signal)
       }
       await local.close()
+      await traffic.close('end')
       await embedded?.close()
       directory.close()
       log('info', 'agent.stopped')
     },
   }
+}
+
+function openTraffic(
+  { config, installation, clock, log }: DaemonOptions,
+  startCpuMs: () => number,
+): Promise<Traffic> {
+  // An upgrade installs another file, and a rollback after a failed trial returns to the same one.
+  const { dev, ino, mtimeMs } = statSync(ownProgram().at(-1) ?? '')
+  return Traffic.open({
+    socketPath: config.socketPath,
+    build: `${version}-${dev}-${ino}-${Math.floor(mtimeMs)}`,
+    isOnTrial: () => installation?.trial()?.state === 'running',
+    isMemoryShort: () => isMemoryShort(realKernel),
+    startCpuMs,
+    ...defined({ markBit: config.markBit }),
+    clock,
+    log,
+  })
 }
 
 /**
@@ -279,8 +297,11 @@ function nodeOptions(
     readonly runtime: TaskRuntime
     readonly files: DurableFiles
   },
-): Omit<NodeOptions, 'onApplied' | 'machine' | 'watchMachine' | 'judgeCluster' | 'serveScoped'> {
-  const { stateDirectory, socketPath, markBit } = config
+): Omit<
+  NodeOptions,
+  'onApplied' | 'traffic' | 'machine' | 'watchMachine' | 'judgeCluster' | 'serveScoped'
+> {
+  const { stateDirectory, socketPath } = config
   const frozenPath = `${socketPath}.frozen`
   const volumeMemory = { path: join(stateDirectory, 'worker/volumes.json'), files, frozenPath }
   return {
@@ -291,7 +312,6 @@ function nodeOptions(
     bugs,
     onFatal,
     damages,
-    ...defined({ markBit }),
     diskDirectories: [stateDirectory, ...runtime.otherDirectories],
     startCpuMs: Math.round(ownCpuMs()),
     configured: {

@@ -6,6 +6,7 @@ import type { BackendReport, PortReport } from '../../core/object/port-report.ts
 import type { HostStats, PortOverflow } from '../../net/balance/ingress.ts'
 import { type Column, type Metric, single, tabulate } from '../base/metrics.ts'
 import { version } from '../base/version.ts'
+import type { Statistics } from '../traffic/messages.ts'
 
 /** Returns all metrics of a node. A node outside a cluster has no metrics for published ports. */
 export function nodeMetrics(node: {
@@ -13,12 +14,38 @@ export function nodeMetrics(node: {
   readonly ports: readonly PortReport[]
   readonly hosts: readonly HostStats[]
   readonly overflows?: readonly PortOverflow[]
+  readonly traffic?: Pick<Statistics, 'cpuMs' | 'residentBytes'>
 }): readonly Metric[] {
   return [
     ...processMetrics(node.longestPauseMs),
+    ...(node.traffic === undefined ? [] : trafficMetrics(node.traffic)),
     ...portMetrics(node.ports),
     ...hostMetrics(node.hosts),
     ...overflowMetrics(node.overflows ?? []),
+  ]
+}
+
+function trafficMetrics({
+  cpuMs,
+  residentBytes,
+}: Pick<Statistics, 'cpuMs' | 'residentBytes'>): readonly Metric[] {
+  return [
+    single(
+      {
+        name: 'skep_traffic_cpu_seconds_total',
+        type: 'counter',
+        help: 'CPU time that the traffic process has used, in seconds.',
+      },
+      cpuMs / 1_000,
+    ),
+    single(
+      {
+        name: 'skep_traffic_resident_memory_bytes',
+        type: 'gauge',
+        help: 'Resident memory of the traffic process, including the pages of its executable.',
+      },
+      residentBytes,
+    ),
   ]
 }
 

@@ -18,20 +18,21 @@ import { parseDaemonConfig } from '../base/config.ts'
 import { forbidCoreDumps } from '../base/core-dump.ts'
 import { makeDirectory } from '../base/directories.ts'
 import { createLog } from '../base/log.ts'
+import { discountCpu, isShortOfMemory, ownCpuMs } from '../base/memory.ts'
 import { findReadOnly } from '../base/read-only-disk.ts'
 import { createRecentLog } from '../base/recent-log.ts'
 import { existsSync, reportBlockingCalls, writeFileSync } from '../base/startup-files.ts'
 import { finishVolatileWrites, removeIfPossible, writeVolatile } from '../base/volatile-file.ts'
 import { recordCrash } from '../storage/crash-record.ts'
 import { type DirectoryLock, lockDirectory, lockPathOf } from '../storage/lock.ts'
+import { endAllTraffic } from '../traffic/mailbox.ts'
+import type { Fate } from '../traffic/messages.ts'
 import { type Daemon, type DaemonOptions, startDaemon } from './daemon.ts'
 import { logPathIn, openLogFile } from './log-file.ts'
-import { discountCpu, ownCpuMs } from './memory.ts'
 import { isMachineStopping, renewUnit, stopMarkOf } from './own-service.ts'
 import { type Handover, takeHandover } from './replace/handover.ts'
 import { LocalInstallation } from './replace/installation.ts'
 import { replaceProcess, type Successor } from './replace/replace-process.ts'
-import { freeHeldSockets } from './restart/socket-handover.ts'
 import { restartWhenWritable } from './restart/when-writable.ts'
 import { extendStopTimeout, startWatchdog } from './watchdog.ts'
 
@@ -176,7 +177,14 @@ async function serve(
   let stopWatchdog = (): void => undefined
   const settle = (): void => {
     const { NOTIFY_SOCKET: socketPath, WATCHDOG_USEC: watchdogUsec } = process.env
-    stopWatchdog = startWatchdog({ socketPath, watchdogUsec, startCpuMs, clock, log })
+    stopWatchdog = startWatchdog({
+      socketPath,
+      watchdogUsec,
+      startCpuMs,
+      isShortOfMemory,
+      clock,
+      log,
+    })
     void renew(log)
   }
   // During a trial, the alarm replaces the watchdog, and the unit must suit the old executable.
@@ -184,21 +192,21 @@ async function serve(
   else settle()
 
   const successor = await ending.promise
-  const findHoldSeconds = async (): Promise<number | undefined> => {
-    const { holdSecondsFor } = await import('./restart/plain-restart.ts')
-    return holdSecondsFor({ successor, installation, socketPath: config.socketPath })
+  const findFate = async (): Promise<Fate> => {
+    const { fateFor } = await import('./restart/plain-restart.ts')
+    return fateFor({ successor, installation, socketPath: config.socketPath })
   }
   if (successor === undefined) {
     const isMachineEnding =
       (await exists(stopMarkOf(config.socketPath))) || (await isMachineStopping())
-    const holdSeconds = isMachineEnding ? undefined : await findHoldSeconds()
-    const closing = closeInTime(daemon, { isMachineStopping: isMachineEnding, holdSeconds, log })
+    const fate = isMachineEnding ? 'end' : await findFate()
+    const closing = closeInTime(daemon, { isMachineStopping: isMachineEnding, fate, log })
     await Promise.all([installation.close(), closing])
     setServing(false)
   } else {
     await closeInTime(daemon, {
       isMachineStopping: false,
-      holdSeconds: await findHoldSeconds(),
+      fate: await findFate(),
       log,
     })
     setServing(false)
@@ -211,7 +219,7 @@ async function serve(
       log,
     })
     await installation.close()
-    await freeHeldSockets(config.socketPath)
+    await endAllTraffic(config.socketPath, clock)
   }
   await removeIfPossible(pidPath)
   lock.release()

@@ -12,10 +12,10 @@ import { isListening } from '../base/sockets.ts'
 import { writeVolatile } from '../base/volatile-file.ts'
 import { isAbsent } from '../storage/disk.ts'
 import { lockPathOf } from '../storage/lock.ts'
+import { endAllTraffic } from '../traffic/mailbox.ts'
 import { bootService } from './boot-service.ts'
 import { stopMarkOf } from './own-service.ts'
 import { trialMarkOf } from './replace/executable-paths.ts'
-import { freeHeldSockets } from './restart/socket-handover.ts'
 
 const stopMsMax = 30_000
 /** The stop timeout is longer than the time that daemon.ts allows for stopping containers. */
@@ -37,7 +37,7 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
   const pid = visiblePid(stateDirectory)
   rmSync(trialMarkOf(stateDirectory), { force: true })
   if (pid === undefined) {
-    await freeHeldSockets(socketPath)
+    await endAllTraffic(socketPath, clock)
     return say('No agent is running on this machine.')
   }
   const found = bootService()
@@ -50,7 +50,7 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
   } finally {
     rmSync(stopMarkOf(socketPath), { force: true })
   }
-  await freeHeldSockets(socketPath)
+  await endAllTraffic(socketPath, clock)
   say('Stopped the agent and its containers.')
   say(`To start the agent again, run: ${startLine}`)
 }

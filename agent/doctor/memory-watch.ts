@@ -95,6 +95,11 @@ export function watchMemory(
   }
 }
 
+export function isMemoryShort(kernel: MemoryFacts): boolean {
+  const { availableBytes, limitBytes } = poolOf(kernel.availableBytes(), kernel.totalBytes(), '')
+  return availableBytes < limitBytes
+}
+
 interface Pool {
   readonly availableBytes: number
   /** The pool is low below this value. */

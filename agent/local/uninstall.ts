@@ -5,7 +5,7 @@
 import { existsSync, readdirSync, rmdirSync, rmSync } from 'node:fs'
 import { dirname, join } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
-import { createClientAddresses } from '../../net/balance/client-address.ts'
+import { ReturnRoutes } from '../../net/balance/return-routes.ts'
 import { mountPoints } from '../../net/linux/mount-points.ts'
 import type { Clock } from '../base/clock.ts'
 import { defaultSocket, defaultStateDirectory } from '../base/daemon-flags.ts'
@@ -16,7 +16,6 @@ import { eraseRuntime, namedVolumes } from '../containers/runtime/erase.ts'
 import { removeSelinuxModule } from '../containers/runtime/security/selinux.ts'
 import { removeBootService } from '../daemon/boot-service.ts'
 import { removeLeftovers } from '../daemon/replace/leftovers.ts'
-import { freeHeldSockets } from '../daemon/restart/socket-handover.ts'
 import { stopDaemon } from '../daemon/stop-daemon.ts'
 import { Forwarding, forwardingFile } from '../firewall/forwarding.ts'
 import { loadIdentity } from '../keys/identity.ts'
@@ -24,6 +23,7 @@ import { createOverlayLinks } from '../network/overlay-links.ts'
 import { Damages } from '../storage/damage.ts'
 import { realDisk } from '../storage/disk.ts'
 import { DurableFiles } from '../storage/durable-files.ts'
+import { endAllTraffic } from '../traffic/mailbox.ts'
 import type { DaemonFlagValues } from './ensure-daemon.ts'
 
 export interface UninstallOptions {
@@ -49,7 +49,7 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   if (removeBootService()) say('Removed the service.')
   if (await stopDaemon(stateDirectory, clock)) say('Stopped the agent.')
   for (const path of await removeLeftovers(stateDirectory)) say(`Removed ${path}.`)
-  await freeHeldSockets(socketPath)
+  await endAllTraffic(socketPath, clock)
   const log = (): void => undefined
   const files = new DurableFiles({
     disk: realDisk,
@@ -119,7 +119,7 @@ function eraseHostNetwork(stateDirectory: string, say: (line: string) => void): 
     links.removeOthers(new Set())
     links.close()
   }
-  createClientAddresses({ log: () => undefined, nowMs: () => 0 }).setTargets([])
+  new ReturnRoutes({ log: () => undefined }).remove()
   const directory = isBare ? runtimeDirectory : stateDirectory
   const kept = new Forwarding(join(directory, forwardingFile)).close()
   if (kept.length === 0) return

@@ -1,6 +1,6 @@
-// Provides DNS and virtual IPs (VIPs) to one container. The agent installs a DNS server and
+// Provides DNS and virtual IPs (VIPs) to one container. The agent installs DNS sockets and
 // nftables VIP maps in the container's network namespace from outside, and keeps them in sync with
-// the state of the networks.
+// the state of the networks. The traffic process serves the sockets.
 //
 //   attach:  open sockets on 127.0.0.53, add the DNS redirect and the maps (one synchronous step)
 //   update:  apply a batch of changes, then delete flows to removed tasks (two steps)
@@ -11,12 +11,17 @@
 // (about 10 ms). Without nf_tables there is no redirect and there are no maps. The sockets then
 // listen on port 53, and service names resolve to task addresses.
 
-import { parseIp } from '../../core/base/address.ts'
+import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { NetworkId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import { memoized } from '../../core/base/maps.ts'
-import type { NetworkState, OverlayNetwork, OverlayState } from '../../core/dispatch/overlay.ts'
+import type { NetworkState, OverlayState } from '../../core/dispatch/overlay.ts'
+import {
+  type ContainerServer,
+  type DnsServerRow,
+  gatewaysOf,
+  socketsPerResolver,
+} from '../../net/dns/dns-table.ts'
 import {
   type DnsPorts,
   dnsHost,
@@ -26,10 +31,8 @@ import {
   redirectBatch,
   removeRedirect,
   staleDnsFlows,
+  usualResolvers,
 } from '../../net/dns/redirect.ts'
-import type { DnsResponder } from '../../net/dns/responder.ts'
-import { closeDnsSockets, type DnsServer, serveDns } from '../../net/dns/server.ts'
-import type { ZoneView } from '../../net/dns/zone.ts'
 import { existsSync, fstatSync } from '../../net/linux/kernel-files.ts'
 import { closeNamespace, inNamespace, openNamespace } from '../../net/linux/namespace.ts'
 import {
@@ -40,14 +43,14 @@ import {
 } from '../../net/linux/netlink/conntrack.ts'
 import { NETLINK_NETFILTER, NetlinkSocket } from '../../net/linux/netlink/netlink-socket.ts'
 import { Nftables, type NftOperation } from '../../net/linux/netlink/nftables.ts'
-import { forgetSocket, keepSocket, servingPhase } from '../../net/linux/sockets/kept-sockets.ts'
-import { localAddress, openTcpListener, openUdpSocket } from '../../net/linux/sockets/socket.ts'
-import type { SocketAddress } from '../../net/linux/sockets/socket-address.ts'
+import { preserveSockets } from '../../net/linux/sockets/kept-sockets.ts'
+import { localAddress, openUdpSocket } from '../../net/linux/sockets/socket.ts'
 import { closeFd, hasErrno } from '../../net/native/ffi.ts'
 import { joinPlans, type VipPlan } from '../../net/vip/vip.ts'
 import { strayFlows } from '../../net/vip/vip-flows.ts'
 import { removeVips, vipBatch } from '../../net/vip/vip-rules.ts'
 import { vipStep } from '../../net/vip/vip-step.ts'
+import { type DnsSockets, openDnsSockets } from './dns-sockets.ts'
 
 /** A container's network namespace, networks and DNS settings. */
 export interface ContainerNetworkConfig {
@@ -64,11 +67,6 @@ export interface ContainerNetworkConfig {
   readonly resolvers?: readonly string[]
   /** The search domains for short names (`--dns-search`). The default is the host's list. */
   readonly search?: readonly string[]
-  /**
-   * Whether the container is also on local networks of the container engine. Only the engine's DNS
-   * resolver can resolve names on those networks.
-   */
-  readonly hasEngineNames?: boolean
 }
 
 export interface ContainerDnsOptions {
@@ -77,25 +75,20 @@ export interface ContainerDnsOptions {
   /** Returns the current VIPs of a network. */
   readonly planOf: (id: NetworkId) => VipPlan
   readonly log: Log
-  /** Creates the function that responds to this container's DNS queries. */
-  readonly respond: (view: () => ZoneView) => DnsResponder
-}
-
-/** The bound sockets that are passed to `serveDns`. */
-export interface DnsSockets {
-  readonly datagramFd: number
-  readonly streamFd: number
 }
 
 export class ContainerDns {
   readonly place: ContainerNetworkConfig
-  readonly respond: DnsResponder
   readonly #log: Log
   readonly #planOf: ContainerDnsOptions['planOf']
   readonly #namespace: number
   /** The netlink socket for nftables and conntrack. */
   readonly #netfilter: NetlinkSocket | undefined
-  readonly #server: DnsServer
+  readonly #sockets: DnsSockets
+  readonly #resolvers: readonly string[]
+  /** The sockets for the queries to `#resolvers`. They bypass the redirect. */
+  readonly #resolverFds: number[] = []
+  #row: (DnsServerRow & ContainerServer) | undefined
   /** The ports of the server, which listens on port 53 only without a redirect. */
   #ports: DnsPorts = { udpPort: dnsPort, tcpPort: dnsPort }
   #networks: readonly NetworkState[]
@@ -117,7 +110,7 @@ export class ContainerDns {
   #isClosed = false
 
   /**
-   * Enters the namespace and installs the DNS server, the redirect and the maps. An nftables
+   * Enters the namespace and installs the DNS sockets, the redirect and the maps. An nftables
    * failure is only logged. Other failures throw with the errno (ENOENT if the namespace does not
    * exist, or EPERM) and leave nothing open.
    */
@@ -130,42 +123,43 @@ export class ContainerDns {
     const opened = openInside(place.netns)
     this.#namespace = opened.namespace
     this.#netfilter = opened.netfilter
-    const respond = options.respond(() => this.view())
-    this.respond = respond
+    this.#resolvers = [...new Set(place.resolvers)].filter((host) => !usualResolvers.includes(host))
     try {
-      this.#server = serveDns({
-        ...this.#enter(),
-        respond: (query, { transport }) => respond(query, transport),
-        log,
-      })
+      this.#openResolverSockets()
+      this.#sockets = this.#enter()
     } catch (error) {
       this.#closeInside()
       throw error
     }
   }
 
-  /**
-   * Returns the data from which DNS queries are currently answered. If the nftables maps for
-   * virtual IPs are missing, service names resolve to task addresses instead, without waiting for
-   * the maps.
-   */
-  view(): ZoneView {
-    return { askerId: this.place.taskId, networks: this.#networks, hasVips: this.hasVips }
+  /** Returns the container's entry in the DNS table. The row stays the same object until it changes. */
+  entry(): readonly [key: string, DnsServerRow] {
+    const { taskId, networks, search } = this.place
+    const { key, place, datagramFd, streamFd } = this.#sockets
+    if (this.#row?.hasVips !== this.hasVips) {
+      this.#row = {
+        type: 'container',
+        taskId,
+        networks,
+        resolvers: this.#resolvers,
+        ...defined({ search }),
+        hasVips: this.hasVips,
+        place,
+        fds: [datagramFd, streamFd, ...this.#resolverFds],
+      }
+    }
+    return [`${key} ${this.#resolvers}`, this.#row]
+  }
+
+  /** Lets the next `ContainerDns` for this namespace use the same sockets. Returns their names. */
+  preserve(): readonly string[] {
+    return preserveSockets([this.#sockets.datagramFd, this.#sockets.streamFd])
   }
 
   /** Whether the VIP maps are installed and up to date. */
   get hasVips(): boolean {
     return this.#plans !== undefined
-  }
-
-  /**
-   * Opens a UDP socket inside the namespace. The socket is bound to `host` and bypasses the DNS
-   * redirect. The caller must close it.
-   */
-  openDatagramFd(host: string): number {
-    if (this.#isStopped) throw new CodedError('unavailable', 'the container was detached')
-    const address = { host, port: 0, mark: passMark }
-    return inNamespace(this.#namespace, () => openUdpSocket(address))
   }
 
   /** Whether any conntrack entries that point to removed tasks still have to be deleted. */
@@ -220,26 +214,25 @@ export class ContainerDns {
   }
 
   /**
-   * Stops serving DNS when the agent exits but the container keeps running. The nftables maps for
-   * virtual IPs stay, so that traffic continues. Call `leave` afterwards. With several containers,
+   * Closes the agent's sockets while the container keeps running. The maps for virtual IPs stay, and
+   * so does the redirect if another process keeps serving the sockets. Call `leave` afterwards. With several containers,
    * call `stop` on all of them before the first `leave`. The agent then waits only once for the
    * kernel to finish the changes.
    */
-  stop(): void {
-    // During a restart the sockets stay open, and the redirect must keep leading to them.
-    this.#stop(servingPhase() === 'stopping' ? [] : removeRedirect)
+  stop({ isServedOn }: { readonly isServedOn: boolean }): void {
+    this.#stop(isServedOn ? [] : removeRedirect)
   }
 
-  /** Stops serving DNS and closes the remaining descriptors. It is safe to call this twice. */
+  /** Closes all descriptors and changes no rule. It is safe to call this twice. */
   leave(): void {
-    this.stop()
+    this.#stop([])
     this.#closeInside()
   }
 
   #stop(operations: readonly NftOperation[]): void {
     if (this.#isStopped) return
     this.#isStopped = true
-    this.#server.close()
+    this.#sockets.close()
     for (const operation of operations) {
       this.#try('remove', () => this.#run([operation]))
     }
@@ -248,8 +241,22 @@ export class ContainerDns {
   #closeInside(): void {
     if (this.#isClosed) return
     this.#isClosed = true
+    for (const fd of this.#resolverFds) closeFd(fd)
     this.#netfilter?.close()
     closeNamespace(this.#namespace)
+  }
+
+  #openResolverSockets(): void {
+    if (this.#resolvers.length === 0) return
+    inNamespace(this.#namespace, () => {
+      for (const resolver of this.#resolvers) {
+        // An IPv4 socket is used if the kernel has no IPv6. Queries to that resolver then fail.
+        const host = resolver.includes(':') && existsSync('/proc/net/if_inet6') ? '::' : '0.0.0.0'
+        for (let count = 0; count < socketsPerResolver; count++) {
+          this.#resolverFds.push(openUdpSocket({ host, port: 0, mark: passMark }))
+        }
+      }
+    })
   }
 
   // Opens the DNS sockets, and installs the nftables rules that redirect DNS queries and translate
@@ -262,7 +269,7 @@ export class ContainerDns {
     const sockets = open(0)
     try {
       if (this.#redirect(sockets)) return sockets
-      closeDnsSockets(sockets)
+      sockets.close()
       return open(dnsPort)
     } finally {
       this.#setMaps()
@@ -270,7 +277,7 @@ export class ContainerDns {
   }
 
   #redirect({ datagramFd, streamFd }: DnsSockets): boolean {
-    const gateways = this.#redirectedGateways()
+    const gateways = gatewaysOf(this.#networks)
     const udpPort = localAddress(datagramFd).port
     const tcpPort = localAddress(streamFd).port
     const isDone = this.#try('redirect', () => {
@@ -282,19 +289,10 @@ export class ContainerDns {
     return true
   }
 
-  /**
-   * Returns the gateway addresses whose DNS traffic is redirected to this server. The list is empty
-   * if this server forwards queries to the container engine's resolver. That resolver sends its own
-   * queries to the gateways, so a redirect would create a loop.
-   */
-  #redirectedGateways(): readonly string[] {
-    return this.place.hasEngineNames === true ? [] : gatewaysOf(this.#networks)
-  }
-
   #setGateways(): void {
     const before = this.#gateways
     if (before === undefined) return
-    const gateways = this.#redirectedGateways()
+    const gateways = gatewaysOf(this.#networks)
     const isDone = this.#try('redirect', () => this.#run(gatewayBatch(before, gateways)))
     if (isDone) this.#gateways = gateways
   }
@@ -384,37 +382,9 @@ function openNetfilter(): NetlinkSocket | undefined {
   }
 }
 
-/**
- * Opens the UDP and TCP sockets in the thread's current network namespace. The address does not
- * have to exist yet. Sockets from before a restart are reused if `owner` and the address are the
- * same. On failure, throws an error with the errno and leaves no socket open.
- */
-export function openDnsSockets(at: SocketAddress, owner: string): DnsSockets {
-  const address = { ...at, isFreeBind: true }
-  const place = `${at.host} ${at.port} ${owner}`
-  const datagramFd = keepSocket(`dns udp ${place}`, () => openUdpSocket(address))
-  try {
-    const streamFd = keepSocket(`dns tcp ${place}`, () => openTcpListener(address))
-    return { datagramFd, streamFd }
-  } catch (error) {
-    forgetSocket(datagramFd)
-    closeFd(datagramFd)
-    throw error
-  }
-}
-
 function networksOf(
   { networks }: ContainerNetworkConfig,
   state: OverlayState,
 ): readonly NetworkState[] {
   return networks.flatMap((id) => state.networks.get(id) ?? [])
 }
-
-/** Returns the IPv4 gateway addresses of the networks. */
-export function gatewaysOf(networks: readonly NetworkState[]): readonly string[] {
-  return [...new Set(networks.flatMap(({ network }) => gatewaysOfOne(network)))]
-}
-
-const gatewaysOfOne = memoized(({ subnets }: OverlayNetwork) =>
-  subnets.map(({ gateway }) => gateway).filter((gateway) => parseIp(gateway)?.version === 4),
-)

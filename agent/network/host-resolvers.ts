@@ -1,36 +1,48 @@
-// Provides the current contents of the host's resolv.conf. The file is read again in the background,
-// at most once a second.
+// Follows the host's resolv.conf, by reading it again every two seconds while containers need it.
 
 import { parseResolvConf, type ResolvConf } from '../../net/dns/resolv-conf.ts'
-import { inBackground, readTextOrEmpty } from '../base/async-files.ts'
+import { readTextOrEmpty } from '../base/async-files.ts'
+import type { Clock } from '../base/clock.ts'
 import { readTextAtStartup } from '../base/startup-files.ts'
 
-const lookMs = 1_000
+const lookMs = 2_000
 
 export interface HostResolversOptions {
   /** The path of the file (default: /etc/resolv.conf). */
   readonly path?: string
-  readonly steadyMs: () => number
+  readonly clock: Pick<Clock, 'after'>
+  readonly onChange: () => void
 }
 
-/**
- * Returns a function that returns the parsed file, or an empty configuration while the file is
- * unreadable.
- */
-export function hostResolvConf(options: HostResolversOptions): () => ResolvConf {
-  const { path = '/etc/resolv.conf', steadyMs } = options
-  let lookedAtMs = steadyMs()
-  let text = readTextAtStartup(path)
-  let found = parseResolvConf(text)
-  const refresh = inBackground(async () => {
-    const next = await readTextOrEmpty(path)
-    if (next !== text) [text, found] = [next, parseResolvConf(next)]
-  })
-  return () => {
-    if (steadyMs() - lookedAtMs >= lookMs) {
-      lookedAtMs = steadyMs()
-      void refresh()
-    }
-    return found
+export class HostResolvers {
+  /** The parsed file, or an empty configuration while the file is unreadable. */
+  current: ResolvConf
+  readonly #options: HostResolversOptions
+  readonly #path: string
+  #text: string
+  #isNeeded = false
+  #isLooking = false
+
+  constructor(options: HostResolversOptions) {
+    this.#options = options
+    this.#path = options.path ?? '/etc/resolv.conf'
+    this.#text = readTextAtStartup(this.#path)
+    this.current = parseResolvConf(this.#text)
+  }
+
+  setNeeded(isNeeded: boolean): void {
+    this.#isNeeded = isNeeded
+    if (isNeeded && !this.#isLooking) void this.#look()
+  }
+
+  async #look(): Promise<void> {
+    this.#isLooking = this.#isNeeded
+    if (!this.#isLooking) return
+    const text = await readTextOrEmpty(this.#path)
+    this.#options.clock.after(lookMs, () => void this.#look())
+    if (text === this.#text) return
+    this.#text = text
+    this.current = parseResolvConf(text)
+    this.#options.onChange()
   }
 }

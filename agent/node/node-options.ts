@@ -17,6 +17,7 @@ import type { Addresses, NodeIdentity } from '../keys/identity.ts'
 import type { ManagerKeys } from '../keys/manager-keys.ts'
 import type { NodeKeys } from '../keys/node-keys.ts'
 import type { Damages } from '../storage/damage.ts'
+import type { Traffic } from '../traffic/traffic.ts'
 import type { Installation } from '../upgrade/contracts.ts'
 
 export interface NodeOptions {
@@ -28,8 +29,8 @@ export interface NodeOptions {
   readonly diskDirectories: readonly string[]
   /** The daemon's addresses. `given` lists the addresses that were set by flags. */
   readonly configured: Addresses & { readonly given: readonly (keyof Addresses)[] }
-  /** The bit of the packet mark that is used for published ports. */
-  readonly markBit?: number
+  /** The published ports, the web proxy and DNS, which outlive the node. */
+  readonly traffic: Traffic
   /** The CPU time that this process needed to start. */
   readonly startCpuMs?: number
   readonly clock: Clock

@@ -41,7 +41,7 @@ export interface UpgradeParts {
 }
 
 export function createUpgradeParts(options: NodeOptions, node: UpgradeSurroundings): UpgradeParts {
-  const { installation, clock, log, bugs } = options
+  const { installation, traffic, clock, log, bugs } = options
   const { session } = node
   const files = createFiles(options, node)
   const upgrades =
@@ -50,7 +50,8 @@ export function createUpgradeParts(options: NodeOptions, node: UpgradeSurroundin
       installation,
       files,
       hasSession: () => session.isOpen,
-      fault: () => faultOf(node),
+      fault: () => faultOf(node) ?? traffic.fault,
+      trafficFailure: () => traffic.failure,
       isLocked: node.isLocked,
       onChange: () => session.renew(),
       clock,

@@ -15,10 +15,8 @@ import type { NetworkDescription } from '../../core/object/node.ts'
 import { isEnded, type TaskReport } from '../../core/object/task.ts'
 import { noOrders } from '../../core/object/volume/storage-order.ts'
 import type { NodeVolumes } from '../../core/object/volume/volume.ts'
-import { createIngress, type Ingress } from '../../net/balance/ingress.ts'
 import { startWorker } from '../../net/base/assets.ts'
 import { linuxFeatures } from '../../net/linux/features.ts'
-import { servingPhase, startServing } from '../../net/linux/sockets/kept-sockets.ts'
 import { openDataPlane } from '../../net/overlay/data-plane.ts'
 import type { DataPlane } from '../../net/overlay/plane.ts'
 import { isAccessSelection } from '../../net/wire/log-messages.ts'
@@ -55,7 +53,7 @@ export interface NodeWorkerParts {
   readonly nodeKeys: NodeKeys
   readonly services: Pick<
     PeerServices,
-    'images' | 'attachments' | 'mesh' | 'streams' | 'storageReports' | 'isManager'
+    'images' | 'attachments' | 'tunnels' | 'streams' | 'storageReports' | 'isManager'
   >
   readonly usage: UsagePort
   /** Returns the port for peer connections, once the node is listening. */
@@ -76,14 +74,13 @@ export interface NodeWorkerParts {
 
 /** How long a leaving node waits for active connections to its published ports. */
 const leaveDrainMs = 7_000
-/** How long clients that arrived during a restart wait for this node to reach a manager. */
+/** How long the tables from the disk wait after a restart for this node to reach a manager. */
 const sessionWaitMs = 1_500
 /** Limits all nodes together to five reports of download progress a second. */
 const progressPauseMsPerNode = 200
 
 export class NodeWorker {
   readonly executor: Executor
-  readonly ingress: Ingress
   readonly networks: OverlayKeeper
   readonly standalone: StandaloneContainers
   readonly description: DescriptionKeeper
@@ -106,7 +103,7 @@ export class NodeWorker {
   #isAssigned = false
 
   constructor(options: NodeOptions, parts: NodeWorkerParts) {
-    const { stateDirectory, filesDirectory, markBit, damages, clock, log, onFatal } = options
+    const { stateDirectory, filesDirectory, traffic, damages, clock, log } = options
     const { nodeKeys, services } = parts
     const ownId = parts.identity().nodeId
     const machine = new WorkerMachine()
@@ -147,10 +144,16 @@ export class NodeWorker {
       listenPort: parts.listenPort,
       onChange: parts.onChange,
       readNetwork: () => readNetwork(parts.identity()),
-      ports: () => this.ingress.status(),
+      ports: () => traffic.status(),
       paths: () => this.paths.report,
       machine: options.machine,
       watchMachine: options.watchMachine,
+    })
+    const names = createContainerServices({
+      clock,
+      log,
+      onChange: traffic.noteDnsChange,
+      isServedOn: () => traffic.isServedOn,
     })
     this.networks = createOverlayKeeper({
       ownId,
@@ -159,9 +162,8 @@ export class NodeWorker {
       log,
       links: createOverlayLinks(),
       openPlane: (udpPort) => this.#openPlane(udpPort),
-      services: createContainerServices({ clock, log }),
+      services: names,
     })
-    const mark = markBit === undefined ? {} : { markBit }
     const steady = withoutSteps(clock)
     this.#accessLogs = new AccessLogs({
       directory: join(stateDirectory, 'access-logs'),
@@ -169,14 +171,13 @@ export class NodeWorker {
       log,
     })
     this.#authClient = new AuthClient(() => steady.nowMs())
-    this.ingress = createIngress({
-      log,
-      clock: steady,
-      mesh: services.mesh,
-      onFatal,
+    traffic.setNode({
+      dnsTable: names.dnsTable,
+      wantTunnel: (nodeId) => services.tunnels.want(nodeId),
+      checkTunnels: () => services.tunnels.recheck(),
+      relay: (stream) => services.tunnels.relay(stream),
       onAccess: (batch) => this.#accessLogs.add(batch),
       askOutside: this.#authClient.ask,
-      ...mark,
     })
     this.#store = createLockingStore({
       disk: realDisk,
@@ -255,17 +256,18 @@ export class NodeWorker {
     if (assignments.storage === undefined) this.storage.assign(noOrders, { isRestored: false })
     this.#accessLogs.cleanUpSoon()
     this.#isAssigned = true
-    if (this.#isListed) startServing()
+    if (this.#isListed) this.#options.traffic.noteListed()
   }
 
   /**
-   * Lets in the clients that have waited during a restart. The tables from the disk are enough to
-   * serve them, but a session also brings current tables and a path to nodes behind NAT.
+   * Puts the tables into effect after a restart. The tables from the disk are enough to serve
+   * clients, but a session also brings current tables and a path to nodes behind NAT.
    */
   #noteListed(): void {
     this.#isListed = true
-    if (this.#isAssigned) startServing()
-    else if (servingPhase() === 'waiting') this.#options.clock.after(sessionWaitMs, startServing)
+    const { traffic, clock } = this.#options
+    if (this.#isAssigned) traffic.noteListed()
+    else clock.after(sessionWaitMs, () => traffic.noteListed())
   }
 
   /** Reads the log of a task's container, or the access log of a service. */
@@ -280,7 +282,9 @@ export class NodeWorker {
    */
   repairers(): readonly (() => readonly string[])[] {
     // Overlay links are repaired first, because the other settings depend on them.
-    return [this.networks, this.ingress, this.executor].flatMap(({ repair }) => repair ?? [])
+    return [this.networks, this.#options.traffic, this.executor].flatMap(
+      ({ repair }) => repair ?? [],
+    )
   }
 
   /**
@@ -293,13 +297,19 @@ export class NodeWorker {
     this.#authClient.close()
     this.host.close()
     await Promise.all([
-      this.ingress.close().then(() => this.#accessLogs.close()),
-      this.standalone.close().then(() => this.networks.close()),
+      this.#closeTraffic(),
       this.description.close(),
       this.#floating.close(),
       this.storage.close(),
       this.#store.close(),
     ])
+  }
+
+  async #closeTraffic(): Promise<void> {
+    await this.standalone.close()
+    await this.networks.close()
+    await this.#options.traffic.release()
+    await this.#accessLogs.close()
   }
 
   /** Stops all containers at machine shutdown, each with its own stop signal and grace period. */
@@ -354,9 +364,9 @@ export class NodeWorker {
   }
 
   #createHost(machine: WorkerMachine): WorkerHost {
-    const { clock, log, onFatal } = this.#options
+    const { traffic, clock, log, onFatal } = this.#options
     const { usage, onReport } = this.#parts
-    const { executor, ingress, networks, description } = this
+    const { executor, networks, description } = this
     return new WorkerHost({
       machine,
       executor,
@@ -372,16 +382,17 @@ export class NodeWorker {
       ingress: {
         setTable: (rows, nodes) => {
           this.#setDialed('mesh', nodes)
-          ingress.setTable(rows.filter(isServable))
+          traffic.setPorts(rows.filter(isServable))
           description.watchPorts()
         },
         setHosts: (table) => {
           this.#hosts = table
           this.#accessLogs.setHosts(table)
-          ingress.setHosts(table)
+          traffic.setHosts(table)
           description.watchPorts()
         },
-        drain: (taskId, deadlineMs) => ingress.drain(taskId, deadlineMs),
+        drain: (taskId, deadlineMs) => traffic.drain(taskId, deadlineMs),
+        whenServing: () => traffic.whenServing(),
       },
       store: (memory) => this.#store.store(memory),
       onStorage: (orders, from) => {
@@ -414,12 +425,13 @@ export class NodeWorker {
   }
 
   async #drainPorts(): Promise<void> {
-    const deadlineMs = hostTimeMs(this.#options.clock) + leaveDrainMs
-    const pools = [...this.ingress.status(), ...this.#hosts.upstreams]
-    this.ingress.setTable([])
-    this.ingress.setHosts(emptyHostTable)
+    const { traffic, clock } = this.#options
+    const deadlineMs = hostTimeMs(clock) + leaveDrainMs
+    const pools = [...((await traffic.statistics())?.ports ?? []), ...this.#hosts.upstreams]
+    traffic.setPorts([])
+    traffic.setHosts(emptyHostTable)
     const ids = new Set(pools.flatMap(({ backends }) => backends.map(({ taskId }) => taskId)))
-    await Promise.all([...ids].map((id) => this.ingress.drain(id, deadlineMs)))
+    await Promise.all([...ids].map((id) => traffic.drain(id, deadlineMs)))
   }
 
   /**

@@ -20,7 +20,6 @@ import type { Task } from '../../core/object/task.ts'
 import { heartbeatMsOf } from '../../core/object/traffic-profile.ts'
 import type { Restored } from '../../core/raft/types.ts'
 import type { View } from '../../core/store/view.ts'
-import type { Ingress } from '../../net/balance/ingress.ts'
 import type { IsStale } from '../../net/cluster/open-connections.ts'
 import { createPeers, type Peers } from '../../net/cluster/peers.ts'
 import { isForDataPlane } from '../../net/overlay/adopt-stream.ts'
@@ -178,7 +177,7 @@ export class ClusterNode {
       isManager: () => this.isManager,
       leaderClient: () => this.#manager?.leaderClient,
       executor: () => this.#worker,
-      ingress: () => this.ingress,
+      traffic: options.traffic,
       listenPort: () => this.#ownAddresses.listenPort,
     })
     this.usage = this.#createUsage()
@@ -279,10 +278,6 @@ export class ClusterNode {
 
   get storage(): NodeStorage {
     return this.#worker.storage
-  }
-
-  get ingress(): Ingress {
-    return this.#worker.ingress
   }
 
   /** Collects statistics of published ports from all nodes. */
@@ -594,7 +589,6 @@ export class ClusterNode {
     this.usage.close()
     await this.#upgrades.close()
     await Promise.all([this.#worker.close(), this.#manager?.close(), this.#clones.close()])
-    this.#services.close()
     await this.#peers.close()
     await this.#worker.executor.close()
   }
@@ -677,7 +671,7 @@ export class ClusterNode {
         take: (socket, head) => this.#worker.networks.adoptTcp(socket, head),
       },
       handlers: { ...this.#handlers, guests: joins.handlers, keys },
-      onPortsConnection: (connection) => this.#services.connections.adopt(connection),
+      onPortsConnection: (connection) => this.#services.tunnels.adopt(connection),
       agentVersion: version,
       features: levelFeatures,
       isMetered: () => this.#heartbeatMs >= heartbeatMsOf.metered,
@@ -739,7 +733,7 @@ export class ClusterNode {
   }
 
   #createUsage(): LazyUsage {
-    const { diskDirectories, clock, bugs } = this.#options
+    const { diskDirectories, traffic, clock, bugs } = this.#options
     return new LazyUsage({
       ownId: this.identity.nodeId,
       streams: this.#services.streams,
@@ -748,7 +742,8 @@ export class ClusterNode {
       hostname: () => this.#worker.description.templateNode().hostname,
       view: () => this.#manager?.machine.view,
       running: () => this.#worker.host.running(),
-      ports: () => this.ingress.status(),
+      ports: () => traffic.status(),
+      refreshPorts: () => traffic.refresh(),
       diskDirectories,
     })
   }
@@ -908,7 +903,7 @@ export class ClusterNode {
         this.#memberTable.distribute()
         this.#addresses.followTable()
         this.#peers.recheck()
-        this.#services.connections.recheck()
+        this.#services.tunnels.recheck()
       },
       followLock: () => {
         this.#worker.host.setLocked(false)
@@ -1010,7 +1005,7 @@ export class ClusterNode {
 
   #dropConnections(isStale: IsStale): void {
     this.#peers.drop(isStale)
-    this.#services.connections.drop(isStale)
+    this.#services.tunnels.drop(isStale)
   }
 
   /** Changes the identity's addresses after any role change. A failure is not fatal, but is thrown. */

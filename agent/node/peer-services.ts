@@ -7,8 +7,6 @@ import type { Log } from '../../core/base/log-record.ts'
 import { supports } from '../../core/object/agent-capability.ts'
 import { isWanted } from '../../core/object/task.ts'
 import type { View } from '../../core/store/view.ts'
-import type { Ingress } from '../../net/balance/ingress.ts'
-import type { MeshDialer } from '../../net/balance/mesh/mesh.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
 import { isAccessSelection, type LogSelection } from '../../net/wire/log-messages.ts'
 import type { Clock } from '../base/clock.ts'
@@ -21,8 +19,6 @@ import type { LeaderClient } from '../manager/leader-client.ts'
 import { createStorageReports, type StorageReports } from '../manager/storage-reports.ts'
 import { createVolumeRemovals, type VolumeRemovals } from '../manager/volume-removals.ts'
 import { type Attachments, createAttachments } from '../network/attachments.ts'
-import { createIngressConnections, type IngressConnections } from '../peers/ingress-connections.ts'
-import { createMeshDialer, meshHandlers, meshKinds } from '../peers/ingress-mesh.ts'
 import type { TaskLog } from '../peers/log-merge.ts'
 import {
   createNodeImages,
@@ -34,6 +30,9 @@ import { createNodeLogs, type LogRequest, type NodeLogs } from '../peers/node-lo
 import { createNodeStreams, type NodeStreams, type RelayRow } from '../peers/node-streams.ts'
 import { createPortReports, type PortReports, portReportKind } from '../peers/port-reports.ts'
 import { openRemoteApi, remoteApiHandlers, remoteApiKind } from '../peers/remote-api.ts'
+import { meshKinds } from '../traffic/messages.ts'
+import type { Traffic } from '../traffic/traffic.ts'
+import { Tunnels } from '../traffic/tunnels.ts'
 import { usageKind } from '../usage/stream-kind.ts'
 import { backupKind, checkDirectoryUser, directoryKind } from '../volume/backups/stream-kinds.ts'
 import { checkKind, checkRoundSender, roundKind } from '../volume/copies/round-header.ts'
@@ -45,9 +44,9 @@ export interface PeerServicesOptions {
   readonly isManager: () => boolean
   /** Returns the leader client while this node is a manager. */
   readonly leaderClient: () => LeaderClient | undefined
-  /** `executor` and `ingress` are functions because the worker that owns them is created later. */
+  /** This is a function because the worker that owns the executor is created later. */
   readonly executor: () => Pick<Executor, 'logs'>
-  readonly ingress: () => Ingress
+  readonly traffic: Traffic
   /** Returns the port on which this node accepts other nodes. */
   readonly listenPort: () => number | undefined
   /** The images stored on this machine. */
@@ -61,7 +60,7 @@ export interface PeerServicesOptions {
 export class PeerServices {
   readonly streams: NodeStreams
   readonly images: NodeImages
-  readonly connections: IngressConnections
+  readonly tunnels: Tunnels
   /** Requests overlay addresses for standalone containers. */
   readonly attachments: Attachments
   /** Collects statistics of published ports from all nodes. */
@@ -74,7 +73,7 @@ export class PeerServices {
   readonly #logs: NodeLogs
 
   constructor(options: PeerServicesOptions) {
-    const { ownId, peers, trust, leaderClient, ingress, clock, log } = options
+    const { ownId, peers, trust, leaderClient, traffic, clock, log } = options
     const managers = (): readonly NodeId[] => trust.managers().map(({ id }) => id)
     this.#options = options
     this.streams = createNodeStreams(
@@ -92,7 +91,7 @@ export class PeerServices {
       clock,
       log,
     })
-    this.connections = createIngressConnections({ peers, trust, ingress, clock, log })
+    this.tunnels = new Tunnels({ peers, streams: this.streams, trust, traffic, clock, log })
     this.attachments = createAttachments({
       ownId,
       peers,
@@ -105,7 +104,7 @@ export class PeerServices {
     this.ports = createPortReports({
       ownId,
       streams: this.streams,
-      own: () => ingress().status(),
+      own: async () => (await traffic.statistics())?.ports ?? traffic.status(),
       clock,
     })
     this.#logs = createNodeLogs({
@@ -118,23 +117,13 @@ export class PeerServices {
     })
   }
 
-  /** Forwards connections on published ports to tasks on other nodes. */
-  get mesh(): MeshDialer {
-    const { streams, connections } = this
-    return {
-      ...createMeshDialer({ streams, clock: this.#options.clock }),
-      tunnelTo: connections.tunnelTo,
-    }
-  }
-
   /** Returns the handlers that every node provides. */
   nodeHandlers(): readonly Handlers[] {
-    const { ingress, socketPath, log } = this.#options
+    const { socketPath } = this.#options
     return [
       this.#logs.nodeHandlers,
       this.streams.nodeHandlers,
-      this.connections.handlers,
-      meshHandlers({ ingress: ingress(), log }),
+      this.tunnels.handlers,
       { streams: this.ports.streams },
       remoteApiHandlers(socketPath),
       this.images.handlers,
@@ -170,10 +159,6 @@ export class PeerServices {
 
   isManager(nodeId: NodeId): boolean {
     return this.#options.trust.managers().some(({ id }) => id === nodeId)
-  }
-
-  close(): void {
-    this.connections.close()
   }
 
   /** Returns the kinds of streams that a manager relays between two other nodes. */

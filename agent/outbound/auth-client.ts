@@ -10,7 +10,7 @@ import { ConnectionPool, type ConnectionSettings, sendRequest } from './connecti
 import { isUnknownSigner } from './registry-errors.ts'
 import { certificatesDirectory } from './registry-hosts.ts'
 
-/** Further requests wait for a socket, until the time limit of the web thread ends them. */
+/** Further requests wait for a socket, until the time limit of the web proxy ends them. */
 const policy = { isKeptAlive: true, idleMsMax: 30_000, originsMax: 16, socketsMax: 128 }
 /** A failure makes the next request read the CA certificates again, but at most this often. */
 const rereadMs = 5_000

@@ -24,7 +24,7 @@ const readService = field('header', 'service', text(nameMax))
 export interface PortReportsOptions {
   readonly ownId: NodeId
   readonly streams: Pick<NodeStreams, 'open'>
-  readonly own: () => readonly PortReport[]
+  readonly own: () => Promise<readonly PortReport[]>
   readonly clock: Pick<Clock, 'after'>
 }
 
@@ -36,8 +36,8 @@ export interface PortReports {
 
 export function createPortReports(options: PortReportsOptions): PortReports {
   const { ownId, streams, own, clock } = options
-  const ownOf = (serviceName: string): readonly PortReport[] =>
-    own().filter((report) => report.serviceName === serviceName)
+  const ownOf = async (serviceName: string): Promise<readonly PortReport[]> =>
+    (await own()).filter((report) => report.serviceName === serviceName)
 
   const ask = (nodeId: NodeId, service: string): Promise<readonly PortReport[]> =>
     withDeadline({ clock, timeoutMs: askMsMax }, async (signal) => {
@@ -57,7 +57,7 @@ export function createPortReports(options: PortReportsOptions): PortReports {
     gather: (serviceName, nodes) =>
       Promise.all(
         nodes.map(async (nodeId): Promise<NodePorts> => {
-          if (nodeId === ownId) return { nodeId, reports: ownOf(serviceName) }
+          if (nodeId === ownId) return { nodeId, reports: await ownOf(serviceName) }
           try {
             return { nodeId, reports: await ask(nodeId, serviceName) }
           } catch (error) {
@@ -70,7 +70,7 @@ export function createPortReports(options: PortReportsOptions): PortReports {
         from: ['manager'],
         handle: async (_peer, stream) => {
           const service = readService(stream.header)
-          await stream.write(Buffer.from(JSON.stringify(ownOf(service))))
+          await stream.write(Buffer.from(JSON.stringify(await ownOf(service))))
           stream.end()
         },
       },

@@ -24,6 +24,8 @@ export interface FollowerOptions {
   readonly hasSession: () => boolean
   /** Returns the reason why the node is not doing its work, apart from a missing session. */
   readonly fault: () => string | undefined
+  /** Returns the reason why a traffic process of this agent has failed, if one has. */
+  readonly trafficFailure?: () => string | undefined
   /** Returns the subject and the error of each bug that this agent has contained since it started. */
   readonly ownBugs: () => ReadonlyMap<string, string>
   /** Returns the subjects of the bugs that the nodes report, as far as this node knows them. */
@@ -190,6 +192,10 @@ export class UpgradeFollower {
       const bug = [...ownBugs()].find(([subject]) => !knownBugs.includes(subject))
       if (bug !== undefined && order?.isRollback === false) {
         return `the new agent did not pass its trial, because it has a bug that affects ${bug.join(': ')}`
+      }
+      const failure = this.#options.trafficFailure?.()
+      if (failure !== undefined && order?.isRollback === false) {
+        return `the new agent did not pass its trial, because its traffic process failed: ${failure}`
       }
       const found = hasSession() ? fault() : 'it lost its session with the managers'
       if (found !== undefined) problem = found

@@ -32,6 +32,8 @@ export interface RecorderOptions {
   readonly running: () => readonly RunningTask[]
   /** Returns the statistics of the published ports on this node. */
   readonly ports: () => readonly PortReport[]
+  /** Brings the result of `ports` up to date. */
+  readonly refreshPorts?: () => Promise<void>
   /** The directories that store state, images and volumes. */
   readonly diskDirectories: readonly string[]
   readonly clock: Clock
@@ -166,7 +168,8 @@ export class Recorder {
   }
 
   async #readAll(): Promise<Reading> {
-    const { running, ports } = this.#options
+    const { running, ports, refreshPorts } = this.#options
+    if (refreshPorts !== undefined) await refreshPorts()
     const machine = this.#readNode()
     const connections = connectionsByTask(ports())
     const tasks: TaskReading[] = []

@@ -41,6 +41,8 @@ export interface IngressPort {
   readonly setTable: (rows: readonly ClusterIngressRow[], nodes: readonly MeshNode[]) => void
   readonly setHosts: (table: HostTable) => void
   readonly drain: (taskId: TaskId, deadlineMs: number) => Promise<void>
+  /** Resolves when the tables are in effect. */
+  readonly whenServing?: () => Promise<void>
 }
 
 /** The component that measures the resource usage of containers. */
@@ -463,6 +465,7 @@ export class WorkerHost {
       case 'start': {
         // The machine may have rebooted since the task was prepared, which removes the bridges.
         await this.#options.overlay.ready(networksOf(task), signal)
+        await this.#options.ingress.whenServing?.()
         await this.#turn()
         const started = await executor.start(this.#expanded(task), signal)
         // Network setup has its own queue. This container is already running and needs DNS, so it

@@ -217,6 +217,16 @@ export const errorEvents = {
   },
   // `Damages` (agent/storage/damage.ts) reports each file until it has been dealt with.
   'storage.unreadable': { coveredBy: 'machine' },
+  'traffic.failed': {
+    text: 'the traffic process failed, so connections to published ports and domains were closed',
+    remedy: `the agent starts a new one; look for the event traffic.failed with "agent node logs", and report a crash as a bug; ${incidentEnd}`,
+    quietMs: incidentMs,
+  },
+  'traffic.stalled': {
+    text: 'the traffic process is waiting for a CPU or a disk, so published ports, domains and DNS do not respond',
+    remedy: 'check with "agent top" whether the machine is overloaded or low on memory',
+    endsWith: ['traffic.responding', 'cluster.left'],
+  },
   // This error is fatal.
   'wal.failed': { coveredBy: 'machine' },
   // The manager also logs `disk.full`.

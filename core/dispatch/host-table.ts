@@ -7,7 +7,7 @@ import type { IngressPolicy } from '../object/ingress-policy.ts'
 
 export interface HostTable {
   /**
-   * The host names that this node serves. If there are none, the node starts no web thread and does
+   * The host names that this node serves. If there are none, the node starts no web proxy and does
    * not bind ports 80 and 443.
    */
   readonly sites: readonly HostSite[]

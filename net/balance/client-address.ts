@@ -1,36 +1,21 @@
-// Preserves the client's source address, so that a container sees the real client although the
-// agent proxies the connection.
+// Preserves the client's source address, so that a container sees the real client although
+// Skep proxies the connection.
 //
 //   client 203.0.113.7 ==> [port] ... [last hop] ==from 203.0.113.7==> container
 //                                        ^                               |
 //                                        +--- replies, via its gateway --+
 //
 // The last hop binds to the client's address with IP_TRANSPARENT. The container replies through its
-// gateway, which is this node. An nftables rule marks the packets that belong to a transparent
-// socket, and a policy route delivers the marked packets locally instead of forwarding them:
-//
-//   nft   iifname BRIDGE  socket transparent 1  meta mark set mark | BIT
-//   rule  iif BRIDGE  fwmark BIT/BIT  lookup 21323        table 21323: local default dev lo
+// gateway, which is this node, and return-routes.ts delivers those replies to the socket.
 //
 // This method cannot work if the replies bypass the gateway. Replies bypass it if the client is on
 // loopback or in one of the container's subnets. Such a connection uses the node's own address, and
-// a counter records the reason. The rules are removed on shutdown. After a crash, the agent finds
-// the remaining rules by name.
+// a counter records the reason.
 
-import {
-  type Cidr,
-  containsIp,
-  formatIp,
-  type Ip,
-  parseCidr,
-  parseIp,
-} from '../../core/base/address.ts'
-import { reasonOf } from '../../core/base/error.ts'
+import { type Cidr, containsIp, type Ip, parseCidr, parseIp } from '../../core/base/address.ts'
+import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { Netlink } from '../linux/netlink/netlink.ts'
-import { inputInterface, setPacketMark, transparentSocket } from '../linux/netlink/nft-match.ts'
-import { countRules, type NftOperation, runNft } from '../linux/netlink/nftables.ts'
-import { hasErrno } from '../native/ffi.ts'
 
 /** Why a task sees the node's address instead of its client's. */
 export const hiddenReasons = {
@@ -50,43 +35,17 @@ export type HiddenReason = keyof typeof hiddenReasons
  */
 export type SourceChoice = { readonly from: string } | { readonly hidden: HiddenReason }
 
-export interface ClientAddresses {
-  /**
-   * Sets the addresses of this node's tasks, and creates the routes that deliver the tasks' replies
-   * to the agent.
-   */
-  readonly setTargets: (targets: readonly string[]) => void
-  readonly sourceFor: (client: string, target: string) => SourceChoice
-  /**
-   * Records that a task answers connections from the node's address, but does not answer
-   * connections from the client's address. For the next minute, connections to that task use the
-   * node's address as their source.
-   */
-  readonly noteNoReturnRoute: (target: string) => void
-  /**
-   * Recreates the nftables and routing rules if another program has removed any of them. Returns
-   * false if none were missing.
-   */
-  readonly repair: () => boolean
-  /** Removes the rules. */
-  readonly close: () => void
+/** The result of installing the routes for replies (return-routes.ts). */
+export interface ReturnPaths {
+  /** The addresses of the tasks whose replies are routed back. */
+  readonly ready: readonly string[]
+  /** The bridges that have rules. */
+  readonly bridges: readonly string[]
+  readonly isFailed: boolean
 }
 
-const tableName = 'skep-ingress'
-/** The number of the routing table, chosen so that other programs are unlikely to use it. */
-const routeTable = 21_323
-/**
- * This priority places our routing rule before the catch-all rules of VPNs. VPN traffic is not
- * affected, because our rule matches only packets that come from a container bridge and carry our
- * mark.
- */
-const rulePriority = 1_000
-/**
- * A bit of the packet mark that Kubernetes, Calico, Cilium, Tailscale and WireGuard do not use by
- * default.
- */
-const defaultMarkBit = 0x2000
-const loopbackIndex = 1
+export const noReturnPaths: ReturnPaths = { ready: [], bridges: [], isFailed: false }
+
 /**
  * Matches the container bridges of Docker, of the embedded runtime and of overlay networks. A
  * bridge with a custom name (dockerd --bridge, com.docker.network.bridge.name) is recognized as
@@ -102,93 +61,46 @@ const noReturnRouteMs = 60_000
 /** The maximum number of client addresses for which the result of the subnet check is cached. */
 const clientsMax = 4_096
 
-export function createClientAddresses(options: {
-  readonly log: Log
-  readonly nowMs: () => number
-  /** The single bit of the packet mark that identifies replies to clients. */
-  readonly markBit?: number
-}): ClientAddresses {
-  return new TransparentAddresses(options).port()
-}
-
-class TransparentAddresses {
+export class ClientAddresses {
   readonly #log: Log
   readonly #nowMs: () => number
-  readonly #markBit: number
-  /**
-   * The addresses of this node's tasks. It is undefined until the first call of `setTargets`. That
-   * call must also remove the kernel rules that an earlier run of the agent left behind.
-   */
-  #targets: ReadonlySet<string> | undefined
-  /**
-   * The addresses of the tasks whose replies can be routed back to the agent. An address is listed
-   * once the rules for the task's bridge are installed.
-   */
+  #paths = noReturnPaths
   #ready: ReadonlySet<string> = new Set()
-  /** The bridges for which rules are installed. */
-  #bridges: readonly string[] | undefined
-  /**
-   * The number of rules and routes that were installed. `#repair` compares it with the current
-   * number.
-   */
-  #ruleCount = 0
   /** The subnets of the containers on this node. */
   #subnets: readonly Cidr[] = []
-  #subnetsAtMs = 0
+  #subnetsAtMs = -Infinity
   readonly #near = new Map<string, boolean>()
   readonly #noReturnUntil = new Map<string, number>()
-  #failure: string | undefined
 
-  constructor(options: { log: Log; nowMs: () => number; markBit?: number }) {
+  constructor(options: { readonly log: Log; readonly nowMs: () => number }) {
     this.#log = options.log
     this.#nowMs = options.nowMs
-    this.#markBit = options.markBit ?? defaultMarkBit
   }
 
-  port(): ClientAddresses {
-    return {
-      setTargets: (targets) => this.#setTargets(new Set(targets)),
-      sourceFor: (client, target) => this.#sourceFor(client, target),
-      noteNoReturnRoute: (target) => {
-        this.#log('warn', 'ingress.no-way-back', { target, reason: hiddenReasons['no-way-back'] })
-        this.#noReturnUntil.set(target, this.#nowMs() + noReturnRouteMs)
-      },
-      repair: () => this.#repair(),
-      close: () => this.#close(),
-    }
-  }
-
-  #setTargets(targets: ReadonlySet<string>): void {
-    const isNews = targets.size !== this.#targets?.size || [...targets].some(this.#isUnready)
-    if (!isNews) return
-    this.#targets = targets
+  setPaths(paths: ReturnPaths): void {
+    this.#paths = paths
+    this.#ready = new Set(paths.ready)
     for (const target of this.#noReturnUntil.keys())
-      if (!targets.has(target)) this.#noReturnUntil.delete(target)
-    this.#attempt(() => {
-      const links = this.#readSubnets()
-      const behind = [...targets].flatMap((target) => {
-        const ip = parseIp(target)
-        const link = ip && links.find(({ subnet }) => containsIp(subnet, ip))
-        return link === undefined || link.isLoopback ? [] : [{ target, bridge: link.name }]
-      })
-      // A task that has been removed from the ingress table may still be sending responses, so the
-      // rules for its bridge are kept.
-      const kept = (this.#bridges ?? []).filter((name) => links.some((link) => link.name === name))
-      const bridges = [...new Set([...kept, ...behind.map(({ bridge }) => bridge)])].sort()
-      if (bridges.join() !== this.#bridges?.join()) this.#setRules(bridges)
-      this.#bridges = bridges
-      this.#noteSubnets(links)
-      this.#ready = new Set(behind.map(({ target }) => target))
-    })
+      if (!this.#ready.has(target)) this.#noReturnUntil.delete(target)
+    this.#near.clear()
+    this.#subnetsAtMs = -Infinity
   }
 
-  readonly #isUnready = (target: string): boolean => !this.#ready.has(target)
+  /**
+   * Records that a task answers connections from the node's address, but does not answer
+   * connections from the client's address. For the next minute, connections to that task use the
+   * node's address as their source.
+   */
+  noteNoReturnRoute(target: string): void {
+    this.#log('warn', 'ingress.no-way-back', { target, reason: hiddenReasons['no-way-back'] })
+    this.#noReturnUntil.set(target, this.#nowMs() + noReturnRouteMs)
+  }
 
-  #sourceFor(client: string, target: string): SourceChoice {
+  sourceFor(client: string, target: string): SourceChoice {
     const address = client.startsWith('::ffff:') ? client.slice(7) : client
     if (address.startsWith('127.') || address === '::1') return { hidden: 'loopback' }
     if (address.includes(':') !== target.includes(':')) return { hidden: 'other-family' }
-    if (this.#failure !== undefined) return { hidden: 'unsupported' }
+    if (this.#paths.isFailed) return { hidden: 'unsupported' }
     if (!this.#ready.has(target)) return { hidden: 'no-way-back' }
     if (this.#isNear(address)) return { hidden: 'same-network' }
     const untilMs = this.#noReturnUntil.get(target)
@@ -202,7 +114,7 @@ class TransparentAddresses {
   #isNear(address: string): boolean {
     const known = this.#near.get(address)
     if (known !== undefined) return known
-    if (this.#nowMs() - this.#subnetsAtMs > subnetsMsMax) this.#attempt(() => this.#readSubnets())
+    if (this.#nowMs() - this.#subnetsAtMs > subnetsMsMax) this.#readSubnets()
     const ip = parseIp(address)
     const isNear =
       ip === undefined || isLinkLocal(ip) || this.#subnets.some((subnet) => containsIp(subnet, ip))
@@ -211,51 +123,19 @@ class TransparentAddresses {
     return isNear
   }
 
-  #readSubnets(): readonly LinkSubnet[] {
-    const links = readLinkSubnets()
-    this.#noteSubnets(links)
-    this.#subnetsAtMs = this.#nowMs()
-    return links
-  }
-
-  #noteSubnets(links: readonly LinkSubnet[]): void {
+  #readSubnets(): void {
     const isOfContainers = ({ name }: LinkSubnet): boolean =>
-      containerBridges.test(name) || this.#bridges?.includes(name) === true
-    this.#subnets = links.filter(isOfContainers).map(({ subnet }) => subnet)
-    this.#near.clear()
-  }
-
-  /**
-   * Runs `act`. A failure is logged only once. After a failure, connections use the node's address
-   * as their source.
-   */
-  #attempt(act: () => void): void {
+      containerBridges.test(name) || this.#paths.bridges.includes(name)
     try {
-      act()
-      this.#failure = undefined
+      this.#subnets = readLinkSubnets()
+        .filter(isOfContainers)
+        .map(({ subnet }) => subnet)
+      this.#subnetsAtMs = this.#nowMs()
+      this.#near.clear()
     } catch (error) {
-      const reason = reasonOf(error)
-      if (reason !== this.#failure) this.#log('warn', 'ingress.clients-hidden', { reason })
-      this.#failure = reason
-      this.#ready = new Set()
+      // If no descriptor is free, the previous list is used.
+      if (!(error instanceof CodedError)) throw error
     }
-  }
-
-  #setRules(bridges: readonly string[]): void {
-    setRules(bridges, this.#markBit)
-    this.#ruleCount = bridges.length === 0 ? 0 : countAll()
-  }
-
-  #repair(): boolean {
-    if (this.#ruleCount === 0 || countAll() >= this.#ruleCount) return false
-    this.#attempt(() => this.#setRules(this.#bridges ?? []))
-    return true
-  }
-
-  #close(): void {
-    if (this.#bridges === undefined || this.#bridges.length === 0) return
-    this.#attempt(() => this.#setRules([]))
-    this.#bridges = []
   }
 }
 
@@ -265,7 +145,7 @@ interface LinkSubnet {
   readonly subnet: Cidr
 }
 
-function readLinkSubnets(): readonly LinkSubnet[] {
+export function readLinkSubnets(): readonly LinkSubnet[] {
   const netlink = new Netlink()
   try {
     const addresses = netlink.addresses()
@@ -291,89 +171,4 @@ function readLinkSubnets(): readonly LinkSubnet[] {
  */
 function isLinkLocal({ version, value }: Ip): boolean {
   return version === 6 && value >> 118n === 0x3fan
-}
-
-/**
- * Installs the rules that route replies from these bridges back to the agent. Skep's rules for all
- * other bridges are removed, including those from an earlier run of the agent.
- */
-function setRules(bridges: readonly string[], bit: number): void {
-  const netlink = new Netlink()
-  try {
-    const isThere = netlink.rules().some((rule) => rule.table === routeTable)
-    if (bridges.length === 0 && !isThere) return
-    if (bridges.length > 0) runNft(markOperations(bridges, bit))
-    for (const version of [4, 6] as const) setReturnRoutes(netlink, { version, bridges, bit })
-    if (bridges.length === 0) runNft(markOperations([], bit))
-  } finally {
-    netlink.close()
-  }
-}
-
-/** Counts the existing rules and routes of the kinds that `setRules` creates. */
-function countAll(): number {
-  const netlink = new Netlink()
-  try {
-    const rules = netlink.rules().filter(({ table }) => table === routeTable)
-    const routes = netlink.routes({ table: routeTable })
-    return rules.length + routes.length + countRules([{ family: 'inet', table: tableName }])
-  } finally {
-    netlink.close()
-  }
-}
-
-function markOperations(bridges: readonly string[], bit: number): readonly NftOperation[] {
-  const table = { family: 'inet', table: tableName } as const
-  const chain = { ...table, chain: 'back' }
-  const base = { type: 'filter', hook: 'prerouting', priority: -150 } as const
-  // The table is added first, because deleting a table that does not exist would fail.
-  const anew = [
-    { type: 'add-table', ...table },
-    { type: 'delete-table', ...table },
-  ] as const
-  if (bridges.length === 0) return anew
-  return [
-    ...anew,
-    { type: 'add-table', ...table },
-    { type: 'add-chain', ...chain, base },
-    ...bridges.map((bridge) => ({
-      type: 'add-rule' as const,
-      ...chain,
-      expressions: [...inputInterface(bridge), ...transparentSocket, ...setPacketMark(bit, bit)],
-    })),
-  ]
-}
-
-function setReturnRoutes(
-  netlink: Netlink,
-  way: { readonly version: 4 | 6; readonly bridges: readonly string[]; readonly bit: number },
-): void {
-  const { version, bridges, bit } = way
-  const destination = formatIp({ version, value: 0n }).concat('/0')
-  const route = { destination, type: 'local', index: loopbackIndex, table: routeTable } as const
-  const found = netlink
-    .rules()
-    .filter((rule) => rule.table === routeTable && rule.version === version)
-  const isRight = (rule: (typeof found)[number]): boolean =>
-    bridges.includes(rule.inputInterface ?? '') && rule.mark === bit && rule.markMask === bit
-  const right = found.filter(isRight)
-  try {
-    if (bridges.length > 0) netlink.addRoute(route)
-    for (const inputInterface of bridges) {
-      if (right.some((rule) => rule.inputInterface === inputInterface)) continue
-      const mark = { mark: bit, markMask: bit }
-      netlink.addRule({
-        version,
-        table: routeTable,
-        priority: rulePriority,
-        inputInterface,
-        ...mark,
-      })
-    }
-    for (const rule of found) if (!isRight(rule)) netlink.removeRule(rule)
-    if (bridges.length === 0 && found.length > 0) netlink.removeRoute(route)
-  } catch (error) {
-    // A kernel without IPv6 has no IPv6 clients, so it needs no route for replies to them.
-    if (version === 4 || !hasErrno(error, 'EAFNOSUPPORT', 'ENOTSUP', 'ENODEV')) throw error
-  }
 }

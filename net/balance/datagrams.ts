@@ -14,7 +14,7 @@ import { assert } from '../../core/base/assert.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { EAGAIN } from '../linux/constants.ts'
 import { EPOLLIN } from '../linux/sockets/epoll.ts'
-import { addSocketUser, forgetSocket, servingPhase } from '../linux/sockets/kept-sockets.ts'
+import { forgetSocket } from '../linux/sockets/kept-sockets.ts'
 import { localAddressKey, responseControl } from '../linux/sockets/packet-info.ts'
 import type { PolledDescriptor } from '../linux/sockets/poller.ts'
 import { openUdpSocket } from '../linux/sockets/socket.ts'
@@ -45,7 +45,7 @@ import { type Datagram, HeldDatagrams, UnansweredDatagrams } from './restart/hel
  * served.
  */
 const batchesPerTurn = 8
-/** Before a restart, the port waits until no datagram has passed for this long. */
+/** A port that stops listening passes on the responses of its tasks for this long. */
 const quietMs = 200
 
 /** Identifies a client's address and port, and the local address. */
@@ -76,14 +76,14 @@ interface TaskPipe extends DatagramEvents {
 export class UdpPort implements ProtocolPort {
   readonly pool: BackendPool
   readonly #options: PortOptions
-  readonly #closing = new AbortController()
+  #listening: AbortController | undefined
+  #cancelUnlisten: (() => void) | undefined
   /** Ordered by the time of each client's last datagram. */
   readonly #flows = new Map<FlowKey, DatagramFlow>()
   #socket: PolledDatagrams | undefined
   #state: PortState = { state: 'starting' }
   #refused = 0
   readonly #held: HeldDatagrams<Client>
-  #removeUser: (() => void) | undefined
 
   constructor(options: PortOptions) {
     this.#options = options
@@ -96,23 +96,38 @@ export class UdpPort implements ProtocolPort {
         this.#refused += 1
       },
     })
-    listenWithRetries(options, {
+  }
+
+  listen(hasBacklog: boolean): void {
+    this.#closeListener()
+    this.#listening = new AbortController()
+    listenWithRetries(this.#options, {
       protocol: 'udp',
-      signal: this.#closing.signal,
+      signal: this.#listening.signal,
       listen: () => {
-        const socket = this.#openListener(relayTools())
-        this.#socket = socket
-        this.#removeUser = addSocketUser({
-          start: (hasBacklog) => {
-            if (hasBacklog) socket.resume()
-          },
-          stop: () => socket.pause(),
-        })
+        this.#socket = this.#openListener(relayTools(), hasBacklog)
       },
       onState: (state) => {
         this.#state = state
       },
     })
+  }
+
+  unlisten(): void {
+    this.#listening?.abort()
+    this.#socket?.pause()
+    this.#state = { state: 'starting' }
+    const timer = setTimeout(() => this.#closeListener(), quietMs).unref()
+    this.#cancelUnlisten = () => clearTimeout(timer)
+  }
+
+  /** The flows of the port's own clients end too, because their responses need the socket. */
+  #closeListener(): void {
+    this.#cancelUnlisten?.()
+    for (const flow of [...this.#flows.values()]) flow.destroy()
+    this.#held.close()
+    this.#socket?.close()
+    this.#socket = undefined
   }
 
   state(): PortState {
@@ -151,12 +166,9 @@ export class UdpPort implements ProtocolPort {
   }
 
   close(): void {
-    this.#closing.abort()
+    this.#listening?.abort()
+    this.#closeListener()
     for (const flow of this.pool.all().flatMap(({ flows }) => [...flows])) flow.destroy()
-    this.#held.close()
-    this.#removeUser?.()
-    this.#socket?.close()
-    this.#socket = undefined
   }
 
   /**
@@ -217,10 +229,11 @@ export class UdpPort implements ProtocolPort {
     return { send, close }
   }
 
-  #openListener(tools: RelayTools): PolledDatagrams {
+  #openListener(tools: RelayTools, hasBacklog: boolean): PolledDatagrams {
     const socket = new PolledDatagrams({
       tools,
       isListener: true,
+      hasBacklog,
       fd: openPortSocket(this.#options, 'udp', (address) =>
         // Free binding permits a source address that is local only through a route. It would
         // also let a port bind to an address that this node does not have.
@@ -252,7 +265,7 @@ export class UdpPort implements ProtocolPort {
   }
 
   #receive(data: Uint8Array, from: Client): void {
-    if (this.#closing.signal.aborted) return
+    if (this.#socket === undefined) return
     const datagram = { data, atMs: this.#options.clock.nowMs() }
     if (!this.#deliver(datagram, from)) this.#held.add(datagram, from)
   }
@@ -378,8 +391,10 @@ export interface PolledDatagramsPlan {
   readonly tools: RelayTools
   /** The socket takes ownership of this descriptor. */
   readonly fd: number
-  /** True for the socket of a published port, which is kept during a restart. */
+  /** True for the socket of a published port, which other processes may inherit. */
   readonly isListener?: true
+  /** True if many datagrams may be waiting in an inherited socket. */
+  readonly hasBacklog?: boolean
   /**
    * `index` locates the sender's address in `tools.datagrams`. The address and the data are valid
    * only during the call.
@@ -402,7 +417,8 @@ export class PolledDatagrams implements PolledDescriptor {
   /** Closes the descriptor and throws `unavailable` if the poller cannot watch it. */
   constructor(plan: PolledDatagramsPlan) {
     this.#plan = plan
-    if ((plan.isListener === true && servingPhase() !== 'serving') || this.#watch()) return
+    if (plan.hasBacklog === true) this.#resume()
+    if (plan.hasBacklog === true || this.#watch()) return
     this.close()
     throw new CodedError('unavailable', 'the kernel cannot watch any more sockets')
   }
@@ -437,11 +453,11 @@ export class PolledDatagrams implements PolledDescriptor {
   }
 
   /** Starts reading, beginning with the datagrams that have waited. */
-  resume(): void {
+  #resume(): void {
     this.#cancelBacklog = workOffBacklog(
       () => this.#read(1),
       () => {
-        if (!this.#watch()) this.resume()
+        if (!this.#watch()) this.#resume()
       },
     )
   }

@@ -1,18 +1,16 @@
 // Limits the number of connections according to the process's limit on open file descriptors. Each
-// connection needs two descriptors, and some descriptors are reserved for the rest of the agent.
+// connection needs two descriptors, and some descriptors are reserved for the rest of the process.
 // When the limit is reached, a newcomer replaces a connection of the client with the largest load
 // (client-admission.ts), on whichever port that client is. If there is no such client, the newcomer
 // is rejected immediately, so that it can try another node instead of waiting.
 //
-// The main thread and the web thread share the budget, but each can close only its own connections.
-// If the client with the largest load belongs to the other thread, the newcomer borrows from the
-// reserve, and the other thread closes a connection when it next calls `settle`.
+// A client with few connections may borrow from the reserve to reach its tasks. `settle` repays such
+// loans at the expense of the client with the largest load.
 
 import { readFileSync } from '../linux/kernel-files.ts'
 
 /**
- * The maximum number of descriptors that are reserved for logs, peers, the container engine and DNS
- * servers.
+ * The maximum number of descriptors that are reserved for listening sockets, tunnels and DNS.
  */
 const reserveMax = 1_000
 const reserveShare = 0.25
@@ -30,32 +28,23 @@ export interface DescriptorHolder {
 
 export class Descriptors {
   readonly connectionsMax: number
-  /**
-   * The memory that holds the count of used descriptors. Another thread can use it to share the
-   * same limit.
-   */
-  readonly shared: SharedArrayBuffer
-  /** The ports of this thread that have connections. */
+  /** The ports that have connections. */
   readonly holders = new Set<DescriptorHolder>()
-  /** The number of connections, and then the largest load in the first and in the second thread. */
-  readonly #counters: Int32Array
-  readonly #ownAt: 1 | 2
   readonly #loansMax: number
-  #ownLoad = 0
+  #count = 0
+  #largestLoad = 0
 
-  /** The second thread passes the `shared` memory of the first. */
-  constructor(limit = openFilesMax(), shared?: SharedArrayBuffer) {
+  constructor(limit = openFilesMax()) {
     const reserve = Math.min(reserveMax, limit * reserveShare)
     this.connectionsMax = Math.floor((limit - reserve) / perConnection)
-    this.shared = shared ?? new SharedArrayBuffer(12)
-    this.#counters = new Int32Array(this.shared)
-    this.#ownAt = shared === undefined ? 1 : 2
     this.#loansMax = Math.floor((reserve * loanShare) / perConnection)
   }
 
   /** Reserves the descriptors for one connection. Returns false if the budget is used up. */
   take(mayBorrow = false): boolean {
-    return this.#takeBelow(this.connectionsMax + (mayBorrow ? this.#loansMax : 0))
+    if (this.#count >= this.connectionsMax + (mayBorrow ? this.#loansMax : 0)) return false
+    this.#count += 1
+    return true
   }
 
   /**
@@ -63,46 +52,32 @@ export class Descriptors {
    * because another client holds far more.
    */
   mayBorrow(load: number): boolean {
-    return 2 * load <= Math.max(this.#ownLoad, this.#otherLoad)
+    return 2 * load <= this.#largestLoad
   }
 
   /** Works like `take`, at the expense of a client whose load is larger than `load`. */
   takeFromHeavier(load: number): boolean {
     const holder = this.#heaviestHolder()
-    const [own, other] = [holder?.largestLoad() ?? 0, this.#otherLoad]
-    if (Math.max(own, other) <= load) return false
-    if (own < other) return this.take(true)
-    if (holder?.evict() !== true) return false
-    Atomics.add(this.#counters, 0, 1)
+    if (holder === undefined || holder.largestLoad() <= load || !holder.evict()) return false
+    this.#count += 1
     return true
   }
 
   release(): void {
-    Atomics.sub(this.#counters, 0, 1)
+    this.#count -= 1
   }
 
-  /** Tells the other thread about a client's load, if it is the largest in this thread. */
   noteLoad(load: number): void {
-    if (load > this.#ownLoad) this.#publish(load)
+    this.#largestLoad = Math.max(this.#largestLoad, load)
   }
 
   /** Closes connections to repay what has been borrowed. Call this periodically. */
   settle(): void {
     for (;;) {
       const holder = this.#heaviestHolder()
-      this.#publish(holder?.largestLoad() ?? 0)
-      const isOverdrawn = Atomics.load(this.#counters, 0) > this.connectionsMax
-      if (!isOverdrawn || this.#ownLoad < this.#otherLoad || holder?.evict() !== true) return
+      this.#largestLoad = holder?.largestLoad() ?? 0
+      if (this.#count <= this.connectionsMax || holder?.evict() !== true) return
     }
-  }
-
-  get #otherLoad(): number {
-    return Atomics.load(this.#counters, 3 - this.#ownAt)
-  }
-
-  #publish(load: number): void {
-    this.#ownLoad = load
-    Atomics.store(this.#counters, this.#ownAt, load)
   }
 
   #heaviestHolder(): DescriptorHolder | undefined {
@@ -111,12 +86,6 @@ export class Descriptors {
       if (holder.largestLoad() > (heaviest?.largestLoad() ?? 0)) heaviest = holder
     }
     return heaviest
-  }
-
-  #takeBelow(connectionsMax: number): boolean {
-    if (Atomics.add(this.#counters, 0, 1) < connectionsMax) return true
-    this.release()
-    return false
   }
 }
 

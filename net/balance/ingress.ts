@@ -21,7 +21,6 @@ import type { HostTable } from '../../core/dispatch/host-table.ts'
 import { defaultIngressPolicy, type IngressPolicy } from '../../core/object/ingress-policy.ts'
 import type { PortReport, PortTotals } from '../../core/object/port-report.ts'
 import { listenerKey, type PortProtocol } from '../../core/object/service.ts'
-import { addSocketUser, servingPhase } from '../linux/sockets/kept-sockets.ts'
 import {
   type BackendAddress,
   BackendPool,
@@ -30,7 +29,7 @@ import {
   placeOf,
   type TaskBackend,
 } from './backend.ts'
-import { createClientAddresses, hiddenReasons } from './client-address.ts'
+import { ClientAddresses, hiddenReasons, type ReturnPaths } from './client-address.ts'
 import { UdpPort } from './datagrams.ts'
 import { Descriptors } from './descriptors.ts'
 import { explainMissing, lacksAddress, otherPortAdvice } from './listen.ts'
@@ -81,9 +80,9 @@ export interface Ingress {
   readonly drain: (taskId: TaskId, deadlineMs: number) => Promise<void>
   /**
    * Returns the status of each published port. Services with host names also get entries for ports
-   * 80 and 443, without statistics.
+   * 80 and 443, without statistics. The scope `local` omits the tasks of other nodes.
    */
-  readonly status: () => readonly IngressStatus[]
+  readonly status: (scope?: 'all' | 'local') => readonly IngressStatus[]
   /** Returns the statistics of the services that have host names. */
   readonly hostStats: () => readonly HostStats[]
   /** Returns what each TCP port, including ports 80 and 443, has lost because it was full. */
@@ -109,11 +108,18 @@ export interface Ingress {
    * the task cannot be reached.
    */
   readonly carryFlow: (tunnel: IngressTunnel, id: number, to: MeshTarget) => void
+  readonly setReturnPaths: (paths: ReturnPaths) => void
+  /** Opens or closes the listening sockets. Open connections and forwarded clients are still served. */
+  readonly setListening: (isListening: boolean, hasBacklog?: boolean) => void
+  /** Makes drained tasks eligible again, because the agent that has drained them is gone. */
+  readonly forgetDrains: () => void
+  /** Reports whether no client is connected. */
+  readonly isIdle: () => boolean
   /**
-   * Restores kernel rules that other programs have removed, and returns descriptions of the
-   * restored rules.
+   * Refuses forwarded clients, closes the connections that are between two requests, and reports
+   * whether all requests have finished. Call it repeatedly, with the time since the first call.
    */
-  readonly repair: () => readonly string[]
+  readonly finish: (elapsedMs: number) => boolean
   /** Stops listening and resets all open connections. */
   readonly close: () => Promise<void>
 }
@@ -155,17 +161,9 @@ export function createIngress(
     readonly clock: BalanceClock
     readonly mesh: MeshDialer
     readonly limits?: Partial<IngressLimits>
-    /** The single bit of the packet mark that identifies replies to clients. */
-    readonly markBit?: number
-  } & Pick<HostsOptions, 'onFatal' | 'askOutside' | 'hostPorts' | 'onAccess'>,
+  } & Pick<HostsOptions, 'openWeb' | 'askOutside' | 'hostPorts' | 'onAccess'>,
 ): Ingress {
-  const { log, clock, markBit } = options
-  const nowMs = (): number => clock.nowMs()
-  const clients = createClientAddresses({
-    log,
-    nowMs,
-    ...defined({ markBit }),
-  })
+  const clients = new ClientAddresses({ log: options.log, nowMs: options.clock.nowMs })
   const limits = { ...defaultLimits, ...options.limits }
   // The limit on open files is read in advance. Reading it needs a free file descriptor, and there
   // might be none when the first client arrives.
@@ -195,7 +193,8 @@ class NodeIngress {
    */
   #carriers: Carriers | undefined
   #sweeping: Promise<void> | undefined
-  readonly #removeUser = addSocketUser({ finish: (elapsedMs) => this.#finish(elapsedMs) })
+  #isListening = true
+  #isFinishing = false
 
   constructor(options: HostsOptions) {
     this.#options = options
@@ -215,7 +214,7 @@ class NodeIngress {
         this.#apply()
       },
       drain: (taskId, deadlineMs) => this.#drain(taskId, deadlineMs),
-      status: () => this.#status(),
+      status: (scope = 'all') => this.#status(scope),
       hostStats: () => this.#hostUsage(),
       overflows: () => [...this.#entries.values()].flatMap(overflowOf),
       carry: async (to, client, onConnected) => {
@@ -234,7 +233,12 @@ class NodeIngress {
       carryDatagrams: (to, events) => this.#carryDatagrams(to, events, false),
       carryFlow: (tunnel, id, to) =>
         acceptFlow(tunnel, id, (events) => this.#carryDatagrams(to, events, true)),
-      repair: () => (this.#options.clients.repair() ? ['rules for responses to clients'] : []),
+      setReturnPaths: (paths) => this.#options.clients.setPaths(paths),
+      setListening: (isListening, hasBacklog = false) =>
+        this.#setListening(isListening, hasBacklog),
+      forgetDrains: () => this.#drained.clear(),
+      isIdle: () => this.#isIdle(),
+      finish: (elapsedMs) => this.#finish(elapsedMs),
       close: () => this.#close(),
     }
   }
@@ -254,10 +258,6 @@ class NodeIngress {
       if (!all.some(({ backends }) => backends.some((each) => each.taskId === taskId)))
         this.#forget(taskId)
     }
-    const targets = new Set<string>()
-    for (const { backends } of all)
-      for (const place of backends) for (const one of addressesOf(place)) targets.add(one)
-    this.#options.clients.setTargets([...targets])
     const forHosts = [...this.#hosts.wantedPorts().values()].map(unpublishedRow)
     const wanted = new Map<string, IngressRow>()
     for (const row of [...forHosts, ...this.#rows]) wanted.set(keyOf(row), row)
@@ -271,15 +271,33 @@ class NodeIngress {
       if (before?.row === row) return
       const entry = {
         row,
-        port: before?.port ?? this.#openPort(row, isGuest(row)),
+        port: before?.port ?? this.#openPort(row),
         isGuest: isGuest(row),
         isPublished: !forHosts.includes(row),
       }
       this.#entries.set(key, entry)
+      if (before === undefined && this.#isListening && !entry.isGuest) entry.port.listen?.(false)
       this.#setBackends(entry)
     })
     this.#hosts.setPorts(this.#hostPorts())
     this.#sweeping ??= this.#sweep(this.#closing.signal)
+  }
+
+  #setListening(isListening: boolean, hasBacklog: boolean): void {
+    if (isListening === this.#isListening) return
+    this.#isListening = isListening
+    for (const { port, isGuest } of this.#entries.values()) {
+      if (!isListening) port.unlisten?.()
+      else if (!isGuest) port.listen?.(hasBacklog)
+    }
+  }
+
+  #isIdle(): boolean {
+    return (
+      this.#hosts.clientCount === 0 &&
+      this.#ports().every((port) => (port.state().connections ?? 0) === 0) &&
+      this.#owners().every(({ pool }) => pool.all().every(isUnused))
+    )
   }
 
   #hostPorts(): ReadonlyMap<Scheme, HostPort> {
@@ -296,7 +314,7 @@ class NodeIngress {
     return ports
   }
 
-  #status(): readonly IngressStatus[] {
+  #status(scope: 'all' | 'local'): readonly IngressStatus[] {
     const entries = [...this.#entries.values()]
     const { table, fault } = this.#hosts
     const keys = new Set(table.sites.flatMap(({ routes }) => routes.map((one) => one.upstream)))
@@ -323,7 +341,7 @@ class NodeIngress {
     const missing = [...addresses].filter(lacksAddress)
     const published = entries
       .filter(({ isPublished }) => isPublished)
-      .map((entry) => ({ ...describe(entry), ...this.#socketState(entry, missing) }))
+      .map((entry) => ({ ...describe(entry, scope), ...this.#socketState(entry, missing) }))
     return [...published, ...ofHosts]
   }
 
@@ -353,12 +371,12 @@ class NodeIngress {
     }))
   }
 
-  #openPort(row: IngressRow, isGuest: boolean): ProtocolPort {
+  #openPort(row: IngressRow): ProtocolPort {
     const { port, hostAddress } = row
     const options = { ...this.#options, port, ...defined({ hostAddress }) }
     switch (row.protocol) {
       case 'tcp':
-        return new TcpPort(options, isGuest)
+        return new TcpPort(options)
       case 'udp':
         return new UdpPort(options)
       case 'sctp':
@@ -391,8 +409,8 @@ class NodeIngress {
     readonly streams: readonly TaskConnector[]
     readonly datagrams: readonly UdpPort[]
   } {
-    // The other node then chooses another task, or holds the client until this agent is back.
-    if (servingPhase() === 'stopping') return { streams: [], datagrams: [] }
+    // The other node then chooses another task, or holds the client until this node is back.
+    if (this.#isFinishing) return { streams: [], datagrams: [] }
     if (this.#carriers === undefined) {
       const entries = [...this.#entries.values()].filter(({ row }) => row.isHostMode !== true)
       const ports = [...entries.map(({ port }) => port), ...this.#leaving]
@@ -432,7 +450,7 @@ class NodeIngress {
       if (isOver || signal.aborted) return
       const nowMs = this.#clock.nowMs()
       const endMs = Math.min(deadlineMs, beganMs + this.#drainTimeoutMsOf(taskId))
-      // Connections that were routed by host name are skipped. The web thread on the node that
+      // Connections that were routed by host name are skipped. The web proxy on the node that
       // accepted the client closes them between requests.
       for (const flow of backendsOf(taskId, this.#ports()).flatMap(({ flows }) => [...flows])) {
         const isIdle = nowMs - flow.activeAtMs() >= this.#limits.drainIdleMs
@@ -473,6 +491,7 @@ class NodeIngress {
   }
 
   #finish(elapsedMs: number): boolean {
+    this.#isFinishing = true
     const parts = [...this.#ports(), this.#hosts]
     return parts.map((part) => part.finish?.(elapsedMs) ?? true).every((isDone) => isDone)
   }
@@ -504,14 +523,13 @@ class NodeIngress {
 
   async #close(): Promise<void> {
     this.#closing.abort()
-    this.#removeUser()
     for (const port of this.#ports()) port.close()
     for (const { pool } of this.#owners()) {
       for (const backend of pool.all()) for (const flow of [...backend.flows]) flow.destroy()
     }
     this.#entries.clear()
-    this.#options.clients.close()
-    await Promise.all([this.#hosts.close(), this.#sweeping])
+    this.#hosts.close()
+    await this.#sweeping
   }
 }
 
@@ -588,7 +606,11 @@ function backendsOf(taskId: TaskId, owners: readonly PoolOwner[]): readonly Task
   return owners.flatMap(({ pool }) => pool.all().filter(({ place }) => place.taskId === taskId))
 }
 
-function keyOf({ protocol, port, hostAddress }: IngressRow): string {
+export function keyOf({
+  protocol,
+  port,
+  hostAddress,
+}: Pick<IngressRow, 'protocol' | 'port' | 'hostAddress'>): string {
   return listenerKey({ protocol, publishedPort: port, ...defined({ hostAddress }) })
 }
 
@@ -607,12 +629,6 @@ function unpublishedRow(port: number): IngressRow {
 
 function failedBy(reason: string): PortState {
   return { state: 'failed', reason }
-}
-
-/** Returns the container's IP addresses, or an empty list for a backend on another node. */
-function addressesOf(place: BackendAddress): readonly string[] {
-  if (!('address' in place)) return []
-  return place.address6 === undefined ? [place.address] : [place.address, place.address6]
 }
 
 /**
@@ -636,7 +652,8 @@ function overflowOf({ row, port }: Entry): readonly PortOverflow[] {
   return [{ port: row.port, ...defined({ hostAddress: row.hostAddress }), refused, evicted }]
 }
 
-function describe({ row, port }: Entry): IngressStatus {
+function describe({ row, port }: Entry, scope: 'all' | 'local'): IngressStatus {
+  const backends = port.pool.all().filter(({ place }) => scope === 'all' || 'address' in place)
   return {
     port: row.port,
     protocol: row.protocol,
@@ -644,7 +661,7 @@ function describe({ row, port }: Entry): IngressStatus {
     serviceName: row.serviceName,
     ...port.state(),
     totals: port.pool.totals(),
-    backends: port.pool.all().map((backend) => ({
+    backends: backends.map((backend) => ({
       taskId: backend.place.taskId,
       place: placeOf(backend.place),
       isHere: 'address' in backend.place,

@@ -1,13 +1,11 @@
 // The listening socket of a published TCP port. Clients are accepted in callbacks of the poller.
-// Accepting pauses while the process has no free file descriptors. The socket can be lent to the
-// web thread, which then accepts the clients instead. Around a restart of the agent, the socket is
-// open but no clients are accepted (kept-sockets.ts).
+// Accepting pauses while the process has no free file descriptors.
 
-import { CodedError, hasCode } from '../../core/base/error.ts'
+import { CodedError } from '../../core/base/error.ts'
 import { EAGAIN } from '../linux/constants.ts'
 import { EPOLLIN } from '../linux/sockets/epoll.ts'
-import { addSocketUser, forgetSocket, servingPhase } from '../linux/sockets/kept-sockets.ts'
-import { copyDescriptor, listen, openTcpListener } from '../linux/sockets/socket.ts'
+import { forgetSocket } from '../linux/sockets/kept-sockets.ts'
+import { listen, openTcpListener } from '../linux/sockets/socket.ts'
 import type { SocketAddress } from '../linux/sockets/socket-address.ts'
 import { exhaustedResults } from '../linux/sockets/socket-calls.ts'
 import { closeFd } from '../native/ffi.ts'
@@ -34,8 +32,8 @@ export interface TcpListenerOptions extends ListenAddress {
    * when it resumes.
    */
   readonly onExhausted: (isExhausted: boolean) => void
-  /** Called when the socket can be lent, if that was not possible from the start. */
-  readonly onLendable: () => void
+  /** True if many clients may be waiting in an inherited socket. */
+  readonly hasBacklog: boolean
 }
 
 export class TcpListener {
@@ -45,9 +43,7 @@ export class TcpListener {
   #paused: NodeJS.Timeout | undefined
   #isWatched = false
   #isExhausted = false
-  #isLent = false
   #cancelBacklog: (() => void) | undefined
-  readonly #removeUser: () => void
 
   /** Starts listening. Throws with the errno (EADDRINUSE, EACCES), and leaves nothing open in that case. */
   constructor(options: TcpListenerOptions) {
@@ -56,7 +52,7 @@ export class TcpListener {
     try {
       options.tools.calls.tuneListener(fd)
       listen(fd, backlog)
-      if (servingPhase() === 'serving' && !this.#watch(fd))
+      if (!options.hasBacklog && !this.#watch(fd))
         throw new CodedError('unavailable', 'the kernel cannot watch any more sockets')
     } catch (error) {
       forgetSocket(fd)
@@ -64,12 +60,7 @@ export class TcpListener {
       throw error
     }
     this.#fd = fd
-    this.#removeUser = addSocketUser({
-      start: (hasBacklog) => {
-        if (hasBacklog) this.#startLate(fd)
-      },
-      stop: () => this.#unwatch(fd),
-    })
+    if (options.hasBacklog) this.#startLate(fd)
   }
 
   /** Stops listening. Clients that were already accepted are not affected. */
@@ -78,35 +69,8 @@ export class TcpListener {
     if (fd === undefined) return
     this.#unwatch(fd)
     this.#fd = undefined
-    this.#removeUser()
     forgetSocket(fd)
     closeFd(fd)
-  }
-
-  /**
-   * Lends the listening socket to another thread. Stops accepting clients here, and returns a
-   * duplicate of the descriptor, which the caller must close. Returns undefined and changes nothing
-   * if the listener is closed, already lent or not accepting, or if no descriptor is free.
-   */
-  lend(): number | undefined {
-    if (this.#fd === undefined || this.#isLent || servingPhase() !== 'serving') return undefined
-    try {
-      const copy = copyDescriptor(this.#fd)
-      this.#unwatch(this.#fd)
-      this.#isLent = true
-      return copy
-    } catch (error) {
-      if (hasCode(error, 'unavailable')) return undefined
-      throw error
-    }
-  }
-
-  /** Resumes accepting after `lend`. */
-  reclaim(): void {
-    const fd = this.#fd
-    if (fd === undefined || !this.#isLent) return
-    this.#isLent = false
-    if (servingPhase() === 'serving') this.#resume(fd)
   }
 
   #startLate(listener: number): void {
@@ -114,7 +78,6 @@ export class TcpListener {
       () => this.#accept(listener, acceptsPerBacklogStep) !== 'more',
       () => this.#resume(listener),
     )
-    this.#options.onLendable()
   }
 
   #resume(listener: number): void {

@@ -36,12 +36,6 @@ const headerMs = 5_000
 const exhausted =
   'no file descriptors are free, so new clients must wait until others disconnect; raise the limit on open files (LimitNOFILE in the systemd unit)'
 
-/**
- * A function that receives a duplicate of the listening descriptor, accepts clients on it, and
- * eventually closes it.
- */
-type Borrower = (fd: number) => void
-
 type AnyRelay = FastRelay | TunnelRelay | StreamRelay
 
 /** A client that has been admitted, but whose data is not yet being relayed to a task. */
@@ -62,8 +56,10 @@ export class TcpPort implements ProtocolPort {
    * beside this port, so they receive their clients from this port's socket.
    */
   guests: readonly TcpPort[] = []
+  /** If this function is set, it takes ownership of each accepted client. */
+  divert: ((fd: number, peer: SocketAddress) => void) | undefined
   readonly #options: PortOptions
-  readonly #closing = new AbortController()
+  #listening: AbortController | undefined
   readonly #admission: ClientAdmission
   /**
    * The relays of the clients that connected to this port directly. Clients that other nodes
@@ -71,27 +67,35 @@ export class TcpPort implements ProtocolPort {
    */
   readonly #relays = new Map<AnyRelay, Seat>()
   #listener: TcpListener | undefined
-  #borrower: Borrower | undefined
+  #isClosed = false
   #state: PortState = { state: 'starting' }
   #badHeaders = 0
   #isExhausted = false
 
-  /** A guest does not open a socket. Add it to the `guests` of another port. */
-  constructor(options: PortOptions, isGuest = false) {
+  constructor(options: PortOptions) {
     this.#options = options
     this.connector = new TaskConnector(options)
     this.pool = this.connector.pool
     this.full = new FullPort(options)
     this.#admission = new ClientAdmission({ ...options, onFull: (lost) => this.full.note(lost) })
-    if (isGuest) return
-    listenWithRetries(options, {
+  }
+
+  listen(hasBacklog: boolean): void {
+    this.#listening = new AbortController()
+    listenWithRetries(this.#options, {
       protocol: 'tcp',
-      signal: this.#closing.signal,
-      listen: () => this.#listen(),
+      signal: this.#listening.signal,
+      listen: () => this.#openListener(hasBacklog),
       onState: (state) => {
         this.#state = state
       },
     })
+  }
+
+  unlisten(): void {
+    this.#listening?.abort()
+    this.#listener?.close()
+    this.#state = { state: 'starting' }
   }
 
   state(): PortState {
@@ -112,9 +116,6 @@ export class TcpPort implements ProtocolPort {
 
   expire(nowMs: number): void {
     this.connector.expire(nowMs)
-    // The listening socket is offered to the web thread again. An earlier attempt may have failed
-    // because no file descriptor was free.
-    this.#offerSocket()
   }
 
   /** Closes the connections that may end before a restart, and reports whether all have ended. */
@@ -134,23 +135,12 @@ export class TcpPort implements ProtocolPort {
   }
 
   /**
-   * Lends the listening socket to `borrower` as soon as the port is listening. The borrower then
-   * accepts the clients. If `borrower` is undefined, the port accepts its clients itself again.
-   */
-  lend(borrower: Borrower | undefined): void {
-    this.#borrower = borrower
-    if (borrower === undefined) return this.#listener?.reclaim()
-    const fd = this.#listener?.lend()
-    if (fd !== undefined) borrower(fd)
-  }
-
-  /**
-   * Serves a client that the web thread has accepted and then handed back. The web thread has not
+   * Serves a client that the web proxy has accepted and then handed back. The web proxy has not
    * consumed any of the client's data. If this method returns false, the caller still owns the
    * descriptor.
    */
   takeBack(fd: number, peer: SocketAddress): boolean {
-    if (this.#listener === undefined) return false
+    if (this.#isClosed) return false
     this.#serve(fd, peer)
     return true
   }
@@ -160,18 +150,20 @@ export class TcpPort implements ProtocolPort {
    * a backend are reset.
    */
   close(): void {
-    this.#closing.abort()
-    this.#listener?.close()
+    this.#isClosed = true
+    this.unlisten()
     this.connector.close()
   }
 
-  #listen(): void {
+  #openListener(hasBacklog: boolean): void {
     const { port, hostAddress, log } = this.#options
     this.#listener = new TcpListener({
       tools: relayTools(),
       port,
       ...defined({ hostAddress }),
-      onClient: (fd, peer) => this.#serve(fd, peer),
+      hasBacklog,
+      onClient: (fd, peer) =>
+        this.divert === undefined ? this.#serve(fd, peer) : this.divert(fd, peer),
       onExhausted: (isExhausted) => {
         if (isExhausted && !this.#isExhausted) {
           log('warn', 'ingress.exhausted', { port, reason: exhausted })
@@ -179,13 +171,7 @@ export class TcpPort implements ProtocolPort {
         if (isExhausted) this.full.note(outOfDescriptors)
         this.#isExhausted = isExhausted
       },
-      onLendable: () => this.#offerSocket(),
     })
-    this.#offerSocket()
-  }
-
-  #offerSocket(): void {
-    if (this.#borrower !== undefined) this.lend(this.#borrower)
   }
 
   #serve(fd: number, peer: SocketAddress): void {

@@ -70,8 +70,12 @@ export interface ProtocolPort {
   readonly setPolicy?: (policy: IngressPolicy) => void
   readonly state: () => PortState
   readonly wake: (isDraining: (backend: TaskBackend) => boolean) => void
+  /** Starts listening, and keeps trying after a failure. `hasBacklog` is true if many clients may be waiting. */
+  readonly listen?: (hasBacklog: boolean) => void
+  /** Closes the listening socket. Clients that were already accepted are still served. */
+  readonly unlisten?: () => void
   readonly close: () => void
-  /** Works like `SocketUser.finish`. */
+  /** Works like `Ingress.finish`. */
   readonly finish?: (elapsedMs: number) => boolean
   /** Closes the connections that have been idle for too long. */
   readonly expire: (nowMs: number) => void

@@ -1,4 +1,4 @@
-// The poller, system calls and buffers that all published ports and tunnels of the main thread
+// The poller, system calls and buffers that all published ports and tunnels of the ingress
 // share.
 //
 // Node does not know about the poller's callbacks. If such a callback resolves a promise or uses a

@@ -194,7 +194,7 @@ export class StreamRelay extends FlowMeter implements ClientFlow, PolledDescript
     const isPair = resetPair !== undefined
     const plan = {
       fd: isPair ? undefined : fd,
-      // The web thread closes a socket pair when it has read the half-close.
+      // The web proxy closes a socket pair when it has read the half-close.
       isFlushed: () => this.#backlog.length === 0 && !(isPair && this.#hasStreamEnded),
       mayUpload: () => isClient && !isPair && this.hasResponded && !this.#hasEnded,
     }

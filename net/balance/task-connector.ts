@@ -50,7 +50,7 @@ const retryMs = 250
 const answerMs = 500
 /**
  * The number of attempts to connect to a task with the client's address as the source. A timeout
- * can mean that the task's replies are not routed back to the agent. A second attempt is made
+ * can mean that the task's replies are not routed back to this node. A second attempt is made
  * because a timeout can also mean that just one SYN was dropped.
  */
 const clientAddressTries = 2
@@ -109,6 +109,7 @@ class Search implements PendingConnect {
    * through a tunnel has timed out, because it takes some seconds to detect that a tunnel is dead.
    */
   avoidsTunnels = false
+  hasLostTunnel = false
   isCanceled = false
 
   constructor(request: ConnectRequest, settle: Settle, giveUpAtMs: number) {
@@ -136,7 +137,7 @@ interface HiddenDial {
   /**
    * Set if the task did not answer an earlier attempt that used the client's address as the source.
    * If the task answers the current attempt, this shows that packets from the task to the client's
-   * address are not routed back to the agent.
+   * address are not routed back to this node.
    */
   readonly isAfterSilence?: true
 }
@@ -367,14 +368,28 @@ export class TaskConnector {
     const { place } = backend
     backend.connecting += 1
     if ('address' in place) return this.#dialLocal(search, backend, place, clientAddressTries)
-    const tunnel = this.#options.mesh.tunnelTo?.(place.nodeId)
+    this.#dialRemote(search, backend, place)
+  }
+
+  /**
+   * A client waits briefly for a tunnel, because a stream of the multiplexer passes through both
+   * agents, and ends when either of them restarts. The wait counts towards the attempt's timeout.
+   */
+  #dialRemote(search: Search, backend: TaskBackend, place: RemoteBackend, waitedMs?: number): void {
+    const { mesh, clock } = this.#options
+    const tunnel = mesh.tunnelTo?.(place.nodeId)
     const { address, port } = search.request.client
     // A PROXY header can name an impossible source address such as 0.0.0.0. The other node would
     // close the whole tunnel if it received such an address, so the address is checked here.
-    const isPossible = readClient(address, port) !== undefined
-    if (tunnel?.isUsable === true && isPossible && !search.avoidsTunnels) {
-      this.#dialTunnel(search, backend, place, tunnel)
-    } else this.#dialMultiplexer(search, backend, place)
+    if (readClient(address, port) !== undefined && !search.avoidsTunnels) {
+      if (tunnel?.isUsable === true) return this.#dialTunnel(search, backend, place, tunnel)
+      const beganMs = clock.nowMs()
+      const resume = (): void => this.#dialRemote(search, backend, place, clock.nowMs() - beganMs)
+      const mayWait = tunnel === undefined && waitedMs === undefined
+      if (mayWait && mesh.awaitTunnel?.(place.nodeId, this.#connectTimeoutMs / 2, resume)) return
+    }
+    const timeoutMs = this.#connectTimeoutMs - Math.min(waitedMs ?? 0, this.#connectTimeoutMs / 2)
+    this.#dialMultiplexer(search, backend, place, timeoutMs)
   }
 
   #succeed(search: Search, upstream: Upstream): void {
@@ -408,7 +423,7 @@ export class TaskConnector {
 
   /**
    * Connects to a task on this node, with the client's address as the source if possible. The
-   * task's replies to that address might not reach the agent, for example if the container has its
+   * task's replies to that address might not reach this node, for example if the container has its
    * own routes. Therefore, if the task does not answer, another attempt uses the node's address as
    * the source.
    */
@@ -480,21 +495,28 @@ export class TaskConnector {
           this.#fail(search, backend)
         },
         // The loss of a tunnel does not mean that the task has failed, so the same attempt
-        // continues on the multiplexer.
+        // continues, once the tunnel's owner has noticed the loss.
         onLost: () => {
           clearTimeout(timer)
-          this.#dialMultiplexer(search, backend, place)
+          search.avoidsTunnels ||= search.hasLostTunnel
+          search.hasLostTunnel = true
+          setImmediate(() => this.#dialRemote(search, backend, place))
         },
       },
     )
   }
 
-  #dialMultiplexer(search: Search, backend: TaskBackend, place: RemoteBackend): void {
+  #dialMultiplexer(
+    search: Search,
+    backend: TaskBackend,
+    place: RemoteBackend,
+    timeoutMs: number,
+  ): void {
     const { client } = search.request
     // The dial is deferred because the multiplexer uses promises, and promise callbacks do not run
     // during a callback of the poller.
     setImmediate(() => {
-      this.#options.mesh.connect(place, { client, timeoutMs: this.#connectTimeoutMs }).then(
+      this.#options.mesh.connect(place, { client, timeoutMs }).then(
         (stream) => this.#succeed(search, { type: 'stream', backend, stream }),
         () => {
           this.#options.mesh.silentNodes?.add(place.nodeId)

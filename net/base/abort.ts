@@ -35,3 +35,13 @@ export async function untilAborted<T>(promise: Promise<T>, signal: AbortSignal):
     promise.then(resolve, reject).finally(() => signal.removeEventListener('abort', stop))
   })
 }
+
+/** Resolves as the promise does, or to undefined after `timeoutMs`. */
+export async function within<T>(
+  { clock, timeoutMs }: Deadline,
+  promise: Promise<T> | undefined,
+): Promise<T | undefined> {
+  const late = Promise.withResolvers<undefined>()
+  const cancel = clock.after(timeoutMs, () => late.resolve(undefined))
+  return await Promise.race([promise, late.promise]).finally(cancel)
+}

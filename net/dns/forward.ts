@@ -7,7 +7,7 @@
 //         ...      after at most 4 s, return a resolver's error response, or throw
 //   truncated, and the client used TCP: query the same resolver again over TCP
 //
-// Each attempt uses a random ID and its own connected socket with a random port. To spoof a
+// Each attempt uses a random ID and a connected socket with a random port. To spoof a
 // response, an attacker must therefore guess 32 bits and repeat the question. A resolver that did
 // not respond is queried last for the next 30 s.
 
@@ -26,6 +26,7 @@ import {
   type Question,
   rcodes,
 } from './message.ts'
+import type { ResolverEvents, ResolverSocket } from './shared-sockets.ts'
 
 export interface DnsClock extends Pick<SteadyClock, 'after' | 'steadyMs'> {
   readonly randomBytes: (count: number) => Uint8Array
@@ -75,12 +76,11 @@ export interface Resolver {
   readonly host: string
   readonly port: number
   /**
-   * Opens a non-blocking UDP socket that is bound to `host` in a container's network namespace.
-   * This is needed for a resolver that only the container can reach. Throws CodedError. If this
-   * function is absent, the agent's own namespace is used. TCP queries, which are sent after a
-   * truncated response, always use the agent's namespace.
+   * Opens a connected UDP socket in a container's network namespace. This is needed for a resolver
+   * that only the container can reach. Throws CodedError. If this function is absent, the host's
+   * namespace is used. TCP queries, which are sent after a truncated response, always use that one.
    */
-  readonly openDatagramFd?: (host: string) => number
+  readonly open?: (events: ResolverEvents) => ResolverSocket
 }
 
 /** The resolvers for a query, and the client on whose behalf it is sent. */
@@ -194,8 +194,9 @@ export class Forwarder {
   }
 }
 
-function openOwnDatagramFd(host: string): number {
-  return openUdpSocket({ host, port: 0 })
+function openOwnSocket({ host, port }: Resolver, events: ResolverEvents): ResolverSocket {
+  const fd = openUdpSocket({ host: host.includes(':') ? '::' : '0.0.0.0', port: 0 })
+  return new DatagramSocket({ fd, peer: { host, port }, ...events })
 }
 
 /**
@@ -203,8 +204,8 @@ function openOwnDatagramFd(host: string): number {
  * from a container's network namespace, the key includes the container, because the same resolver
  * might respond in another namespace.
  */
-function keyOf({ host, port, openDatagramFd }: Resolver, asker: string): string {
-  return `${host} ${port} ${openDatagramFd === undefined ? '' : asker}`
+function keyOf({ host, port, open }: Resolver, asker: string): string {
+  return `${host} ${port} ${open === undefined ? '' : asker}`
 }
 
 function exhausted(text: string): CodedError {
@@ -306,8 +307,7 @@ class ForwardedQuery {
 
   #askByUdp(resolver: Resolver): void {
     const { message, id } = this.#withRandomId()
-    const { host, port, openDatagramFd = openOwnDatagramFd } = resolver
-    let socket: DatagramSocket | undefined
+    let socket: ResolverSocket | undefined
     const end = this.#onceAtEnd(() => socket?.close())
     const failed = (error: CodedError): void => {
       if (end()) this.#attemptFailed(resolver, error)
@@ -319,8 +319,8 @@ class ForwardedQuery {
       else this.#receive(resolver, data)
     }
     try {
-      const fd = openDatagramFd(host.includes(':') ? '::' : '0.0.0.0')
-      socket = new DatagramSocket({ fd, peer: { host, port }, onMessage, onError: failed })
+      const events = { onMessage, onError: failed }
+      socket = resolver.open?.(events) ?? openOwnSocket(resolver, events)
       socket.send(message)
     } catch (error) {
       if (!(error instanceof CodedError)) throw error

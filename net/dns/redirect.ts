@@ -7,8 +7,8 @@
 //
 // Docker also redirects 127.0.0.11 to a port of its own, but our rule runs first. Queries to
 // gateways are redirected too, because Docker's resolver queries the gateways and because a
-// resolv.conf may list them. The agent's own queries to Docker's resolver carry a mark that exempts
-// them.
+// resolv.conf may list them. The queries that Skep forwards from inside the namespace carry a mark that
+// exempts them.
 //
 // Packets from a gateway bypass conntrack to avoid the following race. A client sends its A and
 // AAAA queries from the same port, and the redirect may be installed between the two queries. The

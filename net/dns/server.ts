@@ -14,7 +14,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import { FrameReader, withLength } from '../base/length-prefix.ts'
 import { MSG_DONTWAIT } from '../linux/constants.ts'
 import { DatagramSocket } from '../linux/sockets/datagram-socket.ts'
-import { addSocketUser, forgetSocket, servingPhase } from '../linux/sockets/kept-sockets.ts'
+import { forgetSocket } from '../linux/sockets/kept-sockets.ts'
 import { copyDescriptor } from '../linux/sockets/socket.ts'
 import { encodeSocketAddress, type SocketAddress } from '../linux/sockets/socket-address.ts'
 import { makeTcpServer } from '../linux/sockets/tcp-socket.ts'
@@ -25,9 +25,9 @@ import type { DnsTransport } from './message.ts'
 const connectionsMax = 64
 /** RFC 7766 section 6.2.3 recommends an idle timeout of a few seconds. */
 const idleMs = 10_000
-/** The queue holds the connections that arrive during a restart of the agent. */
-const backlog = 4_096
-/** Before a restart, clients that are connected get this long to send their queries. */
+/** The queue holds the connections that arrive while no process serves the socket. */
+export const dnsBacklog = 4_096
+/** A retired server gives connected clients this long to send their queries. */
 const connectionsMs = 500
 
 /** The source address and the transport of a query. */
@@ -47,6 +47,8 @@ export type Respond = (
 export interface DnsServer {
   /** Closes both sockets and all connections immediately. It is safe to call this twice. */
   readonly close: () => void
+  /** Stops reading, and closes the server when the queries that it has read are answered. */
+  readonly retire: (onClosed: () => void) => void
 }
 
 export interface DnsServerOptions {
@@ -58,10 +60,7 @@ export interface DnsServerOptions {
   readonly log: Log
 }
 
-/**
- * Serves DNS on the sockets until the server is closed. Around a restart of the agent, queries wait
- * in the kernel (kept-sockets.ts). On failure, closes both sockets and throws with the errno.
- */
+/** Serves DNS on the sockets until the server is closed. On failure, closes both sockets and throws with the errno. */
 export function serveDns(options: DnsServerOptions): DnsServer {
   const { datagramFd, streamFd, log } = options
   const connections = new FairShare<Connection>(connectionsMax)
@@ -100,36 +99,36 @@ export function serveDns(options: DnsServerOptions): DnsServer {
     for (const reader of readers) reader.close()
     readers = []
   }
-  const finish = (elapsedMs: number): boolean =>
-    pendingCount === 0 && (elapsedMs >= connectionsMs || [...connections.all()].length === 0)
-  let removeUser: (() => void) | undefined
   const close = (): void => {
     if (isClosed) return
     isClosed = true
-    removeUser?.()
     stop()
-    closeDnsSockets(options)
+    for (const fd of [datagramFd, streamFd]) {
+      forgetSocket(fd)
+      closeFd(fd)
+    }
     for (const connection of connections.all()) connection.destroy()
   }
   try {
-    if (servingPhase() === 'serving') start()
+    start()
   } catch (error) {
     close()
     throw error
   }
-  const startLate = (hasBacklog: boolean): void => {
-    if (hasBacklog) start()
+  const retire = (onClosed: () => void): void => {
+    stop()
+    // The sockets belong to the successor from now on.
+    for (const fd of [datagramFd, streamFd]) forgetSocket(fd)
+    const check = (mayWait: boolean): void => {
+      if (pendingCount > 0 || (mayWait && connections.size > 0)) {
+        return void setTimeout(check, connectionsMs, false).unref()
+      }
+      close()
+      onClosed()
+    }
+    check(true)
   }
-  removeUser = addSocketUser({ start: startLate, stop, finish })
-  return { close }
-}
-
-/** Closes sockets that no server owns. */
-export function closeDnsSockets(sockets: Pick<DnsServerOptions, 'datagramFd' | 'streamFd'>): void {
-  for (const fd of [sockets.datagramFd, sockets.streamFd]) {
-    forgetSocket(fd)
-    closeFd(fd)
-  }
+  return { close, retire }
 }
 
 function serveConnections(
@@ -150,7 +149,7 @@ function serveConnections(
     },
     onError: (error) => log('warn', 'dns.listen-failed', { reason: error.message }),
   })
-  return server.listen({ fd: streamFd }, backlog)
+  return server.listen({ fd: streamFd }, dnsBacklog)
 }
 
 /**

@@ -14,6 +14,7 @@ export {
   readlinkSync,
   readSync,
   realpathSync,
+  renameSync,
   rmdirSync,
   rmSync,
   statfsSync,

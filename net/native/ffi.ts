@@ -50,6 +50,10 @@ const signatures = {
   getsockopt: { arguments: ['int32', 'int32', 'int32', 'pointer', 'pointer'], return: 'int32' },
   send: { arguments: ['int32', 'pointer', 'uint64', 'int32'], return: 'int64' },
   recv: { arguments: ['int32', 'pointer', 'uint64', 'int32'], return: 'int64' },
+  recvmsg: { arguments: ['int32', 'pointer', 'int32'], return: 'int64' },
+  sendmsg: { arguments: ['int32', 'pointer', 'int32'], return: 'int64' },
+  capget: { arguments: ['pointer', 'pointer'], return: 'int32' },
+  capset: { arguments: ['pointer', 'pointer'], return: 'int32' },
   mount: { arguments: ['pointer', 'pointer', 'pointer', 'uint64', 'pointer'], return: 'int32' },
   umount2: { arguments: ['pointer', 'int32'], return: 'int32' },
   setsockopt: { arguments: ['int32', 'int32', 'int32', 'pointer', 'uint32'], return: 'int32' },
@@ -254,7 +258,7 @@ export function loadCode(code: Uint8Array): bigint {
 
 /**
  * Calls `onReadable` from this thread's event loop whenever the descriptor is readable. The
- * descriptor must stay open for the lifetime of the thread, but it does not keep the process alive.
+ * descriptor must stay open until the watch is closed, but it does not keep the process alive.
  * Throws `unavailable`.
  *
  * Node does not know about these callbacks. If a callback resolves a promise or calls `nextTick`,
@@ -274,6 +278,10 @@ export function watchPermanently(fd: number, onReadable: () => void): Watch {
   const watch = {
     start: () => void functions.uv_poll_start(handle, UV_READABLE, callback),
     stop: () => void functions.uv_poll_stop(handle),
+    close: () => {
+      watch.stop()
+      process.off('exit', watch.stop)
+    },
   }
   watch.start()
   functions.uv_unref(handle)
@@ -289,6 +297,8 @@ export function watchPermanently(fd: number, onReadable: () => void): Watch {
 export interface Watch {
   readonly start: () => void
   readonly stop: () => void
+  /** Stops for good. The memory of the watch is not freed. */
+  readonly close: () => void
 }
 
 /**

@@ -16,7 +16,7 @@ import { concatBytes } from '../../core/base/bytes.ts'
 import { CodedError } from '../../core/base/error.ts'
 import type { ClusterId, NodeId } from '../../core/base/id.ts'
 import { encodeText } from '../../core/base/text.ts'
-import { bytes, count, id, oneOf, optional, refine, struct } from '../wire/check.ts'
+import { bytes, count, id, oneOf, optional, refine, type Shape, struct } from '../wire/check.ts'
 import { decode, encode } from '../wire/codec.ts'
 import { keyBytes, sign, signatureBytes, verify } from './crypto.ts'
 
@@ -56,18 +56,22 @@ const formatVersion = 1
 const bodyBytes = bytes({ max: certificateBytesMax })
 const signatureSchema = bytes(signatureBytes)
 
+export const certificateShape: Shape<Certificate> = {
+  clusterId: id,
+  nodeId: id,
+  role: oneOf('worker', 'manager'),
+  key: bytes(keyBytes),
+  generation: count(),
+  tableIndex: count(),
+  epoch: optional(count()),
+  rotation: optional(count()),
+  issuedAtMs: count(),
+}
+
 const readBody = refine(
   struct<Certificate & { readonly version: number }>('certificate', {
     version: count(formatVersion, formatVersion),
-    clusterId: id,
-    nodeId: id,
-    role: oneOf('worker', 'manager'),
-    key: bytes(keyBytes),
-    generation: count(),
-    tableIndex: count(),
-    epoch: optional(count()),
-    rotation: optional(count()),
-    issuedAtMs: count(),
+    ...certificateShape,
   }),
   ({ version: _, ...certificate }): Certificate => certificate,
 )

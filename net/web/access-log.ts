@@ -1,5 +1,5 @@
 // Records one line for each request of a route that has an access log, and sends the lines to the
-// main thread in batches. A request never waits for the log: excess lines are counted and dropped.
+// ingress in batches. A request never waits for the log: excess lines are counted and dropped.
 //
 //   192.0.2.7 shop.example "GET /cart HTTP/2.0" 200 5120 12ms task=ID agent="curl/8.5.0"
 //
@@ -17,9 +17,9 @@ import {
   type ResponseSink,
 } from './message.ts'
 
-/** Lines are collected for this long, so that the main thread is not woken for each request. */
+/** Lines are collected for this long, so that the ingress is not woken for each request. */
 const batchMs = 50
-/** This allows about 10,000 typical lines a second, and bounds the queue between the threads. */
+/** This allows about 10,000 typical lines a second, and bounds the queue to the agent. */
 const bytesPerSecondMax = 2 * 1024 * 1024
 const targetCharactersMax = 1_024
 const textCharactersMax = 256

@@ -1,4 +1,4 @@
-// Handles a client connection that the web thread has decided to serve, and routes each of its
+// Handles a client connection that the web proxy has decided to serve, and routes each of its
 // requests:
 //
 //   host name --> certificate check --> ACME challenge? --> path --> guards (guards.ts) --> task
@@ -45,7 +45,7 @@ import type { StreamTools } from './stream-tools.ts'
 import type { TaskLinks } from './task-links.ts'
 import type { TlsSession } from './tls-session.ts'
 
-/** The functions and state of the web thread that a client connection uses. */
+/** The functions and state of the web proxy that a client connection uses. */
 export interface ClientHost extends ExchangeHost, GuardHost {
   readonly tools: StreamTools
   readonly links: TaskLinks

@@ -1,4 +1,4 @@
-// Defines the interfaces of the web thread's HTTP connections and of the byte stream beneath them.
+// Defines the interfaces of the web proxy's HTTP connections and of the byte stream beneath them.
 // The interfaces are the same for all HTTP versions.
 
 import type { RequestHead, RequestSink, ResponseSink } from './message.ts'

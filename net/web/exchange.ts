@@ -29,7 +29,7 @@ import {
 import type { StickySession } from './sticky-session.ts'
 import type { TaskLink } from './task-links.ts'
 
-/** The functions and state of the web thread that an `Exchange` needs to proxy one request. */
+/** The functions and state of the web proxy that an `Exchange` needs to proxy one request. */
 export interface ExchangeHost {
   readonly soon: (act: () => void) => void
   /** Counts a final response by its HTTP status. */

@@ -6,7 +6,7 @@
 // so a streamed response is never delayed. Each batch is compressed by one synchronous call, with the
 // preceding data as its dictionary. Only one compressor (256 kB) therefore exists at any time, no
 // matter how many responses are open. Node's zlib streams would need a compressor for each response,
-// and they depend on Node's event loop, which rarely runs in the web thread.
+// and they depend on Node's event loop, which rarely runs in the web proxy.
 
 import { acceptsGzip } from '../../core/base/accept-encoding.ts'
 import {

@@ -11,7 +11,7 @@ const textBytes = 24
 
 /**
  * A memory budget for request headers and trailers. It applies to one connection if `shared` is
- * given, and to the whole thread otherwise.
+ * given, and to the whole proxy otherwise.
  */
 export class HeadBudget {
   readonly #shared: HeadBudget | undefined

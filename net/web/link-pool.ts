@@ -2,7 +2,7 @@
 // requests that are waiting for a link. An HTTP/1.1 client needs one link. An HTTP/2 client needs
 // one per concurrent request, unless the task also uses HTTP/2.
 //
-// An ordinary request takes any free link, and the main thread chooses the task of each new link.
+// An ordinary request takes any free link, and the ingress chooses the task of each new link.
 // For a request to an h2c task or with a sticky session, the pool first chooses the task, and then
 // finds or opens a link to that task.
 
@@ -111,7 +111,7 @@ export class LinkPool {
     for (const { connection } of [...this.#open]) connection.retire()
   }
 
-  /** Returns the task for a request, or undefined if the main thread should choose the task. */
+  /** Returns the task for a request, or undefined if the ingress should choose the task. */
   #choose({ session, avoided }: LinkUser): TaskId | undefined {
     const { links, upstream, policy, pair } = this.options
     const tasks = links.tasksOf(upstream)

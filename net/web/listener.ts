@@ -1,6 +1,6 @@
-// Listens on port 80 or 443 in the web thread. The listener accepts clients, waits for their first
-// bytes, and creates a WebClient for each client that requests a configured host name. Other
-// clients go to the service that publishes the port, or get an error if there is no such service.
+// Receives the clients of port 80 or 443 from the ingress, waits for their first bytes, and creates a
+// WebClient for each client that requests a configured host name. Other clients go to the service
+// that publishes the port, or get an error if there is no such service.
 
 import type { Cidr } from '../../core/base/address.ts'
 import { hasCode, reasonOf } from '../../core/base/error.ts'
@@ -11,14 +11,12 @@ import {
   type Overflow,
   type Seat,
 } from '../balance/client-admission.ts'
-import { outOfDescriptors } from '../balance/full-port.ts'
 import { type ClientPair, destinationOf, isClientOf, pairOf } from '../balance/listen.ts'
 import type { IngressLimits } from '../balance/published-port.ts'
 import type { Publisher, Scheme, WebReport } from '../balance/web/web-messages.ts'
 import { EAGAIN } from '../linux/constants.ts'
 import { EPOLLIN } from '../linux/sockets/epoll.ts'
 import type { SocketAddress } from '../linux/sockets/socket-address.ts'
-import { exhaustedResults } from '../linux/sockets/socket-calls.ts'
 import { type ClientHost, WebClient } from './client.ts'
 import { type FirstBytes, readFirstBytes } from './first-bytes.ts'
 import { answerAndClose } from './http1/client-connection.ts'
@@ -49,11 +47,6 @@ interface PendingClient extends LoopHandler {
   events: number
 }
 
-/**
- * The maximum number of clients to accept before the event loop serves other descriptors. Each new
- * client may need a TLS handshake, and this number of handshakes takes about 5 ms.
- */
-const acceptsPerTurn = 16
 /** TLS records that contain a fatal alert (RFC 8446, 6). */
 const alerts = {
   unrecognizedName: Buffer.of(21, 3, 3, 0, 2, 2, 112),
@@ -65,14 +58,13 @@ export class Listener {
   readonly #admission: ClientAdmission
   readonly #newcomers = new Set<PendingClient>()
   readonly #clients = new Set<WebClient>()
-  #socket: { readonly fd: number; isWatched: boolean } | undefined
   /**
    * The trusted load balancers of the service that publishes this listener's port. The field is
    * undefined if no service publishes that port.
    */
   #publisher: readonly Cidr[] | undefined
   #publishedOn: Publisher['hostAddresses']
-  /** The connections that were lost since the last report to the main thread. */
+  /** The connections that were lost since the last report to the ingress. */
   #overflow: Overflow | undefined
   #isWindingDown = false
 
@@ -98,9 +90,9 @@ export class Listener {
     return this.#publishedOn?.some(isHere) ?? this.#publisher !== undefined
   }
 
-  /** True if `expire` must resume accepting, or must report that the port was full. */
+  /** True if `expire` must report that the port was full. */
   get isExpiryDue(): boolean {
-    return this.#socket?.isWatched === false || this.#overflow !== undefined
+    return this.#overflow !== undefined
   }
 
   setPublisher(publisher: Publisher | undefined): void {
@@ -114,31 +106,14 @@ export class Listener {
     return this.isShared(pairOf(fd, client))
   }
 
-  /** Starts accepting on the descriptor, and takes ownership of it. */
-  listen(fd: number): void {
-    this.unlisten()
-    this.#socket = { fd, isWatched: false }
-    this.#watch()
-  }
-
-  /** Stops accepting. Existing clients are not affected. */
-  unlisten(): void {
-    const { loop } = this.#options.host.tools
-    if (this.#socket?.isWatched === true) loop.remove(this.#socket.fd)
-    if (this.#socket !== undefined) loop.calls.close(this.#socket.fd)
-    this.#socket = undefined
-  }
-
-  /** Stops accepting clients and requests, but lets the current requests finish. */
+  /** Stops accepting requests, but lets the current requests finish. */
   retire(): void {
-    this.unlisten()
     for (const newcomer of this.#newcomers) this.#handOffOrClose(newcomer)
     for (const client of this.#clients) client.retire()
   }
 
-  /** Stops accepting clients. Unlike `retire`, this lets a client send the request that it is about to send. */
+  /** Unlike `retire`, this lets a client send the request that it is about to send. */
   windDown(idleMs: number): void {
-    this.unlisten()
     this.#isWindingDown = true
     const { nowMs } = this.#options.host.tools.loop
     for (const client of this.#clients) client.windDown(nowMs - client.stream.activeAtMs >= idleMs)
@@ -152,7 +127,6 @@ export class Listener {
   /** Enforces the timeouts. It is called once a second. */
   expire(nowMs: number): void {
     const { loop } = this.#options.host.tools
-    this.#watch()
     for (const newcomer of this.#newcomers) {
       // A silent client is handed to the service that publishes this port, because that service may
       // use a protocol in which the server speaks first.
@@ -173,31 +147,8 @@ export class Listener {
     }
   }
 
-  #watch(): void {
-    const socket = this.#socket
-    if (socket === undefined || socket.isWatched) return
-    const onReady = (): void => this.#acceptAll(socket)
-    socket.isWatched = this.#options.host.tools.loop.add(socket.fd, EPOLLIN, { onReady })
-  }
-
-  #acceptAll(socket: { readonly fd: number; isWatched: boolean }): void {
-    const { loop } = this.#options.host.tools
-    for (let count = 0; count < acceptsPerTurn; count++) {
-      const fd = loop.calls.accept(socket.fd)
-      if (fd === -EAGAIN) return
-      if (fd < 0 && exhaustedResults.has(fd)) {
-        // No descriptors or memory are left for new clients. The listening socket is removed from
-        // epoll, which would otherwise keep reporting the waiting clients.
-        socket.isWatched = false
-        this.#noteFull(outOfDescriptors)
-        return loop.remove(socket.fd)
-      }
-      // Any other error concerns a single client that has already disconnected.
-      if (fd >= 0) this.#take(fd, loop.calls.peer())
-    }
-  }
-
-  #take(fd: number, client: SocketAddress): void {
+  /** Takes ownership of an accepted client's descriptor. */
+  take(fd: number, client: SocketAddress): void {
     const { host } = this.#options
     const { loop } = host.tools
     const isProxy =

@@ -11,7 +11,7 @@ export interface PasswordQuestion {
   readonly hash: PasswordHash
 }
 
-const port = present(parentPort, 'the port to the web thread')
+const port = present(parentPort, 'the port to the web proxy')
 port.on('message', ({ password, hash }: PasswordQuestion) => {
   port.postMessage(matchesHash(password, hash))
 })

@@ -13,7 +13,7 @@ export interface Site extends Omit<HostSite, 'routes'> {
   /** The routes, with the longest path first. */
   readonly routes: readonly Route[]
   readonly hasGuards: boolean
-  /** The site as the main thread has sent it. */
+  /** The site as the ingress has sent it. */
   readonly source: HostSite
 }
 

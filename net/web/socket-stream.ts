@@ -28,7 +28,6 @@ export const streamEvents = EPOLLIN | EPOLLOUT | EPOLLRDHUP | EPOLLET
 export const endEvents = EPOLLRDHUP | EPOLLHUP | EPOLLERR
 /** The maximum number of reads from this socket before other descriptors are served. */
 const readsPerTurn = 4
-const smallBytesMax = 4_096
 const lingerMsMax = 5_000
 /**
  * The limit on the data that OpenSSL sends on its own after the handshake. OpenSSL responds to
@@ -47,8 +46,8 @@ export interface SocketStreamOptions {
    */
   readonly peer: 'client' | 'task'
   /**
-   * True if the socket is one end of a socket pair whose other end belongs to the main thread. Each
-   * write wakes the main thread, so the small writes of one event loop iteration are sent together.
+   * True if the socket is one end of a socket pair whose other end belongs to the ingress. Each
+   * write wakes the ingress, so the small writes of one event loop iteration are sent together.
    */
   readonly isPair?: boolean
   /** Called when the TLS handshake has completed, before any data is delivered. */
@@ -364,10 +363,7 @@ export class SocketStream implements ByteStream, LoopHandler {
 
   #send(area: Area, count: number): void {
     if (this.#isFailing || this.#isShut) return
-    const isFirst = this.#backlog === undefined
-    const isPutOff = isFirst && this.#options.isPair === true && count <= smallBytesMax
-    if (isPutOff) this.#tools.sendToPairSoon(() => this.onReady(this.#fd, EPOLLOUT))
-    const sent = isFirst && !isPutOff ? this.#sendFrom(area.at, count) : 0
+    const sent = this.#backlog === undefined ? this.#sendFrom(area.at, count) : 0
     if (sent === count || this.#isFailing) return
     this.#backlog ??= []
     this.#backlog.push(Buffer.from(area.bytes.subarray(sent, count)))

@@ -1,9 +1,8 @@
-// Holds the resources that all socket streams of the web thread share: the event loop, the TLS
+// Holds the resources that all socket streams of the web proxy share: the event loop, the TLS
 // engine and four buffers. An idle connection therefore needs no buffer of its own.
 //
 //   socket --> received --TLS--> plain --> user        user --> staged --TLS--> sealed --> socket
 
-import type { PollerGate } from '../linux/sockets/poller-gate.ts'
 import { Memory } from '../native/memory.ts'
 import { recordBytesMax, TlsEngine } from './tls-session.ts'
 import type { WebLoop } from './web-loop.ts'
@@ -30,12 +29,10 @@ export class StreamTools {
   stagedCount = 0
   /** The stream whose data is in the staging buffer. */
   writer: { readonly flush: () => void } | undefined
-  readonly #gate: PollerGate | undefined
-  #pairSends: (() => void)[] = []
   #isFlushDue = false
   #tls: TlsEngine | undefined
 
-  constructor(loop: WebLoop, gate?: PollerGate) {
+  constructor(loop: WebLoop) {
     const sizes = [readBytesMax, readBytesMax + 2 * recordBytesMax, stagedBytesMax] as const
     const sealedBytes = stagedBytesMax + 1_024
     const memory = new Memory(sizes[0] + sizes[1] + sizes[2] + sealedBytes)
@@ -44,7 +41,6 @@ export class StreamTools {
       return { bytes: Buffer.from(memory.bytes.buffer, offset, size), at: memory.locate(offset) }
     }
     this.loop = loop
-    this.#gate = gate
     this.received = take(sizes[0])
     this.plain = take(sizes[1])
     this.staged = take(sizes[2])
@@ -69,26 +65,8 @@ export class StreamTools {
     this.loop.soon(this.#flushLast)
   }
 
-  /**
-   * Runs `send`, which writes to a socket pair, at the end of this event loop iteration. All such
-   * writes together wake the main thread once.
-   */
-  sendToPairSoon(send: () => void): void {
-    if (this.#pairSends.push(send) === 1) this.loop.soon(this.#sendToPairs)
-  }
-
   close(): void {
     this.#tls?.close()
-  }
-
-  readonly #sendToPairs = (): void => {
-    const sends = this.#pairSends
-    this.#pairSends = []
-    const sendAll = (): void => {
-      for (const send of sends) this.loop.attempt(send)
-    }
-    if (sends.length > 1 && this.#gate !== undefined) this.#gate.closeDuring(sendAll)
-    else sendAll()
   }
 
   readonly #flushLast = (): void => {

@@ -14,7 +14,7 @@ import type { TaskList } from '../balance/web/web-messages.ts'
 export const windowTasksMax = 16
 const windowMoveMs = 1_000
 
-/** The web thread's view of one upstream's tasks. */
+/** The web proxy's view of one upstream's tasks. */
 export class UpstreamTasks {
   list: TaskList = { choices: [], cookieEntries: new Map() }
   /** The tasks by their entry in a sticky cookie. */

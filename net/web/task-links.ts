@@ -1,6 +1,6 @@
-// Tracks the web thread's links, which are its connections to tasks. The main thread opens each
+// Tracks the web proxy's links, which are its connections to tasks. The ingress opens each
 // link on request. This module sends those requests, and reports the traffic and the closing of
-// each link to the main thread (net/balance/web/web-messages.ts). A link serves only one client
+// each link to the ingress (net/balance/web/web-messages.ts). A link serves only one client
 // connection.
 
 import type { NodeId, TaskId } from '../../core/base/id.ts'
@@ -112,7 +112,7 @@ export class TaskLinks {
     }
   }
 
-  /** Asks the main thread to open a connection to a task, and returns an ID for `cancel`. */
+  /** Asks the ingress to open a connection to a task, and returns an ID for `cancel`. */
   dial(request: LinkRequest): number {
     const { upstream, avoided, wanted, pair } = request
     const id = ++this.#lastId
@@ -127,7 +127,7 @@ export class TaskLinks {
   }
 
   /**
-   * Handles the main thread's reply to a dial request. `dialed` is undefined if no task responded.
+   * Handles the ingress's reply to a dial request. `dialed` is undefined if no task responded.
    */
   settle(id: number, dialed: DialedLink | undefined): void {
     const request = this.#asked.get(id)
@@ -186,7 +186,7 @@ export class TaskLinks {
     const { protocol, policy } = request
     const onClosed = (how: 'closed' | 'reset' | 'broken'): void => {
       this.#open.delete(id)
-      // The report to the main thread is deferred until the requests on this connection have
+      // The report to the ingress is deferred until the requests on this connection have
       // recorded why they ended.
       tools.loop.soon(() => {
         const end = how === 'closed' ? 'closed' : link.hasFailed ? 'unanswered' : 'aborted'

@@ -1,6 +1,5 @@
-// The event loop of the web thread. It waits directly in epoll instead of using Node's event loop,
-// for two reasons. Node's loop would cost a second system call per iteration. Also, a thread cannot
-// exit while one of these descriptors is registered with Node's loop.
+// The event loop of the web proxy. It has its own epoll instance, which Node's loop watches, so that an
+// exception closes only one connection and deferred actions need no further system call.
 //
 //   wait --> onReady of each ready descriptor --> actions deferred by `soon` --> wait
 
@@ -27,13 +26,25 @@ export class WebLoop {
   readonly #served: (LoopHandler | undefined)[] = []
   /** The loop iteration in which each descriptor was added, indexed by descriptor. */
   readonly #addedIn: number[] = []
+  readonly #onWork: (() => void) | undefined
   #turns = 0
   #soon: Act[] = []
   #again = new Map<number, LoopHandler>()
 
-  /** Throws `unavailable`. */
-  constructor(onFault: (error: unknown) => void) {
+  /** `onWork` is called whenever work is deferred, which needs a turn. Throws `unavailable`. */
+  constructor(onFault: (error: unknown) => void, onWork?: () => void) {
     this.#onFault = onFault
+    this.#onWork = onWork
+  }
+
+  /** The descriptor that is readable while the loop has events. */
+  get fd(): number {
+    return this.#epoll.fd
+  }
+
+  /** True if deferred work is waiting for the next turn. */
+  get hasWork(): boolean {
+    return this.#again.size > 0 || this.#soon.length > 0
   }
 
   /**
@@ -81,6 +92,7 @@ export class WebLoop {
    */
   soon(act: Act): void {
     this.#soon.push(act)
+    this.#onWork?.()
   }
 
   /**
@@ -89,6 +101,7 @@ export class WebLoop {
    */
   again(fd: number, served: LoopHandler): void {
     this.#again.set(fd, served)
+    this.#onWork?.()
   }
 
   /**
@@ -118,7 +131,7 @@ export class WebLoop {
     }
   }
 
-  /** Runs `act` now. An exception is reported, and the thread continues. */
+  /** Runs `act` now. An exception is reported, and the loop continues. */
   attempt(act: Act): void {
     try {
       act()

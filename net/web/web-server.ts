@@ -1,20 +1,22 @@
-// The top level of the web thread. It executes the main thread's commands, runs the loop, and sends
-// reports.
+// The top level of the web proxy. It executes the commands of the ingress, turns the loop, and passes
+// reports back.
 //
-//   listener --> client --> exchange --> link pool --> task links --> main thread
+//   listener --> client --> exchange --> link pool --> task links --> ingress
 //
-// Node's own event loop runs once a second. It runs more often during a password check, because the
-// result of the check arrives through that loop.
+// Commands and reports are queued, so that neither side is called while it changes its own state.
 
 import { unreachable } from '../../core/base/assert.ts'
 import { reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import { Descriptors, openFilesMax } from '../balance/descriptors.ts'
-import type { Scheme, WebCommand, WebReport, WebSettings } from '../balance/web/web-messages.ts'
-import { EPOLLIN } from '../linux/sockets/epoll.ts'
-import { drainEventFd } from '../linux/sockets/eventfd.ts'
-import { PollerGate } from '../linux/sockets/poller-gate.ts'
-import { collectGarbage } from '../native/garbage.ts'
+import type { Descriptors } from '../balance/descriptors.ts'
+import type {
+  Scheme,
+  WebCommand,
+  WebProxy,
+  WebReport,
+  WebSettings,
+} from '../balance/web/web-messages.ts'
+import { type Watch, watchPermanently } from '../native/ffi.ts'
 import { AccessLog } from './access-log.ts'
 import type { ClientHost } from './client.ts'
 import { FailureLog } from './failure-log.ts'
@@ -29,27 +31,24 @@ import { TaskLinks } from './task-links.ts'
 import { TlsContexts } from './tls-context.ts'
 import { WebLoop } from './web-loop.ts'
 
-export interface WebServerOptions {
-  readonly settings: WebSettings
-  /** Returns the next pending command, if there is one. */
-  readonly receive: () => WebCommand | undefined
-  readonly post: (reports: readonly WebReport[]) => void
-}
-
 const sweepMs = 1_000
-/**
- * The loop sleeps this long if there are no clients, because no timeouts have to be checked then.
- */
-const sleepMs = 30_000
-const passwordTurnMs = 2
 /**
  * Limits the logged errors per second, so that a bug that clients can trigger cannot flood the log.
  */
 const faultsPerSweepMax = 3
 
-export class WebServer {
-  readonly #options: WebServerOptions
-  readonly #loop = new WebLoop((error) => this.#noteFault(error))
+/** Starts a web proxy without host names. Throws `unavailable`. */
+export function openWebProxy(settings: WebSettings): WebProxy {
+  return new WebServer(settings)
+}
+
+class WebServer implements WebProxy {
+  readonly #onReport: WebSettings['onReport']
+  readonly #loop = new WebLoop(
+    (error) => this.#noteFault(error),
+    () => this.#turnSoon(),
+  )
+  readonly #watch: Watch
   readonly #tools: StreamTools
   readonly #contexts: TlsContexts
   readonly #links: TaskLinks
@@ -67,29 +66,23 @@ export class WebServer {
   readonly #failures = new FailureLog((...record) => this.#log(...record))
   #sites = new Sites({ sites: [], upstreams: [] })
   #reports: WebReport[] = []
-  #state: 'serving' | 'finishing' | 'closed' = 'serving'
+  /** True during a turn, and while one is scheduled. */
+  #isTurnDue = false
+  #isClosed = false
+  #timer: NodeJS.Timeout | undefined
+  #timerAtMs = Infinity
   #passwords: PasswordChecker | undefined
-  #checkCount = 0
   #sweepAtMs = 0
   #faults = 0
-  /**
-   * True if a garbage collection is due. The thread leaves garbage when it starts and when it
-   * serves clients. V8 does not collect that garbage on its own, because an idle thread allocates
-   * nothing.
-   */
-  #hasGarbage = true
-  #busyAtMs = -Infinity
 
-  /** Throws `unavailable`. */
-  constructor(options: WebServerOptions) {
-    const { limits, wakeFd, hasAes, descriptors, gate } = options.settings
-    this.#tools = new StreamTools(this.#loop, new PollerGate(gate))
+  constructor({ limits, hasAes, descriptors, onReport }: WebSettings) {
+    this.#tools = new StreamTools(this.#loop)
     const [tools, report, log] = [this.#tools, this.#report, this.#log]
     const contexts = new TlsContexts({ hasAes })
-    this.#options = options
+    this.#onReport = onReport
     this.#contexts = contexts
     this.#links = new TaskLinks({ tools, contexts, report })
-    this.#descriptors = new Descriptors(openFilesMax(), descriptors)
+    this.#descriptors = descriptors
     const host: ClientHost = {
       tools,
       links: this.#links,
@@ -111,52 +104,69 @@ export class WebServer {
       http: new Listener({ ...common, scheme: 'http' }),
       https: new Listener({ ...common, scheme: 'https' }),
     }
-    this.#loop.add(wakeFd, EPOLLIN, { onReady: () => this.#takeCommands() })
+    this.#watch = watchPermanently(this.#loop.fd, this.#turn)
   }
 
-  /**
-   * Serves clients until a command stops the server. It then releases everything that keeps the
-   * thread alive.
-   */
-  run(): void {
+  get clientCount(): number {
+    return this.#listeners.http.clientCount + this.#listeners.https.clientCount
+  }
+
+  send(command: WebCommand): void {
+    this.#loop.soon(() => this.#execute(command))
+  }
+
+  close(): void {
+    this.#turn()
+    this.#isClosed = true
+    this.#watch.close()
+    clearTimeout(this.#timer)
+    for (const listener of Object.values(this.#listeners)) listener.close()
+    this.#links.close()
+    this.#failures.flush()
+    this.#passwords?.close()
+    this.#loop.turn(0)
+    this.#accessLog.flush(this.#report)
+    this.#post()
+    this.#contexts.close()
+    this.#tools.close()
+    this.#loop.close()
+  }
+
+  readonly #turn = (): void => {
+    if (this.#isClosed) return
     const loop = this.#loop
+    this.#isTurnDue = true
+    loop.turn(0)
+    if (loop.nowMs >= this.#sweepAtMs) loop.attempt(() => this.#sweep(loop.nowMs))
+    if (this.#accessLog.waitMs === 0) this.#accessLog.flush(this.#report)
+    this.#post()
+    this.#isTurnDue = false
+    if (loop.hasWork) this.#turnSoon()
+    this.#setTimer()
+  }
+
+  #turnSoon(): void {
+    if (this.#isTurnDue) return
+    this.#isTurnDue = true
+    setImmediate(this.#turn)
+  }
+
+  /** Wakes the loop for the next sweep or batch of the access log. An idle proxy needs no timer. */
+  #setTimer(): void {
     const { http, https } = this.#listeners
-    for (let isNodesTurn = false; !isNodesTurn; ) {
-      const isBusy = http.clientCount + https.clientCount + this.#links.count > 0
-      if (this.#state === 'closed' || (this.#state === 'finishing' && !isBusy)) return this.#close()
-      const isDue = isBusy || http.isExpiryDue || https.isExpiryDue || this.#answers.size > 0
-      const waitMs = isDue ? Math.max(0, Math.ceil(this.#sweepAtMs - loop.nowMs)) : sleepMs
-      this.#collectWhenQuiet(isBusy)
-      loop.turn(this.#checkCount > 0 ? passwordTurnMs : Math.min(waitMs, this.#accessLog.waitMs))
-      isNodesTurn = this.#checkCount > 0 || loop.nowMs >= this.#sweepAtMs
-      if (loop.nowMs >= this.#sweepAtMs) this.#sweep(loop.nowMs)
-      if (this.#accessLog.waitMs === 0) this.#accessLog.flush(this.#report)
-      this.#post()
-    }
-    setImmediate(() => this.run())
-  }
-
-  /**
-   * Collects garbage, but only after a long idle period. Collecting during a short pause would slow
-   * down the next clients, because V8 would discard the code that it has optimized for the client
-   * objects.
-   */
-  #collectWhenQuiet(isBusy: boolean): void {
     const { nowMs } = this.#loop
-    if (isBusy) this.#busyAtMs = nowMs
-    this.#hasGarbage ||= isBusy
-    if (!this.#hasGarbage || nowMs - this.#busyAtMs < sleepMs) return
-    this.#hasGarbage = false
-    collectGarbage('shrinking')
+    const isBusy = this.clientCount + this.#links.count + this.#answers.size > 0
+    const sweepAtMs = isBusy || http.isExpiryDue || https.isExpiryDue ? this.#sweepAtMs : Infinity
+    const atMs = Math.min(sweepAtMs, nowMs + this.#accessLog.waitMs)
+    if (atMs + 1 >= this.#timerAtMs) return
+    this.#timerAtMs = atMs
+    clearTimeout(this.#timer)
+    this.#timer = setTimeout(this.#onTimer, Math.ceil(atMs - nowMs)).unref()
   }
 
-  #takeCommands(): void {
-    const { settings, receive } = this.#options
-    drainEventFd(settings.wakeFd)
-    for (let next = receive(); next !== undefined; next = receive()) {
-      const command = next
-      this.#loop.attempt(() => this.#execute(command))
-    }
+  readonly #onTimer = (): void => {
+    this.#timerAtMs = Infinity
+    this.#turn()
   }
 
   #execute(command: WebCommand): void {
@@ -166,10 +176,8 @@ export class WebServer {
         return this.#contexts.keep(this.#sites.chains())
       case 'tasks':
         return this.#links.setTasks(command.upstream, command.list)
-      case 'listen':
-        return this.#listeners[command.scheme].listen(command.fd)
-      case 'unlisten':
-        return this.#listeners[command.scheme].unlisten()
+      case 'client':
+        return this.#listeners[command.scheme].take(command.fd, command.client)
       case 'publisher':
         return this.#listeners[command.scheme].setPublisher(command.publisher)
       case 'dialed':
@@ -183,24 +191,14 @@ export class WebServer {
       case 'broken':
         return this.#links.noteBroken(command.id)
       case 'finish':
-        if (this.#state === 'serving') this.#state = 'finishing'
         for (const listener of Object.values(this.#listeners)) listener.retire()
         return
       case 'wind-down':
-        return this.#windDown(command.idleMs)
-      case 'close':
-        this.#state = 'closed'
+        for (const listener of Object.values(this.#listeners)) listener.windDown(command.idleMs)
         return
       default:
         unreachable(command)
     }
-  }
-
-  #windDown(idleMs: number): void {
-    const listeners = Object.values(this.#listeners)
-    for (const listener of listeners) listener.windDown(idleMs)
-    if (listeners.every(({ clientCount }) => clientCount === 0))
-      this.#report({ type: 'wound-down' })
   }
 
   #sweep(nowMs: number): void {
@@ -227,31 +225,30 @@ export class WebServer {
   }
 
   readonly #checkPassword: PasswordChecker['check'] = (auth, authorization, client, onVerdict) => {
-    const onKnown = (verdict: Verdict): void => {
-      this.#checkCount -= 1
-      this.#loop.soon(() => onVerdict(verdict))
-    }
-    this.#checkCount += 1
+    const onKnown = (verdict: Verdict): void => this.#loop.soon(() => onVerdict(verdict))
     if (this.#passwords !== undefined)
       return this.#passwords.check(auth, authorization, client, onKnown)
     // The module is loaded only when the first password must be checked. It imports node:crypto,
-    // which takes 2.6 MB in each thread that loads it.
-    import('./guards/basic-auth.ts').then(
-      ({ PasswordChecker }) => {
-        this.#passwords ??= new PasswordChecker((error) => this.#noteFault(error))
-        if (this.#state === 'closed') onKnown('busy')
-        else this.#passwords.check(auth, authorization, client, onKnown)
-      },
-      (error: unknown) => {
-        this.#noteFault(error)
-        onKnown('busy')
-      },
+    // which takes 2.6 MB.
+    setImmediate(() =>
+      import('./guards/basic-auth.ts').then(
+        ({ PasswordChecker }) => {
+          this.#passwords ??= new PasswordChecker((error) => this.#noteFault(error))
+          if (this.#isClosed) onKnown('busy')
+          else this.#passwords.check(auth, authorization, client, onKnown)
+        },
+        (error: unknown) => {
+          this.#noteFault(error)
+          onKnown('busy')
+        },
+      ),
     )
   }
 
   readonly #report = (report: WebReport): void => {
     if (report.type === 'dial') report.mayBorrow = this.#mayBorrow(report.client.address)
     this.#reports.push(report)
+    this.#turnSoon()
   }
 
   #mayBorrow(address: string): boolean {
@@ -263,30 +260,17 @@ export class WebServer {
     this.#report({ type: 'log', record })
   }
 
-  /** Sends all reports of this event loop iteration in one message. */
   #post(): void {
-    if (this.#reports.length === 0) return
-    this.#options.post(this.#reports)
-    this.#reports = []
+    while (this.#reports.length > 0) {
+      const reports = this.#reports
+      this.#reports = []
+      for (const report of reports) this.#loop.attempt(() => this.#onReport(report))
+    }
   }
 
   #noteFault(error: unknown): void {
     if (this.#faults++ >= faultsPerSweepMax) return
     const stack = error instanceof Error ? (error.stack ?? '') : ''
     this.#log('error', 'hosts.connection-failed', { reason: reasonOf(error), stack })
-  }
-
-  #close(): void {
-    for (const listener of Object.values(this.#listeners)) listener.close()
-    this.#links.close()
-    this.#failures.flush()
-    this.#passwords?.close()
-    this.#loop.turn(0)
-    this.#descriptors.settle()
-    this.#accessLog.flush(this.#report)
-    this.#post()
-    this.#contexts.close()
-    this.#tools.close()
-    this.#loop.close()
   }
 }

@@ -15,6 +15,7 @@ import {
   optional,
   readFields,
   refine,
+  type Shape,
   shown,
   struct,
 } from './check.ts'
@@ -53,7 +54,18 @@ const backend = struct<BackendReport>('backend', {
   isLeaving: flag,
 })
 
-const report = struct<PortReport>('report', {
+export const readTotals = struct<PortTotals>('totals', {
+  connections: count(),
+  carried: count(),
+  bytesIn: count(),
+  bytesOut: count(),
+  servedBytesIn: count(),
+  servedBytesOut: count(),
+  failures: count(),
+  retries: count(),
+})
+
+export const reportShape: Shape<PortReport> = {
   port: count(0, limits.portMax),
   protocol: oneOf('tcp', 'udp', 'sctp'),
   hostAddress: optional(shown(textMax)),
@@ -63,18 +75,11 @@ const report = struct<PortReport>('report', {
   reason: optional(shown(sentenceMax)),
   connections: optional(count()),
   refused: optional(count()),
-  totals: struct<PortTotals>('totals', {
-    connections: count(),
-    carried: count(),
-    bytesIn: count(),
-    bytesOut: count(),
-    servedBytesIn: count(),
-    servedBytesOut: count(),
-    failures: count(),
-    retries: count(),
-  }),
+  totals: readTotals,
   backends: list(backend, limits.replicasMax),
-})
+}
+
+const report = struct<PortReport>('report', reportShape)
 
 /** Parses a node's reports. Throws `bad-request` with the name of the invalid field. */
 export function readPortReports(text: string): readonly PortReport[] {

@@ -6,6 +6,7 @@
 //   agent/daemon/run-daemon.ts  -> daemon.cjs.zst   the daemon, compressed
 //                                  *.cjs.zst        the chunks that the daemon loads when it needs them (chunks.ts)
 //   agent/base/path-operations.ts -> paths.cjs.zst  the child process that accesses users' paths
+//   agent/traffic/process/run-traffic.ts -> traffic.cjs.zst  the traffic process
 //   agent/ui/page.{html,css,ts} -> the same, .gz    minified, and sent to browsers as they are stored
 //   LICENSE                     includes the licences of all bundled packages (licenses.ts)
 //   stamp                       identifies the executable for an upgrade (agent/upgrade/files/stamp.ts)
@@ -74,14 +75,23 @@ export async function bundle(work: string): Promise<Bundle> {
     assets[`${name}.cjs`] = path
     programs.push({ name, path })
   }
-  const external = ['*/run-daemon.ts', '*/run-command.ts', '*/path-operations.ts']
+  const external = [
+    '*/run-daemon.ts',
+    '*/run-command.ts',
+    '*/path-operations.ts',
+    '*/run-traffic.ts',
+  ]
   await addProgram('main', { entryPoints: ['agent/main.ts'], external })
   // Short identifiers load faster. The daemon keeps its names, so that stack traces in its log are readable.
   await addProgram('commands', { entryPoints: ['agent/run-command.ts'], minifyIdentifiers: true })
-  const paths = { entryPoints: ['agent/base/path-operations.ts'], ...programWrap }
-  const pathsFile = await bundleTo('paths.cjs.zst', paths)
-  writeFileSync(pathsFile, zstdCompressSync(readFileSync(pathsFile), { params: zstdParams }))
-  assets['paths.cjs.zst'] = pathsFile
+  for (const [name, source] of [
+    ['paths.cjs.zst', 'agent/base/path-operations.ts'],
+    ['traffic.cjs.zst', 'agent/traffic/process/run-traffic.ts'],
+  ] as const) {
+    const file = await bundleTo(name, { entryPoints: [source], ...programWrap })
+    writeFileSync(file, zstdCompressSync(readFileSync(file), { params: zstdParams }))
+    assets[name] = file
+  }
   const daemon = await bundleDaemon(work, options)
   for (const input of daemon.inputs) packages.add(packageOf(input))
   const main = await bundleTo('executable.cjs', { entryPoints: ['agent/executable.ts'] })

@@ -171,6 +171,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/storage',
   ],
   'agent/peers': ['core/*', 'net/*', 'agent/base', 'agent/containers'],
+  'agent/traffic': ['core/*', 'net/*', 'agent/base', 'agent/peers'],
   'agent/access': ['core/*', 'net/*', 'agent/base', 'agent/peers'],
   'agent/usage': ['core/*', 'net/*', 'agent/base', 'agent/containers', 'agent/peers'],
   'agent/outbound': ['core/*', 'net/balance', 'net/base', 'net/native', 'net/linux', 'agent/base'],
@@ -215,6 +216,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/volume',
     'agent/usage',
     'agent/outbound',
+    'agent/traffic',
   ],
   'agent/api': [
     'core/*',
@@ -371,7 +373,6 @@ const nameRestrictions: readonly NameRestriction[] = [
     doors: [
       ...['agent/daemon/run-daemon.ts', 'agent/daemon/daemon.ts', 'agent/storage/wal.ts'],
       ...['agent/worker/worker-host.ts', 'agent/keys/key-rotation.ts', 'net/overlay/data-plane.ts'],
-      ...['net/balance/ingress.ts', 'net/balance/web/hosts.ts', 'net/balance/web/web-thread.ts'],
       ...['manager', 'manager-host', 'manager-lifecycle'].map((name) => `agent/manager/${name}.ts`),
       ...[
         ...['node', 'node-options', 'node-worker', 'membership', 'join-cluster', 'manager-search'],
@@ -412,6 +413,9 @@ const nameRestrictions: readonly NameRestriction[] = [
       ...['net/linux/kernel-files.ts', 'agent/base/startup-files.ts'],
       ...['agent/containers/runtime/cgroup.ts', 'agent/containers/runtime/network/network.ts'],
       'agent/containers/runtime/reserve.ts',
+      ...['agent/traffic/traffic-process.ts', 'agent/traffic/process/run-traffic.ts'],
+      // This file renames a socket.
+      'agent/traffic/mailbox.ts',
       ...['agent/containers/freezer.ts', 'agent/local/revision/child.ts'],
       // This file writes to a pipe.
       'agent/containers/runtime/file-job-program.ts',

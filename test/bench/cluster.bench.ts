@@ -22,7 +22,7 @@ const nodes = 5
 const name = 'web-fe'
 const idleMs = 15_000
 /**
- * An agent releases memory once, in the first ten idle seconds after work (agent/daemon/memory.ts).
+ * An agent releases memory once, in the first ten idle seconds after work (agent/base/memory.ts).
  */
 const settleMs = 25_000
 const createMs = 2_000

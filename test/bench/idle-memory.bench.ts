@@ -1,6 +1,6 @@
 // Measures the anonymous memory of an idle leader and an idle worker that have no services, with the
 // built-in runtime and with Docker. Run it on an idle machine, because an agent on an overloaded
-// machine does not shrink its heap (agent/daemon/memory.ts).
+// machine does not shrink its heap (agent/base/memory.ts).
 
 import { setTimeout as sleep } from 'node:timers/promises'
 import { daemonEnvironment } from '../../agent/daemon/service-unit.ts'

@@ -19,7 +19,7 @@ import { cpuMs } from './support/process-usage.ts'
 
 const roles = ['manager', 'manager', 'worker', 'worker'] as const
 /**
- * An agent releases memory once, in the first ten idle seconds after work (agent/daemon/memory.ts).
+ * An agent releases memory once, in the first ten idle seconds after work (agent/base/memory.ts).
  */
 const settleMs = 25_000
 const laterMs = 60_000 * Number(process.env['MINUTES'] || 5)

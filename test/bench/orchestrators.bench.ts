@@ -24,7 +24,7 @@ import { memoryOf } from './support/process-usage.ts'
 const rounds = Number(process.env['ROUNDS'] || 6)
 const rivalNames = (process.env['RIVALS'] || 'swarm,nomad').split(',')
 const managerCount = 3
-/** An agent releases memory after ten idle seconds (agent/daemon/memory.ts). */
+/** An agent releases memory after ten idle seconds (agent/base/memory.ts). */
 const settleMs = 25_000
 /** The late responses of a returning manager lengthen the election timeout for a few seconds. */
 const calmMs = 8_000

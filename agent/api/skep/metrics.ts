@@ -14,7 +14,7 @@ export async function showMetrics({ api, query, response }: ClusterRequestContex
     throw new CodedError('bad-request', message)
   }
   const text =
-    scope === 'node' ? formatMetrics(api.backend.metrics()) : await scrapeCluster(api.backend)
+    scope === 'node' ? formatMetrics(await api.backend.metrics()) : await scrapeCluster(api.backend)
   response.writeHead(200, {
     'Content-Type': metricsContentType,
     'Content-Length': Buffer.byteLength(text),
@@ -25,5 +25,5 @@ export async function showMetrics({ api, query, response }: ClusterRequestContex
 /** Returns the response text for `scope=cluster`. */
 export async function scrapeCluster(backend: ControlApi): Promise<string> {
   const { leaderMetrics } = await import('./cluster-metrics.ts')
-  return formatMetrics([...backend.metrics(), ...(await leaderMetrics(backend))])
+  return formatMetrics([...(await backend.metrics()), ...(await leaderMetrics(backend))])
 }

@@ -1,6 +1,5 @@
 // Implements the routes that restart this node's agent and report when it is back.
 
-import { servingPhase } from '../../../net/linux/sockets/kept-sockets.ts'
 import { systemClock } from '../../base/clock.ts'
 import { version } from '../../base/version.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
@@ -22,7 +21,7 @@ export async function inspectRun(call: ClusterRequestContext): Promise<void> {
   sendJson(call, 200, {
     RunID: ownRunId(),
     Version: version,
-    Serving: servingPhase() === 'serving',
+    Serving: call.api.backend.isServing(),
     Connected: await call.api.backend.isConnected(),
   })
 }

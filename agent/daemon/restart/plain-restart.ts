@@ -1,16 +1,16 @@
 // Restarts the agent on request, and decides for every stop whether another agent will follow and
-// can take over the listening sockets. Otherwise the ports must close, so that clients go elsewhere.
+// can take over the traffic. Otherwise the ports must close, so that clients go elsewhere.
 
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import { exists, statIfAny } from '../../base/async-files.ts'
 import { runProgram } from '../../base/child.ts'
+import { trafficCommand } from '../../traffic/mailbox.ts'
+import type { Fate } from '../../traffic/messages.ts'
 import type { Installation } from '../../upgrade/contracts.ts'
 import { ownUnit, stopMarkOf } from '../own-service.ts'
 import type { Successor } from '../replace/replace-process.ts'
 
-/** How long the sockets wait for the next agent. The managers wait equally long. */
-const holdSeconds = 60
 const runMsMax = 5_000
 
 /**
@@ -45,19 +45,24 @@ export async function beginRestart(
   })
 }
 
-/**
- * Returns how long the sockets must be kept after this stop, or undefined if they must close.
- * `successor` is absent if the process will exit.
- */
-export async function holdSecondsFor(stop: {
+/** Decides what the traffic processes do after this stop. `successor` is absent if the process will exit. */
+export async function fateFor(stop: {
   readonly successor: Successor | undefined
-  readonly installation: Pick<Installation, 'installedPath' | 'restartMsMax'>
+  readonly installation: Pick<Installation, 'installedPath'>
   readonly socketPath: string
-}): Promise<number | undefined> {
+}): Promise<Fate> {
   const { successor, installation, socketPath } = stop
-  if (successor?.trial !== undefined) return installation.restartMsMax / 1_000 + holdSeconds
-  if (successor === undefined && !(await isServiceRestarting(socketPath))) return undefined
-  return (await takesSockets(installation.installedPath)) ? holdSeconds : undefined
+  if (successor === undefined && !(await isServiceRestarting(socketPath))) return 'pause'
+  const path = successor?.path ?? installation.installedPath
+  if (await isRunningFile(path)) return 'keep'
+  const late = AbortSignal.timeout(runMsMax)
+  const { failure } = await run(path, trafficCommand)
+  // If the executable does not respond in time, an upgrade is more likely than a downgrade.
+  if (failure === undefined || late.aborted) return 'keep'
+  // A release without the `restart` command would find its ports occupied by a holder.
+  return /^Usage:\s+\S+ restart\b/m.test((await run(path, 'restart', '--help')).output)
+    ? 'hold'
+    : 'end'
 }
 
 /** Reports whether the init system is stopping the agent in order to start it again. */
@@ -68,15 +73,6 @@ async function isServiceRestarting(socketPath: string): Promise<boolean> {
   if (unit === undefined) return false
   const { output } = await run('systemctl', 'list-jobs', '--no-legend', '--full', unit.name)
   return /\.service +(try-)?restart /.test(output)
-}
-
-/** An executable without the `restart` command would find its ports occupied by the holder. */
-async function takesSockets(path: string): Promise<boolean> {
-  if (await isRunningFile(path)) return true
-  const late = AbortSignal.timeout(runMsMax)
-  const { output } = await run(path, 'restart', '--help')
-  // If the executable does not respond in time, an upgrade is more likely than a downgrade.
-  return late.aborted || /^Usage:\s+\S+ restart\b/m.test(output)
 }
 
 async function isRunningFile(path: string): Promise<boolean> {

@@ -43,6 +43,11 @@ export interface MeshDialer {
    */
   readonly tunnelTo?: (nodeId: NodeId) => IngressTunnel | undefined
   /**
+   * Calls `onDone` when the tunnel to the node has been established or has failed, or after
+   * `timeoutMs`. Returns false and never calls `onDone` if no tunnel is expected.
+   */
+  readonly awaitTunnel?: (nodeId: NodeId, timeoutMs: number, onDone: () => void) => boolean
+  /**
    * Resolves when the task has accepted the connection. Rejects if the task or its node does not
    * respond.
    */

@@ -44,6 +44,8 @@ export const frame = {
   openFlow: 13,
   /** Carries one complete datagram. */
   datagram: 14,
+  /** Asks the peer to prefer another tunnel for new clients, because the sender has a successor. */
+  retire: 15,
 } as const
 
 /**

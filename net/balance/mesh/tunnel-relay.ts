@@ -46,8 +46,8 @@ export interface TunnelRelayPlan {
   readonly nowMs: () => number
   readonly onClosed: (relay: TunnelRelay) => void
   /**
-   * Present if the socket belongs to a socket pair whose other end is in the web thread. In that
-   * case the web thread, not this relay, decides when to stop using a draining task. A socket pair
+   * Present if the socket belongs to a socket pair whose other end is in the web proxy. In that
+   * case the web proxy, not this relay, decides when to stop using a draining task. A socket pair
    * cannot be reset, so the relay calls this function instead of resetting the socket. The function
    * takes ownership of the descriptor.
    */
@@ -111,15 +111,14 @@ export class TunnelRelay
    * flow control window.
    */
   start(head?: Uint8Array): void {
-    const { tunnel, id, fd, tools, resetPair } = this.#plan
-    const isPair = resetPair !== undefined
+    const { tunnel, id, fd, tools } = this.#plan
     tunnel.use(id, this)
     if (head !== undefined) {
       tunnel.write(frame.data, id, head)
       this.#credit -= head.length
     }
     // The relay may already be closed at this point, because the tunnel may just have failed.
-    if (this.#isOpen && !tools.poller.add(fd, this.#events, this, isPair)) this.destroy()
+    if (this.#isOpen && !tools.poller.add(fd, this.#events, this)) this.destroy()
   }
 
   get #events(): number {
@@ -199,7 +198,7 @@ export class TunnelRelay
     const isPair = resetPair !== undefined
     const plan = {
       fd: isPair ? undefined : fd,
-      // The web thread closes a socket pair when it has read the half-close.
+      // The web proxy closes a socket pair when it has read the half-close.
       isFlushed: () => this.#backlog.length === 0 && !(isPair && this.#hasTunnelEnded),
       mayUpload: () => isClient && !isPair && this.hasResponded && !this.#hasEnded,
     }

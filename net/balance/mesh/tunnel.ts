@@ -141,6 +141,8 @@ export interface TunnelOptions {
 
 export class IngressTunnel implements PolledDescriptor {
   readonly input = new Memory(inBytes)
+  /** True if either end has asked for another tunnel to be used. */
+  isRetired = false
   readonly #out = new Memory(outBytes)
   readonly #options: TunnelOptions
   readonly #sealer: InPlaceSealer
@@ -359,6 +361,11 @@ export class IngressTunnel implements PolledDescriptor {
     this.send(frame.ping, 0)
   }
 
+  retire(): void {
+    this.isRetired = true
+    this.send(frame.retire, 0)
+  }
+
   /** Ends the UDP flows, so that their next datagrams can go to other tasks. */
   endFlows(): void {
     for (const [id, user] of [...this.#flows]) {
@@ -552,6 +559,7 @@ export class IngressTunnel implements PolledDescriptor {
   /** Handles a frame that concerns the tunnel itself. */
   #takeControl(type: number, at: number): void {
     if (type === frame.ping) this.send(frame.pong, 0)
+    if (type === frame.retire) this.isRetired = true
     if (type !== frame.hello) return
     const flags = this.input.bytes[at] ?? 0
     this.#peerKnowsFlows = (flags & helloFlags.flows) !== 0

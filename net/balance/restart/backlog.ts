@@ -1,4 +1,4 @@
-// Works off the clients that have queued up during a restart at a limited rate. Passing on hundreds
+// Works off the clients that have queued up in an inherited socket at a limited rate. Passing on hundreds
 // of them together would overflow the task's accept queue or receive buffer.
 
 const stepMs = 5

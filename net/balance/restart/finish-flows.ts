@@ -1,4 +1,4 @@
-// Decides when the connections of a stopping agent may be closed. The ingress cannot see where a
+// Decides when connections may be closed before a released agent takes over. The ingress cannot see where a
 // request ends, so it closes a connection when the task has sent the most recent data.
 
 import type { ClientFlow } from '../backend.ts'

@@ -1,4 +1,4 @@
-// Keeps the datagrams for a task on another node while that node's agent restarts. UDP has no
+// Keeps the datagrams for a task on another node while that node cannot take them, as during an upgrade from an older release. UDP has no
 // handshake, so the sender learns only afterwards that a datagram was not delivered.
 //
 //   sent --response--> forgotten

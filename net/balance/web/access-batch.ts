@@ -1,4 +1,4 @@
-// The access log lines that the web thread sends to the main thread, which stores them.
+// The access log lines that the web proxy sends to the ingress, which stores them.
 
 export interface AccessBatch {
   /** The key of the upstream that the requests were routed to. */

@@ -1,9 +1,9 @@
-// Implements the main thread's part of routing by host name. This code holds the upstreams with
-// their tasks, and runs the web thread while at least one host name is configured. Ports 80 and 443
-// are ordinary TcpPorts of the ingress, except that the web thread accepts their clients. If a
-// client requests none of the configured host names, the web thread hands that client back to the
-// main thread.
+// Implements the ingress's part of routing by host name. This code holds the upstreams with their tasks,
+// and starts the web proxy with the first host name. Ports 80 and 443 are ordinary TcpPorts that divert
+// their clients to the proxy. If a client requests none of the configured host names, the proxy hands
+// that client back.
 
+import { present } from '../../../core/base/assert.ts'
 import { equal } from '../../../core/base/equal.ts'
 import { reasonOf } from '../../../core/base/error.ts'
 import type { TaskId } from '../../../core/base/id.ts'
@@ -20,13 +20,13 @@ import { finishFlows } from '../restart/finish-flows.ts'
 import { TaskConnector } from '../task-connector.ts'
 import type { AccessBatch } from './access-batch.ts'
 import type { AskOutside } from './outside-calls.ts'
+import { WebHandle, type WebHandleOptions } from './web-handle.ts'
 import type { Publisher, Scheme } from './web-messages.ts'
 import { tableChange } from './web-table.ts'
-import { WebThread } from './web-thread.ts'
 
 export interface HostsOptions extends Omit<PortOptions, 'port' | 'hostAddress'> {
-  /** Called if the web thread exits unexpectedly. By default, the error is thrown. */
-  readonly onFatal?: (error: unknown) => void
+  /** Starts the web proxy. An ingress without this function cannot serve host names. */
+  readonly openWeb?: WebHandleOptions['openWeb']
   /** Receives the access log lines of routes that are logged. */
   readonly onAccess?: (batch: AccessBatch) => void
   /** Sends the requests of forward authentication to servers outside the cluster. */
@@ -46,7 +46,7 @@ export interface HostPort {
 
 const schemes: readonly Scheme[] = ['http', 'https']
 const usualPorts = { http: 80, https: 443 }
-const noThread = 'host names cannot be served on this node'
+const noProxy = 'host names cannot be served on this node'
 
 export class Hosts {
   /**
@@ -54,7 +54,7 @@ export class Hosts {
    * Responses that belong to no service are counted under the empty string.
    */
   readonly answers = new Map<string, number[]>()
-  /** The reason why host names cannot be served, if the web thread failed to start. */
+  /** The reason why host names cannot be served, if the web proxy failed to start. */
   fault: string | undefined
   readonly #options: HostsOptions
   #table = emptyHostTable
@@ -63,10 +63,8 @@ export class Hosts {
    * Task connectors that were removed from the table of host names but still have open connections.
    */
   readonly #leaving = new Set<TaskConnector>()
-  #thread: WebThread | undefined
-  /** The current web thread, and earlier threads that are finishing their last requests. */
-  readonly #threads = new Set<WebThread>()
-  /** The table that was last sent to the web thread. */
+  #web: WebHandle | undefined
+  /** The table that was last sent to the web proxy. */
   #sentTable = emptyHostTable
   readonly #ports = new Map<Scheme, HostPort>()
 
@@ -76,6 +74,10 @@ export class Hosts {
 
   get table(): HostTable {
     return this.#table
+  }
+
+  get clientCount(): number {
+    return this.#web?.clientCount ?? 0
   }
 
   /** Returns all connectors that may have open connections. */
@@ -136,39 +138,27 @@ export class Hosts {
       )
       connector.wake()
     }
-    for (const thread of this.#threads) thread.retireLeaving()
+    this.#web?.retireLeaving()
   }
 
-  /**
-   * Sets the open ports, one for each entry of `wantedPorts`. Starts or stops the web thread as
-   * needed, and sends the changes to that thread.
-   */
+  /** Sets the open ports, one for each entry of `wantedPorts`, and sends the changes to the proxy. */
   setPorts(ports: ReadonlyMap<Scheme, HostPort>): void {
-    const thread = ports.size === 0 ? undefined : (this.#thread ?? this.#start())
+    const web = this.#web ?? (ports.size === 0 ? undefined : this.#start())
     if (ports.size === 0) this.#clearFault()
-    if (thread !== undefined) this.#sendTable(thread)
+    if (web === undefined) return
+    if (ports.size === 0 && this.#ports.size > 0) web.send({ type: 'finish' })
+    this.#sendTable(web)
     for (const scheme of schemes) {
-      const [was, is] = [
-        this.#ports.get(scheme),
-        thread === undefined ? undefined : ports.get(scheme),
-      ]
-      if (was !== undefined && was.port !== is?.port) {
-        was.port.lend(undefined)
-        this.#thread?.send({ type: 'unlisten', scheme })
-        this.#ports.delete(scheme)
-      }
-      if (thread === undefined || is === undefined) continue
+      const [was, is] = [this.#ports.get(scheme), ports.get(scheme)]
+      if (was !== undefined) was.port.divert = undefined
+      this.#ports.delete(scheme)
+      if (is === undefined) continue
       this.#ports.set(scheme, is)
-      const isNew = was?.port !== is.port
-      if (isNew || !equal(was.publisher, is.publisher)) {
-        thread.send({ type: 'publisher', scheme, publisher: is.publisher })
+      if (was?.port !== is.port || !equal(was.publisher, is.publisher)) {
+        web.send({ type: 'publisher', scheme, publisher: is.publisher })
       }
-      if (isNew) is.port.lend((fd) => thread.send({ type: 'listen', scheme, fd }))
+      is.port.divert = (fd, client) => web.send({ type: 'client', scheme, fd, client })
     }
-    if (thread !== undefined) return
-    this.#thread?.send({ type: 'finish' })
-    this.#thread = undefined
-    this.#sentTable = emptyHostTable
   }
 
   /** Closes the connections that have been idle for too long. */
@@ -181,28 +171,27 @@ export class Hosts {
 
   /** Closes the connections that may end before a restart, and reports whether all have ended. */
   finish(elapsedMs: number): boolean {
-    const threads = [...this.#threads]
-    for (const thread of threads) thread.windDown(elapsedMs)
+    this.#web?.windDown(elapsedMs)
     const backends = this.connectors().flatMap(({ pool }) => pool.all())
     // These flows include the connections that other nodes have forwarded to this node.
     const flows = backends.flatMap(({ flows }) => [...flows])
     const isDone = finishFlows(flows, { nowMs: this.#options.clock.nowMs(), elapsedMs })
     const isConnecting = backends.some(({ connecting }) => connecting > 0)
-    return isDone && !isConnecting && threads.every(({ isWoundDown }) => isWoundDown)
+    return isDone && !isConnecting && this.clientCount === 0
   }
 
-  /** Resets all connections of the web threads, and waits for the threads to exit. */
-  async close(): Promise<void> {
+  /** Resets all connections of the web proxy. */
+  close(): void {
     for (const connector of this.connectors()) connector.close()
-    for (const thread of this.#threads) thread.close()
-    await Promise.all([...this.#threads].map(({ ended }) => ended))
+    this.#web?.close()
+    this.#web = undefined
   }
 
-  #sendTable(thread: WebThread): void {
+  #sendTable(web: WebHandle): void {
     const change = tableChange(this.#sentTable, this.#table)
     if (change !== undefined) {
-      thread.sendTaskLists(this.#table)
-      thread.send({ type: 'table', change })
+      web.sendTaskLists(this.#table)
+      web.send({ type: 'table', change })
     }
     this.#sentTable = this.#table
   }
@@ -212,14 +201,14 @@ export class Hosts {
     this.fault = undefined
   }
 
-  #start(): WebThread | undefined {
-    const { onFatal = rethrow, log } = this.#options
+  #start(): WebHandle | undefined {
+    const { openWeb, log } = this.#options
     try {
       const tools = tryRelayTools()
       if (tools === undefined) throw new Error('the socket poller cannot be created')
-      const thread = new WebThread({
+      this.#web = new WebHandle({
         ...this.#options,
-        onFatal,
+        openWeb: present(openWeb, 'the web proxy'),
         tools,
         upstreamOf: (key) => this.#upstreams.get(key),
         onForeign: (scheme, fd, client) => {
@@ -228,16 +217,13 @@ export class Hosts {
         onFull: (scheme, overflow) => this.#ports.get(scheme)?.port.full.note(overflow),
         onAnswers: (serviceName, counts) => this.#count(serviceName, counts),
       })
-      this.#threads.add(thread)
-      void thread.ended.then(() => this.#threads.delete(thread))
-      this.#thread = thread
       this.#clearFault()
     } catch (error) {
-      const reason = `${noThread}: ${reasonOf(error)}; the agent retries every few seconds`
+      const reason = `${noProxy}: ${reasonOf(error)}; the agent retries every few seconds`
       if (reason !== this.fault) log('error', 'hosts.not-served', { reason })
       this.fault = reason
     }
-    return this.#thread
+    return this.#web
   }
 
   #count(serviceName: string, counts: readonly number[]): void {
@@ -247,8 +233,4 @@ export class Hosts {
       counts.map((count, digit) => count + (before[digit] ?? 0)),
     )
   }
-}
-
-function rethrow(error: unknown): never {
-  throw error
 }

@@ -1,7 +1,7 @@
-// The main thread's part of forward authentication with a server outside the cluster. The response
+// The calling side of forward authentication with a server outside the cluster. The response
 // body is passed on one piece at a time, so that a slow client cannot make the pieces accumulate.
 //
-//   web thread              main thread
+//   web proxy              ingress
 //   question            -->
 //                       <-- head, then data
 //   resume              -->
@@ -62,7 +62,7 @@ export interface OutsideCommand {
     | { readonly type: 'failure'; readonly failure: AuthFailure }
 }
 
-/** The requests in progress for one web thread. */
+/** The requests in progress for one web proxy. */
 export class OutsideCalls {
   readonly #ask: AskOutside | undefined
   readonly #send: (command: OutsideCommand) => void

@@ -1,6 +1,6 @@
-// Keeps a web thread informed about the tasks of the upstreams for which that thread chooses a task
+// Keeps the web proxy informed about the tasks of the upstreams for which the proxy chooses a task
 // for each request. These are the upstreams of routes that use h2c or a sticky cookie. The web
-// thread needs no list for other upstreams, because the main thread chooses a task for each link.
+// proxy needs no list for other upstreams, because the ingress chooses a task for each link.
 
 import type { TaskId } from '../../../core/base/id.ts'
 import type { HostSite, HostTable } from '../../../core/dispatch/host-table.ts'

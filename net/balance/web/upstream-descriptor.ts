@@ -1,7 +1,7 @@
-// Turns a connection to a task into a descriptor, because the web thread can receive connections
+// Turns a connection to a task into a descriptor, because the web proxy can receive connections
 // only as descriptors.
 //
-//   task on this node       The socket itself is handed over, so its bytes never pass through the main thread.
+//   task on this node       The socket itself is handed over, so its bytes never pass through the ingress.
 //   task on another node    One end of a socket pair is handed over. A relay joins the other end with the stream of the
 //                           tunnel or of the multiplexer.
 
@@ -25,22 +25,22 @@ export interface PairOptions {
   readonly clientAddress: string
   /**
    * Reports that the connection to the remote task has failed. This callback is needed because the
-   * socket pair that leads to the web thread cannot signal a reset.
+   * socket pair that leads to the web proxy cannot signal a reset.
    */
   readonly onBroken: () => void
 }
 
 export interface UpstreamDescriptor {
-  /** The web thread closes this descriptor. */
+  /** The web proxy closes this descriptor. */
   readonly fd: number
   /**
-   * Call this function only after the descriptor has been sent to the web thread, because the
+   * Call this function only after the descriptor has been sent to the web proxy, because the
    * function may call `onBroken` immediately.
    */
   readonly start?: () => void
   /**
-   * Present only if the descriptor belongs to a socket pair. In that case, the relay in the main
-   * thread counts the transferred bytes. Call this function when the web thread has closed its end
+   * Present only if the descriptor belongs to a socket pair. In that case, the relay in the
+   * ingress counts the transferred bytes. Call this function when the web proxy has closed its end
    * of the pair.
    */
   readonly release?: (isAborted: boolean) => void
@@ -92,8 +92,8 @@ function join(
     clientAddress,
     nowMs,
     onClosed: () => descriptors.release(),
-    // The socket pair stays open until the web thread has been told about the failure. Otherwise
-    // that thread would mistake the failure for an orderly close.
+    // The socket pair stays open until the web proxy has been told about the failure. Otherwise
+    // the proxy would mistake the failure for an orderly close.
     resetPair: () => {
       if (isReleased) return tools.calls.close(pair.own)
       isBroken = true

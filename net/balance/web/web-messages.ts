@@ -1,7 +1,8 @@
-// The messages between the main thread and the web thread. Both threads belong to one process, so
-// descriptors are sent as numbers. The thread that receives a descriptor must close it.
+// The messages between the ingress and the web proxy (net/web). The side that receives a descriptor
+// must close it.
 //
-//   web thread                                     main thread
+//   web proxy                                      ingress
+//                                              <-- client: a client of port 80 or 443
 //                                              <-- tasks: the tasks of an upstream with h2c or a sticky cookie
 //   dial: "shop, for 198.51.100.4, not task T" -->
 //                                              <-- dialed: a descriptor; unanswered: no task responded in time
@@ -12,28 +13,33 @@ import type { NodeId, TaskId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import type { HostSite } from '../../../core/dispatch/host-table.ts'
 import type { IngressPolicy } from '../../../core/object/ingress-policy.ts'
-import type { GateDescriptors } from '../../linux/sockets/poller-gate.ts'
 import type { SocketAddress } from '../../linux/sockets/socket-address.ts'
 import type { Overflow } from '../client-admission.ts'
+import type { Descriptors } from '../descriptors.ts'
 import type { ClientAddress } from '../mesh/mesh-target.ts'
 import type { IngressLimits } from '../published-port.ts'
 import type { AccessBatch } from './access-batch.ts'
 import type { OutsideCommand, OutsideReport } from './outside-calls.ts'
 
 export interface WebSettings {
-  /** An eventfd that the main thread signals after each command. */
-  readonly wakeFd: number
-  /** The gate behind which the main thread watches its ends of the socket pairs. */
-  readonly gate: GateDescriptors
   readonly limits: IngressLimits
-  /** The shared counter of used file descriptors (`Descriptors.shared` of the main thread). */
-  readonly descriptors: SharedArrayBuffer
+  readonly descriptors: Descriptors
   readonly hasAes: boolean
+  /** It may be called where promises make no progress, as in a callback of the poller. */
+  readonly onReport: (report: WebReport) => void
+}
+
+export interface WebProxy {
+  readonly clientCount: number
+  /** Queues a command, which is executed after this call has returned. */
+  readonly send: (command: WebCommand) => void
+  /** Resets all connections, and passes on the last reports. */
+  readonly close: () => void
 }
 
 /**
  * The new and changed entries of the host table. Tasks are omitted, because they change often and the
- * web thread needs them only for some upstreams (`TaskList`).
+ * web proxy needs them only for some upstreams (`TaskList`).
  */
 export interface WebTableChange {
   readonly sites: readonly HostSite[]
@@ -51,7 +57,7 @@ export interface WebUpstream {
   readonly policy: IngressPolicy
 }
 
-/** The tasks of an upstream for which the web thread chooses a task for each request. */
+/** The tasks of an upstream for which the web proxy chooses a task for each request. */
 export interface TaskList {
   /** The tasks for requests without a sticky session. Health and locality are already applied. */
   readonly choices: readonly { readonly taskId: TaskId; readonly hash: number }[]
@@ -80,7 +86,7 @@ export interface DialedLink {
   readonly taskId: TaskId
   /** The task's node. It is undefined if the task runs on this node. */
   readonly nodeId: NodeId | undefined
-  /** True if the descriptor is one end of a socket pair whose other end is in the main thread. */
+  /** True if the descriptor is one end of a socket pair whose other end is in the ingress. */
   readonly isPair: boolean
 }
 
@@ -88,8 +94,12 @@ export type WebCommand =
   | OutsideCommand
   | { readonly type: 'table'; readonly change: WebTableChange }
   | { readonly type: 'tasks'; readonly upstream: string; readonly list: TaskList | undefined }
-  | { readonly type: 'listen'; readonly scheme: Scheme; readonly fd: number }
-  | { readonly type: 'unlisten'; readonly scheme: Scheme }
+  | {
+      readonly type: 'client'
+      readonly scheme: Scheme
+      readonly fd: number
+      readonly client: SocketAddress
+    }
   | {
       readonly type: 'publisher'
       readonly scheme: Scheme
@@ -100,21 +110,13 @@ export type WebCommand =
   | { readonly type: 'retire'; readonly id: number }
   /**
    * Reports that the connection to a remote task has failed. The socket pair that carries its data
-   * to the web thread cannot signal a reset.
+   * to the web proxy cannot signal a reset.
    */
   | { readonly type: 'broken'; readonly id: number }
-  /**
-   * Tells the web thread to finish its current requests and then exit, because no host names are
-   * configured any more.
-   */
+  /** Closes each connection after its current request, because no host names are left. */
   | { readonly type: 'finish' }
-  /**
-   * Tells the web thread to stop accepting clients, because the agent is about to restart. Each
-   * connection closes after its next response, or now if it has been idle for `idleMs`.
-   */
+  /** Closes each connection after its next response, or now if it has been idle for `idleMs`. */
   | { readonly type: 'wind-down'; readonly idleMs: number }
-  /** Tells the web thread to reset all connections and exit. */
-  | { readonly type: 'close' }
 
 export interface DialReport {
   readonly type: 'dial'
@@ -126,7 +128,7 @@ export interface DialReport {
   mayBorrow?: boolean
   /** A task that has just failed a request. It is chosen again only if there is no other task. */
   readonly avoided: TaskId | undefined
-  /** The task that the web thread has chosen. If it does not answer, another task is chosen. */
+  /** The task that the web proxy has chosen. If it does not answer, another task is chosen. */
   readonly wanted: TaskId | undefined
 }
 
@@ -164,6 +166,4 @@ export type WebReport =
   | { readonly type: 'answers'; readonly serviceName: string; readonly counts: readonly number[] }
   | { readonly type: 'full'; readonly scheme: Scheme; readonly overflow: Overflow }
   | { readonly type: 'access'; readonly batch: AccessBatch }
-  /** The response to `wind-down` if no client is left. */
-  | { readonly type: 'wound-down' }
   | { readonly type: 'log'; readonly record: Parameters<Log> }

@@ -1,13 +1,12 @@
-// Computes the changes to the table of host names that must be sent to the web thread. Sending the
-// whole table would be expensive, because messages between threads are copied and each host name
-// includes a certificate and a key.
+// Computes the changes to the table of host names that must be sent to the web proxy. The proxy
+// parses each route and certificate that it receives, so sending the whole table would be expensive.
 
 import { defined } from '../../../core/base/defined.ts'
 import { equal } from '../../../core/base/equal.ts'
 import type { HostTable, HostUpstream } from '../../../core/dispatch/host-table.ts'
 import type { WebTableChange, WebUpstream } from './web-messages.ts'
 
-/** Returns the difference between two tables, or undefined if no change concerns the web thread. */
+/** Returns the difference between two tables, or undefined if no change concerns the web proxy. */
 export function tableChange(before: HostTable, after: HostTable): WebTableChange | undefined {
   const { accountThumbprint } = after
   const sites = compare([before.sites, after.sites], {

@@ -54,13 +54,12 @@ export class Epoll {
   readonly #one: number
   readonly #oneAt: number
 
-  /** Creates an epoll instance, or uses the instance `fd` that another thread owns and closes. */
-  constructor(fd?: number) {
+  constructor() {
     this.#memory = new Memory((eventsMax + 1) * 16)
     this.#oneAt = eventsMax * 16
     this.#address = this.#memory.locate(0)
     this.#one = this.#memory.locate(this.#oneAt)
-    this.fd = fd ?? checked('epoll_create1', fastLibc().epoll_create1(EPOLL_CLOEXEC))
+    this.fd = checked('epoll_create1', fastLibc().epoll_create1(EPOLL_CLOEXEC))
   }
 
   /**

@@ -10,9 +10,8 @@
 import { hasCode } from '../../../core/base/error.ts'
 import { hasErrno, type Watch, watchPermanently } from '../../native/ffi.ts'
 import { steadyMs } from '../clock.ts'
-import { EPOLLIN, Epoll } from './epoll.ts'
+import { Epoll } from './epoll.ts'
 import { Moderation } from './moderation.ts'
-import type { GateDescriptors } from './poller-gate.ts'
 import { ProcessorLoad } from './processor-load.ts'
 import { TimerFd } from './timerfd.ts'
 
@@ -47,9 +46,6 @@ export class Poller {
   readonly #epoll = new Epoll()
   /** The handlers, indexed by descriptor. */
   readonly #waiting: (PolledDescriptor | undefined)[] = []
-  /** The inner epoll of poller-gate.ts, and the descriptors that it watches. */
-  #gated: Epoll | undefined
-  readonly #isGated: boolean[] = []
   #again: (() => void)[] = []
   readonly #soon: (() => void)[] = []
   /** True while the handlers are being called. */
@@ -73,12 +69,11 @@ export class Poller {
 
   /**
    * Starts watching a descriptor. Returns false and changes nothing if the kernel is out of memory
-   * or has reached its limit on watched descriptors. `isGated` takes effect after `openGate`.
+   * or has reached its limit on watched descriptors.
    */
-  add(fd: number, events: number, waiting: PolledDescriptor, isGated = false): boolean {
-    this.#isGated[fd] = isGated && this.#gated !== undefined
+  add(fd: number, events: number, waiting: PolledDescriptor): boolean {
     try {
-      this.#epollOf(fd).add(fd, events)
+      this.#epoll.add(fd, events)
     } catch (error) {
       if (hasErrno(error, 'ENOMEM', 'ENOSPC')) return false
       throw error
@@ -90,13 +85,13 @@ export class Poller {
 
   /** Replaces the events for which a descriptor is watched. */
   change(fd: number, events: number): void {
-    this.#epollOf(fd).change(fd, events)
+    this.#epoll.change(fd, events)
   }
 
   /** Stops watching a descriptor. Call this before the descriptor is closed or handed over. */
   remove(fd: number): void {
     this.#waiting[fd] = undefined
-    this.#epollOf(fd).remove(fd)
+    this.#epoll.remove(fd)
   }
 
   /**
@@ -105,21 +100,6 @@ export class Poller {
    */
   forget(fd: number): void {
     this.#waiting[fd] = undefined
-  }
-
-  /** Returns the descriptors for a `PollerGate` in another thread. Throws `unavailable`. */
-  openGate(): GateDescriptors {
-    if (this.#gated === undefined) {
-      const gated = new Epoll()
-      try {
-        this.#epoll.add(gated.fd, EPOLLIN)
-      } catch (error) {
-        gated.close()
-        throw error
-      }
-      this.#gated = gated
-    }
-    return { outerFd: this.#epoll.fd, innerFd: this.#gated.fd }
   }
 
   /** Runs `act` in the next event loop iteration, so that other work can run first. */
@@ -136,10 +116,6 @@ export class Poller {
   soon(act: () => void): void {
     if (this.#isServing) this.#soon.push(act)
     else act()
-  }
-
-  #epollOf(fd: number): Epoll {
-    return (this.#isGated[fd] === true ? this.#gated : undefined) ?? this.#epoll
   }
 
   #runAgain(): void {
@@ -177,7 +153,7 @@ export class Poller {
     for (let look = 0; look < looksPerTurn; look++) {
       this.#hasNewcomer = false
       this.#isServing = true
-      const count = this.#serve(this.#epoll)
+      const count = this.#serve()
       this.#endServing()
       if (count === 0 && look === 0) break
       if (count < countMax && !this.#hasNewcomer) return this.#moderation.pauseAfterTurn(beganMs)
@@ -187,18 +163,15 @@ export class Poller {
   }
 
   /** Calls the handlers of the ready descriptors, and returns their number. */
-  #serve(epoll: Epoll): number {
+  #serve(): number {
+    const epoll = this.#epoll
     const count = epoll.wait(0)
-    let served = count
     for (let index = 0; index < count; index++) {
       const fd = epoll.fdAt(index)
-      if (fd === this.#gated?.fd) served += this.#serve(this.#gated) - 1
-      else {
-        this.#moderation.note(fd)
-        this.#waiting[fd]?.onReady(fd, epoll.eventsAt(index))
-      }
+      this.#moderation.note(fd)
+      this.#waiting[fd]?.onReady(fd, epoll.eventsAt(index))
     }
-    return served
+    return count
   }
 
   /**

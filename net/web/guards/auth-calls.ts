@@ -1,10 +1,11 @@
 // Carries the question of forward authentication to the server, and the response back. A service of
-// the cluster is reached through a link pool, like any task. The main thread makes the requests to
+// the cluster is reached through a link pool, like any task. The agent makes the requests to
 // servers outside the cluster, because it can resolve names and verify certificates.
 
 import type { TaskId } from '../../../core/base/id.ts'
 import type {
   AuthCall,
+  AuthFailure,
   AuthQuestion,
   AuthSink,
   OutsideCommand,
@@ -91,7 +92,7 @@ export class ServiceCall implements AuthCall, LinkUser {
   }
 }
 
-/** The requests that the main thread is making for this thread. */
+/** The requests that the agent is making for the proxy. */
 export class OutsideRequests {
   readonly #report: (report: OutsideReport) => void
   readonly #sinks = new Map<number, AuthSink>()
@@ -111,6 +112,12 @@ export class OutsideRequests {
         if (this.#sinks.delete(id)) this.#report({ type: 'outside', id, step: 'abort' })
       },
     }
+  }
+
+  /** Fails the requests that are in progress. */
+  failAll(failure: AuthFailure): void {
+    for (const id of [...this.#sinks.keys()])
+      this.receive({ type: 'outside', id, event: { type: 'failure', failure } })
   }
 
   receive({ id, event }: OutsideCommand): void {

@@ -49,7 +49,7 @@ interface AuthenticatorOptions {
   readonly log: Log
 }
 
-/** Runs the forward authentication of all requests in the web thread. */
+/** Runs the forward authentication of all requests in the web proxy. */
 export class ForwardAuthenticator {
   readonly #options: AuthenticatorOptions
   readonly #checks = new Set<Check>()

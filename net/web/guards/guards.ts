@@ -11,7 +11,7 @@ import type { AuthServer } from './auth-server.ts'
 import type { PasswordChecker } from './basic-auth.ts'
 import type { ForwardAuthenticator, GuardedRequest } from './forward-auth.ts'
 
-/** The functions and state of the web thread that the guards use. */
+/** The functions and state of the web proxy that the guards use. */
 export interface GuardHost {
   readonly checkPassword: PasswordChecker['check']
   readonly authenticator: ForwardAuthenticator

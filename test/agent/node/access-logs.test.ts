@@ -92,7 +92,7 @@ t.test('a failed write is reported as an error and in the log', async (t) => {
   t.same(events, ['access-log.failed'])
 })
 
-t.test('the web thread counts the lines that exceed its rate limit', async (t) => {
+t.test('the web proxy counts the lines that exceed its rate limit', async (t) => {
   const log = new AccessLog({ nowMs: 0 })
   for (let count = 0; count < 2_050; count++) log.add('shop', 'x'.repeat(1_024))
   const reports: WebReport[] = []

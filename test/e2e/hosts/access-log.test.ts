@@ -1,4 +1,4 @@
-// Tests the lines that the real web thread writes, and `service logs --access` on real agents.
+// Tests the lines that the real web proxy writes, and `service logs --access` on real agents.
 
 import { existsSync, readdirSync } from 'node:fs'
 import { connect as connectHttp2 } from 'node:http2'

@@ -1,4 +1,4 @@
-// Tests the balancing of gRPC calls through the real web thread. The client and the servers use a
+// Tests the balancing of gRPC calls through the real web proxy. The client and the servers use a
 // real gRPC library.
 
 import { once } from 'node:events'

@@ -1,4 +1,4 @@
-// Tests allow lists and forward authentication in the web thread, with real sockets on loopback.
+// Tests allow lists and forward authentication in the web proxy, with real sockets on loopback.
 // Each test of forward authentication runs with a service and with a server outside the cluster.
 
 import { mkdirSync, writeFileSync } from 'node:fs'

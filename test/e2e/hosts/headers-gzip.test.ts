@@ -1,4 +1,4 @@
-// Tests fixed headers and gzip through the real web thread, and once from the labels of a service in
+// Tests fixed headers and gzip through the real web proxy, and once from the labels of a service in
 // the built executable.
 
 import { randomBytes } from 'node:crypto'

@@ -1,4 +1,4 @@
-// Tests the real web thread on loopback against malicious clients: request smuggling, slow
+// Tests the real web proxy on loopback against malicious clients: request smuggling, slow
 // requests, resource exhaustion and floods.
 
 import { execFileSync } from 'node:child_process'

@@ -1,4 +1,4 @@
-// Tests HTTP/2 through the real web thread, with HTTP/1.1 tasks, with responses that the proxy
+// Tests HTTP/2 through the real web proxy, with HTTP/1.1 tasks, with responses that the proxy
 // generates, and with gRPC-style streaming calls.
 
 import { randomBytes } from 'node:crypto'

@@ -1,4 +1,4 @@
-// Tests routing by host name on loopback. The real web thread proxies requests from Node's clients
+// Tests routing by host name on loopback. The real web proxy proxies requests from Node's clients
 // and curl to Node's servers.
 
 import { execFile } from 'node:child_process'
@@ -657,7 +657,7 @@ t.test(
 )
 
 t.test(
-  'the web thread, its ports and its descriptors are released when no host name remains',
+  'the web proxy, its ports and its descriptors are released when no host name remains',
   async (t) => {
     const web = await openWeb(t)
     let finish = (): void => undefined

@@ -1,4 +1,4 @@
-// Tests sticky sessions by cookie through the real web thread.
+// Tests sticky sessions by cookie through the real web proxy.
 
 import { once } from 'node:events'
 import { Agent, createServer } from 'node:http'

@@ -1,4 +1,4 @@
-// Tests unusual messages through the real web thread. The accepted messages in the tables are those
+// Tests unusual messages through the real web proxy. The accepted messages in the tables are those
 // that Traefik or Caddy also accept. Each rejected response must leave its reason in the log.
 
 import { once } from 'node:events'

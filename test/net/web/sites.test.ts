@@ -56,7 +56,7 @@ t.test('a wildcard matches one label, and an exact name takes precedence', async
   )
 })
 
-t.test('the web thread receives only the changes, and keeps all other sites', async (t) => {
+t.test('the web proxy receives only the changes, and keeps all other sites', async (t) => {
   const [shop, blog] = [upstream('shop', []), upstream('blog', [])]
   const [a, b] = [site('a.test', { upstream: 'shop' }), site('b.test', { upstream: 'blog' })]
   const first = { sites: [a, b, site('c.test')], upstreams: [shop, blog] }

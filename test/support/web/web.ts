@@ -1,4 +1,4 @@
-// Runs the web thread behind a real ingress on loopback. This file also provides host tables, Node
+// Runs the web proxy behind a real ingress on loopback. This file also provides host tables, Node
 // servers that act as tasks, and clients that send HTTP or raw bytes.
 
 import { once } from 'node:events'
@@ -77,7 +77,7 @@ export const noMesh: MeshDialer = {
 }
 
 /**
- * Opens the ingress. An error in the web thread's log fails the test, unless its event name is
+ * Opens the ingress. An error in the web proxy's log fails the test, unless its event name is
  * `expected`.
  */
 export async function openWeb(

@@ -3,7 +3,7 @@
 import { spawnSync } from 'node:child_process'
 import { join } from 'node:path'
 import t from 'tap'
-import { cleanMappings, idleCheckMs, startTrimming } from '../../../agent/daemon/memory.ts'
+import { cleanMappings, idleCheckMs, startTrimming } from '../../../agent/base/memory.ts'
 import { manualClock } from '../../support/memory-net.ts'
 
 const root = join(import.meta.dirname, '../../..')
@@ -136,7 +136,7 @@ t.test('resident memory shrinks, and the process keeps working', async (t) => {
   const script = `
     import { createHash } from 'node:crypto'
     import { createServer, get } from 'node:http'
-    import { releaseMemory } from './agent/daemon/memory.ts'
+    import { releaseMemory } from './agent/base/memory.ts'
     const work = () => new Promise((resolve) => {
       const server = createServer((_, answer) => answer.end(createHash('sha256').digest('hex')))
       server.listen(0, '127.0.0.1', () => get({ host: '127.0.0.1', port: server.address().port, agent: false }, (got) => {

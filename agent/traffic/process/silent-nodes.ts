@@ -6,9 +6,9 @@
 //
 // A silent node is pinged only while clients ask for it, so an idle node sends nothing.
 
-import type { NodeId } from '../../core/base/id.ts'
-import type { SilentNodes } from '../../net/balance/backend.ts'
-import type { Clock } from '../base/clock.ts'
+import type { NodeId } from '../../../core/base/id.ts'
+import type { SilentNodes } from '../../../net/balance/backend.ts'
+import type { Clock } from '../../base/clock.ts'
 
 /** The pause after a ping that was not answered. */
 const pauseMs = 1_000

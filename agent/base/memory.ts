@@ -16,7 +16,7 @@ import { CodedError } from '../../core/base/error.ts'
 import { readFileSync, readlinkSync } from '../../net/linux/kernel-files.ts'
 import { checked, libc, MADV_DONTNEED } from '../../net/native/ffi.ts'
 import { collectGarbage } from '../../net/native/garbage.ts'
-import type { Clock } from '../base/clock.ts'
+import type { Clock } from './clock.ts'
 
 /**
  * A memory mapping of the executable. Its pages are unmodified, so they can safely be dropped at
@@ -149,6 +149,11 @@ export function startTrimming(options: TrimOptions): () => void {
     lowestBytes = readMemory().ownBytes
     released = { cpuMs: cpuUsedMs(), heapBytes: heapBytes() }
   }
+}
+
+/** Reports whether the machine has so little memory left that the kernel evicts the code of programs. */
+export function isShortOfMemory(): boolean {
+  return freemem() < shortage.availableBytes
 }
 
 function readOwnMemory(): { availableBytes: number; ownBytes: number } {

@@ -1,5 +1,5 @@
 // Forwards clients of published ports to tasks on other nodes over multiplexer streams. This path
-// is used only while the two nodes have no tunnel (ingress-connections.ts).
+// is used only while the two nodes have no tunnel (tunnel-pool.ts). The agents relay these streams.
 //
 // The node that accepted the client opens a stream and names the task. The task's node connects to
 // the container and confirms with one byte, after which the stream carries the connection. UDP
@@ -11,36 +11,27 @@
 // Nothing is read from the client before the confirmation arrives, so another task can be tried
 // after a failure.
 
-import { CodedError, hasCode } from '../../core/base/error.ts'
-import { asId, type NodeId, type TaskId } from '../../core/base/id.ts'
-import type { Log } from '../../core/base/log-record.ts'
-import type { RemoteBackend } from '../../net/balance/backend.ts'
-import type { Ingress } from '../../net/balance/ingress.ts'
-import type { DatagramEvents, DatagramPipe, MeshDialer } from '../../net/balance/mesh/mesh.ts'
+import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
+import type { RemoteBackend } from '../../../net/balance/backend.ts'
+import type { Ingress } from '../../../net/balance/ingress.ts'
+import type { DatagramEvents, DatagramPipe, MeshDialer } from '../../../net/balance/mesh/mesh.ts'
 import {
   type ClientAddress,
   type MeshTarget,
   readClient,
-} from '../../net/balance/mesh/mesh-target.ts'
-import { withDeadline } from '../../net/base/abort.ts'
-import { FrameReader, withLength } from '../../net/base/length-prefix.ts'
-import type { StreamHandler } from '../../net/cluster/connection.ts'
-import { servingPhase } from '../../net/linux/sockets/kept-sockets.ts'
-import { count, refine, struct, text } from '../../net/wire/check.ts'
-import type { MuxStream } from '../../net/wire/mux-stream.ts'
-import type { Clock } from '../base/clock.ts'
-import type { NodeStreams } from './node-streams.ts'
-import { createSilentNodes } from './silent-nodes.ts'
-import { asDuplex } from './stream-duplex.ts'
-
-export const meshKinds = {
-  connect: 'mesh.connect',
-  datagrams: 'mesh.datagrams',
-  ping: 'mesh.ping',
-} as const
+} from '../../../net/balance/mesh/mesh-target.ts'
+import { withDeadline } from '../../../net/base/abort.ts'
+import { FrameReader, withLength } from '../../../net/base/length-prefix.ts'
+import { count, refine, struct, text } from '../../../net/wire/check.ts'
+import type { MuxStream } from '../../../net/wire/mux-stream.ts'
+import type { Clock } from '../../base/clock.ts'
+import type { NodeStreams } from '../../peers/node-streams.ts'
+import { asDuplex } from '../../peers/stream-duplex.ts'
+import { meshKinds } from '../messages.ts'
 
 const textMax = 64
-const pingMsMax = 3_000
+export const pingMsMax = 3_000
 const datagramBytesMax = 65_507
 /**
  * The maximum total size of the datagrams that are queued for one stream or buffered inside it.
@@ -48,11 +39,11 @@ const datagramBytesMax = 65_507
  */
 const waitingBytesMax = 256 * 1024
 
-/** Creates the dialer that connects this node's clients to tasks on other nodes. */
-export function createMeshDialer(options: {
+/** Creates the dialer that connects this node's clients to tasks on other nodes over streams. */
+export function createStreamDialer(options: {
   readonly streams: Pick<NodeStreams, 'open'>
-  readonly clock: Pick<Clock, 'after' | 'steadyMs'>
-}): MeshDialer {
+  readonly clock: Pick<Clock, 'after'>
+}): Required<Pick<MeshDialer, 'responds' | 'connect' | 'datagrams'>> {
   const { streams, clock } = options
   const openStream = async (
     kind: string,
@@ -78,13 +69,11 @@ export function createMeshDialer(options: {
       },
     )
   return {
-    silentNodes: createSilentNodes({ responds, clock }),
     responds,
     connect: (to, { client, timeoutMs }) =>
       withDeadline({ clock, timeoutMs }, async (signal) => {
         const stream = await openStream(meshKinds.connect, to, { client, signal })
         const first = await readFirst(stream, signal)
-        stream.isLasting = true
         if (first?.[0] === 0) return asDuplex(stream, first.subarray(1))
         stream.reset()
         throw new CodedError('unavailable', 'the task did not respond')
@@ -110,52 +99,28 @@ async function readFirst(stream: MuxStream, signal: AbortSignal): Promise<Uint8A
   return first
 }
 
-/** Returns the handlers for the mesh streams that other nodes open to this node. */
-export function meshHandlers(options: {
-  readonly ingress: Pick<Ingress, 'carry' | 'carryDatagrams'>
-  readonly log: Log
-}): { readonly streams: Readonly<Record<string, StreamHandler>> } {
-  const { ingress } = options
-  return {
-    streams: {
-      [meshKinds.ping]: {
-        from: ['manager', 'worker'],
-        handle: async (_peer, stream) => {
-          // The other node keeps its clients away until this agent can serve them.
-          if (servingPhase() === 'serving') return stream.end()
-          throw new CodedError('unavailable', 'the agent is restarting')
-        },
-      },
-      [meshKinds.connect]: {
-        from: ['manager', 'worker'],
-        handle: async (_peer, stream) => {
-          const to = readTarget(stream.header)
-          stream.isLasting = true
-          const client = asDuplex(stream, new Uint8Array(0))
-          await ingress.carry(to, client, () => {
-            stream.write(new Uint8Array(1)).catch(() => undefined)
-          })
-        },
-      },
-      [meshKinds.datagrams]: {
-        from: ['manager', 'worker'],
-        handle: async (_peer, stream) => {
-          const to = readTarget(stream.header)
-          // Connect to the task before setting up anything else. If the task does not exist, this
-          // call throws, and there is nothing to clean up yet.
-          const toTask = ingress.carryDatagrams(to, {
-            onMessage: (data) => toClient.send(data),
-            onFailed: () => toClient.close(),
-          })
-          const toClient = datagramPipe(Promise.resolve(stream), {
-            stopped: new AbortController(),
-            onMessage: (data) => toTask.send(data),
-            onFailed: () => toTask.close(),
-          })
-        },
-      },
-    },
+/** Connects a stream that another node has opened to a task. Throws `unavailable` or `bad-request`. */
+export async function serveMeshStream(
+  ingress: Pick<Ingress, 'carry' | 'carryDatagrams'>,
+  stream: MuxStream,
+): Promise<void> {
+  const to = readTarget(stream.header)
+  if (stream.kind === meshKinds.connect) {
+    return ingress.carry(to, asDuplex(stream, new Uint8Array(0)), () => {
+      stream.write(new Uint8Array(1)).catch(() => undefined)
+    })
   }
+  // Connect to the task before setting up anything else. If the task does not exist, this call
+  // throws, and there is nothing to clean up yet.
+  const toTask = ingress.carryDatagrams(to, {
+    onMessage: (data) => toClient.send(data),
+    onFailed: () => toClient.close(),
+  })
+  const toClient = datagramPipe(Promise.resolve(stream), {
+    stopped: new AbortController(),
+    onMessage: (data) => toTask.send(data),
+    onFailed: () => toTask.close(),
+  })
 }
 
 const readTarget = struct<MeshTarget>('header', {

@@ -1,16 +1,11 @@
-// The main thread's handle for one web thread (net/web). The handle sends the listening sockets and
-// the table of host names to the web thread. It also opens connections to tasks when the web thread
-// requests them. Each connection is registered with its backend, so that load balancing and
-// draining take the connection into account.
+// The ingress's handle for the web proxy (net/web). The handle opens connections to tasks when the proxy
+// requests them. Each connection is registered with its backend, so that load balancing and draining
+// take the connection into account.
 
-import type { Worker } from 'node:worker_threads'
 import { unreachable } from '../../../core/base/assert.ts'
-import { CodedError } from '../../../core/base/error.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import type { HostTable } from '../../../core/dispatch/host-table.ts'
-import { startWorker } from '../../base/assets.ts'
 import { hasAes } from '../../linux/features.ts'
-import { closeEventFd, openEventFd, signalEventFd } from '../../linux/sockets/eventfd.ts'
 import type { SocketAddress } from '../../linux/sockets/socket-address.ts'
 import { type ClientFlow, noteBreak, noteResponse, type TaskBackend } from '../backend.ts'
 import type { Overflow } from '../client-admission.ts'
@@ -32,16 +27,13 @@ import type {
   Scheme,
   UseReport,
   WebCommand,
+  WebProxy,
   WebReport,
   WebSettings,
 } from './web-messages.ts'
 
-export interface WebThreadOptions extends ConnectorOptions {
-  /**
-   * Called if the thread has exited unexpectedly. The file descriptors that the thread owned can
-   * then no longer be closed.
-   */
-  readonly onFatal: (error: unknown) => void
+export interface WebHandleOptions extends ConnectorOptions {
+  readonly openWeb: (settings: WebSettings) => WebProxy
   readonly tools: RelayTools
   readonly descriptors: Descriptors
   readonly log: Log
@@ -54,7 +46,7 @@ export interface WebThreadOptions extends ConnectorOptions {
   readonly onAnswers: (serviceName: string, counts: readonly number[]) => void
 }
 
-/** A connection that the web thread has requested. */
+/** A connection that the web proxy has requested. */
 interface Lent {
   readonly connector: TaskConnector
   readonly clientAddress: string
@@ -74,32 +66,21 @@ interface Lent {
   isRetired: boolean
 }
 
-const program = 'net/web/web.worker.ts'
-/** Slightly less than the interval of the web thread's reports, which trigger the check. */
+/** Slightly less than the interval of the web proxy's reports, which trigger the check. */
 const silenceCheckMs = 900
-/**
- * The heap can be small, because HTTP bodies are stored outside the heap and headers have their
- * own, lower limit (net/web/web-server.ts).
- */
-const heapMegabytes = { maxYoungGenerationSizeMb: 3, maxOldGenerationSizeMb: 1024 }
 
-export class WebThread {
-  readonly ended: Promise<void>
-  /** True once the last client has gone after `windDown`. */
-  isWoundDown = false
-  readonly #options: WebThreadOptions
-  readonly #worker: Worker
+export class WebHandle {
+  readonly #options: WebHandleOptions
+  readonly #proxy: WebProxy
   readonly #outside: OutsideCalls
-  readonly #wakeFd = openEventFd()
   readonly #lent = new Map<number, Lent>()
   readonly #lists: TaskLists
-  #isEnding = false
-  #hasEnded = false
+  #isClosed = false
   #silenceCheckAtMs = 0
 
-  /** Throws if the thread cannot be started. */
-  constructor(options: WebThreadOptions) {
-    const { onFatal, limits, descriptors, tools } = options
+  /** Throws if the proxy cannot be started. */
+  constructor(options: WebHandleOptions) {
+    const { limits, descriptors, openWeb } = options
     this.#options = options
     this.#lists = new TaskLists({
       poolOf: (key) => options.upstreamOf(key)?.pool,
@@ -107,39 +88,28 @@ export class WebThread {
       send: (command) => this.send(command),
     })
     this.#outside = new OutsideCalls(options.askOutside, (command) => this.send(command))
-    try {
-      const workerData: WebSettings = {
-        wakeFd: this.#wakeFd,
-        gate: tools.poller.openGate(),
-        limits,
-        descriptors: descriptors.shared,
-        hasAes: hasAes(),
-      }
-      this.#worker = startWorker(program, { workerData, resourceLimits: heapMegabytes })
-    } catch (error) {
-      closeEventFd(this.#wakeFd)
-      throw error
-    }
-    this.#worker.on('message', (reports: readonly WebReport[]) => {
-      for (const report of reports) this.#receive(report)
-    })
-    this.#worker.on('error', onFatal)
-    this.ended = new Promise((resolve) => this.#worker.once('exit', () => resolve(this.#onExit())))
-    // The web thread is told to stop when the process exits. Otherwise the process would wait for
-    // the thread, which may be blocked in a system call.
-    process.on('exit', this.close)
+    const onReport = (report: WebReport): void => this.#receive(report)
+    this.#proxy = openWeb({ limits, descriptors, hasAes: hasAes(), onReport })
+  }
+
+  get clientCount(): number {
+    return this.#proxy.clientCount
   }
 
   send(command: WebCommand): void {
-    if (this.#hasEnded) return
-    this.#isEnding ||= command.type === 'finish' || command.type === 'close'
-    this.#worker.postMessage(command)
-    signalEventFd(this.#wakeFd)
+    if (!this.#isClosed) this.#proxy.send(command)
   }
 
-  readonly close = (): void => this.send({ type: 'close' })
+  close(): void {
+    this.#isClosed = true
+    this.#proxy.close()
+    this.#outside.close()
+    for (const id of this.#lent.keys()) {
+      this.#recordUse({ type: 'used', id, bytesIn: 0, bytesOut: 0, end: 'aborted' })
+    }
+  }
 
-  /** Makes the thread stop accepting clients, and close those that may end before a restart. */
+  /** Closes the connections that are between two requests. */
   windDown(elapsedMs: number): void {
     this.send({ type: 'wind-down', idleMs: elapsedMs < patienceMs ? quietMs : 0 })
   }
@@ -188,7 +158,7 @@ export class WebThread {
       case 'used':
         return this.#recordUse(report)
       case 'outside':
-        return this.#outside.receive(report)
+        return void setImmediate(() => this.#outside.receive(report))
       case 'foreign':
         return this.#options.onForeign(report.scheme, report.fd, report.client)
       case 'answers':
@@ -201,9 +171,6 @@ export class WebThread {
         return this.#options.onFull(report.scheme, report.overflow)
       case 'access':
         return this.#options.onAccess?.(report.batch)
-      case 'wound-down':
-        this.isWoundDown = true
-        return
       case 'log':
         return this.#options.log(...report.record)
       default:
@@ -223,9 +190,9 @@ export class WebThread {
     })
   }
 
-  /** Hands the connection to the web thread. If that is not possible, closes the connection and returns false. */
+  /** Hands the connection to the web proxy. If that is not possible, closes the connection and returns false. */
   #lend(id: number, lent: Lent, upstream: Upstream): boolean {
-    if (!this.#lent.has(id) || this.#isEnding) {
+    if (!this.#lent.has(id) || this.#isClosed) {
       discardUpstream(upstream)
       return false
     }
@@ -241,7 +208,7 @@ export class WebThread {
     if (descriptor === undefined) return false
     const { backend } = upstream
     const { fd, start, release, abort } = descriptor
-    // Only the web thread knows whether the connection is idle, so the main thread always treats it as busy.
+    // Only the web proxy knows whether the connection is idle, so the ingress always treats it as busy.
     const flow: ClientFlow = {
       activeAtMs: clock.nowMs,
       isAwaited: () => true,
@@ -285,17 +252,5 @@ export class WebThread {
     release?.(end !== 'closed')
     backend.flows.delete(flow)
     lent.connector.pool.sweep()
-  }
-
-  #onExit(): void {
-    this.#hasEnded = true
-    this.#outside.close()
-    process.off('exit', this.close)
-    closeEventFd(this.#wakeFd)
-    for (const id of this.#lent.keys()) {
-      this.#recordUse({ type: 'used', id, bytesIn: 0, bytesOut: 0, end: 'aborted' })
-    }
-    if (this.#isEnding) return
-    this.#options.onFatal(new CodedError('internal', 'the web thread exited unexpectedly'))
   }
 }

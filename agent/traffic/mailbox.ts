@@ -1,0 +1,131 @@
+// Starts, finds and ends traffic processes. Each process has a mailbox, which is a datagram socket
+// beside the API socket that only root can use:
+//
+//   /run/skep/agent.sock.traffic.PID
+//
+// An agent attaches by sending one end of a channel to the mailbox. Only the process has that socket,
+// so a mailbox that accepts a connection proves that the ID in its name is still valid.
+
+import { basename, dirname, join } from 'node:path'
+import { CodedError } from '../../core/base/error.ts'
+import { codeOf } from '../../core/base/system-faults.ts'
+import {
+  existsSync,
+  readdirSync,
+  readTextIfAny,
+  renameSync,
+  rmSync,
+} from '../../net/linux/kernel-files.ts'
+import { openPathSocket, sendDescriptors } from '../../net/linux/sockets/descriptor-passing.ts'
+import { closeFd, hasErrno } from '../../net/native/ffi.ts'
+import { ownProgram, startIndependent } from '../base/child.ts'
+import type { Clock } from '../base/clock.ts'
+import { type ChannelEnd, openChannelEnds } from './channel.ts'
+import { endHolder, holderPathOf } from './socket-holder.ts'
+
+export const trafficCommand = '__traffic'
+/** A process that waits for a disk cannot be killed. */
+const endMsMax = 5_000
+
+/**
+ * Starts a traffic process, and returns its ID. `onExit` receives a phrase such as "was killed by
+ * SIGKILL". Throws if the process cannot be started.
+ */
+export function startProcess(
+  { socketPath, build }: { readonly socketPath: string; readonly build: string },
+  onExit: (how: string) => void,
+): number {
+  const path = mailboxOf(socketPath, 'new')
+  rmSync(path, { force: true })
+  const fd = openPathSocket('bind', path)
+  try {
+    const pid = startIndependent([...ownProgram(), trafficCommand, socketPath, build], {
+      fd,
+      onExit,
+    })
+    renameSync(path, mailboxOf(socketPath, pid))
+    return pid
+  } finally {
+    closeFd(fd)
+    rmSync(path, { force: true })
+  }
+}
+
+/** Returns the IDs of this agent's traffic processes, and removes the mailboxes of those that have ended. */
+export function findProcesses(socketPath: string): readonly number[] {
+  const directory = dirname(socketPath)
+  const prefix = basename(mailboxOf(socketPath, ''))
+  const names = existsSync(directory) ? readdirSync(directory) : []
+  return names.flatMap((name) => {
+    if (!name.startsWith(prefix)) return []
+    const pid = Number(name.slice(prefix.length))
+    const isOpen = isMailboxOpen(join(directory, name))
+    if (!isOpen) rmSync(join(directory, name), { force: true })
+    // The process may be in another PID namespace.
+    return isOpen && readTextIfAny(`/proc/${pid}/cmdline`).includes(`\0${trafficCommand}\0`)
+      ? [pid]
+      : []
+  })
+}
+
+/** Offers a new channel to the process, and returns the agent's end. Throws with the errno. */
+export function attachTo(socketPath: string, pid: number): ChannelEnd {
+  const mailbox = openPathSocket('connect', mailboxOf(socketPath, pid))
+  try {
+    const { own, other } = openChannelEnds()
+    try {
+      sendDescriptors(mailbox, other)
+      return own
+    } catch (error) {
+      for (const fd of own) closeFd(fd)
+      throw error
+    } finally {
+      for (const fd of other) closeFd(fd)
+    }
+  } finally {
+    closeFd(mailbox)
+  }
+}
+
+/** Kills the process if it still runs, waits until its sockets are closed, and removes its mailbox. */
+export async function endProcess(
+  socketPath: string,
+  pid: number,
+  clock: Pick<Clock, 'sleep'>,
+): Promise<void> {
+  const path = mailboxOf(socketPath, pid)
+  try {
+    if (isMailboxOpen(path)) process.kill(pid, 'SIGKILL')
+  } catch (error) {
+    if (codeOf(error) !== 'ESRCH') throw error
+  }
+  rmSync(path, { force: true })
+  // The main thread can be a zombie while the other threads still have the descriptors.
+  const isRunning = (): boolean =>
+    /^(State:\s+[^ZX\s]|Threads:\s+(?!1$)\d)/m.test(readTextIfAny(`/proc/${pid}/status`))
+  for (let waitedMs = 0; waitedMs < endMsMax && isRunning(); waitedMs += 10) await clock.sleep(10)
+}
+
+/** Ends everything that still has the ports of an agent that has stopped. */
+export async function endAllTraffic(
+  socketPath: string,
+  clock: Pick<Clock, 'sleep'>,
+): Promise<void> {
+  await Promise.all(findProcesses(socketPath).map((pid) => endProcess(socketPath, pid, clock)))
+  endHolder(holderPathOf(socketPath))
+}
+
+function mailboxOf(socketPath: string, pid: number | 'new' | ''): string {
+  return `${socketPath}.traffic.${pid}`
+}
+
+/** If no descriptor is free for the test, the mailbox counts as open. */
+function isMailboxOpen(path: string): boolean {
+  try {
+    closeFd(openPathSocket('connect', path))
+    return true
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    return !hasErrno(error, 'ECONNREFUSED', 'ENOENT', 'EPROTOTYPE')
+  }
+}

@@ -1,0 +1,145 @@
+// Reaches the tasks on other nodes, through a tunnel if possible, and otherwise through the agent.
+//
+//   no tunnel --a client arrives--> asked --the agent has dialed--> tunnel
+//                  ^                  | fails
+//                  '-- after a pause -'
+//
+// Clients wait for a tunnel that was asked for. They do not wait for a node that has already failed to
+// provide one, unless that node was unreachable altogether.
+
+import type { NodeId } from '../../../core/base/id.ts'
+import type { MeshDialer } from '../../../net/balance/mesh/mesh.ts'
+import type { Clock } from '../../base/clock.ts'
+import type { NodeStreams } from '../../peers/node-streams.ts'
+import { createStreamDialer, pingMsMax } from './mesh-streams.ts'
+import { createSilentNodes } from './silent-nodes.ts'
+import type { TunnelPool } from './tunnel-pool.ts'
+
+export interface MeshOptions {
+  readonly tunnels: Pick<TunnelPool, 'tunnelTo'>
+  readonly streams: Pick<NodeStreams, 'open'>
+  /** Asks the agent for a tunnel. Returns false if that is not possible now. */
+  readonly want: (nodeId: NodeId) => boolean
+  readonly clock: Pick<Clock, 'after' | 'steadyMs' | 'sleep'>
+}
+
+/** The delay before redialing a node that did not respond. It may not accept incoming connections. */
+const pauseMs = 3_000
+/** The delay before redialing a node that rejected the tunnel, as older agents do. */
+const refusedPauseMs = 60_000
+/** If the other node was to dial and no tunnel has arrived by then, it is asked again. */
+const askedMsMax = 20_000
+const pingCheckMs = 20
+
+interface Wish {
+  retryAtMs: number
+  /** The clients that wait for the tunnel. It is undefined once the node has failed to provide one. */
+  waiting: Set<() => void> | undefined
+  isRefused: boolean
+}
+
+export class Mesh {
+  readonly dialer: MeshDialer
+  readonly #options: MeshOptions
+  readonly #wishes = new Map<NodeId, Wish>()
+
+  constructor(options: MeshOptions) {
+    const { tunnels, clock } = options
+    const viaAgent = createStreamDialer(options)
+    const responds = async (nodeId: NodeId): Promise<boolean> => {
+      const answers = [this.#pingTunnel(nodeId), viaAgent.responds(nodeId)]
+      return (await Promise.race(answers)) || (await Promise.all(answers)).includes(true)
+    }
+    this.#options = options
+    this.dialer = {
+      silentNodes: createSilentNodes({ responds, clock }),
+      responds,
+      tunnelTo: (nodeId) => {
+        const tunnel = tunnels.tunnelTo(nodeId)
+        if (tunnel === undefined || tunnel.isRetired) this.#want(nodeId)
+        return tunnel
+      },
+      awaitTunnel: (nodeId, timeoutMs, onDone) => this.#await(nodeId, timeoutMs, onDone),
+      connect: (to, request) =>
+        viaAgent.connect(to, request).catch((error: unknown) => {
+          const wish = this.#wishes.get(to.nodeId)
+          if (wish?.isRefused === false && wish.waiting === undefined)
+            void this.#forgetIfSilent(to.nodeId, viaAgent.responds)
+          throw error
+        }),
+      datagrams: viaAgent.datagrams,
+    }
+  }
+
+  noteTunnel(nodeId: NodeId): void {
+    const wish = this.#wishes.get(nodeId)
+    this.#wishes.delete(nodeId)
+    if (wish !== undefined) release(wish)
+  }
+
+  noteNoTunnel(nodeId: NodeId, isRefused: boolean): void {
+    const wish = this.#wishes.get(nodeId)
+    if (wish === undefined) return
+    wish.retryAtMs = this.#options.clock.steadyMs() + (isRefused ? refusedPauseMs : pauseMs)
+    wish.isRefused = isRefused
+    release(wish)
+  }
+
+  /** Forgets what was asked of an agent that is gone. */
+  reset(): void {
+    for (const nodeId of [...this.#wishes.keys()]) this.noteTunnel(nodeId)
+  }
+
+  #want(nodeId: NodeId): void {
+    const { clock, want } = this.#options
+    const [wish, nowMs] = [this.#wishes.get(nodeId), clock.steadyMs()]
+    if (nowMs < (wish?.retryAtMs ?? 0) || !want(nodeId)) return
+    const retryAtMs = nowMs + askedMsMax
+    if (wish === undefined)
+      this.#wishes.set(nodeId, { retryAtMs, waiting: new Set(), isRefused: false })
+    else wish.retryAtMs = retryAtMs
+  }
+
+  #await(nodeId: NodeId, timeoutMs: number, onDone: () => void): boolean {
+    const wish = this.#wishes.get(nodeId)
+    if (wish?.waiting === undefined) return false
+    const cancel = this.#options.clock.after(timeoutMs, () => release(wish))
+    wish.waiting.add(() => {
+      cancel()
+      onDone()
+    })
+    return true
+  }
+
+  /** When such a node returns, as after a restart, its first clients should get a tunnel. */
+  async #forgetIfSilent(
+    nodeId: NodeId,
+    responds: (nodeId: NodeId) => Promise<boolean>,
+  ): Promise<void> {
+    if (!(await responds(nodeId))) this.noteTunnel(nodeId)
+  }
+
+  /** A tunnel also responds while the agent of either node is away. */
+  async #pingTunnel(nodeId: NodeId): Promise<boolean> {
+    const { tunnels, clock } = this.#options
+    const tunnel = tunnels.tunnelTo(nodeId)
+    if (tunnel === undefined) return false
+    const { heard } = tunnel
+    tunnel.ping()
+    for (
+      let waitedMs = 0;
+      waitedMs < pingMsMax && tunnel.heard === heard;
+      waitedMs += pingCheckMs
+    ) {
+      if (tunnels.tunnelTo(nodeId) === undefined) return false
+      await clock.sleep(pingCheckMs)
+    }
+    return tunnel.heard !== heard
+  }
+}
+
+function release(wish: Wish): void {
+  const { waiting = [] } = wish
+  wish.waiting = undefined
+  for (const resume of waiting) resume()
+}

@@ -1,0 +1,77 @@
+// The entry point of a traffic process, which mailbox.ts starts with its mailbox as descriptor 3:
+//
+//   agent __traffic API_SOCKET BUILD
+//
+// Without arguments, the command only shows that this executable can adopt a traffic process.
+
+import { hasCode, reasonOf } from '../../../core/base/error.ts'
+import { isExecutable } from '../../../net/base/assets.ts'
+import { readTextIfAny, writeFileSync } from '../../../net/linux/kernel-files.ts'
+import { dropPrivileges, type KeptCapability } from '../../../net/linux/privileges.ts'
+import { receiveDescriptors } from '../../../net/linux/sockets/descriptor-passing.ts'
+import { watchPermanently } from '../../../net/native/ffi.ts'
+import { systemClock } from '../../base/clock.ts'
+import { forbidCoreDumps } from '../../base/core-dump.ts'
+import { withoutSteps } from '../../base/date-watch.ts'
+import { startTrimming } from '../../base/memory.ts'
+import { TrafficServer } from './traffic-server.ts'
+
+const mailboxFd = 3
+/** No distribution assigns this ID, which lies between systemd's dynamic users and the user 65534. */
+const userId = 65_529
+const checkMs = 500
+
+/** Serves until the process is no longer needed, and returns the exit code. */
+export async function runTraffic([socketPath, build]: readonly string[]): Promise<number> {
+  if (socketPath === undefined || build === undefined) return 0
+  writeFileSync('/proc/self/comm', 'skep-traffic')
+  const clock = withoutSteps(systemClock)
+  const server = new TrafficServer({ build, clock })
+  const crash = (error: unknown): never => {
+    const stack = error instanceof Error ? error.stack : undefined
+    server.link.channel?.send({
+      type: 'crash',
+      error: (stack ?? reasonOf(error)).slice(0, 8_192).toWellFormed(),
+    })
+    return process.exit(1)
+  }
+  process.on('uncaughtException', crash).on('unhandledRejection', crash)
+  try {
+    // Low ports need the first capability, and connections from a client's address need the second.
+    const kept: KeptCapability[] = ['NET_BIND_SERVICE', 'NET_RAW']
+    // The npm package loads its source files on demand, possibly from root's home directory.
+    dropPrivileges(userId, isExecutable() ? kept : [...kept, 'DAC_READ_SEARCH'])
+  } catch (error) {
+    server.link.log('warn', 'traffic.privileges-kept', { reason: reasonOf(error) })
+  }
+  forbidCoreDumps()
+  startTrimming({ clock, quorumRole: () => 'leader' })
+  const readMailbox = (): void => {
+    try {
+      const [messages, descriptors, streams] = receiveDescriptors(mailboxFd, 3)
+      if (messages === undefined || descriptors === undefined || streams === undefined) return
+      server.attach([messages, descriptors, streams])
+    } catch (error) {
+      // No descriptor is free. The agent finds its channel closed, and replaces this process.
+      if (!hasCode(error, 'unavailable')) throw error
+    }
+  }
+  watchPermanently(mailboxFd, () => clock.soon(readMailbox))
+  for (let foreignCount = 0; ; ) {
+    await (server.link.channel === undefined ? clock.sleep(checkMs) : server.link.lost)
+    const isForeign = isListenedOn(socketPath)
+    readMailbox()
+    foreignCount = isForeign && server.link.channel === undefined ? foreignCount + 1 : 0
+    if (server.link.channel === undefined && (foreignCount > 1 || server.isOver)) process.exit(0)
+  }
+}
+
+/**
+ * An agent attaches before it opens its API socket, so an agent that only does the latter is a release
+ * that needs the ports. The kernel's list is used, because this process may not connect to the socket.
+ */
+function isListenedOn(socketPath: string): boolean {
+  const listening = ' 00010000 '
+  const lines = readTextIfAny('/proc/net/unix').split('\n')
+  return lines.some((line) => line.endsWith(` ${socketPath}`) && line.includes(listening))
+}
