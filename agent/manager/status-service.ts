@@ -14,11 +14,11 @@ import { isUp } from '../../core/object/task.ts'
 import type { LeaderReport, Verdict } from '../../core/status/condition.ts'
 import type { PeerHandlers } from '../../net/cluster/connection.ts'
 import type { Peers } from '../../net/cluster/peers.ts'
-import { count, flag, id, list, shown, struct } from '../../net/wire/check.ts'
+import { count, flag, id, list, optional, shown, struct } from '../../net/wire/check.ts'
 import { createAllowance } from '../base/allowance.ts'
 import type { Clock } from '../base/clock.ts'
 
-type Machine = Pick<ManagerMachine, 'isReady' | 'view' | 'raft' | 'incarnationOf'>
+type Machine = Pick<ManagerMachine, 'isReady' | 'view' | 'raft' | 'incarnationOf' | 'isLocked'>
 
 export interface StatusServiceOptions {
   readonly ownId: NodeId
@@ -59,6 +59,7 @@ const nodesMax = 100_000
 const readReport = struct<Report>('report', {
   awaitedIds: list(id<NodeId>, nodesMax),
   learnerIds: list(id<NodeId>, nodesMax),
+  lockedIds: optional(list(id<NodeId>, nodesMax)),
 })
 
 const readVerdict = struct<Verdict>('verdict', {
@@ -139,6 +140,7 @@ function reportOf(machine: Machine): Report {
   return {
     awaitedIds: awaited.map((node) => node.id),
     learnerIds: nodes.filter(({ memberId }) => isLearner(memberId)).map((node) => node.id),
+    lockedIds: nodes.map((node) => node.id).filter((nodeId) => machine.isLocked(nodeId)),
   }
 }
 

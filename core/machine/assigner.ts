@@ -87,6 +87,10 @@ export class Assigner {
     return this.#open.has(nodeId)
   }
 
+  isLocked(nodeId: NodeId): boolean {
+    return this.#locked.has(nodeId)
+  }
+
   close(nodeId: NodeId): void {
     for (const nodes of [this.#open, this.#locked, this.#outdated]) nodes.delete(nodeId)
     this.#feeds?.overlay.close(nodeId)

@@ -230,6 +230,11 @@ export class ManagerMachine {
     return this.#sessions.incarnationOf(nodeId)
   }
 
+  /** Reports whether the node has a session with this leader as a locked manager. */
+  isLocked(nodeId: Parameters<Sessions['isOpen']>[0]): boolean {
+    return this.#sessions.isLocked(nodeId)
+  }
+
   /** Whether this manager is the leader and accepts commands. */
   get isReady(): boolean {
     return this.#isReady

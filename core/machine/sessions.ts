@@ -231,6 +231,10 @@ export class Sessions {
     return this.#assigner.isOpen(nodeId)
   }
 
+  isLocked(nodeId: NodeId): boolean {
+    return this.#assigner.isLocked(nodeId)
+  }
+
   /** Identifies the run of the node's agent, if the node has an open session. */
   incarnationOf(nodeId: NodeId): string | undefined {
     return this.isOpen(nodeId) ? this.#incarnations.get(nodeId) : undefined

@@ -207,7 +207,10 @@ export interface NodeDescription {
   readonly floating?: readonly FloatingReport[]
   /** Absent if the disks have enough space, or if the agent is too old to report a full disk. */
   readonly fullDisk?: FullDisk
-  /** Set if the node cannot create containers, because its disk refuses all writes. */
+  /**
+   * Set if the node cannot create containers, because its disk refuses all writes. The first of the
+   * findings then describes that disk.
+   */
   readonly isDiskReadOnly?: boolean
   /** The longest stall of the agent's main thread or of a disk in the last hour, if it was noticeable. */
   readonly stallSeconds?: number

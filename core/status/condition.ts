@@ -111,6 +111,8 @@ export type LeaderReport =
       readonly awaitedIds: readonly NodeId[]
       /** The managers that do not vote yet. */
       readonly learnerIds: readonly NodeId[]
+      /** The managers whose session uses their worker key. An older leader omits the field. */
+      readonly lockedIds?: readonly NodeId[]
     }
   /** The leader runs an older version. */
   | { readonly type: 'unsupported' }

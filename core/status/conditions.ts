@@ -209,8 +209,8 @@ function bounded(
   { id, kind }: FoundCondition,
   follows: readonly Consequence[],
 ): readonly Consequence[] {
-  const last = follows.filter((each) => each.kind === 'managers')
-  const rest = follows.filter((each) => each.kind !== 'managers')
+  const last = follows.filter((each) => each.id === 'managers')
+  const rest = follows.filter((each) => each.id !== 'managers')
   if (rest.length <= limits.consequencesMax) return [...rest, ...last]
   const moreCount = rest.length - limits.consequencesMax + 1
   const count = {

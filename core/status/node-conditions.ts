@@ -1,7 +1,7 @@
 // Finds nodes that are down, managers that are unreachable, and the loss of quorum.
 
 import { notRestartedMessage } from '../object/agent-restart.ts'
-import { hasLeft, type Node, nodeName, silentMessage } from '../object/node.ts'
+import { hasLeft, type Node, nodeName, silentMessage, troubleKeyOf } from '../object/node.ts'
 import { agentOf, levelFault } from '../store/level.ts'
 import type { View } from '../store/view.ts'
 import type { FoundCondition, StatusContext } from './condition.ts'
@@ -26,7 +26,7 @@ export function findNodeConditions(
   }
   const silent = managers.flatMap((node) => {
     const sinceMs = node.status.state === 'down' ? undefined : silentManagers?.get(node.id)
-    return sinceMs === undefined ? [] : [managerUnreachable(view, node, sinceMs)]
+    return sinceMs === undefined ? [] : [silentManager(view, node, sinceMs, circumstances)]
   })
   const lost = managers.filter(
     ({ id, status }) => status.state === 'down' || silentManagers?.has(id) === true,
@@ -93,22 +93,43 @@ export function commandOn(node: Node, words: string): Pick<FoundCondition, 'comm
   return host === undefined ? {} : { command: `agent --host ssh://root@${host} ${words}` }
 }
 
-function managerUnreachable(view: View, node: Node, sinceMs: number): FoundCondition {
+/** Describes a manager that does not respond to the leader, with the cause if that is known. */
+function silentManager(
+  view: View,
+  node: Node,
+  sinceMs: number,
+  { leaderReport }: StatusContext,
+): FoundCondition {
   const name = displayName(node)
-  const title = `${name} is unreachable as a manager`
-  const behind = levelFault(view, agentOf(node))
-  return {
+  const titled = (title: string): FoundCondition => ({
     id: `manager:${node.id}`,
     kind: 'managers',
     subject: nodeName(node),
     nodeId: node.id,
     title,
-    message: behind === undefined ? title : `${title}: ${behind}`,
+    message: title,
     sinceMs,
     isUrgent: false,
     follows: [],
-    ...(behind === undefined ? commandOn(node, 'status') : {}),
+  })
+  const unreachable = titled(`${name} is unreachable as a manager`)
+  const behind = levelFault(view, agentOf(node))
+  if (behind !== undefined) return { ...unreachable, message: `${unreachable.title}: ${behind}` }
+  const report = leaderReport?.type === 'report' ? leaderReport : undefined
+  const [disk] = node.description?.isDiskReadOnly === true ? (node.description.findings ?? []) : []
+  if (disk !== undefined && report?.awaitedIds.includes(node.id) !== true) {
+    const causeIds = [`${troubleKeyOf.finding(disk)}:${node.id}`]
+    return { ...titled(`${name} cannot act as a manager until its disk is writable`), causeIds }
   }
+  // Without autolock, a manager uses its worker key for another reason, such as a damaged key file.
+  if (view.cluster()?.spec.encryption.autoLockManagers && report?.lockedIds?.includes(node.id)) {
+    return {
+      ...titled(`${name} is locked`),
+      message: `${name} is locked and cannot act as a manager until you enter the unlock key.`,
+      ...commandOn(node, 'unlock'),
+    }
+  }
+  return { ...unreachable, ...commandOn(node, 'status') }
 }
 
 /** Returns a note for a working cluster with two managers, which tolerates no manager failure. */

@@ -26,6 +26,7 @@ function open({ leaderId = 'n1', reply = new CodedError('unimplemented', 'too ol
     view: viewOf([n1, n2, n3, web, task(web, {}, { nodeId: n3.id })]),
     raft: { leaderId, membership: { members: [{ id: 'n1', isVoter: true }] } },
     incarnationOf: (id: typeof n1.id) => sessions.get(id),
+    isLocked: (id: typeof n1.id) => id === n2.id,
   } as unknown as ReturnType<StatusServiceOptions['machine']>
   const status = createStatusService({
     ownId: n1.id,
@@ -39,12 +40,13 @@ function open({ leaderId = 'n1', reply = new CodedError('unimplemented', 'too ol
 }
 
 t.test(
-  'the leader reports the nodes without a session and the managers without a vote',
+  'the leader reports the nodes without a session, and the managers that are locked or have no vote',
   async (t) => {
     t.same(await open().status.leaderReport(), {
       type: 'report',
       awaitedIds: ['n2', 'n3'],
       learnerIds: ['n2'],
+      lockedIds: ['n2'],
     })
   },
 )

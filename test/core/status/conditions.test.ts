@@ -2,6 +2,7 @@
 // the real controllers produce.
 
 import t from 'tap'
+import { withReadOnlyDisk } from '../../../agent/doctor/read-only-disk.ts'
 import { asId, type NodeId } from '../../../core/base/id.ts'
 import { encodeText } from '../../../core/base/text.ts'
 import { dayMs } from '../../../core/base/time.ts'
@@ -35,6 +36,26 @@ const failed = (failures: number) => ({ restarts: { count: failures, failures } 
 const noRoom = 'no suitable node (insufficient resources on 1 node): it reserves 512 MiB of memory'
 const three = [manager('n1'), manager('n2')]
 const drained = { spec: { availability: 'drain' } } as const
+const autolocked = cluster({ spec: { ...cluster().spec, encryption: { autoLockManagers: true } } })
+const readOnly = { says: { isDiskReadOnly: true, findings: withReadOnlyDisk('/var', []) } }
+const readOnlyLine =
+  '- n3: the disk at /var is read-only and may be failing, so the node gets no new tasks.'
+const twoLeft =
+  '  2 of 3 managers are reachable. If one more manager fails, the cluster loses quorum and you cannot make changes.'
+const unreachableLines = [
+  '- n3 is unreachable as a manager.',
+  twoLeft,
+  '  $ agent --host ssh://root@n3 status',
+]
+
+/** Returns a context in which n3 does not respond to the leader, and is in one list of its report. */
+function silentN3(list: 'lockedIds' | 'awaitedIds'): Partial<StatusContext> {
+  const id = asId<NodeId>('n3')
+  return {
+    silentManagers: new Map([[id, nowMs]]),
+    leaderReport: { type: 'report', awaitedIds: [], learnerIds: [], [list]: [id] },
+  }
+}
 
 const table: readonly {
   readonly name: string
@@ -98,14 +119,38 @@ const table: readonly {
     ],
   },
   {
-    name: 'a manager that is ready but unreachable, such as a locked manager, is reported',
+    name: 'a manager that is ready but unreachable is reported',
     given: [...three, manager('n3')],
     circumstances: { silentManagers: new Map([[asId<NodeId>('n3'), nowMs]]) },
+    want: unreachableLines,
+  },
+  {
+    name: 'a locked manager is reported as locked',
+    given: [autolocked, ...three, manager('n3')],
+    circumstances: silentN3('lockedIds'),
     want: [
-      '- n3 is unreachable as a manager.',
-      '  2 of 3 managers are reachable. If one more manager fails, the cluster loses quorum and you cannot make changes.',
-      '  $ agent --host ssh://root@n3 status',
+      '- n3 is locked and cannot act as a manager until you enter the unlock key.',
+      twoLeft,
+      '  $ agent --host ssh://root@n3 unlock',
     ],
+  },
+  {
+    name: 'a manager is not called locked in a cluster without autolock',
+    given: [cluster(), ...three, manager('n3')],
+    circumstances: silentN3('lockedIds'),
+    want: unreachableLines,
+  },
+  {
+    name: 'a manager with a read-only disk is one problem, even if it is also locked',
+    given: [autolocked, ...three, manager('n3', readOnly)],
+    circumstances: silentN3('lockedIds'),
+    want: [readOnlyLine, '  n3 cannot act as a manager until its disk is writable.', twoLeft],
+  },
+  {
+    name: 'a read-only disk does not explain a manager that has no session',
+    given: [...three, manager('n3', readOnly)],
+    circumstances: silentN3('awaitedIds'),
+    want: [...unreachableLines, readOnlyLine],
   },
   {
     name: 'the loss of the leader is listed first',

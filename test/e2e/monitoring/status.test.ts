@@ -51,6 +51,19 @@ t.test(
   },
 )
 
+t.test('the other managers report that a manager is locked', async (t) => {
+  await cluster.must(1, 'swarm', 'update', '--autolock=true')
+  const key = await cluster.must(1, 'swarm', 'unlock-key', '-q')
+  await cluster.agent(1).stop()
+  await cluster.agent(1).start()
+  for (const place of [0, 2]) {
+    t.notMatch((await awaitStatus(place, /^n2 is locked .* unlock$/ms)).stdout, 'unreachable')
+  }
+  await cluster.agent(1).cliWith(key, 'unlock')
+  await awaitStatus(0, /no problems/)
+  await cluster.must(1, 'swarm', 'update', '--autolock=false')
+})
+
 t.test('the time of a backup is recorded', async (t) => {
   await cluster.must(1, 'backup', `${cluster.lab.host(1).directory}/cluster.backup`)
   const line = (await cluster.agent(0).json({ path: '/skep/overview' })) as OverviewChange
