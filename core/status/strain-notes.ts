@@ -8,8 +8,11 @@ import { formatAge, formatCount, formatNames } from './wording.ts'
 
 export function strainNotes(view: View, { nowMs }: StatusContext): readonly string[] {
   const nodes = view.all('node').filter(({ status }) => status.state !== 'down')
-  const stalled = nodes.filter(({ description }) => description?.stallSeconds !== undefined)
-  const stallSeconds = Math.max(...stalled.map((each) => each.description?.stallSeconds ?? 0))
+  // The longest stalls come first, because a long list is cut short.
+  const stalled = nodes
+    .filter(({ description }) => description?.stallSeconds !== undefined)
+    .sort((a, b) => stallMsOf(b) - stallMsOf(a) || (nodeName(a) < nodeName(b) ? -1 : 1))
+    .map((node) => `${nodeName(node)} (up to ${formatAge(stallMsOf(node))})`)
   const dropped = nodes.filter(
     ({ dropouts }) => dropouts && nowMs - dropouts.endedAtMs < dropoutNoteMs,
   )
@@ -20,7 +23,7 @@ export function strainNotes(view: View, { nowMs }: StatusContext): readonly stri
   const notes: string[] = []
   if (stalled.length > 0) {
     notes.push(
-      `The agent or a disk on ${namesOf(stalled)} stalled for up to ${formatAge(1_000 * stallSeconds)} in the last hour, so clients or changes may have waited. If this recurs, check the disk, and look for a shortage with "agent top".`,
+      `The agent or a disk on ${formatNames(stalled)} stalled in the last hour, so clients or changes may have waited. If this recurs, check the disk, and look for a shortage with "agent top".`,
     )
   }
   if (dropped.length > 0) {
@@ -29,6 +32,10 @@ export function strainNotes(view: View, { nowMs }: StatusContext): readonly stri
     )
   }
   return notes
+}
+
+function stallMsOf({ description }: Node): number {
+  return 1_000 * (description?.stallSeconds ?? 0)
 }
 
 function namesOf(nodes: readonly Node[]): string {

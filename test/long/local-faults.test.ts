@@ -82,7 +82,7 @@ t.test('a worker whose connections a NAT has forgotten keeps its tasks', async (
 t.test('a stall of the agent leaves a note', async (t) => {
   process.kill(worker.pid, 'SIGSTOP')
   await awaitWorker('Down').finally(() => process.kill(worker.pid, 'SIGCONT'))
-  await awaitOutput(['status'], /no problems.*The agent or a disk on .*n3 stalled/s)
+  await awaitOutput(['status'], /no problems.*The agent or a disk on .*n3 \(up to .* stalled/s)
   t.equal(await listTasks(), tasks)
 })
 
