@@ -2,8 +2,9 @@
 // this check in a child process.
 
 import { lstat, readlink } from 'node:fs/promises'
-import { cleanPath, isSystemPath, isWithin } from '../../core/object/volume/task-storage.ts'
+import { cleanPath, isSystemPath } from '../../core/object/volume/task-storage.ts'
 import type { MountEntry } from '../../net/linux/mount-points.ts'
+import { findContainingMount } from './containing-mount.ts'
 
 export type FileSystem = Pick<MountEntry, 'point' | 'type'>
 
@@ -47,11 +48,5 @@ export async function isLocalData(
 
 /** Reports whether the path itself is on a network file system, without following links. */
 export function isShared(path: string, fileSystems: readonly FileSystem[]): boolean {
-  const { type } = fileSystems
-    .filter(({ point }) => isWithin(path, point))
-    .reduce((best, each) => (each.point.length >= best.point.length ? each : best), {
-      point: '',
-      type: '',
-    })
-  return sharedTypes.test(type)
+  return sharedTypes.test(findContainingMount(path, fileSystems)?.type ?? '')
 }

@@ -4,9 +4,9 @@ import { opendir, realpath, stat } from 'node:fs/promises'
 import { dirname } from 'node:path'
 import { codeOf } from '../../core/base/system-faults.ts'
 import type { Observation } from '../../core/object/volume/data-record.ts'
-import { isWithin } from '../../core/object/volume/task-storage.ts'
 import { fileSystemId } from '../../net/linux/file-metadata.ts'
 import { mountEntries } from '../../net/linux/mount-points.ts'
+import { findContainingMount } from './containing-mount.ts'
 
 /** Never throws, but waits for as long as the file system does. */
 export async function observeDirectory(given: string): Promise<Observation> {
@@ -15,9 +15,7 @@ export async function observeDirectory(given: string): Promise<Observation> {
     // Opening the directory comes first, because `stat` does not trigger an automount.
     const hasFiles = await hasEntries(path)
     const { ino, birthtimeMs } = await stat(path)
-    const mounts = mountEntries('self').filter(({ point }) => isWithin(path, point))
-    const { point = '/', type = '' } =
-      mounts.sort((a, b) => a.point.length - b.point.length).at(-1) ?? {}
+    const { point = '/', type = '' } = findContainingMount(path, mountEntries('self')) ?? {}
     const diskId = (birthtimeMs % 1000 === 0 && fileSystemId(Buffer.from(path))) || ''
     const directoryId = `${ino}-${Math.trunc(birthtimeMs)}`
     return {

@@ -4,11 +4,11 @@
 import { chmod, chown, lstat, open, readdir, rename, rm, stat } from 'node:fs/promises'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
-import { isWithin } from '../../core/object/volume/task-storage.ts'
 import { readAttribute, setAttribute } from '../../net/linux/file.ts'
 import { isPortableXattr, readXattrs, replaceXattrs } from '../../net/linux/file-metadata.ts'
-import { mountPoints } from '../../net/linux/mount-points.ts'
+import { mountEntries, mountPoints } from '../../net/linux/mount-points.ts'
 import { ignoreAbsent } from './async-files.ts'
+import { findContainingMount } from './containing-mount.ts'
 import { syncDirectory } from './path-files.ts'
 
 /** Removes all entries. Symbolic links are not followed. */
@@ -22,12 +22,8 @@ export async function emptyDirectory(directory: string): Promise<void> {
 /** Returns false if the directories are on different file systems. No entry is ever replaced. */
 export async function renameAll(from: string, to: string): Promise<boolean> {
   const names = await entriesOf(from)
-  const mountOf = (path: string): string | undefined =>
-    mountPoints('self')
-      .filter((point) => isWithin(path, point))
-      .sort()
-      .at(-1)
-  if (mountOf(from) !== mountOf(to)) return false
+  const mounts = mountEntries('self')
+  if (findContainingMount(from, mounts) !== findContainingMount(to, mounts)) return false
   for (const name of names) {
     if ((await lstat(pathOf(to, name)).catch(ignoreAbsent)) !== undefined) {
       const text = `cannot move ${name} from ${from}, because ${to} has a file with that name; move or remove one of the files`

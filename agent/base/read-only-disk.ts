@@ -1,7 +1,7 @@
 // Recognizes a disk that refuses all writes, which is how the kernel reacts to a worn-out card.
 
-import { isWithin } from '../../core/object/volume/task-storage.ts'
 import { mountEntries } from '../../net/linux/mount-points.ts'
+import { findContainingMount } from './containing-mount.ts'
 import { realpathSync } from './startup-files.ts'
 
 /**
@@ -12,11 +12,7 @@ export function findReadOnly(directories: readonly string[]): string | undefined
   const mounts = mountEntries('self')
   return directories
     .map(resolved)
-    .map((path) => {
-      const around = mounts.filter(({ point }) => isWithin(path, point))
-      // The last of several mounts on one point hides the others.
-      return around.toSorted((a, b) => a.point.length - b.point.length).at(-1)
-    })
+    .map((path) => findContainingMount(path, mounts))
     .find((mount) => mount?.isFileSystemReadOnly)?.point
 }
 
