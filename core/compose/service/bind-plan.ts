@@ -59,7 +59,7 @@ export interface BindContext
   readonly isRepository: boolean
   /** False while a manager runs a release without `skep.volume.pin`. */
   readonly canPin: boolean
-  /** The paths at which a node may have the agent's socket. The last path is the default. */
+  /** The paths at which a node may have the agent's socket: the client's own, then the default. */
   readonly agentSockets: readonly string[]
 }
 
@@ -296,8 +296,11 @@ function withoutHome(
   if (hosts.length === 0 || hosts.some((node) => node.hasDocker || hasPath(node, source))) {
     return plain
   }
+  // The client is connected to its own socket, so that path needs no confirmation by the probe.
+  const isOwn = ({ isSelf, kinds }: HostNode, path: string): boolean =>
+    isSelf && path === agentSockets[0] && kinds.get(path) !== 'missing'
   const socket =
-    agentSockets.find((path) => hosts.some((node) => hasPath(node, path))) ??
+    agentSockets.find((path) => hosts.some((node) => hasPath(node, path) || isOwn(node, path))) ??
     agentSockets.findLast((path) => hosts.some(({ kinds }) => kinds.get(path) !== 'missing'))
   if (socket === undefined) {
     const text = `no node that can run ${key} has Docker: write the path of the agent's socket (the agent's --socket option) instead of ${source}, or add a node with Docker`

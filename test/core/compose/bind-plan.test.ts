@@ -28,6 +28,7 @@ interface Given {
   readonly isLarge?: boolean
   readonly volumes?: unknown
   readonly labels?: unknown
+  readonly ownSocket?: string
 }
 
 const data = '/var/lib/skep-projects/shop/data'
@@ -72,7 +73,8 @@ function plan(lists: Readonly<Record<string, readonly unknown[]>>, given: Given 
     const files = [{ ...file, path: kindAt(path).endsWith('file') ? '' : '/a' }]
     return given.isLarge === true ? 'it is too large' : { files, emptyDirectories: [] }
   }
-  const fixed = { canPin: true, agentSockets: ['/run/skep/agent.sock'], digest: () => '0' }
+  const agentSockets = [given.ownSocket ?? '/run/skep/agent.sock', '/run/skep/agent.sock']
+  const fixed = { canPin: true, agentSockets, digest: () => '0' }
   return planBinds(file, { ...known, ...fixed, uses, nodes, deployed, isLocal, readTree })
 }
 
@@ -117,6 +119,17 @@ t.test('each kind of source is kept, created or sent', async (t) => {
   for (const [volume, given, wanted] of cases) {
     t.equal(shown(plan({ app: [volume] }, given)), wanted, JSON.stringify([volume, given]))
   }
+})
+
+t.test("the client's own socket replaces Docker's unless it is missing or elsewhere", async (t) => {
+  const ownSocket = '/tmp/own.sock'
+  const mounted = (kind: PathKind, more: Given['n1'] = {}): string => {
+    const n1 = { has: { [ownSocket]: kind }, ...more }
+    return shown(plan({ app: ['/var/run/docker.sock:/s'] }, { ownSocket, n1 }))
+  }
+  t.equal(mounted('unchecked'), 'any /tmp/own.sock')
+  t.equal(mounted('missing'), 'any /run/skep/agent.sock')
+  t.equal(mounted('unchecked', { allowed: new Set() }), 'any /run/skep/agent.sock')
 })
 
 t.test('services meet if they share nested directories or a chain of volumes', async (t) => {
