@@ -180,3 +180,19 @@ t.test('uninstalling removes the extra executables', async (t) => {
   await removeLeftovers(state)
   t.same(files(), { agent: 'old' })
 })
+
+t.test('a requested restart waits until a stalled disk has completed a write', async (t) => {
+  const { start, replaced } = await onTrial(t, { state: 'confirmed' })
+  const installation = await start()
+  const [stalled, repaired] = [Promise.withResolvers<string>(), Promise.withResolvers<void>()]
+  t.capture(realDisk, 'syncDirectory', () => {
+    stalled.resolve('waiting')
+    return repaired.promise
+  })
+  void installation.restart()
+  const restarted = replaced.then(() => 'restarted')
+  t.equal(await Promise.race([restarted, stalled.promise]), 'waiting')
+  t.equal(await Promise.race([restarted, systemClock.sleep(50)]), undefined)
+  repaired.resolve()
+  t.equal(await restarted, 'restarted')
+})
