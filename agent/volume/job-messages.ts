@@ -23,7 +23,7 @@ export type ThreadMessage =
   | StreamMessage
   | PathMessage
   | { readonly type: 'progress'; readonly progress: Progress }
-  | { readonly type: 'pause' | 'resume' }
+  | { readonly type: 'pause' | 'resume' | 'slow' }
   | { readonly type: 'done'; readonly result: unknown }
   | { readonly type: 'failed'; readonly failure: Failure }
 

@@ -24,6 +24,8 @@ export interface Job {
    * containers continued before `work` ended. Whatever `work` has read must then be discarded.
    */
   readonly paused: <T>(work: () => Promise<T> | T) => Promise<T>
+  /** Reports that the job is waiting for a slow server or disk. */
+  readonly noteSlow: () => void
   readonly stream: Duplex
 }
 
@@ -49,7 +51,13 @@ export function serveJob<Input, Result>(run: (input: Input, job: Job) => Promise
     if (latest !== undefined) post({ type: 'progress', progress: latest })
     post(message)
   }
-  void run(workerData, { progress, paused: (work) => runPaused(port, work), stream }).then(
+  const noteSlow = (): void => post({ type: 'slow' })
+  void run(workerData, {
+    progress,
+    paused: (work) => runPaused(port, work),
+    noteSlow,
+    stream,
+  }).then(
     (result) => finish({ type: 'done', result }),
     (error: unknown) => finish({ type: 'failed', failure: failureOf(error) }),
   )

@@ -21,6 +21,7 @@ export interface JobOptions {
   /** Terminates the thread wherever it is, as a crash would. */
   readonly signal: AbortSignal
   readonly onProgress?: ((progress: Progress) => void) | undefined
+  readonly onSlow?: (() => void) | undefined
   /** Runs `work` while the containers are paused. Without it, the thread's `paused` pauses nothing. */
   readonly paused?: (<T>(work: (signal: AbortSignal) => Promise<T>) => Promise<T>) | undefined
   /** Becomes the thread's stream. It ends if the thread ends it, and the caller must destroy it. */
@@ -36,7 +37,7 @@ export interface JobOptions {
 export async function runJob<Result>(
   program: string,
   input: unknown,
-  { signal, onProgress, paused, stream, readOutput }: JobOptions,
+  { signal, onProgress, onSlow, paused, stream, readOutput }: JobOptions,
 ): Promise<Result> {
   signal.throwIfAborted()
   const resourceLimits = { maxYoungGenerationSizeMb: 8 }
@@ -61,6 +62,7 @@ export async function runJob<Result>(
   }
   worker.on('message', (message: ThreadMessage) => {
     if (message.type === 'progress') onProgress?.(message.progress)
+    else if (message.type === 'slow') onSlow?.()
     else if (message.type === 'path') relayPathMessage(message)
     else if (message.type === 'done') outcome.resolve(message.result as Result)
     else if (message.type === 'failed') outcome.reject(errorOf(message.failure))

@@ -70,7 +70,8 @@ type Source = Subject & Pick<JobInput, 'isShrinkAccepted'> & { readonly access: 
 
 serveJob(async (input: JobInput, job): Promise<JobResult> => {
   const { step, target, isRemote, nodeId, isShrinkAccepted } = input
-  const place = { location: target.location, stream: isRemote ? job.stream : undefined }
+  const stream = isRemote ? job.stream : undefined
+  const place = { location: target.location, stream, onSlow: job.noteSlow }
   const common = { password: target.password, nodeId, hostname: hostname(), clock }
   const warnings: JobResult['warnings'][number][] = []
   const sources: Source[] = []

@@ -9,6 +9,7 @@ import { shellWord } from '../../../core/base/shell-word.ts'
 import { formatTime } from '../../../core/base/time.ts'
 import {
   type BackupTarget,
+  describeTarget,
   locationOf,
   parseTarget,
 } from '../../../core/object/volume/backup-target.ts'
@@ -22,6 +23,7 @@ import type { DockerClient } from '../../containers/docker/docker-client.ts'
 import type { VolumeAccess } from '../contracts.ts'
 import type { Snapshot } from '../restic/snapshots.ts'
 import type { BackupDirectories } from '../stores/directory-streams.ts'
+import { watchRequest } from '../stores/slow-target.ts'
 import type { StepResult } from './backup.worker.ts'
 import {
   type Catalog,
@@ -110,6 +112,7 @@ class Operation {
   readonly #names: readonly string[]
   readonly #target: BackupTarget
   readonly #repositories: Repositories
+  #isTargetSlow = false
 
   constructor(
     parts: OperationParts,
@@ -135,6 +138,7 @@ class Operation {
     this.#repositories = new Repositories({
       input: { target, nodeId, subjects, known, isShrinkAccepted },
       connect: () => directories.connect(target, first.targetNodeId, signal),
+      onSlow: () => this.#noteSlowTarget(),
       send,
       signal,
     })
@@ -333,12 +337,20 @@ class Operation {
     return findContainer(client, { nodeId: ownId, backup: this.#first }, this.#signal)
   }
 
+  #noteSlowTarget(): void {
+    if (this.#isTargetSlow) return
+    this.#isTargetSlow = true
+    const Message = `Waiting for the backup target ${describeTarget(this.#target)}, which is slow or is not responding.`
+    void this.#send({ Message }).catch(() => undefined)
+  }
+
   /** A backup would contain such a target, and a restore would move the target away. */
   async #checkOutside(directories: readonly string[]): Promise<void> {
     const { location } = this.#target
     const isLocal = (this.#first.targetNodeId ?? this.#parts.ownId) === this.#parts.ownId
     if (location.type !== 'directory' || !isLocal) return
-    const target = await resolve(location.path, this.#signal)
+    const resolving = resolve(location.path, this.#signal)
+    const target = await watchRequest(resolving, this.#parts.clock, () => this.#noteSlowTarget())
     const resolved = await Promise.all(directories.map((each) => resolve(each, this.#signal)))
     const at = resolved.findIndex((each) => isWithin(target, each))
     if (at < 0) return

@@ -21,6 +21,8 @@ export interface RepositoriesOptions extends BackupClient {
   readonly input: Omit<JobInput, 'step' | 'isRemote'>
   /** Opens a stream to the node that has the target's directory, if that is another node. */
   readonly connect?: () => Promise<Duplex | undefined>
+  /** Is called when a request to the target has waited for several seconds. */
+  readonly onSlow?: () => void
 }
 
 /** The lists are in the order of the subjects. */
@@ -138,7 +140,7 @@ export class Repositories {
     step: JobStep,
     hooks: Pick<JobOptions, 'paused' | 'readOutput'> = {},
   ): Promise<readonly StepResult[]> {
-    const { connect, send, signal } = this.#options
+    const { connect, onSlow, send, signal } = this.#options
     const Status = statuses[step.type]
     await send({ Status })
     const stream = await connect?.()
@@ -147,6 +149,7 @@ export class Repositories {
       ...hooks,
       signal,
       stream,
+      onSlow,
       onProgress: ({ readBytes: Current, totalBytes: Total }) =>
         void send({ Status, Current, Total }).catch(() => undefined),
     })

@@ -8,17 +8,30 @@ import { openDirectoryStore } from './directory-store.ts'
 import { openRemoteStore } from './remote-store.ts'
 import { S3Store } from './s3-store.ts'
 import { openSftpStore } from './sftp-reconnect.ts'
+import { watchStore } from './slow-target.ts'
 
 export interface StoreOptions {
   /** The stream to the node that has the target's directory. Several stores may share a stream. */
   readonly stream?: Duplex | undefined
   readonly clock?: Clock
+  /** Is called when a request has waited for several seconds. */
+  readonly onSlow?: () => void
 }
 
 export function openStore(
+  target: Pick<BackupTarget, 'location'>,
+  repository: string,
+  options: StoreOptions = {},
+): Store {
+  const { clock = systemClock, onSlow } = options
+  const store = openByType(target, repository, options)
+  return onSlow === undefined ? store : watchStore(store, clock, onSlow)
+}
+
+function openByType(
   { location }: Pick<BackupTarget, 'location'>,
   repository: string,
-  { stream, clock = systemClock }: StoreOptions = {},
+  { stream, clock = systemClock }: StoreOptions,
 ): Store {
   switch (location.type) {
     case 'directory':

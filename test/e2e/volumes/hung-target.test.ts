@@ -64,7 +64,10 @@ for (const words of selectVariants(commands, commands.slice(0, 1))) {
     t.match((await host.run(['curl', '--silent', 'http://127.0.0.1:8000'])).stdout, '1.0')
     const other = words.includes('on-n1') ? 'on-n2' : 'on-n1'
     t.match(await agent.mustCli('volume', 'backup', '--target', 'good', other), 'Created backup')
-    t.match(await job, { code: 1, stderr: /hung did not respond within \d+ seconds/ })
+    const result = await job
+    t.match(result, { code: 1, stderr: /hung did not respond within \d+ seconds/ })
+    if (words[1] === 'backup')
+      t.match(result.stdout, /^Waiting for the backup target \S+hung on n1,/)
   })
 }
 

@@ -1,7 +1,9 @@
 // Tests a node's scheduled jobs with real threads and a real repository. The test plays the managers,
 // and decides on the identity of the data.
 
+import { once } from 'node:events'
 import { mkdirSync, readdirSync, rmSync, writeFileSync } from 'node:fs'
+import { createServer } from 'node:net'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../../agent/base/clock.ts'
 import { Damages } from '../../../../agent/storage/damage.ts'
@@ -64,7 +66,7 @@ function openNode(t: Test, { hasSucceeded = false, name = 'db' } = {}) {
   }
   const count = (repository = name): number =>
     readdirSync(`${root}/target/${repository}/snapshots`).length
-  return { root, node, state, order, run, count }
+  return { root, node, policy, state, order, run, count }
 }
 
 t.test('an earlier epoch expires only under a fresh order from a reachable manager', async (t) => {
@@ -123,4 +125,27 @@ t.test("a volume avoids restic's names in a target that is a repository", async 
     writeFileSync(`${root}/target/${file}`, 'x')
   t.notOk('error' in (await run()))
   t.equal(count('_volume_config'), 1)
+})
+
+t.test('a manual backup says that it is waiting for a target that does not respond', async (t) => {
+  const { node, policy } = openNode(t)
+  const server = createServer((socket) => socket.on('error', () => undefined).resume())
+  await once(server.listen(0, '127.0.0.1'), 'listening')
+  t.teardown(() => void server.close())
+  const url = `s3:http://127.0.0.1:${server.address().port}/bucket`
+  const keys = 'RESTIC_PASSWORD=pw\nAWS_ACCESS_KEY_ID=id\nAWS_SECRET_ACCESS_KEY=key'
+  const target = Buffer.from(`RESTIC_REPOSITORY=${url}\n${keys}`)
+  const backups = [{ name: 'db', repository: 'db', serviceName: 'db', policy, target }]
+  const messages: string[] = []
+  const abort = new AbortController()
+  const job = node.serve(
+    { type: 'backup', backups, pause: {}, isPruning: false, tasks: [] },
+    { send: async ({ Message }) => void (Message && messages.push(Message)), signal: abort.signal },
+  )
+  t.equal(
+    await waitFor({ what: 'a message', timeoutMs: 60_000 }, () => messages[0]),
+    `Waiting for the backup target ${url}, which is slow or is not responding.`,
+  )
+  abort.abort(new Error('the client has left'))
+  await t.rejects(job, /the client has left/)
 })
