@@ -60,8 +60,6 @@ const freeBytesLeast = 100 * MB
 const freeBytesSmall = 1024 * MB
 const freeFilesLeast = 10_000
 const kernelLeast = [4, 18] as const
-/** The first kernel with pidfd_getfd, with which a new agent takes over the listening sockets. */
-const kernelForRestarts = [5, 6] as const
 
 const fault = (text: string, remedy: string): Finding => ({ level: 'fault', text, remedy })
 const limit = (text: string, remedy: string): Finding => ({ level: 'limit', text, remedy })
@@ -138,11 +136,6 @@ const rules: readonly Rule[] = [
     const words = missingControllers.map((name) => `cgroup_enable=${name}`).join(' ')
     const file = isRaspberryPi ? '/boot/firmware/cmdline.txt' : "the kernel's command line"
     return limit(text, `add "${words}" to ${file}, and reboot`)
-  },
-  ({ kernel }) => {
-    if (isOlder(kernel, kernelLeast) || !isOlder(kernel, kernelForRestarts)) return undefined
-    const text = `the kernel is ${kernel}, so ports close while the agent restarts; keeping them open requires ${kernelForRestarts.join('.')} or later`
-    return limit(text, 'upgrade the distribution')
   },
   ({ isClockSynchronized, init }) => {
     if (isClockSynchronized !== false) return undefined

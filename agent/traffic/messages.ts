@@ -165,7 +165,7 @@ export const meshKinds = {
 
 const rowsMax = 1_000_000
 const name = text(1_024)
-const long = text(65_536)
+const long = text(1024 * 1024)
 
 const ports = list(
   struct<IngressStatus>('port', {

@@ -148,9 +148,17 @@ export class Supervisor {
     const { front } = this
     const leave = async (one: TrafficProcess): Promise<boolean> => {
       const mustEnd = fate === 'end' || (fate === 'hold' && one !== front)
-      if (!mustEnd) await this.#inTime([one.ask({ type: 'leave', fate })])
-      if (mustEnd || (fate === 'pause' && (one.isIdle || one.silence.totalMs > 0)))
-        return this.#end(one).then(() => false)
+      if (mustEnd) return this.#end(one).then(() => false)
+      let isBusy = false
+      const asked = one.ask({ type: 'leave', fate }).then((reply) => {
+        isBusy = reply?.isIdle === false
+      })
+      await this.#inTime([asked])
+      // A process that has not confirmed the pause would keep the ports of a stopped agent open.
+      if (fate === 'pause' && !isBusy)
+        return this.#remove(one)
+          .kill()
+          .then(() => false)
       this.#remove(one).detach()
       return true
     }

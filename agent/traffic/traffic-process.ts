@@ -21,6 +21,7 @@ import {
   type Order,
   type Question,
   type Reply,
+  type Report,
   readReport,
   type TunnelFacts,
 } from './messages.ts'
@@ -209,7 +210,7 @@ export class TrafficProcess {
 
   #receive(message: unknown, fds: readonly number[]): void {
     const { services, log, onSockets } = this.#options
-    const report = readReport(message)
+    const report = this.#read(message)
     if (report?.type === 'hello') return this.#greet(report, fds)
     for (const fd of fds) closeFd(fd)
     switch (report?.type) {
@@ -240,6 +241,17 @@ export class TrafficProcess {
       }
       default:
         return report satisfies undefined
+    }
+  }
+
+  /** A report can contain a client's input. If it is invalid, the other clients must not lose the process. */
+  #read(message: unknown): Report | undefined {
+    try {
+      return readReport(message)
+    } catch (error) {
+      if (!(error instanceof CodedError) || this.hello === undefined) throw error
+      this.#options.log('warn', 'traffic.bad-report', { pid: this.pid, reason: error.message })
+      return undefined
     }
   }
 

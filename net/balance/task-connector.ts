@@ -384,7 +384,10 @@ export class TaskConnector {
     if (readClient(address, port) !== undefined && !search.avoidsTunnels) {
       if (tunnel?.isUsable === true) return this.#dialTunnel(search, backend, place, tunnel)
       const beganMs = clock.nowMs()
-      const resume = (): void => this.#dialRemote(search, backend, place, clock.nowMs() - beganMs)
+      const resume = (): void => {
+        const nowMs = clock.nowMs()
+        this.#dialRemote(search, backend, place, nowMs - beganMs)
+      }
       const mayWait = tunnel === undefined && waitedMs === undefined
       if (mayWait && mesh.awaitTunnel?.(place.nodeId, this.#connectTimeoutMs / 2, resume)) return
     }

@@ -11,28 +11,19 @@ import { libc } from '../native/ffi.ts'
 const PRIO_PROCESS = 0
 const SCHED_OTHER = 0
 const SCHED_RESET_ON_FORK = 0x4000_0000
-/** This nice value gives a thread nine times the scheduling weight of a normal thread. */
-const preferredNice = -10
-
-/** A thread with this nice value has a third of the scheduling weight of a normal thread. */
-const yieldingNice = 5
-
-/** Lowers the priority of the calling thread relative to its current priority. */
-export function deferThisThread(): void {
-  const calls = libc()
-  calls.setpriority(PRIO_PROCESS, 0, calls.getpriority(PRIO_PROCESS, 0) + yieldingNice)
-}
+/** These nice values give a thread nine and three times the scheduling weight of a normal thread. */
+const niceOf = { highest: -10, high: -5 } as const
 
 /**
  * Raises the priority of the calling thread. Threads and programs that this thread starts do not
  * inherit the priority. Does nothing if the process lacks the necessary privilege, or if the agent
  * was started with a custom priority.
  */
-export function preferThisThread(): void {
+export function preferThisThread(priority: keyof typeof niceOf = 'highest'): void {
   const calls = libc()
   if (calls.getpriority(PRIO_PROCESS, 0) !== 0 || calls.sched_getscheduler(0) !== SCHED_OTHER)
     return
   const isOwn =
     calls.sched_setscheduler(0, SCHED_OTHER | SCHED_RESET_ON_FORK, Buffer.alloc(4)) === 0
-  if (isOwn) calls.setpriority(PRIO_PROCESS, 0, preferredNice)
+  if (isOwn) calls.setpriority(PRIO_PROCESS, 0, niceOf[priority])
 }

@@ -74,7 +74,13 @@ export class AgentLink {
   }
 
   readonly log: Log = (...[level, event, fields = {}]) => {
-    if (level !== 'debug' || this.#takesReports) this.report({ type: 'log', level, event, fields })
+    if (level === 'debug' && !this.#takesReports) return
+    // A text that was cut inside a surrogate pair cannot be encoded.
+    const rows = Object.entries(fields).map(([key, value]) => [
+      key,
+      typeof value === 'string' ? value.toWellFormed() : value,
+    ])
+    this.report({ type: 'log', level, event, fields: Object.fromEntries(rows) })
   }
 
   /** Opens a stream to another node through the agent. */

@@ -9,6 +9,7 @@ import { isExecutable } from '../../../net/base/assets.ts'
 import { readTextIfAny, writeFileSync } from '../../../net/linux/kernel-files.ts'
 import { dropPrivileges, type KeptCapability } from '../../../net/linux/privileges.ts'
 import { receiveDescriptors } from '../../../net/linux/sockets/descriptor-passing.ts'
+import { preferThisThread } from '../../../net/linux/thread-priority.ts'
 import { watchPermanently } from '../../../net/native/ffi.ts'
 import { systemClock } from '../../base/clock.ts'
 import { forbidCoreDumps } from '../../base/core-dump.ts'
@@ -36,6 +37,8 @@ export async function runTraffic([socketPath, build]: readonly string[]): Promis
     return process.exit(1)
   }
   process.on('uncaughtException', crash).on('unhandledRejection', crash)
+  // Clients come before containers, but a flood of TLS handshakes must not delay the agent's heartbeats.
+  preferThisThread('high')
   try {
     // Low ports need the first capability, and connections from a client's address need the second.
     const kept: KeptCapability[] = ['NET_BIND_SERVICE', 'NET_RAW']

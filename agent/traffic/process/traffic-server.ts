@@ -168,11 +168,10 @@ export class TrafficServer {
     const { id, type } = question
     if (type === 'tables') this.#apply(question, fds)
     else for (const fd of fds) closeFd(fd)
+    // The process's clock has no steps (run-traffic.ts).
+    const nowMs = this.#clock.nowMs()
     if (type === 'drain')
-      await this.#ingress.drain(
-        question.taskId,
-        this.#clock.nowMs() + (question.withinMs ?? Infinity),
-      )
+      await this.#ingress.drain(question.taskId, nowMs + (question.withinMs ?? Infinity))
     if (type === 'leave') await this.#leave(question.fate)
     if (id === undefined || channel !== this.link.channel) return
     const statistics = type === 'statistics' ? this.#statistics() : undefined

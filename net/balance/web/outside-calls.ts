@@ -1,7 +1,7 @@
 // The calling side of forward authentication with a server outside the cluster. The response
 // body is passed on one piece at a time, so that a slow client cannot make the pieces accumulate.
 //
-//   web proxy              ingress
+//   web proxy               agent
 //   question            -->
 //                       <-- head, then data
 //   resume              -->

@@ -62,3 +62,16 @@ t.test('with SELinux enforcing, the unit uses an executable that systemd may sta
   })
   t.equal(readFileSync(place, 'utf8'), 'something else')
 })
+
+t.test('a reload of the unit restarts the agent on the same socket', async (t) => {
+  const reloadOf = (...words: readonly string[]) => /^ExecReload=(.*)$/m.exec(unitText(words))?.[1]
+  t.equal(reloadOf('/usr/bin/agent', 'daemon', '--state-dir', '/srv'), '/usr/bin/agent restart')
+  t.equal(
+    reloadOf('/my bin/agent', 'daemon', '--socket', '/a b', '--log-level', 'debug'),
+    '"/my bin/agent" restart --socket "/a b"',
+  )
+  t.equal(
+    reloadOf('/node', 'main.ts', 'daemon', '--socket=/a'),
+    '/node main.ts restart --socket=/a',
+  )
+})

@@ -39,7 +39,6 @@ t.test('each problem is reported with a suggested fix', async (t) => {
       { kernel: '4.9.0-19-amd64' },
       'Problem: the kernel is 4.9.0-19-amd64, but containers and networks require 4.18 or later',
     ],
-    [{ kernel: '5.4.0-216-generic' }, 'Warning: the kernel is 5.4.0-216-generic, so ports close'],
     [
       { missingModules: ['tun'] },
       'Problem: required kernel modules are missing: tun.\n  Suggested fix: modprobe --all tun',

@@ -35,6 +35,7 @@ function open(t: Test, trial?: Trial) {
     obstacle: undefined as string | undefined,
     fault: undefined as string | undefined,
     bugs: [] as string[],
+    trafficFailure: undefined as string | undefined,
     knownBugs: undefined as readonly string[] | undefined,
     hasSession: true,
     isLocked: false,
@@ -81,6 +82,7 @@ function open(t: Test, trial?: Trial) {
     },
     log: () => {},
     bugs: { report: (_subject, error) => t.error(error) },
+    trafficFailure: () => node.trafficFailure,
     ownBugs: () => new Map(node.bugs.map((subject) => [subject, 'injected'])),
     clusterBugs: () => ['the scheduler'],
   })
@@ -195,6 +197,17 @@ t.test('a trial fails on a bug only if the bug is new, and a rollback never does
     await node.until(() => node.calls.length > 1 || node.trial?.state === 'confirmed')
     t.equal(node.trial?.state, isConfirmed ? 'confirmed' : 'running')
     if (!isConfirmed) t.match(node.calls[1], /has a bug that affects the volume copies: injected/)
+  }
+})
+
+t.test('a failed traffic process fails a trial, but not a rollback', async (t) => {
+  for (const isRollback of [false, true]) {
+    const node = Object.assign(open(t, running), { trafficFailure: 'it has crashed' })
+    node.start()
+    node.order({ step: 'hold', isRollback })
+    await node.until(() => node.calls.length > 1 || node.trial?.state === 'confirmed')
+    if (isRollback) t.equal(node.trial?.state, 'confirmed')
+    else t.match(node.calls[1], /its traffic process failed: it has crashed/)
   }
 })
 

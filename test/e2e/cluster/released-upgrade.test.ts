@@ -13,8 +13,11 @@ import {
   releasedExecutable,
   releasedSkipReason,
 } from '../../support/released.ts'
+import { waitFor } from '../../support/wait.ts'
 import { Cluster } from '../support/cluster.ts'
+import { awaitEcho, awaitTrafficCount, echoService } from '../support/held-connections.ts'
 import { web1 } from '../support/one-node.ts'
+import { startTraffic } from '../support/traffic.ts'
 
 t.setTimeout(560_000)
 
@@ -35,6 +38,14 @@ for (const release of releasedCommits.filter((commit) => !isEarly(commit))) {
     await cluster.must(2, 'join', await cluster.must(0, 'token', 'worker', '-q'))
     const create = ['service', 'create', '--detach', '--mode', 'global', '--name']
     await cluster.must(0, ...create, 'db', '--mount', 'type=volume,source=data,target=/data', web1)
+    await cluster.must(0, 'swarm', 'update', '--acme', 'off')
+    await cluster.must(0, 'network', 'create', '--driver', 'overlay', 'net')
+    await cluster.must(
+      0,
+      ...echoService('echo', 8001, '--network', 'net', '--constraint', 'node.hostname==n2'),
+    )
+    await awaitEcho('echo', lab.hosts)
+    const [n1, n3] = [lab.host(0), lab.host(2)]
     const runningTasks = async (): Promise<readonly string[]> =>
       (await cluster.awaitRunning('db', 3)).map(({ ID }) => ID).sort()
     const before = await runningTasks()
@@ -42,7 +53,10 @@ for (const release of releasedCommits.filter((commit) => !isEarly(commit))) {
 
     /** Runs `agent upgrade` with the installed executable, and checks that it installs `file`. */
     const install = async (file: string, argument: string): Promise<void> => {
+      const url = `http://${n3.address}:8001/`
+      const client = await startTraffic(n1, { url, kind: 'fresh', ratePerSecond: 10, sentMin: 1 })
       const output = await cluster.must(0, 'upgrade', '--monitor', '0s', argument)
+      t.same((await client.stop()).lost, [], 'no request has failed')
       t.match(output, /3 of 3 nodes are done/)
       const wanted = readFileSync(file)
       for (const { installedPath, host } of agents) {
@@ -50,6 +64,15 @@ for (const release of releasedCommits.filter((commit) => !isEarly(commit))) {
       }
       t.same(await runningTasks(), before, 'no task was replaced')
     }
+
+    const trial = cluster.cli(0, 'upgrade', '--monitor', '90s', current)
+    await waitFor({ what: 'a traffic process that listens', timeoutMs: 300_000 }, async () => {
+      return (await n3.run(['ss', '-Hltnp', 'sport = :8001'])).stdout.includes('skep-traffic')
+    })
+    await n3.run(['kill', '-KILL', String(agents[2]?.daemonPid())])
+    t.match(await trial, { code: 1, stdout: /n3: .*Rolled back/ })
+    await awaitTrafficCount(n3, 0)
+    await awaitEcho('echo', [n3])
 
     await install(current, current)
     // The preinst script of the released package reads the version from this line.
@@ -60,6 +83,8 @@ for (const release of releasedCommits.filter((commit) => !isEarly(commit))) {
     await cluster.awaitRunning('new', 3)
 
     await install(released, '--rollback')
+    for (const host of lab.hosts) await awaitTrafficCount(host, 0)
+    await awaitEcho('echo', lab.hosts)
     await cluster.must(1, 'service', 'rm', 'new')
     await cluster.must(1, ...create, 'old', web1)
     await cluster.awaitRunning('old', 3)

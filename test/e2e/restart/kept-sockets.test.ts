@@ -1,8 +1,8 @@
-// Tests that clients wait instead of failing while agents restart, and that the ports close when no
-// agent follows. The cluster has two nodes, and no client ever retries.
+// Tests that clients are served while agents restart or crash, that the traffic process is supervised,
+// and that the ports close when no agent follows. The cluster has two nodes, and no client ever retries.
 
-import { copyFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
-import { dirname, join } from 'node:path'
+import { copyFileSync, readdirSync, readFileSync, renameSync, rmSync, writeFileSync } from 'node:fs'
+import { join } from 'node:path'
 import t, { type Test } from 'tap'
 import { present } from '../../../core/base/assert.ts'
 import { agentCommand } from '../../support/agent.ts'
@@ -11,12 +11,18 @@ import type { Host } from '../../support/lab.ts'
 import { releasedCommand } from '../../support/released.ts'
 import { waitFor } from '../../support/wait.ts'
 import { openBareCluster } from '../support/bare-cluster.ts'
-import { web1 } from '../support/one-node.ts'
+import {
+  awaitEcho,
+  awaitTrafficCount,
+  echoService,
+  holdConnections,
+  trafficPids,
+} from '../support/held-connections.ts'
 import { startTraffic } from '../support/traffic.ts'
 
 t.setTimeout(400_000)
 
-const cluster = await openBareCluster(t, { managers: 1, workers: 1 })
+const cluster = await openBareCluster(t, { managers: 1, workers: 1, expectsBugs: true })
 const [n1, n2] = [cluster.lab.host(0), cluster.lab.host(1)]
 const must = (...words: readonly string[]): Promise<string> => cluster.must(0, ...words)
 const patience = { timeoutMs: 60_000 }
@@ -28,46 +34,16 @@ copyFileSync(present(agentCommand()[0], 'the executable'), installed)
 await cluster.agent(1).stop()
 await cluster.start(1, [installed])
 
-// BusyBox has no UDP server, so the host's Node and its libraries are mounted into the container.
-const serverProgram = `
-const socket = require('node:dgram').createSocket('udp4')
-socket.on('message', (data, from) => socket.send(data, from.port, from.address)).bind(5000)
-require('node:http').createServer((_, response) => setTimeout(() => response.end('version 1 on ok'), 30)).listen(8080)
-process.on('SIGTERM', () => process.exit(0))
-`
-const lent = [[dirname(process.execPath), '/lent'], ['/usr'], ['/lib'], ['/lib64']]
 const create = (name: string, port: number, ...flags: readonly string[]): Promise<string> =>
-  must(
-    ...[
-      'service',
-      'create',
-      '--detach',
-      '--no-resolve-image',
-      '--name',
-      name,
-      '--network',
-      'net',
-      ...flags,
-    ],
-    ...['-p', `${port}:8080`, '-p', `${port}:5000/udp`, '--label', `skep.host=${name}.lan:8080`],
-    ...lent.flatMap(([from, to = from]) => ['--mount', `type=bind,src=${from},dst=${to},readonly`]),
-    ...['--entrypoint', '/lent/node', web1, '-e', serverProgram],
-  )
+  must(...echoService(name, port, '--network', 'net', ...flags))
 await must('swarm', 'update', '--acme', 'off')
 await must('network', 'create', '--driver', 'overlay', 'net')
 await create('everywhere', 8001, '--mode', 'global', '-p', '127.0.0.1:8003:8080')
-await create('single', 8002, '--constraint', 'node.hostname==n2')
+await create('single', 8002, '--constraint', 'node.hostname==n2', '--label', 'skep.host.log=true')
 await cluster.awaitRunning('everywhere', 2)
 const [single] = await cluster.awaitRunning('single', 1)
 const containerPid = String(single?.Status.ContainerStatus?.PID)
-for (const { address } of [n1, n2]) {
-  for (const name of ['everywhere', 'single']) {
-    const curl = ['curl', '-fsk', '--resolve', `${name}.lan:443:${address}`, `https://${name}.lan`]
-    await waitFor({ what: `${name} at ${address}`, ...patience }, async () => {
-      return (await n1.run(curl)).stdout.endsWith('ok')
-    })
-  }
-}
+for (const name of ['everywhere', 'single']) await awaitEcho(name, [n1, n2])
 
 const root = await must('host', 'ca')
 
@@ -134,14 +110,8 @@ async function expectNoFailure(
   t.same(await cluster.tasks(), tasks, 'no task was replaced')
 }
 
-async function awaitNoHolder(host: Host): Promise<void> {
-  await waitFor({ what: `end of the holder on ${host.name}`, ...patience }, async () => {
-    return (
-      (await host.run(['sh', '-c', 'grep -qx skep-sockets /proc/[0-9]*/comm && echo found']))
-        .stdout === ''
-    )
-  })
-}
+const holdAll = (): Promise<Client> =>
+  holdConnections(n1, { name: 'single', port: 8002, hosts: [n1, n2] })
 
 /** Replaces the worker's executable with a script, and keeps the real one. */
 function installScript(script: string): void {
@@ -185,10 +155,11 @@ const restarts = [
 ]
 for (const { name, place, clients } of restarts) {
   t.test(`no client fails while ${name}`, async (t) => {
-    await expectNoFailure(t, clients, async () => {
+    const before = await trafficPids(cluster.lab.host(place))
+    await expectNoFailure(t, [...clients, holdAll], async () => {
       t.match(await cluster.must(place, 'restart'), /^The agent has restarted/)
     })
-    await awaitNoHolder(cluster.lab.host(place))
+    t.same(await trafficPids(cluster.lab.host(place)), before, 'the traffic process was adopted')
   })
 }
 
@@ -200,11 +171,12 @@ t.test('an executable that does not run is refused before anything stops', async
   renameSync(good, installed)
 })
 
-t.test('clients wait for the next agent if the new executable crashes', async (t) => {
+t.test('clients are served until the next agent if the new executable crashes', async (t) => {
   const clients = [
     () => startRequests(n1, `https://${n2.address}/`, 'fresh', 'single.lan'),
     () => startQueries(n1, ['udp-kept', n2.address, '8002']),
     () => startQueries(n2, ['dns-udp', '127.0.0.53', 'single'], inContainer),
+    holdAll,
   ]
   await expectNoFailure(t, clients, async () => {
     installScript(`[ "$1" = daemon ] || exec ${good} "$@"; echo crashing >&2; kill -KILL $$`)
@@ -215,29 +187,126 @@ t.test('clients wait for the next agent if the new executable crashes', async (t
     await cluster.agent(1).start()
     t.match(await restarting, /^The agent has restarted/)
   })
-  await awaitNoHolder(n2)
 })
 
 t.test(
-  'the ports stay open during a restart by the init system, but not after a stop',
+  'ports, domains and DNS work without any agent, and no access log line is lost',
   async (t) => {
-    const agent = cluster.agent(1)
-    writeFileSync(`${agent.socket}.stop.restart`, '')
-    await agent.stop()
-    rmSync(`${agent.socket}.stop.restart`)
-    t.ok(await isPortOpen())
-    await agent.mustCli('stop', '--state-dir', agent.stateDirectory)
-    await waitFor({ what: 'closed port', timeoutMs: 20_000 }, async () => !(await isPortOpen()))
-    await agent.start()
-    await waitFor({ what: 'open port', ...patience }, isPortOpen)
-    await agent.stop()
-    t.notOk(await isPortOpen())
+    const clients = [
+      holdAll,
+      () => startQueries(n2, ['dns-udp', '127.0.0.53', 'single'], inContainer),
+    ]
+    await expectNoFailure(t, clients, async () => {
+      // The manager goes first, so that it cannot mark the worker as down.
+      for (const agent of cluster.agents) await agent.kill()
+      for (const { address } of [n1, n2]) {
+        t.match(await n1.fetch(`http://${address}:8002/`), /ok$/)
+        const site = [
+          '--resolve',
+          `single.lan:443:${address}`,
+          `https://single.lan/away-${address}`,
+        ]
+        t.match(await n1.run(['curl', '-fsSk', ...site]), { code: 0, stdout: /ok$/ })
+      }
+      await Promise.all(cluster.agents.map((agent) => agent.start()))
+      await cluster.awaitAllReady()
+    })
+    await waitFor({ what: 'both lines of the access log', ...patience }, async () => {
+      return (
+        (await must('service', 'logs', '--access', 'single')).match(/GET \/away-/g)?.length === 2
+      )
+    })
   },
 )
 
-t.test('a released agent is reported as too old, and keeps running', async (t) => {
-  const command = await releasedCommand(`${cluster.lab.directory}/released`, '5ce05ce3')
-  await cluster.start(1, command)
-  await t.rejects(cluster.must(1, 'restart'), /is too old to restart itself/)
-  t.match(await cluster.agent(1).request({ path: '/_ping' }), { status: 200 })
+t.test('the traffic process has few privileges, no open file and no key', async (t) => {
+  const [pid] = await trafficPids(n1)
+  const { stdout } = await n1.run(['sh', '-c', `cat /proc/${pid}/task/*/status`])
+  const valuesOf = (name: string) =>
+    [...new Set(stdout.match(new RegExp(`(?<=^${name}:\\s).*`, 'gm')))].sort()
+  t.same(valuesOf('Uid'), ['65529\t65529\t65529\t65529'])
+  t.same(valuesOf('CapPrm'), ['0000000000000000', '0000000000002400'])
+  const files = await n1.run(['sh', '-c', `readlink /proc/${pid}/fd/* | grep ^/ | sort -u`])
+  t.equal(files.stdout, '/dev/null\n')
+  const secret = `a secret of ${process.pid}`
+  await cluster.agent(0).cliWith(secret, 'secret', 'create', 'unseen', '-')
+  await must('service', 'update', '--detach', '--label-add', 'changed=1', 'single')
+  const token = (await must('token', 'manager', '-q')).slice(-20)
+  const search = join(import.meta.dirname, 'search-memory.program.ts')
+  const found = async (pid = '') =>
+    (await n1.run([process.execPath, '--no-warnings', search, pid, secret, token, 'single.lan']))
+      .stdout
+  const agentPid = readFileSync(join(cluster.agent(0).stateDirectory, 'agent.pid'), 'utf8')
+  t.equal(await found(agentPid), 'true true true\n', 'the search finds these texts in the agent')
+  t.equal(await found(pid), 'false false true\n')
+})
+
+for (const [signal, reason] of [
+  ['KILL', /it (was killed by SIGKILL|has ended unexpectedly)/],
+  ['STOP', /it has not responded for \d+ seconds/],
+] as const) {
+  t.test(`a traffic process is replaced and reported after SIG${signal}`, async (t) => {
+    const host = signal === 'KILL' ? n2 : n1
+    const queries = await startQueries(n2, ['dns-tcp', '127.0.0.53', 'single'], inContainer)
+    const [pid = ''] = await trafficPids(host)
+    await host.run(['kill', `-${signal}`, pid])
+    const status = await waitFor({ what: 'a report', ...patience }, async () => {
+      const { stdout } = await cluster.cli(0, 'status')
+      return stdout.includes(`${host.name}: the traffic process failed`) && stdout
+    })
+    t.match(status, reason)
+    await awaitEcho('single', [n1, n2])
+    t.notOk((await awaitTrafficCount(host, 1)).includes(pid))
+    t.ok(
+      (await queries()).length <= 2,
+      'only the DNS queries that the process had read can be lost',
+    )
+  })
+}
+
+t.test('a stop closes the ports, and only a restart keeps the traffic process', async (t) => {
+  const agent = cluster.agent(1)
+  const stopAll = async (): Promise<void> => {
+    await agent.mustCli('stop', '--state-dir', agent.stateDirectory)
+    t.same(await trafficPids(n2), [])
+    t.notOk(await isPortOpen())
+    t.same(
+      readdirSync(n2.directory).filter((name) => /\.(traffic|holder)/.test(name)),
+      [],
+    )
+    await agent.start()
+    await waitFor({ what: 'open port', ...patience }, isPortOpen)
+  }
+  const held = await holdAll()
+  await agent.stop()
+  t.notOk(await isPortOpen())
+  await agent.start()
+  await awaitEcho('single', [n2])
+  t.same(await held(), [], 'open connections survive a stop that a start follows')
+
+  writeFileSync(`${agent.socket}.stop.restart`, '')
+  await agent.stop()
+  rmSync(`${agent.socket}.stop.restart`)
+  t.ok(await isPortOpen(), 'the ports stay open during a restart by the init system')
+  await stopAll()
+  await stopAll()
+})
+
+t.test(
+  'an early release that returns after a crash gets the ports, but cannot restart',
+  async (t) => {
+    await cluster.agent(1).kill()
+    const command = await releasedCommand(`${cluster.lab.directory}/released`, '5ce05ce3')
+    await cluster.start(1, command)
+    await awaitTrafficCount(n2, 0)
+    await waitFor({ what: 'open port', ...patience }, isPortOpen)
+    await t.rejects(cluster.must(1, 'restart'), /is too old to restart itself/)
+    t.match(await cluster.agent(1).request({ path: '/_ping' }), { status: 200 })
+  },
+)
+
+t.test('a node that leaves its cluster keeps no traffic process', async (t) => {
+  await must('leave', '--force')
+  t.same(await trafficPids(n1), [])
+  t.notMatch((await n1.run(['ip', 'rule'])).stdout, '21323')
 })

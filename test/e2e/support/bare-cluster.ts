@@ -14,6 +14,8 @@ export interface BareClusterOptions {
   readonly workers: number
   /** The release with which all nodes start. The default is the agent in this checkout. */
   readonly release?: ReleasedCommit
+  /** Set by a test that provokes the errors that otherwise count as bugs. */
+  readonly expectsBugs?: boolean
 }
 
 /** An agent can take a long time to start on a busy machine. */
@@ -21,8 +23,8 @@ const startTimeoutMs = 120_000
 
 /** Forms the cluster and imports `web1` on every node. The test's teardown closes the lab. */
 export async function openBareCluster(t: Test, options: BareClusterOptions): Promise<BareCluster> {
-  const { managers, workers, release } = options
-  const lab = await openLab({ hosts: managers + workers })
+  const { managers, workers, release, expectsBugs = false } = options
+  const lab = await openLab({ hosts: managers + workers, expectsBugs })
   t.teardown(() => lab.close())
   const command =
     release === undefined

@@ -1,5 +1,6 @@
-// Tests the process that holds listening sockets between two agents.
+// Tests the exchange of listening sockets with a release that has no traffic process.
 
+import { spawn } from 'node:child_process'
 import {
   closeSync,
   existsSync,
@@ -12,31 +13,30 @@ import {
 import { tmpdir } from 'node:os'
 import { join } from 'node:path'
 import t from 'tap'
-import {
-  copyHeldSockets,
-  endHolder,
-  holdSockets,
-} from '../../../../agent/daemon/restart/socket-holder.ts'
-import { unitText } from '../../../../agent/daemon/service-unit.ts'
-import { localAddress, openUdpSocket } from '../../../../net/linux/sockets/socket.ts'
-import { waitFor } from '../../../support/wait.ts'
+import { copyHeldSockets, endHolder, registerHolder } from '../../../agent/traffic/socket-holder.ts'
+import { localAddress, openUdpSocket } from '../../../net/linux/sockets/socket.ts'
 
-function openHeld(test: Pick<typeof t, 'teardown'>, count: number, seconds: number) {
+/** Starts a holder as a released agent does. */
+function openHeld(test: Pick<typeof t, 'teardown'>, count: number) {
   const directory = mkdtempSync(join(tmpdir(), 'skep-holder-'))
   const path = join(directory, 'holder')
-  test.teardown(() => {
-    endHolder(path)
-    rmSync(directory, { recursive: true })
-  })
   const fds = Array.from({ length: count }, () => openUdpSocket({ host: '127.0.0.1', port: 0 }))
   const ports = fds.map((fd) => localAddress(fd).port)
-  holdSockets(
-    path,
-    fds.map((fd, at) => ({ name: `socket ${at}`, fd })),
-    seconds,
-  )
+  const child = spawn('sleep', ['300'], { stdio: ['ignore', 'ignore', 'ignore', ...fds] })
+  child.unref()
+  test.teardown(() => {
+    if (!isFree(ports[0])) child.kill()
+    rmSync(directory, { recursive: true })
+  })
+  const sockets = fds.map((fd, at) => ({
+    name: `socket ${at}`,
+    fd: at + 3,
+    inode: fstatSync(fd).ino,
+  }))
+  const holder = { pid: child.pid ?? 0, sockets }
+  writeFileSync(path, JSON.stringify(holder))
   for (const fd of fds) closeSync(fd)
-  return { path, ports }
+  return { path, ports, holder }
 }
 
 function isFree(port = 0): boolean {
@@ -49,7 +49,7 @@ function isFree(port = 0): boolean {
 }
 
 t.test('a holder keeps many sockets, and their copies are closed on exec', async (t) => {
-  const { path, ports } = openHeld(t, 200, 60)
+  const { path, ports } = openHeld(t, 200)
   const copies = copyHeldSockets(path)
   t.same(
     copies.map(({ name, fd }) => [name, localAddress(fd).port]),
@@ -64,16 +64,20 @@ t.test('a holder keeps many sockets, and their copies are closed on exec', async
   t.notOk(existsSync(path))
 })
 
-t.test('a holder frees its ports at its time limit', async (t) => {
-  const { path, ports } = openHeld(t, 1, 1)
-  await waitFor({ what: 'free port', timeoutMs: 20_000 }, () => isFree(ports[0]))
-  t.same(copyHeldSockets(path), [])
+t.test('a registered traffic process ends a holder, and is itself left alone', async (t) => {
+  const [released, traffic] = [openHeld(t, 1), openHeld(t, 1)]
+  registerHolder(released.path, traffic.holder)
+  t.ok(isFree(released.ports[0]))
+  t.match(JSON.parse(readFileSync(released.path, 'utf8')), traffic.holder)
+  t.same(copyHeldSockets(released.path), [])
+  endHolder(released.path)
+  t.notOk(isFree(traffic.ports[0]))
 })
 
 t.test(
   'a damaged or outdated file affects no process, and unknown fields are ignored',
   async (t) => {
-    const { path } = openHeld(t, 0, 1)
+    const { path } = openHeld(t, 1)
     const fd = openUdpSocket({ host: '127.0.0.1', port: 0 })
     const record = (inode: number): string =>
       JSON.stringify({ pid: process.pid, later: 1, sockets: [{ name: 'a', fd, inode, later: 1 }] })
@@ -89,16 +93,3 @@ t.test(
     for (const one of [{ fd }, ...copies]) closeSync(one.fd)
   },
 )
-
-t.test('a reload of the unit restarts the agent on the same socket', async (t) => {
-  const reloadOf = (...words: readonly string[]) => /^ExecReload=(.*)$/m.exec(unitText(words))?.[1]
-  t.equal(reloadOf('/usr/bin/agent', 'daemon', '--state-dir', '/srv'), '/usr/bin/agent restart')
-  t.equal(
-    reloadOf('/my bin/agent', 'daemon', '--socket', '/a b', '--log-level', 'debug'),
-    '"/my bin/agent" restart --socket "/a b"',
-  )
-  t.equal(
-    reloadOf('/node', 'main.ts', 'daemon', '--socket=/a'),
-    '/node main.ts restart --socket=/a',
-  )
-})
