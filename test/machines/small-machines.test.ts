@@ -1,6 +1,7 @@
 // Follows the README on three virtual machines that have 256 MB of RAM and no swap, with 20 services.
 // The cluster then endures four kinds of churn. While they take turns, nothing may fail, and the kernel
 // must not kill any process for lack of memory. While they run concurrently, no agent may die.
+// Finally, the cluster is upgraded.
 //
 // `make machines` runs this test. CHURN_MINUTES (default 30) and AT_ONCE_MINUTES (default 5) set the
 // durations. As in the README, two machines join as workers. With ROLE=manager, they join as managers.
@@ -22,7 +23,12 @@ import {
   startNotes,
   waitMs,
 } from '../support/machines/machine-story.ts'
-import { installedPath, loadPageImage, skipReasonOf } from '../support/machines/upgrade-site.ts'
+import {
+  installedPath,
+  loadPageImage,
+  skipReasonOf,
+  writeExecutable,
+} from '../support/machines/upgrade-site.ts'
 import { waitFor } from '../support/wait.ts'
 
 const churnMs = 60_000 * Number(process.env['CHURN_MINUTES'] ?? 30)
@@ -34,7 +40,7 @@ const web = 'nigelpoulton/ddd-web:1.0'
 const stackServices = Math.round((19 * machineCount) / 3)
 
 /**
- * Appends the available memory, the agent's anonymous memory (both in kB) and the number of OOM kills
+ * Appends the available memory, the anonymous memory of the agent and its traffic processes (both in kB) and the number of OOM kills
  * since the boot to a file every second. It uses only shell builtins, which need no additional memory.
  */
 const sampler = `while sleep 1; do
@@ -42,7 +48,9 @@ const sampler = `while sleep 1; do
   while read -r name value; do [ $name = oom_kill ] && kills=$value && break; done </proc/vmstat
   agent=0
   read -r pid </var/lib/skep/agent.pid
-  while read -r name value _; do [ $name = RssAnon: ] && agent=$value && break; done </proc/$pid/status
+  for file in $pid /run/skep/agent.sock.traffic.*; do
+    while read -r name value _; do [ $name = RssAnon: ] && agent=$((agent + value)) && break; done </proc/\${file##*.}/status
+  done
   echo $available $agent $kills >>/root/samples
 done 2>/dev/null`
 
@@ -156,6 +164,19 @@ t.test('machines with 256 MB of RAM', { skip: skipReasonOf('debian') }, async (t
     for (const machine of machines) note(await machine.must('journalctl -n 150 -o short-monotonic'))
   }
   await awaitServices()
+
+  const next = await writeExecutable(lab, 2)
+  await first.copy(next.path, 'next')
+  const killsBefore = await reportMemory()
+  await first.must('agent upgrade --detach --monitor 5s next')
+  const upgrade = await waitFor(
+    { what: 'the end of the upgrade', timeoutMs: machineCount * waitMs, everyMs: 15_000 },
+    async () =>
+      /The upgrade is (complete|paused).*/.exec((await first.run('agent upgrade')).stdout)?.[0],
+  )
+  t.match(upgrade, `complete: ${machineCount} of ${machineCount} nodes are done`)
+  await awaitServices()
+  t.equal(await reportMemory(), killsBefore, 'the upgrade caused no OOM kill')
 
   const [limited, exhausted] = others
   if (limited === undefined || exhausted === undefined) return

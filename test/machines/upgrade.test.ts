@@ -65,14 +65,25 @@ for (const name of ['debian', 'sysvinit', 'selinux', 'docker'] as const) {
     const restarts =
       name === 'sysvinit'
         ? ['agent restart', 'service skep restart']
-        : ['systemctl reload skep', 'systemctl restart skep']
+        : [
+            'systemctl reload skep',
+            'systemctl restart skep',
+            'kill -9 $(cat /var/lib/skep/agent.pid)',
+          ]
     for (const line of restarts) {
-      await test(`connections wait during "${line}"`, async () => {
+      await test(`the traffic process serves on during "${line}"`, async (t) => {
+        const traffic = (): Promise<string> =>
+          machine.must('pgrep --newest -u 65529 -x skep-traffic')
+        const pid = await traffic()
         const started = async (): Promise<string> =>
           await machine.must(`agent node logs self | grep -F agent.started | tail -n 1`)
         const before = await started()
         await machine.must(line)
-        await waitFor({ what: 'next agent', ...patience }, async () => (await started()) !== before)
+        await waitFor(
+          { what: 'next agent', ...patience },
+          async () => !['', before].includes(await started()),
+        )
+        t.equal(await traffic(), pid)
       })
     }
 
