@@ -245,10 +245,15 @@ function openTraffic(
 ): Promise<Traffic> {
   // An upgrade installs another file, and a rollback after a failed trial returns to the same one.
   const { dev, ino, mtimeMs } = statSync(ownProgram().at(-1) ?? '')
+  // An agent whose trial has failed is still running for a moment, and must not evict its predecessors.
+  let isOnTrial = installation?.trial()?.state === 'running'
   return Traffic.open({
     socketPath: config.socketPath,
     build: `${version}-${dev}-${ino}-${Math.floor(mtimeMs)}`,
-    isOnTrial: () => installation?.trial()?.state === 'running',
+    isOnTrial: () => {
+      isOnTrial &&= installation?.trial()?.state !== 'confirmed'
+      return isOnTrial
+    },
     isMemoryShort: () => isMemoryShort(realKernel),
     startCpuMs,
     ...defined({ markBit: config.markBit }),

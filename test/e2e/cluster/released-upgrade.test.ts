@@ -65,10 +65,17 @@ for (const release of releasedCommits.filter((commit) => !isEarly(commit))) {
       t.same(await runningTasks(), before, 'no task was replaced')
     }
 
-    const trial = cluster.cli(0, 'upgrade', '--monitor', '90s', current)
-    await waitFor({ what: 'a traffic process that listens', timeoutMs: 300_000 }, async () => {
-      return (await n3.run(['ss', '-Hltnp', 'sport = :8001'])).stdout.includes('skep-traffic')
-    })
+    const trial = cluster.cli(0, 'upgrade', '--monitor', '60s', current)
+    await waitFor(
+      {
+        what: 'listening traffic process',
+        timeoutMs: 300_000,
+        describe: async () => JSON.stringify(await trial),
+      },
+      async () => {
+        return (await n3.run(['ss', '-Hltnp', 'sport = :8001'])).stdout.includes('skep-traffic')
+      },
+    )
     await n3.run(['kill', '-KILL', String(agents[2]?.daemonPid())])
     t.match(await trial, { code: 1, stdout: /n3: .*Rolled back/ })
     await awaitTrafficCount(n3, 0)

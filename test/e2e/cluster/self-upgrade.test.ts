@@ -136,7 +136,7 @@ t.test(
   async (t) => {
     writeVariant(broken)
     const before = await awaitTrafficCount(n3, 2)
-    const upgrading = upgrade('--monitor', '90s', broken)
+    const upgrading = upgrade('--monitor', '60s', broken)
     const onTrial = (await awaitTrafficCount(n3, 3)).at(-1) ?? ''
     await waitFor({ what: 'the new listener', timeoutMs: 60_000 }, async () => {
       return (await n3.run(['ss', '-Hltnp', 'sport = :8001'])).stdout.includes(`pid=${onTrial},`)

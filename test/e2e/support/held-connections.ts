@@ -97,8 +97,10 @@ export async function trafficPids(host: Host): Promise<readonly string[]> {
 }
 
 export async function awaitTrafficCount(host: Host, count: number): Promise<readonly string[]> {
+  const describe = async (): Promise<string> =>
+    (await host.run(['sh', '-c', `grep -h 'traffic\\.' ${host.directory}/*.log`])).stdout
   return waitFor(
-    { what: `${count} traffic processes on ${host.name}`, timeoutMs: 90_000 },
+    { what: `${count} traffic processes on ${host.name}`, timeoutMs: 90_000, describe },
     async () => {
       const pids = await trafficPids(host)
       return pids.length === count && pids
