@@ -267,7 +267,7 @@ export function createMemoryBackend(): MemoryBackend {
       connected.delete(`${networkId} ${container}`)
     },
     recentLog: createRecentLog(),
-    metrics: () => [],
+    metrics: async () => [],
     agentFiles: () => {
       throw new Error('this backend stores no executables')
     },

@@ -13,6 +13,7 @@ import {
   type OverlayNetwork,
   type OverlayState,
 } from '../../../core/dispatch/overlay.ts'
+import { emptyDnsTable } from '../../../net/dns/dns-table.ts'
 import { systemError } from '../../../net/native/ffi.ts'
 import type { DataPlane, SilenceListener } from '../../../net/overlay/plane.ts'
 
@@ -117,6 +118,7 @@ function openWorld(): World {
     setState: (state) => {
       world.served = state
     },
+    dnsTable: () => emptyDnsTable,
     close: async () => undefined,
   }
   const world: World = {

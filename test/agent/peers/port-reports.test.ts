@@ -21,7 +21,7 @@ t.test(
       const reports = createPortReports({
         ownId: node.id,
         clock,
-        own: () => [reportOf('web', 8000 + at), reportOf('other', 9000)],
+        own: async () => [reportOf('web', 8000 + at), reportOf('other', 9000)],
         streams: {
           open: (id, { kind, header, signal }) =>
             node.peers.openStream(id, kind, header, { signal }),

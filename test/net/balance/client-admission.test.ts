@@ -134,15 +134,13 @@ t.test('only a client with few connections can borrow descriptors to reach a tas
   t.same(['192.0.2.1', '192.0.2.2'].map(take), [false, true])
 })
 
-t.test('descriptors that a newcomer in another thread borrows are repaid', async (t) => {
+t.test('borrowed descriptors are repaid by the client with the largest load', async (t) => {
   const ended: string[] = []
-  const first = new Descriptors(80)
-  const second = new Descriptors(80, first.shared)
-  fill(open({ portMax: 99, descriptors: first }), () => '192.0.2.1', ended)
-  const borrowed = fill(open({ descriptors: second }), () => '192.0.2.2', ended)
-  t.equal(borrowed.length, 2, 'the loan is limited')
-  second.settle()
+  const descriptors = new Descriptors(80)
+  fill(open({ portMax: 99, descriptors }), () => '192.0.2.1', ended)
+  const loans = [1, 2, 3].map(() => descriptors.take(true))
+  t.same(loans, [true, true, false], 'the loan is limited')
   t.same(ended, [])
-  first.settle()
+  descriptors.settle()
   t.same(ended, ['192.0.2.1', '192.0.2.1'])
 })

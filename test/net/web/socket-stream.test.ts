@@ -3,8 +3,7 @@
 
 import t, { type Test } from 'tap'
 import { SOCK_NONBLOCK } from '../../../net/linux/constants.ts'
-import { EPOLLIN, Epoll, pairEvents } from '../../../net/linux/sockets/epoll.ts'
-import { PollerGate } from '../../../net/linux/sockets/poller-gate.ts'
+import { EPOLLIN, pairEvents } from '../../../net/linux/sockets/epoll.ts'
 import { openSocketPair } from '../../../net/linux/spawn.ts'
 import { makeRoot } from '../../../net/secure/x509.ts'
 import { SocketStream, streamEvents } from '../../../net/web/socket-stream.ts'
@@ -90,7 +89,7 @@ t.test('calling again() twice results in one extra call', async (t) => {
   t.equal(count, 1, 'otherwise a client that keeps sending would gain a call with each turn')
 })
 
-/** Returns a stream on a socket pair, and the end that the main thread would own. */
+/** Returns a stream on a socket pair, and the end that the ingress would own. */
 function openPairStream(t: Test, tools: StreamTools): { stream: SocketStream; other: number } {
   const { own, other } = openSocketPair(SOCK_NONBLOCK)
   const onClosed = (): void => loop.calls.close(other)
@@ -117,27 +116,4 @@ t.test('a socket pair is watched for free space only while it is full', async (t
   t.equal(loop.calls.read(other), 'request'.length)
   loop.turn(0)
   t.equal(events().length, 0, 'the read does not wake the writer')
-})
-
-t.test('writes to several socket pairs become visible to the poller together', async (t) => {
-  const [outer, inner] = [new Epoll(), new Epoll()]
-  t.teardown(() => {
-    for (const epoll of [outer, inner]) epoll.close()
-  })
-  outer.add(inner.fd, EPOLLIN)
-  const tools = new StreamTools(loop, new PollerGate({ outerFd: outer.fd, innerFd: inner.fd }))
-  const wakeUps: number[] = []
-  for (let count = 0; count < 3; count++) {
-    const { stream, other } = openPairStream(t, tools)
-    const onReady = stream.onReady.bind(stream)
-    stream.onReady = (fd, events) => {
-      onReady(fd, events)
-      wakeUps.push(outer.wait(0))
-    }
-    inner.add(other, pairEvents)
-    stream.writeText('request')
-  }
-  loop.turn(0)
-  t.strictSame(wakeUps, [0, 0, 0], 'no single write wakes the poller')
-  t.strictSame([outer.wait(0), inner.wait(0)], [1, 3])
 })

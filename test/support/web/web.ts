@@ -38,6 +38,7 @@ import type { IngressLimits } from '../../../net/balance/published-port.ts'
 import type { HostsOptions } from '../../../net/balance/web/hosts.ts'
 import type { AskOutside } from '../../../net/balance/web/outside-calls.ts'
 import { makeRoot } from '../../../net/secure/x509.ts'
+import { openWebProxy } from '../../../net/web/web-server.ts'
 import { waitFor } from '../wait.ts'
 import { makeSite } from './site-certificate.ts'
 
@@ -99,6 +100,7 @@ export async function openWeb(
     mesh,
     limits,
     hostPorts: ports,
+    openWeb: openWebProxy,
     onAccess: (batch) => options.onAccess?.(batch),
     ...(askOutside && { askOutside }),
     log: (...record) => {
