@@ -161,8 +161,9 @@ export class Hosts {
     }
   }
 
-  /** Closes the connections that have been idle for too long. */
+  /** Closes the connections that have been idle for too long, and the proxy if nothing needs it. */
   expire(nowMs: number): void {
+    if (this.#ports.size + this.clientCount === 0) this.#stop()
     for (const connector of this.connectors()) connector.expire(nowMs)
     for (const connector of this.#leaving) {
       if (connector.pool.all().every(isUnused)) this.#leaving.delete(connector)
@@ -183,8 +184,13 @@ export class Hosts {
   /** Resets all connections of the web proxy. */
   close(): void {
     for (const connector of this.connectors()) connector.close()
+    this.#stop()
+  }
+
+  #stop(): void {
     this.#web?.close()
     this.#web = undefined
+    this.#sentTable = emptyHostTable
   }
 
   #sendTable(web: WebHandle): void {
