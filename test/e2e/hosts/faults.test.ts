@@ -3,7 +3,7 @@
 
 import { randomBytes } from 'node:crypto'
 import { once } from 'node:events'
-import { readdirSync, readFileSync } from 'node:fs'
+import { readdirSync } from 'node:fs'
 import { Agent, createServer as createHttpServer, type ServerResponse } from 'node:http'
 import { connect as connectHttp2, constants, createServer as createHttp2Server } from 'node:http2'
 import { createServer } from 'node:net'
@@ -16,7 +16,6 @@ import type { MeshDialer } from '../../../net/balance/mesh/mesh.ts'
 import type { IngressTunnel } from '../../../net/balance/mesh/tunnel.ts'
 import { TunnelRelay } from '../../../net/balance/mesh/tunnel-relay.ts'
 import type { IngressLimits } from '../../../net/balance/published-port.ts'
-import { relayTools } from '../../../net/balance/relay-tools.ts'
 import { openTunnels } from '../../support/tunnel-pair.ts'
 import {
   asTask,
@@ -284,9 +283,6 @@ t.test('a request through a tunnel causes one event in the relay of each node', 
   for (let count = 0; count < 20; count++) await web.ask(url, { agent })
   const { length } = events()
   t.ok(length <= 2 * 20, `20 requests caused ${length} events`)
-  const { innerFd } = relayTools().poller.openGate()
-  const watched = readFileSync(`/proc/self/fdinfo/${innerFd}`, 'utf8')
-  t.match(watched, /^tfd:/m, 'the socket pair is watched behind the gate')
 })
 
 t.test(

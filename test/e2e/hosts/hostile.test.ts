@@ -1,7 +1,6 @@
 // Tests the real web proxy on loopback against malicious clients: request smuggling, slow
 // requests, resource exhaustion and floods.
 
-import { execFileSync } from 'node:child_process'
 import { createCipheriv, createHmac } from 'node:crypto'
 import { once } from 'node:events'
 import { readdirSync } from 'node:fs'
@@ -13,6 +12,9 @@ import {
 import { Duplex } from 'node:stream'
 import { connect as connectTls } from 'node:tls'
 import t, { type Test } from 'tap'
+import { startAgent } from '../../support/agent.ts'
+import { openLab } from '../../support/lab.ts'
+import { trafficPid } from '../../support/traffic-process.ts'
 import {
   asTask,
   certificateOf,
@@ -35,7 +37,7 @@ const get = (path = '/', more = ''): string =>
   `GET ${path} HTTP/1.1\r\nHost: shop.test\r\n${more}\r\n`
 const post = (length: number): string =>
   get('/', `Content-Length: ${length}\r\n`).replace('GET', 'POST')
-const descriptorCount = (): number => readdirSync('/proc/self/fd').length
+const descriptorCount = (pid = process.pid): number => readdirSync(`/proc/${pid}/fd`).length
 const tlsPlan = { host: '127.0.0.1', servername: 'shop.test', rejectUnauthorized: false }
 
 function openHttp2(t: Test, web: Web): ClientHttp2Session {
@@ -170,25 +172,33 @@ t.test('client-connections-max limits the connections from one address', async (
   )
 })
 
-t.test('TLS handshakes complete while the main thread is blocked', async (t) => {
-  const web = await openWeb(t)
-  await web.serve(shop([await echoTask(t, 'one')]))
-  await web.ask('https://shop.test/')
-  const before = descriptorCount()
+t.test('TLS handshakes complete while the agent is suspended', async (t) => {
+  const lab = await openLab({ hosts: 1 })
+  t.teardown(() => lab.close())
+  const host = lab.host(0)
+  const agent = await startAgent(host)
+  await agent.mustCli('swarm', 'init', '--acme', 'off')
+  const create = 'service create --detach --no-resolve-image --replicas 0 --name shop'
+  await agent.mustCli(...create.split(' '), '--label', 'skep.host=shop.lan', 'web')
+  const curl = 'curl -sk --resolve shop.lan:443:127.0.0.1 -H Host:other.lan https://shop.lan/'
+  await until('the proxy answers', async () => (await host.run(curl.split(' '))).code === 0)
+  const pid = await trafficPid(agent)
+  const before = descriptorCount(pid)
   const flood = `
     const { connect } = require('node:tls')
     const one = () => new Promise((done, fail) => {
-      const socket = connect(${JSON.stringify({ ...tlsPlan, port: web.ports.https })}, () => done(socket.destroy()))
+      const socket = connect(${JSON.stringify({ ...tlsPlan, servername: 'shop.lan', port: 443 })}, () => done(socket.destroy()))
       socket.on('error', fail)
     })
     let count = 0
     const many = async () => { for (let round = 0; round < 10; round++, count++) await one() }
     Promise.all(Array.from({ length: 30 }, many)).then(() => console.log(count))`
-  // This call blocks the main thread of the ingress. If the handshakes still complete, they cannot
-  // delay the main thread's timers.
-  const said = execFileSync(process.execPath, ['-e', flood], { encoding: 'utf8', timeout: 120_000 })
-  t.equal(said, '300\n')
-  await until('the descriptors are closed', () => descriptorCount() <= before)
+  // If the handshakes complete without the agent, they cannot delay its timers.
+  agent.pause()
+  const { stdout } = await host.run([process.execPath, '-e', flood], 120_000)
+  agent.resume()
+  t.equal(stdout, '300\n')
+  await until('the descriptors are closed', () => descriptorCount(pid) <= before)
 })
 
 t.test('a client that repeatedly requests TLS renegotiation is disconnected', async (t) => {

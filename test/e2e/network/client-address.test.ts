@@ -4,7 +4,8 @@
 
 import { dirname, join } from 'node:path'
 import t from 'tap'
-import { createClientAddresses } from '../../../net/balance/client-address.ts'
+import { ClientAddresses } from '../../../net/balance/client-address.ts'
+import { ReturnRoutes } from '../../../net/balance/return-routes.ts'
 import { closeNamespace, inNamespace, openNamespace } from '../../../net/linux/namespace.ts'
 import { Netlink } from '../../../net/linux/netlink/netlink.ts'
 import { type ProcessResult, run } from '../../../scripts/process.ts'
@@ -186,15 +187,13 @@ t.test(
     const namespace = openNamespace(`/run/netns/${lab.namespace('sw')}`)
     t.teardown(() => closeNamespace(namespace))
     inNamespace(namespace, () => {
-      const clients = createClientAddresses({
-        log: () => undefined,
-        nowMs: () => 0,
-        markBit: 0x4000,
-      })
-      clients.setTargets(['10.77.0.5'])
+      const routes = new ReturnRoutes({ log: () => undefined, markBit: 0x4000 })
+      const clients = new ClientAddresses({ log: () => undefined, nowMs: () => 0 })
+      routes.setTargets(new Set(['10.77.0.5']))
+      clients.setPaths(routes.paths)
       t.same(clients.sourceFor('10.77.0.9', '10.77.0.5'), { hidden: 'same-network' })
       t.same(clients.sourceFor('10.99.0.1', '10.77.0.5'), { from: '10.99.0.1' })
-      clients.setTargets([])
+      routes.remove()
     })
     await onSwitch('ip', 'link', 'delete', 'lan7')
   },

@@ -6,14 +6,12 @@ import { connect as connectHttp2 } from 'node:http2'
 import { connect, createServer, type Socket } from 'node:net'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
-import { createMeshDialer, meshHandlers } from '../../../agent/peers/ingress-mesh.ts'
+import { createStreamDialer } from '../../../agent/traffic/process/mesh-streams.ts'
 import { asId, type NodeId } from '../../../core/base/id.ts'
 import { createIngress } from '../../../net/balance/ingress.ts'
 import type { IngressTunnel } from '../../../net/balance/mesh/tunnel.ts'
-import type { MemberPeer } from '../../../net/cluster/connection.ts'
 import { descriptorOf, unacknowledgedBytesOf } from '../../../net/linux/sockets/socket.ts'
-import { joinStreams } from '../../../net/wire/stream-failure.ts'
-import { twoNodes } from '../../support/mux-pair.ts'
+import { openMeshPath } from '../../support/mesh-path.ts'
 import { openTunnels } from '../../support/tunnel-pair.ts'
 import { asTask, freePorts, noMesh, openWeb, shop, testRoot, until } from '../../support/web/web.ts'
 
@@ -30,18 +28,8 @@ async function publish(t: Test, path: (typeof paths)[number], handle: (socket: S
   const task = await asTask(t, 'a', createServer({ allowHalfOpen: true }, handle))
   const far = createIngress({ log: () => undefined, clock: systemClock, mesh: noMesh })
   t.teardown(() => far.close())
-  const handlers = meshHandlers({ ingress: far, log: () => undefined }).streams
-  const direct = await twoNodes(t, (stream) => {
-    handlers[stream.kind]?.handle({} as MemberPeer, stream).catch((error) => stream.reset(error))
-  })
-  const relayed = await twoNodes(t, (stream) => {
-    void joinStreams(stream, direct.openStream(stream.kind, stream.header))
-  })
-  const mux = path === 'a relaying manager' ? relayed : direct
-  const dialer = createMeshDialer({
-    streams: { open: async (_, { kind, header }) => mux.openStream(kind, header) },
-    clock: systemClock,
-  })
+  const { streams } = await openMeshPath(t, far, { isRelayed: path === 'a relaying manager' })
+  const dialer = createStreamDialer({ streams, clock: systemClock })
   let tunnels: readonly IngressTunnel[] = []
   const web = await openWeb(t, { mesh: { ...dialer, tunnelTo: () => tunnels[0] } })
   if (path === 'a tunnel') tunnels = await openTunnels(t, { near: web.ingress, far })
@@ -49,7 +37,7 @@ async function publish(t: Test, path: (typeof paths)[number], handle: (socket: S
     for (const tunnel of tunnels) tunnel.close()
   })
   const [port = 0, farPort = 0] = await freePorts(2)
-  const remote = { taskId: task.taskId, nodeId: asId<NodeId>('far'), port: task.port }
+  const remote = { taskId: task.taskId, nodeId: asId<NodeId>('f'.repeat(25)), port: task.port }
   const backends = [path === 'this node' ? task : remote]
   const row = { protocol: 'tcp', serviceName: 'web' } as const
   far.setTable([{ ...row, port: farPort, backends: [task] }])

@@ -5,10 +5,10 @@
 import type { Socket } from 'node:net'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
-import {
-  createIngressConnections,
-  type IngressConnections,
-} from '../../../agent/peers/ingress-connections.ts'
+import type { Order } from '../../../agent/traffic/messages.ts'
+import { Mesh } from '../../../agent/traffic/process/mesh.ts'
+import { TunnelPool } from '../../../agent/traffic/process/tunnel-pool.ts'
+import { Tunnels } from '../../../agent/traffic/tunnels.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
 import type { IngressTunnel } from '../../../net/balance/mesh/tunnel.ts'
@@ -16,6 +16,8 @@ import { frame } from '../../../net/balance/mesh/tunnel-frame.ts'
 import type { PeerHandlers } from '../../../net/cluster/connection.ts'
 import { createPeers, type Peers } from '../../../net/cluster/peers.ts'
 import type { Address } from '../../../net/cluster/tcp.ts'
+import { copyDescriptor } from '../../../net/linux/sockets/socket.ts'
+import type { TrustPolicy } from '../../../net/secure/handshake.ts'
 import { type ClusterKeys, makeClusterKeys } from '../../support/cluster-keys.ts'
 import { type ManualClock, manualClock } from '../../support/memory-net.ts'
 import { waitFor } from '../../support/wait.ts'
@@ -25,7 +27,8 @@ t.setTimeout(120_000)
 interface TestNode {
   readonly id: NodeId
   readonly peers: Peers
-  readonly lines: IngressConnections
+  readonly tunnels: Tunnels
+  readonly mesh: Mesh
   readonly address: Address
   readonly clock: ManualClock
   /** The tasks that other nodes have requested from this node. */
@@ -59,13 +62,44 @@ async function startNode(
     },
     handlers: { messages: {}, requests, streams: {}, guests: {} },
     onFault: (error) => t.fail('a bug in a handler', { error }),
-    ...(isOld ? {} : { onPortsConnection: (connection) => lines.adopt(connection) }),
+    ...(isOld ? {} : { onPortsConnection: (connection) => tunnels.adopt(connection) }),
   })
-  const lines = createIngressConnections({
-    peers,
-    trust,
+  const { tunnels, mesh, pool } = joinHalves({ peers, trust, clock, asked })
+  if (!isOld) Object.assign(requests, tunnels.handlers.requests)
+  t.teardown(async () => {
+    pool.close()
+    await peers.close()
+  })
+  const address = await peers.listen({ host: '127.0.0.1', port: 0 })
+  return { id: identity.nodeId, peers, tunnels, mesh, address, clock, asked, superseded }
+}
+
+/** Connects the agent's half of the mesh to the traffic process's half, without a channel. */
+function joinHalves({
+  peers,
+  trust,
+  clock,
+  asked,
+}: Pick<TestNode, 'peers' | 'clock' | 'asked'> & { readonly trust: TrustPolicy }) {
+  const log = (): void => undefined
+  const noStream = (): never => {
+    throw new CodedError('unavailable', 'these nodes relay no streams')
+  }
+  const streams = { open: async () => noStream() }
+  const send = (order: Order, [fd = -1]: readonly number[] = []): void => {
+    if (order.type === 'end-tunnel') pool.end(order.tunnelId, order)
+    if (order.type === 'no-tunnel') mesh.noteNoTunnel(order.nodeId, order.isRefused)
+    if (order.type !== 'tunnel') return
+    pool.adopt(order, copyDescriptor(fd))
+    mesh.noteTunnel(order.tunnel.ends.nodeId)
+  }
+  const front = { send, openStream: noStream, tunnels: new Map() }
+  const traffic = { front, processes: [front], takesClients: true }
+  const tunnels = new Tunnels({ peers, streams, trust, traffic, clock: systemClock, log })
+  const pool = new TunnelPool({
     clock,
     log,
+    onClosed: (tunnelId) => front.tunnels.delete(tunnelId),
     ingress: () => ({
       carryStream: (line, id, { taskId }) => {
         asked.push(taskId)
@@ -74,18 +108,17 @@ async function startNode(
       carryFlow: () => undefined,
     }),
   })
-  if (!isOld) Object.assign(requests, lines.handlers.requests)
-  t.teardown(async () => {
-    lines.close()
-    await peers.close()
-  })
-  const address = await peers.listen({ host: '127.0.0.1', port: 0 })
-  return { id: identity.nodeId, peers, lines, address, clock, asked, superseded }
+  const want = (nodeId: NodeId): boolean => {
+    tunnels.want(nodeId)
+    return true
+  }
+  const mesh = new Mesh({ tunnels: pool, streams, want, clock: { ...systemClock, ...clock } })
+  return { tunnels, mesh, pool }
 }
 
 function tunnelTo(from: TestNode, to: TestNode): Promise<IngressTunnel> {
   const what = { what: 'line', timeoutMs: 20_000, everyMs: 5 }
-  return waitFor(what, () => from.lines.tunnelTo(to.id))
+  return waitFor(what, () => from.mesh.dialer.tunnelTo?.(to.id))
 }
 
 /** Opens a stream to a task on the other node, and asserts that the node rejects it. */
@@ -112,11 +145,38 @@ t.test('a connection is dialed on demand, and both nodes use it', async (t) => {
     await startNode(t, cluster, { number: 2 }),
   ]
   one.peers.setAddresses(two.id, [two.address])
-  t.equal(one.lines.tunnelTo(two.id), undefined, 'the caller does not wait for the connection')
+  t.equal(
+    one.mesh.dialer.tunnelTo?.(two.id),
+    undefined,
+    'the caller does not wait for the connection',
+  )
   await ask(t, await tunnelTo(one, two), 'a')
   await ask(t, await tunnelTo(two, one), 'b')
   t.strictSame([two.asked, one.asked], [['a'], ['b']])
 })
+
+t.test(
+  'clients wait for a tunnel, but not again after the node has failed to provide one',
+  async (t) => {
+    const cluster = makeClusterKeys()
+    const [one, two, old] = [
+      await startNode(t, cluster, { number: 1 }),
+      await startNode(t, cluster, { number: 2 }),
+      await startNode(t, cluster, { number: 3, isOld: true }),
+    ]
+    const { dialer } = one.mesh
+    for (const node of [two, old]) {
+      one.peers.setAddresses(node.id, [node.address])
+      dialer.tunnelTo?.(node.id)
+    }
+    await new Promise<void>((resolve) => t.ok(dialer.awaitTunnel?.(two.id, 1_000, resolve)))
+    t.ok(dialer.tunnelTo?.(two.id))
+    await waitFor(
+      { what: 'end of the wait', timeoutMs: 20_000, everyMs: 5 },
+      () => dialer.awaitTunnel?.(old.id, 1_000, () => undefined) === false,
+    )
+  },
+)
 
 t.test('a node with an unknown address is asked to dial back', async (t) => {
   const cluster = makeClusterKeys()
@@ -149,7 +209,7 @@ t.test('an older agent without ingress connections is asked only once', async (t
     },
   })
   for (let client = 0; client < 20; client++) {
-    t.equal(one.lines.tunnelTo(old.id), undefined)
+    t.equal(one.mesh.dialer.tunnelTo?.(old.id), undefined)
     await systemClock.sleep(5, new AbortController().signal)
   }
   t.equal(requests, 1)
@@ -169,7 +229,7 @@ t.test('a connection is closed when its peer stops responding or is removed', as
   t.notOk(first.isUsable, 'silent')
   const second = await tunnelTo(one, two)
   cluster.removed.add(two.id)
-  one.lines.recheck()
+  one.tunnels.recheck()
   t.notOk(second.isUsable, 'removed')
 })
 
@@ -190,10 +250,10 @@ t.test('a silent connection keeps its TCP clients for 190 s, but gets no new one
   tunnel.openFlow(to, user('udp'))
   one.clock.advance(70_000)
   t.strictSame(lost, ['udp'])
-  t.equal(one.lines.tunnelTo(two.id), undefined)
+  t.equal(one.mesh.dialer.tunnelTo?.(two.id), undefined)
   await ask(t, tunnel, 'b')
   one.clock.advance(2_000)
-  t.equal(one.lines.tunnelTo(two.id), tunnel, 'it is used again when the peer responds')
+  t.equal(one.mesh.dialer.tunnelTo?.(two.id), tunnel, 'it is used again when the peer responds')
   one.clock.advance(192_000)
   t.strictSame(lost, ['udp', 'tcp'])
 })
@@ -207,9 +267,9 @@ t.test('a node that is removed during the handshake gets no connection', async (
   one.peers.setAddresses(two.id, [two.address])
   const connection = await one.peers.dialPorts(two.id)
   cluster.removed.add(two.id)
-  one.lines.recheck()
-  one.lines.adopt(connection)
-  t.equal(one.lines.tunnelTo(two.id), undefined)
+  one.tunnels.recheck()
+  one.tunnels.adopt(connection)
+  t.equal(one.mesh.dialer.tunnelTo?.(two.id), undefined)
 })
 
 t.test(
@@ -224,10 +284,10 @@ t.test(
     const first = await tunnelTo(one, two)
     one.superseded.add(two.id)
     cluster.removed.add(two.id)
-    one.lines.recheck()
+    one.tunnels.recheck()
     cluster.removed.delete(two.id)
     t.ok(first.isUsable)
-    t.equal(one.lines.tunnelTo(two.id), undefined)
+    t.equal(one.mesh.dialer.tunnelTo?.(two.id), undefined)
     t.not(await tunnelTo(one, two), first)
     for (let second = 0; second < 70; second += 2) {
       one.clock.advance(2_000)

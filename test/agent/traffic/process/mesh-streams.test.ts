@@ -3,19 +3,22 @@
 
 import { text } from 'node:stream/consumers'
 import t from 'tap'
-import { systemClock } from '../../../agent/base/clock.ts'
-import { createMeshDialer, meshHandlers, meshKinds } from '../../../agent/peers/ingress-mesh.ts'
-import { asDuplex } from '../../../agent/peers/stream-duplex.ts'
-import { CodedError } from '../../../core/base/error.ts'
-import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
-import { BackendPool, type RemoteBackend } from '../../../net/balance/backend.ts'
-import { readClient } from '../../../net/balance/mesh/mesh-target.ts'
-import type { MemberPeer } from '../../../net/cluster/connection.ts'
-import type { MuxStream } from '../../../net/wire/mux-stream.ts'
-import { twoNodes } from '../../support/mux-pair.ts'
-import { waitFor } from '../../support/wait.ts'
+import { systemClock } from '../../../../agent/base/clock.ts'
+import type { NodeStreams } from '../../../../agent/peers/node-streams.ts'
+import { asDuplex } from '../../../../agent/peers/stream-duplex.ts'
+import { meshKinds } from '../../../../agent/traffic/messages.ts'
+import { Mesh } from '../../../../agent/traffic/process/mesh.ts'
+import { createStreamDialer } from '../../../../agent/traffic/process/mesh-streams.ts'
+import { CodedError } from '../../../../core/base/error.ts'
+import { asId, type NodeId, type TaskId } from '../../../../core/base/id.ts'
+import { BackendPool, type RemoteBackend } from '../../../../net/balance/backend.ts'
+import { readClient } from '../../../../net/balance/mesh/mesh-target.ts'
+import { openMeshPath } from '../../../support/mesh-path.ts'
+import { twoNodes } from '../../../support/mux-pair.ts'
+import { waitFor } from '../../../support/wait.ts'
 
 const nothing = new Uint8Array(0)
+const nodeId = asId<NodeId>('n'.repeat(25))
 
 t.test('a response arrives completely after the client has half-closed', async (t) => {
   const answer = 'honey'.repeat(30_000)
@@ -46,21 +49,10 @@ t.test('a client of a task that no longer exists is rejected without side effect
   const refuse = (): never => {
     throw gone
   }
-  const { streams } = meshHandlers({
-    ingress: { carry: async () => refuse(), carryDatagrams: refuse },
-    log: () => undefined,
-  })
-  const served: MuxStream[] = []
-  const mux = await twoNodes(t, (stream) => {
-    served.push(stream)
-    // Reset the stream if the handler throws, as a real connection does.
-    streams[stream.kind]?.handle({} as MemberPeer, stream).catch((error) => stream.reset(error))
-  })
-  const clock = { after: () => () => undefined, steadyMs: () => 0 }
-  const open = async (_: NodeId, ask: { kind: string; header: unknown }): Promise<MuxStream> =>
-    mux.openStream(ask.kind, ask.header)
-  const dialer = createMeshDialer({ streams: { open }, clock })
-  const to = { taskId: asId<TaskId>('a'), nodeId: asId<NodeId>('n'), port: 53 }
+  const ingress = { carry: async () => refuse(), carryDatagrams: refuse }
+  const { streams, connection, served } = await openMeshPath(t, ingress)
+  const dialer = createStreamDialer({ streams, clock: { after: () => () => undefined } })
+  const to = { taskId: asId<TaskId>('a'), nodeId, port: 53 }
   const client = { address: '10.0.0.9', port: 4_711 }
   await t.rejects(dialer.connect(to, { client, timeoutMs: 1_000 }), { message: gone.message })
   await new Promise<void>((resolve) => {
@@ -76,39 +68,32 @@ t.test('a client of a task that no longer exists is rejected without side effect
     served.map(({ kind, signal }) => [kind, signal.aborted]),
     [meshKinds.connect, meshKinds.datagrams].map((kind) => [kind, true]),
   )
-  t.equal(mux.openCount(), 0)
+  t.equal(connection.openCount(), 0)
 })
 
 t.test('both ends of a TCP client wait for the end of a dropout', async (t) => {
   const carry = async (_to: unknown, _client: unknown, onConnected: () => void) => onConnected()
-  const { streams } = meshHandlers({ ingress: { carry } as never, log: () => undefined })
-  const ends: MuxStream[] = []
-  const mux = await twoNodes(t, (stream) => {
-    ends.push(stream)
-    void streams[stream.kind]?.handle({} as MemberPeer, stream)
-  })
-  const open = async (_: NodeId, ask: { kind: string; header: unknown }): Promise<MuxStream> =>
-    mux.openStream(ask.kind, ask.header)
-  const to = { taskId: asId<TaskId>('a'), nodeId: asId<NodeId>('n'), port: 80 }
+  const { streams, connection, served } = await openMeshPath(t, { carry } as never)
+  const to = { taskId: asId<TaskId>('a'), nodeId, port: 80 }
   const client = { address: '10.0.0.9', port: 4_711 }
-  const dialer = createMeshDialer({ streams: { open }, clock: systemClock })
+  const dialer = createStreamDialer({ streams, clock: systemClock })
   const duplex = await dialer.connect(to, { client, timeoutMs: 60_000 })
-  t.same([mux.hasLastingStreams, ends[0]?.isLasting], [true, true])
+  t.same([connection.hasLastingStreams, served[0]?.isLasting], [true, true])
   duplex.destroy()
 })
 
 t.test('a silent node gets no clients until it answers a ping', async (t) => {
-  const { streams } = meshHandlers({ ingress: {} as never, log: () => undefined })
-  const mux = await twoNodes(t, (stream) => streams[stream.kind]?.handle({} as MemberPeer, stream))
+  const { streams } = await openMeshPath(t, {} as never)
   let refusal: CodedError | undefined = new CodedError('unavailable', 'the node is unreachable')
   let [pingCount, nowMs] = [0, 0]
-  const open = async (_: NodeId, ask: { kind: string; header: unknown }): Promise<MuxStream> => {
+  const open: NodeStreams['open'] = async (_, request) => {
     pingCount++
     if (refusal !== undefined) throw refusal
-    return mux.openStream(ask.kind, ask.header)
+    return streams.open(nodeId, request)
   }
-  const clock = { after: systemClock.after, steadyMs: () => nowMs }
-  const { silentNodes } = createMeshDialer({ streams: { open }, clock })
+  const clock = { ...systemClock, steadyMs: () => nowMs }
+  const tunnels = { tunnelTo: () => undefined }
+  const { silentNodes } = new Mesh({ tunnels, streams: { open }, want: () => false, clock }).dialer
   const [dead, alive] = ['dead', 'alive'].map((id) => ({
     taskId: asId<TaskId>(id),
     nodeId: asId<NodeId>(id),
