@@ -103,12 +103,6 @@ class NodeServices {
   }
 
   attach(place: ContainerNetworkConfig): void {
-    // The new rules replace the old rules in one step, so the old rules do not have to be removed
-    // first.
-    const before = this.#containers.get(place.taskId)
-    const preserved = before?.preserve() ?? []
-    before?.leave()
-    this.#containers.delete(place.taskId)
     this.#waiting.delete(place.taskId)
     try {
       this.#open(place)
@@ -116,19 +110,28 @@ class NodeServices {
       if (hasCode(error, 'unavailable')) this.#waiting.set(place.taskId, place)
       throw error
     } finally {
-      closeUnclaimedSockets(preserved)
       this.#noteChange()
     }
   }
 
   #open(place: ContainerNetworkConfig): void {
-    const container = new ContainerDns({
-      place,
-      state: this.#state,
-      planOf: (id) => this.#vips.get(id)?.plan ?? noVips,
-      log: this.#options.log,
-    })
-    this.#containers.set(place.taskId, container)
+    // The new rules replace the old rules in one step, so the old rules do not have to be removed
+    // first.
+    const before = this.#containers.get(place.taskId)
+    const preserved = before?.preserve() ?? []
+    before?.leave()
+    this.#containers.delete(place.taskId)
+    try {
+      const container = new ContainerDns({
+        place,
+        state: this.#state,
+        planOf: (id) => this.#vips.get(id)?.plan ?? noVips,
+        log: this.#options.log,
+      })
+      this.#containers.set(place.taskId, container)
+    } finally {
+      closeUnclaimedSockets(preserved)
+    }
   }
 
   detach(taskId: string): void {

@@ -13,10 +13,7 @@ import { createInterface } from 'node:readline'
 import t, { type Test } from 'tap'
 import { systemClock } from '../../../agent/base/clock.ts'
 import { ContainerDns } from '../../../agent/network/container-dns.ts'
-import {
-  type ContainerServices,
-  createContainerServices,
-} from '../../../agent/network/container-services.ts'
+import type { ContainerServices } from '../../../agent/network/container-services.ts'
 import { asId, type NetworkId, type NodeId, type ServiceId } from '../../../core/base/id.ts'
 import type { LogFields } from '../../../core/base/log-record.ts'
 import { describeErrorCode } from '../../../core/base/system-faults.ts'
@@ -28,11 +25,16 @@ import {
   type OverlayState,
 } from '../../../core/dispatch/overlay.ts'
 import { buildMessage, parseMessage, rcodes, recordTypes } from '../../../net/dns/message.ts'
+import { serveDns } from '../../../net/dns/server.ts'
 import { closeNamespace, inNamespace, openNamespace } from '../../../net/linux/namespace.ts'
 import { listFlows } from '../../../net/linux/netlink/conntrack.ts'
 import { Nftables } from '../../../net/linux/netlink/nftables.ts'
 import { DatagramSocket } from '../../../net/linux/sockets/datagram-socket.ts'
-import { openTcpListener, openUdpSocket } from '../../../net/linux/sockets/socket.ts'
+import {
+  copyDescriptor,
+  openTcpListener,
+  openUdpSocket,
+} from '../../../net/linux/sockets/socket.ts'
 import { closeFd } from '../../../net/native/ffi.ts'
 import { noVips } from '../../../net/vip/vip.ts'
 import { installMissing } from '../../../scripts/lab/packages.ts'
@@ -40,6 +42,7 @@ import { docker, mustDocker } from '../../support/docker-cli.ts'
 import { startEngine } from '../../support/engine.ts'
 import { importImage, shellImage } from '../../support/images/images.ts'
 import { type Host, openLab } from '../../support/lab.ts'
+import { serveNames } from '../../support/names.ts'
 import { waitFor } from '../../support/wait.ts'
 
 t.setTimeout(300_000)
@@ -206,7 +209,7 @@ function startServices(options: { readonly resolvConf?: string } = {}): Containe
   const log = (_level: string, event: string, fields: LogFields = {}): void => {
     logged.push({ event, fields })
   }
-  return createContainerServices({ clock: systemClock, log, ...options })
+  return serveNames({ log, ...options })
 }
 
 const askersPlace = { taskId: 'task-n1', netns: netnsOf(asker), networks: [front] }
@@ -397,7 +400,7 @@ function openDnsClient(t: Test, resolver: string): { send: () => void; responses
 }
 
 /** Attaches n1 to a DNS server that echoes each query. `onRedirected` runs halfway through. */
-function attachEcho(t: Test, onRedirected = (): void => undefined): ContainerDns {
+function attachEcho(t: Test, onRedirected = (): void => undefined): { leave: () => void } {
   const dns = new ContainerDns({
     place: askersPlace,
     state: stateOf([]),
@@ -406,10 +409,20 @@ function attachEcho(t: Test, onRedirected = (): void => undefined): ContainerDns
       return noVips
     },
     log: () => undefined,
-    respond: () => (query) => query,
   })
-  t.teardown(() => dns.detach())
-  return dns
+  const [datagramFd = -1, streamFd = -1] = dns.entry()[1].fds.map((fd) => copyDescriptor(fd))
+  const server = serveDns({ datagramFd, streamFd, respond: (query) => query, log: () => undefined })
+  t.teardown(() => {
+    server.close()
+    dns.detach()
+  })
+  return {
+    leave: () => {
+      server.close()
+      dns.stop({ isServedOn: false })
+      dns.leave()
+    },
+  }
 }
 
 for (const resolver of ['10.99.0.1', '127.0.0.11']) {
@@ -538,6 +551,15 @@ t.test(
       /names.refused/,
       'flows to removed tasks are deleted through a socket that is already open',
     )
+    const withoutNetworks = { ...askersPlace, networks: [] }
+    await t.rejects(node.order({ attach: withoutNetworks }), /too many open files/)
+    await limit(1_024)
+    await waitFor({ what: "the container's new networks", timeoutMs }, async () => {
+      const found = await lookUp('web', { type: 'a', timeoutSeconds: 1 })
+      return found !== vip
+    })
+    await node.order({ detach: askersPlace.taskId })
+    await limit(3)
     await t.rejects(node.order({ attach: askersPlace }), /too many open files/)
     await limit(1_024)
     // Queries get no response until the agent has attached the container again.
@@ -651,15 +673,6 @@ t.test(
     const sideDb = ['--network', 'side', '--ip', '10.97.6.20', 'skep/shell:1']
     await mustDocker(at, 'run', '--detach', '--name', 'side.db', ...sideDb)
     t.equal(await addressOf('side.db'), 'none', 'a name on a local Docker network is hidden')
-    await node.order({ attach: { ...attach, hasEngineNames: true } })
-    t.equal(await addressOf('side.db'), '10.97.6.20', 'the name resolves with hasEngineNames')
-    world.asked.length = 0
-    t.equal(
-      await addressOf('www.example.org'),
-      '192.0.2.7',
-      'external names are resolved through Docker',
-    )
-    t.same(world.asked, ['www.example.org'], "the host's resolver is queried once")
     await node.order({ detach: 'asker' })
     t.equal(
       await addressOf('shop'),

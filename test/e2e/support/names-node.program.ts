@@ -6,10 +6,9 @@
 //   node names-node.program.ts RESOLV_CONF
 
 import { createInterface } from 'node:readline'
-import { systemClock } from '../../../agent/base/clock.ts'
 import type { ContainerNetworkConfig } from '../../../agent/network/container-dns.ts'
-import { createContainerServices } from '../../../agent/network/container-services.ts'
 import { applyOverlay, emptyOverlay, type NetworkChange } from '../../../core/dispatch/overlay.ts'
+import { serveNames } from '../../support/names.ts'
 
 interface Order {
   readonly networks?: readonly NetworkChange[]
@@ -17,8 +16,7 @@ interface Order {
   readonly detach?: string
 }
 
-const services = createContainerServices({
-  clock: systemClock,
+const services = serveNames({
   log: (level, event, fields) => console.error(level, event, JSON.stringify(fields)),
   resolvConf: process.argv[2] ?? '',
 })
