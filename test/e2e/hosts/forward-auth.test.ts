@@ -53,7 +53,7 @@ httpd -p 9091 -h /auth -c /auth.conf; trap 'exit 0' TERM; sleep 1000000 & wait`
   await awaitText(t, /^HTTP\S+ 200[\s\S]*ddd-web version 1\.0/, page('-u', 'ann:secret'))
   await awaitText(t, /^(?![\s\S]*authentication)/, status)
 
-  // An address is outside the cluster, so the worker's main thread asks the published port.
+  // An address is outside the cluster, so the worker's agent asks the published port.
   await manager.mustCli('service', 'update', '--detach', '--publish-add', '9091:9091', 'auth')
   const outside = `skep.host.forward-auth=http://${lab.host(0).address}:9091/missing`
   await manager.mustCli('service', 'update', '--detach', '--label-add', outside, 'shop')
