@@ -554,7 +554,7 @@ t.test(
     const withoutNetworks = { ...askersPlace, networks: [] }
     await t.rejects(node.order({ attach: withoutNetworks }), /too many open files/)
     await limit(1_024)
-    await waitFor({ what: "the container's new networks", timeoutMs }, async () => {
+    await waitFor({ what: 'change of networks', timeoutMs }, async () => {
       const found = await lookUp('web', { type: 'a', timeoutSeconds: 1 })
       return found !== vip
     })
