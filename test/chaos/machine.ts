@@ -2,16 +2,28 @@
 // address flags. Only the disk survives a boot. The network stack, /run, the cgroups and the boot ID
 // are new each time.
 //
-// libfaketime shifts the wall clock of the agent and its commands. Monotonic clocks, file times and
-// containers keep the real time.
+// libfaketime shifts the wall clock of the agent and its commands. Monotonic clocks, file times,
+// containers and traffic processes keep the real time.
 
-import { appendFileSync, renameSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import {
+  appendFileSync,
+  copyFileSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  renameSync,
+  rmSync,
+  writeFileSync,
+} from 'node:fs'
+import { dirname, join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { trafficCommand } from '../../agent/traffic/mailbox.ts'
+import { readTextIfAny } from '../../net/linux/kernel-files.ts'
 import { faketimeLibrary } from '../../scripts/lab/packages.ts'
 import { type ProcessResult, run } from '../../scripts/process.ts'
 import { agentCommand } from '../support/agent.ts'
 import { type Daemon, tail } from '../support/daemon.ts'
+import { builtAgent } from '../support/executables.ts'
 import type { Host } from '../support/lab.ts'
 import { thawAll } from '../support/lab-cleanup.ts'
 import { type Answer, type Ask, request } from '../support/unix-http.ts'
@@ -40,6 +52,8 @@ export class Machine {
   /** The share of one CPU that the agent and its containers have after the next start of the agent. */
   cpuPercent: number | undefined
   readonly #clockPath: string
+  readonly #failedTrafficPids = new Set<number>()
+  #executable: string | undefined
   #address: string
   #agent: Daemon | undefined
   #isOn = false
@@ -62,6 +76,13 @@ export class Machine {
     return this.#agent?.isRunning === true
   }
 
+  /** Gives the machine its own copy of the executable, which an upgrade may replace. */
+  copyExecutable(): void {
+    this.#executable = join(this.host.directory, 'bin/agent')
+    mkdirSync(dirname(this.#executable))
+    copyFileSync(builtAgent(), this.#executable)
+  }
+
   /** Boots the machine and waits until the agent responds. */
   async boot(): Promise<void> {
     await this.host.powerOff()
@@ -78,7 +99,10 @@ export class Machine {
     await this.startAgent()
   }
 
-  /** Cuts the power. The machine sends no further packet and loses all unsynced data. */
+  /**
+   * Cuts the power. The machine sends no further packet and loses all unsynced data. Its containers
+   * and traffic processes end with its PID namespace.
+   */
   async cutPower(): Promise<void> {
     this.#isOn = false
     this.host.cut()
@@ -116,6 +140,23 @@ export class Machine {
     await this.#agent?.stop(stopTimeoutMs)
   }
 
+  /** Runs `agent restart`, which keeps the process and the unlock key. */
+  async restartAgent(): Promise<void> {
+    const args = ['restart', '--state-dir', `${mountPath}/skep`]
+    const { code, stderr } = await this.cli(args, '', stopTimeoutMs + startTimeoutMs)
+    if (code !== 0) throw new Error(`"agent restart" on ${this.name} failed: ${stderr.trim()}`)
+  }
+
+  /** Restarts the agent as the init script does. The marker announces the next agent. */
+  async restartService(): Promise<void> {
+    const marker = this.host.pathOf(`${socketPath}.stop.restart`)
+    writeFileSync(marker, '')
+    await this.stopAgent()
+    rmSync(marker, { force: true })
+    await this.startAgent()
+  }
+
+  /** The traffic process keeps serving the ports, as it does after `freezeAgent`. */
   async killAgent(): Promise<void> {
     await this.#agent?.kill()
   }
@@ -126,6 +167,41 @@ export class Machine {
 
   thawAgent(): void {
     this.#agent?.resume()
+  }
+
+  /** Returns the IDs of the traffic processes in the machine's PID namespace. */
+  trafficPids(): readonly number[] {
+    const path = this.host.pathOf('/proc')
+    return readdirSync(path)
+      .map(Number)
+      .filter(
+        (pid) =>
+          pid > 0 && readTextIfAny(`${path}/${pid}/cmdline`).includes(`\0${trafficCommand}\0`),
+      )
+  }
+
+  /** Sends a signal to the machine's traffic processes, and returns their IDs. */
+  async signalTraffic(signal: 'KILL' | 'STOP' | 'CONT'): Promise<readonly number[]> {
+    const pids = this.trafficPids()
+    // A retired process can exit at any time.
+    const script = 'kill -s "$1" "$2" || [ ! -e "/proc/$2" ]'
+    for (const pid of pids) await this.shell(script, signal, `${pid}`)
+    return pids
+  }
+
+  /** Records that the test has caused the failure of these processes. */
+  expectTrafficFailures(pids: readonly number[]): void {
+    for (const pid of pids) this.#failedTrafficPids.add(pid)
+  }
+
+  /** Removes the expected failures from the log, because the lab would report them as bugs. */
+  dropExpectedFailures(): void {
+    if (this.#failedTrafficPids.size === 0) return
+    const lines = readFileSync(this.logPath, 'utf8').split('\n')
+    const pidOf = (line: string): number =>
+      Number(/traffic\.failed.*?\bpid\W+(\d+)/.exec(line)?.[1])
+    const kept = lines.filter((line) => !this.#failedTrafficPids.has(pidOf(line)))
+    writeFileSync(this.logPath, kept.join('\n'))
   }
 
   /** Replaces the address and announces it, as a DHCP client does. The machine may be off. */
@@ -226,7 +302,7 @@ export class Machine {
       'FAKETIME_DONT_FAKE_MONOTONIC=1',
       'FAKETIME_FORCE_MONOTONIC_FIX=0',
       'NO_FAKE_STAT=1',
-      ...agentCommand(),
+      ...(this.#executable === undefined ? agentCommand() : [this.#executable]),
     ]
   }
 

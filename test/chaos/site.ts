@@ -116,6 +116,7 @@ export class Site {
   }
 
   close(): void {
+    for (const machine of this.machines) machine.dropExpectedFailures()
     this.lab.close()
     this.#stopCleaner()
   }
