@@ -66,17 +66,24 @@ export const faults = {
   kill: {
     scope: 'node',
     alarmMs: silenceMs,
-    inject: async ({ victim }) => {
+    inject: async (context) => {
+      const { victim } = context
       await victim.killAgent()
+      await includeTraffic(context, 'KILL')
       return () => victim.startAgent()
     },
   },
   freeze: {
     scope: 'node',
     alarmMs: silenceMs,
-    inject: async ({ victim }) => {
+    inject: async (context) => {
+      const { victim } = context
       victim.freezeAgent()
-      return () => victim.thawAgent()
+      await includeTraffic(context, 'STOP')
+      return async () => {
+        await victim.signalTraffic('CONT')
+        victim.thawAgent()
+      }
     },
   },
   'cable-cut': {
@@ -131,6 +138,16 @@ export type FaultKind = keyof typeof faults
 async function cutPower({ victim }: FaultContext): Promise<Repair> {
   await victim.cutPower()
   return () => victim.boot()
+}
+
+/** The ports outlive their agent. In half of the cases, the fault therefore closes or pauses them too. */
+async function includeTraffic(
+  { site, victim, choice }: FaultContext,
+  signal: 'KILL' | 'STOP',
+): Promise<void> {
+  if (choice < 0.5) return
+  const pids = await victim.signalTraffic(signal)
+  site.say(`  SIG${signal} also reaches the traffic processes on ${victim.name} (${pids.length})`)
 }
 
 async function stepClock({ site, victim, choice }: FaultContext, sign: 1 | -1): Promise<Repair> {
