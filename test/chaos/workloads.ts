@@ -24,6 +24,9 @@ echo "$VERSION,$(cat /run/secrets/key 2>/dev/null),$(timeout 3 wget -q -O - http
 const append = String.raw`${header}
 printf '\n%s\n' "$QUERY_STRING" | dd conv=fsync >>/data/numbers 2>/dev/null && echo synced`
 
+/** The response never ends, and has the time once a second. */
+const clock = `${header}\nwhile date +%s; do sleep 1; done`
+
 export const image: ImagePlan = {
   name: 'localhost/chaos',
   tag: '1',
@@ -31,13 +34,16 @@ export const image: ImagePlan = {
   files: [
     { path: 'www/name', content: 'overlay' },
     { path: 'www/cgi-bin', isDirectory: true, mode: 0o755 },
-    ...Object.entries({ page, append, numbers: `${header}\ncat /data/numbers; echo end` }).map(
-      ([name, text]) => ({
-        path: `www/cgi-bin/${name}`,
-        mode: 0o755,
-        content: `#!/bin/sh\n${text}\n`,
-      }),
-    ),
+    ...Object.entries({
+      page,
+      append,
+      clock,
+      numbers: `${header}\ncat /data/numbers; echo end`,
+    }).map(([name, text]) => ({
+      path: `www/cgi-bin/${name}`,
+      mode: 0o755,
+      content: `#!/bin/sh\n${text}\n`,
+    })),
   ],
 }
 

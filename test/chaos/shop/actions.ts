@@ -3,6 +3,13 @@
 
 import { faults } from '../faults.ts'
 import { insist, pick } from '../site.ts'
+import {
+  breakTraffic,
+  killAgents,
+  restartAgents,
+  restartServices,
+  upgradeAgents,
+} from './agent-faults.ts'
 import { hangTarget, runSecondCluster, stepClock, unmountTarget } from './backup-faults.ts'
 import type { Action, RoundContext } from './context.ts'
 import { killDisk, loseNode, replaceDirectory, unplugDisk, wipeData } from './data-faults.ts'
@@ -44,6 +51,12 @@ export const actions = {
   reboot: { run: (context) => interrupt(context, 'reboot') },
   'power-cut': { run: (context) => interrupt(context, 'power-cut') },
   'site-power-cut': { run: (context) => interrupt(context, 'site-power-cut') },
+  'agent-restart': { run: restartAgents, keepsConnections: true },
+  'service-restart': { run: restartServices, keepsConnections: true },
+  'agent-kill': { run: killAgents, keepsConnections: true },
+  upgrade: { run: upgradeAgents, keepsConnections: true },
+  'traffic-kill': { run: (context) => breakTraffic(context, 'KILL'), keepsConnections: true },
+  'traffic-freeze': { run: (context) => breakTraffic(context, 'STOP'), keepsConnections: true },
   'second-cluster': { run: runSecondCluster, keepsConnections: true },
   'wrong-clock': { run: stepClock, keepsConnections: true },
   'unmounted-target': { run: unmountTarget, keepsConnections: true },

@@ -20,6 +20,14 @@ export interface Check {
 const keptCount = 40
 
 export const checks: Readonly<Record<string, Check>> = {
+  'Open connections survive unless the action concerns their task or their nodes': {
+    ofSite: async ({ shop: { connections, db }, action }) => {
+      await connections.excuseReplaced(action.keepsConnections === true ? db : undefined)
+      await connections.requireWorking('after the action')
+      await connections.reopen()
+    },
+  },
+
   'No acknowledged row is lost': {
     ofStore: async ({ shop }, store) => {
       const rows = new Set(store.rows)

@@ -18,6 +18,6 @@ export interface Action {
   readonly run: (context: RoundContext) => Promise<void>
   /** True if Skep may set data aside, which the operator discards after the checks. */
   readonly setsDataAside?: boolean
-  /** True if an open connection to the database must survive the action. */
+  /** True if the action must not replace the database's task, which would close its connections. */
   readonly keepsConnections?: boolean
 }

@@ -77,6 +77,7 @@ export async function failWithNewLeader({ shop }: RoundContext): Promise<void> {
   await awaitManagers(1 + workers.length)
   const inject = async (): Promise<void> => {
     shop.site.say(`  the agent on ${manager.name} is frozen`)
+    shop.connections.excuseFloatingAddress(manager)
     manager.freezeAgent()
     await shop
       .until('new leader', async () =>

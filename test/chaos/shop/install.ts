@@ -33,6 +33,7 @@ export async function installShop(site: Site, report: Report): Promise<Shop> {
     machine.bootHook = `mkdir -p ${mountPath}/lib; mount --bind ${mountPath}/lib /var/lib
       mkdir -p ${targetPath}; mount --bind '${target}' ${targetPath}`
   }
+  for (const machine of site.machines) machine.copyExecutable()
   await fitNewDisk(shop)
   await shop.servers.start()
   for (const page of ['admin', 'front'] as const)

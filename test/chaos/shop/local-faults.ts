@@ -75,6 +75,11 @@ function stallDisk(shop: Shop, victim: Machine, work: () => Promise<unknown>): P
       done.catch(() => undefined)
       for (const endMs = performance.now() + stallMs; performance.now() < endMs; await sleep(500)) {
         await awaitAnswers(shop, shop.site.machines)
+        // The traffic process answers at the ports even if its agent is blocked.
+        await shop.until(
+          `response from the agent on ${victim.name}`,
+          async () => (await victim.request({ path: '/_ping', timeoutMs: 5_000 })).status === 200,
+        )
       }
       return { done }
     })
@@ -117,6 +122,7 @@ export async function dropOut({ shop }: RoundContext): Promise<void> {
   const victim = await shop.primaryOf(shop.db)
   await withWitness(shop, async () => {
     shop.site.say(`  ${victim.name} drops out`)
+    shop.connections.excuseNode(victim)
     // Earlier dropouts lengthen the grace period, so the silence may have to last longer.
     await victim.whileSilent(async () => {
       const silence = sleep(dropoutMs)
@@ -135,6 +141,7 @@ export async function resetNat({ shop }: RoundContext): Promise<void> {
   const victim = await shop.primaryOf(shop.db)
   await withWitness(shop, () => {
     shop.site.say(`  the connections of ${victim.name} are forgotten`)
+    shop.connections.excuseNode(victim)
     return victim.whileFlowsAreLost(async () => {
       await runTaskOn(shop, victim)
       await awaitAnswers(shop, shop.site.machines)

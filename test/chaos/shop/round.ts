@@ -30,6 +30,7 @@ export const shopScenario: Scenario<ActionPlan> = {
       awaitReady: async () => {
         await shop.awaitWrites()
         for (const store of shop.stores) if (store.hasCopy) await awaitCopy(shop, store)
+        await shop.connections.reopen()
       },
       runRound: (plan) => runRound(shop, plan),
     }
@@ -71,17 +72,8 @@ async function runRound(shop: Shop, { round, kind, choice }: ActionPlan): Promis
 }
 
 async function act(context: RoundContext): Promise<void> {
-  const { shop, action } = context
-  const command = [
-    ...shop.db.psql,
-    "SET client_connection_check_interval = '1s'; SELECT pg_sleep(3600)",
-  ]
-  const session = action.keepsConnections && shop.site.lab.startOnSwitch('session', command)
-  await action.run(context)
-  await shop.awaitWrites()
-  if (!session) return
-  if (!session.isRunning) throw new Error(`A connection to the database ended: ${session.log()}`)
-  await session.kill()
+  await context.action.run(context)
+  await context.shop.awaitWrites()
 }
 
 /** Starts one writer for each store, and returns a function that stops them. */

@@ -8,6 +8,7 @@ import type { Machine } from '../machine.ts'
 import type { Report } from '../report.ts'
 import { pick, type Site } from '../site.ts'
 import { read } from '../state.ts'
+import { Connections } from './connections.ts'
 import { composeFile, type Edition, firstEdition } from './project.ts'
 import { Servers } from './servers.ts'
 import { Database, FileStore, type Store } from './stores.ts'
@@ -38,9 +39,11 @@ export class Shop {
   unlockKey = ''
   edition = firstEdition
   hasAdminPassword = false
+  isUpgraded = false
   /** The versions of the images that the pages must come from. */
   readonly images = { admin: 1, front: 1 }
   readonly servers: Servers
+  readonly connections: Connections
   #commitCount = 0
   readonly #repository: Repository
 
@@ -56,6 +59,7 @@ export class Shop {
     this.stores = [this.db, this.uploads, this.notes]
     this.target = join(site.lab.directory, 'nas')
     this.servers = new Servers(site)
+    this.connections = new Connections(this)
     this.#repository = createRepository(site.lab.directory, 'shop')
   }
 

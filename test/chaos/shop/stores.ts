@@ -97,16 +97,27 @@ export class Database extends Store {
   /** The command that runs the SQL in its next argument. */
   readonly psql: readonly string[]
   readonly #site: Site
+  readonly #client: readonly string[]
   readonly #programs: string
 
   /** `client` is a chroot command, whose last word is the directory with PostgreSQL's programs. */
   constructor(site: Site, client: readonly string[]) {
     super()
-    const { address } = pick(site.machines, 0)
-    const server = `postgres://postgres:${password}@${address}:${ports.db},${address}:${ports.otherDb}`
-    this.psql = [...client, 'psql', '-XqAt', `${server}?connect_timeout=3`, '-c']
+    this.#client = client
+    this.psql = [...this.#psqlAt(pick(site.machines, 0).address), '-c']
     this.#site = site
     this.#programs = pick(client.slice(-1), 0)
+  }
+
+  /** Returns the command that asks for the server's time once a second, on one connection. */
+  watchCommand(address: string): readonly string[] {
+    const sql = 'SELECT floor(extract(epoch FROM now())) \\watch 1'
+    return ['bash', '--norc', '-c', 'exec "$@" <<<"$0"', sql, ...this.#psqlAt(address)]
+  }
+
+  #psqlAt(address: string): readonly string[] {
+    const server = `postgres://postgres:${password}@${address}:${ports.db},${address}:${ports.otherDb}`
+    return [...this.#client, 'psql', '-XqAt', `${server}?connect_timeout=3`]
   }
 
   /** Removes two thirds of the files, which shortens every restore. */
