@@ -112,10 +112,8 @@ async function crowd({ url }: Side): Promise<void> {
 
 /** Returns the anonymous memory and the PSS of the supervising processes, in MB. */
 function kept({ host }: Side): { readonly anonymous: number; readonly pss: number } {
-  const memory = keepersOf(host).map(memoryOf)
-  const sum = (of: 'anonymousBytes' | 'pssBytes'): number =>
-    memory.reduce((total, each) => total + each[of], 0) / 1e6
-  return { anonymous: sum('anonymousBytes'), pss: sum('pssBytes') }
+  const memory = memoryOf(...keepersOf(host))
+  return { anonymous: memory.anonymousBytes / 1e6, pss: memory.pssBytes / 1e6 }
 }
 
 const plan = shellImage()

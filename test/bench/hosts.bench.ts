@@ -8,7 +8,7 @@
 //   n1 manager          n2 worker: task with nginx on 8090; haproxy, Caddy, h2load
 //       h2load -> n1, n2, or a rival on n2 -> task
 
-import { readdirSync, writeFileSync } from 'node:fs'
+import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { setTimeout as sleep } from 'node:timers/promises'
 import { daemonEnvironment } from '../../agent/daemon/service-unit.ts'
@@ -101,22 +101,18 @@ async function measure(proxy: Proxy, load: Load): Promise<number> {
   return (usedMs / count) * (unit === 'us' ? 1_000 : 1)
 }
 
-function anonymousBytes(pids: readonly number[]): number {
-  return pids.reduce((sum, pid) => sum + memoryOf(pid).anonymousBytes, 0)
-}
-
 /**
  * Returns the memory of an idle connection that has served one request, including its connection to
  * the task.
  */
 async function idleKB(proxy: Proxy): Promise<number> {
-  const before = anonymousBytes(proxy.pids)
+  const before = memoryOf(...proxy.pids).anonymousBytes
   const words = ['idle-tls', ...proxy.address.split(':'), String(idleCount), name]
   const crowd = far.start(`idle-${proxy.address}`, [...node, program, ...words])
   await waitFor({ what: 'idle connections', timeoutMs: 120_000, describe: () => crowd.log() }, () =>
     crowd.log().includes('open'),
   )
-  const used = anonymousBytes(proxy.pids) - before
+  const used = memoryOf(...proxy.pids).anonymousBytes - before
   await crowd.stop()
   return used / idleCount / 1024
 }
@@ -244,14 +240,11 @@ try {
     ],
     ...['skep/shell:1', 'chroot', '/host', 'nginx', '-c', file('nginx.conf')],
   )
-  const size = async (): Promise<{ MB: number; threads: number }> => {
+  const sizeMB = async (): Promise<number> => {
     await sleep(25_000) // Wait until the agent has released the memory of its last work.
-    return {
-      MB: anonymousBytes([farPid]) / 1e6,
-      threads: readdirSync(`/proc/${farPid}/task`).length,
-    }
+    return memoryOf(farPid).anonymousBytes / 1e6
   }
-  const without = await size()
+  const without = await sizeMB()
   const labels = [`skep.host=${name}`, 'skep.host.https=secret:site'].flatMap((one) => [
     '--label-add',
     one,
@@ -260,7 +253,7 @@ try {
   const here = { name: 'ours', address: `${far.address}:443`, pids: [farPid] }
   const across = { name: 'across', address: `${near.address}:443`, pids: [nearPid, farPid] }
   for (const { address } of [here, across]) await awaitPage(address)
-  const withName = await size()
+  const withName = await sizeMB()
 
   const format = '{{range .NetworkSettings.Networks}}{{.IPAddress}}{{end}}'
   const container = await worker.mustCli('container', 'ls', '--quiet')
@@ -336,14 +329,8 @@ try {
     {
       what: 'additional anonymous memory',
       unit: 'MB',
-      value: withName.MB - without.MB,
+      value: withName - without,
       budget: { of: 'value', max: 9 },
-    },
-    {
-      what: 'threads',
-      unit: '',
-      value: withName.threads,
-      beside: { name: 'before', value: without.threads },
     },
   ])
 } finally {

@@ -220,8 +220,7 @@ async function compare(lab: IngressLab, load: Load): Promise<void> {
 
 /** Measures the memory that the proxy's processes use for each idle connection. */
 async function idleMeasurement({ host }: Clients, proxy: Relay): Promise<Measurement> {
-  const memory = (): number =>
-    proxy.pids.reduce((sum, pid) => sum + memoryOf(pid).anonymousBytes, 0)
+  const memory = (): number => memoryOf(...proxy.pids).anonymousBytes
   const before = memory()
   const words = ['idle', proxy.host, proxy.port, idleCount].map(String)
   // Each run needs a unique name, because its log is searched below.

@@ -1,12 +1,12 @@
 // Measures a stack that follows a repository: the requests that fail at 200 a second while a broken
 // commit reaches a start-first service, the alerts, the daemon's memory, and an empty poll.
 
-import { readFileSync } from 'node:fs'
 import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { systemClock } from '../../agent/base/clock.ts'
 import { registryOptions } from '../../agent/outbound/docker-settings.ts'
 import { readRef } from '../../agent/stack-source/git/read-ref.ts'
+import { present } from '../../core/base/assert.ts'
 import {
   composeFile,
   crash,
@@ -19,6 +19,7 @@ import { startGitServer } from '../support/git-server.ts'
 import { openLab } from '../support/lab.ts'
 import { waitFor } from '../support/wait.ts'
 import { type Measurement, printMeasurements } from './support/measurements.ts'
+import { memoryOf } from './support/process-usage.ts'
 
 const ratePerSecond = 200
 /** The daemon returns unused memory to the system after it has been idle for a while. */
@@ -48,8 +49,7 @@ try {
   const { cluster, repository } = site
   const idleMemory = async (): Promise<number> => {
     await systemClock.sleep(idleMs)
-    const status = readFileSync(`/proc/${cluster.agent(0).pid}/status`, 'utf8')
-    return Number(/RssAnon:\s+(\d+)/.exec(status)?.[1]) / 1_024
+    return memoryOf(present(cluster.agent(0).pid, 'a running agent')).anonymousBytes / 1e6
   }
   const ports = ['8000:8080']
   const files = composeFile({ web: webService('1.0', { ports }) })

@@ -11,7 +11,7 @@
 import { setTimeout as sleep } from 'node:timers/promises'
 import { type Host, openLab } from '../../support/lab.ts'
 import { median } from '../support/measurements.ts'
-import { cpuMs, cpuMsDuring } from '../support/process-usage.ts'
+import { cpuMs, cpuMsDuring, trafficProcessesOf } from '../support/process-usage.ts'
 import { printCurves } from '../support/scale-curves.ts'
 import { type ScaleNode, startScaleNode } from '../support/scale-node.ts'
 import { chooseSubjects, makeParts, type Subject, serviceOf } from '../support/scale-subjects.ts'
@@ -62,9 +62,14 @@ class SizedNode {
    * Returns the CPU time of a restart until the agent is idle again. The containers keep running.
    */
   async restartMs(): Promise<number> {
+    const adopted = trafficProcessesOf(this.#node.pid).map((pid) => ({ pid, ms: cpuMs(pid) }))
     await this.#node.agent.restart()
     await this.#node.settle([serviceOf(0)])
-    return this.spentMs
+    const running = trafficProcessesOf(this.#node.pid)
+    return adopted.reduce(
+      (sum, { pid, ms }) => sum - (running.includes(pid) ? ms : 0),
+      this.spentMs,
+    )
   }
 
   async changesMs(round: number): Promise<readonly number[]> {

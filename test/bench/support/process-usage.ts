@@ -1,8 +1,10 @@
 // Measures a running process: its CPU time from the scheduler's statistics, its memory from /proc,
-// and its number of fsyncs.
+// and its number of fsyncs. The CPU time and memory of an agent include its traffic processes.
 
 import { readdirSync, readFileSync } from 'node:fs'
 import { setTimeout as sleep } from 'node:timers/promises'
+import { trafficCommand } from '../../../agent/traffic/mailbox.ts'
+import { readTextIfAny } from '../../../net/linux/kernel-files.ts'
 import { run } from '../../../scripts/process.ts'
 
 export interface Memory {
@@ -16,11 +18,39 @@ export interface Memory {
 /** The name of the threads in which V8 compiles and collects garbage. */
 export const v8Threads = 'node-V8Worker'
 
+type Pid = number | 'self'
+
+/**
+ * Returns the traffic processes of an agent, and none for any other program. They are recognized by
+ * the agent's socket, because an adopted process is not a child of the agent.
+ */
+export function trafficProcessesOf(pid: Pid): readonly number[] {
+  const wordsOf = (one: Pid): string[] => readTextIfAny(`/proc/${one}/cmdline`).split('\0')
+  const words = wordsOf(pid)
+  if (!words.includes('daemon') || !words.includes('--socket')) return []
+  const socketPath = words[words.indexOf('--socket') + 1]
+  return readdirSync('/proc')
+    .map(Number)
+    .filter(Number.isInteger)
+    .filter((other) =>
+      wordsOf(other).some((word, at, all) => word === trafficCommand && all[at + 1] === socketPath),
+    )
+}
+
+/** Adds the traffic processes of the agents among `pids`. The result names each process once. */
+function withTraffic(pids: readonly Pid[]): readonly Pid[] {
+  return [...new Set([...pids, ...pids.flatMap(trafficProcessesOf)])]
+}
+
 /**
  * Returns the CPU time of a process since its start, in milliseconds. If `name` is given, only
  * threads with that name count.
  */
-export function cpuMs(pid: number | 'self', name?: string): number {
+export function cpuMs(pid: Pid, name?: string): number {
+  return withTraffic([pid]).reduce<number>((sum, each) => sum + ownCpuMs(each, name), 0)
+}
+
+function ownCpuMs(pid: Pid, name?: string): number {
   const directory = `/proc/${pid}/task`
   const isCounted = (thread: string): boolean =>
     name === undefined || readFileSync(`${directory}/${thread}/comm`, 'utf8').trim() === name
@@ -35,19 +65,21 @@ export async function cpuMsDuring(
   pids: readonly number[],
   act: () => Promise<unknown>,
 ): Promise<number> {
-  const total = (): number => pids.reduce((sum, pid) => sum + cpuMs(pid), 0)
+  const total = (): number => withTraffic(pids).reduce<number>((sum, pid) => sum + ownCpuMs(pid), 0)
   const before = total()
   await act()
   return total() - before
 }
 
-export function memoryOf(pid: number): Memory {
-  const text = readFileSync(`/proc/${pid}/smaps_rollup`, 'utf8')
-  const bytes = (field: string): number => {
-    const found = new RegExp(`^${field}:\\s+(\\d+) kB$`, 'm').exec(text)
-    if (found === null) throw new Error(`/proc/${pid}/smaps_rollup has no ${field}`)
-    return Number(found[1]) * 1024
-  }
+/** Returns the total memory of the processes. */
+export function memoryOf(...pids: readonly number[]): Memory {
+  const texts = withTraffic(pids).map((pid) => readFileSync(`/proc/${pid}/smaps_rollup`, 'utf8'))
+  const bytes = (field: string): number =>
+    texts.reduce((sum, text) => {
+      const found = new RegExp(`^${field}:\\s+(\\d+) kB$`, 'm').exec(text)
+      if (found === null) throw new Error(`smaps_rollup has no ${field}`)
+      return sum + Number(found[1]) * 1024
+    }, 0)
   return { anonymousBytes: bytes('Anonymous'), pssBytes: bytes('Pss'), rssBytes: bytes('Rss') }
 }
 
