@@ -49,7 +49,7 @@ const batchesPerTurn = 8
 const quietMs = 200
 
 /** Identifies a client's address and port, and the local address. */
-type FlowKey = string
+type FlowKey = number | string
 
 interface Client extends ClientAddress {
   readonly key: FlowKey
@@ -230,6 +230,7 @@ export class UdpPort implements ProtocolPort {
   }
 
   #openListener(tools: RelayTools, hasBacklog: boolean): PolledDatagrams {
+    let firstLocal: FlowKey | undefined
     const socket = new PolledDatagrams({
       tools,
       isListener: true,
@@ -247,7 +248,10 @@ export class UdpPort implements ProtocolPort {
         const { datagrams, poller } = tools
         const control = datagrams.controlOf(index)
         const client = socketAddressKey(datagrams.memory.view, datagrams.addressAt(index))
-        const key = `${client}>${localAddressKey(control)}`
+        const local = localAddressKey(control)
+        firstLocal ??= local
+        // Most ports are contacted at a single address, whose keys need no string for an IPv4 client.
+        const key = local === firstLocal ? client : `${client}>${local}`
         const flow = this.#flows.get(key)
         if (flow?.isPolled === true) return this.#pass(key, flow, data)
         const name = datagrams.addressOf(index)

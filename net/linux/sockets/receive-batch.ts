@@ -40,6 +40,8 @@ export class ReceiveBatch {
   readonly #addressesAt: number
   readonly #controlsAt: number
   readonly #buffersAt: number
+  /** The views are reused, because creating a DataView needs a call into V8's runtime. */
+  readonly #controls: DataView[] = []
   #received = messagesMax
 
   constructor(memory: Memory) {
@@ -112,7 +114,11 @@ export class ReceiveBatch {
   controlOf(index: number): DataView {
     const { view } = this.memory
     const used = view.getUint32(this.#headersAt + index * messageHeaderBytes + 40, true)
-    return new DataView(view.buffer, this.#controlsAt + index * controlBytes, used)
+    const known = this.#controls[index]
+    if (known?.byteLength === used) return known
+    const control = new DataView(view.buffer, this.#controlsAt + index * controlBytes, used)
+    this.#controls[index] = control
+    return control
   }
 
   /**
