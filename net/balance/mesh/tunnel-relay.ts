@@ -22,6 +22,7 @@ import {
 } from '../../linux/sockets/epoll.ts'
 import type { PolledDescriptor } from '../../linux/sockets/poller.ts'
 import { bufferBytes } from '../../linux/sockets/socket-calls.ts'
+import { noteBuffer } from '../../native/gc-pressure.ts'
 import { type ClientFlow, FlowMeter, type TaskBackend } from '../backend.ts'
 import { TimedLinger } from '../linger.ts'
 import type { RelayTools } from '../relay-tools.ts'
@@ -428,6 +429,7 @@ class Backlog {
       const isRoomy = needed * 2 <= this.#bytes.length
       if (isRoomy) this.#bytes.copyWithin(0, this.#from, this.#to)
       else {
+        noteBuffer(needed * 2)
         const larger = new Uint8Array(needed * 2)
         larger.set(rest)
         this.#bytes = larger
