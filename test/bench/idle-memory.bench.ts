@@ -100,7 +100,7 @@ for (const runtime of process.argv.length > 2 ? process.argv.slice(2) : ['built-
     if (runtime === 'docker') continue
     await addService(pair)
     await sleep(settleMs)
-    print('a port, a domain and an overlay network', pair, { leader: 55, worker: 67 })
+    print('a port, a domain and an overlay network', pair, { leader: 53, worker: 65 })
     await sendRequests(pair)
     print('directly after 10,000 HTTPS requests', pair)
     await sleep(settleMs)
