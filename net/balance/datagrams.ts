@@ -80,6 +80,8 @@ export class UdpPort implements ProtocolPort {
   #cancelUnlisten: (() => void) | undefined
   /** Ordered by the time of each client's last datagram. */
   readonly #flows = new Map<FlowKey, DatagramFlow>()
+  /** The first address at which a client has contacted the port. */
+  #firstLocal: FlowKey | undefined
   #socket: PolledDatagrams | undefined
   #state: PortState = { state: 'starting' }
   #refused = 0
@@ -230,7 +232,6 @@ export class UdpPort implements ProtocolPort {
   }
 
   #openListener(tools: RelayTools, hasBacklog: boolean): PolledDatagrams {
-    let firstLocal: FlowKey | undefined
     const socket = new PolledDatagrams({
       tools,
       isListener: true,
@@ -249,9 +250,9 @@ export class UdpPort implements ProtocolPort {
         const control = datagrams.controlOf(index)
         const client = socketAddressKey(datagrams.memory.view, datagrams.addressAt(index))
         const local = localAddressKey(control)
-        firstLocal ??= local
+        this.#firstLocal ??= local
         // Most ports are contacted at a single address, whose keys need no string for an IPv4 client.
-        const key = local === firstLocal ? client : `${client}>${local}`
+        const key = local === this.#firstLocal ? client : `${client}>${local}`
         const flow = this.#flows.get(key)
         if (flow?.isPolled === true) return this.#pass(key, flow, data)
         const name = datagrams.addressOf(index)
