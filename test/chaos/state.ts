@@ -101,3 +101,19 @@ export function runsOf({ JobStatus: job }: ServiceJson): number {
   const hasRun = job?.LastExecution !== undefined && !job.LastExecution.startsWith('0001')
   return hasRun ? (job.JobIteration.Index ?? 0) + 1 : 0
 }
+
+export type PlacedTask = TaskJson & { readonly node: string | undefined }
+
+export async function readTasks(
+  { manager }: { readonly manager: Machine },
+  name: string,
+): Promise<readonly PlacedTask[]> {
+  const { nodes, services, tasks } = await readState(manager)
+  const id = services.find(({ Spec }) => Spec.Name === name)?.ID
+  return tasks
+    .filter(({ ServiceID }) => ServiceID === id)
+    .map((task) => ({
+      ...task,
+      node: nodes.find(({ ID }) => ID === task.NodeID)?.Description.Hostname,
+    }))
+}

@@ -5,11 +5,10 @@
 import { type Daemon, tail } from '../../support/daemon.ts'
 import { waitFor } from '../../support/wait.ts'
 import type { Machine } from '../machine.ts'
-import { isRunning, readState, type TaskJson } from '../state.ts'
+import type { Site } from '../site.ts'
+import { isRunning, readState, readTasks, type TaskJson } from '../state.ts'
 import { domain, floatingAddress, password } from './project.ts'
-import type { Shop } from './shop.ts'
-import type { Store } from './stores.ts'
-import { readTasks } from './witness.ts'
+import type { Database, Store } from './stores.ts'
 
 interface Route {
   readonly store: Store
@@ -29,6 +28,15 @@ interface Connection {
 
 /** A client that has printed nothing in this time is replaced by a new attempt. */
 const openMsMax = 15_000
+
+/** The parts of the shop that the connections use. */
+interface Shop {
+  readonly site: Site
+  readonly manager: Machine
+  readonly db: Database
+  readonly uploads: Store
+  readonly until: <T>(what: string, ask: () => Promise<T | undefined | false>) => Promise<T>
+}
 
 export class Connections {
   readonly #shop: Shop

@@ -4,7 +4,7 @@ import { setTimeout as sleep } from 'node:timers/promises'
 import { hungMountCommand } from '../../support/hung-mount.ts'
 import type { Machine } from '../machine.ts'
 import { inParallel, insist } from '../site.ts'
-import { isRunning } from '../state.ts'
+import { isRunning, readTasks } from '../state.ts'
 import { detached, imageName } from '../workloads.ts'
 import type { RoundContext } from './context.ts'
 import { requireUntouched } from './deployments.ts'
@@ -15,7 +15,6 @@ import {
   awaitNodeState,
   createService,
   createWitness,
-  readTasks,
   withWitness,
 } from './witness.ts'
 

@@ -3,13 +3,11 @@
 
 import { deepStrictEqual } from 'node:assert'
 import type { Machine } from '../machine.ts'
-import { isRunning, readState, type TaskJson } from '../state.ts'
+import { isRunning, type PlacedTask, readState, readTasks } from '../state.ts'
 import { detached, imageName } from '../workloads.ts'
 import { ports } from './project.ts'
 import { get } from './running.ts'
 import type { Shop } from './shop.ts'
-
-type PlacedTask = TaskJson & { readonly node: string | undefined }
 
 /** Runs the witness during `act`, and requires that it keeps its tasks. */
 export async function withWitness(shop: Shop, act: () => Promise<void>): Promise<void> {
@@ -45,17 +43,6 @@ export async function createService(
     const tasks = await readTasks(shop, name)
     return tasks.filter(isRunning).length === replicas && tasks
   })
-}
-
-export async function readTasks({ manager }: Shop, name: string): Promise<readonly PlacedTask[]> {
-  const { nodes, services, tasks } = await readState(manager)
-  const id = services.find(({ Spec }) => Spec.Name === name)?.ID
-  return tasks
-    .filter(({ ServiceID }) => ServiceID === id)
-    .map((task) => ({
-      ...task,
-      node: nodes.find(({ ID }) => ID === task.NodeID)?.Description.Hostname,
-    }))
 }
 
 /** Waits until the witness has answered at the port of each machine. */
