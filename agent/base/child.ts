@@ -222,5 +222,13 @@ export function startIndependent(
 /** Returns the command that starts this agent. After an upgrade, the installed file may differ. */
 export function ownProgram(): readonly [string, ...string[]] {
   if (isExecutable()) return ['/proc/self/exe']
-  return [process.execPath, join(import.meta.dirname, '../main.ts')]
+  // Node does not strip the types of files that npm has installed (npm/agent.sh).
+  const hook = join(import.meta.dirname, '../npm/strip-types.mjs')
+  const flags = hook.includes('/node_modules/') ? ['--import', hook] : []
+  return [
+    process.execPath,
+    '--disable-warning=ExperimentalWarning',
+    ...flags,
+    join(import.meta.dirname, '../main.ts'),
+  ]
 }

@@ -136,6 +136,7 @@ function allMetrics(): string {
   return formatMetrics([
     ...nodeMetrics({
       longestPauseMs: 0,
+      traffic: { cpuMs: 1, residentBytes: 1 },
       ports: [{ port: 80, protocol: 'tcp', serviceName: 'web', totals: sums, backends }],
       hosts: [{ serviceName: 'web', answers: [], totals: [sums] }],
       overflows: [{ port: 80, refused: 1, evicted: 1 }],
