@@ -249,6 +249,7 @@ function openTraffic(
   let isOnTrial = installation?.trial()?.state === 'running'
   return Traffic.open({
     socketPath: config.socketPath,
+    stateDirectory: config.stateDirectory,
     build: `${version}-${dev}-${ino}-${Math.floor(mtimeMs)}`,
     isOnTrial: () => {
       isOnTrial &&= installation?.trial()?.state !== 'confirmed'

@@ -219,7 +219,7 @@ async function serve(
       log,
     })
     await installation.close()
-    await endAllTraffic(config.socketPath, clock)
+    await endAllTraffic(config, clock)
   }
   await removeIfPossible(pidPath)
   lock.release()

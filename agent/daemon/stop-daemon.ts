@@ -4,6 +4,7 @@ import { closeSync, openSync, readFileSync, readlinkSync, rmSync, statSync } fro
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
+import { ReturnRoutes } from '../../net/balance/return-routes.ts'
 import { lockOwner } from '../../net/linux/file.ts'
 import type { Clock } from '../base/clock.ts'
 import { defaultSocket } from '../base/daemon-flags.ts'
@@ -37,8 +38,12 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
   const pid = visiblePid(stateDirectory)
   rmSync(trialMarkOf(stateDirectory), { force: true })
   if (pid === undefined) {
-    await endAllTraffic(socketPath, clock)
-    return say('No agent is running on this machine.')
+    say('No agent is running on this machine.')
+    if (!(await endAllTraffic(options, clock))) return
+    new ReturnRoutes({ log: () => undefined }).remove()
+    return say(
+      'Closed its published ports. To stop its containers too, start the agent and repeat this command.',
+    )
   }
   const found = bootService()
   const service = found?.owns(pid) === true ? found : undefined
@@ -50,7 +55,7 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
   } finally {
     rmSync(stopMarkOf(socketPath), { force: true })
   }
-  await endAllTraffic(socketPath, clock)
+  await endAllTraffic(options, clock)
   say('Stopped the agent and its containers.')
   say(`To start the agent again, run: ${startLine}`)
 }

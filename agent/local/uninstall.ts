@@ -49,7 +49,7 @@ export async function uninstall(options: UninstallOptions): Promise<void> {
   if (removeBootService()) say('Removed the service.')
   if (await stopDaemon(stateDirectory, clock)) say('Stopped the agent.')
   for (const path of await removeLeftovers(stateDirectory)) say(`Removed ${path}.`)
-  await endAllTraffic(socketPath, clock)
+  await endAllTraffic({ socketPath, stateDirectory }, clock)
   const log = (): void => undefined
   const files = new DurableFiles({
     disk: realDisk,

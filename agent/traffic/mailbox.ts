@@ -6,12 +6,13 @@
 // An agent attaches by sending one end of a channel to the mailbox. Only the process has that socket,
 // so a mailbox that accepts a connection proves that the ID in its name is still valid.
 
-import { basename, dirname, join } from 'node:path'
+import { basename, dirname, join, resolve } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import {
   existsSync,
   readdirSync,
+  readlinkSync,
   readTextIfAny,
   renameSync,
   rmSync,
@@ -24,22 +25,30 @@ import { type ChannelEnd, openChannelEnds } from './channel.ts'
 import { endHolder, holderPathOf } from './socket-holder.ts'
 
 export const trafficCommand = '__traffic'
+export const trafficName = 'skep-traffic'
 /** A process that waits for a disk cannot be killed. */
 const endMsMax = 5_000
+
+/** The agent to which a traffic process belongs. */
+export interface Owner {
+  readonly socketPath: string
+  readonly stateDirectory: string
+}
 
 /**
  * Starts a traffic process, and returns its ID. `onExit` receives a phrase such as "was killed by
  * SIGKILL". Throws if the process cannot be started.
  */
 export function startProcess(
-  { socketPath, build }: { readonly socketPath: string; readonly build: string },
+  { socketPath, stateDirectory, build }: Owner & { readonly build: string },
   onExit: (how: string) => void,
 ): number {
   const path = mailboxOf(socketPath, 'new')
   rmSync(path, { force: true })
   const fd = openPathSocket('bind', path)
   try {
-    const pid = startIndependent([...ownProgram(), trafficCommand, socketPath, build], {
+    const args = [trafficCommand, socketPath, build, resolve(stateDirectory)]
+    const pid = startIndependent([...ownProgram(), ...args], {
       fd,
       onExit,
     })
@@ -94,8 +103,11 @@ export async function endProcess(
   clock: Pick<Clock, 'sleep'>,
 ): Promise<void> {
   const path = mailboxOf(socketPath, pid)
+  const isOwn = readTextIfAny(`/proc/${pid}/cmdline`).includes(
+    `\0${trafficCommand}\0${socketPath}\0`,
+  )
   try {
-    if (isMailboxOpen(path)) process.kill(pid, 'SIGKILL')
+    if (isOwn || isMailboxOpen(path)) process.kill(pid, 'SIGKILL')
   } catch (error) {
     if (codeOf(error) !== 'ESRCH') throw error
   }
@@ -106,13 +118,47 @@ export async function endProcess(
   for (let waitedMs = 0; waitedMs < endMsMax && isRunning(); waitedMs += 10) await clock.sleep(10)
 }
 
-/** Ends everything that still has the ports of an agent that has stopped. */
-export async function endAllTraffic(
-  socketPath: string,
+/**
+ * Ends the processes of the state directory that the agent cannot reach, because its socket has moved or
+ * their mailboxes were removed. They would keep the ports with outdated access rules. Returns their IDs.
+ */
+export async function endStrays(
+  { socketPath, stateDirectory }: Owner,
   clock: Pick<Clock, 'sleep'>,
-): Promise<void> {
-  await Promise.all(findProcesses(socketPath).map((pid) => endProcess(socketPath, pid, clock)))
+): Promise<readonly number[]> {
+  const reachable = findProcesses(socketPath)
+  const ended: number[] = []
+  for (const pid of readdirSync('/proc').map(Number)) {
+    if (!(pid > 0) || readTextIfAny(`/proc/${pid}/comm`) !== `${trafficName}\n`) continue
+    const [, words = ''] = readTextIfAny(`/proc/${pid}/cmdline`).split(`\0${trafficCommand}\0`)
+    const [itsSocketPath = '', , itsDirectory] = words.split('\0')
+    if (itsDirectory !== resolve(stateDirectory) || reachable.includes(pid)) continue
+    // An agent in a container can have the same paths.
+    if (networkOf(pid) !== networkOf('self')) continue
+    await endProcess(itsSocketPath, pid, clock)
+    endHolder(holderPathOf(itsSocketPath))
+    ended.push(pid)
+  }
+  return ended
+}
+
+/** Ends everything that still has the ports of an agent that has stopped. Returns true if a process ran. */
+export async function endAllTraffic(owner: Owner, clock: Pick<Clock, 'sleep'>): Promise<boolean> {
+  const { socketPath } = owner
+  const strays = await endStrays(owner, clock)
+  const pids = findProcesses(socketPath)
+  await Promise.all(pids.map((pid) => endProcess(socketPath, pid, clock)))
   endHolder(holderPathOf(socketPath))
+  return strays.length + pids.length > 0
+}
+
+function networkOf(pid: number | 'self'): string | undefined {
+  try {
+    return readlinkSync(`/proc/${pid}/ns/net`)
+  } catch {
+    // The process has just ended.
+    return undefined
+  }
 }
 
 function mailboxOf(socketPath: string, pid: number | 'new' | ''): string {

@@ -16,7 +16,7 @@ import {
   unclaimedSockets,
 } from '../../net/linux/sockets/kept-sockets.ts'
 import type { Clock } from '../base/clock.ts'
-import { endProcess, findProcesses, startProcess } from './mailbox.ts'
+import { endProcess, endStrays, findProcesses, type Owner, startProcess } from './mailbox.ts'
 import type { Fate } from './messages.ts'
 import {
   copyHeldSockets,
@@ -29,8 +29,7 @@ import { chooseEnded } from './succession.ts'
 import { hasWork, type Tables } from './tables.ts'
 import { TrafficProcess, type TrafficServices } from './traffic-process.ts'
 
-export interface SupervisorOptions {
-  readonly socketPath: string
+export interface SupervisorOptions extends Owner {
   /** Identifies this executable. */
   readonly build: string
   /** Returns the current tables. They must not be sent while they are incomplete, as after a restart. */
@@ -90,6 +89,10 @@ export class Supervisor {
   /** Takes over the processes and sockets that an earlier agent has left. */
   async adopt(): Promise<void> {
     const { socketPath, clock, log } = this.#options
+    for (const pid of await endStrays(this.#options, clock)) {
+      const reason = "the agent's socket has moved, or the files beside it were removed"
+      log('warn', 'traffic.ended', { pid, reason })
+    }
     try {
       inheritSockets(copyHeldSockets(this.#holderPath))
       this.#hasBacklog = unclaimedSockets().length > 0
@@ -183,11 +186,11 @@ export class Supervisor {
   }
 
   #start(): void {
-    const { socketPath, build, clock, log } = this.#options
+    const { clock, log } = this.#options
     if (!this.#mayStart) return
     let pid: number | undefined
     try {
-      const started = startProcess({ socketPath, build }, (how) => {
+      const started = startProcess(this.#options, (how) => {
         this.#exits.set(started, how)
         clock.after(minuteMs, () => this.#exits.delete(started))
       })
@@ -305,7 +308,7 @@ export class Supervisor {
   }
 
   #logFailure(pid: number | undefined, how: string): string {
-    const reason = `it ${how}`
+    const reason = `the process ${how}`
     this.#options.log('error', 'traffic.failed', { pid, reason })
     return reason
   }

@@ -25,7 +25,7 @@ import type { TrafficProcess, TrafficServices } from './traffic-process.ts'
 export interface TrafficOptions
   extends Pick<
     SupervisorOptions,
-    'socketPath' | 'build' | 'isOnTrial' | 'isMemoryShort' | 'startCpuMs'
+    'socketPath' | 'stateDirectory' | 'build' | 'isOnTrial' | 'isMemoryShort' | 'startCpuMs'
   > {
   /** The single bit of the packet mark that identifies replies to clients. */
   readonly markBit?: number

@@ -218,8 +218,8 @@ export const errorEvents = {
   // `Damages` (agent/storage/damage.ts) reports each file until it has been dealt with.
   'storage.unreadable': { coveredBy: 'machine' },
   'traffic.failed': {
-    text: 'the traffic process failed, so connections to published ports and domains were closed',
-    remedy: `the agent starts a new one; look for the event traffic.failed with "agent node logs", and report a crash as a bug; ${incidentEnd}`,
+    text: 'the traffic process failed and was replaced, so connections to published ports and domains were closed',
+    remedy: `look for the event traffic.failed with "agent node logs", and report a crash as a bug; ${incidentEnd}`,
     quietMs: incidentMs,
   },
   'traffic.stalled': {

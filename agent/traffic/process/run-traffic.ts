@@ -1,6 +1,6 @@
 // The entry point of a traffic process, which mailbox.ts starts with its mailbox as descriptor 3:
 //
-//   agent __traffic API_SOCKET BUILD
+//   agent __traffic API_SOCKET BUILD STATE_DIRECTORY
 //
 // Without arguments, the command only shows that this executable can adopt a traffic process.
 
@@ -15,6 +15,7 @@ import { systemClock } from '../../base/clock.ts'
 import { forbidCoreDumps } from '../../base/core-dump.ts'
 import { withoutSteps } from '../../base/date-watch.ts'
 import { startTrimming } from '../../base/memory.ts'
+import { trafficName } from '../mailbox.ts'
 import { TrafficServer } from './traffic-server.ts'
 
 const mailboxFd = 3
@@ -25,7 +26,7 @@ const checkMs = 500
 /** Serves until the process is no longer needed, and returns the exit code. */
 export async function runTraffic([socketPath, build]: readonly string[]): Promise<number> {
   if (socketPath === undefined || build === undefined) return 0
-  writeFileSync('/proc/self/comm', 'skep-traffic')
+  writeFileSync('/proc/self/comm', trafficName)
   const clock = withoutSteps(systemClock)
   const server = new TrafficServer({ build, clock })
   const crash = (error: unknown): never => {

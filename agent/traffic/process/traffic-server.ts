@@ -78,6 +78,7 @@ export class TrafficServer {
     this.#tunnels = new TunnelPool({
       ingress: () => this.#ingress,
       onClosed: (tunnelId) => link.channel?.send({ type: 'tunnel-closed', tunnelId }),
+      onSuperseded: (nodeId) => link.channel?.send({ type: 'want', nodeId }),
       clock,
       log,
     })

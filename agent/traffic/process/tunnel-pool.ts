@@ -25,6 +25,8 @@ export interface TunnelPoolOptions {
   /** Returns the component that delivers clients to this node's tasks. */
   readonly ingress: () => Pick<Ingress, 'carryStream' | 'carryFlow'>
   readonly onClosed: (tunnelId: string) => void
+  /** The other node uses a superseded tunnel for new clients until it gets another one. */
+  readonly onSuperseded: (nodeId: NodeId) => void
   readonly clock: Pick<Clock, 'after' | 'steadyMs'>
   readonly log: Log
 }
@@ -130,8 +132,10 @@ export class TunnelPool {
     const pooled = [...this.#all].find(({ facts }) => facts.id === tunnelId)
     if (pooled === undefined) return
     if (!isSuperseded) return pooled.tunnel.close(lost(reason))
-    pooled.supersededAtMs ??= this.#options.clock.steadyMs()
+    if (pooled.supersededAtMs !== undefined) return
+    pooled.supersededAtMs = this.#options.clock.steadyMs()
     this.#choose(pooled.nodeId)
+    if (!this.#current.has(pooled.nodeId)) this.#options.onSuperseded(pooled.nodeId)
   }
 
   /** Asks the other nodes to send their new clients through other tunnels. */

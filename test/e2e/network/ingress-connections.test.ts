@@ -99,6 +99,7 @@ function joinHalves({
   const pool = new TunnelPool({
     clock,
     log,
+    onSuperseded: (nodeId) => tunnels.want(nodeId),
     onClosed: (tunnelId) => front.tunnels.delete(tunnelId),
     ingress: () => ({
       carryStream: (line, id, { taskId }) => {
@@ -282,12 +283,16 @@ t.test(
     ]
     one.peers.setAddresses(two.id, [two.address])
     const first = await tunnelTo(one, two)
+    const firstOfTwo = await tunnelTo(two, one)
     one.superseded.add(two.id)
     cluster.removed.add(two.id)
     one.tunnels.recheck()
     cluster.removed.delete(two.id)
     t.ok(first.isUsable)
-    t.equal(one.mesh.dialer.tunnelTo?.(two.id), undefined)
+    await waitFor(
+      { what: 'new tunnel for the node that has rotated', timeoutMs: 20_000 },
+      async () => (await tunnelTo(two, one)) !== firstOfTwo,
+    )
     t.not(await tunnelTo(one, two), first)
     for (let second = 0; second < 70; second += 2) {
       one.clock.advance(2_000)

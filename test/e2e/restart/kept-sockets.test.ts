@@ -242,8 +242,8 @@ t.test('the traffic process has few privileges, no open file and no key', async 
 })
 
 for (const [signal, reason] of [
-  ['KILL', /it (was killed by SIGKILL|has ended unexpectedly)/],
-  ['STOP', /it has not responded for \d+ seconds/],
+  ['KILL', /the process (was killed by SIGKILL|has ended unexpectedly)/],
+  ['STOP', /the process has not responded for \d+ seconds/],
 ] as const) {
   t.test(`a traffic process is replaced and reported after SIG${signal}`, async (t) => {
     const host = signal === 'KILL' ? n2 : n1
@@ -263,6 +263,25 @@ for (const [signal, reason] of [
     )
   })
 }
+
+t.test('the next agent ends a traffic process that it cannot reach', async (t) => {
+  const agent = cluster.agent(1)
+  const [stray = ''] = await awaitTrafficCount(n2, 1)
+  await agent.kill()
+  rmSync(`${agent.socket}.traffic.${stray}`)
+  await agent.start()
+  t.notOk((await trafficPids(n2)).includes(stray))
+  t.match(agent.log(), /traffic\.ended.*socket has moved/)
+  await awaitEcho('single', [n1, n2])
+
+  await agent.kill()
+  const elsewhere = ['--socket', `${agent.socket}2`, '--state-dir', agent.stateDirectory]
+  t.match(await agent.mustCli('stop', ...elsewhere), 'Closed its published ports')
+  t.same(await trafficPids(n2), [])
+  t.notMatch((await n2.run(['ip', 'rule'])).stdout, '21323')
+  await agent.start()
+  await awaitEcho('single', [n1, n2])
+})
 
 t.test('a stop closes the ports, and only a restart keeps the traffic process', async (t) => {
   const agent = cluster.agent(1)
