@@ -298,7 +298,8 @@ t.test('a stop closes the ports, and only a restart keeps the traffic process', 
   }
   const held = await holdAll()
   await agent.stop()
-  t.notOk(await isPortOpen())
+  // A UDP port stays open for a moment, for the last responses.
+  await waitFor({ what: 'closed port', timeoutMs: 20_000 }, async () => !(await isPortOpen()))
   await agent.start()
   await awaitEcho('single', [n2])
   t.same(await held(), [], 'open connections survive a stop that a start follows')
