@@ -6,6 +6,7 @@ import { CodedError } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
 import { watchKernelChanges } from '../../net/linux/netlink/kernel-changes.ts'
+import { isStale } from '../api/http/socket-file.ts'
 import { type ApiServer, createApiServer } from '../api/server.ts'
 import { scrapeCluster } from '../api/skep/metrics.ts'
 import type { MetricsServer } from '../api/skep/metrics-server.ts'
@@ -117,6 +118,8 @@ async function startParts(
   const { config, clock, log, recentLog, errors, bugs } = options
   const { damages } = directory
   let startCpuMs = 0
+  // This throws if another agent has the socket, whose traffic processes must not be adopted.
+  await isStale(config.socketPath)
   const traffic = await openTraffic(options, () => startCpuMs)
   reportCrash(config.stateDirectory, log)
   if (isUnit('self')) reportUnitResult(unitResultPath, log)

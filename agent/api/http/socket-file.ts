@@ -27,8 +27,13 @@ export function checkPath(path: string): void {
  * is not a socket.
  */
 export async function removeStale(path: string, flag = 'socket'): Promise<void> {
+  if (await isStale(path, flag)) await unlink(path)
+}
+
+/** Reports whether an unused socket is at the path. Throws like `removeStale`. */
+export async function isStale(path: string, flag = 'socket'): Promise<boolean> {
   const stat = await lstatIfAny(path)
-  if (stat === undefined) return
+  if (stat === undefined) return false
   if (!stat.isSocket()) {
     throw new CodedError(
       'conflict',
@@ -41,7 +46,7 @@ export async function removeStale(path: string, flag = 'socket'): Promise<void> 
       `another daemon is listening on ${path}: stop it, or use another --${flag}`,
     )
   }
-  await unlink(path)
+  return true
 }
 
 /** Sets the mode to 0660, and sets the group to docker if that group exists. */

@@ -10,7 +10,7 @@ const present = /protocolVersions = \{ min: \d+, max: \d+ \}/
 registerHooks({
   load: (url, context, nextLoad) => {
     const loaded = nextLoad(url, context)
-    if (!url.endsWith('/net/wire/messages.ts')) return loaded
+    if (min === '' || !url.endsWith('/net/wire/messages.ts')) return loaded
     const text = Buffer.from(loaded.source as Uint8Array).toString()
     if (!present.test(text))
       throw new Error('net/wire/messages.ts no longer defines protocolVersions')
