@@ -134,7 +134,7 @@ t.test('a file with a bug that the agent contains does not pass its trial', asyn
 t.test(
   'a traffic process that crashes fails the trial, and displaces no earlier one',
   async (t) => {
-    writeVariant(broken)
+    writeVariant(broken, { prelude: '// This makes the file differ from the installed one.' })
     const before = await awaitTrafficCount(n3, 2)
     const upgrading = upgrade('--monitor', '60s', broken)
     const onTrial = (await awaitTrafficCount(n3, 3)).at(-1) ?? ''
