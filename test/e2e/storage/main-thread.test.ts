@@ -47,7 +47,9 @@ function touchesDisk(call: string): boolean {
   if (call.startsWith('fstat(1<')) return false
   // A FIFO keeps its data in memory, and a watch is added to a directory that is in use.
   if (/^(read|fstat|newfstatat|statx)\(\d+<[^>]*\/bell>|^inotify_add_watch/.test(call)) return false
-  // Outside the lab, the files beside the socket are in /run.
+  // Outside the lab, the socket's directory and the files beside the socket are in /run.
+  if (lab.hosts.some(({ directory }) => call.includes(`"${directory}", O_RDONLY|O_CLOEXEC)`)))
+    return false
   return paths.some(([, path = '']) => !isInMemory(path) && !/\/(agent\.sock|tasks\b)/.test(path))
 }
 
