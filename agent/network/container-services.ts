@@ -167,7 +167,7 @@ class NodeServices {
     this.#options.onChange()
   }
 
-  /** Announces a change, and retries later what has failed. */
+  /** Announces a change, and schedules a retry of the failed steps. */
   #noteChange(): void {
     this.#options.onChange()
     this.#resolvers.setNeeded(this.#state.networks.size + this.#containers.size > 0)

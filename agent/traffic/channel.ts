@@ -31,7 +31,7 @@ export interface ChannelOptions {
   readonly onMessage: (message: unknown, fds: readonly number[]) => void
   /** If the promise rejects with a CodedError, the stream is reset. */
   readonly onStream: (stream: MuxStream) => Promise<void>
-  /** Called once, unless `close` comes first. There is no error if the other side has gone. */
+  /** Called once, unless `close` comes first. `error` is undefined if the other side has disconnected. */
   readonly onClose: (error: CodedError | undefined) => void
 }
 

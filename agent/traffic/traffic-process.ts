@@ -131,7 +131,7 @@ export class TrafficProcess {
     return this.#channel.openStream(kind, header)
   }
 
-  /** Sends what has changed. Resolves when the process has applied it, or has gone. */
+  /** Sends the changed rows. Resolves when the process has applied them, or has ended. */
   async setTables(
     all: Tables,
     role: Role,

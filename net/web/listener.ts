@@ -1,6 +1,6 @@
 // Receives the clients of port 80 or 443 from the ingress, waits for their first bytes, and creates a
 // WebClient for each client that requests a configured host name. Other clients go to the service
-// that publishes the port, or get an error if there is no such service.
+// that publishes the port, or get an error if no service publishes it.
 
 import type { Cidr } from '../../core/base/address.ts'
 import { hasCode, reasonOf } from '../../core/base/error.ts'

@@ -174,7 +174,10 @@ t.test('machines with 256 MB of RAM', { skip: skipReasonOf('debian') }, async (t
     async () =>
       /The upgrade is (complete|paused).*/.exec((await first.run('agent upgrade')).stdout)?.[0],
   )
-  t.match(upgrade, `complete: ${machineCount} of ${machineCount} node`)
+  t.match(
+    upgrade,
+    new RegExp(`complete: ${machineCount} of ${machineCount} (node is|nodes are) done`),
+  )
   await awaitServices()
   t.equal(await reportMemory(), killsBefore, 'the upgrade caused no OOM kill')
 

@@ -85,7 +85,7 @@ export class Mesh {
     release(wish)
   }
 
-  /** Forgets what was asked of an agent that is gone. */
+  /** Discards the tunnel requests that were sent to an agent that has disconnected. */
   reset(): void {
     for (const nodeId of [...this.#wishes.keys()]) this.noteTunnel(nodeId)
   }

@@ -78,7 +78,7 @@ export class TunnelPool {
     this.#options = options
   }
 
-  /** Returns the tunnel for new clients. It is a retired tunnel only if there is no other. */
+  /** Returns the tunnel for new clients. A retired tunnel is used only as a last resort. */
   tunnelTo(nodeId: NodeId): IngressTunnel | undefined {
     const current = this.#current.get(nodeId)
     if (current?.tunnel.isRetired === true) this.#choose(nodeId)

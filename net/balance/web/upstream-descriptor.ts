@@ -92,7 +92,7 @@ function join(
     clientAddress,
     nowMs,
     onClosed: () => descriptors.release(),
-    // The socket pair stays open until the web proxy has been told about the failure. Otherwise
+    // The socket pair stays open until the web proxy has been notified of the failure. Otherwise
     // the proxy would mistake the failure for an orderly close.
     resetPair: () => {
       if (isReleased) return tools.calls.close(pair.own)
