@@ -208,7 +208,7 @@ t.test("a task on an internal network sees the client's address", async (t) => {
 })
 
 t.test(
-  'the rules survive a killed agent, work for the next agent, and are removed when it stops',
+  'the rules survive a killed agent, work for the next agent, and are removed by agent stop',
   async (t) => {
     const [host, agent] = [lab.host(worker), cluster.agent(worker)]
     const rules = async (): Promise<string> =>
@@ -224,7 +224,8 @@ t.test(
       return lineCount(now) >= lineCount(before) && now
     })
     t.equal(after, before, 'no rule is duplicated')
-    await agent.stop()
+    // SIGTERM would leave the rules to the connections that are still open.
+    await cluster.must(worker, 'stop', '--state-dir', agent.stateDirectory)
     t.notMatch(await rules(), /21323|skep-ingress/)
   },
 )
