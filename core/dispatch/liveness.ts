@@ -15,7 +15,9 @@
 //
 // When many nodes stop responding together, the cause is probably the network or the leader, so the
 // tasks of those nodes are replaced later and in batches. Stalls of the leader itself, and jumps of
-// the leader's clock, do not count against any node.
+// the leader's clock, do not count against any node. A leader that stalls repeatedly also loses its
+// connections, so it waits longer for every node. Otherwise it would take over their tasks, and
+// stall even more.
 //
 // A node whose agent is restarting is expected to be silent. It has its own, longer grace period,
 // and does not count as part of a failure of many nodes.
@@ -90,6 +92,8 @@ const slowReconnects = 2
  */
 const lateMsMin = 250
 
+const noStalls = { totalMs: 0, lastAtMs: -Infinity, excusedUntilMs: -Infinity }
+
 /** Returns how much longer than usual a machine may be silent, given the CPU time of its start. */
 export function slowMsOf(startCpuMs: number): number {
   return Math.min(slowMsMax, Math.max(0, startCpuMs - usualStartCpuMs))
@@ -142,6 +146,8 @@ export class Liveness {
    * batch.
    */
   #nextBatchAtMs = -Infinity
+  /** The current series of this leader's stalls, and the time until which it excuses any silence. */
+  #stalls = noStalls
 
   constructor(options: LivenessOptions) {
     this.#options = options
@@ -159,6 +165,7 @@ export class Liveness {
     this.#dueAtMs = undefined
     this.#nextBatchAtMs = -Infinity
     this.#cameAtMs = -Infinity
+    this.#stalls = noStalls
     for (const id of nodes) this.#nodes.set(id, { ...fresh('', nowMs), isAwaited: true })
   }
 
@@ -311,7 +318,8 @@ export class Liveness {
 
   /** Returns the time at which the node becomes overdue. */
   #endMs(id: NodeId, watched: Watched, nowMs: number): number {
-    const endMs = watched.heardAtMs + this.graceMs(id, nowMs)
+    const excusedMs = Math.min(this.#stalls.excusedUntilMs, watched.heardAtMs + graceMsMax)
+    const endMs = Math.max(watched.heardAtMs + this.graceMs(id, nowMs), excusedMs)
     if (watched.state === 'restarting') return Math.max(endMs, watched.heardAtMs + restartGraceMs)
     if (!watched.isAwaited) return endMs
     const lullEndMs = this.#cameAtMs + this.#usualGraceMs() * lullGraces
@@ -346,6 +354,14 @@ export class Liveness {
     const shiftMs = isLate ? Math.max(0, sinceMs) : 0
     this.#judgedAtMs = nowMs
     if (shiftMs === 0 && sinceMs >= 0) return
+    // A single stall excuses no more than its own duration, because it may be a jump of the clock.
+    const { totalMs, lastAtMs } = this.#stalls
+    const earlierMs = shiftMs > 0 && nowMs - shiftMs - lastAtMs < graceMsMax ? totalMs : 0
+    this.#stalls = {
+      totalMs: Math.min(graceMsMax, earlierMs + shiftMs),
+      lastAtMs: nowMs,
+      excusedUntilMs: nowMs + earlierMs,
+    }
     this.#dueAtMs = undefined
     for (const watched of this.#nodes.values()) {
       watched.heardAtMs = Math.min(nowMs, watched.heardAtMs + shiftMs)

@@ -101,6 +101,16 @@ t.test('a leader that was stalled marks no node down, and gives all nodes more t
   )
 })
 
+t.test('a leader that stalls repeatedly waits longer, until its stalls have ended', async (t) => {
+  const liveness = watching(a, b)
+  beat(liveness, [a, b], [1_000, 5_000])
+  beat(liveness, [a], [25_000, 26_000])
+  t.same(beat(liveness, [a], [46_000, 60_000]), [], 'the node has time to connect again')
+  t.same(beat(liveness, [a], [61_000, 70_000]), ['nb down'], 'a dead node is still detected')
+  beat(liveness, [a, b], [71_000, 140_000])
+  t.same(beat(liveness, [a], [160_000, 165_000]), ['nb down'], 'a later stall starts a new series')
+})
+
 t.test('setting the clock back or forward marks no node down', async (t) => {
   const liveness = watching(a)
   const hour = 3_600_000
