@@ -2,6 +2,7 @@
 // executable, so that the daemon does not keep the code of the commands in memory.
 
 import { systemClock } from './base/clock.ts'
+import { adaptToSmallMachine } from './base/small-machine.ts'
 import { runCli } from './cli/cli.ts'
 import { processIo } from './cli/process-io.ts'
 
@@ -9,6 +10,7 @@ import { processIo } from './cli/process-io.ts'
  * Runs a command line and resolves with the exit code. `args` does not include the program name.
  */
 export function runCommand(args: readonly string[]): Promise<number> {
+  adaptToSmallMachine()
   if (args[0] === '__deploy-revision') {
     return import('./local/revision/child.ts').then(({ runChild }) => runChild())
   }

@@ -11,6 +11,7 @@ import {
   defaultSocket,
   defaultStateDirectory,
 } from '../base/daemon-flags.ts'
+import { preferMemoryToSpeed } from '../base/small-machine.ts'
 import { ApiClient } from '../cli/api.ts'
 import type { LocalCommands } from '../cli/cli.ts'
 import { between, type CliCommand, type CommandContext, exitError, none } from '../cli/command.ts'
@@ -359,8 +360,7 @@ const uiRow: CliCommand = {
     // V8 is configured to save memory, because this process runs for hours and mostly forwards log
     // lines. With a busy log, heap growth and the optimizing compilers would otherwise nearly
     // double the memory use.
-    const { setFlagsFromString } = await import('node:v8')
-    setFlagsFromString('--semi-space-growth-factor=1 --no-turbofan --no-maglev')
+    preferMemoryToSpeed()
     const { pageFiles } = await import('./page-files.ts')
     const { runUi } = await import('../cli/ui/ui.ts')
     return runUi(call, { files: pageFiles(), clock: systemClock })

@@ -53,6 +53,8 @@ const fullShare = { begin: 0.95, end: 0.8 } as const
 const waitShare = { begin: 0.5, end: 0.25 } as const
 /** Containers are not the cause of a wait while they use less than this part of all CPUs. */
 const busyShareMin = 0.5
+/** A smaller container is not the cause of a shortage of memory. */
+const blamedBytesMin = 5e6
 
 export function watchShortages(options: ShortageOptions): ShortageWatch {
   const { containers, cgroups, clock, log } = options
@@ -126,7 +128,9 @@ export function watchShortages(options: ShortageOptions): ShortageWatch {
     const amountOf = ({ processes, memoryBytes, cacheBytes }: CgroupUsage): number =>
       resource === 'memory' ? memoryBytes - cacheBytes : processes
     return largestOf(
-      running().map(({ id, name }) => ({ name, amount: amountOf(cgroups.usage(id)) })),
+      running()
+        .map(({ id, name }) => ({ name, amount: amountOf(cgroups.usage(id)) }))
+        .filter(({ amount }) => resource !== 'memory' || amount >= blamedBytesMin),
       (amount) => (resource === 'memory' ? `${Math.round(amount / 1e6)} MB` : String(amount)),
     )
   }
