@@ -285,6 +285,8 @@ export interface ComposeFile {
   readonly version: string
   /** Set after the files were merged. It is not a key of the format, and the default is `swarm`. */
   readonly rules?: StackRules
+  /** The edition of Compose's rules (`editionLabel`). It is absent for a stack that a release deployed. */
+  readonly edition?: 2
   /** The project name. It is used as the stack name if the command line gives none. */
   readonly name?: string
   readonly include?: readonly Include[]

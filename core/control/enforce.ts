@@ -13,6 +13,7 @@ import type { Service } from '../object/service.ts'
 import { isEnded, isHeldNewVersion, isUp, type Task } from '../object/task.ts'
 import { claimsOf } from '../object/volume/volume.ts'
 import { hasBetterNodeForGuests } from '../schedule/guests.ts'
+import { isAtHome } from '../schedule/home.ts'
 import { networkFault } from '../schedule/networks.ts'
 import { isStranded } from '../schedule/shared-network.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
@@ -20,6 +21,7 @@ import { groupOn } from '../store/volume-groups.ts'
 import { type ControlPass, oncePerPass } from './controller.ts'
 import { keptUntilMs } from './dropouts.ts'
 import { isUnschedulable, putShutdown, putTask, slotsOf, type TaskSlot } from './slots.ts'
+import { groupsOfStack } from './stack-home.ts'
 import { nextStateOf, retryAtMs, servingOf } from './update-settings.ts'
 
 /** Moves a service's active tasks off the nodes where they are no longer allowed to run. */
@@ -135,8 +137,12 @@ export function mayStayOnNode(pass: ControlPass, service: Service, task: Task): 
   if (node.spec.availability === 'drain') {
     // A move stops the task itself, when the destination has nearly all of the data.
     const names = claimsOf(task).map(({ name }) => name)
-    return groupOn(pass.draft, node.id, names)?.move !== undefined
+    if (names.length > 0) return groupOn(pass.draft, node.id, names)?.move !== undefined
+    // A task without data serves until the data of its stack has moved.
+    const groups = isAtHome(pass.draft, node, task) ? groupsOfStack(pass.draft, service) : []
+    return groups.some(({ primaryId, move }) => primaryId === node.id && move !== undefined)
   }
+  if (service.job === undefined && !isAtHome(pass.draft, node, task)) return false
   // Network problems do not cause a pending task to be evicted. The scheduler handles them and
   // reports why the task is waiting.
   const isPlaced = task.status.state !== 'pending'

@@ -1,5 +1,5 @@
 // Moves the home of a Compose project's services (core/spec/project-home.ts) after their data has
-// moved. The stored specs change, so the next deployment and a released leader see the new home too.
+// moved, or with their stack (stack-home.ts). The stored specs change, so the next deployment and a released leader see the new home too.
 
 import { defined } from '../base/defined.ts'
 import type { NodeId } from '../base/id.ts'
@@ -18,13 +18,15 @@ import { homeOf, withHome, withoutHome } from '../spec/project-home.ts'
 import { amendRevisions } from '../store/stack-history.ts'
 import type { View } from '../store/view.ts'
 import type { ControlPass } from './controller.ts'
+import { newStackHomeOf } from './stack-home.ts'
 import { usedPlaces } from './volume/volume-uses.ts'
 
-export function followHome({ draft }: ControlPass, service: Service): void {
+export function followHome(pass: ControlPass, service: Service): void {
+  const { draft } = pass
   const { id, spec, previousSpec, healthySpec } = service
   const from = homeOf(spec.labels)
   if (from === undefined) return
-  const to = newHomeOf(draft, service, from)
+  const to = newHomeOf(pass, service, from)
   if (to === undefined) return
   const move = { from, to }
   amendRevisions(draft, spec, (each) => (each.name === spec.name ? withHome(each, move) : each))
@@ -44,7 +46,8 @@ export function followHome({ draft }: ControlPass, service: Service): void {
 }
 
 /** Returns the node to which a move, a failover or a restore has taken all of the service's data. */
-function newHomeOf(view: View, service: Service, home: string): NodeId | undefined {
+function newHomeOf(pass: ControlPass, service: Service, home: string): NodeId | undefined {
+  const view = pass.draft
   const stack = service.spec.labels[namespaceLabel]
   const task = withoutHome(trialTask(service.spec, service.id))
   const [anyNode] = view.all('node')
@@ -54,6 +57,8 @@ function newHomeOf(view: View, service: Service, home: string): NodeId | undefin
     own.length > 0
       ? own
       : view.all('volume').flatMap(({ name }) => (mountsAny(service, [name]) ? name : []))
+  if (names.every((name) => view.get('volume', name) === undefined))
+    return newStackHomeOf(pass, service)
   if (names.some((name) => isOn(view, name, home))) return undefined
   const places = names
     .flatMap((name) => usedPlaces(view, name))

@@ -161,7 +161,8 @@ function markNode(view: View, { id }: Node, dirty: Set<ServiceId>): void {
     const isDisplaced =
       returnsDisplaced(service) &&
       view.tasksOfService(service.id).some(({ restarts }) => restarts?.displacedFrom === id)
-    if (isGlobal(service) || isRebalanced(service) || isDisplaced) dirty.add(service.id)
+    const isHome = homeOf(service.spec.labels) === id
+    if (isGlobal(service) || isRebalanced(service) || isDisplaced || isHome) dirty.add(service.id)
   }
   markPending(view, dirty)
 }

@@ -29,3 +29,9 @@ export function belongsTo({ name, labels }: Annotations, stack: string): boolean
  * not start with "skep.", because older leaders reject such labels if they do not know them.
  */
 export const rulesLabel = 'io.skep.stack.rules'
+
+/**
+ * The service label that records the edition of a stack under Compose's rules. A new stack gets the
+ * newest edition and keeps it, so that new defaults never change or restart a deployed stack.
+ */
+export const editionLabel = 'io.skep.stack.edition'

@@ -7,10 +7,12 @@ import { type Node, nodeName, type Platform } from '../object/node.ts'
 import { isHostMode, portsConflict } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { writtenConstraints } from '../spec/project-home.ts'
 import { authPortsOf } from '../store/auth-services.ts'
 import { routesOfService } from '../store/hosts.ts'
 import type { View } from '../store/view.ts'
 import { claim, formatAmounts } from './generic-resources.ts'
+import { explainHome, isAtHome } from './home.ts'
 import { networkFault } from './networks.ts'
 import { type NodeUsage, tasksOf } from './node-usage.ts'
 import { explainObstacles } from './obstacle.ts'
@@ -42,6 +44,13 @@ export const ownerFilter: Filter = {
   advise: (_out, task, view) => explainOwnerPlace(view, task),
 }
 
+export const homeFilter: Filter = {
+  name: 'home',
+  passes: ({ node }, task, view) => isAtHome(view, node, task),
+  explain: (count) => `${nodes(count)} other than the home of the stack`,
+  advise: (_out, task, view) => explainHome(view, task),
+}
+
 export const filters: readonly Filter[] = [
   {
     name: 'volume',
@@ -51,6 +60,7 @@ export const filters: readonly Filter[] = [
     advise: ([first], task, view) =>
       first === undefined ? '' : nameVolumePlaces(view, first.node, task),
   },
+  homeFilter,
   {
     name: 'ready',
     passes: ({ node }) => isAvailable(node),
@@ -90,11 +100,9 @@ export const filters: readonly Filter[] = [
   },
   {
     name: 'constraints',
-    passes: ({ node }, task) =>
-      matchesNode(parseConstraints(task.spec.placement?.constraints ?? []), node),
+    passes: ({ node }, task) => matchesNode(parseConstraints(writtenConstraints(task)), node),
     explain: (count) => `scheduling constraints not satisfied on ${nodes(count)}`,
-    advise: (_out, task) =>
-      `no node satisfies ${(task.spec.placement?.constraints ?? []).join(', ')}`,
+    advise: (_out, task) => `no node satisfies ${writtenConstraints(task).join(', ')}`,
   },
   {
     name: 'platform',

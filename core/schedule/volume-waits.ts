@@ -1,6 +1,6 @@
 // Explains why a task cannot be scheduled because of its volumes, and suggests a remedy.
 
-import type { NodeId } from '../base/id.ts'
+import { asId, type NodeId } from '../base/id.ts'
 import { shellWord } from '../base/shell-word.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import { type Node, nodeName } from '../object/node.ts'
@@ -9,6 +9,7 @@ import { failoverLabel } from '../object/volume/storage-labels.ts'
 import { describeVolume, isDirectoryName, type VolumePlace } from '../object/volume/volume.ts'
 import type { VolumeMove } from '../object/volume/volume-group.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { homeOf, writtenConstraints } from '../spec/project-home.ts'
 import type { View } from '../store/view.ts'
 import { groupOn, isNodeLost, nameOfNode, usableCopies } from '../store/volume-groups.ts'
 import {
@@ -109,8 +110,11 @@ function explainPlace(
   const name = nodeName(node)
   const move = `agent volume mv ${shellWord(names[0] ?? '')} NODE`
   if (!isAllowed) {
-    const constraints = task.spec.placement?.constraints ?? []
-    const by = constraints.filter((each) => !matchesNode(parseConstraints([each]), node))
+    const by = writtenConstraints(task).filter((one) => !matchesNode(parseConstraints([one]), node))
+    if (by.length === 0) {
+      const home = nameOfNode(view, asId<NodeId>(homeOf(task.serviceLabels) ?? ''))
+      return `waits for ${name}, ${which}, but its other files are on ${home}. To bring them together, run "agent volume mv ${shellWord(names[0] ?? '')} ${home}".`
+    }
     const allow = `To keep the data, change the constraints to allow ${name}, or run "${move}".`
     return `waits for ${name}, ${which} but is excluded by ${by.join(', ')}. ${explain(allow, `If you no longer need the data on ${name}`)}`
   }

@@ -196,6 +196,7 @@ const rows: Readonly<Record<string, LabelRow>> = {
   'io.skep.host-paths': service({ grant: 'recorded-paths', isInternal: true }),
   'io.skep.lifted-labels': service({ grant: 'free', isInternal: true }),
   'io.skep.stack.rules': service({ grant: 'free', isInternal: true }),
+  'io.skep.stack.edition': service({ grant: 'free', isInternal: true }),
   'io.skep.stack.image-id': { places: ['container', 'service'], grant: 'free', isInternal: true },
   'io.skep.stack.remounted': { places: ['container'], grant: 'free', isInternal: true },
 

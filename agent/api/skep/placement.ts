@@ -155,7 +155,7 @@ export async function findPaths(call: ClusterRequestContext): Promise<void> {
     }
   }
   const Nodes = await Promise.all(nodes.map(describe))
-  sendJson(call, 200, { CanPin: allManagersSupport(view, 'pin-label'), Nodes })
+  sendJson(call, 200, { CanPin: allManagersSupport(view, 'pin-label'), HasStackHomes: true, Nodes })
 }
 
 /** The leader reports the error of an invalid spec, which matters more than its placement. */

@@ -116,7 +116,11 @@ export async function loadFiles(
       directory,
       isDiscovered,
       deployed,
-      file: { ...(options.isInterpolating ? withBuiltImages(file, stack) : file), rules },
+      file: {
+        ...(options.isInterpolating ? withBuiltImages(file, stack) : file),
+        rules,
+        ...(rules === 'compose' && deployed.hasEdition !== false && { edition: 2 }),
+      },
       leftOut: Object.keys(leftOut),
       values,
       projectPaths: projectPathsOf(project.files, {

@@ -17,6 +17,7 @@ import {
   bindUses,
   bridgingServices,
   hasContent,
+  homeServices,
 } from '../../../core/compose/service/bind-uses.ts'
 import type { LocalTree } from '../../../core/compose/service/sent-files.ts'
 import { scopedName } from '../../../core/compose/stack-json.ts'
@@ -51,7 +52,8 @@ export async function withPlannedBinds(
   const { stack, file, refuse, projectPaths } = loaded
   const volumes = Object.values(file.services).flatMap((service) => service.volumes ?? [])
   const hasPaths = projectPaths.devices.size > 0 || volumes.some(({ type }) => type === 'bind')
-  if (file.rules !== 'compose' || (!hasPaths && bridgingServices(file).length === 0)) {
+  const isPlanned = hasPaths || bridgingServices(file).length + homeServices(file).length > 0
+  if (file.rules !== 'compose' || !isPlanned) {
     checkContents(io, file, contents)
     return { loaded, contents }
   }
@@ -69,17 +71,17 @@ export async function withPlannedBinds(
     ...(sockets.length === 0 ? [] : [...sockets, ...agentSockets]),
   ]
   const data = (key: string): string => contents.get(key) ?? ''
-  const { nodes, canPin } = await findNodes(context, { stack, file: trialFile(file), data, paths })
+  const found = await findNodes(context, { stack, file: trialFile(file), data, paths })
+  const { nodes } = found
   const isLocal =
     !isRepository &&
     api.host.startsWith('unix://') &&
     seesProject(nodes, uses, projectPaths.directory)
   const plan = planBinds(file, {
     ...known,
+    ...found,
     uses,
-    nodes,
     deployed,
-    canPin,
     agentSockets,
     readTree,
     isLocal,
@@ -193,6 +195,7 @@ function trialFile(file: ComposeFile): ComposeFile {
 
 interface FoundJson {
   readonly CanPin: boolean
+  readonly HasStackHomes?: boolean
   readonly Nodes: readonly {
     readonly ID: string
     readonly Name: string
@@ -207,10 +210,7 @@ interface FoundJson {
   }[]
 }
 
-interface FoundNodes {
-  readonly nodes: readonly HostNode[]
-  readonly canPin: boolean
-}
+type FoundNodes = Pick<BindContext, 'nodes' | 'canPin' | 'hasStackHomes'>
 
 async function findNodes(
   context: CommandContext,
@@ -219,10 +219,11 @@ async function findNodes(
   const keys = Object.keys(question.file.services)
   const services = keys.map((key) => ({ key, spec: trialService(key, question) }))
   const nodes = new Map<string, HostNode>()
-  let canPin = true
+  let [canPin, hasStackHomes] = [true, true]
   for (const batch of inBatches(services)) {
     const found = await askForNodes(context, batch, question.paths)
     canPin &&= found.canPin
+    hasStackHomes &&= found.hasStackHomes
     for (const node of found.nodes) {
       const earlier = nodes.get(node.id) ?? node
       nodes.set(node.id, {
@@ -233,7 +234,7 @@ async function findNodes(
       })
     }
   }
-  return { nodes: [...nodes.values()], canPin }
+  return { nodes: [...nodes.values()], canPin, hasStackHomes }
 }
 
 async function askForNodes(
@@ -243,7 +244,11 @@ async function askForNodes(
 ): Promise<FoundNodes> {
   const keys = services.map(({ key }) => key)
   const body = { Services: services.map(({ spec }) => spec), Paths: [...new Set(paths)] }
-  const { CanPin, Nodes } = await api
+  const {
+    CanPin,
+    HasStackHomes = false,
+    Nodes,
+  } = await api
     .post<FoundJson>('/skep/paths/find', { body })
     .catch(async (error: unknown): Promise<FoundJson> => {
       if (!hasCode(error, 'not-found') && !hasCode(error, 'not-supported')) throw error
@@ -267,5 +272,5 @@ async function askForNodes(
     allowed: keysAt(node.Allowed),
     suitable: keysAt(node.Suitable),
   }))
-  return { nodes, canPin: CanPin }
+  return { nodes, canPin: CanPin, hasStackHomes: HasStackHomes }
 }

@@ -46,7 +46,7 @@ export async function showConfig(context: CommandContext): Promise<undefined> {
  * this is printed as Docker prints it.
  */
 function printedFile({ file, isDiscovered, stack }: LoadedFiles): object {
-  const { rules, version, name, ...rest } = file
+  const { rules, edition: _edition, version, name, ...rest } = file
   const data = {
     version,
     ...defined({ name: isDiscovered && stack !== '' ? stack : name }),

@@ -15,7 +15,7 @@ import {
 } from '../../../core/compose/rules.ts'
 import { chooseRules, type RulesChoice } from '../../../core/compose/rules-choice.ts'
 import type { Json } from '../../../core/compose/stack-json.ts'
-import { rulesLabel } from '../../../core/object/stack.ts'
+import { editionLabel, rulesLabel } from '../../../core/object/stack.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import type { FlagValues } from '../flags/flags.ts'
@@ -23,9 +23,10 @@ import { writeLine } from '../messages.ts'
 import { formatFinding, type Source } from './source-file.ts'
 import { stackServices } from './stack-list.ts'
 
-/** The cluster's answer about the rules of a stack. Both fields are absent for a new stack. */
+/** The cluster's answer about the rules of a stack. All fields are absent for a new stack. */
 export interface DeployedRules {
   readonly stored?: StoredRules
+  readonly hasEdition?: boolean
   /**
    * The reason why the cluster did not answer. `labelsOfRules` throws it later, so that problems in
    * the files are reported even without a cluster.
@@ -47,7 +48,8 @@ export async function readDeployed({ api }: CommandContext, stack: string): Prom
   try {
     const services = await stackServices(api, stack)
     if (services.length === 0) return {}
-    return { stored: storedRules(services.map(({ Spec: spec }) => spec?.Labels)) }
+    const labels = services.map(({ Spec: spec }) => spec?.Labels)
+    return { stored: storedRules(labels), hasEdition: labels.some((each) => each?.[editionLabel]) }
   } catch (error) {
     if (error instanceof CodedError) return { failure: error }
     throw error
@@ -98,7 +100,8 @@ export function labelsOfRules({
   readonly file: ComposeFile
 }): Readonly<Record<string, string>> {
   if (deployed.failure !== undefined) throw deployed.failure
-  return rulesLabels(file.rules ?? 'swarm', deployed.stored)
+  const edition = file.edition && { [editionLabel]: String(file.edition) }
+  return { ...rulesLabels(file.rules ?? 'swarm', deployed.stored), ...edition }
 }
 
 /** Returns a service spec whose rules label is replaced with the result of `labelsOfRules`. */

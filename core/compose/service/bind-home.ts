@@ -87,12 +87,14 @@ export interface Group {
   /** The IDs of the nodes that earlier deployments chose for these services. */
   readonly previous: ReadonlySet<string>
   readonly needsDocker: boolean
+  /** The home of the stack, which the group shares unless its data or its devices are elsewhere. */
+  readonly preferred?: string | undefined
 }
 
 /** Returns the best of the nodes for a group. An earlier criterion outweighs all later ones. */
 export function chooseHome(
   nodes: readonly HostNode[],
-  { keys, uses, previous, needsDocker }: Group,
+  { keys, uses, previous, needsDocker, preferred }: Group,
   around: HomeContext,
 ): HostNode | undefined {
   const unsent = uses.filter((use) => use.name === undefined || isState(use) || !hasContent(use))
@@ -113,7 +115,8 @@ export function chooseHome(
       sources.filter((path) => node.recorded.has(path)).length,
       around.isLocal && node.isSelf && (hasLocalState || (hasLocalFiles && isUsable)),
       sources.filter((path) => hasPath(node, path)).length,
-      isSuitable,
+      keys.filter((key) => node.suitable.has(key)).length,
+      node.id === preferred,
       node.state === '',
       needsDocker && node.hasDocker,
       isPrevious,

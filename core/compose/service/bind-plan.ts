@@ -3,7 +3,8 @@
 // Under Compose, all paths are on one machine. Here, each group of services that share paths
 // (bind-uses.ts) gets one node, its home (bind-home.ts), by a placement constraint. The home is the
 // node that has the data, or else the manager that receives the deployment. The leader changes the
-// home when the data moves (core/control/project-home.ts).
+// home when the data moves (core/control/project-home.ts). In a new stack, the other services get the
+// same home, without a constraint.
 //
 //   path of the node, such as /srv/data     mounted as written, and created if it is missing
 //   path of the project, home has it        mounted in place
@@ -32,15 +33,23 @@ import {
   type DeliveryContext,
   type DeployedBinds,
   deliveriesOf,
+  type Group,
   type HostNode,
   hasPath,
   type Placed,
 } from './bind-home.ts'
-import { deliveryFindings, summaryOf, uncopiedWarnings, undeliveredWarnings } from './bind-texts.ts'
+import {
+  deliveryFindings,
+  homesText,
+  summaryOf,
+  uncopiedWarnings,
+  undeliveredWarnings,
+} from './bind-texts.ts'
 import {
   type BindUse,
   bridgingServices,
   hasContent,
+  homeServices,
   isGlobal,
   isLocalFile,
   sharingGroups,
@@ -59,6 +68,8 @@ export interface BindContext
   readonly isRepository: boolean
   /** False while a manager runs a release without `skep.volume.pin`. */
   readonly canPin: boolean
+  /** False if the manager runs a release, which does not keep a stack together. */
+  readonly hasStackHomes: boolean
   /** The paths at which a node may have the agent's socket: the client's own, then the default. */
   readonly agentSockets: readonly string[]
 }
@@ -78,7 +89,7 @@ interface Notes {
 
 export function planBinds(file: ComposeFile, around: BindContext): BindPlan {
   const notes: Notes = { warnings: [], problems: [] }
-  const { placed, homes, summary } = placeGroups(file, around, notes)
+  const { placed, homes, stackHomes, summary } = placeGroups(file, around, notes)
   for (const each of placed) {
     const { warnings, problems } = deliveryFindings(each, around)
     notes.warnings.push(...warnings)
@@ -93,6 +104,7 @@ export function planBinds(file: ComposeFile, around: BindContext): BindPlan {
         key,
         placed: byKey.get(key) ?? [],
         home: homes.get(key),
+        stackHome: stackHomes.get(key),
         isProtected: storageLabelsOf(file, key).some(wantsGroup),
         notes,
       },
@@ -127,6 +139,7 @@ function placeGroups(
 ): {
   readonly placed: readonly Placed[]
   readonly homes: ReadonlyMap<string, HostNode>
+  readonly stackHomes: ReadonlyMap<string, HostNode>
   readonly summary: string
 } {
   const usesOf = Map.groupBy(around.uses, ({ key }) => key)
@@ -143,12 +156,38 @@ function placeGroups(
   const homes = new Map<string, HostNode>()
   const bridging = new Set(bridgingServices(file))
   const together: string[] = []
-  const placed = groups.flatMap((keys) => {
-    const uses = keys.flatMap((key) => usesOf.get(key) ?? [])
-    const previous = new Set(keys.flatMap((key) => around.deployed.get(key)?.record.node ?? []))
+  const groupOf = (keys: readonly string[]): Group => {
     const volumes = keys.flatMap((key) => file.services[key]?.volumes ?? [])
-    const needsDocker = volumes.some(({ source = '' }) => isDockerSocket(source))
-    const home = chooseHome(allowedFor(keys), { keys, uses, previous, needsDocker }, around)
+    return {
+      keys,
+      uses: keys.flatMap((key) => usesOf.get(key) ?? []),
+      previous: new Set(keys.flatMap((key) => around.deployed.get(key)?.record.node ?? [])),
+      needsDocker: volumes.some(({ source = '' }) => isDockerSocket(source)),
+    }
+  }
+  const unplaced = new Set(around.hasStackHomes ? homeServices(file) : [])
+  const members = groups.filter((keys) => keys.every((key) => unplaced.has(key)))
+  /** A deployed service keeps its node. Only the leader moves it. */
+  const presentOf = (keys: readonly string[]): HostNode | undefined => {
+    const { previous } = groupOf(keys)
+    return (
+      around.nodes.find(({ id }) => previous.has(id)) ??
+      around.nodes.find(({ running }) => keys.some((key) => running.has(key)))
+    )
+  }
+  const [common] = [...Map.groupBy(members.flat(), (key) => presentOf([key]))]
+    .filter(([node]) => node !== undefined)
+    .sort(([, a], [, b]) => b.length - a.length)
+  const stackHome = common?.[0] ?? chooseHome(around.nodes, groupOf(members.flat()), around)
+  const stackHomes = new Map<string, HostNode>()
+  const placed = groups.flatMap((keys) => {
+    const isMember = members.includes(keys)
+    const preferred = isMember ? (presentOf(keys) ?? stackHome)?.id : undefined
+    const { uses, ...rest } = groupOf(keys)
+    const home = chooseHome(allowedFor(keys), { ...rest, uses, preferred }, around)
+    // A service that no node can run yet may start on whichever node gets its device.
+    if (isMember && keys.every((key) => home?.suitable.has(key)))
+      for (const key of keys) if (home !== undefined) stackHomes.set(key, home)
     const hasCopies = keys
       .flatMap((key) => storageLabelsOf(file, key))
       .some((labels) => Number(labels[copiesLabel]) > 1)
@@ -167,7 +206,8 @@ function placeGroups(
     if (hasCopies) warnings.push(...uncopiedWarnings(group))
     return group
   })
-  return { placed, homes, summary: [summaryOf(placed), ...together].join(' ').trim() }
+  const texts = [homesText(stackHomes, stackHome, around), summaryOf(placed), ...together]
+  return { placed, homes, stackHomes, summary: texts.filter(Boolean).join(' ') }
 }
 
 function waitText(keys: readonly string[], use: BindUse, { name, state }: HostNode): string {
@@ -185,7 +225,9 @@ function finding(key: string, index: number | undefined, text: string): Finding 
 interface ServicePlan {
   readonly key: string
   readonly placed: readonly Placed[]
+  /** The node to which the service's paths or volumes bind it. */
   readonly home: HostNode | undefined
+  readonly stackHome: HostNode | undefined
   /** True if the service asks for copies or scheduled backups. */
   readonly isProtected: boolean
   readonly notes: Notes
@@ -234,7 +276,7 @@ function rewrite(
     ...(service[kind] ?? []),
     ...files.filter((each) => each.kind === kind).map(({ reference }) => reference),
   ]
-  const isPlaced = plan.placed.length > 0 || plan.home !== undefined
+  const isPlaced = plan.placed.length > 0 || (plan.home ?? plan.stackHome) !== undefined
   const deploy = isPlaced ? { deploy: deployOf(service, { plan, pins }, around) } : {}
   const objects = { configs: references('configs'), secrets: references('secrets') }
   return { service: { ...service, volumes, ...deploy, ...objects }, files }
@@ -283,7 +325,7 @@ function withCreation(
 function withoutHome(
   volume: ServiceVolume,
   index: number,
-  { key, home, notes }: ServicePlan,
+  { key, stackHome, home = stackHome, notes }: ServicePlan,
   { nodes, agentSockets }: BindContext,
 ): ServiceVolume {
   const { source = '', bind } = volume
@@ -318,12 +360,13 @@ function deployOf(
   { plan, pins }: { readonly plan: ServicePlan; readonly pins: readonly string[] },
   { canPin }: BindContext,
 ): NonNullable<ComposeService['deploy']> {
-  const { home, placed } = plan
+  const { home, stackHome, placed } = plan
   const paths = placed.flatMap(({ use: { name }, delivery }) =>
     name === undefined ? [] : [[name, delivery.type === 'kept' ? delivery.source : sent] as const],
   )
   const record: HostPathsRecord = {
-    ...defined({ node: home?.id }),
+    ...defined({ node: (home ?? stackHome)?.id }),
+    ...(stackHome && { isStackHome: true }),
     paths: Object.fromEntries(paths),
   }
   const pin = pins.some((each) => each.includes(',')) ? 'true' : pins.map(cleanPath).join(',')

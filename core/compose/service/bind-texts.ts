@@ -4,7 +4,13 @@ import { shellWord } from '../../base/shell-word.ts'
 import { cleanPath, isWithin } from '../../object/volume/task-storage.ts'
 import { sent } from '../../spec/project-home.ts'
 import { type Finding, formatPlace } from '../place.ts'
-import { type DeliveryContext, type DeployedBinds, hasPath, type Placed } from './bind-home.ts'
+import {
+  type DeliveryContext,
+  type DeployedBinds,
+  type HostNode,
+  hasPath,
+  type Placed,
+} from './bind-home.ts'
 import { hasContent, isLocalFile } from './bind-uses.ts'
 import { placeholders, type SentFile } from './sent-files.ts'
 
@@ -204,4 +210,21 @@ function sentWarnings(placed: Placed, around: TextContext): string[] {
     .map((each) => shellWord(`${source}${each.slice(target.length)}`))
   const leftovers = `Files that are no longer sent leave empty files behind. After the update, run "rm ${removed.join(' ')}" on ${node}.`
   return [sentences.join(' '), ...(removed.length === 0 ? [] : [leftovers])]
+}
+
+/** Names the home of a stack, and the services that cannot share it. One node needs no mention. */
+export function homesText(
+  homes: ReadonlyMap<string, HostNode>,
+  home: HostNode | undefined,
+  { stack, nodes }: { readonly stack: string; readonly nodes: readonly HostNode[] },
+): string {
+  if (nodes.length < 2) return ''
+  return [...Map.groupBy(homes.keys(), (key) => homes.get(key))]
+    .sort(([a], [b]) => Number(b === home) - Number(a === home))
+    .map(([node, keys], at) =>
+      at === 0
+        ? `The home of stack ${stack} is ${node?.name}.`
+        : `The home of ${keys.join(', ')} is ${node?.name}, because of the data or devices there.`,
+    )
+    .join(' ')
 }

@@ -176,10 +176,25 @@ export function bridgingServices(file: ComposeFile): readonly string[] {
     .map(({ key }) => key)
 }
 
+/** A larger stack was not written for one machine. */
+const homeServicesMax = 200
+
+/** Returns the services of a new stack that share its home, because the file does not place them. */
+export function homeServices({ services, edition }: ComposeFile): readonly string[] {
+  const all = Object.entries(services)
+  if (edition === undefined || all.length > homeServicesMax) return []
+  return all.flatMap(([key, service]) => {
+    const { placement = {}, replicas = service.scale ?? 1 } = service.deploy ?? {}
+    const { constraints = [], preferences = [] } = placement
+    const isPlaced = constraints.length + preferences.length > 0
+    return isGlobal(service) || isPlaced || replicas > 1 ? [] : key
+  })
+}
+
 /**
  * Groups the services that share a directory, nested directories, a writable file, a named volume or
- * a namespace. Returns only the groups that have a use or a member of `bridgingServices`. A global
- * service is a group of its own.
+ * a namespace. Returns only the groups that have a use, or a member of `bridgingServices` or
+ * `homeServices`. A global service is a group of its own.
  */
 export function sharingGroups(
   file: ComposeFile,
@@ -208,7 +223,8 @@ export function sharingGroups(
     }
   }
   const seen = new Set<string>()
-  return [...uses.map(({ key }) => key), ...bridgingServices(file)].flatMap((key) => {
+  const firsts = [...uses.map(({ key }) => key), ...bridgingServices(file), ...homeServices(file)]
+  return firsts.flatMap((key) => {
     if (seen.has(`service ${key}`)) return []
     const found = new Set([`service ${key}`])
     for (const each of found) {

@@ -10,7 +10,7 @@ import type { View } from '../../store/view.ts'
 import { isPrimaryLost } from '../../store/volume-data.ts'
 import { holdersOf } from '../../store/volume-groups.ts'
 import type { ControlPass } from '../controller.ts'
-import { copyObstacle, type UsedGroup } from './destinations.ts'
+import { copyObstacle, siblingsOf, type UsedGroup } from './destinations.ts'
 import type { GroupPolicy } from './group-policy.ts'
 import { hasWaited } from './moves.ts'
 
@@ -76,16 +76,21 @@ function isReady(view: View, { nodeId }: VolumeCopy): boolean {
   return view.get('node', nodeId)?.status.state === 'ready'
 }
 
-/** Returns the nodes that could get a new copy, starting with those that hold the fewest groups. */
+/**
+ * Returns the nodes that could get a new copy, best first: those with the other copies of the
+ * stack, and then those that hold the fewest groups.
+ */
 function candidates(view: View, used: UsedGroup): readonly Node[] {
   const { group } = used
   const holders = view.all('volume-group').flatMap((each) => [each.primaryId, ...holdersOf(each)])
   // A node with an unused volume of the same name refuses the copy unless that volume is empty.
   const others = group.names.flatMap((name) => view.get('volume', name)?.places ?? [])
-  const rank = ({ id }: Node): number =>
-    others.some(({ nodeId }) => nodeId === id)
-      ? holders.length + 1
-      : holders.filter((each) => each === id).length
+  const together = siblingsOf(view, used).flatMap(({ copies }) => copies)
+  const rank = ({ id }: Node): number => {
+    if (others.some(({ nodeId }) => nodeId === id)) return holders.length + 1
+    if (together.some(({ nodeId }) => nodeId === id)) return -1
+    return holders.filter((each) => each === id).length
+  }
   return view
     .all('node')
     .filter(({ id }) => id !== group.primaryId && !holdersOf(group).includes(id))

@@ -17,6 +17,7 @@ import { holdersOf, holdsCopy, isNodeLost, nameOfNode } from '../../store/volume
 import { homeObstacle } from '../project-home.ts'
 import { currentTasks } from '../replica-volumes.ts'
 import { isActive } from '../slots.ts'
+import { groupsOfStack } from '../stack-home.ts'
 import type { VolumeUse } from './volume-uses.ts'
 
 /** A group with the slots that use it. */
@@ -83,7 +84,8 @@ export function moveObstacle(view: View, used: UsedGroup, nodeId: NodeId): strin
     adoptionObstacle(view, used)
   if (lasting !== undefined) return lasting
   const others = filters.filter(
-    (each) => each !== ownerFilter && !['volume', 'ready', ...lastingFilters].includes(each.name),
+    (each) =>
+      each !== ownerFilter && !['volume', 'home', 'ready', ...lastingFilters].includes(each.name),
   )
   let usage = usageOf(view, node)
   for (const { task } of used.uses) {
@@ -124,4 +126,11 @@ function withoutPins(task: Task): Task {
     hasHome ? mount.type !== 'bind' : !isPinned(mount, task.serviceLabels),
   )
   return { ...task, spec: { ...task.spec, container: { ...container, mounts } } }
+}
+
+/** Returns the other groups of the stack whose home has this group. They should move to one node. */
+export function siblingsOf(view: View, { group, uses }: UsedGroup): readonly VolumeGroup[] {
+  return uses
+    .flatMap(({ task }) => groupsOfStack(view, view.get('service', task.serviceId)))
+    .filter(({ id }) => id !== group.id)
 }

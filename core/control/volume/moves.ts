@@ -14,7 +14,7 @@ import type { View } from '../../store/view.ts'
 import { isNodeLost, nameOfNode, usableCopies } from '../../store/volume-groups.ts'
 import type { ControlPass } from '../controller.ts'
 import { isActive, putShutdown, putTask } from '../slots.ts'
-import { moveObstacle, type UsedGroup } from './destinations.ts'
+import { moveObstacle, siblingsOf, type UsedGroup } from './destinations.ts'
 import { tasksOfGroup } from './volume-uses.ts'
 import { putPlaces } from './volumes.ts'
 
@@ -71,7 +71,10 @@ export function followDrain(pass: ControlPass, used: UsedGroup): VolumeGroup {
 
 /** Returns the node to which a drain of the primary moves the group, if there is one. */
 export function drainDestination(view: View, used: UsedGroup): NodeId | undefined {
-  return [...usableCopies(view, used.group), ...used.group.copies].find(
+  const joined = siblingsOf(view, used).map(({ move, primaryId }) => move?.toNodeId ?? primaryId)
+  const { copies } = used.group
+  const together = copies.filter(({ nodeId }) => joined.includes(nodeId))
+  return [...together, ...usableCopies(view, used.group), ...copies].find(
     ({ nodeId, isRefused }) =>
       !isRefused && !isNodeLost(view, nodeId) && moveObstacle(view, used, nodeId) === undefined,
   )?.nodeId
