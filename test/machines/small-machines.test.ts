@@ -113,7 +113,7 @@ t.test('machines with 256 MB of RAM', { skip: skipReasonOf('debian') }, async (t
   const token = await first.must(`agent token ${role} --quiet`)
   for (const machine of others) await machine.must(`agent join ${token}`)
   await first.copy(writeStackFile(lab), 'compose.yaml')
-  await first.must('agent stack deploy --detach=false site')
+  await first.must('agent stack deploy --rules swarm --detach=false site')
   await addPageDomain(first)
   for (const machine of machines) await awaitNamedPage(lab, machine, first)
   await awaitHealthy()

@@ -9,7 +9,7 @@ import {
 import { trackErrors } from '../../../../agent/doctor/logged-errors.ts'
 
 function open() {
-  const idle = { cpuNs: 0, processes: 1, processesMax: 750, refusedForks: 0 }
+  const idle = { cpuNs: 0, processes: 1, processesMax: 750, refusedForks: 0, memoryBytes: 4e5 }
   const uses = { web: { ...idle }, hog: { ...idle } }
   const useOf = (id: string) => (id === 'web' ? uses.web : uses.hog)
   const machine = { nowMs: 0, waitedMs: 0, check: (): void => undefined }
@@ -21,7 +21,7 @@ function open() {
     },
   }
   const errors = trackErrors(() => undefined, clock)
-  watchShortages({
+  const { describeLargest } = watchShortages({
     containers: {
       list: () =>
         Object.keys(uses).map((id) => ({ config: { id, name: id }, state: { status: 'running' } })),
@@ -31,7 +31,7 @@ function open() {
         memory: undefined,
         processes: { limit: 1_000, used: uses.web.processes + uses.hog.processes },
       }),
-      usage: (id) => ({ ...useOf(id), memoryBytes: 0, memoryBytesMax: 0, cacheBytes: 0 }),
+      usage: (id) => ({ ...useOf(id), memoryBytesMax: 0, cacheBytes: 0 }),
       refusedForks: (id) => useOf(id).refusedForks,
     },
     clock,
@@ -48,7 +48,7 @@ function open() {
     machine.check()
     return errors.findings().map(({ text }) => text.replace(/.*: /, ''))
   }
-  return { ...uses, reasonsAfter }
+  return { ...uses, reasonsAfter, describeLargest }
 }
 
 t.test('a container is reported while it stays at a limit that has refused a fork', async (t) => {
@@ -86,4 +86,11 @@ t.test('CPU time is reported only while containers starve the agent', async (t) 
   t.same(twice({ waiting: 0.9, web: 0.3, hog: 0.6 }), [[], starved])
   t.same(reasonsAfter({ waiting: 0.3, web: 0.5, hog: 0.4 }), starved, 'the report is stable')
   t.same(reasonsAfter({ waiting: 0.1, hog: 0.9 }), [])
+})
+
+t.test('a tiny container is not blamed for a shortage of memory', async (t) => {
+  const { hog, describeLargest } = open()
+  t.equal(describeLargest('memory'), undefined)
+  hog.memoryBytes = 30e6
+  t.equal(describeLargest('memory'), 'container hog uses the most (30 MB)')
 })
