@@ -30,7 +30,7 @@ export async function withRemounts(
   { stack, services, uses, nodeId }: Deployment,
 ): Promise<ComposeFile> {
   const tasks =
-    nodeId === undefined || services.length === 0
+    nodeId === undefined || services.length === 0 || uses.length === 0
       ? []
       : await context.api.get<readonly TaskJson[]>('/tasks', {
           query: {

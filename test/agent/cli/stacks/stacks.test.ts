@@ -142,7 +142,7 @@ configs:
 
 function changes(requests: readonly SeenRequest[]): readonly string[] {
   return requests
-    .filter(({ method, path }) => method !== 'GET' && !path.endsWith('/plan'))
+    .filter(({ method, path }) => method !== 'GET' && !/\/(plan|find)$/.test(path))
     .map(({ method, path }) => `${method} ${path}`)
 }
 
