@@ -2,7 +2,7 @@
 // executable, so that the daemon does not keep the code of the commands in memory.
 
 import { systemClock } from './base/clock.ts'
-import { adaptToSmallMachine } from './base/small-machine.ts'
+import { isSmallMachine, preferMemoryToSpeed, watchExhaustion } from './base/small-machine.ts'
 import { runCli } from './cli/cli.ts'
 import { processIo } from './cli/process-io.ts'
 
@@ -10,7 +10,8 @@ import { processIo } from './cli/process-io.ts'
  * Runs a command line and resolves with the exit code. `args` does not include the program name.
  */
 export function runCommand(args: readonly string[]): Promise<number> {
-  adaptToSmallMachine()
+  const isSmall = isSmallMachine()
+  if (isSmall) preferMemoryToSpeed()
   if (args[0] === '__deploy-revision') {
     return import('./local/revision/child.ts').then(({ runChild }) => runChild())
   }
@@ -24,5 +25,14 @@ export function runCommand(args: readonly string[]): Promise<number> {
     localFiles: async () => (await import('./local/local-files.ts')).localFiles,
     imageArchives: async () => (await import('./local/image-archives.ts')).imageArchives,
   })
-  return runCli(args, io, async () => (await import('./local/local-commands.ts')).localCommands)
+  const end = (reason: string): void => {
+    io.stderr.write(`${reason}\n`)
+    process.exit(1)
+  }
+  const stopWatching = isSmall ? watchExhaustion(systemClock, end) : () => undefined
+  return runCli(args, io, async () => {
+    // Top-level commands such as `init`, `leave` and `exec` must not end halfway.
+    stopWatching()
+    return (await import('./local/local-commands.ts')).localCommands
+  }).finally(stopWatching)
 }

@@ -21,7 +21,7 @@ import { createLog } from '../base/log.ts'
 import { discountCpu, isShortOfMemory, ownCpuMs } from '../base/memory.ts'
 import { findReadOnly } from '../base/read-only-disk.ts'
 import { createRecentLog } from '../base/recent-log.ts'
-import { adaptToSmallMachine } from '../base/small-machine.ts'
+import { isSmallMachine, preferMemoryToSpeed } from '../base/small-machine.ts'
 import { existsSync, reportBlockingCalls, writeFileSync } from '../base/startup-files.ts'
 import { finishVolatileWrites, removeIfPossible, writeVolatile } from '../base/volatile-file.ts'
 import { recordCrash } from '../storage/crash-record.ts'
@@ -72,7 +72,7 @@ export async function runDaemon(args: readonly string[]): Promise<number> {
   process.stderr.on('error', () => undefined)
   forbidCoreDumps()
   preferThisThread()
-  adaptToSmallMachine()
+  if (isSmallMachine()) preferMemoryToSpeed()
   const recentLog = createRecentLog()
   const logFile = openLogFile({ path: logPathIn(config.stateDirectory), fd: 2 })
   const log = createLog({
