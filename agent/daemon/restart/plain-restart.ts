@@ -11,7 +11,8 @@ import type { Installation } from '../../upgrade/contracts.ts'
 import { ownUnit, stopMarkOf } from '../own-service.ts'
 import type { Successor } from '../replace/replace-process.ts'
 
-const runMsMax = 5_000
+/** A small, busy machine needs many seconds to start an executable. A stop cannot wait that long. */
+const runMsMax = { beforeStop: 30_000, duringStop: 5_000 } as const
 
 /**
  * Begins a restart into the installed executable. Throws `conflict` or `failed-precondition` before
@@ -34,7 +35,7 @@ export async function beginRestart(
     throw new CodedError('conflict', text)
   }
   if (!(await isRunningFile(installedPath))) {
-    const { failure } = await run(installedPath, '--version')
+    const { failure } = await run([installedPath, '--version'], runMsMax.beforeStop)
     if (failure !== undefined) {
       const text = `the agent was not restarted, because its executable ${installedPath} ${failure}; put a working executable there`
       throw new CodedError('failed-precondition', text)
@@ -55,12 +56,12 @@ export async function fateFor(stop: {
   if (successor === undefined && !(await isServiceRestarting(socketPath))) return 'pause'
   const path = successor?.path ?? installation.installedPath
   if (await isRunningFile(path)) return 'keep'
-  const late = AbortSignal.timeout(runMsMax)
-  const { failure } = await run(path, trafficCommand)
+  const late = AbortSignal.timeout(runMsMax.duringStop)
+  const { failure } = await run([path, trafficCommand])
   // If the executable does not respond in time, an upgrade is more likely than a downgrade.
   if (failure === undefined || late.aborted) return 'keep'
   // A release without the `restart` command would find its ports occupied by a holder.
-  return /^Usage:\s+\S+ restart\b/m.test((await run(path, 'restart', '--help')).output)
+  return /^Usage:\s+\S+ restart\b/m.test((await run([path, 'restart', '--help'])).output)
     ? 'hold'
     : 'end'
 }
@@ -71,7 +72,7 @@ async function isServiceRestarting(socketPath: string): Promise<boolean> {
   if (await exists(`${stopMarkOf(socketPath)}.restart`)) return true
   const unit = await ownUnit()
   if (unit === undefined) return false
-  const { output } = await run('systemctl', 'list-jobs', '--no-legend', '--full', unit.name)
+  const { output } = await run(['systemctl', 'list-jobs', '--no-legend', '--full', unit.name])
   return /\.service +(try-)?restart /.test(output)
 }
 
@@ -80,9 +81,12 @@ async function isRunningFile(path: string): Promise<boolean> {
   return other !== undefined && own?.ino === other.ino && own.dev === other.dev
 }
 
-async function run(program: string, ...args: readonly string[]): ReturnType<typeof runProgram> {
+async function run(
+  words: readonly [string, ...string[]],
+  timeoutMs: number = runMsMax.duringStop,
+): ReturnType<typeof runProgram> {
   try {
-    return await runProgram([program, ...args], { input: '', timeoutMs: runMsMax, isQuiet: true })
+    return await runProgram(words, { input: '', timeoutMs, isQuiet: true })
   } catch (error) {
     // Node throws some errors of execve instead of emitting them.
     return { output: '', failure: `cannot be started: ${reasonOf(error)}` }
