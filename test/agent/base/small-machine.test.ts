@@ -1,5 +1,6 @@
-// Tests that this version of V8 obeys the flags with which a small machine saves memory.
+// Tests how the agent and its commands save memory on a small machine.
 
+import { watchExhaustion } from '../../../agent/base/small-machine.ts'
 import t from 'tap'
 import { run } from '../../../scripts/process.ts'
 
@@ -17,4 +18,22 @@ t.test('a hot function is optimized only until memory is preferred', async (t) =
   }
   t.match(await trace(''), /JSFunction hot/)
   t.notMatch(await trace('small.preferMemoryToSpeed();'), /JSFunction hot/)
+})
+
+t.test('a command ends only if memory stays exhausted', async (t) => {
+  let [bytes, check] = [9e6, (): void => undefined]
+  const reasons: string[] = []
+  const after = (_ms: number, next: () => void) => {
+    check = next
+    return () => undefined
+  }
+  watchExhaustion({ after }, (reason) => reasons.push(reason), () => bytes)
+  for (let count = 0; count < 100; count++) {
+    bytes = count % 9 === 0 ? 30e6 : 9e6
+    check()
+  }
+  t.strictSame(reasons, [], 'short shortages do not add up')
+  bytes = 9e6
+  for (let count = 0; count < 20 && reasons.length === 0; count++) check()
+  t.match(reasons, [/only 9 MB of available memory, and the agent needs 25 MB/])
 })
