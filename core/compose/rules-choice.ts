@@ -2,7 +2,7 @@
 // therefore does not depend on the environment. The first of these signs decides:
 //
 //   1. A setting that is meant for a cluster, or a name such as docker-stack.yml    Swarm
-//   2. The files were found without --compose-file                                  Compose
+//   2. The files were found, or the first has a name such as compose.yaml           Compose
 //   3. Version 3.x together with `deploy.replicas` or `deploy.restart_policy`       Swarm
 //   4. A setting that Compose honours, and that `docker stack` ignores or rejects   Compose
 //   5. One of the settings of sign 3, or "stack" anywhere in a file's name          Swarm
@@ -11,6 +11,10 @@
 //
 // Sign 1 comes first because stack files often keep keys such as `restart` from their past as
 // Compose files. It yields if signs 2 and 4 are both present, unless the setting is a template.
+//
+// A file therefore gets the same rules whether it was found or named with --compose-file. Version 3.x
+// is the exception: `docker stack deploy -c docker-compose.yml` is how most Swarm stacks are deployed,
+// so the name of such a file is no sign.
 
 import { formatPlace } from './place.ts'
 import { isMapping } from './reader.ts'
@@ -61,7 +65,8 @@ const templateSigns = [
 ].map((path): Sign => [path, isTemplate, 'a Swarm template'])
 
 const clusterSigns: readonly Sign[] = [
-  ...serviceKeys('deploy.placement', 'deploy.mode', 'deploy.update_config'),
+  ...serviceKeys('deploy.placement', 'deploy.update_config'),
+  ['services.*.deploy.mode', (mode) => mode !== 'replicated'],
   ...serviceKeys('deploy.rollback_config', 'deploy.endpoint_mode'),
   ['services.*.deploy.labels', (labels) => !hasOnlyStorageLabels(labels)],
   ...serviceKeys('deploy.resources.reservations.generic_resources'),
@@ -94,6 +99,9 @@ const projectSigns: readonly Sign[] = [['services.*.volumes.*', isRelative, 'a r
 /** Names such as "media-stack.yml" do not match, because Compose's users also speak of stacks. */
 const stackFileName = /(?:^|docker-|\.)stack(?![a-z])|(?<![a-z])swarm(?![a-z])/i
 
+/** The names that Compose looks for. */
+const projectFileName = /^(?:docker-)?compose\.ya?ml$/
+
 /** Chooses the rules for the files on the command line, or for those that were found without it. */
 export function chooseRules(
   documents: readonly Document[],
@@ -104,13 +112,15 @@ export function chooseRules(
   const templateSign = findSign(documents, templateSigns)
   if (templateSign !== undefined) return swarm(templateSign)
   const composeSign = findSign(documents, composeSigns)
-  if (isDiscovered && composeSign !== undefined) return compose(composeSign)
+  const [first = ''] = documents.map(nameOf)
+  const versioned = documents.find(({ data }) => /^3(\.|$)/.test(versionOf(data)))
+  const isProject = isDiscovered || (versioned === undefined && projectFileName.test(first))
+  if (isProject && composeSign !== undefined) return compose(composeSign)
   const clusterSign = findSign(documents, clusterSigns) ?? findName(documents, stackFileName)
   if (clusterSign !== undefined) return swarm(clusterSign)
-  const [first] = documents.map(nameOf)
   if (isDiscovered) return compose(`${first} was found without --compose-file`)
+  if (isProject) return compose(`${first} does not declare version 3`)
   const deploySign = findSign(documents, deploySigns)
-  const versioned = documents.find(({ data }) => /^3(\.|$)/.test(versionOf(data)))
   // Before the Compose Specification, Compose ignored `deploy`, so only stack files had both.
   if (deploySign !== undefined && versioned !== undefined) return swarm(deploySign)
   if (composeSign !== undefined) return compose(composeSign)

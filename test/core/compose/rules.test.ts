@@ -36,6 +36,20 @@ const cases: readonly (readonly [string, object, named: StackRules, found: Stack
   ['media-stack.yml', web({ restart: 'always' }), 'compose', 'compose'],
   ['media-stack.yml', web({}), 'swarm', 'compose'],
   ['/swarm/bookstack.yml', web({}), 'compose', 'compose'],
+  ['a.yml', web({ deploy: { mode: 'replicated' } }), 'compose', 'compose'],
+  [
+    'a.yml',
+    web({ deploy: { mode: 'replicated' }, network_mode: 'host' }, three),
+    'compose',
+    'compose',
+  ],
+  ['a.yml', web({ deploy: { mode: 'replicated' } }, three), 'swarm', 'compose'],
+  ['a.yml', web({ deploy: { mode: 'global' } }), 'swarm', 'swarm'],
+  ['/app/compose.yaml', web(replicated), 'compose', 'compose'],
+  ['docker-compose.yml', web({ ...placed, restart: 'always' }), 'compose', 'compose'],
+  ['docker-compose.yml', web(placed), 'swarm', 'swarm'],
+  ['docker-compose.yml', web({}, three), 'swarm', 'compose'],
+  ['docker-compose.yml', web({ ...placed, restart: 'always' }, three), 'swarm', 'compose'],
   ['a.yml', { services: [null, 1], networks: 'x' }, 'compose', 'compose'],
 ]
 
