@@ -50,6 +50,7 @@ const services = () => import('./services.ts')
 const clusterVolumes = () => import('./skep/cluster-volumes.ts')
 const nodeLogs = () => import('./skep/node-log.ts')
 const placement = () => import('./skep/placement.ts')
+const projectFiles = () => import('./skep/project-files.ts')
 const profile = () => import('./skep/profile.ts')
 const tasks = () => import('./tasks.ts')
 const hosts = () => import('./skep/hosts.ts')
@@ -98,6 +99,8 @@ export const routes: readonly ClusterRoute[] = [
   route('deploy', 'POST /skep/services/check', lazy(placement, 'checkServices')),
   route('admin', 'POST /skep/paths/check', lazy(placement, 'checkPaths')),
   route('deploy', 'POST /skep/paths/find', lazy(placement, 'findPaths')),
+  route('admin', 'POST /skep/stacks/{name}/files', lazy(projectFiles, 'receiveFiles')),
+  route('admin', 'POST /skep/stacks/{name}/files/digests', lazy(projectFiles, 'digestFiles')),
   route('admin', 'POST /skep/backup', backupSwarm),
   route('admin', 'GET /skep/backup/schedule', lazy(backupSchedule, 'showSchedule')),
   route('admin', 'POST /skep/backup/schedule', lazy(backupSchedule, 'setSchedule')),

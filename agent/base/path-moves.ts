@@ -1,13 +1,14 @@
 // The operations of path-operations.ts that move and remove the contents of a user's directory.
 // Each can be repeated after a crash.
 
-import { chmod, chown, lstat, open, readdir, rename, rm, stat } from 'node:fs/promises'
+import { constants } from 'node:fs'
+import { chmod, chown, link, lstat, mkdir, open, readdir, rename, rm, stat } from 'node:fs/promises'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
-import { readAttribute, setAttribute } from '../../net/linux/file.ts'
+import { readAttribute, setAttribute, syncFileSystem } from '../../net/linux/file.ts'
 import { isPortableXattr, readXattrs, replaceXattrs } from '../../net/linux/file-metadata.ts'
 import { mountEntries, mountPoints } from '../../net/linux/mount-points.ts'
-import { ignoreAbsent } from './async-files.ts'
+import { ignoreAbsent, lstatIfAny } from './async-files.ts'
 import { findContainingMount } from './containing-mount.ts'
 import { syncDirectory } from './path-files.ts'
 
@@ -38,6 +39,42 @@ export async function renameAll(from: string, to: string): Promise<boolean> {
     }
   }
   return true
+}
+
+/** Returns the empty directory in which a stack receives a copy. No task mounts this directory. */
+export async function clearIncoming(root: string): Promise<string> {
+  const incoming = `${root}/incoming`
+  await rm(incoming, { recursive: true, force: true })
+  await mkdir(incoming, { recursive: true })
+  return incoming
+}
+
+/**
+ * Flushes a file or directory, and gives it the path `to` below `root`. Returns false if that path
+ * exists. Containers may be writing below `root`, so no link on the way is followed.
+ */
+export async function moveIfAbsent(root: string, from: string, to: string): Promise<boolean> {
+  const { O_DIRECTORY, O_NOFOLLOW } = constants
+  const names = to.slice(root.length + 1).split('/')
+  let directory = await open(root, O_DIRECTORY)
+  const inside = (name = ''): string => `/proc/self/fd/${directory.fd}/${name}`
+  try {
+    for (const name of names.slice(0, -1)) {
+      if ((await lstatIfAny(inside(name))) === undefined) await mkdir(inside(name))
+      const parent = directory
+      directory = await open(inside(name), O_DIRECTORY | O_NOFOLLOW)
+      await parent.close()
+    }
+    const target = inside(names.at(-1))
+    if ((await lstatIfAny(target)) !== undefined) return false
+    syncFileSystem(directory.fd)
+    // If the path has appeared meanwhile, neither call can replace a file.
+    await ((await lstat(from)).isDirectory() ? rename : link)(from, target)
+    await directory.sync()
+    return true
+  } finally {
+    await directory.close()
+  }
 }
 
 /** Gives `to` the owner, mode and extended attributes of `from`, and syncs both directories. */

@@ -19,7 +19,14 @@ import {
   syncFilesOn,
   writeBelow,
 } from './path-files.ts'
-import { copyLabel, copyMetadata, emptyDirectory, renameAll } from './path-moves.ts'
+import {
+  clearIncoming,
+  copyLabel,
+  copyMetadata,
+  emptyDirectory,
+  moveIfAbsent,
+  renameAll,
+} from './path-moves.ts'
 
 /**
  * The first argument of an operation is the path that the user supplied. The other arguments and
@@ -38,6 +45,8 @@ const operations = {
   syncDirectory,
   syncFilesOn,
   renameAll,
+  clearIncoming,
+  moveIfAbsent,
   emptyDirectory,
   copyMetadata,
   copyLabel,

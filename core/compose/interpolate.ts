@@ -140,6 +140,11 @@ function shortText(text: string): string {
 /** A message quotes at most this many characters of a value. */
 const textMax = 80
 
+/** Reports whether a note in `Findings.variables` names a variable that is not set. */
+export function isUnsetNote(note: string): boolean {
+  return note.endsWith(' not set)')
+}
+
 function notSet(names: readonly string[]): string {
   return `${names.join(', ')} ${names.length === 1 ? 'is' : 'are'} not set`
 }

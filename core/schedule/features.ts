@@ -63,6 +63,15 @@ const features: readonly Feature[] = [
     released: [],
   },
   {
+    name: 'copied-files',
+    label: "copies of the project's writable files",
+    key: 'volumes',
+    // To a task, the copy is an ordinary bind mount.
+    isUsed: () => false,
+    runtimes: both,
+    released: [],
+  },
+  {
     name: 'volume-options',
     label: 'volume driver options',
     key: 'volumes',

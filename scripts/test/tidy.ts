@@ -313,7 +313,7 @@ const moduleRestrictions: Readonly<Record<string, readonly string[]>> = {
   'node:crypto': [
     ...['agent/base/clock.ts', 'net/secure/crypto.ts', 'agent/upgrade/files/blocks.ts'],
     ...['agent/cli/stacks/version-digest.ts', 'agent/cli/swarm/swarm-ca.ts'],
-    'agent/volume/restic/keys.ts',
+    ...['agent/volume/restic/keys.ts', 'agent/base/sha256.ts'],
   ],
   'node:timers': ['agent/base/clock.ts'],
   'node:timers/promises': ['agent/base/clock.ts'],

@@ -26,7 +26,7 @@ import { validateService } from '../../../core/spec/validate-service.ts'
 import { allManagersSupport } from '../../../core/store/level.ts'
 import type { View } from '../../../core/store/view.ts'
 import { maySeeStorage } from '../access/stack-view.ts'
-import { type ClusterRequestContext, stackOf } from '../cluster-context.ts'
+import { type ClusterRequestContext, isRestricted, stackOf } from '../cluster-context.ts'
 import { readJson, sendJson } from '../http/request-context.ts'
 
 /**
@@ -142,6 +142,7 @@ export async function findPaths(call: ClusterRequestContext): Promise<void> {
       Name: nodeName(node),
       Self: isSelf(node),
       Docker: description?.runtime === 'docker',
+      TakesFiles: !isRestricted(call) && status.state === 'ready' && supports(node, 'copied-files'),
       State: isAvailable(node) ? '' : unavailableState(node),
       Paths: found.map(pathJson),
       Pinned: paths.filter((path) =>

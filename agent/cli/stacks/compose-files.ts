@@ -5,10 +5,11 @@ import type { CodedError } from '../../../core/base/error.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { ignoredOptions } from '../../../core/compose/ignored.ts'
 import type { Environment } from '../../../core/compose/interpolate.ts'
-import type { Finding } from '../../../core/compose/place.ts'
+import type { DocumentPath, Finding } from '../../../core/compose/place.ts'
 import { applyProfiles } from '../../../core/compose/profiles.ts'
 import { mergeResolved } from '../../../core/compose/read.ts'
 import { absolutePath, resolveFile } from '../../../core/compose/resolve.ts'
+import type { NodeCopy } from '../../../core/compose/service/bind-home.ts'
 import {
   hasRelabelling,
   type ProjectPaths,
@@ -24,7 +25,7 @@ import { watchSettingsFiles } from './file-checks.ts'
 import { findProject } from './find-project.ts'
 import { ProjectFiles } from './project-files.ts'
 import { warnOfFileVariables, withServiceVariables } from './project-variables.ts'
-import { combineProblems, locate, withSourceLine } from './source-file.ts'
+import { combineProblems, hasUnsetVariable, locate, withSourceLine } from './source-file.ts'
 import { askedRules, type DeployedRules, decideRules, readDeployed } from './stack-rules.ts'
 import { withoutNeedlessObjects } from './unused-objects.ts'
 
@@ -49,6 +50,8 @@ export interface LoadedFiles {
    */
   readonly values: ReadonlyMap<string, string>
   readonly projectPaths: ProjectPaths
+  /** The paths that a deployment must copy to their nodes. The plan for the bind mounts sets this. */
+  readonly copies?: readonly NodeCopy[]
   /** True if a bind mount has the short option z or Z. */
   readonly hasRelabelling: boolean
   /**
@@ -62,6 +65,7 @@ export interface LoadedFiles {
   readonly refuse: (problems: readonly Finding[]) => CodedError
   /** Formats a finding with its file name and line number. */
   readonly locate: (finding: Finding) => string
+  readonly hasUnsetVariable: (place: DocumentPath) => boolean
 }
 
 /**
@@ -132,6 +136,7 @@ export async function loadFiles(
       explain,
       refuse,
       locate: (finding) => locate(finding, project.sources),
+      hasUnsetVariable: (place) => hasUnsetVariable(place, project.sources),
     }
   } catch (error) {
     throw explain(error)

@@ -3,6 +3,7 @@
 import { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import { decodeTextFile } from '../../../core/base/text-file.ts'
+import { isUnsetNote } from '../../../core/compose/interpolate.ts'
 import {
   type DocumentPath,
   type Finding,
@@ -99,6 +100,18 @@ export function locate({ place, message }: Finding, files: readonly ReadSource[]
   if (read === undefined) return message
   const note = read.variables.get(formatPlace(place)) ?? ''
   return formatFinding(read.source, { place, message: `${message}${note}` })
+}
+
+/** Reports whether a setting, or an item of it, contains a variable that is not set. */
+export function hasUnsetVariable(place: DocumentPath, files: readonly ReadSource[]): boolean {
+  // A shorter path is that of a whole service or object.
+  if (place.length < 3) return false
+  const start = formatPlace(place)
+  const isInside = (at: string): boolean =>
+    at.startsWith(start) && /^($|[.[])/.test(at.slice(start.length))
+  return files.some(({ variables }) =>
+    [...variables].some(([at, note]) => isInside(at) && isUnsetNote(note)),
+  )
 }
 
 /** Reports whether the document has a value at the given path. */

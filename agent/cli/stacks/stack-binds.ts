@@ -32,6 +32,7 @@ import type { LocalFiles } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import type { LoadedFiles } from './compose-files.ts'
+import { findCopyProblems, findDifferences } from './copied-files.ts'
 import { checkContents } from './file-checks.ts'
 import { withRemounts } from './replaced-mounts.ts'
 import { type Contents, findObjects, readContents } from './secret-versions.ts'
@@ -72,7 +73,7 @@ export async function withPlannedBinds(
   ]
   const data = (key: string): string => contents.get(key) ?? ''
   const found = await findNodes(context, { stack, file: trialFile(file), data, paths })
-  const { nodes } = found
+  const nodes = found.nodes.map((node) => (isRepository ? { ...node, takesFiles: false } : node))
   const isLocal =
     !isRepository &&
     api.host.startsWith('unix://') &&
@@ -80,6 +81,8 @@ export async function withPlannedBinds(
   const plan = planBinds(file, {
     ...known,
     ...found,
+    nodes,
+    isCopying: file.edition === 2,
     uses,
     deployed,
     agentSockets,
@@ -88,13 +91,17 @@ export async function withPlannedBinds(
     isRepository,
     digest: (name) => versionDigest('config', { name, data: Buffer.from(name) }),
   })
-  if (plan.problems.length > 0) throw refuse(plan.problems)
+  const refusals = [...plan.problems, ...(await findCopyProblems(io, stack, plan.copies))]
+  if (refusals.length > 0) throw refuse(refusals)
   if (plan.summary !== '') writeLine(io.stderr, plan.summary)
-  for (const warning of plan.warnings) writeWarning(io, refuse([warning]).message)
+  const differences = await findDifferences(context, stack, plan.compared)
+  for (const warning of [...plan.warnings, ...differences])
+    writeWarning(io, refuse([warning]).message)
   if (loaded.hasRelabelling) writeWarning(io, relabelWarning)
   const nodeId = isLocal ? nodes.find(({ isSelf }) => isSelf)?.id : undefined
   const planned = {
     ...loaded,
+    copies: plan.copies,
     file: await withRemounts(context, plan.file, { stack, services, uses, nodeId }),
   }
   const all = await readContents(io, planned)
@@ -201,6 +208,7 @@ interface FoundJson {
     readonly Name: string
     readonly Self: boolean
     readonly Docker: boolean
+    readonly TakesFiles?: boolean
     readonly State: string
     readonly Paths: readonly { readonly Path: string; readonly Kind: PathKind }[]
     readonly Pinned: readonly string[]
@@ -265,6 +273,7 @@ async function askForNodes(
     name: node.Name,
     isSelf: node.Self,
     hasDocker: node.Docker,
+    takesFiles: node.TakesFiles === true,
     state: node.State,
     kinds: new Map(node.Paths.map(({ Path, Kind }) => [Path, Kind])),
     recorded: new Set(node.Pinned),

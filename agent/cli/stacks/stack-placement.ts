@@ -2,7 +2,9 @@
 
 import { hasCode } from '../../../core/base/error.ts'
 import { trialService } from '../../../core/compose/check.ts'
+import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { type Finding, formatPlace } from '../../../core/compose/place.ts'
+import { isWithin } from '../../../core/object/volume/task-storage.ts'
 import { trialTasks } from '../../../core/schedule/placement-check.ts'
 import { parseServiceSpec } from '../../../core/spec/service-json.ts'
 import type { CommandContext } from '../command.ts'
@@ -32,9 +34,11 @@ interface PlacementFinding extends Finding {
  */
 export async function checkPlacement(
   { api, io }: CommandContext,
-  { stack, file, refuse }: LoadedFiles,
+  loaded: LoadedFiles,
   contents: Contents,
 ): Promise<void> {
+  const { stack, refuse } = loaded
+  const file = withPlannedCopies(loaded)
   const data = (key: string): string => contents.get(key) ?? ''
   const services = Object.keys(file.services)
     .map((key) => ({ key, spec: trialService(key, { stack, file, data }) }))
@@ -46,6 +50,19 @@ export async function checkPlacement(
   }
   const unsupported = problems.filter(({ isUnsupported }) => isUnsupported)
   if (unsupported.length > 0) throw refuse(unsupported)
+}
+
+/** Marks the sources that the deployment will copy as creatable, because their node lacks them now. */
+function withPlannedCopies({ file, copies = [] }: LoadedFiles): ComposeFile {
+  const services = Object.entries(file.services).map(([key, service]) => {
+    const volumes = (service.volumes ?? []).map((volume) =>
+      copies.some(({ source }) => isWithin(volume.source ?? '', source))
+        ? { ...volume, bind: { ...volume.bind, create_host_path: true } }
+        : volume,
+    )
+    return [key, { ...service, volumes }] as const
+  })
+  return { ...file, services: Object.fromEntries(services) }
 }
 
 /** A request holds about this many bytes of specs at most. The API accepts twice as many. */

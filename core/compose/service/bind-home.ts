@@ -14,6 +14,8 @@ export interface HostNode {
   /** True for the manager that receives the deployment. */
   readonly isSelf: boolean
   readonly hasDocker: boolean
+  /** True if this client can copy files to the node now. */
+  readonly takesFiles: boolean
   /** A word such as "drained" if the node accepts no new tasks, and otherwise empty. */
   readonly state: string
   /** A path is absent if the node has not answered. */
@@ -42,7 +44,7 @@ const projectsDirectory = '/var/lib/skep-projects'
 
 /**
  * Returns the directory that stands for a project's path on a node without the project. The area
- * `data` has the directories that began empty. The area `written` has what containers write beside
+ * `data` has the paths that began empty or as a copy. The area `written` has what containers write beside
  * sent files, and empty files as mount points, so it is never mounted without the sent files.
  */
 export function nodePath(stack: string, area: 'data' | 'written', name: string): string {
@@ -56,6 +58,8 @@ export interface HomeContext {
   readonly stack: string
   /** True if the receiving manager is the deploying machine. */
   readonly isLocal: boolean
+  /** True if the stack is new enough to give its nodes their own copies of writable files. */
+  readonly isCopying: boolean
   /** The merged `paths` of the records of the stack's deployed services. */
   readonly remembered: ReadonlyMap<string, string>
 }
@@ -63,7 +67,7 @@ export interface HomeContext {
 /** Returns the paths at which a node may have the files of a use. */
 export function possibleSources(
   { path, name }: BindUse,
-  { stack, remembered }: Omit<HomeContext, 'isLocal'>,
+  { stack, remembered }: Pick<HomeContext, 'stack' | 'remembered'>,
 ): readonly string[] {
   if (name === undefined) return [path]
   const old = remembered.get(name) ?? sent
@@ -98,7 +102,12 @@ export function chooseHome(
   around: HomeContext,
 ): HostNode | undefined {
   const unsent = uses.filter((use) => use.name === undefined || isState(use) || !hasContent(use))
-  const sources = unsent.flatMap((use) => possibleSources(use, around))
+  const copied = uses.flatMap((use) =>
+    around.isCopying && use.isWritable && use.name !== undefined && !unsent.includes(use)
+      ? nodePath(around.stack, 'data', use.name)
+      : [],
+  )
+  const sources = [...unsent.flatMap((use) => possibleSources(use, around)), ...copied]
   const hasLocalState = uses.some((use) => isState(use) && hasContent(use))
   const hasLocalFiles = uses.some((use) => use.name !== undefined && hasContent(use))
   const states = uses.filter(isState).flatMap((use) => possibleSources(use, around))
@@ -134,8 +143,16 @@ export function chooseHome(
 
 /** How a path reaches the container. */
 export type Delivery =
-  /** The node's own path is mounted. `isCopyIgnored` means that the project's copy is not used. */
-  | { readonly type: 'kept'; readonly source: string; readonly isCopyIgnored?: boolean }
+  /**
+   * The node's own path is mounted. `isCopyIgnored` means that the project's copy is not used. With
+   * `copy`, the deployment first copies the project's files there, or compares them with the node's.
+   */
+  | {
+      readonly type: 'kept'
+      readonly source: string
+      readonly isCopyIgnored?: boolean
+      readonly copy?: 'make' | 'compare'
+    }
   /** The files are sent. The container's new files go to `source`, if the mount is writable. */
   | { readonly type: 'sent'; readonly tree: LocalTree; readonly source?: string }
   | { readonly type: 'unsendable'; readonly reason: string }
@@ -146,6 +163,30 @@ export interface Placed {
   readonly use: BindUse
   readonly delivery: Delivery
   readonly home: HostNode | undefined
+}
+
+/** A path of the project of which a node has, or gets, its own copy at `source`. */
+export interface NodeCopy {
+  readonly use: BindUse
+  readonly source: string
+  readonly home: HostNode
+}
+
+/** Lists the copies to make or to compare. A copy to make includes the paths inside it. */
+export function nodeCopies(
+  placed: readonly Placed[],
+  kind: 'make' | 'compare',
+): readonly NodeCopy[] {
+  const all = placed.flatMap(({ use, delivery, home }) =>
+    delivery.type === 'kept' && delivery.copy === kind && home !== undefined
+      ? [{ use, source: delivery.source, home }]
+      : [],
+  )
+  const includes = (outer: NodeCopy, { use, source, home }: NodeCopy): boolean =>
+    outer.home === home && isWithin(use.path, outer.use.path) && isWithin(source, outer.source)
+  return all
+    .toSorted((a, b) => a.source.length - b.source.length)
+    .filter((each, at, sorted) => !sorted.slice(0, at).some((outer) => includes(outer, each)))
 }
 
 export interface DeliveryContext extends HomeContext {
@@ -161,7 +202,14 @@ export function deliveriesOf(
   uses: readonly BindUse[],
   around: DeliveryContext,
 ): ReadonlyMap<BindUse, Delivery> {
-  const states = new Set(uses.filter(isState).map(({ path }) => path))
+  const canCopy = canCopyTo(uses, around)
+  // A single file is not part of a group's volume copies, so it would prevent a failover.
+  const isCopiedFile = (use: BindUse): boolean =>
+    isOwnFile(use, around) &&
+    ((canCopy && !around.hasCopies) || isWithin(rememberedOf(use, around), projectsDirectory))
+  const states = new Set(
+    uses.filter((use) => isState(use) || isCopiedFile(use)).map(({ path }) => path),
+  )
   const aboveStates = new Set([...states].flatMap(parentsOf))
   const byPath = new Map<string, Delivery>()
   const deliveries = new Map<BindUse, Delivery>()
@@ -178,7 +226,15 @@ export function deliveriesOf(
       states.has(use.path) ||
       (!isLocalFile(use) && parents.some((each) => states.has(each)))
     const sharing = { outer, isChanged }
-    const delivery = portableDelivery(use, sharing, around) ?? deliveryOf(use, sharing, around)
+    const isInsideCopy = parents.some((parent) => {
+      const each = byPath.get(parent)
+      return each?.type === 'kept' && each.copy === 'make'
+    })
+    const delivery =
+      portableDelivery(use, sharing, around) ??
+      (canCopy
+        ? copyingDelivery(use, { ...sharing, isInsideCopy }, around)
+        : deliveryOf(use, sharing, around))
     if (use.name !== undefined) byPath.set(use.path, delivery)
     deliveries.set(use, delivery)
   }
@@ -190,6 +246,67 @@ interface Sharing {
   readonly outer: string | undefined
   /** True if a container of the group keeps state in the path. */
   readonly isChanged: boolean
+}
+
+function rememberedOf({ name = '' }: BindUse, { remembered }: HomeContext): string {
+  return remembered.get(name) ?? ''
+}
+
+/** A group that has written beside its sent files keeps them, because a copy would hide that data. */
+function canCopyTo(uses: readonly BindUse[], around: DeliveryContext): boolean {
+  const { stack, home, isLocal, isCopying } = around
+  if (!isCopying || home?.takesFiles !== true || (isLocal && home.isSelf)) return false
+  return uses.every(
+    ({ name }) => name === undefined || !isKnown(home, nodePath(stack, 'written', name)),
+  )
+}
+
+/** Reports whether a use is a writable file of the project, of which the node can keep a copy. */
+function isOwnFile(use: BindUse, { stack, home, isCopying }: DeliveryContext): boolean {
+  if (!isCopying || !use.isWritable || use.name === undefined) return false
+  // A file that was missing at the first deployment has been created as a directory.
+  return home?.kinds.get(nodePath(stack, 'data', use.name)) !== 'directory'
+}
+
+/** Reports whether the node has the path, or has lost a directory that tasks used at that path. */
+function isKnown(home: HostNode | undefined, path: string): boolean {
+  return hasPath(home, path) || home?.recorded.has(path) === true
+}
+
+/** Works like `deliveryOf`, but gives the home a copy of a changing path that the home lacks. */
+function copyingDelivery(
+  use: BindUse,
+  sharing: Sharing & { readonly isInsideCopy: boolean },
+  around: DeliveryContext,
+): Delivery {
+  const { name, local, volume } = use
+  const { stack, home } = around
+  const { outer, isChanged, isInsideCopy } = sharing
+  const isPresent = hasContent(use) || local === 'empty'
+  if (name === undefined || volume.type !== 'bind' || !isPresent)
+    return deliveryOf(use, sharing, around)
+  const isLacking = (path: string): boolean =>
+    home?.kinds.get(path) === 'missing' && !home.recorded.has(path)
+  // The node has no data at a path that was sent, or at the place of a file that it lacks.
+  const old = rememberedOf(use, around)
+  const isOutdated =
+    isChanged && hasContent(use) && (old === sent || (isLocalFile(use) && isLacking(old)))
+  const remembered = isOutdated ? new Map<string, string>() : around.remembered
+  const delivery = deliveryOf(use, sharing, { ...around, remembered })
+  const kept = delivery.type === 'kept' ? delivery.source : undefined
+  const copyTo = (source: string): Delivery => ({ type: 'kept', source, copy: 'make' })
+  if (isInsideCopy && outer !== undefined && (kept === outer || delivery.type === 'unsendable')) {
+    return copyTo(outer)
+  }
+  if (!isChanged || delivery.type === 'absent') return delivery
+  const data = nodePath(stack, 'data', name)
+  // The node refuses to replace a path, so a first copy is safe even if the node has not answered.
+  const isFirst = !remembered.has(name) && outer === undefined && !isKnown(home, kept ?? data)
+  if (isFirst || (kept === data && isLacking(data))) return copyTo(data)
+  // After a move, this machine has only outdated files, which must not be offered as a replacement.
+  const isMoved = around.isLocal && kept === use.path && home?.recorded.has(kept) === true
+  if (delivery.type !== 'kept' || delivery.isCopyIgnored !== true || isMoved) return delivery
+  return { ...delivery, copy: 'compare' }
 }
 
 /** Sends the read-only files of a group with copies, even if its home has the project. */
@@ -215,7 +332,7 @@ function deliveryOf(use: BindUse, sharing: Sharing, around: DeliveryContext): De
   const isOwnCopy = isHere && hasContent(use)
   const [data, written] = [nodePath(stack, 'data', name), nodePath(stack, 'written', name)]
   // After `stack rm`, the directories on the node are the only record of an earlier deployment.
-  const exists = (each: string): boolean => hasPath(home, each) || home?.recorded.has(each) === true
+  const exists = (each: string): boolean => isKnown(home, each)
   const found = exists(data) ? data : exists(written) ? sent : undefined
   const old = remembered.get(name) ?? outer ?? (isOwnCopy ? undefined : found)
   if (old === sent && !hasContent(use)) return { type: 'absent' }

@@ -10,6 +10,7 @@
 //   path of the project, home has it        mounted in place
 //   path of the project, missing or empty   created in the project, or below /var/lib/skep-projects
 //   path of the project, home lacks it      sent as configs (sent-files.ts), or else rejected
+//   the same, writable, in a new stack      copied once to /var/lib/skep-projects, and then kept
 //
 // Only a path that is missing at the time of the deployment may be created, and `skep.volume.pin`
 // lets only the first task create it. An empty directory therefore never replaces files.
@@ -36,6 +37,8 @@ import {
   type Group,
   type HostNode,
   hasPath,
+  type NodeCopy,
+  nodeCopies,
   type Placed,
 } from './bind-home.ts'
 import {
@@ -78,6 +81,10 @@ export interface BindPlan {
   readonly file: ComposeFile
   /** One line that names the node and location of each path, or an empty string. */
   readonly summary: string
+  /** The paths to copy before the services change. */
+  readonly copies: readonly NodeCopy[]
+  /** The paths that need a warning if the node's files differ from those of the project. */
+  readonly compared: readonly NodeCopy[]
   readonly warnings: readonly Finding[]
   readonly problems: readonly Finding[]
 }
@@ -129,7 +136,8 @@ export function planBinds(file: ComposeFile, around: BindContext): BindPlan {
       volumes: withDevices(file, placed),
     }),
   }
-  return { file: planned, summary, ...notes }
+  const [copies, compared] = [nodeCopies(placed, 'make'), nodeCopies(placed, 'compare')]
+  return { file: planned, summary, copies, compared, ...notes }
 }
 
 function placeGroups(

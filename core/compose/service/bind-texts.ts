@@ -9,9 +9,10 @@ import {
   type DeployedBinds,
   type HostNode,
   hasPath,
+  type NodeCopy,
   type Placed,
 } from './bind-home.ts'
-import { hasContent, isLocalFile } from './bind-uses.ts'
+import { type BindUse, hasContent, isLocalFile } from './bind-uses.ts'
 import { placeholders, type SentFile } from './sent-files.ts'
 
 interface TextContext extends Omit<DeliveryContext, 'home' | 'hasCopies'> {
@@ -21,10 +22,16 @@ interface TextContext extends Omit<DeliveryContext, 'home' | 'hasCopies'> {
 
 /** Returns a line such as "Kept on n1: ./data (new). Sent read-only: ./nginx.conf." */
 export function summaryOf(placed: readonly Placed[]): string {
-  const items = placed.flatMap(({ use: { name, path }, delivery, home }) => {
+  const items = placed.flatMap(({ use, delivery, home }) => {
+    const { name, path } = use
     if (delivery.type === 'sent') return [{ lead: 'Sent as read-only copies', text: name ?? path }]
     if (delivery.type !== 'kept') return []
     const { source } = delivery
+    if (delivery.copy === 'make' && hasContent(use)) {
+      return [
+        { lead: `Copied to ${home?.name} once, without later edits`, text: `${name} at ${source}` },
+      ]
+    }
     const isAbsent = home?.kinds.get(source) === 'missing'
     const state = home?.recorded.has(source) ? ' (missing)' : ' (new)'
     const text = `${name ?? path}${source === path ? '' : ` at ${source}`}${isAbsent ? state : ''}`
@@ -40,9 +47,8 @@ export function deliveryFindings(
   placed: Placed,
   around: TextContext,
 ): { readonly warnings: readonly Finding[]; readonly problems: readonly Finding[] } {
-  const place = ['services', placed.use.key, 'volumes', placed.use.index]
   const findings = (texts: readonly string[]): readonly Finding[] =>
-    texts.map((text) => ({ place, message: `${formatPlace(place)}: ${text}` }))
+    texts.map((text) => findingAt(placed.use, text))
   return {
     warnings: findings([
       ...keptWarnings(placed, around),
@@ -71,10 +77,55 @@ function problemsOf(placed: Placed, around: TextContext): readonly string[] {
   ]
 }
 
+/** Explains why a path cannot be copied to its node. */
+export function uncopyableProblem(
+  { use, source, home }: NodeCopy,
+  { stack, reason }: { readonly stack: string; readonly reason: string },
+): Finding {
+  const placed: Placed = { use, delivery: { type: 'kept', source }, home }
+  const advice = copyAdvice(placed, { stack, isRepository: false })
+  return findingAt(
+    use,
+    `${use.name} is not on ${home.name} and cannot be copied, because ${reason}: ${advice}`,
+  )
+}
+
+/**
+ * Says that a deployment leaves the node's files alone. `differing` lists the project's files that
+ * differ from the node's, and is undefined if the files were not compared.
+ */
+export function differenceWarning(
+  copy: NodeCopy,
+  differing: readonly string[] | undefined,
+): Finding {
+  const { use, source, home } = copy
+  const [first, ...others] = differing ?? []
+  const more = others.length === 0 ? '' : ` (and ${others.length} more)`
+  const difference =
+    first === undefined ? '' : `${use.name}${first}${more} differs from the file on ${home.name}. `
+  const readOnly = use.isWritable
+    ? ' If no container writes there, add ":ro", so that each deployment sends your edits.'
+    : ''
+  return findingAt(use, `${difference}${unsentText(use, source, home.name)}${readOnly}`)
+}
+
+function unsentText(use: BindUse, source: string, node: string): string {
+  const slash = isLocalFile(use) ? '' : '/'
+  // A container keeps its mounted file if another file takes that name.
+  const options = isLocalFile(use) ? '-a --inplace' : '-a'
+  const command = `rsync ${options} ${shellWord(`${use.path}${slash}`)} ${shellWord(`root@${node}:${source}${slash}`)}`
+  return `The service uses ${source} on ${node}, so this machine's ${use.name} is not sent. To OVERWRITE the node's files with those of this machine, run "${command}".`
+}
+
+function findingAt({ key, index }: BindUse, text: string): Finding {
+  const place = ['services', key, 'volumes', index]
+  return { place, message: `${formatPlace(place)}: ${text}` }
+}
+
 /** Says how to give the node a copy of its own, which the container can change. */
 function copyAdvice(
   { use: { path }, delivery, home }: Placed,
-  { stack, isRepository }: TextContext,
+  { stack, isRepository }: Pick<TextContext, 'stack' | 'isRepository'>,
 ): string {
   const [directory, node] = [`/srv/${stack}`, shellWord(home?.name ?? 'NODE')]
   const at = path.lastIndexOf('/')
@@ -107,13 +158,8 @@ function keptWarnings(
       `The current data of ${use.name} is on ${node}. The service does not use this machine's files at that path.`,
     ]
   }
-  if (isCopyIgnored) {
-    const slash = isLocalFile(use) ? '' : '/'
-    const command = `rsync -a ${shellWord(`${use.path}${slash}`)} ${shellWord(`root@${node}:${source}${slash}`)}`
-    return [
-      `The service uses ${source} on ${node}, so this machine's ${use.name} is not sent. To OVERWRITE the node's files with those of this machine, run "${command}".`,
-    ]
-  }
+  if (delivery.copy !== undefined) return []
+  if (isCopyIgnored) return [unsentText(use, source, node)]
   const isMissing = home?.kinds.get(source) === 'missing' && !home.recorded.has(source)
   if (!isMissing || !fileNames.test(source) || use.volume.bind?.create_host_path === false)
     return []

@@ -26,6 +26,7 @@ interface Given {
   readonly n2?: Given['n1']
   readonly before?: BindPlan
   readonly isLarge?: boolean
+  readonly isCopying?: boolean
   readonly volumes?: unknown
   readonly labels?: unknown
   readonly ownSocket?: string
@@ -65,7 +66,14 @@ function plan(lists: Readonly<Record<string, readonly unknown[]>>, given: Given 
     }
     for (const [path, kind] of Object.entries(given[id]?.has ?? {})) kinds.set(path, kind)
     const sets = { recorded: new Set<string>(), running: new Set<string>(), allowed: keys }
-    const facts = { id, name: id, isSelf: id === 'n1', hasDocker: false, state: '' }
+    const facts = {
+      id,
+      name: id,
+      isSelf: id === 'n1',
+      hasDocker: false,
+      takesFiles: true,
+      state: '',
+    }
     return { ...facts, ...sets, suitable: keys, kinds, ...given[id] }
   })
   const readTree = (path: string) => {
@@ -74,7 +82,12 @@ function plan(lists: Readonly<Record<string, readonly unknown[]>>, given: Given 
     return given.isLarge === true ? 'it is too large' : { files, emptyDirectories: [] }
   }
   const agentSockets = [given.ownSocket ?? '/run/skep/agent.sock', '/run/skep/agent.sock']
-  const fixed = { canPin: true, agentSockets, digest: () => '0' }
+  const fixed = {
+    isCopying: given.isCopying ?? false,
+    canPin: true,
+    agentSockets,
+    digest: () => '0',
+  }
   return planBinds(file, { ...known, ...fixed, uses, nodes, deployed, isLocal, readTree })
 }
 
@@ -233,4 +246,78 @@ t.test('a deployment from another checkout says that it leaves the data', async 
   const given = { n1, directory: '/q/shop', before: plan({ app }) }
   const { warnings } = plan({ app }, { ...given, local: { d: 'directory' } })
   t.match(warnings, [{ message: 'tasks have kept their data in /p/shop/d on n1' }])
+})
+
+const copying = { ...remote, isCopying: true }
+const [directory, file] = [{ d: 'directory' }, { d: 'file' }] as const
+const written = '/var/lib/skep-projects/shop/written/d'
+const onN1 = (path: string, kind: PathKind) => ({ n1: { has: { [path]: kind } } })
+
+/** Returns a text such as "n1 /data/d+ copy:./d". */
+function shownCopies(made: BindPlan): string {
+  const copies = made.copies.map(({ use }) => `copy:${use.name}`)
+  const compared = made.compared.map(({ use }) => `compare:${use.name}`)
+  return [shown(made), ...copies, ...compared, ...made.problems.map(() => 'refused')].join(' ')
+}
+
+t.test('a new stack copies only the writable paths that its home lacks', async (t) => {
+  const rows: readonly (readonly [readonly string[], Given, string])[] = [
+    [['./d:/d'], { local: directory }, `n1 ${data}/d+ copy:./d`],
+    [['./d:/d'], { local: directory, isLarge: true }, `n1 ${data}/d+ copy:./d`],
+    [['./d:/d'], { local: file }, `n1 ${data}/d copy:./d`],
+    [['./d:/d'], { local: { d: 'empty' } }, `n1 ${data}/d+ copy:./d`],
+    [['./d:/d'], {}, `n1 ${data}/d+`],
+    [['./d:/d:ro'], { local: file }, 'any config:/d'],
+    [['./d:/a:ro', './d:/b'], { local: file }, `n1 ${data}/d ${data}/d copy:./d`],
+    [
+      ['./d/e:/e', './d:/d'],
+      { local: { ...directory, 'd/e': 'file' } },
+      `n1 ${data}/d/e ${data}/d+ copy:./d`,
+    ],
+    [['./d:/d'], { local: file, isLocal: true }, 'n1 /p/shop/d'],
+    [['./d:/d'], { local: file, isCopying: false }, 'any config:/d'],
+    [['./d:/d'], { local: file, n1: { takesFiles: false } }, 'any config:/d'],
+    [['./d:/d'], { local: file, labels: { 'skep.volume.copies': '2' } }, 'any config:/d'],
+    [['./d:/d'], { local: file, ...onN1(`${data}/d`, 'directory') }, 'any config:/d'],
+    [
+      ['./d:/d'],
+      { local: file, n2: { has: { [`${data}/d`]: 'file' } } },
+      `n2 ${data}/d compare:./d`,
+    ],
+    [
+      ['./d:/d'],
+      { local: directory, ...onN1('/p/shop/d', 'directory') },
+      'n1 /p/shop/d compare:./d',
+    ],
+    [['./d:/d'], { local: directory, ...onN1(written, 'directory') }, `n1 ${written} config:/d/a`],
+    [
+      ['./d:/d'],
+      { local: directory, n1: { recorded: new Set([`${data}/d`]) } },
+      `n1 ${data}/d compare:./d`,
+    ],
+  ]
+  for (const [app, given, wanted] of rows) {
+    t.equal(
+      shownCopies(plan({ app }, { ...copying, ...given })),
+      wanted,
+      JSON.stringify([app, given]),
+    )
+  }
+})
+
+t.test('a later deployment keeps a copied file until its mount becomes read-only', async (t) => {
+  const [app, readOnly] = [['./d:/d'], ['./d:/d:ro']]
+  const first = { ...copying, local: file }
+  const later = { ...first, before: plan({ app }, first), ...onN1(`${data}/d`, 'file') }
+  t.equal(shownCopies(plan({ app }, later)), `n1 ${data}/d compare:./d`)
+  t.equal(shownCopies(plan({ app }, { ...later, isLocal: true })), `n1 ${data}/d`)
+  const away = plan(
+    { app },
+    { ...later, n1: { kinds: new Map(), takesFiles: false, state: 'down' } },
+  )
+  t.equal(shownCopies(away), `n1 ${data}/d`)
+  t.match(away.warnings[1]?.message, 'is not sent')
+  const sentAgain = plan({ app: readOnly }, later)
+  t.equal(shownCopies(sentAgain), 'any config:/d')
+  t.equal(shownCopies(plan({ app }, { ...first, before: sentAgain })), `n1 ${data}/d copy:./d`)
 })

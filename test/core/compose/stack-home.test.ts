@@ -22,7 +22,15 @@ function plan(given: Given): BindPlan {
   const { file } = readComposeFile({ services: { a: {}, b: given.b ?? {} } }, {})
   const keys = new Set(['a', 'b'])
   const nodes = (['n1', 'n2'] as const).map((id) => ({
-    ...{ id, name: id, isSelf: id === 'n1', hasDocker: false, state: '', kinds: new Map() },
+    ...{
+      id,
+      name: id,
+      isSelf: id === 'n1',
+      hasDocker: false,
+      takesFiles: true,
+      state: '',
+      kinds: new Map(),
+    },
     ...{ recorded: new Set(), running: new Set(), allowed: keys, suitable: keys },
     ...given[id],
   }))
@@ -35,6 +43,7 @@ function plan(given: Given): BindPlan {
       uses: [],
       remembered: new Map(),
       deployed: new Map(given.previous ? [['a', { record, sources: new Map() }]] : []),
+      isCopying: true,
       canPin: true,
       hasStackHomes: given.hasStackHomes ?? true,
     },

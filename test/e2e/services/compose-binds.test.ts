@@ -1,10 +1,21 @@
-// Deploys projects with bind mounts under Compose's rules, from a manager and over SSH.
+// Deploys projects with bind mounts under Compose's rules, from a manager and over SSH. The manager
+// has the built-in runtime, and the worker has Docker.
 
-import { existsSync, mkdirSync, readFileSync, writeFileSync } from 'node:fs'
+import {
+  chownSync,
+  existsSync,
+  mkdirSync,
+  readdirSync,
+  readFileSync,
+  symlinkSync,
+  truncateSync,
+  writeFileSync,
+} from 'node:fs'
 import { dirname, join } from 'node:path'
 import t from 'tap'
 import { run } from '../../../scripts/process.ts'
 import { agentCommand, startAgent } from '../../support/agent.ts'
+import { startEngine } from '../../support/engine.ts'
 import { importImage, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
 import { hasSsh, prepareSsh } from '../../support/ssh.ts'
@@ -20,7 +31,7 @@ t.teardown(() => lab.close())
 const disk = join(lab.directory, 'srv')
 mkdirSync(disk)
 const agents = await Promise.all(
-  lab.hosts.map(async (host) => {
+  lab.hosts.map(async (host, index) => {
     for (const [name, point] of Object.entries({ disk, lib: '/var/lib' })) {
       mkdirSync(join(host.directory, name))
       const { code, stderr } = await host.run([
@@ -31,8 +42,9 @@ const agents = await Promise.all(
       ])
       if (code !== 0) throw new Error(stderr)
     }
-    const agent = await startAgent(host)
-    await importImage(agent, shellImage('plain'))
+    const engine = index === 0 ? undefined : await startEngine(host)
+    const agent = await startAgent(host, engine && { engine })
+    await importImage(engine ?? agent, shellImage('plain'))
     return agent
   }),
 )
@@ -48,9 +60,13 @@ function write(directory: string, files: Readonly<Record<string, string>>, mode 
   }
 }
 
-function composeFile(script: string, volumes: readonly string[]): string {
+function composeFile(script: string, volumes: readonly string[], more = {}): string {
   const command = ['sh', '-c', `trap 'exit 0' TERM; ${script}; sleep 1000 & wait`]
-  return JSON.stringify({ services: { app: { image: 'plain:1', command, volumes } } }, null, 1)
+  return JSON.stringify(
+    { services: { app: { image: 'plain:1', command, volumes, ...more } } },
+    null,
+    1,
+  )
 }
 
 function deployWords(stack: string): readonly string[] {
@@ -77,7 +93,7 @@ await t.test(
     write(join(lab.host(0).directory, 'disk/here'), files)
     const { code, stderr } = await cluster.cli(0, ...deployWords('here'))
     t.equal(code, 0, stderr)
-    t.match(stderr, /^Kept on \S+: \.\/data \(new\), \.\/motd\.$/m)
+    t.match(stderr, /Kept on \S+: \.\/data \(new\), \.\/motd\.$/m)
     t.match(stderr, /the agent's socket \S+ is mounted instead/)
     await awaitText(0, 'disk/here/data/out', 'hi ')
     t.match(await cluster.must(0, ...deployWords('here')), /Unchanged services: here_app/)
@@ -91,28 +107,112 @@ await t.test('a project on a laptop is sent over SSH', { skip: !hasSsh }, async 
   const [program = '', ...rest] = agentCommand()
   const deploy = () =>
     run(program, [...rest, '--host', host, ...deployWords('far')], { timeoutMs: 90_000 })
-  const volumes = ['./data:/data', './tools:/tools:ro', './conf:/conf']
+  const volumes = ['./data:/data', './tools:/tools:ro', './conf:/conf:ro']
   const project = join(disk, 'far')
   write(project, { 'compose.yaml': composeFile('/tools/start >>/data/out', volumes) })
   write(project, { 'tools/empty': '', 'conf/word': 'one' })
   write(project, { 'tools/deep/key': 'key' }, 0o600)
   const start = `#!/bin/sh
 cat /tools/empty /tools/deep/key /conf/word
-touch /tools/new || echo -n ' read-only'
-touch /conf/new && echo ' writable'`
+touch /tools/new || echo ' read-only'`
   write(project, { 'tools/start': start }, 0o755)
   const first = await deploy()
   t.equal(first.code, 0, first.stderr)
   t.match(first.stderr, /Sent as read-only copies: \.\/conf, \.\/tools\./)
   const out = 'lib/skep-projects/far/data/data/out'
-  await awaitText(0, out, 'keyone read-only writable\n')
+  await awaitText(0, out, 'keyone read-only\n')
 
   write(project, { 'conf/word': 'two' })
   t.equal((await deploy()).code, 0)
-  await awaitText(0, out, 'keyone read-only writable\nkeytwo read-only writable\n')
+  await awaitText(0, out, 'keyone read-only\nkeytwo read-only\n')
+})
 
-  write(project, { 'conf/shop.sqlite': 'rows' })
-  const refused = await deploy()
-  t.equal(refused.code, 1)
-  t.match(refused.stderr, /compose\.yaml:\d+.*\.\/conf is not on .* holds a database .*"tar -C /s)
+/** This process sees other files than the manager, so a deployment from here is a remote one. */
+function deployRemotely(stack: string) {
+  const [program = '', ...rest] = agentCommand()
+  const words = [...rest, '--host', cluster.agent(0).url, ...deployWords(stack)]
+  return run(program, words, { timeoutMs: 90_000 })
+}
+
+for (const [index, role] of ['manager', 'worker'].entries()) {
+  await t.test(`writable files are copied to the ${role} once, with their owners`, async (t) => {
+    const project = join(disk, role)
+    const script = [
+      'sed -i s/one/changed/ /conf/deep/word',
+      'echo -n + >>/settings',
+      '{ stat -c "%u:%g %a" /data /conf/deep/word /settings; cat /conf/link /settings /run/secrets/mail /page; } >/data/out',
+    ].join(' && ')
+    const service = {
+      user: '1000:1000',
+      secrets: ['mail'],
+      configs: ['page'],
+      deploy: { placement: { constraints: [`node.role==${role}`] } },
+    }
+    const file = JSON.parse(
+      composeFile(script, ['./data:/data', './conf:/conf', './settings:/settings'], service),
+    )
+    write(project, {
+      'compose.yaml': JSON.stringify({
+        ...file,
+        secrets: { mail: { file: 'mail' } },
+        configs: { page: { content: '{{secret "mail"}}', template_driver: 'golang' } },
+      }),
+      mail: '',
+    })
+    write(project, { 'conf/deep/word': 'one', settings: 'a' }, 0o600)
+    symlinkSync('deep/word', join(project, 'conf/link'))
+    mkdirSync(join(project, 'data'), 0o700)
+    for (const path of ['data', 'conf/deep', 'conf/deep/word', 'settings']) {
+      chownSync(join(project, path), 1000, 1000)
+    }
+    const first = await deployRemotely(role)
+    t.equal(first.code, 0, first.stderr)
+    t.notMatch(first.stderr, 'WARNING')
+    const data = `lib/skep-projects/${role}/data`
+    const owners = '1000:1000 700\n1000:1000 600\n1000:1000 600\n'
+    await awaitText(index, `${data}/data/out`, `${owners}changeda+`)
+
+    write(project, { 'conf/deep/word': 'two', settings: 'a+' })
+    const second = await deployRemotely(role)
+    t.match(second.stdout, `Unchanged services: ${role}_app`, second.stderr)
+    t.match(second.stderr, /\.\/conf\/link \(and 1 more\) differs from the file on .*"rsync -a /)
+    t.notMatch(second.stderr, /settings (differs|is not sent)/)
+    await awaitText(index, `${data}/conf/deep/word`, 'changed')
+
+    await cluster.must(0, 'stack', 'rm', '--detach=false', role)
+    const third = await deployRemotely(role)
+    t.notMatch(third.stdout, 'Copying', third.stderr)
+    await awaitText(index, `${data}/data/out`, `${owners}changeda++`)
+  })
+}
+
+await t.test('a node creates only new paths inside the data of the stack', async (t) => {
+  const root = '/var/lib/skep-projects/manager'
+  const archive = ['-C', join(disk, 'manager'), '--transform', 's/.*/copy/', 'mail']
+  await run('tar', ['-cf', join(disk, 'copy.tar'), ...archive], { timeoutMs: 30_000 })
+  const body = readFileSync(join(disk, 'copy.tar'))
+  const send = (path: string) =>
+    cluster
+      .agent(0)
+      .request({ method: 'POST', path: `/skep/stacks/manager/files?path=${path}`, body })
+  const onHost = join(lab.host(0).directory, 'lib/skep-projects/manager')
+  symlinkSync('..', join(onHost, 'data/up'))
+  t.match(await send(`${root}/data/settings`), { status: 200, body: '"Copied":false' })
+  t.equal(readFileSync(join(onHost, 'data/settings'), 'utf8'), 'a++')
+  for (const path of ['beside', 'data/../beside', 'data/up/beside']) {
+    t.equal((await send(`${root}/${path}`)).status, 400, path)
+  }
+  t.strictSame(readdirSync(onHost).sort(), ['data', 'incoming'])
+  t.strictSame(readdirSync(join(onHost, 'incoming')), [])
+})
+
+await t.test('a directory that is too large to copy is refused with a remedy', async (t) => {
+  write(join(disk, 'large'), {
+    'compose.yaml': composeFile('true', ['./films:/films']),
+    'films/a': '',
+  })
+  truncateSync(join(disk, 'large/films/a'), 2 ** 30)
+  const { code, stderr } = await deployRemotely('large')
+  t.equal(code, 1)
+  t.match(stderr, /compose\.yaml:\d+.*\.\/films is not on .* larger than 256 MiB: .*"tar -C /s)
 })
