@@ -11,7 +11,7 @@ import { limits } from '../../../core/base/limits.ts'
 import { record } from '../../../core/base/loose-json.ts'
 import { shellWord } from '../../../core/base/shell-word.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
-import { type DocumentPath, errorAt } from '../../../core/compose/place.ts'
+import { type DocumentPath, errorAt, type Finding } from '../../../core/compose/place.ts'
 import { profilePath } from '../../../core/compose/security-opt.ts'
 import { type NamedId, type StackObject, stackFiles } from '../../../core/compose/stack.ts'
 import { type Json, namespaceLabel } from '../../../core/compose/stack-json.ts'
@@ -43,18 +43,25 @@ export type Contents = ReadonlyMap<string, string>
 
 /**
  * Reads the secrets, configs and seccomp profiles that a deployment sends. Throws if a file or
- * variable is missing.
+ * variable is missing, unless the caller collects these problems in `unread`.
  */
 export async function readContents(
   io: CliIo,
   { explain, file, values }: Pick<LoadedFiles, 'explain' | 'file' | 'values'>,
+  unread?: Finding[],
 ): Promise<Contents> {
   const contents = new Map<string, string>()
-  const read = async (path: string, place: DocumentPath): Promise<string> => {
+  const fail = (place: DocumentPath, text: string): void => {
+    const error = errorAt(place, text)
+    if (unread === undefined) throw explain(error)
+    unread.push({ place, message: error.message })
+  }
+  const read = async (key: string, path: string, place: DocumentPath): Promise<void> => {
     try {
-      return Buffer.from(await readSmallFile(io, path)).toString('base64')
+      contents.set(key, Buffer.from(await readSmallFile(io, path)).toString('base64'))
     } catch (error) {
-      throw error instanceof CodedError ? explain(errorAt(place, error.message)) : error
+      if (!(error instanceof CodedError)) throw error
+      fail(place, error.message)
     }
   }
   for (const kind of ['secrets', 'configs'] as const) {
@@ -63,20 +70,17 @@ export async function readContents(
       if (external === true) continue
       const text = environment === undefined ? content : values.get(`${kind}.${key}`)
       if (environment !== undefined && text === undefined) {
-        const place = [kind, key, 'environment']
-        throw explain(errorAt(place, `the variable ${environment} is not set`))
+        fail([kind, key, 'environment'], `the variable ${environment} is not set`)
       }
       if (text !== undefined) contents.set(`${kind}.${key}`, Buffer.from(text).toString('base64'))
-      if (path !== undefined) {
-        contents.set(`${kind}.${key}`, await read(path, [kind, key, 'file']))
-      }
+      if (path !== undefined) await read(`${kind}.${key}`, path, [kind, key, 'file'])
     }
   }
   for (const [key, { security_opt: options = [] }] of Object.entries(file.services)) {
     for (const [index, option] of options.entries()) {
       const path = profilePath(option)
       if (path === undefined || contents.has(path)) continue
-      contents.set(path, await read(path, ['services', key, 'security_opt', index]))
+      await read(path, path, ['services', key, 'security_opt', index])
     }
   }
   return contents

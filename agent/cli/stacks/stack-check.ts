@@ -4,15 +4,16 @@
 // - Ports and host names must be free.
 // The plan (core/stack/deployment.ts) has the checks that depend on the stack's running services.
 
-import { hasCode } from '../../../core/base/error.ts'
+import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { findStackProblems } from '../../../core/compose/check.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import { startOrder } from '../../../core/compose/depends-on.ts'
-import type { Finding } from '../../../core/compose/place.ts'
+import { type Finding, placeOf } from '../../../core/compose/place.ts'
 import { canPublishPorts } from '../../../core/compose/service/namespaces.ts'
 import { servicePorts } from '../../../core/compose/service/ports.ts'
 import { stackNetworks } from '../../../core/compose/stack.ts'
 import { namespaceLabel, scopedName } from '../../../core/compose/stack-json.ts'
+import { withStandIns } from '../../../core/compose/stand-ins.ts'
 import { addressesOverlap } from '../../../core/object/service.ts'
 import type { NetworkJson, ServiceJson } from '../api-json.ts'
 import type { CliIo } from '../cli-io.ts'
@@ -20,13 +21,14 @@ import { type CommandContext, exitError } from '../command.ts'
 import { writeWarning } from '../messages.ts'
 import { type LoadedFiles, writeIgnored } from './compose-files.ts'
 import { type Contents, readContents } from './secret-versions.ts'
+import { uniqueFindings } from './source-file.ts'
 import { findHostProblems, findTakenRoutes } from './stack-hosts.ts'
 import { findMissingVolumes } from './stack-volumes.ts'
 
 /**
  * Validates the stack without contacting a manager, and throws all problems as one error. Returns the
- * contents of the stack's files. `stack config`, `stack diff` and `stack deploy` all call this
- * function, so that they reject the same files.
+ * contents of the stack's files. `stack config --quiet`, `stack diff` and `stack deploy` all call
+ * this function, so that they reject the same files.
  */
 export async function checkStack(io: CliIo, loaded: LoadedFiles): Promise<Contents> {
   const { file, refuse, stack } = loaded
@@ -44,8 +46,61 @@ export async function checkStack(io: CliIo, loaded: LoadedFiles): Promise<Conten
  * conflicts in `checkCluster`, together with the conflicts with other stacks.
  */
 export async function checkOwnConflicts(loaded: LoadedFiles): Promise<void> {
-  const conflicts = [...(await findTakenPorts(async () => [], loaded)), ...findTakenRoutes(loaded)]
+  const conflicts = await findOwnConflicts(loaded)
   if (conflicts.length > 0) throw loaded.refuse(conflicts)
+}
+
+async function findOwnConflicts(loaded: LoadedFiles): Promise<readonly Finding[]> {
+  return [...(await findTakenPorts(async () => [], loaded)), ...findTakenRoutes(loaded)]
+}
+
+/**
+ * Checks files that are only printed, and may be a part of a project. Throws for a value that could
+ * never be deployed. Warns about the problems that another file, a variable or another machine could
+ * solve, such as a missing image or a missing secret file.
+ */
+export async function checkFragment(io: CliIo, loaded: LoadedFiles): Promise<void> {
+  const { file, stack, hasUnsetVariable } = loaded
+  writeIgnored(io, loaded)
+  const unread: Finding[] = []
+  const contents = await readContents(io, loaded, unread)
+  // This text is valid as a secret, a config and a seccomp profile.
+  const data = (key: string): string => contents.get(key) ?? btoa('{}')
+  const isUnread = ({ place: [kind, key] }: Finding): boolean =>
+    kind !== 'services' && unread.some(({ place }) => place[0] === kind && place[1] === key)
+  const problemsOf = async (file: ComposeFile): Promise<readonly Finding[]> =>
+    uniqueFindings([
+      ...(await orThrown(() => [...findStackProblems({ stack, file, data })])),
+      ...(await orThrown(() => {
+        startOrder(file)
+        return []
+      })),
+    ]).filter((problem) => !isUnread(problem))
+  const problems = await problemsOf(file)
+  const errors = (problems.length === 0 ? [] : await problemsOf(withStandIns(file))).filter(
+    ({ place }) => !hasUnsetVariable(place),
+  )
+  if (errors.length > 0) {
+    const remedy = 'To print the files with these values, pass --no-consistency.'
+    throw exitError(`${loaded.refuse(errors).message}\n${remedy}`, 1)
+  }
+  if (problems.length === 0) writeOrder(io, loaded)
+  const conflicts = await orThrown(() => findOwnConflicts(loaded))
+  for (const warning of uniqueFindings([...unread, ...problems, ...conflicts])) {
+    writeWarning(io, loaded.locate(warning))
+  }
+}
+
+/** Returns the result of a check, or its error as a finding. */
+async function orThrown(
+  check: () => readonly Finding[] | Promise<readonly Finding[]>,
+): Promise<readonly Finding[]> {
+  try {
+    return await check()
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    return [{ place: placeOf(error) ?? [], message: error.message }]
+  }
 }
 
 /**

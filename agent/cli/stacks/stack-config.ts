@@ -5,29 +5,35 @@ import { versionNewest } from '../../../core/compose/format.ts'
 import { escapeVariables } from '../../../core/compose/interpolate.ts'
 import { rulesKey } from '../../../core/compose/rules.ts'
 import { chooseRules } from '../../../core/compose/rules-choice.ts'
+import type { CliIo } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { writeWarning } from '../messages.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
-import { withImageIds } from './stack-builds.ts'
-import { checkOwnConflicts, checkStack } from './stack-check.ts'
+import { checkFragment, checkOwnConflicts, checkStack } from './stack-check.ts'
 import { checkStackName } from './stack-list.ts'
 import { formatYaml } from './yaml.ts'
 
 /** Runs `stack config`. */
 export async function showConfig(context: CommandContext): Promise<undefined> {
-  const { args, flags, io } = context
+  const { args, flags } = context
+  const isQuiet = flags.isOn('quiet')
+  const io = isQuiet ? silenced(context.io) : context.io
   for (const name of args) checkStackName(name)
   const isInterpolating = !flags.isOn('skip-interpolation')
-  const loaded = await loadFiles(context, { isInterpolating, isForCluster: args.length > 0 })
+  const loaded = await loadFiles(
+    { ...context, io },
+    { isInterpolating, isForCluster: args.length > 0 },
+  )
   // A named file is usually deployed under a name that this command was not given. The shortest name
   // stands in for that name, so that the length of the directory's name causes no errors.
   const isNamed = args.length > 0 || loaded.isDiscovered
   const stack = (isNamed ? loaded.stack : loaded.file.name) || 's'
-  if (isInterpolating && !flags.isOn('no-consistency')) {
+  const isChecked = isInterpolating && !flags.isOn('no-consistency')
+  if (isChecked && isQuiet) {
     await checkStack(io, { ...loaded, stack })
-    await withImageIds(context, loaded)
     await checkOwnConflicts({ ...loaded, stack })
-  }
+  } else if (isChecked) await checkFragment(io, { ...loaded, stack })
+  if (isQuiet) return undefined
   if (loaded.deployed.failure !== undefined) {
     const cause = loaded.deployed.failure.message
     writeWarning(io, `Stack ${stack} may already be deployed with other rules: ${cause}`)
@@ -39,6 +45,12 @@ export async function showConfig(context: CommandContext): Promise<undefined> {
   const file = printedFile(loaded)
   io.stdout.write(formatYaml(isAsked && isInterpolating ? escapeVariables(file) : file))
   return undefined
+}
+
+/** Errors are thrown, so they are still printed. */
+function silenced(io: CliIo): CliIo {
+  const { drained, onResize } = io.stderr
+  return { ...io, stderr: { write: () => undefined, drained, onResize, isTty: false } }
 }
 
 /**

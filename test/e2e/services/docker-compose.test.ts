@@ -499,7 +499,7 @@ t.test('stack config and stack deploy reject what Skep cannot do, with a remedy'
     ['unsupported', /compose\.yaml:4: .*mac_address is not supported: remove it/],
   ] as const) {
     site.copy(project)
-    for (const command of ['config', 'deploy']) {
+    for (const command of project === 'unbuilt' ? ['deploy'] : ['config', 'deploy']) {
       const { code, stderr } = await site.run(project, 'stack', command)
       t.equal(code, 1, `stack ${command} rejects ${project}`)
       t.match(stderr, error)

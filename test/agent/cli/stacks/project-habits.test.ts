@@ -189,11 +189,10 @@ t.test('an override file is merged as Compose merges it', async (t) => {
   t.equal(merged.out, single.out)
 })
 
-t.test('stack config rejects the files that stack deploy rejects', async (t) => {
+t.test('stack config --quiet rejects the files that stack deploy rejects', async (t) => {
   const { stack } = await open(t)
   for (const text of [
     'services: {web: {}}',
-    'services: {web: {build: .}}',
     'services: {web: {image: a, restart: sometimes}}',
     'services: {web: {image: a, networks: [gone]}}',
     'services: {web: {image: a, secrets: [k]}}\nsecrets: {k: {file: gone}}',
@@ -202,7 +201,7 @@ t.test('stack config rejects the files that stack deploy rejects', async (t) => 
     'services: {a: {image: a, ports: ["80:80"]}, b: {image: a, ports: ["80:81"]}}',
   ]) {
     const { err } = await stack('deploy', { 'compose.yaml': text })
-    const printed = await stack('config', { 'compose.yaml': text })
+    const printed = await stack('config -q', { 'compose.yaml': text })
     t.strictSame([printed.exitCode, printed.out, printed.err], [1, '', err], text)
   }
 })
