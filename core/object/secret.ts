@@ -24,6 +24,9 @@ export const versionLabel = 'skep.version-of'
  */
 export const encryptedLabel = 'skep.encrypted'
 
+/** The API rejects an empty secret or config, so a stack stores this template, which expands to nothing. */
+export const emptyTemplate = '{{""}}'
+
 export interface SecretDriver {
   readonly name: string
   readonly options: Readonly<Record<string, string>>

@@ -122,7 +122,6 @@ configs:
       'a.yml:9: services.web.deploy.placement.constraints[1] "oops": constraint expected one operator from ==, !=',
       'a.yml:6: services.web.volumes[0]: invalid mount target, must be an absolute path: data',
       'a.yml:11: networks.default: driver macvlan creates a single-node network, which services cannot use: remove the driver option',
-      'a.yml:14: configs.empty: config data must be larger than 0 and less than 1024000 bytes',
       'a.yml:15: configs.page: template: expansion:1: unclosed action',
       '',
     ])
