@@ -389,6 +389,8 @@ function networkOf(
 const known = new Set([
   ...['AutoRemove', 'Binds', 'CapAdd', 'CapDrop', 'ConsoleSize', 'ContainerIDFile', 'CpuPeriod'],
   ...['CpuShares', 'DeviceCgroupRules'],
+  // Buildx sets this field for its builder. It is ignored with a warning.
+  'CgroupParent',
   ...['CpuQuota', 'Devices', 'Dns', 'DnsOptions', 'DnsSearch', 'ExtraHosts', 'GroupAdd', 'Init'],
   ...['LogConfig', 'MaskedPaths', 'Memory', 'MemoryReservation', 'MemorySwap', 'MemorySwappiness'],
   ...[

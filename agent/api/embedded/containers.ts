@@ -78,8 +78,15 @@ export async function createContainer(call: EngineRequestContext): Promise<void>
       ...foreign,
       ...runtime.cgroups.discarded(config.limits),
       ...endpointWarnings(body['NetworkingConfig']),
+      ...cgroupWarnings(body['HostConfig']),
     ],
   })
+}
+
+function cgroupWarnings(host: unknown): readonly string[] {
+  const parent = text(record(host)['CgroupParent'])
+  if (parent === '') return []
+  return [`The built-in runtime ignores the parent cgroup ${parent}, so its limits do not apply.`]
 }
 
 /**
