@@ -6,7 +6,7 @@ import { once } from 'node:events'
 import { join } from 'node:path'
 import { Duplex, PassThrough, Readable, type Writable } from 'node:stream'
 import { assert } from '../../core/base/assert.ts'
-import { CodedError } from '../../core/base/error.ts'
+import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { isExecutable } from '../../net/base/assets.ts'
 
 /**
@@ -130,6 +130,42 @@ export function runProgram(
   })
   child.stdin.end(input)
   return promise
+}
+
+export interface ShownProgramOptions {
+  readonly input: string
+  /** The variables in addition to those of this process. */
+  readonly env: Readonly<Record<string, string>>
+  /** Discards the program's stdout. */
+  readonly isQuiet: boolean
+}
+
+/**
+ * Runs a program whose output the user watches on stderr, and returns why it failed. The program has
+ * no time limit, and ends with this process.
+ */
+export async function showProgram(
+  [program, ...args]: readonly [string, ...string[]],
+  { input, env, isQuiet }: ShownProgramOptions,
+): Promise<string | undefined> {
+  const kill = new AbortController()
+  const onExit = (): void => kill.abort()
+  process.once('exit', onExit)
+  try {
+    const child = spawn(program, args, {
+      env: { ...process.env, ...env },
+      stdio: ['pipe', isQuiet ? 'ignore' : 2, 'inherit'],
+      signal: kill.signal,
+    })
+    child.stdin?.on('error', () => undefined).end(input)
+    const [code, signal] = await once(child, 'exit')
+    if (code === 0) return undefined
+    return code === null ? `was terminated by ${signal}` : `exited with code ${code}`
+  } catch (error) {
+    return `cannot be started: ${reasonOf(error)}`
+  } finally {
+    process.off('exit', onExit)
+  }
 }
 
 /**

@@ -5,6 +5,7 @@
 import type { Writable } from 'node:stream'
 import type { LocalKind } from '../../core/compose/service/bind-uses.ts'
 import type { LocalTree } from '../../core/compose/service/sent-files.ts'
+import type { ProgramOptions, ShownProgramOptions } from '../base/child.ts'
 
 /**
  * An output stream of a command. `columns` is the width of the terminal, and is absent if the
@@ -146,7 +147,15 @@ export interface ImageArchives {
    * Writes an archive in the format of `docker save`. It omits the layers in `without`, which the
    * recipient already has.
    */
-  readonly write: (image: ArchivedImage, without: ReadonlySet<string>) => AsyncIterable<Uint8Array>
+  readonly write: (
+    images: readonly ArchivedImage[],
+    without: ReadonlySet<string>,
+  ) => AsyncIterable<Uint8Array>
+  /** Returns the digest of the image's configuration, and the architecture that it names. */
+  readonly identify: (image: ArchivedImage) => {
+    readonly id: string
+    readonly architecture: string
+  }
   /** Returns a key that identifies the archive that `write` produces for the same arguments. */
   readonly keyOf: (image: ArchivedImage, without: ReadonlySet<string>) => string
   /** Compresses a stream for transfer over a slow network connection. */
@@ -202,11 +211,18 @@ export interface CliIo {
   readonly saveFile: (path: string, bytes: AsyncIterable<Uint8Array>) => Promise<void>
   readonly localFiles: () => Promise<LocalFiles>
   readonly imageArchives: () => Promise<ImageArchives>
-  /** Runs a program until it exits. The program's standard error is shown to the user. */
+  /** Calls `work` with a private directory, which is removed afterwards, even after Ctrl-C. */
+  readonly withTemporaryDirectory: <T>(work: (path: string) => Promise<T>) => Promise<T>
+  /** Runs a program until it exits. Its standard error is shown to the user, unless `isQuiet` is set. */
   readonly runProgram: (
     words: readonly [string, ...string[]],
-    options: { readonly input: string; readonly timeoutMs: number },
+    options: ProgramOptions,
   ) => Promise<ProgramResult>
+  /** Runs a program with all its output on standard error, and returns why it failed. */
+  readonly showProgram: (
+    words: readonly [string, ...string[]],
+    options: ShownProgramOptions,
+  ) => Promise<string | undefined>
   /** Calls the handler on Ctrl-C until the returned function is called. */
   readonly onInterrupt: (handler: () => void) => () => void
   /**

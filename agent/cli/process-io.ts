@@ -24,6 +24,9 @@ export function processIo(tools: CliTools): CliIo {
     writeFile,
     streamFile,
     saveFile,
+    withTemporaryDirectory,
+    showProgram: async (words, options) =>
+      (await import('../base/child.ts')).showProgram(words, options),
     runProgram: async (words, options) =>
       (await import('../base/child.ts')).runProgram(words, options),
     onInterrupt: (handler) => {
@@ -176,6 +179,36 @@ async function* streamFile(path: string): AsyncGenerator<Uint8Array> {
 /** The exit code for each signal that cancels a command, which is 128 plus the signal's number. */
 const signalExitCodes = { SIGHUP: 129, SIGINT: 130, SIGTERM: 143 } as const
 
+/** Calls `remove` if the user cancels the command, until the returned function is called. */
+function removeOnCancel(remove: () => void): () => void {
+  const leave = (signal: keyof typeof signalExitCodes): never =>
+    process.exit(signalExitCodes[signal])
+  const signals = Object.keys(signalExitCodes)
+  for (const signal of signals) process.on(signal, leave)
+  process.on('exit', remove)
+  return () => {
+    for (const signal of signals) process.off(signal, leave)
+    process.off('exit', remove)
+  }
+}
+
+async function withTemporaryDirectory<T>(work: (path: string) => Promise<T>): Promise<T> {
+  const { mkdtemp } = await import('node:fs/promises')
+  const parent = process.env['TMPDIR'] || '/tmp'
+  const path = await mkdtemp(`${parent}/skep-`).catch((cause: unknown) => {
+    const text = `cannot create a directory in ${parent} (${fileError(cause)}): set TMPDIR to another directory`
+    throw new CodedError('invalid-argument', text, { cause })
+  })
+  const remove = (): void => rmSync(path, { recursive: true, force: true })
+  const release = removeOnCancel(remove)
+  try {
+    return await work(path)
+  } finally {
+    release()
+    remove()
+  }
+}
+
 async function saveFile(path: string, bytes: AsyncIterable<Uint8Array>): Promise<void> {
   const files = await import('node:fs/promises')
   const found = await files.stat(path).catch(() => undefined)
@@ -186,13 +219,7 @@ async function saveFile(path: string, bytes: AsyncIterable<Uint8Array>): Promise
   const forget = (): void => {
     if (isPlain) rmSync(partial, { force: true })
   }
-  // The partial file is removed if the user cancels the command.
-  const leave = (signal: keyof typeof signalExitCodes): never => {
-    forget()
-    process.exit(signalExitCodes[signal])
-  }
-  const signals = Object.keys(signalExitCodes)
-  for (const signal of signals) process.on(signal, leave)
+  const release = removeOnCancel(forget)
   try {
     const file = await files.open(partial, isPlain ? 'wx' : 'w', 0o600)
     try {
@@ -207,7 +234,7 @@ async function saveFile(path: string, bytes: AsyncIterable<Uint8Array>): Promise
     if (cause instanceof CodedError) throw cause
     throw new CodedError('invalid-argument', `write ${path}: ${fileError(cause)}`, { cause })
   } finally {
-    for (const signal of signals) process.off(signal, leave)
+    release()
   }
 }
 

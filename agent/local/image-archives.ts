@@ -1,4 +1,4 @@
-// Reads and writes local image archives for `agent image push`. Archives are read with the code of
+// Reads and writes local image archives for `image push` and `stack save`. Archives are read with the code of
 // the built-in image store, and written in the format of `docker save`, which every engine can
 // load.
 
@@ -7,6 +7,7 @@ import { tmpdir } from 'node:os'
 import { Readable } from 'node:stream'
 import { constants, createGzip, createZstdCompress } from 'node:zlib'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
+import { parseJson } from '../../core/base/loose-json.ts'
 import { codeOf, describeErrorCode } from '../../core/base/system-faults.ts'
 import type { ImageArchives } from '../cli/cli-io.ts'
 import { readArchive } from '../containers/images/image-archive.ts'
@@ -58,8 +59,22 @@ export const imageArchives: ImageArchives = {
   prepare: async (image, signal) =>
     (await import('./engine-layers.ts')).prepareLayers(image, signal),
 
-  write: ({ source, references, layers }, without) =>
-    writeArchive([{ id: digestOf(source), source, names: references, layers }], without),
+  write: (images, without) =>
+    writeArchive(
+      images.map(({ source, references, layers }) => ({
+        id: digestOf(source),
+        source,
+        names: references,
+        layers,
+      })),
+      without,
+    ),
+
+  identify: ({ source }) => ({
+    id: digestOf(source),
+    architecture: platformOf({ platform: parseJson(Buffer.from(source).toString('utf8')) })
+      .architecture,
+  }),
 
   keyOf: ({ source, references, layers }, without) => {
     const sizes = layers.map(({ diffId, archiveBytes }) => (without.has(diffId) ? 0 : archiveBytes))

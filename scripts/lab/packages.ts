@@ -114,6 +114,8 @@ export const testNeeds: readonly Need[] = [
   { program: 'knotd', debianPackage: 'knot' },
   // Prometheus scrapes the metrics, and its promtool validates their format.
   { program: 'prometheus', debianPackage: 'prometheus' },
+  // Buildah builds images on a machine without Docker.
+  { program: 'buildah', debianPackage: 'buildah' },
   // sshd is the server for --host ssh://.
   { program: 'sshd', debianPackage: 'openssh-server' },
   // These programs create the file systems on which the identity of data is tested.

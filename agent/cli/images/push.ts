@@ -48,8 +48,9 @@ const redrawMs = 200
 const logLineMs = 5_000
 const dockerSocket = 'unix:///var/run/docker.sock'
 
-interface InspectedJson {
+export interface InspectedJson {
   readonly Id: string
+  readonly Architecture?: string
   readonly Size?: number
   readonly RepoTags?: readonly string[] | null
   readonly RootFS?: { readonly Layers?: readonly string[] | null }
@@ -69,7 +70,7 @@ interface InfoJson {
 }
 
 /** The node that receives the image. */
-interface Target {
+export interface Target {
   readonly context: CommandContext
   readonly archives: ImageArchives
   readonly write: ProgressWriter
@@ -77,6 +78,7 @@ interface Target {
   /** The compression for the transfer, or undefined if the node is the local machine. */
   readonly form: 'gzip' | 'zstd' | undefined
   readonly isMember: boolean
+  readonly hasDocker: boolean
   /** The node's architecture, as reported by /info. */
   readonly machine: string | undefined
   /** Whether the node accepts an archive that omits the layers that the node already has. */
@@ -86,7 +88,7 @@ interface Target {
 }
 
 export async function pushImages(context: CommandContext): Promise<undefined> {
-  const { api, args, flags, io } = context
+  const { args, flags, io } = context
   const [name = ''] = args
   const input = flags.text('input')
   if (name !== '' && parseImage(name) === undefined) throw exitError(imageFault(name), 1)
@@ -101,21 +103,8 @@ export async function pushImages(context: CommandContext): Promise<undefined> {
   if (input !== '' && flags.isSet('from')) {
     throw exitError('conflicting options: cannot specify both --input and --from', 1)
   }
-  const info = await api.get<InfoJson>('/info')
-  checkRole(info, api.host)
-  const write = progressWriter(io.stdout, { isQuiet: flags.isOn('quiet') })
-  const target: Target = {
-    context,
-    archives: await io.imageArchives(),
-    write,
-    name: info.Name ?? api.host,
-    form: api.host.startsWith('unix://') ? undefined : compressionFor(info),
-    machine: info.Architecture,
-    isMember: info.Swarm?.LocalNodeState === 'active',
-    isPartial: !isContainerdStore(info.DriverStatus ?? []),
-    begin: () => write({ id: '', message: `The push refers to node ${info.Name} [${api.host}]` }),
-  }
-  if (input === '') await pushFromEngine(target, withDefaultTag(name))
+  const target = await openTarget(context)
+  if (input === '') await pushNamed(target, withDefaultTag(name))
   else await pushArchive(target, { input, name })
   const registry = parseImage(name)?.domain ?? 'docker.io'
   if (!['docker.io', 'localhost'].includes(registry) && !flags.isOn('quiet')) {
@@ -125,6 +114,25 @@ export async function pushImages(context: CommandContext): Promise<undefined> {
     )
   }
   return undefined
+}
+
+export async function openTarget(context: CommandContext): Promise<Target> {
+  const { api, flags, io } = context
+  const info = await api.get<InfoJson>('/info')
+  checkRole(info, api.host)
+  const write = progressWriter(io.stdout, { isQuiet: flags.isOn('quiet') })
+  return {
+    context,
+    archives: await io.imageArchives(),
+    write,
+    name: info.Name ?? api.host,
+    form: api.host.startsWith('unix://') ? undefined : compressionFor(info),
+    machine: info.Architecture,
+    isMember: info.Swarm?.LocalNodeState === 'active',
+    hasDocker: info.DefaultRuntime !== 'skep',
+    isPartial: !isContainerdStore(info.DriverStatus ?? []),
+    begin: () => write({ id: '', message: `The push refers to node ${info.Name} [${api.host}]` }),
+  }
 }
 
 /**
@@ -158,12 +166,15 @@ async function pushArchive(
       )
     }
     target.begin()
-    for (const image of wanted) {
-      await withKnownLayers(target, image, (known) => send(target, image, known))
-    }
+    for (const image of wanted) await pushArchived(target, image)
   } finally {
     close()
   }
+}
+
+/** Sends an image under the names in its `references`. */
+export function pushArchived(target: Target, image: ArchivedImage): Promise<void> {
+  return withKnownLayers(target, image, (known) => send(target, image, known))
 }
 
 /**
@@ -178,48 +189,60 @@ function findNamed(images: readonly ArchivedImage[], name: string): ArchivedImag
   throw exitError(`the archive has no image ${name}; it contains ${names.join(', ')}`, 1)
 }
 
-function shortName(name: string): string {
+export function shortName(name: string): string {
   const parsed = parseImage(name)
   return parsed === undefined ? name : formatImage(parsed)
 }
 
-async function pushFromEngine(target: Target, name: string): Promise<void> {
-  const { context, archives, write } = target
-  const { engine, image } = await findEngine(context, name)
+async function pushNamed(target: Target, name: string): Promise<void> {
+  const { engine, image } = await findEngine(target.context, name)
   target.begin()
   try {
-    const there = await inspect(context.api, name)
-    if (there?.Id === image.Id) {
-      write({ id: '', message: `${name}: already exists on the node: ${image.Id}` })
-      return
-    }
-    const diffIds = image.RootFS?.Layers ?? []
-    const layers = diffIds.map((diffId) => ({ diffId }))
-    await withKnownLayers(target, { layers, references: [shortName(name)] }, async (known) => {
-      const needless = skippableLayers(layers, known.count)
-      const onCompress = (id: string): void => write({ id, action: 'Reading from Docker' })
-      const tags = image.RepoTags ?? []
-      const wanted = { host: engine.host, id: image.Id, tags, diffIds, needless, onCompress }
-      const method = await chooseMethod(target, engine, { image, knownCount: known.count })
-      const done = new AbortController()
-      const prepared = method === 'save-and-prepare' && archives.prepare(wanted, done.signal)
-      let opened: OpenedImages | undefined
-      try {
-        opened = method === 'fetch' ? await archives.fetch(wanted) : undefined
-        opened ??= await save(target, engine, { name, needless })
-        const [found] = opened.images
-        if (found === undefined)
-          throw new CodedError('not-found', `${engine.host} sent an archive without an image`)
-        await send(target, { ...found, references: [shortName(name)] }, known)
-      } finally {
-        opened?.close()
-        done.abort()
-        await prepared
-      }
-    })
+    const there = await inspectImage(target.context.api, name)
+    if (there?.Id === image.Id)
+      target.write({ id: '', message: `${name}: already exists on the node: ${image.Id}` })
+    else await pushFromEngine(target, engine, { image, name, references: [shortName(name)] })
   } finally {
     engine.close()
   }
+}
+
+/** Sends the image that the engine knows as `name` under the names in `references`. */
+export async function pushFromEngine(
+  target: Target,
+  engine: ApiClient,
+  source: {
+    readonly image: InspectedJson
+    readonly name: string
+    readonly references: readonly string[]
+  },
+): Promise<void> {
+  const { archives, write } = target
+  const { image, name, references } = source
+  const diffIds = image.RootFS?.Layers ?? []
+  const layers = diffIds.map((diffId) => ({ diffId }))
+  await withKnownLayers(target, { layers, references }, async (known) => {
+    const needless = skippableLayers(layers, known.count)
+    const onCompress = (id: string): void => write({ id, action: 'Reading from Docker' })
+    const tags = image.RepoTags ?? []
+    const wanted = { host: engine.host, id: image.Id, tags, diffIds, needless, onCompress }
+    const method = await chooseMethod(target, engine, { image, knownCount: known.count })
+    const done = new AbortController()
+    const prepared = method === 'save-and-prepare' && archives.prepare(wanted, done.signal)
+    let opened: OpenedImages | undefined
+    try {
+      opened = method === 'fetch' ? await archives.fetch(wanted) : undefined
+      opened ??= await save(target, engine, { name, needless })
+      const [found] = opened.images
+      if (found === undefined)
+        throw new CodedError('not-found', `${engine.host} sent an archive without an image`)
+      await send(target, { ...found, references }, known)
+    } finally {
+      opened?.close()
+      done.abort()
+      await prepared
+    }
+  })
 }
 
 async function save(
@@ -271,7 +294,7 @@ async function findEngine(
   for (const host of hosts) {
     const engine = new ApiClient(host)
     try {
-      const image = await inspect(engine, name)
+      const image = await inspectImage(engine, name)
       if (image !== undefined) return { engine, image }
       asked.push(host)
     } catch (error) {
@@ -286,7 +309,10 @@ async function findEngine(
   throw exitError(`${text}: specify an engine with --from, or an archive with --input`, 1)
 }
 
-async function inspect(api: ApiClient, name: string): Promise<InspectedJson | undefined> {
+export async function inspectImage(
+  api: ApiClient,
+  name: string,
+): Promise<InspectedJson | undefined> {
   try {
     return await api.get<InspectedJson>(`/images/${encodeURIComponent(name)}/json`)
   } catch (error) {
@@ -354,7 +380,7 @@ async function findLayers(
     // temporary images from an earlier push or in other versions of this image.
     if (count > 0 && group === others.get(false)) break
     for (const { Id } of group.slice(0, inspectionsMax)) {
-      const there = (await inspect(api, Id))?.RootFS?.Layers ?? []
+      const there = (await inspectImage(api, Id))?.RootFS?.Layers ?? []
       const other = layers.findIndex(({ diffId }, at) => there[at] !== diffId)
       const common = other < 0 ? layers.length : other
       count = Math.max(count, common)
@@ -449,7 +475,7 @@ async function loadOnce(target: Target, image: ArchivedImage, count: number): Pr
     ...layer,
     content: () => withProgress(target, layer, position),
   }))
-  const archive = skipBytes(archives.write({ ...image, layers }, without), position)
+  const archive = skipBytes(archives.write([{ ...image, layers }], without), position)
   // An agent decompresses the archive itself, so the version of its engine does not matter.
   const packing = offset === undefined ? form : form && 'zstd'
   const answer = await api.stream('POST', offset === undefined ? '/images/load' : path, {
@@ -467,7 +493,7 @@ async function loadOnce(target: Target, image: ArchivedImage, count: number): Pr
   const fault = findUnpackFailure(said)?.fault
   if (fault !== undefined) throw new CodedError('engine', `the node cannot unpack ${fault}`)
   const [, loaded = ''] = /^Loaded image(?: ID)?: (\S+)/m.exec(said) ?? []
-  const found = loaded === '' ? undefined : await inspect(api, loaded)
+  const found = loaded === '' ? undefined : await inspectImage(api, loaded)
   if (found === undefined) {
     throw new CodedError(
       'engine',

@@ -1,13 +1,44 @@
 // Defines the `agent stack` commands that turn the files of a project into a stack.
 
-import { between, type CliCommand } from '../command.ts'
-import { waitTimeoutFlag } from '../flags/common-flags.ts'
+import { atLeast, between, type CliCommand } from '../command.ts'
+import { quietProgressFlag, waitTimeoutFlag } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
 import { composeFileFlag, envFileFlag, profileFlag, rulesFlag } from './project-flags.ts'
 
+/** The flags that select the project. up-flags.ts translates those that come from Compose. */
+const fileFlags: readonly Flag[] = [
+  composeFileFlag,
+  envFileFlag,
+  {
+    name: 'file',
+    short: 'f',
+    kind: 'list',
+    help: 'Path to a Compose file, as with --compose-file',
+  },
+  profileFlag,
+  { name: 'project-name', short: 'p', kind: 'string', help: 'Name of the stack' },
+  rulesFlag,
+]
+
+const platformFlag = (usual: string): Flag => ({
+  name: 'platform',
+  kind: 'string',
+  help: `Platform for the services that name none, such as linux/arm64 (default: that of ${usual})`,
+})
+
 /** The flags that change the plan of a deployment. */
 const planFlags: readonly Flag[] = [
-  { name: 'prune', kind: 'bool', help: 'Prune services that are no longer referenced' },
+  {
+    name: 'prune',
+    alias: 'remove-orphans',
+    kind: 'bool',
+    help: 'Prune services that are no longer referenced',
+  },
+  {
+    name: 'pull',
+    kind: 'string',
+    help: 'Replace the pull_policy of all services ("always", "missing", "never")',
+  },
   {
     name: 'resolve-image',
     kind: 'string',
@@ -21,7 +52,46 @@ const planFlags: readonly Flag[] = [
   },
 ]
 
+/** The flags of `docker compose up` that `stack deploy` does not have. */
+const upAdvice = Object.fromEntries(
+  Object.entries({
+    '--force-recreate --always-recreate-deps':
+      'To replace the containers of unchanged services, run "agent stack restart" after the deployment.',
+    '--no-recreate --no-deps --no-start':
+      'A deployment applies the whole file, and restarts only the services that it changes. "agent stack diff" shows them.',
+    '--dry-run': 'To see what a deployment would change, run "agent stack diff".',
+    '--scale': 'Set deploy.replicas in the file, or run "agent service scale SERVICE=COUNT".',
+    '--abort-on-container-exit --abort-on-container-failure --exit-code-from':
+      'To run a service once and get its exit status, use "agent stack run SERVICE".',
+    '--attach --attach-dependencies --no-attach --no-log-prefix --timestamps':
+      'A deployment shows no logs. Run "agent stack logs --follow" afterwards.',
+    '--quiet-pull --quiet-build': 'Use --quiet instead.',
+    '--no-color': 'Set the variable NO_COLOR=1 instead.',
+    '--project-directory': 'Paths are relative to the first file. Name that file with --file.',
+    '--renew-anon-volumes -V':
+      'To start with empty volumes, first run "agent stack rm --volumes". This deletes the data in the named volumes too.',
+    '--watch -w': 'Run "agent stack deploy --build" after each edit.',
+    '-t': 'To limit the time for which a container may stop, set stop_grace_period in the file.',
+  }).flatMap(([flags, advice]) => flags.split(' ').map((flag) => [flag, advice])),
+)
+
 export const deployCommands: readonly CliCommand[] = [
+  {
+    type: 'command',
+    name: 'build',
+    usage: '[OPTIONS] [SERVICE...]',
+    short: "Build the images of a project's services for its next deployment",
+    arguments: atLeast(0),
+    flags: [
+      ...fileFlags,
+      { name: 'build-arg', kind: 'list', help: 'Set a build argument (NAME=VALUE)' },
+      { name: 'no-cache', kind: 'bool', help: "Do not use the builder's cache" },
+      platformFlag('their nodes'),
+      { name: 'pull', kind: 'bool', help: 'Pull newer versions of the base images' },
+      quietProgressFlag,
+    ],
+    run: async (context) => (await import('./build-images.ts')).buildStack(context),
+  },
   {
     type: 'command',
     name: 'config',
@@ -29,10 +99,7 @@ export const deployCommands: readonly CliCommand[] = [
     short: 'Outputs the final config file, after doing merges and interpolations',
     arguments: between(0, 1),
     flags: [
-      composeFileFlag,
-      envFileFlag,
-      profileFlag,
-      rulesFlag,
+      ...fileFlags,
       {
         name: 'escape-dollars',
         kind: 'bool',
@@ -55,7 +122,10 @@ export const deployCommands: readonly CliCommand[] = [
         help: 'Skip interpolation and output only merged config',
       },
     ],
-    run: async (context) => (await import('./stack-config.ts')).showConfig(context),
+    run: async (context) => {
+      const { withOwnFlags } = await import('./up-flags.ts')
+      return (await import('./stack-config.ts')).showConfig(withOwnFlags(context))
+    },
   },
   {
     type: 'command',
@@ -65,10 +135,14 @@ export const deployCommands: readonly CliCommand[] = [
     short: 'Deploy a new stack or update an existing stack',
     arguments: between(0, 1),
     flags: [
-      composeFileFlag,
-      envFileFlag,
-      profileFlag,
-      rulesFlag,
+      ...fileFlags,
+      { name: 'build', kind: 'bool', help: 'Build the images of all services that have "build"' },
+      { name: 'no-build', kind: 'bool', help: 'Fail instead of building a missing image' },
+      {
+        name: 'images',
+        kind: 'string',
+        help: 'Take all images from this archive of "stack save", and contact no registry',
+      },
       {
         name: 'detach',
         short: 'd',
@@ -77,8 +151,15 @@ export const deployCommands: readonly CliCommand[] = [
         default: 'true',
       },
       waitTimeoutFlag,
+      {
+        name: 'wait',
+        kind: 'bool',
+        help: 'Wait for the services, as with --detach=false',
+        advice: upAdvice,
+      },
+      { name: 'wait-timeout', kind: 'uint', help: 'Like --timeout, but in seconds' },
       ...planFlags,
-      { name: 'quiet', short: 'q', kind: 'bool', help: 'Suppress progress output' },
+      quietProgressFlag,
       {
         name: 'rollback-on-failure',
         kind: 'bool',
@@ -94,10 +175,7 @@ export const deployCommands: readonly CliCommand[] = [
     short: 'Show what deploying the Compose files would change',
     arguments: between(0, 1),
     flags: [
-      composeFileFlag,
-      envFileFlag,
-      profileFlag,
-      rulesFlag,
+      ...fileFlags,
       ...planFlags,
       {
         name: 'exit-code',
@@ -106,5 +184,25 @@ export const deployCommands: readonly CliCommand[] = [
       },
     ],
     run: async (context) => (await import('./stack-diff.ts')).diffStack(context),
+  },
+  {
+    type: 'command',
+    name: 'save',
+    usage: '[OPTIONS] [STACK]',
+    short: 'Build or pull all images of a project, and write them to one archive',
+    arguments: between(0, 1),
+    flags: [
+      ...fileFlags,
+      {
+        name: 'build',
+        kind: 'bool',
+        help: "Under Swarm's rules, also build the services that name an image",
+      },
+      { name: 'no-build', kind: 'bool', help: 'Pull all images instead of building any' },
+      { name: 'output', short: 'o', kind: 'string', help: 'Write the archive to this file' },
+      platformFlag('the builder'),
+      quietProgressFlag,
+    ],
+    run: async (context) => (await import('./stack-archive.ts')).saveStack(context),
   },
 ]

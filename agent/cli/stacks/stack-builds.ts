@@ -1,123 +1,302 @@
-// Checks that the images of services with `build` have been built, and otherwise prints the commands
-// that build them and copy them to the cluster.
+// Decides where the image of a service with `build` comes from. Without --build, the first of these
+// sources counts:
+//
+//   the last `stack build`      it has left its image on the manager as localhost/STACK-SERVICE:next
+//   the running build           unless the file names another image now
+//   the image in the file       if it is deployed, on the manager, or in a registry
+//   a new build
 
-import { defined } from '../../../core/base/defined.ts'
-import { CodedError } from '../../../core/base/error.ts'
-import { shellWord } from '../../../core/base/shell-word.ts'
-import { buildCommand, builtImageName } from '../../../core/compose/service/build.ts'
+import { CodedError, hasCode } from '../../../core/base/error.ts'
+import type { ComposeFile } from '../../../core/compose/compose-file.ts'
+import {
+  buildOwners,
+  builtImageName,
+  contentImageName,
+} from '../../../core/compose/service/build.ts'
 import { imageLabel } from '../../../core/compose/stack-json.ts'
-import type { ApiClient } from '../api.ts'
+import { type ApiClient, formatFilters } from '../api.ts'
+import type { ServiceSpecJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
-import { hostDefault, keyHost } from '../daemon-host.ts'
+import type { FlagValues } from '../flags/flags.ts'
 import { withDefaultTag } from '../images/image-names.ts'
-import { writeWarning } from '../messages.ts'
+import type { InspectedJson } from '../images/push.ts'
+import { writeLine, writeWarning } from '../messages.ts'
 import { resolveImage } from '../services/image-digest.ts'
 import type { LoadedFiles } from './compose-files.ts'
-import { stackServices } from './stack-list.ts'
+import {
+  isForPlatform,
+  nodePlatforms,
+  type PlatformOf,
+  restrictedImage,
+} from './image-platforms.ts'
+import { imageOf, type PinnedImage, runsSuppliedImage } from './stack-images.ts'
 
 /**
- * The container label with the ID of a built image. The name of such an image never changes, so it is
- * this label that replaces the tasks after the image was built and pushed again.
+ * The container label with the ID of an image that was pushed by hand under a service's default name.
+ * That name never changes, so older managers need the label to replace the tasks.
  */
 const imageIdLabel = 'io.skep.stack.image-id'
 
-/**
- * Looks up the image of each service that has `build` without `image`, and returns the files with
- * `imageIdLabel` added. Throws if the manager does not have such an image, or does not respond.
- */
-export async function withImageIds(
-  { api }: CommandContext,
-  loaded: LoadedFiles,
-): Promise<LoadedFiles> {
-  const missing: string[] = []
-  const services = { ...loaded.file.services }
-  for (const [key, service] of Object.entries(services)) {
-    const { image = '', build, labels } = service
-    if (build === undefined || image !== builtImageName(loaded.stack, key)) continue
-    const id = await imageIdOf(api, image)
-    if (id === undefined) missing.push(key)
-    else services[key] = { ...service, labels: { ...labels, [imageIdLabel]: id } }
-  }
-  if (missing.length > 0) throw exitError(await buildAdvice(api, loaded, missing), 1)
-  return { ...loaded, file: { ...loaded.file, services } }
+interface Question {
+  readonly specOf: (key: string) => ServiceSpecJson | undefined
+  readonly logins: ReadonlyMap<string, string>
+  readonly isPreview: boolean
 }
 
-/**
- * Reports the services with `build` whose image is neither on the manager nor in a registry. Under
- * Swarm's rules this is only a warning, because `docker stack` deploys such a service.
- */
-export async function checkNamedImages(
+export interface SuppliedImages {
+  /** The images that replace those in the file, by the key of their service. */
+  readonly supplied: ReadonlyMap<string, PinnedImage>
+  readonly pendingImages: readonly string[]
+  /** The services of the file, with `imageIdLabel` where it is needed. */
+  readonly services: ComposeFile['services']
+}
+
+type Source =
+  | { readonly type: 'built'; readonly image: PinnedImage; readonly isNew?: true }
+  | { readonly type: 'file'; readonly pushedId?: string | undefined }
+  | { readonly type: 'missing' }
+
+/** Builds or loads what the flags and the files ask for. All images are on the manager afterwards. */
+export async function supplyImages(
+  context: CommandContext,
+  loaded: LoadedFiles,
+  question: Question,
+): Promise<SuppliedImages> {
+  const { api, flags, io } = context
+  const { stack, file } = loaded
+  const platformOf = nodePlatforms(api, loaded, question.specOf)
+  const owners = buildOwners(file, stack)
+  const keys = [...new Set(owners.values())]
+  const handled = keys.filter((key) => isBuildHandled(flags, loaded, key))
+  const pending = new Map<string, InspectedJson>()
+  for (const key of handled) {
+    const found = await findImage(api, pendingImageName(stack, key))
+    if (found !== undefined) pending.set(key, found)
+  }
+  const pendingImages = [...pending.keys()].map((key) => pendingImageName(stack, key))
+  if (flags.isSet('images')) {
+    await checkMayPush(context, 'nothing was deployed from the archive')
+    const { pushArchive } = await import('./stack-archive.ts')
+    const supplied = await pushArchive(context, loaded, platformOf)
+    return { supplied, pendingImages, services: file.services }
+  }
+  const services = { ...file.services }
+  const images = new Map<string, PinnedImage>()
+  const [missing, reused]: [string[], string[]] = [[], []]
+  for (const key of handled) {
+    const source = await findSource(context, loaded, { ...question, key, platformOf, pending })
+    if (source.type === 'missing') missing.push(key)
+    else if (source.type === 'file' || source.isNew !== true) reused.push(key)
+    if (source.type === 'built') images.set(key, source.image)
+    if (source.type === 'file' && source.pushedId !== undefined) {
+      const labels = { ...services[key]?.labels, [imageIdLabel]: source.pushedId }
+      services[key] = { ...services[key], labels }
+    }
+  }
+  if (!question.isPreview) {
+    for (const key of keys.filter((each) => !handled.includes(each))) {
+      if ((await findFileImage(context, loaded, { ...question, key })).type !== 'missing') continue
+      const text = `The image ${services[key]?.image} of ${key} was not found. Under Swarm's rules, only --build builds it.`
+      writeWarning(io, text)
+    }
+    if (reused.length > 0) {
+      const text = `Reusing the existing images of ${reused.join(', ')}. To build them again, deploy with --build.`
+      writeLine(io.stderr, text)
+    }
+  }
+  const built = await buildMissing(context, loaded, { ...question, keys: missing, platformOf })
+  const supplied = [...owners].flatMap(([key, owner]) => {
+    const image = built.get(owner) ?? images.get(owner)
+    return image === undefined ? [] : [[key, image] as const]
+  })
+  return { supplied: new Map(supplied), pendingImages, services }
+}
+
+/** Under Swarm's rules, `build` beside `image` is ignored without --build, as `docker stack` does. */
+export function isBuildHandled(
+  flags: FlagValues,
+  { stack, file }: LoadedFiles,
+  key: string,
+): boolean {
+  const isUnnamed = file.services[key]?.image === builtImageName(stack, key)
+  return file.rules === 'compose' || isUnnamed || flags.isOn('build')
+}
+
+/** Returns the files without the `build` keys that take effect, so that none is reported as ignored. */
+export function withoutHandledBuilds(flags: FlagValues, loaded: LoadedFiles): LoadedFiles {
+  const services = Object.entries(loaded.file.services).map(([key, service]) => {
+    const { build, ...rest } = service
+    if (build === undefined || !isBuildHandled(flags, loaded, key)) return [key, service]
+    return [key, rest.pull_policy === 'build' ? { ...rest, pull_policy: 'always' } : rest]
+  })
+  return { ...loaded, file: { ...loaded.file, services: Object.fromEntries(services) } }
+}
+
+async function findSource(
+  context: CommandContext,
+  loaded: LoadedFiles,
+  question: Question & {
+    readonly key: string
+    readonly platformOf: PlatformOf
+    readonly pending: ReadonlyMap<string, InspectedJson>
+  },
+): Promise<Source> {
+  const { api, flags } = context
+  const { stack, file } = loaded
+  const { key, specOf, platformOf, pending, logins, isPreview } = question
+  const { image = '', pull_policy: policy } = file.services[key] ?? {}
+  const old = specOf(key)
+  const isAlwaysBuilt =
+    policy === 'build' &&
+    !isPreview &&
+    !flags.isOn('no-build') &&
+    // A release ignored this policy, and its services keep their image until --build.
+    (old === undefined || runsSuppliedImage(stack, old, image)) &&
+    (await pushObstacle(context)) === undefined
+  if (flags.isOn('build') || isAlwaysBuilt) return { type: 'missing' }
+  /** Returns the name of an image that Skep has built, if it suits the service's nodes. */
+  const builtAs = async (found: InspectedJson | undefined): Promise<PinnedImage | undefined> => {
+    if (found === undefined) return undefined
+    const name = contentImageName(stack, key, found.Id)
+    if ((await findImage(api, name)) === undefined) return undefined
+    const platform = await platformOf(key)
+    return isForPlatform(found.Architecture ?? '', platform)
+      ? restrictedImage(name, platform)
+      : undefined
+  }
+  const next = await builtAs(pending.get(key))
+  if (next !== undefined) return { type: 'built', image: next, isNew: true }
+  if (runsSuppliedImage(stack, old, image)) {
+    const isPulled = policy === 'always' && (await isInRegistry(api, image, logins))
+    return isPulled ? { type: 'file' } : { type: 'built', image: imageOf(old) }
+  }
+  const isDeployed = old?.Labels?.[imageLabel] === image
+  if (image === builtImageName(stack, key)) {
+    const before = isDeployed ? old?.TaskTemplate?.ContainerSpec?.Labels?.[imageIdLabel] : undefined
+    const pushedId = (await findImage(api, image))?.Id ?? before
+    return pushedId === undefined ? { type: 'missing' } : { type: 'file', pushedId }
+  }
+  // A builder that shares the manager's engine has also given its image the name in the file.
+  const own = isDeployed ? undefined : await builtAs(await findImage(api, image))
+  return own === undefined
+    ? await findFileImage(context, loaded, question)
+    : { type: 'built', image: own }
+}
+
+async function findFileImage(
   { api, flags, io }: CommandContext,
-  loaded: LoadedFiles,
-  logins: ReadonlyMap<string, string>,
-): Promise<void> {
-  const { file, stack } = loaded
-  const built = Object.entries(file.services).filter(([, { build }]) => build !== undefined)
-  if (built.length === 0 || flags.text('resolve-image') === 'never') return
+  { file }: LoadedFiles,
+  { key, specOf, logins }: Question & { readonly key: string },
+): Promise<Source> {
+  const { image = '', pull_policy: policy } = file.services[key] ?? {}
   // A registry that is unreachable must not block the update of a service that keeps its image.
-  const deployed = new Set(
-    (await stackServices(api, stack)).map(({ Spec: spec }) => spec?.Labels?.[imageLabel]),
-  )
-  const missing: string[] = []
-  const causes = new Set<string>()
-  for (const [key, { image = '' }] of built) {
-    if (deployed.has(image) || (await imageIdOf(api, image)) !== undefined) continue
-    const spec = { TaskTemplate: { ContainerSpec: { Image: image } } }
-    const lookup = { isResolving: true, auth: logins.get(image) ?? '' }
-    const [warning] = (await resolveImage(api, spec, lookup)).warnings
-    if (warning === undefined) continue
-    missing.push(key)
-    causes.add(warning.split('\n')[0] ?? '')
+  if (specOf(key)?.Labels?.[imageLabel] === image || (await findImage(api, image)) !== undefined)
+    return { type: 'file' }
+  if (flags.text('resolve-image') === 'never') {
+    const text = `The manager lacks the image ${image}. With --resolve-image never, the nodes look for it, and only --build builds it.`
+    if (file.rules === 'compose') writeWarning(io, text)
+    return { type: 'file' }
   }
-  if (missing.length === 0) return
-  const advice = await buildAdvice(api, loaded, missing)
-  if (file.rules !== 'compose') return writeWarning(io, advice)
-  const bypass = 'If another node already has the image, deploy with --resolve-image never.'
-  throw exitError([...causes, advice, bypass].join('\n'), 1)
+  const isPulled = policy !== 'never' && (await isInRegistry(api, image, logins))
+  return { type: isPulled ? 'file' : 'missing' }
 }
 
-async function imageIdOf(api: ApiClient, image: string): Promise<string | undefined> {
-  const path = `/images/${encodeURI(withDefaultTag(image))}/json`
-  return (await answerOf<{ readonly Id?: string }>(api, path))?.Id
+async function isInRegistry(
+  api: ApiClient,
+  image: string,
+  logins: ReadonlyMap<string, string>,
+): Promise<boolean> {
+  if (image.startsWith('localhost/')) return false
+  const spec = { TaskTemplate: { ContainerSpec: { Image: image } } }
+  const lookup = { isResolving: true, auth: logins.get(image) ?? '' }
+  return (await resolveImage(api, spec, lookup)).warnings.length === 0
 }
 
-/** Returns the response to a request, or undefined if the request fails. */
-async function answerOf<T>(api: ApiClient, path: string): Promise<T | undefined> {
+async function findImage(api: ApiClient, image: string): Promise<InspectedJson | undefined> {
   try {
-    return await api.get<T>(path)
+    return await api.get<InspectedJson>(`/images/${encodeURI(withDefaultTag(image))}/json`)
   } catch (error) {
-    if (error instanceof CodedError) return undefined
+    // A read key may not ask. An outage must not be taken for a missing image.
+    if (error instanceof CodedError && !hasCode(error, 'unavailable')) return undefined
     throw error
   }
 }
 
-async function buildAdvice(
-  api: ApiClient,
-  { file, directory, refuse }: LoadedFiles,
-  keys: readonly string[],
-): Promise<string> {
-  const problems = keys.map((key) => ({
-    place: ['services', key, 'build'],
-    message: `services.${key}.build: the image ${file.services[key]?.image} was not found, and Skep does not build images`,
-  }))
-  const around = { file, directory, ...defined({ platform: await remotePlatform(api) }) }
-  const agent = [hostDefault, keyHost].includes(api.host)
-    ? 'agent'
-    : `agent --host ${shellWord(api.host)}`
-  const commands = keys.flatMap((key) => {
-    const service = file.services[key] ?? {}
-    return [buildCommand(service, around), `${agent} image push ${shellWord(service.image ?? '')}`]
+async function buildMissing(
+  context: CommandContext,
+  loaded: LoadedFiles,
+  how: Question & { readonly keys: readonly string[]; readonly platformOf: PlatformOf },
+): Promise<ReadonlyMap<string, PinnedImage>> {
+  const { flags, io } = context
+  const { stack, refuse } = loaded
+  const { keys, platformOf, isPreview } = how
+  if (keys.length === 0) return new Map()
+  const refuseAll = (text: string): CodedError =>
+    refuse(
+      keys.map((key) => ({
+        place: ['services', key, 'build'],
+        message: `services.${key}.build: the image was not found, and ${text}`,
+      })),
+    )
+  if (await isFollowed(context))
+    throw refuseAll(`a followed stack cannot build images; ${buildElsewhere(stack)}`)
+  if (isPreview) {
+    writeLine(io.stderr, `The deployment would first build the images of ${keys.join(', ')}.`)
+    return new Map(keys.map((key) => [key, { image: `${builtImageName(stack, key)}:unbuilt` }]))
+  }
+  if (flags.isOn('no-build'))
+    throw refuseAll('--no-build prevents its build; omit the flag, or run "agent stack build"')
+  await checkMayPush(context, `${keys.join(', ')} cannot be built`, `; ${buildElsewhere(stack)}`)
+  const { withBuilder } = await import('../images/builder.ts')
+  const { buildServices, pushBuilt } = await import('./build-images.ts')
+  return await withBuilder(context, async (builder) => {
+    const built = await buildServices(context, loaded, { builder, keys, platformOf })
+    await pushBuilt(context, { builder, stack, built, isPending: false })
+    return new Map(
+      built.flatMap(({ id, platform, keys: same }) =>
+        same.map((key) => [key, restrictedImage(contentImageName(stack, key, id), platform)]),
+      ),
+    )
   })
-  return [
-    refuse(problems).message,
-    'Run these commands to build the images and push them to the cluster, and then try again:',
-    ...[...new Set(commands)].map((command) => `  ${command}`),
-  ].join('\n')
 }
 
-/** Returns the platform of a manager on another machine, which may differ from that of this machine. */
-async function remotePlatform(api: ApiClient): Promise<string | undefined> {
-  if (api.host.startsWith('unix://')) return undefined
-  const version = await answerOf<{ readonly Arch?: string }>(api, '/version')
-  return version?.Arch === undefined ? undefined : `linux/${version.Arch}`
+function buildElsewhere(stack: string): string {
+  return `name an image from a registry in "image", or have an administrator run "agent stack build --project-name ${stack}"`
+}
+
+async function isFollowed({ io }: CommandContext): Promise<boolean> {
+  return (await io.localFiles()).isRepository
+}
+
+/** Returns the reason why the client may not push images to the manager. */
+export async function pushObstacle(context: CommandContext): Promise<string | undefined> {
+  if (await isFollowed(context)) return 'a followed stack cannot push images'
+  try {
+    // Only an administrator may list images. The filter keeps the response empty.
+    const filters = formatFilters({ reference: ['localhost/none'] })
+    await context.api.get('/images/json', { query: { filters } })
+    return undefined
+  } catch (error) {
+    if (!(error instanceof CodedError) || error.detail['status'] !== 403) throw error
+    return 'only an access key with the role admin may push images'
+  }
+}
+
+async function checkMayPush(context: CommandContext, result: string, remedy = ''): Promise<void> {
+  const obstacle = await pushObstacle(context)
+  if (obstacle !== undefined) throw exitError(`${result}, because ${obstacle}${remedy}`, 1)
+}
+
+export function pendingImageName(stack: string, key: string): string {
+  return `${builtImageName(stack, key)}:next`
+}
+
+/** Removes names, so that a later deployment does not undo a newer build or a rollback. */
+export async function forgetPendingImages(api: ApiClient, names: readonly string[]): Promise<void> {
+  for (const name of names) {
+    // The deployment has succeeded, even if its author may not remove the name.
+    await api.delete(`/images/${name}`).catch((error: unknown) => {
+      if (!(error instanceof CodedError)) throw error
+    })
+  }
 }

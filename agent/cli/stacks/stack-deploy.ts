@@ -11,6 +11,7 @@ import { type CommandContext, exitError } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import type { LoadedFiles } from './compose-files.ts'
 import { withUploads } from './secret-versions.ts'
+import { forgetPendingImages } from './stack-builds.ts'
 import {
   type AppliedJson,
   fetchPlan,
@@ -21,11 +22,13 @@ import {
 } from './stack-plan.ts'
 import { type ResolvedStack, resolveStack } from './stack-resolve.ts'
 import { changesOf, followDeployment } from './stack-wait.ts'
+import { withOwnFlags } from './up-flags.ts'
 
 /** With --rollback-on-failure, a service that neither starts nor fails counts as failed after this time. */
 const guardedTimeoutDefault = '10m'
 
-export async function deployStack(context: CommandContext): Promise<undefined> {
+export async function deployStack(typed: CommandContext): Promise<undefined> {
+  const context = withOwnFlags(typed)
   const { api, io } = context
   const { resolved, applied } = await submitStack(context)
   const {
@@ -71,6 +74,7 @@ export async function submitStack(
       return await (await import('./older-leader.ts')).deployLocally(context, stack, body)
     },
   )
+  await forgetPendingImages(api, resolved.pendingImages)
   return { resolved, applied }
 }
 

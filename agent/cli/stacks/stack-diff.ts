@@ -4,8 +4,10 @@ import type { CommandContext } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import { fetchPlan, refusalOf, writeChanges, writePlanWarnings } from './stack-plan.ts'
 import { resolveStack } from './stack-resolve.ts'
+import { withOwnFlags } from './up-flags.ts'
 
-export async function diffStack(context: CommandContext): Promise<number> {
+export async function diffStack(typed: CommandContext): Promise<number> {
+  const context = withOwnFlags(typed)
   const { flags, io } = context
   const resolved = await resolveStack(context, { isPreview: true })
   const { plan } = await fetchPlan(context, resolved)

@@ -2,6 +2,7 @@
 
 import { defined } from '../../../core/base/defined.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
+import { isContentImageName } from '../../../core/compose/service/build.ts'
 import type { ServiceContext } from '../../../core/compose/stack.ts'
 import { imageLabel } from '../../../core/compose/stack-json.ts'
 import { imageName, parseImage } from '../../../core/spec/image.ts'
@@ -13,10 +14,13 @@ import { writeLine } from '../messages.ts'
 import { resolveImage } from '../services/image-digest.ts'
 import { followedImage } from './followed-image.ts'
 
-type PinnedImage = Pick<ServiceContext, 'image' | 'platforms'>
+export type PinnedImage = Pick<ServiceContext, 'image' | 'platforms'>
 
 interface ImageQuestion {
+  readonly stack: string
   readonly file: ComposeFile
+  /** The images that need no lookup, because they were built or came from an archive. */
+  readonly supplied: ReadonlyMap<string, PinnedImage>
   /** Returns the deployed spec of the service with this key. */
   readonly specOf: (key: string) => ServiceSpecJson | undefined
   readonly logins: ReadonlyMap<string, string>
@@ -35,21 +39,26 @@ export function checkResolveMode(flags: FlagValues): void {
 /** Returns the image for each service's key. Each image is looked up once. */
 export async function pinImages(
   { api, flags, io }: CommandContext,
-  { file, specOf, logins, isPreview }: ImageQuestion,
+  { stack, file, supplied, specOf, logins, isPreview }: ImageQuestion,
 ): Promise<{
   readonly pinned: ReadonlyMap<string, PinnedImage>
   readonly warnings: readonly string[]
 }> {
-  const services = Object.entries(file.services).map(([key, service]) => {
+  const others = Object.entries(file.services).filter(([key]) => !supplied.has(key))
+  const services = others.map(([key, service]) => {
     const { image = '', pull_policy: policy = '' } = service
     const old = specOf(key)
     const isFollowed = followedImage(service, old) !== undefined
-    const running = isFollowed || runsImage(old, image) ? imageOf(old) : undefined
+    const isSupplied = runsSuppliedImage(stack, old, image)
+    const running = isFollowed || isSupplied || runsImage(old, image) ? imageOf(old) : undefined
     // A digest would override a pull policy that prefers the node's own image.
     const isLocal = ['missing', 'if_not_present', 'never'].includes(policy)
     // A preview does not report the digest that a deployment has left out on purpose.
     const isUnpinned =
-      isPreview && !flags.isSet('resolve-image') && running?.image.includes('@') === false
+      isPreview &&
+      !isSupplied &&
+      !flags.isSet('resolve-image') &&
+      running?.image.includes('@') === false
     const mode = isLocal || isFollowed || isUnpinned ? 'never' : flags.text('resolve-image')
     const isLookedUp = mode === 'always' || (mode === 'changed' && running === undefined)
     return { key, image, old, running, isLookedUp }
@@ -76,6 +85,8 @@ export async function pinImages(
     const cause = warning.split('\n')[0]
     if (running?.image.includes('@'))
       printed.add(`${cause}\nThe services with the image ${image} keep their digest.`)
+    else if (running !== undefined && isContentImageName(stack, running.image))
+      printed.add(`${cause}\nThe services with the image ${image} keep the cluster's copy.`)
     else {
       warnings.add(
         `The image ${image} has no digest, so nodes may run different versions of it: ${cause}`,
@@ -86,7 +97,7 @@ export async function pinImages(
     return [key, running ?? imageOf(answer.spec)]
   })
   for (const text of printed) writeLine(io.stderr, text)
-  return { pinned: new Map(pinned), warnings: [...warnings] }
+  return { pinned: new Map([...supplied, ...pinned]), warnings: [...warnings] }
 }
 
 /** Reports whether the service runs the file's image, and not one that a user has set by hand. */
@@ -100,7 +111,16 @@ function runsImage(spec: ServiceSpecJson | undefined, line: string): boolean {
     : written.digest === running.digest
 }
 
-function imageOf(spec: ServiceSpecJson | undefined): PinnedImage {
+/** Reports whether the service runs a build, or an image from an archive, in place of this image. */
+export function runsSuppliedImage(
+  stack: string,
+  spec: ServiceSpecJson | undefined,
+  line: string,
+): boolean {
+  return spec?.Labels?.[imageLabel] === line && isContentImageName(stack, imageOf(spec).image)
+}
+
+export function imageOf(spec: ServiceSpecJson | undefined): PinnedImage {
   const { ContainerSpec: container, Placement: placement } = spec?.TaskTemplate ?? {}
   return { image: container?.Image ?? '', ...defined({ platforms: placement?.Platforms }) }
 }

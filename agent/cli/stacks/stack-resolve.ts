@@ -1,5 +1,6 @@
 // Resolves the files of a stack into the request for a revision: the specs with their image digests,
-// the networks, and the versions of the secrets and configs. Nothing in the cluster changes.
+// the networks, and the versions of the secrets and configs. In the cluster, only the manager's images
+// can change.
 
 import { hostname } from 'node:os'
 import { present } from '../../../core/base/assert.ts'
@@ -17,18 +18,21 @@ import type { DataObjectKind } from '../secrets/secrets-and-configs.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
 import { findExternalObjects, findVersions, type StackFile } from './secret-versions.ts'
 import { withPlannedBinds } from './stack-binds.ts'
-import { checkNamedImages, withImageIds } from './stack-builds.ts'
+import { supplyImages, withoutHandledBuilds } from './stack-builds.ts'
 import { checkCluster, checkStack } from './stack-check.ts'
 import { checkResolveMode, pinImages } from './stack-images.ts'
 import { checkStackName, servicesByName } from './stack-list.ts'
 import { checkPlacement } from './stack-placement.ts'
 import { labelsOfRules, withLabels } from './stack-rules.ts'
+import { withPullPolicy } from './up-flags.ts'
 
 export interface ResolvedStack {
   readonly loaded: LoadedFiles
   /** The stack's services before the deployment, by name. */
   readonly deployed: ReadonlyMap<string, ServiceJson>
   readonly files: readonly StackFile[]
+  /** The names under which `stack build` has left images that this deployment uses or replaces. */
+  readonly pendingImages: readonly string[]
   /** Returns the body of POST /skep/stacks/{name}/plan and /deploy, with these files' IDs. */
   readonly request: (files: readonly StackFile[]) => Json
 }
@@ -43,16 +47,15 @@ export async function resolveStack(
   const { api, flags } = context
   for (const name of context.args) checkStackName(name)
   checkResolveMode(flags)
-  const written = await loadFiles(context, { isInterpolating: true, isForCluster: true })
+  const written = withPullPolicy(
+    flags,
+    await loadFiles(context, { isInterpolating: true, isForCluster: true }),
+  )
   checkStackName(written.stack)
-  const read = await checkStack(io, written)
+  const read = await checkStack(io, withoutHandledBuilds(flags, written))
   await checkManager(context)
   const labels = labelsOfRules(written)
-  const { loaded, contents } = await withPlannedBinds(
-    context,
-    await withImageIds(context, written),
-    read,
-  )
+  const { loaded, contents } = await withPlannedBinds(context, written, read)
   const { stack, file, directory, leftOut, explain } = loaded
   const logins = await readCredentials(context, file)
   if (!isPreview) {
@@ -60,7 +63,6 @@ export async function resolveStack(
       await (await import('./stack-grants.ts')).checkGrants(context, loaded, contents)
     await checkCluster(context, loaded)
     await checkPlacement(context, loaded, contents)
-    await checkNamedImages(context, loaded, logins)
   }
   const external = {
     secret: await findExternalObjects(context, { file, kind: 'secret', isPreview }),
@@ -69,7 +71,12 @@ export async function resolveStack(
   const deployed = await servicesByName(api, stack)
   const specOf = (key: string): ServiceSpecJson | undefined =>
     deployed.get(scopedName(stack, key))?.Spec
-  const images = await pinImages(context, { file, specOf, logins, isPreview })
+  const files = await findVersions(context, { stack, file, contents }).catch((error: unknown) => {
+    throw explain(error)
+  })
+  const question = { specOf, logins, isPreview }
+  const { supplied, pendingImages, services } = await supplyImages(context, loaded, question)
+  const images = await pinImages(context, { ...question, stack, file, supplied })
   const request = (files: readonly StackFile[]): Json => {
     const named = (kind: DataObjectKind): ReadonlyMap<string, NamedId> =>
       new Map([
@@ -80,7 +87,7 @@ export async function resolveStack(
       ])
     const around = {
       stack,
-      file,
+      file: { ...file, services },
       secrets: named('secret'),
       configs: named('config'),
       seccompProfile: (path: string) => contents.get(path) ?? '',
@@ -94,7 +101,7 @@ export async function resolveStack(
       })
       return {
         Spec: withLabels(spec, labels),
-        RegistryAuth: logins.get(file.services[key]?.image ?? '') ?? '',
+        RegistryAuth: supplied.has(key) ? '' : (logins.get(file.services[key]?.image ?? '') ?? ''),
       }
     }
     return {
@@ -119,10 +126,7 @@ export async function resolveStack(
       Warnings: [...warnings, ...images.warnings],
     }
   }
-  const files = await findVersions(context, { stack, file, contents }).catch((error: unknown) => {
-    throw explain(error)
-  })
-  return { loaded, deployed, files, request }
+  return { loaded, deployed, files, pendingImages, request }
 }
 
 async function checkManager({ api }: CommandContext): Promise<void> {

@@ -77,7 +77,9 @@ export function revisionIo(
     streamFile: refuse,
     saveFile: refuse,
     imageArchives: refuse,
+    withTemporaryDirectory: refuse,
     runProgram: refuse,
+    showProgram: refuse,
     onInterrupt: ignore,
     onSignal: ignore,
   }

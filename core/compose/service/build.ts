@@ -1,7 +1,7 @@
-// Handles the `build` key. Skep does not build images, so it tells the user how to build them. A
-// service without `image` gets a name that `agent image push` can copy to the cluster.
+// Handles the `build` key: the names of built images, and the arguments for the program that builds
+// them. Skep never reads a Dockerfile.
 
-import { shellWord } from '../../base/shell-word.ts'
+import { formatImage, parseImage } from '../../spec/image.ts'
 import type { ComposeFile, ComposeService } from '../compose-file.ts'
 import { isRemote } from '../include.ts'
 import type { Environment } from '../interpolate.ts'
@@ -15,6 +15,40 @@ type Mapping = Readonly<Record<string, unknown>>
 export function builtImageName(stack: string, key: string): string {
   const words = `${stack}-${key}`.toLowerCase().split(/[^a-z0-9]+/)
   return `localhost/${words.filter((word) => word !== '').join('-')}`
+}
+
+/** Names an image after its ID, so that the name never comes to mean other code. */
+export function contentImageName(stack: string, key: string, id: string): string {
+  return `${builtImageName(stack, key)}:${id.replace('sha256:', '').slice(0, 12)}`
+}
+
+/** Reports whether `contentImageName` may have returned this name for a service of the stack. */
+export function isContentImageName(stack: string, image: string): boolean {
+  return image.startsWith(`${builtImageName(stack, '')}-`) && /:[a-f0-9]{12}$/.test(image)
+}
+
+/**
+ * Maps each service that runs a built image to the service that builds it. As in Compose, a service
+ * without `build` can name the image of another service, whose default name there is STACK-SERVICE.
+ */
+export function buildOwners({ services }: ComposeFile, stack: string): ReadonlyMap<string, string> {
+  const normalized = (image = ''): string => {
+    const parsed = parseImage(image)
+    return parsed === undefined ? image : formatImage(parsed)
+  }
+  const all = Object.entries(services)
+  const byImage = new Map<string, string>()
+  for (const [key, { build, image }] of all.toReversed()) {
+    if (build === undefined) continue
+    byImage.set(normalized(image), key)
+    if (image === builtImageName(stack, key)) byImage.set(normalized(`${stack}-${key}`), key)
+  }
+  return new Map(
+    all.flatMap(([key, { build, image }]) => {
+      const owner = build === undefined ? byImage.get(normalized(image)) : key
+      return owner === undefined ? [] : [[key, owner] as const]
+    }),
+  )
 }
 
 /** Returns the file with `builtImageName` as the image of each service that has only `build`. */
@@ -122,40 +156,92 @@ const buildFlags: Readonly<
   entitlements: ['--allow', (value) => listOf(value).map(String)],
 }
 
+/** The other keys of `build` that take effect. */
+const otherKeys = [
+  'context',
+  'dockerfile',
+  'dockerfile_inline',
+  'secrets',
+  'no_cache',
+  'pull',
+  'tags',
+]
+
 /** The inputs of a build besides the service. */
 export interface BuildContext {
   readonly file: ComposeFile
+  readonly stack: string
   readonly directory: string
-  /** The platform to build for if the service names none, such as "linux/arm64". */
-  readonly platform?: string
+  /** The values of the secrets that come from variables, under keys such as "secrets.token". */
+  readonly values: ReadonlyMap<string, string>
 }
 
-/** Returns a shell command that builds the image of a service, from any working directory. */
-export function buildCommand(service: ComposeService, around: BuildContext): string {
-  const build = resolveBuild(service.build, around.directory)
-  const context = String(build['context'] ?? around.directory)
+/** A build in terms that Docker, Podman and Buildah share. Equal recipes give the same image. */
+export interface BuildRecipe {
+  readonly flags: readonly string[]
+  /** An absolute path or a URL. */
+  readonly context: string
+  /** The standard input of the builder. */
+  readonly input: string
+  /** The variables of the builder, in addition to those of this process. */
+  readonly env: Readonly<Record<string, string>>
+  readonly isPulling: boolean
+}
+
+export interface ServiceBuild {
+  readonly recipe: BuildRecipe
+  /** The names of the image in the builder, where other builds can use it as their base. */
+  readonly tags: readonly string[]
+  /** The services whose images must be built first. */
+  readonly bases: readonly string[]
+  readonly ignoredKeys: readonly string[]
+}
+
+export function serviceBuild(key: string, around: BuildContext): ServiceBuild {
+  const { file, stack, directory, values } = around
+  const { build: written, image = '' } = file.services[key] ?? {}
+  const localName = (service: string): string => `${builtImageName(stack, service)}:local`
+  const build = { ...resolveBuild(written, directory) }
+  const bases: string[] = []
+  build['additional_contexts'] = assignments(build['additional_contexts']).map((text) =>
+    text.replace(/(?<=^[^=]*=)service:(.*)/, (_, base: string) => {
+      bases.push(base)
+      return `docker-image://${localName(base)}`
+    }),
+  )
+  const context = String(build['context'] ?? directory)
   const { dockerfile, dockerfile_inline: inline } = build
-  const words = ['docker', 'build', '-t', service.image ?? '']
-  if (typeof inline === 'string') words.push('-f', '-')
+  const flags: string[] = []
+  if (typeof inline === 'string') flags.push('--file', '-')
   else if (typeof dockerfile === 'string') {
-    words.push('-f', isRemote(context) ? dockerfile : absolutePath(context, dockerfile))
+    flags.push('--file', isRemote(context) ? dockerfile : absolutePath(context, dockerfile))
   }
-  const platform = service.platform ?? around.platform
-  if (platform !== undefined) words.push('--platform', platform)
-  for (const [key, [flag, valuesOf]] of Object.entries(buildFlags)) {
-    if (build[key] === undefined || build[key] === null) continue
-    for (const value of new Set(valuesOf(build[key]))) words.push(flag, value)
+  for (const [name, [flag, valuesOf]] of Object.entries(buildFlags)) {
+    if (build[name] === undefined || build[name] === null) continue
+    for (const value of new Set(valuesOf(build[name]))) flags.push(flag, value)
   }
+  const env: Record<string, string> = {}
   for (const secret of listOf(build['secrets'])) {
     const { source, target = source } = isMapping(secret) ? secret : { source: secret }
-    const { file, environment = source } = around.file.secrets?.[String(source)] ?? {}
-    words.push(
+    const { file: path, environment = String(source) } = file.secrets?.[String(source)] ?? {}
+    const value = values.get(`secrets.${source}`)
+    if (value !== undefined) env[environment] = value
+    flags.push(
       '--secret',
-      `id=${target},${file === undefined ? `env=${environment}` : `src=${file}`}`,
+      `id=${target},${path === undefined ? `env=${environment}` : `src=${path}`}`,
     )
   }
-  if (build['no_cache'] === true) words.push('--no-cache')
-  if (build['pull'] === true) words.push('--pull')
-  const command = [...words, context].map(shellWord).join(' ')
-  return typeof inline === 'string' ? `printf %s ${shellWord(inline)} | ${command}` : command
+  if (String(build['no_cache']) === 'true') flags.push('--no-cache')
+  const input = typeof inline === 'string' ? inline : ''
+  // The cluster takes the default name with the tag `latest` for an image that was pushed by hand.
+  const isNamed = image !== builtImageName(stack, key) && !image.includes('@')
+  return {
+    recipe: { flags, context, input, env, isPulling: String(build['pull']) === 'true' },
+    tags: [localName(key), ...(isNamed ? [image] : []), ...listOf(build['tags']).map(String)],
+    bases,
+    ignoredKeys: Object.keys(build).filter(
+      (name) =>
+        !Object.hasOwn(buildFlags, name) && !otherKeys.includes(name) && !name.startsWith('x-'),
+    ),
+  }
 }

@@ -1,5 +1,5 @@
 // Deploys a project from its own directory, without flags: the files and the name are found, a built
-// image is pushed as the error advises, and the stack keeps its rules.
+// image is pushed by hand, and the stack keeps its rules.
 
 import { mkdirSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -47,12 +47,10 @@ async function push(version: string): Promise<void> {
 }
 
 t.test('a project deploys once its image and its external volume exist', async (t) => {
-  const unbuilt = await deploy()
-  t.equal(unbuilt.code, 1)
-  t.match(unbuilt.stderr, "Stack myshop follows Compose's rules")
-  t.match(unbuilt.stderr, `docker build -t localhost/myshop-web '${directory}/src'\n`)
   await push('1')
-  t.match(await deploy(), { code: 1, stderr: 'create it with "agent volume create data"' })
+  const refused = await deploy()
+  t.match(refused.stderr, "Stack myshop follows Compose's rules")
+  t.match(refused, { code: 1, stderr: 'create it with "agent volume create data"' })
   await agent.mustCli('volume', 'create', 'data')
   t.match(await deploy(), { code: 0, stdout: 'Creating service myshop_web' })
   await awaitOutput('live 1', 'sh', '-c', 'echo $WORD $(cat /version)')

@@ -1,8 +1,7 @@
 // Tests the stack commands as Compose's users run them: the stored rules, the search for files and
-// names, --env-file, override files, `build` and external objects.
+// names, --env-file, override files and external objects.
 
 import t, { type Test } from 'tap'
-import { runProgram } from '../../../../agent/base/child.ts'
 import { type Routes, startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
 import { changesOf, stackRoutes } from '../support/stack-server.ts'
@@ -193,7 +192,6 @@ t.test('stack config rejects the files that stack deploy rejects', async (t) => 
   const { stack } = await open(t)
   for (const text of [
     'services: {web: {}}',
-    'services: {web: {build: .}}',
     'services: {web: {image: a, restart: sometimes}}',
     'services: {web: {image: a, networks: [gone]}}',
     'services: {web: {image: a, secrets: [k]}}\nsecrets: {k: {file: gone}}',
@@ -205,49 +203,6 @@ t.test('stack config rejects the files that stack deploy rejects', async (t) => 
     const printed = await stack('config', { 'compose.yaml': text })
     t.strictSame([printed.exitCode, printed.out, printed.err], [1, '', err], text)
   }
-})
-
-/** Runs the printed `docker build` command in a shell, and returns the arguments that it passes. */
-async function buildArguments(err: string): Promise<readonly string[]> {
-  const [, command] = /^ {2}(.*docker build[\s\S]*?)\n {2}agent /m.exec(err) ?? []
-  const script = `docker() { printf '%s\\0' "$@"; }; ${command}`
-  const { output } = await runProgram(['sh', '-c', script], { input: '', timeoutMs: 30_000 })
-  return output.split('\0').slice(0, -1)
-}
-
-t.test('a service without an image deploys after the printed commands have run', async (t) => {
-  const image = { Id: '' }
-  const { server, stack } = await open(t, {
-    'GET /images/': () => (image.Id === '' ? { status: 404, body: {} } : { body: image }),
-  })
-  const files = {
-    'compose.yaml': 'services:\n  Web_1: {extends: {file: lib/a.yml, service: a}}\n',
-    'lib/a.yml': `services: {a: {build: {context: my app, args: ["A=it's $$1", B]}}}\n`,
-    'compose.override.yaml': 'services: {Web_1: {build: {dockerfile: ci/D, target: dev}}}\n',
-    '.env': 'B=b',
-  }
-  const { err, exitCode } = await stack('deploy', files)
-  t.equal(exitCode, 1)
-  t.strictSame(await buildArguments(err), [
-    ...['build', '-t', 'localhost/me-web-1', '-f', '/home/me/lib/my app/ci/D', '--target', 'dev'],
-    ...['--build-arg', "A=it's $1", '--build-arg', 'B=b', '/home/me/lib/my app'],
-  ])
-  t.match(err, `\n  agent --host ${server.host} image push localhost/me-web-1\n`)
-  t.strictSame(changesOf(server.requests), [])
-  image.Id = 'sha256:1'
-  t.equal((await stack('deploy', files)).exitCode, 0)
-  t.match(changesOf(server.requests).join(), '"Image":"localhost/me-web-1:latest"')
-  t.equal((await stack('diff --exit-code', files)).exitCode, 0)
-  image.Id = 'sha256:2'
-  t.match((await stack('diff', files)).out, /ContainerSpec.Labels.*"sha256:1" -> "sha256:2"/)
-})
-
-t.test('the commands are also printed for a named image that exists nowhere', async (t) => {
-  const { stack } = await open(t)
-  const files = { 'compose.yaml': 'services: {web: {image: shop/web, build: web}}' }
-  const err = 'docker build -t shop/web /home/me/web\n'
-  t.match(await stack('deploy one', files), { exitCode: 1, err })
-  t.match(await stack('deploy --rules swarm two', files), { exitCode: 0, err })
 })
 
 t.test('only the external objects that services use must exist', async (t) => {

@@ -2,7 +2,9 @@
 // clock advances only when a command sleeps.
 
 import { existsSync } from 'node:fs'
-import { readFile } from 'node:fs/promises'
+import { mkdtemp, readFile, rm } from 'node:fs/promises'
+import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { runProgram } from '../../../../agent/base/child.ts'
 import { type LocalCommands, runCli } from '../../../../agent/cli/cli.ts'
 import type { CliIo } from '../../../../agent/cli/cli-io.ts'
@@ -14,6 +16,8 @@ export interface MemoryOptions {
   readonly files?: Readonly<Record<string, string | Uint8Array>>
   /** If true, files that are not listed in `files` are read from the disk. */
   readonly isReadingFiles?: boolean
+  /** Stands in for the programs that a command runs. */
+  readonly programs?: Pick<CliIo, 'runProgram' | 'showProgram'>
   readonly input?: string
   readonly isTty?: boolean
   readonly columns?: number
@@ -110,7 +114,12 @@ export function memoryIo(written: { out: string; err: string }, options: MemoryO
     streamFile: async function* (path) {
       yield bytesOf(path === '-' ? input : (options.files?.[path] ?? ''))
     },
-    runProgram,
+    runProgram: options.programs?.runProgram ?? runProgram,
+    showProgram: options.programs?.showProgram ?? (async () => 'is not available in this test'),
+    withTemporaryDirectory: async (work) => {
+      const path = await mkdtemp(join(tmpdir(), 'skep-cli-'))
+      return await work(path).finally(() => rm(path, { recursive: true }))
+    },
     localFiles: async () => (await import('../../../../agent/local/local-files.ts')).localFiles,
     imageArchives: async () =>
       (await import('../../../../agent/local/image-archives.ts')).imageArchives,

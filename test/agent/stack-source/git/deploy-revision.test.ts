@@ -183,7 +183,7 @@ t.test("a repository can neither read nor probe the manager's files and variable
     t.match(await runHere(changes), { type: 'refused', reason }, JSON.stringify(changes))
   }
   t.match(await runHere(compose({ web: { build: directory } })), {
-    reason: /does not build images/,
+    reason: /a followed stack cannot build images/,
   })
   t.notMatch(Buffer.concat(sent).toString(), /private\.yml|stolen/, 'the manager was never asked')
   t.same([...specs('service'), ...specs('secret'), ...specs('config')], [])

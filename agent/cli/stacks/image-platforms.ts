@@ -1,0 +1,88 @@
+// Finds the platform for which the image of a service is built, or that an image from an archive must
+// have: the platform in the file, or that of the service's home, or that of all nodes that may run it.
+
+import { hasCode } from '../../../core/base/error.ts'
+import { hostPathsLabel } from '../../../core/object/volume/volume.ts'
+import { parseHostPaths } from '../../../core/spec/project-home.ts'
+import type { ApiClient } from '../api.ts'
+import type { NodeJson, ServiceSpecJson } from '../api-json.ts'
+import { exitError } from '../command.ts'
+import type { FlagValues } from '../flags/flags.ts'
+import type { LoadedFiles } from './compose-files.ts'
+import type { PinnedImage } from './stack-images.ts'
+
+/** Returns a platform such as "linux/arm64" for the key of a service. */
+export type PlatformOf = (key: string) => Promise<string>
+
+/** Maps the kernel's names, which nodes report, to the names in images. */
+const imageArchitectures: Readonly<Record<string, string>> = { x86_64: 'amd64', aarch64: 'arm64' }
+
+export function nodePlatforms(
+  api: ApiClient,
+  { file, refuse }: LoadedFiles,
+  specOf: (key: string) => ServiceSpecJson | undefined,
+): PlatformOf {
+  let listed: Promise<readonly NodeJson[]> | undefined
+  return async (key) => {
+    const { platform, deploy = {} } = file.services[key] ?? {}
+    if (platform !== undefined) return platform
+    listed ??= api.get<readonly NodeJson[]>('/nodes')
+    const nodes = (await listed).filter(({ Description }) => Description?.Platform?.Architecture)
+    const record = deploy.labels?.[hostPathsLabel] ?? specOf(key)?.Labels?.[hostPathsLabel]
+    const home = nodes.find(({ ID }) => ID === parseHostPaths(record).node)
+    let found = platformsOf(home === undefined ? nodes : [home])
+    if (found.length > 1) {
+      const allowed = await allowedNodes(api, deploy.placement?.constraints ?? [])
+      if (allowed.length > 0) found = platformsOf(nodes.filter(({ ID }) => allowed.includes(ID)))
+    }
+    const [only] = found
+    if (only !== undefined && found.length === 1) return only
+    const message = `services.${key}: its image is for one platform, but its nodes have ${found.join(' and ') || 'not reported theirs'}; set "platform" or a placement constraint, or use an image from a registry`
+    throw refuse([{ place: ['services', key], message }])
+  }
+}
+
+function platformsOf(nodes: readonly NodeJson[]): readonly string[] {
+  const names = nodes.map(({ Description }) => Description?.Platform?.Architecture ?? '')
+  return [...new Set(names.map((name) => `linux/${imageArchitectures[name] ?? name}`))].sort()
+}
+
+/** Returns the IDs of the nodes that meet the constraints, or none if the manager is too old to say. */
+async function allowedNodes(
+  api: ApiClient,
+  constraints: readonly string[],
+): Promise<readonly string[]> {
+  const task = { ContainerSpec: { Image: 'trial' }, Placement: { Constraints: constraints } }
+  const body = { Services: [{ Name: 'trial', TaskTemplate: task }], Paths: [] }
+  try {
+    const { Nodes } = await api.post<{
+      readonly Nodes: readonly { readonly ID: string; readonly Allowed: readonly number[] }[]
+    }>('/skep/paths/find', { body })
+    return Nodes.filter(({ Allowed }) => Allowed.length > 0).map(({ ID }) => ID)
+  } catch (error) {
+    if (hasCode(error, 'not-found') || hasCode(error, 'not-supported')) return []
+    throw error
+  }
+}
+
+/** Returns the value of --platform. */
+export function askedPlatform(flags: FlagValues): string | undefined {
+  const text = flags.text('platform')
+  if (!flags.isSet('platform') || /^linux(\/\w+){1,2}$/.test(text)) return text || undefined
+  throw exitError(
+    `invalid value ${JSON.stringify(text)} for --platform: use one platform, such as linux/amd64 or linux/arm64`,
+    1,
+  )
+}
+
+/** Reports whether an image is for the platform. An imported image may name no architecture. */
+export function isForPlatform(architecture: string, platform: string): boolean {
+  const wanted = platform.split('/')[1] ?? platform
+  return architecture === '' || architecture === (imageArchitectures[wanted] ?? wanted)
+}
+
+/** Returns an image that only the nodes of this platform run. */
+export function restrictedImage(image: string, platform: string): PinnedImage {
+  const [OS = '', Architecture = ''] = platform.split('/')
+  return { image, platforms: [{ Architecture, OS }] }
+}
