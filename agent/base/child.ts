@@ -133,7 +133,6 @@ export function runProgram(
 }
 
 export interface ShownProgramOptions {
-  readonly input: string
   /** The variables in addition to those of this process. */
   readonly env: Readonly<Record<string, string>>
   /** Discards the program's stdout. */
@@ -146,7 +145,7 @@ export interface ShownProgramOptions {
  */
 export async function showProgram(
   [program, ...args]: readonly [string, ...string[]],
-  { input, env, isQuiet }: ShownProgramOptions,
+  { env, isQuiet }: ShownProgramOptions,
 ): Promise<string | undefined> {
   const kill = new AbortController()
   const onExit = (): void => kill.abort()
@@ -154,10 +153,9 @@ export async function showProgram(
   try {
     const child = spawn(program, args, {
       env: { ...process.env, ...env },
-      stdio: ['pipe', isQuiet ? 'ignore' : 2, 'inherit'],
+      stdio: ['ignore', isQuiet ? 'ignore' : 2, 'inherit'],
       signal: kill.signal,
     })
-    child.stdin?.on('error', () => undefined).end(input)
     const [code, signal] = await once(child, 'exit')
     if (code === 0) return undefined
     return code === null ? `was terminated by ${signal}` : `exited with code ${code}`

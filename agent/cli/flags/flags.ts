@@ -95,8 +95,6 @@ export interface Flag {
    * error suggests this flag with the example `value`.
    */
   readonly replaces?: readonly { readonly runFlags: readonly string[]; readonly value: string }[]
-  /** Maps flags of Compose that the command lacks, such as "--scale", to advice for the error. */
-  readonly advice?: Readonly<Record<string, string>>
 }
 
 /**
@@ -271,12 +269,10 @@ function unknownFlag(name: string, flags: readonly Flag[]): CodedError {
 }
 
 /**
- * Returns a hint if the user typed a flag of `docker run` or Compose that this command replaces
- * with something else.
+ * Returns a hint if the user typed a flag of `docker run` that has a different name in this
+ * command.
  */
 function runFlagHint(typed: string, flags: readonly Flag[]): string {
-  const advice = flags.find((flag) => flag.advice?.[typed] !== undefined)?.advice?.[typed]
-  if (advice !== undefined) return `\n\n${advice}`
   const examples = flags.flatMap(({ name, replaces = [] }) =>
     replaces
       .filter(({ runFlags }) => runFlags.includes(typed))

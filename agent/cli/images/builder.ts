@@ -78,7 +78,7 @@ export async function withBuilder<T>(
 /** Builds an image, and returns its ID. `what` names the image in an error. */
 export async function buildImage(
   builder: Builder,
-  { flags, context, input, env, isPulling }: BuildRecipe,
+  { flags, context, inline, env, isPulling }: BuildRecipe,
   how: {
     readonly what: string
     readonly tags: readonly string[]
@@ -86,7 +86,9 @@ export async function buildImage(
   },
 ): Promise<string> {
   const { io, program, isQuiet } = builder
-  const idFile = builder.newPath()
+  const [idFile, dockerfile] = [builder.newPath(), builder.newPath()]
+  // Buildah cannot read a Dockerfile from the socket that is a child's standard input.
+  if (inline !== undefined) await io.writeFile(dockerfile, async () => Buffer.from(inline))
   const words = [
     ...['build', ...program.buildFlags, '--iidfile', idFile],
     ...how.tags.flatMap((tag) => ['--tag', tag]),
@@ -95,10 +97,11 @@ export async function buildImage(
     ...(program.name === 'docker' && io.env['BUILDX_BUILDER'] ? ['--load'] : []),
     ...(isQuiet ? ['--quiet'] : []),
     ...(isPulling ? [program.pullFlag] : []),
+    ...(inline === undefined ? [] : ['--file', dockerfile]),
     ...flags,
     context,
   ]
-  const options = { input, env: { ...env, ...builderEnv }, isQuiet }
+  const options = { env: { ...env, ...builderEnv }, isQuiet }
   const failure = await io.showProgram([program.name, ...words], options)
   if (failure !== undefined)
     throw exitError(`the build of ${how.what} failed: ${program.name} ${failure}`, 1)
@@ -122,7 +125,7 @@ export function pullImage(
   platform: string,
 ): Promise<string | undefined> {
   const flags = ['--platform', platform, ...(isQuiet ? ['--quiet'] : [])]
-  return io.showProgram([program.name, 'pull', ...flags, image], { input: '', env: {}, isQuiet })
+  return io.showProgram([program.name, 'pull', ...flags, image], { env: {}, isQuiet })
 }
 
 /** Opens an image of the builder by its name or ID. Returns undefined if the builder cannot save it. */
@@ -132,7 +135,7 @@ export async function exportImage(
   platform: string,
 ): Promise<OpenedImages | undefined> {
   const path = newPath()
-  const options = { input: '', env: {}, isQuiet: true }
+  const options = { env: {}, isQuiet: true }
   const failure = await io.showProgram([program.name, ...program.save(image, path)], options)
   if (failure !== undefined) return undefined
   return await (await io.imageArchives()).open(path, { machine: platform.split('/')[1] })

@@ -7,14 +7,14 @@ import { composeFileFlag, envFileFlag, profileFlag, rulesFlag } from './project-
 
 /** The flags that select the project. up-flags.ts translates those that come from Compose. */
 const fileFlags: readonly Flag[] = [
-  composeFileFlag,
-  envFileFlag,
   {
     name: 'file',
     short: 'f',
     kind: 'list',
     help: 'Path to a Compose file, as with --compose-file',
   },
+  composeFileFlag,
+  envFileFlag,
   profileFlag,
   { name: 'project-name', short: 'p', kind: 'string', help: 'Name of the stack' },
   rulesFlag,
@@ -51,29 +51,6 @@ const planFlags: readonly Flag[] = [
     help: 'Send registry authentication details to Swarm agents',
   },
 ]
-
-/** The flags of `docker compose up` that `stack deploy` does not have. */
-const upAdvice = Object.fromEntries(
-  Object.entries({
-    '--force-recreate --always-recreate-deps':
-      'To replace the containers of unchanged services, run "agent stack restart" after the deployment.',
-    '--no-recreate --no-deps --no-start':
-      'A deployment applies the whole file, and restarts only the services that it changes. "agent stack diff" shows them.',
-    '--dry-run': 'To see what a deployment would change, run "agent stack diff".',
-    '--scale': 'Set deploy.replicas in the file, or run "agent service scale SERVICE=COUNT".',
-    '--abort-on-container-exit --abort-on-container-failure --exit-code-from':
-      'To run a service once and get its exit status, use "agent stack run SERVICE".',
-    '--attach --attach-dependencies --no-attach --no-log-prefix --timestamps':
-      'A deployment shows no logs. Run "agent stack logs --follow" afterwards.',
-    '--quiet-pull --quiet-build': 'Use --quiet instead.',
-    '--no-color': 'Set the variable NO_COLOR=1 instead.',
-    '--project-directory': 'Paths are relative to the first file. Name that file with --file.',
-    '--renew-anon-volumes -V':
-      'To start with empty volumes, first run "agent stack rm --volumes". This deletes the data in the named volumes too.',
-    '--watch -w': 'Run "agent stack deploy --build" after each edit.',
-    '-t': 'To limit the time for which a container may stop, set stop_grace_period in the file.',
-  }).flatMap(([flags, advice]) => flags.split(' ').map((flag) => [flag, advice])),
-)
 
 export const deployCommands: readonly CliCommand[] = [
   {
@@ -151,12 +128,7 @@ export const deployCommands: readonly CliCommand[] = [
         default: 'true',
       },
       waitTimeoutFlag,
-      {
-        name: 'wait',
-        kind: 'bool',
-        help: 'Wait for the services, as with --detach=false',
-        advice: upAdvice,
-      },
+      { name: 'wait', kind: 'bool', help: 'Wait for the services, as with --detach=false' },
       { name: 'wait-timeout', kind: 'uint', help: 'Like --timeout, but in seconds' },
       ...planFlags,
       quietProgressFlag,

@@ -41,6 +41,8 @@ interface Question {
   readonly specOf: (key: string) => ServiceSpecJson | undefined
   readonly logins: ReadonlyMap<string, string>
   readonly isPreview: boolean
+  /** If false, new builds wait for the next deployment, like those of `stack build`. */
+  readonly isDeploying: boolean
 }
 
 export interface SuppliedImages {
@@ -251,7 +253,7 @@ async function buildMissing(
   const { buildServices, pushBuilt } = await import('./build-images.ts')
   return await withBuilder(context, async (builder) => {
     const built = await buildServices(context, loaded, { builder, keys, platformOf })
-    await pushBuilt(context, { builder, stack, built, isPending: false })
+    await pushBuilt(context, { builder, stack, built, isPending: !how.isDeploying })
     return new Map(
       built.flatMap(({ id, platform, keys: same }) =>
         same.map((key) => [key, restrictedImage(contentImageName(stack, key, id), platform)]),

@@ -47,7 +47,7 @@ export async function submitStack(
   context: CommandContext,
 ): Promise<{ readonly resolved: ResolvedStack; readonly applied: AppliedJson }> {
   const { api, flags, io } = context
-  const resolved = await resolveStack(context, { isPreview: false })
+  const resolved = await resolveStack(context, { isPreview: false, isDeploying: true })
   const { loaded } = resolved
   const { stack } = loaded
   const { plan, isOlder } = await fetchPlan(context, resolved)

@@ -40,7 +40,10 @@ export interface ResolvedStack {
 /** With `isPreview`, objects outside the stack may still be missing. */
 export async function resolveStack(
   outer: CommandContext,
-  { isPreview }: { readonly isPreview: boolean },
+  {
+    isPreview,
+    isDeploying = false,
+  }: { readonly isPreview: boolean; readonly isDeploying?: boolean },
 ): Promise<ResolvedStack> {
   const { io, warnings } = recordingWarnings(outer.io)
   const context = { ...outer, io }
@@ -74,7 +77,7 @@ export async function resolveStack(
   const files = await findVersions(context, { stack, file, contents }).catch((error: unknown) => {
     throw explain(error)
   })
-  const question = { specOf, logins, isPreview }
+  const question = { specOf, logins, isPreview, isDeploying }
   const { supplied, pendingImages, services } = await supplyImages(context, loaded, question)
   const images = await pinImages(context, { ...question, stack, file, supplied })
   const request = (files: readonly StackFile[]): Json => {

@@ -181,8 +181,8 @@ export interface BuildRecipe {
   readonly flags: readonly string[]
   /** An absolute path or a URL. */
   readonly context: string
-  /** The standard input of the builder. */
-  readonly input: string
+  /** The text of the Dockerfile, if the Compose file contains it. */
+  readonly inline: string | undefined
   /** The variables of the builder, in addition to those of this process. */
   readonly env: Readonly<Record<string, string>>
   readonly isPulling: boolean
@@ -203,17 +203,17 @@ export function serviceBuild(key: string, around: BuildContext): ServiceBuild {
   const localName = (service: string): string => `${builtImageName(stack, service)}:local`
   const build = { ...resolveBuild(written, directory) }
   const bases: string[] = []
-  build['additional_contexts'] = assignments(build['additional_contexts']).map((text) =>
-    text.replace(/(?<=^[^=]*=)service:(.*)/, (_, base: string) => {
+  build['additional_contexts'] = assignments(build['additional_contexts']).map((item) =>
+    item.replace(/(?<=^[^=]*=)service:(.*)/, (_, base: string) => {
       bases.push(base)
       return `docker-image://${localName(base)}`
     }),
   )
   const context = String(build['context'] ?? directory)
-  const { dockerfile, dockerfile_inline: inline } = build
+  const { dockerfile, dockerfile_inline: text } = build
+  const inline = typeof text === 'string' ? text : undefined
   const flags: string[] = []
-  if (typeof inline === 'string') flags.push('--file', '-')
-  else if (typeof dockerfile === 'string') {
+  if (inline === undefined && typeof dockerfile === 'string') {
     flags.push('--file', isRemote(context) ? dockerfile : absolutePath(context, dockerfile))
   }
   for (const [name, [flag, valuesOf]] of Object.entries(buildFlags)) {
@@ -232,11 +232,10 @@ export function serviceBuild(key: string, around: BuildContext): ServiceBuild {
     )
   }
   if (String(build['no_cache']) === 'true') flags.push('--no-cache')
-  const input = typeof inline === 'string' ? inline : ''
   // The cluster takes the default name with the tag `latest` for an image that was pushed by hand.
   const isNamed = image !== builtImageName(stack, key) && !image.includes('@')
   return {
-    recipe: { flags, context, input, env, isPulling: String(build['pull']) === 'true' },
+    recipe: { flags, context, inline, env, isPulling: String(build['pull']) === 'true' },
     tags: [localName(key), ...(isNamed ? [image] : []), ...listOf(build['tags']).map(String)],
     bases,
     ignoredKeys: Object.keys(build).filter(

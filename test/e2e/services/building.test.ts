@@ -14,6 +14,7 @@ import { imageArchive, importImage, shellImage, webImage } from '../../support/i
 import { startRegistry } from '../../support/images/registry.ts'
 import { openLab } from '../../support/lab.ts'
 import { releasedCommand, releasedSkipReason } from '../../support/released.ts'
+import { selectVariants } from '../../support/variants.ts'
 import { waitFor } from '../../support/wait.ts'
 
 t.setTimeout(400_000)
@@ -35,7 +36,7 @@ ADD root.tar /
 ARG WORD
 RUN echo "$WORD" > /word
 COPY version /version
-HEALTHCHECK --interval=200ms CMD ["true"]
+HEALTHCHECK --interval=1s CMD ["true"]
 CMD ["/start.sh"]
 `
 write('my app/Dockerfile', dockerfile)
@@ -77,12 +78,14 @@ function inspect(agent: Agent, service: string, field: string): Promise<string> 
   return agent.mustCli('service', 'inspect', '--format', `{{.${field}}}`, service)
 }
 
-for (const [agent, runtime, builder] of [
-  [bare, 'the built-in runtime', 'docker'],
-  [docker, 'Docker', 'docker'],
-  [bare, 'the built-in runtime', 'buildah'],
-  [docker, 'Docker', 'buildah'],
-] as const) {
+const pairs = [
+  ['docker', 'the built-in runtime'],
+  ['buildah', 'Docker'],
+  ['docker', 'Docker'],
+  ['buildah', 'the built-in runtime'],
+] as const
+for (const [builder, runtime] of selectVariants(pairs, pairs.slice(0, 2))) {
+  const agent = runtime === 'Docker' ? docker : bare
   t.test(`${builder} builds for ${runtime}, and a rollback restores the code`, async (t) => {
     const service = `${builder}_web`
     const deploy = (flags = '') => stack(agent, builder, `deploy -p ${builder}${flags}`)

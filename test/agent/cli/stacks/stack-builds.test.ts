@@ -19,7 +19,7 @@ const node = (ID: string, Architecture: string) => ({
 async function open(t: Test, routes: Routes = {}) {
   /** Maps the names and IDs of the manager's images to their IDs. */
   const images = new Map<string, string>()
-  const builds: { words: readonly string[]; input: string; env: Texts }[] = []
+  const builds: { words: readonly string[]; env: Texts }[] = []
   const world = { source: '1', probes: { docker: 'amd64 Docker' } as Texts, broken: '' }
   const nameIn = (path: string): string =>
     decodeURIComponent(path.replace(/^\/images\/|\/(json|tag)$/g, ''))
@@ -45,10 +45,10 @@ async function open(t: Test, routes: Routes = {}) {
       const output = world.probes[name]
       return output === undefined ? { output: '', failure: 'is not installed' } : { output }
     },
-    showProgram: async (all, { input, env }) => {
+    showProgram: async (all, { env }) => {
       const at = all.indexOf('--iidfile')
       const words = all.toSpliced(at, 2)
-      builds.push({ words, input, env })
+      builds.push({ words, env })
       if (words.at(-1) === world.broken) return 'exited with code 1'
       const id = `sha256:${createHash('sha256').update(`${world.source}${words}`).digest('hex')}`
       images.set(id, id)
@@ -166,7 +166,7 @@ t.test('a service that is the context of another is built first', async (t) => {
     `services: {web: {build: {context: w, additional_contexts: {b: "service:base"}}}, base: {build: ${other}}}`
   await stack('build web', file('{dockerfile_inline: FROM scratch}'))
   t.match(builds, [
-    { input: 'FROM scratch' },
+    { words: { 4: '--file' } },
     { words: { 5: 'b=docker-image://localhost/me-base:local' } },
   ])
   t.match(await stack('build', file('{additional_contexts: ["w=service:web"]}')), {
@@ -268,7 +268,7 @@ t.test('a client that may not push is refused before it builds', async (t) => {
   t.match(await stack('build', web), { exitCode: 0, err: 'The images stay on this machine' })
 })
 
-t.test("Compose's flags work, or the error names a replacement", async (t) => {
+t.test("the flags of Compose's up command work", async (t) => {
   const { stack, changes } = await open(t)
   const files = { 'a,b.yml': 'services: {web: {image: a}}', 'c.yml': 'services: {db: {image: a}}' }
   t.match(await stack('up -d -f a,b.yml --file c.yml -p shop --pull never', files), {
@@ -282,8 +282,6 @@ t.test("Compose's flags work, or the error names a replacement", async (t) => {
     ['-p shop db', 'not of a service'],
     ['--build --no-build', 'conflicting options'],
     ['--pull daily', 'use always, missing or never'],
-    ['--force-recreate', 'agent stack restart'],
-    ['--scale db=2', 'agent service scale'],
   ] as const) {
     t.match(await stack(`up -f c.yml ${flags}`, files), { out: /^$/, err }, flags)
   }
