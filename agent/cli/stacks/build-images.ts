@@ -31,7 +31,7 @@ import {
 import { writeLine, writeWarning } from '../messages.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
 import { askedPlatform, nodePlatforms, type PlatformOf } from './image-platforms.ts'
-import { pendingImageName, pushObstacle } from './stack-builds.ts'
+import { pendingImageName, pushObstacle } from './manager-images.ts'
 import { checkStackName, servicesByName } from './stack-list.ts'
 import { withOwnFlags } from './up-flags.ts'
 

@@ -7,6 +7,7 @@ import {
   buildOwners,
   builtImageName,
   contentImageName,
+  isBuildHandled,
 } from '../../../core/compose/service/build.ts'
 import { imageFault, imageName, parseImage } from '../../../core/spec/image.ts'
 import type { ArchivedImage, OpenedImages } from '../cli-io.ts'
@@ -22,7 +23,6 @@ import {
   type PlatformOf,
   restrictedImage,
 } from './image-platforms.ts'
-import { isBuildHandled } from './stack-builds.ts'
 import type { PinnedImage } from './stack-images.ts'
 import { checkStackName } from './stack-list.ts'
 import { withOwnFlags } from './up-flags.ts'
@@ -82,7 +82,7 @@ async function* collectImages(
   const platformOf: PlatformOf = async (key) => file.services[key]?.platform ?? usual
   const owners = new Map(
     [...buildOwners(file, stack)].filter(
-      ([, owner]) => !flags.isOn('no-build') && isBuildHandled(flags, loaded, owner),
+      ([, owner]) => !flags.isOn('no-build') && isBuildHandled(loaded, owner, flags.isOn('build')),
     ),
   )
   const keys = [...new Set(owners.values())]

@@ -6,19 +6,19 @@
 //   the image in the file       if it is deployed, on the manager, or in a registry
 //   a new build
 
-import { CodedError, hasCode } from '../../../core/base/error.ts'
+import type { CodedError } from '../../../core/base/error.ts'
 import type { ComposeFile } from '../../../core/compose/compose-file.ts'
 import {
   buildOwners,
   builtImageName,
   contentImageName,
+  isBuildHandled,
 } from '../../../core/compose/service/build.ts'
 import { imageLabel } from '../../../core/compose/stack-json.ts'
-import { type ApiClient, formatFilters } from '../api.ts'
+import type { ApiClient } from '../api.ts'
 import type { ServiceSpecJson } from '../api-json.ts'
-import { type CommandContext, exitError } from '../command.ts'
+import type { CommandContext } from '../command.ts'
 import type { FlagValues } from '../flags/flags.ts'
-import { withDefaultTag } from '../images/image-names.ts'
 import type { InspectedJson } from '../images/push.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import { resolveImage } from '../services/image-digest.ts'
@@ -29,6 +29,13 @@ import {
   type PlatformOf,
   restrictedImage,
 } from './image-platforms.ts'
+import {
+  checkMayPush,
+  findImage,
+  isFollowed,
+  pendingImageName,
+  pushObstacle,
+} from './manager-images.ts'
 import { imageOf, type PinnedImage, runsSuppliedImage } from './stack-images.ts'
 
 /**
@@ -69,7 +76,7 @@ export async function supplyImages(
   const platformOf = nodePlatforms(api, loaded, question.specOf)
   const owners = buildOwners(file, stack)
   const keys = [...new Set(owners.values())]
-  const handled = keys.filter((key) => isBuildHandled(flags, loaded, key))
+  const handled = keys.filter((key) => isBuildHandled(loaded, key, flags.isOn('build')))
   const pending = new Map<string, InspectedJson>()
   for (const key of handled) {
     const found = await findImage(api, pendingImageName(stack, key))
@@ -114,21 +121,12 @@ export async function supplyImages(
   return { supplied: new Map(supplied), pendingImages, services }
 }
 
-/** Under Swarm's rules, `build` beside `image` is ignored without --build, as `docker stack` does. */
-export function isBuildHandled(
-  flags: FlagValues,
-  { stack, file }: LoadedFiles,
-  key: string,
-): boolean {
-  const isUnnamed = file.services[key]?.image === builtImageName(stack, key)
-  return file.rules === 'compose' || isUnnamed || flags.isOn('build')
-}
-
 /** Returns the files without the `build` keys that take effect, so that none is reported as ignored. */
 export function withoutHandledBuilds(flags: FlagValues, loaded: LoadedFiles): LoadedFiles {
   const services = Object.entries(loaded.file.services).map(([key, service]) => {
     const { build, ...rest } = service
-    if (build === undefined || !isBuildHandled(flags, loaded, key)) return [key, service]
+    if (build === undefined || !isBuildHandled(loaded, key, flags.isOn('build')))
+      return [key, service]
     return [key, rest.pull_policy === 'build' ? { ...rest, pull_policy: 'always' } : rest]
   })
   return { ...loaded, file: { ...loaded.file, services: Object.fromEntries(services) } }
@@ -214,16 +212,6 @@ async function isInRegistry(
   return (await resolveImage(api, spec, lookup)).warnings.length === 0
 }
 
-async function findImage(api: ApiClient, image: string): Promise<InspectedJson | undefined> {
-  try {
-    return await api.get<InspectedJson>(`/images/${encodeURI(withDefaultTag(image))}/json`)
-  } catch (error) {
-    // A read key may not ask. An outage must not be taken for a missing image.
-    if (error instanceof CodedError && !hasCode(error, 'unavailable')) return undefined
-    throw error
-  }
-}
-
 async function buildMissing(
   context: CommandContext,
   loaded: LoadedFiles,
@@ -264,41 +252,4 @@ async function buildMissing(
 
 function buildElsewhere(stack: string): string {
   return `name an image from a registry in "image", or have an administrator run "agent stack build --project-name ${stack}"`
-}
-
-async function isFollowed({ io }: CommandContext): Promise<boolean> {
-  return (await io.localFiles()).isRepository
-}
-
-/** Returns the reason why the client may not push images to the manager. */
-export async function pushObstacle(context: CommandContext): Promise<string | undefined> {
-  if (await isFollowed(context)) return 'a followed stack cannot push images'
-  try {
-    // Only an administrator may list images. The filter keeps the response empty.
-    const filters = formatFilters({ reference: ['localhost/none'] })
-    await context.api.get('/images/json', { query: { filters } })
-    return undefined
-  } catch (error) {
-    if (!(error instanceof CodedError) || error.detail['status'] !== 403) throw error
-    return 'only an access key with the role admin may push images'
-  }
-}
-
-async function checkMayPush(context: CommandContext, result: string, remedy = ''): Promise<void> {
-  const obstacle = await pushObstacle(context)
-  if (obstacle !== undefined) throw exitError(`${result}, because ${obstacle}${remedy}`, 1)
-}
-
-export function pendingImageName(stack: string, key: string): string {
-  return `${builtImageName(stack, key)}:next`
-}
-
-/** Removes names, so that a later deployment does not undo a newer build or a rollback. */
-export async function forgetPendingImages(api: ApiClient, names: readonly string[]): Promise<void> {
-  for (const name of names) {
-    // The deployment has succeeded, even if its author may not remove the name.
-    await api.delete(`/images/${name}`).catch((error: unknown) => {
-      if (!(error instanceof CodedError)) throw error
-    })
-  }
 }

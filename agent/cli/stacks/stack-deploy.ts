@@ -10,8 +10,8 @@ import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import type { LoadedFiles } from './compose-files.ts'
+import { forgetPendingImages } from './manager-images.ts'
 import { withUploads } from './secret-versions.ts'
-import { forgetPendingImages } from './stack-builds.ts'
 import {
   type AppliedJson,
   fetchPlan,

@@ -51,6 +51,17 @@ export function buildOwners({ services }: ComposeFile, stack: string): ReadonlyM
   )
 }
 
+/** Under Swarm's rules, `build` beside `image` is ignored unless asked for, as `docker stack` does. */
+export function isBuildHandled(
+  { stack, file }: Pick<BuildContext, 'stack' | 'file'>,
+  key: string,
+  isAsked: boolean,
+): boolean {
+  return (
+    isAsked || file.rules === 'compose' || file.services[key]?.image === builtImageName(stack, key)
+  )
+}
+
 /** Returns the file with `builtImageName` as the image of each service that has only `build`. */
 export function withBuiltImages(file: ComposeFile, stack: string): ComposeFile {
   const services = Object.entries(file.services).map(([key, service]) =>

@@ -242,8 +242,15 @@ t.test('an image is built for the platform of the nodes that may run it', async 
     'POST /skep/paths/find': ({ body }) => {
       const ids = JSON.stringify(body).includes('node.id==n2') ? ['n2'] : ['n1', 'n2']
       const Nodes = ids.map((ID) => ({
-        ...{ ID, Name: ID, Self: ID === 'n2', State: '', Paths: [], Pinned: [], Running: [] },
-        ...{ Allowed: [0], Suitable: [0] },
+        ID,
+        Name: ID,
+        Self: ID === 'n2',
+        State: '',
+        Paths: [],
+        Pinned: [],
+        Running: [],
+        Allowed: [0],
+        Suitable: [0],
       }))
       return { body: { CanPin: true, HasStackHomes: true, Nodes } }
     },
