@@ -22,7 +22,7 @@ export const mistakes: readonly (readonly [commands: readonly string[], hint: st
   [['down'], 'To remove a stack, use "agent stack rm STACK".'],
   [
     ['build', 'image build'],
-    'Skep does not build images. Build the image with Docker or Podman, and push it to a\nregistry or copy it to the cluster with "agent image push IMAGE".',
+    'To build the images of a Compose project, use "agent stack build".\nTo copy any other image to the cluster, use "agent image push IMAGE".',
   ],
   [['images'], 'To list the images on this node, use "agent image ls".'],
   [['pull'], 'To download an image to this node, use "agent image pull IMAGE".'],

@@ -14,6 +14,7 @@ import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { FileContent, FileId } from '../../core/dispatch/protocol.ts'
+import { emptyTemplate } from '../../core/object/secret.ts'
 import type { FileTarget } from '../../core/object/service.ts'
 import type { Task } from '../../core/object/task.ts'
 import { expandPayload, type TemplateHost } from '../../core/template/expand.ts'
@@ -160,7 +161,9 @@ function filledFiles(
     (kind: WantedFile['kind']) =>
     (target: string): Uint8Array | undefined => {
       const found = wanted.find((one) => one.kind === kind && one.file.name === target)
-      return found === undefined ? undefined : content(found.id)?.data
+      const { data, isTemplate } = (found && content(found.id)) ?? {}
+      const isEmpty = isTemplate === true && data && Buffer.from(emptyTemplate).equals(data)
+      return isEmpty ? new Uint8Array() : data
     }
   const sources = { secret: find('secret'), config: find('config') }
   return wanted.map((one) => {

@@ -122,8 +122,9 @@ function ignoredValues(file: ComposeFile, key: string): readonly string[] {
   const service: ComposeService = file.services[key] ?? {}
   const { cpu_period: period, cpu_quota: quota, deploy, pull_policy: pull = '', restart } = service
   const memory = service.mem_limit ?? deploy?.resources?.limits?.memory
-  const isOtherPull = !/^(?:|always|missing|if_not_present|never)$/.test(pull)
   const isSwarm = file.rules !== 'compose'
+  const isBuilt = pull === 'build' && service.build !== undefined && !isSwarm
+  const isOtherPull = !isBuilt && !/^(?:|always|missing|if_not_present|never)$/.test(pull)
   const isNo = restart === 'no' && deploy?.restart_policy === undefined
   return [
     ...(restart !== undefined && deploy?.restart_policy !== undefined ? ['restart'] : []),

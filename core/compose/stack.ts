@@ -13,6 +13,7 @@ import { hostSecretsOf } from '../object/domains/host-labels.ts'
 import { addressLabel } from '../object/fixed-address.ts'
 import { privilegedLabel } from '../object/host-access.ts'
 import { pullPolicyLabel } from '../object/pull-policy.ts'
+import { emptyTemplate } from '../object/secret.ts'
 import { splitPorts } from '../spec/bound-ports.ts'
 import { effectiveCapabilities } from '../spec/capabilities.ts'
 import type {
@@ -132,13 +133,15 @@ export function stackFiles(
     .filter(([, object]) => object.external !== true)
     .map(([key, object]) => {
       const name = secretName(stack, key, object)
+      const content = object.driver === undefined ? data(key) : undefined
+      const isEmpty = content === ''
       const body = {
         Name: name,
         Labels: stackLabels(stack, object.labels),
         ...prune({
-          Data: object.driver === undefined ? data(key) : undefined,
+          Data: isEmpty ? btoa(emptyTemplate) : content,
           Driver: prune({ Name: object.driver, Options: object.driver_opts }),
-          Templating: prune({ Name: object.template_driver }),
+          Templating: prune({ Name: object.template_driver || (isEmpty ? 'golang' : undefined) }),
         }),
       }
       return { key, name, body }

@@ -10,6 +10,7 @@ import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import type { LoadedFiles } from './compose-files.ts'
+import { copyToNodes } from './copied-files.ts'
 import { forgetPendingImages } from './manager-images.ts'
 import { withUploads } from './secret-versions.ts'
 import {
@@ -57,6 +58,7 @@ export async function submitStack(
   if (note !== '') writeLine(io.stderr, note)
   const isGuarded = flags.isOn('rollback-on-failure')
   if (isGuarded && isOlder) throw tooOldToGuard()
+  await copyToNodes(context, loaded)
   const applied = await withUploads(
     context,
     { files: resolved.files, isStaged: !isOlder },

@@ -24,7 +24,7 @@ const serviceKeys: Readonly<Record<ServiceKey, Handling>> = {
   annotations: 'ignored',
   attach: 'ignored',
   blkio_config: 'ignored',
-  build: 'ignored',
+  build: 'compose',
   cap_add: 'applied',
   cap_drop: 'applied',
   cgroup: 'applied',

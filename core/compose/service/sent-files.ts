@@ -62,14 +62,9 @@ export function sentFiles({ files }: LocalTree, mount: SentMount): readonly Sent
     const whole = `${name}${file.path}`
     const word = (whole.split('/').at(-1) ?? '').replace(/[^a-z0-9]+/gi, '-').slice(0, wordLength)
     const key = `file-${word}-${digest(`${stack} ${whole}`).slice(0, 10)}`
-    // A config cannot be empty, but a template can expand to nothing.
-    const content =
-      file.sizeBytes === 0
-        ? { content: '{{""}}', template_driver: 'golang' }
-        : { file: `${path}${file.path}` }
     return {
       kind: kindOfFile(file),
-      object: { name: `${prefix}_${key}`, ...content },
+      object: { name: `${prefix}_${key}`, file: `${path}${file.path}` },
       reference: {
         source: key,
         target: `${target}${file.path}`,
