@@ -7,8 +7,8 @@
 // cluster object, so that a new leader can continue. To run again at a later time, a controller
 // calls `wake`.
 
-import type { NodeId } from '../base/id.ts'
 import type { Random } from '../base/random.ts'
+import type { Task } from '../object/task.ts'
 import type { Draft } from '../store/draft.ts'
 
 export interface ControlContext {
@@ -19,10 +19,10 @@ export interface ControlContext {
    */
   readonly wake: (atMs: number) => void
   /**
-   * Reports whether this leader has heard from the node. If not, the stored status of the node's
-   * tasks may be stale.
+   * Reports whether the task's node has confirmed the stored status to this leader. If not, that
+   * status may be stale.
    */
-  readonly isHeard: (node: NodeId) => boolean
+  readonly isHeard: (task: Task) => boolean
   /** The time at which this manager became the leader. The cluster may have been down before. */
   readonly leadingSinceMs: number
 }

@@ -208,12 +208,9 @@ function isComplete({ spec: { mode } }: Service, tasks: readonly Task[], done: r
   return slots.size > 0 && (mode.type !== 'global-job' || !tasks.some(isOpen))
 }
 
-/**
- * Reports whether the task's status is reliable. The status is unreliable if the task is running on
- * a node that this leader has not yet heard from.
- */
-function isCertain({ isHeard }: ControlPass, { nodeId, status }: Task): boolean {
-  return isEnded(status.state) || nodeId === undefined || isHeard(nodeId)
+/** Reports whether the task's status is reliable, because it is final or its node has confirmed it. */
+function isCertain({ isHeard }: ControlPass, task: Task): boolean {
+  return isEnded(task.status.state) || isHeard(task)
 }
 
 function progressOf(pass: ControlPass, service: Service, tasks: readonly Task[]): DependencyState {

@@ -10,7 +10,7 @@ import type { View } from '../store/view.ts'
 /** Wi-Fi roaming, a NAT reset or a restarted switch usually takes less than this. */
 const dropoutMsMax = 15_000
 /** After a power failure, the machines of a site finish booting within about this time. */
-const lateBootMsMax = minuteMs
+export const lateBootMsMax = minuteMs
 
 /** Returns the time until which the service's running tasks stay on a node that is down. */
 export function keptUntilMs(view: View, service: Service, { status }: Node): number {

@@ -5,7 +5,7 @@
 // controllers make the changes of others safe. For example, one of them ends a second writer.
 
 import { type Bugs, bugRetryMs, fatalBugs } from '../base/bugs.ts'
-import type { NodeId, ServiceId } from '../base/id.ts'
+import type { ServiceId } from '../base/id.ts'
 import type { Random } from '../base/random.ts'
 import type { Service } from '../object/service.ts'
 import { scheduleTasks } from '../schedule/scheduler.ts'
@@ -65,10 +65,8 @@ export function runControllers(
     readonly services: Iterable<ServiceId>
     readonly random: Random
     readonly wake: (service: ServiceId, atMs: number) => void
-    /**
-     * Reports whether this leader has heard from the node. The default returns true for every node.
-     */
-    readonly isHeard?: (node: NodeId) => boolean
+    /** The default returns true for every task. */
+    readonly isHeard?: ControlPass['isHeard']
     readonly leadingSinceMs?: number
     readonly bugs?: Bugs
   },

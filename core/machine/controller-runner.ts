@@ -3,9 +3,10 @@
 
 import { contain } from '../base/bugs.ts'
 import { CodedError } from '../base/error.ts'
-import type { NodeId, ServiceId } from '../base/id.ts'
+import type { ServiceId } from '../base/id.ts'
 import type { Random } from '../base/random.ts'
 import { estimateSize } from '../base/size.ts'
+import type { ControlContext } from '../control/controller.ts'
 import { runControllers } from '../control/pipeline.ts'
 import { isEnded } from '../object/task.ts'
 import type { Change } from '../store/change.ts'
@@ -19,8 +20,7 @@ export interface ControllerRunnerOptions {
   readonly random: Random
   /** Appends a log entry with these changes. Throws a CodedError if Raft rejects it. */
   readonly propose: (changes: readonly Change[], nowMs: number) => void
-  /** Reports whether a node has a session with this leader. */
-  readonly isHeard: (node: NodeId) => boolean
+  readonly isHeard: ControlContext['isHeard']
   /**
    * The certificate controller writes to the same draft of the cluster state as the other
    * controllers, so a service's tasks and certificates are created together.

@@ -141,7 +141,7 @@ export class ManagerMachine {
     this.#controllers = new ControllerRunner(context, {
       random,
       propose: (changes, nowMs) => this.#proposer.propose(changes, nowMs),
-      isHeard: (node) => this.#sessions.isOpen(node),
+      isHeard: (task) => this.#sessions.isConfirmed(task, this.#clock.nowMs),
       certificates: new CertificateRunner(context, {
         clock: this.#clock,
         isReachable: (id) => this.#members.isReachable(id),

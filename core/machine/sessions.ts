@@ -22,7 +22,7 @@ import {
   shutDownMessage,
   silentMessage,
 } from '../object/node.ts'
-import { isEnded, type TaskReport } from '../object/task.ts'
+import { isEnded, type Task, type TaskReport } from '../object/task.ts'
 import { timingOf } from '../object/traffic-profile.ts'
 import { isOnTrial, upgradeId } from '../object/upgrade.ts'
 import { hasVolumes, type NodeVolumes } from '../object/volume/volume.ts'
@@ -32,6 +32,7 @@ import { Assigner } from './assigner.ts'
 import type { ManagerContext } from './manager-context.ts'
 import type { ManagerEvent } from './manager-events.ts'
 import { Retries } from './retries.ts'
+import { UnconfirmedTasks } from './unconfirmed-tasks.ts'
 
 type SessionOpened = Extract<ManagerEvent, { type: 'sessionOpened' }>
 type SessionClosed = Extract<ManagerEvent, { type: 'sessionClosed' }>
@@ -53,6 +54,7 @@ export class Sessions {
   readonly #assigner: Assigner
   readonly #liveness: Liveness
   readonly #retiredKeys = new RetiredKeys()
+  readonly #unconfirmed = new UnconfirmedTasks()
   /**
    * Volume reports that arrived before the cluster started tracking volumes. They are kept until
    * tracking starts, because nodes do not send them again.
@@ -126,6 +128,7 @@ export class Sessions {
     else this.#liveness.open(nodeId, { incarnation, startCpuMs: event.startCpuMs ?? 0 }, nowMs)
     this.#assigner.open(nodeId, { isLocked: event.isLocked === true }, nowMs)
     const isRetired = manager !== undefined && this.#retiredKeys.has(nodeId, manager.key)
+    this.#unconfirmed.open(store.newest, nodeId, nowMs)
     this.#takeTasks(event, nowMs)
     this.#takeVolumes(event, nowMs)
     this.#record(
@@ -157,6 +160,7 @@ export class Sessions {
     const { nodeId } = event
     const reports = toClusterTime(event, nowMs)
     if (reports.length === 0 || !isReady()) return
+    this.#unconfirmed.take(store.newest, event, nowMs)
     try {
       runOwn({ type: 'tasks.report', nodeId, reports }, nowMs)
     } catch (error) {
@@ -231,6 +235,13 @@ export class Sessions {
     return this.#assigner.isOpen(nodeId)
   }
 
+  /** Reports whether the task's node has a session, in which it has confirmed the task's status. */
+  isConfirmed(task: Task, nowMs: number): boolean {
+    const { nodeId } = task
+    if (nodeId === undefined) return true
+    return this.isOpen(nodeId) && !this.#unconfirmed.has(nodeId, task, nowMs)
+  }
+
   isLocked(nodeId: NodeId): boolean {
     return this.#assigner.isLocked(nodeId)
   }
@@ -243,6 +254,7 @@ export class Sessions {
   close(nodeId: NodeId): void {
     this.#assigner.close(nodeId)
     this.#incarnations.delete(nodeId)
+    this.#unconfirmed.close(nodeId)
   }
 
   /**

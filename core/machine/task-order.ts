@@ -1,10 +1,10 @@
 // Decides the order in which a node restarts its tasks while no manager is reachable, for example
-// after a power failure that also affected the managers. Only dependencies on local tasks count,
-// because the node knows nothing about remote tasks and should not wait for them.
+// after a power failure that also affected the managers. The node knows nothing about remote tasks,
+// so it can only give their nodes time to boot.
 
 import { expectedUntilMs, waitText } from '../control/dependencies.ts'
 import { knownDependencies } from '../object/dependency.ts'
-import { isWanted } from '../object/task.ts'
+import { isWanted, type Task } from '../object/task.ts'
 import { healthMessages, isAwaitingHealth } from '../spec/lifecycle-labels.ts'
 import type { TaskDriver } from './task-driver.ts'
 
@@ -48,4 +48,27 @@ export function findLocalWait(
     if (untilMs > nowMs) return { text: waitText(dependency), untilMs }
   }
   return undefined
+}
+
+/** Returns the names of the services that depend, directly or not, on a service of another node. */
+export function findRemoteDependents(drivers: Iterable<TaskDriver>): ReadonlySet<string> {
+  const tasks = [...drivers].map(({ task }) => task).filter(isWanted)
+  const dependents = dependentsByName(tasks)
+  const local = new Set(tasks.map(({ serviceName }) => serviceName))
+  const found = new Set([...dependents.keys()].filter((name) => !local.has(name)))
+  for (const name of found) {
+    for (const { serviceName } of dependents.get(name) ?? []) found.add(serviceName)
+  }
+  return found
+}
+
+/** Maps a service's name to the tasks that need the service to be running. */
+function dependentsByName(tasks: readonly Task[]): ReadonlyMap<string, readonly Task[]> {
+  const pairs = tasks.flatMap((task) =>
+    knownDependencies(task.serviceLabels)
+      .filter(({ condition }) => condition !== 'completed')
+      .map(({ service }) => ({ service, task })),
+  )
+  const groups = Map.groupBy(pairs, ({ service }) => service)
+  return new Map([...groups].map(([name, group]) => [name, group.map(({ task }) => task)]))
 }

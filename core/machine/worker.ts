@@ -7,6 +7,7 @@ import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { TaskId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
+import { lateBootMsMax } from '../control/dropouts.ts'
 import { fileReferences } from '../dispatch/files.ts'
 import type { Assignments, FileContent, FileId } from '../dispatch/protocol.ts'
 import { storableOrders } from '../dispatch/redact-storage.ts'
@@ -17,6 +18,7 @@ import { isLeased } from '../object/lease.ts'
 import {
   type ContainerStatus,
   isEnded,
+  isStarted,
   isWanted,
   stateRank,
   type Task,
@@ -52,7 +54,7 @@ import {
   withDownload,
 } from './task-driver.ts'
 import { findOwner, followOwner, ownerWait } from './task-network.ts'
-import { findLocalWait } from './task-order.ts'
+import { findLocalWait, findRemoteDependents } from './task-order.ts'
 import {
   lastWriter,
   missingVolume,
@@ -135,9 +137,14 @@ export class WorkerMachine {
   #isAssigned = false
   #found: ReadonlyMap<TaskId, ContainerFacts> = new Map()
 
-  /** Returns the status of all tasks, which is sent when a session opens. */
+  /**
+   * Returns the status of the tasks, which is sent when a session opens. A task whose status may
+   * date from before a reboot is reported only when the containers have been listed.
+   */
   reports(): readonly TaskReport[] {
-    return [...this.#drivers.values()].map(({ task, status }) => ({ id: task.id, status }))
+    return [...this.#drivers.values()]
+      .filter((driver) => driver.isSeen || isEnded(driver.status.state))
+      .map(({ task, status }) => ({ id: task.id, status }))
   }
 
   /**
@@ -438,6 +445,9 @@ export class WorkerMachine {
   /** Restarts exited tasks locally, according to their restart policies. */
   #restartTasksLocally(nowMs: number, effects: WorkerEffect[]): void {
     this.#restartAtMs = undefined
+    // The managers and the nodes of some dependencies may still be booting.
+    const bootsEndMs = this.#isRestored ? (this.#cutOffSinceMs ?? 0) + lateBootMsMax : -Infinity
+    const awaitingOthers = findRemoteDependents(nowMs < bootsEndMs ? this.#drivers.values() : [])
     for (const driver of this.#drivers.values()) {
       if (this.#isLeaseOver && isLeased(driver.task)) continue
       if (!hasEndedByItself(driver) || driver.operation !== undefined) continue
@@ -447,7 +457,10 @@ export class WorkerMachine {
         nowMs,
       )
       if (!decision.isAllowed) continue
-      const dueMs = driver.status.atMs + decision.delayMs
+      const dueMs = Math.max(
+        driver.status.atMs + decision.delayMs,
+        awaitingOthers.has(driver.task.serviceName) ? bootsEndMs : -Infinity,
+      )
       if (dueMs > nowMs) {
         this.#restartAtMs = Math.min(dueMs, this.#restartAtMs ?? Infinity)
         continue
@@ -579,11 +592,17 @@ export class WorkerMachine {
     })
   }
 
-  /** Returns reports for the tasks whose status has changed in this step. */
+  /** Returns reports for the tasks whose status has changed or has been confirmed in this step. */
   #changed(): TaskReport[] {
+    const isNews = (driver: TaskDriver): boolean => {
+      const was = this.#before.get(driver.task.id)
+      const isUnreported =
+        was === undefined ? isStarted(driver) : !was.isSeen && !isEnded(was.status.state)
+      if (isUnreported) return driver.isSeen
+      return was?.status !== driver.status && driver.status !== driver.task.status
+    }
     return this.#driversOf(this.#before.keys())
-      .filter((driver) => this.#before.get(driver.task.id)?.status !== driver.status)
-      .filter((driver) => driver.status !== driver.task.status)
+      .filter(isNews)
       .map((driver) => ({ id: driver.task.id, status: driver.status }))
   }
 

@@ -241,6 +241,11 @@ export function mayRun({ desiredState }: Pick<Task, 'desiredState'>): boolean {
   return desiredState === 'running' || desiredState === 'complete'
 }
 
+/** Reports whether the task is starting or running, whether or not it has been told to stop. */
+export function isStarted({ status: { state } }: Pick<Task, 'status'>): boolean {
+  return state === 'starting' || state === 'running'
+}
+
 /** Reports whether the task is running, is healthy and has not been told to stop. */
 export function isUp(task: Pick<Task, 'status' | 'desiredState'>): boolean {
   return task.status.state === 'running' && mayRun(task)

@@ -206,6 +206,80 @@ t.test('after a power failure, all services start in dependency order', async (t
   }
 })
 
+/** Runs db on n2, and api and web on n3. Each service needs the previous one to be healthy. */
+function openChain() {
+  const cluster = open('n2', 'n3')
+  const on = (name: string): TaskChange => ({
+    placement: { constraints: [`node.hostname==${name}`] },
+  })
+  create(cluster, named('db', 'well:8000', { task: on('n2') }))
+  create(cluster, named('api', 'good', { dependsOn: 'db:healthy', task: on('n3') }))
+  create(cluster, named('web', 'good', { dependsOn: 'api:healthy', task: on('n3') }))
+  cluster.advance(60_000)
+  /** Advances the time, and returns the services that then have a running container on n3. */
+  const dependentsAfter = (ms: number): readonly string[] => {
+    cluster.advance(ms)
+    const containers = [...cluster.worker('n3').containers.values()]
+    return containers.flatMap(({ task, state }) => (state === 'running' ? task.serviceName : []))
+  }
+  const boot = (name: string, listMs = 0): void => {
+    cluster.restart(name, { isReboot: true, listMs })
+    cluster.repair(name)
+  }
+  return { cluster, dependentsAfter, boot }
+}
+
+t.test('a dependent waits for a node that connects before it has listed containers', async (t) => {
+  const { cluster, dependentsAfter, boot } = openChain()
+  cluster.cutPower()
+  for (const name of ['n1', 'n3']) boot(name)
+  t.same(dependentsAfter(10_000), [])
+  boot('n2', 500)
+  t.same(dependentsAfter(8_000), [])
+  t.same(dependentsAfter(5_000).toSorted(), ['api', 'web'])
+})
+
+t.test('a dependent waits for a dependency that its node is restarting by itself', async (t) => {
+  const { cluster, dependentsAfter, boot } = openChain()
+  cluster.cutPower()
+  cluster.restart('n2', { isReboot: true })
+  cluster.advance(7_000)
+  cluster.repair('n2')
+  for (const name of ['n1', 'n3']) boot(name)
+  t.same(dependentsAfter(5_000), [])
+  t.same(dependentsAfter(5_000).toSorted(), ['api', 'web'])
+})
+
+t.test('a node that boots first waits a minute for dependencies on other nodes', async (t) => {
+  for (const isAlone of [false, true]) {
+    const { cluster, dependentsAfter, boot } = openChain()
+    cluster.cutPower()
+    cluster.restart('n3', { isReboot: true })
+    t.same(dependentsAfter(30_000), [])
+    if (!isAlone) {
+      for (const name of ['n1', 'n2']) boot(name)
+      cluster.repair('n3')
+    }
+    t.same(dependentsAfter(isAlone ? 29_000 : 8_000), [])
+    t.same(dependentsAfter(5_000).toSorted(), ['api', 'web'])
+  }
+})
+
+t.test('a restarted agent confirms a running dependency as soon as it has seen it', async (t) => {
+  const { cluster, dependentsAfter } = openChain()
+  cluster.restart('n2', { isReboot: false, listMs: 10_000 })
+  cluster.kill('api.1', 1)
+  t.same(dependentsAfter(9_000), ['web'])
+  t.same(dependentsAfter(2_000), ['web', 'api'])
+})
+
+t.test('a dependent starts in the end if the node never lists its containers', async (t) => {
+  const { cluster, dependentsAfter } = openChain()
+  cluster.restart('n2', { isReboot: false, listMs: 1e9 })
+  cluster.kill('api.1', 1)
+  t.same(dependentsAfter(62_000), ['web', 'api'])
+})
+
 t.test('a plain or optional dependency does not block a service permanently', async (t) => {
   const optional = 'db:healthy:optional'
   const rows = [

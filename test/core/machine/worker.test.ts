@@ -60,7 +60,7 @@ t.test(
       const taskId = task.id
       machine.step({ type: 'healthChanged', nowMs: 11, taskId, health: 'healthy' })
       t.match(
-        machine.reports(),
+        machine.tasks(),
         [{ status: { state: 'running' } }],
         `${told}: the state of the container is still unknown`,
       )

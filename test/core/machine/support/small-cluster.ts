@@ -340,8 +340,14 @@ export class SmallCluster {
     this.changeLeader({ hasBooted: true })
   }
 
-  /** Restarts an agent from its stored state. A reboot also stops the node's containers. */
-  restart(hostname: string, { isReboot }: { readonly isReboot: boolean }): void {
+  /**
+   * Restarts an agent from its stored state. A reboot also stops the node's containers. `listMs` is
+   * the time that the agent needs to list its containers.
+   */
+  restart(
+    hostname: string,
+    { isReboot, listMs = 0 }: { readonly isReboot: boolean; readonly listMs?: number },
+  ): void {
     const before = this.worker(hostname)
     before.isOver = true
     if (isReboot) {
@@ -363,7 +369,8 @@ export class SmallCluster {
     if (this.nowMs - before.storedAtMs < storeMs) worker.memory = before.olderMemory
     this.#workers.set(worker.id, worker)
     this.#work(worker, { type: 'restored', nowMs: this.nowMs, ...worker.memory })
-    this.#list(worker)
+    if (listMs === 0) this.#list(worker)
+    else this.#at(this.nowMs + listMs, () => this.#list(worker))
     if (!worker.isCut) this.#reopen(worker)
     if (hostname !== 'n1') this.#beat(worker)
     this.#runUntil(this.nowMs)
