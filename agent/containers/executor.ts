@@ -15,6 +15,7 @@ import type { NodeDescription } from '../../core/object/node.ts'
 import type { PortConfig } from '../../core/object/service.ts'
 import type { ContainerStatus, FailureCause, Task, TaskEndpoint } from '../../core/object/task.ts'
 import type { TaskStorage } from '../../core/object/volume/task-storage.ts'
+import type { StopOrder } from './shutdown-order.ts'
 import type { VolumeKeeper } from './volume-keeper.ts'
 import type { NamedVolumes } from './volume-list.ts'
 
@@ -60,11 +61,11 @@ export interface Executor {
    */
   readonly stop: (task: Task, graceNs: number, signal: AbortSignal) => Promise<void>
   /**
-   * Stops all of this agent's containers for a machine shutdown, each with its own stop signal and
-   * grace period. No container is started afterwards. Resolves when all have exited or the signal
-   * aborts.
+   * Stops all of this agent's containers for a machine shutdown, in the given order and each with
+   * its own stop signal and grace period. No container is started afterwards. Resolves when all have
+   * exited or the signal aborts.
    */
-  readonly stopAll: (signal: AbortSignal) => Promise<void>
+  readonly stopAll: (signal: AbortSignal, order?: StopOrder) => Promise<void>
   /** Removes the secrets and configs of a finished task, if it has any. The container is kept. */
   readonly release: (id: TaskId) => Promise<void>
   /**

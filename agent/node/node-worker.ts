@@ -10,6 +10,7 @@ import { emptyHostTable, type HostTable } from '../../core/dispatch/host-table.t
 import { type MeshNode, noMeshChange } from '../../core/dispatch/mesh.ts'
 import { emptyOverlay, noOverlayChange, type OverlayState } from '../../core/dispatch/overlay.ts'
 import type { Assignments } from '../../core/dispatch/protocol.ts'
+import { planShutdown } from '../../core/machine/task-order.ts'
 import { WorkerMachine } from '../../core/machine/worker.ts'
 import type { NetworkDescription } from '../../core/object/node.ts'
 import { isEnded, type TaskReport } from '../../core/object/task.ts'
@@ -23,6 +24,7 @@ import { isAccessSelection } from '../../net/wire/log-messages.ts'
 import { parseHostPort } from '../base/addresses.ts'
 import { hostTimeMs, withoutSteps } from '../base/date-watch.ts'
 import type { Executor } from '../containers/executor.ts'
+import { stopInTurns } from '../containers/shutdown-order.ts'
 import { FloatingAddresses } from '../floating/floating-addresses.ts'
 import type { NodeIdentity } from '../keys/identity.ts'
 import type { NodeKeys } from '../keys/node-keys.ts'
@@ -312,15 +314,18 @@ export class NodeWorker {
     await this.#accessLogs.close()
   }
 
-  /** Stops all containers at machine shutdown, each with its own stop signal and grace period. */
+  /** Stops all containers at machine shutdown, dependents before their dependencies. */
   async stopAll(signal: AbortSignal): Promise<void> {
     this.#floating.release()
     // Close the worker host first, because it would otherwise restart the stopped containers.
     this.host.close()
     await this.storage.close()
-    await this.executor.stopAll(signal).catch((error: unknown) => {
-      this.#options.log('warn', 'containers.not-stopped', { error: reasonOf(error) })
-    })
+    const turns = planShutdown(this.host.running().map(({ task }) => task))
+    await this.executor
+      .stopAll(signal, stopInTurns(turns, this.#options.clock))
+      .catch((error: unknown) => {
+        this.#options.log('warn', 'containers.not-stopped', { error: reasonOf(error) })
+      })
   }
 
   /**

@@ -356,8 +356,12 @@ function readTaken(view: View, id: NetworkId): AddressUsers {
       if (containsIp(subnet, ip) && !users.has(address)) users.set(address, undefined)
     }
   }
-  for (const { endpoint } of view.all('service')) {
-    for (const { networkId, address } of endpoint.virtualIps) {
+  const lingering = tasks.flatMap(({ linger }) => linger ?? [])
+  for (const { virtualIps } of [
+    ...view.all('service').map((each) => each.endpoint),
+    ...lingering,
+  ]) {
+    for (const { networkId, address } of virtualIps) {
       if (networkId === id) users.set(address, undefined)
     }
   }

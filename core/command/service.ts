@@ -15,12 +15,12 @@ import { withImageRollback, withoutStaleCheck } from '../control/image-rollback.
 import { newJob } from '../control/jobs.ts'
 import { withLeftVolumes } from '../control/replica-volumes.ts'
 import { isHealthy, putSpec } from '../control/spec-change.ts'
+import { removeTasks } from '../control/stop-order.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
 import { imageScheduleLabel } from '../object/image-policy.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import { nextRunDateMs, scheduleLabel } from '../object/schedule.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
-import type { Task } from '../object/task.ts'
 import { replicaPaths, withImpliedMounts } from '../object/volume/replica-volumes.ts'
 import { backupScheduleLabel, backupVerifyLabel } from '../object/volume/storage-labels.ts'
 import { staysWithData } from '../object/volume/volume.ts'
@@ -265,9 +265,7 @@ export function removeService(
 ): CommandAnswer {
   const service = serviceOf(draft, command.id)
   draft.remove('service', service.id)
-  for (const task of draft.tasksOfService(service.id)) {
-    if (task.desiredState !== 'remove') draft.put<Task>({ ...task, desiredState: 'remove' })
-  }
+  removeTasks(draft, service)
   return { id: service.id, warnings: [] }
 }
 

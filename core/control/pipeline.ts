@@ -24,6 +24,7 @@ import { rebalanceTasks } from './rebalance.ts'
 import { claimReplicaVolumes, followImageVolumes } from './replica-volumes.ts'
 import { scaleReplicas } from './replicated.ts'
 import { restartTasks } from './restart.ts'
+import { endLingering } from './stop-order.ts'
 import { updateTasks } from './update.ts'
 import { followNetworks } from './vips.ts'
 import { recordBindOrigins } from './volume/bind-origins.ts'
@@ -96,6 +97,7 @@ function control(pass: ControlPass, id: ServiceId): void {
     const service = pass.draft.get('service', id)
     if (service !== undefined) controller(pass, service)
   }
+  endLingering(pass, id)
   reapTasks(pass, id)
 }
 

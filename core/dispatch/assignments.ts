@@ -120,6 +120,7 @@ function mustBeSent(was: Task | undefined, is: Task): boolean {
     !isAssigned(was) ||
     was.nodeId !== is.nodeId ||
     was.desiredState !== is.desiredState ||
+    !equal(was.linger, is.linger) ||
     isLeased(was) !== isLeased(is) ||
     !equal(was.ports, is.ports) ||
     !equal(was.volumes, is.volumes) ||

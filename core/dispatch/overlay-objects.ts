@@ -7,11 +7,17 @@ import { defined } from '../base/defined.ts'
 import type { NetworkId, ServiceId } from '../base/id.ts'
 import { isRestarting } from '../object/agent-restart.ts'
 import type { Attachment } from '../object/attachment.ts'
-import { linksOf, namespaceLabel, resolvesToAllTasks } from '../object/name-scope.ts'
+import { dependsOnLabel } from '../object/dependency.ts'
+import {
+  linksOf,
+  namespaceLabel,
+  resolvesToAllTasks,
+  resolvesToContainers,
+} from '../object/name-scope.ts'
 import { mtuOption, type Network } from '../object/network.ts'
 import type { NetworkDescription, Node } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
-import { isEnded, mayRun, shownSlot, type Task, taskName } from '../object/task.ts'
+import { isEnded, isStarted, mayRun, shownSlot, type Task, taskName } from '../object/task.ts'
 import { trafficProfileLabel } from '../object/traffic-profile.ts'
 import type { View } from '../store/view.ts'
 import { hostsOf } from './node-hosts.ts'
@@ -91,7 +97,7 @@ function taskEndpoint(view: View, networkId: NetworkId, task: Task): OverlayEndp
   if (isEnded(status.state) && !mayReturn) return undefined
   const addresses = place.addresses.map(plainAddress)
   const reported = status.endpoints?.find((each) => each.networkId === networkId)
-  const isWanted = desiredState !== 'shutdown' && desiredState !== 'remove'
+  const isWanted = (desiredState !== 'shutdown' && desiredState !== 'remove') || 'linger' in task
   const location = {
     id: task.id,
     nodeId: node.id,
@@ -146,7 +152,7 @@ export function serviceOn(
   networkId: NetworkId,
   id: ServiceId,
 ): OverlayService | undefined {
-  const service: Service | undefined = view.get('service', id)
+  const service = view.get('service', id) ?? removedService(view, id)
   if (service === undefined) return undefined
   const place = service.spec.task.networks.find(({ target }) => target === networkId)
   const vips = service.endpoint.virtualIps
@@ -162,6 +168,31 @@ export function serviceOn(
     ...defined({ stack: labels[namespaceLabel] }),
     vips,
     ...(resolvesToAllTasks(labels) ? { isNamingAll: true } : {}),
+    ...(resolvesToContainers(labels) ? { isNamingTasks: true } : {}),
     ...(links.length === 0 ? {} : { links }),
+  }
+}
+
+/**
+ * Rebuilds a removed service from a task that takes part in an ordered stop. A lingering task must
+ * keep its names, and a dependent needs its links and its stack to resolve those names.
+ */
+function removedService(
+  view: View,
+  id: ServiceId,
+):
+  | {
+      readonly spec: Pick<Service['spec'], 'name' | 'labels' | 'task'>
+      readonly endpoint: Pick<Service['endpoint'], 'virtualIps'>
+    }
+  | undefined {
+  const started = view.tasksOfService(id).filter(isStarted)
+  const task =
+    started.find(({ linger }) => linger !== undefined) ??
+    started.find(({ serviceLabels }) => serviceLabels[dependsOnLabel])
+  if (task === undefined) return undefined
+  return {
+    spec: { name: task.serviceName, labels: task.serviceLabels, task: task.spec },
+    endpoint: { virtualIps: task.linger?.virtualIps ?? [] },
   }
 }

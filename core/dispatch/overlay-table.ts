@@ -174,7 +174,10 @@ export class OverlayTable {
         return
       case 'task':
         for (const { networkId } of object.networks) {
-          deltaOf(deltas, networkId).endpoints.add(object.id)
+          const delta = deltaOf(deltas, networkId)
+          delta.endpoints.add(object.id)
+          // The tasks of a removed service may keep its names alive.
+          if (object.desiredState === 'remove') delta.services.add(object.serviceId)
         }
         return
       case 'attachment':

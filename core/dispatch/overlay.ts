@@ -83,6 +83,11 @@ export interface OverlayService {
    * starting. The names never resolve to the virtual IP.
    */
   readonly isNamingAll?: true
+  /**
+   * If set, the service's DNS names resolve to its serving tasks, or else to its other tasks. They
+   * resolve to the virtual IP only while the service has no task.
+   */
+  readonly isNamingTasks?: true
   /** The additional names that this service's tasks use for other services and containers. */
   readonly links?: readonly Link[]
 }

@@ -17,7 +17,7 @@ import type { Mount, TaskSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
 
 /** Labels that Docker and the agent set and read themselves, except a command with its credentials. */
-const ownLabels = /^(com\.docker|skep)\.(?!backup\.command$)/
+const ownLabels = /^(com\.docker|skep|io\.skep\.container)\.(?!backup\.command$)/
 /** The agent's service labels, except those whose header values, URL or command may hold a credential. */
 const ownServiceLabels =
   /^(com\.docker|skep)\.(?!(host\.(request-headers|forward-auth)|backup\.command)$)/
@@ -141,6 +141,7 @@ const rules: Rules<Task> = {
   isHeldBack: clear,
   restarts: clear,
   hold: clear,
+  linger: clear,
   note: clear,
   jobIteration: clear,
   registryAuth: hidden('registry login'),

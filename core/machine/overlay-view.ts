@@ -14,7 +14,7 @@ import {
   type ServingChange,
   withServing,
 } from '../dispatch/overlay.ts'
-import { type DriverChange, isServing } from './task-driver.ts'
+import { type DriverChange, isLingering, isServing, type TaskDriver } from './task-driver.ts'
 
 export class OverlayView {
   /** The state that the managers have sent. */
@@ -58,8 +58,8 @@ export class OverlayView {
   }
 
   follow({ id, was, is }: DriverChange): void {
-    const serves = is !== undefined && isServing(is)
-    if (was?.task === is?.task && was !== undefined && isServing(was) === serves) return
+    const serves = is !== undefined && servesOverlay(is)
+    if (was?.task === is?.task && was !== undefined && servesOverlay(was) === serves) return
     for (const { networkId } of was?.task.networks ?? []) this.#own.set(networkId, id, undefined)
     for (const { networkId } of is?.task.networks ?? [])
       this.#own.set(networkId, id, { id, isServing: serves })
@@ -94,4 +94,9 @@ export class OverlayView {
     this.#last = { networks, nodes: this.#assigned.nodes }
     return this.#last
   }
+}
+
+/** A lingering task serves only other containers, and no longer serves published ports. */
+function servesOverlay(driver: TaskDriver): boolean {
+  return isServing(driver) || (isLingering(driver) && driver.status.state === 'running')
 }

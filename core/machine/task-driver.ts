@@ -23,6 +23,7 @@ import {
   type FailureCause,
   isEnded,
   type Listening,
+  lingerMsMax,
   listeningSettleMs,
   mayRun,
   type RestartHistory,
@@ -133,6 +134,8 @@ export interface TaskDriver {
   readonly isDetached?: boolean
   /** True if the running task must stop, so that its volumes can be copied or restored. */
   readonly isSuspended?: boolean
+  /** The time at which this node stops a lingering task (`TaskLinger`), even if no manager says so. */
+  readonly lingersUntilMs?: number
 }
 
 /**
@@ -176,6 +179,7 @@ export function nextStep(driver: TaskDriver): NextStep {
     return isToEnd && driver.operation === 'prepare' ? { type: 'cancel' } : none
   }
   if (isToEnd) {
+    if (isLingering(driver)) return none
     if (isRunning(driver)) return { type: 'run', operation: 'stop' }
     return driver.isUnassigned ? { type: 'run', operation: 'remove' } : none
   }
@@ -203,6 +207,17 @@ export function isServing(driver: TaskDriver): boolean {
   return driver.status.state === 'running' && isRunning(driver) && !mustEnd(driver)
 }
 
+/** Reports whether a task that must end keeps running for the services that depend on it. */
+export function isLingering(driver: TaskDriver): boolean {
+  if (driver.lingersUntilMs === undefined || !isRunning(driver)) return false
+  return !mustEnd({ ...driver, task: { ...driver.task, desiredState: 'running' } })
+}
+
+/** Lets a lingering task stop. */
+export function endLinger({ lingersUntilMs: _over, ...driver }: TaskDriver): TaskDriver {
+  return driver
+}
+
 /** Reports whether the task's container must be stopped, or must not be started. */
 export function mustEnd(driver: TaskDriver): boolean {
   const { desiredState } = driver.task
@@ -218,7 +233,10 @@ export function mustEnd(driver: TaskDriver): boolean {
 
 /** Handles an updated assignment of the task, which usually changes its desired state. */
 export function reassign(driver: TaskDriver, task: Task, nowMs: number): TaskDriver {
-  return settle({ ...driver, task, isUnassigned: false }, nowMs)
+  const next = { ...(task.linger === undefined ? endLinger(driver) : driver), task }
+  const isBeginning = task.linger !== undefined && driver.task.linger === undefined
+  const linger = isBeginning ? { lingersUntilMs: nowMs + lingerMsMax } : {}
+  return settle({ ...next, ...linger, isUnassigned: false }, nowMs)
 }
 
 /** Records the start of an operation and advances the task's state. */

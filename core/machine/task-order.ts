@@ -1,9 +1,12 @@
 // Decides the order in which a node restarts its tasks while no manager is reachable, for example
 // after a power failure that also affected the managers. The node knows nothing about remote tasks,
-// so it can only give their nodes time to boot.
+// so it can only give their nodes time to boot. A shutdown stops the tasks in the reverse order.
 
+import type { TaskId } from '../base/id.ts'
 import { expectedUntilMs, waitText } from '../control/dependencies.ts'
+import { shutdownGraceSecondsMax } from '../object/defaults.ts'
 import { knownDependencies } from '../object/dependency.ts'
+import { stopGraceMsOf } from '../object/lease.ts'
 import { isWanted, type Task } from '../object/task.ts'
 import { healthMessages, isAwaitingHealth } from '../spec/lifecycle-labels.ts'
 import type { TaskDriver } from './task-driver.ts'
@@ -60,6 +63,41 @@ export function findRemoteDependents(drivers: Iterable<TaskDriver>): ReadonlySet
     for (const { serviceName } of dependents.get(name) ?? []) found.add(serviceName)
   }
   return found
+}
+
+/** Says when a task gets its stop signal during a shutdown. */
+export interface ShutdownTurn {
+  /** The tasks that stop first. */
+  readonly after: readonly TaskId[]
+  /** The time since the start of the shutdown at which the task stops waiting for those tasks. */
+  readonly waitMsMax: number
+}
+
+/** The time that an engine may need to kill a container whose grace period is over. */
+const killMs = 5_000
+
+/**
+ * Returns the turns of the tasks on which others depend. Every task keeps its whole grace period
+ * within the time limit of a shutdown, even if it then stops before its dependents.
+ */
+export function planShutdown(running: readonly Task[]): ReadonlyMap<TaskId, ShutdownTurn> {
+  const dependents = dependentsByName(running)
+  const turns = new Map<TaskId, ShutdownTurn>()
+  const turnOf = (task: Task): ShutdownTurn => {
+    const known = turns.get(task.id)
+    if (known !== undefined) return known
+    // The labels of old and new tasks can form a cycle, which this entry ends.
+    turns.set(task.id, { after: [], waitMsMax: 0 })
+    const first = dependents.get(task.serviceName) ?? []
+    const endsMs = first.map((each) => turnOf(each).waitMsMax + stopGraceMsOf(each) + killMs)
+    const latestMs = shutdownGraceSecondsMax * 1_000 - stopGraceMsOf(task)
+    const waitMsMax = Math.max(0, Math.min(latestMs, Math.max(0, ...endsMs)))
+    const turn = { after: first.map(({ id }) => id), waitMsMax }
+    turns.set(task.id, turn)
+    return turn
+  }
+  for (const task of running) turnOf(task)
+  return new Map([...turns].filter(([, { waitMsMax }]) => waitMsMax > 0))
 }
 
 /** Maps a service's name to the tasks that need the service to be running. */

@@ -38,6 +38,7 @@ import {
   type ContainerFacts,
   checkFailed,
   end,
+  endLinger,
   exited,
   fence,
   healthChanged,
@@ -98,6 +99,8 @@ export class WorkerMachine {
   readonly #leased = new Set<TaskId>()
   /** The unfinished tasks that join the network of another task. */
   readonly #guests = new Set<TaskId>()
+  /** The tasks that keep running until their dependents have stopped. */
+  readonly #lingering = new Set<TaskId>()
   /** All tasks in the form that is stored on disk. */
   readonly #storedTasks = new Map<TaskId, Task>()
   /** The secrets and configs that this node's tasks need. */
@@ -209,6 +212,7 @@ export class WorkerMachine {
     for (const driver of suspendUsers(this.#drivers.values(), this.#reserved)) this.#set(driver)
     if (this.#isConnected) this.#followOwners()
     if (this.#isDisconnected(event.nowMs)) this.#restartTasksLocally(event.nowMs, effects)
+    this.#limitLingering(event.nowMs)
     this.#updateOverlay(effects)
     this.#orderUntilMs = undefined
     if (this.#isConnected) this.#advance(event.nowMs, effects)
@@ -371,11 +375,25 @@ export class WorkerMachine {
    * The time at which the state machine needs a `ticked` event, or undefined if no timer is needed.
    */
   get wakeAtMs(): number | undefined {
-    const since = this.#cutOffSinceMs
-    if (since === undefined || this.#drivers.size === 0) return this.#orderUntilMs
-    if (!this.#isAlone) return since + aloneAfterMs
-    const atMs = Math.min(this.#restartAtMs ?? Infinity, this.#orderUntilMs ?? Infinity)
+    const atMs = this.#driversOf(this.#lingering).reduce(
+      (earliestMs, { lingersUntilMs = Infinity }) => Math.min(earliestMs, lingersUntilMs),
+      this.#restartWakeAtMs(),
+    )
     return atMs === Infinity ? undefined : atMs
+  }
+
+  #restartWakeAtMs(): number {
+    const since = this.#cutOffSinceMs
+    if (since === undefined || this.#drivers.size === 0) return this.#orderUntilMs ?? Infinity
+    if (!this.#isAlone) return since + aloneAfterMs
+    return Math.min(this.#restartAtMs ?? Infinity, this.#orderUntilMs ?? Infinity)
+  }
+
+  /** Ends the lingering that no manager will end, because none is reachable or the leader is older. */
+  #limitLingering(nowMs: number): void {
+    for (const driver of this.#driversOf(this.#lingering)) {
+      if (this.#isAlone || nowMs >= (driver.lingersUntilMs ?? 0)) this.#set(endLinger(driver))
+    }
   }
 
   /** Restores the assignments from disk. They apply until a manager sends new ones. */
@@ -596,9 +614,9 @@ export class WorkerMachine {
   #changed(): TaskReport[] {
     const isNews = (driver: TaskDriver): boolean => {
       const was = this.#before.get(driver.task.id)
-      const isUnreported =
-        was === undefined ? isStarted(driver) : !was.isSeen && !isEnded(was.status.state)
-      if (isUnreported) return driver.isSeen
+      if (!driver.isSeen) return false
+      if (was === undefined ? isStarted(driver) : !was.isSeen && !isEnded(was.status.state))
+        return true
       return was?.status !== driver.status && driver.status !== driver.task.status
     }
     return this.#driversOf(this.#before.keys())
@@ -638,6 +656,8 @@ export class WorkerMachine {
       if (isLeased(driver.task) && !isEnded(driver.status.state)) this.#leased.add(id)
       else this.#leased.delete(id)
     }
+    if (driver?.lingersUntilMs === undefined) this.#lingering.delete(id)
+    else this.#lingering.add(id)
     const isGuest = driver !== undefined && networkOwnerOf(driver.task.serviceLabels) !== undefined
     if (isGuest && !isEnded(driver.status.state)) this.#guests.add(id)
     else this.#guests.delete(id)

@@ -53,6 +53,14 @@ export function knownDependencies(labels: Labels): readonly Dependency[] {
   return items.flatMap((item) => readDependency(item.trim()) ?? [])
 }
 
+/** Reports whether a service with these labels needs the named service to be running. */
+export function dependsOn(labels: Labels, name: string): boolean {
+  if (labels[dependsOnLabel]?.includes(name) !== true) return false
+  return knownDependencies(labels).some(
+    ({ service, condition }) => service === name && condition !== 'completed',
+  )
+}
+
 /** Formats dependencies as a value for the label. */
 export function formatDependencies(dependencies: readonly Dependency[]): string {
   return dependencies

@@ -23,6 +23,17 @@ export function resolvesToAllTasks(labels: Labels): boolean {
   return labels[nameScopeLabel] === 'all'
 }
 
+/**
+ * If this service label is "true", the service's DNS names resolve to its containers, as under Docker
+ * Compose. The mode dnsrr cannot express this, because it excludes ingress ports and starting tasks.
+ * The service keeps its virtual IPs, to which the names resolve on older agents.
+ */
+export const containerDnsLabel = 'io.skep.stack.container-dns'
+
+export function resolvesToContainers(labels: Labels): boolean {
+  return labels[containerDnsLabel] === 'true'
+}
+
 /** The service label that sets the domain name of the containers, like `docker run --domainname`. */
 export const domainNameLabel = 'skep.domainname'
 

@@ -16,7 +16,7 @@ import type { ImageDownload } from './image-download.ts'
 import type { Labels, Meta } from './meta.ts'
 import type { NetworkAttachment } from './network.ts'
 import type { GenericResource } from './node.ts'
-import type { PortConfig, TaskSpec } from './service.ts'
+import type { PortConfig, Service, TaskSpec } from './service.ts'
 import type { TaskStorage } from './volume/task-storage.ts'
 import type { TaskVolume } from './volume/volume.ts'
 
@@ -219,6 +219,20 @@ export interface TaskHold {
   readonly isAgain: boolean
 }
 
+/**
+ * Marks a task of a removed service that keeps running and serving until the services that depend
+ * on it have stopped (core/control/stop-order.ts). Older workers stop such a task at once.
+ */
+export interface TaskLinger {
+  readonly sinceMs: number
+  readonly dependents: readonly ServiceId[]
+  /** The virtual IPs of the removed service, which stay allocated and in use. */
+  readonly virtualIps: Service['endpoint']['virtualIps']
+}
+
+/** No task lingers for longer than this, whatever its dependents do. */
+export const lingerMsMax = 600_000
+
 /** The target state of a task. Job tasks use `complete` where other tasks use `running`. */
 export type DesiredState = 'ready' | 'running' | 'complete' | 'shutdown' | 'remove'
 
@@ -295,6 +309,8 @@ export interface Task extends Meta<TaskId> {
   readonly isHeldBack?: boolean
   /** Present while the task (desired state `ready`) is waiting for other services. */
   readonly hold?: TaskHold
+  /** Present while the task (desired state `remove`) is waiting for other services to stop. */
+  readonly linger?: TaskLinger
   /** The slot's restart history. Absent on the slot's first task. */
   readonly restarts?: RestartHistory
   /** A remark that `service ps` shows while the task has no error, such as the age of its data. */

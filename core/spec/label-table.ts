@@ -197,6 +197,9 @@ const rows: Readonly<Record<string, LabelRow>> = {
   'io.skep.lifted-labels': service({ grant: 'free', isInternal: true }),
   'io.skep.stack.rules': service({ grant: 'free', isInternal: true }),
   'io.skep.stack.edition': service({ grant: 'free', isInternal: true }),
+  'io.skep.stack.container-dns': service({ grant: 'free', isInternal: true }),
+  'io.skep.container.name': { places: ['container'], grant: 'free', isInternal: true },
+  'io.skep.container.expose': { places: ['container'], grant: 'free', isInternal: true },
   'io.skep.stack.image-id': { places: ['container', 'service'], grant: 'free', isInternal: true },
   'io.skep.stack.remounted': { places: ['container'], grant: 'free', isInternal: true },
 

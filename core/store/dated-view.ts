@@ -88,7 +88,7 @@ export function taskWithTimes(task: Task, convert: Convert): Task {
   return {
     ...converted(task, ['startAtMs'], convert),
     status: converted(task.status, ['atMs', 'runningSinceMs'], convert),
-    ...defined({ restarts }),
+    ...defined({ restarts, linger: task.linger && converted(task.linger, ['sinceMs'], convert) }),
   }
 }
 

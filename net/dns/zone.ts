@@ -16,6 +16,9 @@
 // that case, because it reaches only healthy tasks. If several tasks have the same slot name or
 // hostname, the name resolves to the serving ones, or to all of them if none is serving.
 //
+// In a Compose project, "web" resolves like "tasks.web", and like "all.web" while no task is serving.
+// A client that resolves the name only once then gets an address that is about to work.
+//
 // Inside a task of "web", that name leads to the task itself while the task is not serving, and
 // always if the service has no other replica. Health checks and listening sockets can use the name.
 //
@@ -235,6 +238,10 @@ function serviceTargets({ view, network, name }: Search): readonly Target[] {
     const ownIps = ownAddresses(network, service, view.askerId)
     // Without a VIP, tasks use the name to find each other, so it still lists the other tasks.
     if (vips.length === 0 || isNamingAll === true) return { ...tasksOf(service), ownIps }
+    if (service.isNamingTasks === true) {
+      const target = [tasksOf(service), allOf(service)].find(({ ips }) => ips.length > 0)
+      if (target !== undefined) return { ...target, ownIps }
+    }
     if (ownIps.length > 0) return { ips: [], isVip: false, ownIps, stack }
     return view.hasVips ? { ips: parseIps(vips), isVip: true, stack } : tasksOf(service)
   }

@@ -26,6 +26,7 @@ import type { Neighbors } from '../neighbor-images.ts'
 import { makeNestedDirectories, moveEarlierData, type NestedVolume } from '../nested-volumes.ts'
 import type { PullResult } from '../pull-source.ts'
 import { ReplicaVolumes } from '../replica-volumes.ts'
+import { stopTogether } from '../shutdown-order.ts'
 import { createStartGate, type StartGate } from '../start-gate.ts'
 import { configOfTask, imageOf, slotLabelsOf, type TaskFiles } from '../task-container.ts'
 import { explainUlimitError } from '../ulimits.ts'
@@ -168,7 +169,7 @@ class DockerExecutor {
       },
       wait: (id, signal) => this.#wait(id, signal),
       stop: (task, graceNs, signal) => this.#stop(task, graceNs, signal),
-      stopAll: (signal) => this.#stopAll(signal),
+      stopAll: (signal, order) => this.#stopAll(signal, order),
       release: async (id) => this.#options.files?.remove(id),
       remove: (id, signal, task) => this.#remove(id, signal, task),
       health: (id, signal) =>
@@ -457,15 +458,15 @@ class DockerExecutor {
    * Stops only the containers that belong to tasks. Docker shuts down after the agent has stopped,
    * and then stops the other containers itself.
    */
-  async #stopAll(signal: AbortSignal): Promise<void> {
+  async #stopAll(signal: AbortSignal, order = stopTogether): Promise<void> {
     const found = await this.#list(signal)
     const running = found.filter(({ state }) => state === 'running')
     for (const { containerId } of running) this.#record.noteExit(containerId, true)
-    await Promise.allSettled(
-      running.map(({ containerId }) =>
-        // Without a timeout in the request, Docker uses the container's own grace period.
-        this.#client.slowCall({ method: 'POST', path: `/containers/${containerId}/stop` }, signal),
-      ),
+    // Without a timeout in the request, Docker uses the container's own grace period.
+    const stop = (id: string): Promise<unknown> =>
+      this.#client.slowCall({ method: 'POST', path: `/containers/${id}/stop` }, signal)
+    await order(
+      running.map(({ taskId, containerId }) => ({ taskId, stop: () => stop(containerId) })),
     )
   }
 

@@ -414,12 +414,8 @@ export class ContainerSupervisor {
     })
   }
 
-  /**
-   * Stops the container for a machine shutdown, using the container's configured grace period. The
-   * shutdown is recorded as the reason for the exit, regardless of the exit code.
-   */
+  /** Stops the container for a machine shutdown, using the container's configured grace period. */
   async stopForShutdown(held: HeldContainer, signal: AbortSignal): Promise<void> {
-    held.isShutDown = true
     const graceMs = Math.min(held.config.stopGraceMs, shutdownGraceSecondsMax * 1_000)
     await this.stop(held, { graceMs, signal })
   }

@@ -25,6 +25,7 @@ import type { DurableFiles } from '../../storage/durable-files.ts'
 import type { ContainerEndpoint, ContainerLimits } from '../container-config.ts'
 import type { LogEntry } from '../executor.ts'
 import { taskLabel } from '../labels.ts'
+import { stopTogether } from '../shutdown-order.ts'
 import type { Cgroups } from './cgroup.ts'
 import type { ContainerState, ResolvedConfig } from './container.ts'
 import { ContainerAccess, type ContainerUsage } from './container-access.ts'
@@ -439,11 +440,18 @@ export class Containers {
    * container can be started afterwards. Listeners are not notified, so that they do not start
    * replacements. Each container's state records the shutdown as the reason.
    */
-  async stopAll(signal: AbortSignal): Promise<void> {
+  async stopAll(signal: AbortSignal, order = stopTogether): Promise<void> {
     this.#isGoingDown = true
     this.#listeners.clear()
     const all = [...this.#held.values()]
-    await Promise.allSettled(all.map((held) => this.#supervisor.stopForShutdown(held, signal)))
+    // A container that exits while it waits for its turn has also been ended by the shutdown.
+    for (const held of all) held.isShutDown = true
+    await order(
+      all.map((held) => ({
+        taskId: held.config.labels[taskLabel],
+        stop: () => this.#supervisor.stopForShutdown(held, signal),
+      })),
+    )
   }
 
   /**

@@ -114,7 +114,7 @@ class EmbeddedExecutor {
         const id = this.#find(task.id)?.config.id
         if (id !== undefined) await containers.stop(id, { graceMs: graceNs / nsPerMs, signal })
       },
-      stopAll: (signal) => containers.stopAll(signal),
+      stopAll: (signal, order) => containers.stopAll(signal, order),
       release: async (id) => files?.remove(id),
       remove: async (taskId, signal, task) => {
         const hasVolumes = (await this.#replicas.beforeRemoval(task, signal)).type === 'destroy'

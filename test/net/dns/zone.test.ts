@@ -104,6 +104,18 @@ function ask(view: ZoneView, name: string, type: keyof typeof recordTypes = 'a')
   return `${answer.isVip ? 'vip ' : ''}${texts.sort().join(' ')}`
 }
 
+t.test('the name of a Compose service leads to its containers', async (t) => {
+  const names = (...endpoints: readonly OverlayEndpoint[]): string => {
+    const services = [service('db', { aliases: ['sql'], vips: ['10.0.1.2'], isNamingTasks: true })]
+    return ask({ ...onFront, networks: [network('shop', 1, { services, endpoints })] }, 'sql')
+  }
+  const [one, two] = [endpoint('db.1.a', ['10.0.1.11']), endpoint('db.2.b', ['10.0.1.12'])]
+  const starting = endpoint('db.3.c', ['10.0.1.13'], { isServing: false })
+  t.equal(names(one, two, starting), '10.0.1.11 10.0.1.12')
+  t.equal(names(starting), '10.0.1.13', 'a starting task is listed if none is serving')
+  t.equal(names(), 'vip 10.0.1.2')
+})
+
 function reverse(address: string): string {
   const ip = parseIp(address)
   if (ip === undefined) throw new Error(`${address} is not an address`)
