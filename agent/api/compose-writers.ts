@@ -4,6 +4,7 @@
 import { CodedError } from '../../core/base/error.ts'
 import { list, record, text, texts } from '../../core/base/loose-json.ts'
 import { shellWord } from '../../core/base/shell-word.ts'
+import { composeProjectLabel } from '../../core/object/container-labels.ts'
 import { namespaceLabel } from '../../core/object/name-scope.ts'
 import { type Node, nodeName } from '../../core/object/node.ts'
 import type { Mount, ServiceSpec } from '../../core/object/service.ts'
@@ -22,8 +23,7 @@ import { maySeeStorage } from './access/stack-view.ts'
 import { type ClusterRequestContext, isRestricted, stackOf } from './cluster-context.ts'
 import { answerMsMax, isValid, nodesMax } from './skep/placement.ts'
 
-export const composeProjectLabel = 'com.docker.compose.project'
-/** Unlike the project's label, this label is not inherited from an image that Compose has built. */
+/** Unlike the project's label, this label is neither on tasks nor on images that Compose has built. */
 const directoryLabel = `${composeProjectLabel}.working_dir`
 
 interface SpecChange {

@@ -134,7 +134,7 @@ function httpApi(api: ApiContext, gate: Gate): HttpApi<{ readonly api: ApiContex
         throw new CodedError('not-found', 'page not found')
       }
       addLogin(api.backend, request)
-      await forwardWhenThawed(api, path, (owner) => passThrough(owner, request, response))
+      await forwardWhenThawed(api, request, (owner) => passThrough(owner, request, response))
     },
     setHeaders: (response) => setHeaders(api, response),
     formatError: errorText,
@@ -201,9 +201,8 @@ async function upgradeToEngine(
   client: { readonly socket: Duplex; readonly head: Buffer },
 ): Promise<void> {
   try {
-    const { version: asked, rest } = splitVersion(request.url ?? '/')
-    await negotiateVersion(api, asked)
-    await forwardWhenThawed(api, pathOf(rest), (owner) => passUpgrade(owner, request, client))
+    await negotiateVersion(api, splitVersion(request.url ?? '/').version)
+    await forwardWhenThawed(api, request, (owner) => passUpgrade(owner, request, client))
   } catch (error) {
     if (error instanceof AssertionError) throw error
     refuseUpgrade(client.socket, { status: statusOf(error), message: errorText(error) })

@@ -56,6 +56,8 @@ export interface ContainerConfig extends Omit<ContainerSpec, 'secrets' | 'config
   readonly endpoints: readonly ContainerEndpoint[]
   /** The ports that are published on this host. */
   readonly ports: readonly PublishedHostPort[]
+  /** Further ports that the container declares without publishing them, such as "80/tcp". */
+  readonly exposedPorts?: readonly string[]
   readonly logDriver?: SecretDriver
 }
 

@@ -63,6 +63,7 @@ export const requestFields: Readonly<
   files: 'one-way', // The files of secrets and configs become bind mounts in the request.
   networkContainer: 'one-way', // Only tasks can share namespaces on the built-in runtime.
   namespaces: 'one-way',
+  exposedPorts: 'one-way', // The built-in runtime shows these ports from the stored request.
   isolation: 'one-way', // Only Docker's engine uses this field.
   name: 'omitted', // The name is a query parameter.
   // The caller adds the network endpoints to the request, because each container engine has its own
@@ -76,7 +77,8 @@ export const requestFields: Readonly<
  * endpoints.
  */
 export function formatCreateRequest(config: ContainerConfig): JsonRecord {
-  const { health, ports } = config
+  const { health, ports, exposedPorts = [] } = config
+  const exposed = filled([...ports.map(portKey), ...exposedPorts])
   return defined({
     Image: config.image,
     Labels: config.labels,
@@ -95,8 +97,7 @@ export function formatCreateRequest(config: ContainerConfig): JsonRecord {
     StopSignal: config.stopSignal,
     StopTimeout: wholeSeconds(config.stopGraceNs ?? defaultStopGraceNs),
     Healthcheck: health === undefined ? undefined : healthJson.format(health),
-    ExposedPorts:
-      ports.length === 0 ? undefined : Object.fromEntries(ports.map((port) => [portKey(port), {}])),
+    ExposedPorts: exposed && Object.fromEntries(exposed.map((port) => [port, {}])),
     HostConfig: hostConfigOf(config),
   })
 }

@@ -4,6 +4,7 @@
 import { derivedMac, plainAddress } from '../../core/base/address.ts'
 import { defined } from '../../core/base/defined.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
+import { composeServiceLabel, exposedPortsOf } from '../../core/object/container-labels.ts'
 import { hostAccessOf, joinKeyOf, type LocalTask } from '../../core/object/host-access.ts'
 import type { Labels } from '../../core/object/meta.ts'
 import { domainNameLabel } from '../../core/object/name-scope.ts'
@@ -87,8 +88,20 @@ export function configOfTask(
       return { networkId, addresses, mac: derivedMac(addresses) ?? '' }
     }),
     ports: task.ports.filter(({ publishMode }) => publishMode === 'host'),
-    ...defined({ logDriver }),
+    // Docker refuses exposed ports for a container that joins the network of another container.
+    ...defined({ logDriver, exposedPorts: isGuest ? undefined : exposedBy(task) }),
   }
+}
+
+/** As under Docker Compose, a container of a project also exposes the targets of its published ports. */
+function exposedBy({ spec: { container }, ports }: Task): readonly string[] | undefined {
+  const { labels = {} } = container
+  const published = labels[composeServiceLabel] === undefined ? [] : ports
+  const all = [
+    ...exposedPortsOf(labels),
+    ...published.map(({ targetPort, protocol }) => `${targetPort}/${protocol}`),
+  ]
+  return all.length === 0 ? undefined : all
 }
 
 /**

@@ -184,6 +184,7 @@ export interface ComposeService {
   readonly dns_opt?: readonly string[]
   readonly dns_search?: readonly string[]
   readonly domainname?: string
+  readonly expose?: readonly string[]
   readonly entrypoint?: readonly string[]
   readonly environment?: Readonly<Record<string, string | null>>
   /** An entry that is a plain path is parsed with the rules of `docker stack`. */

@@ -46,7 +46,7 @@ const networkFields = {
 }
 export type NetworkKey = keyof typeof networkFields
 
-const network = external(table(networkFields, { kept: ['enable_ipv4'] }))
+const network = external(table(networkFields, { kept: ['attachable', 'enable_ipv4'] }))
 
 const volumeFields = {
   name: text,

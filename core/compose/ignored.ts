@@ -2,11 +2,12 @@
 // warning that uses Docker's wording. Under Compose's rules, an option is rejected instead if the
 // application might not work without it. service/key-handling.ts says which keys these are.
 
+import { readPortRange } from '../object/container-labels.ts'
 import type { ComposeFile, ComposeService } from './compose-file.ts'
 import { isAwaitedToComplete } from './depends-on.ts'
 import { type DocumentPath, type Finding, formatPlace } from './place.ts'
 import { parseSecurityOption } from './security-opt.ts'
-import { keyHandling } from './service/key-handling.ts'
+import { type Handling, keyHandling } from './service/key-handling.ts'
 import { coveredTmpfs } from './service-mounts.ts'
 import { normalizeProjectName } from './stack-json.ts'
 
@@ -23,7 +24,7 @@ const deprecated: Readonly<Record<string, string>> = {
 export function ignoredOptions(file: ComposeFile, stack = ''): string {
   const isCompose = file.rules === 'compose'
   const keys = keyHandling
-    .filter(([, handling]) => handling === 'ignored' || (handling !== 'applied' && !isCompose))
+    .filter(([, handling]) => isIgnored(handling, file))
     .filter(([path]) => placesOf(file, path.split('.')).length > 0)
     .map(([path]) => shownPlace(path))
   const bridges = Object.entries(file.networks ?? {}).filter(
@@ -49,6 +50,11 @@ export function ignoredOptions(file: ComposeFile, stack = ''): string {
       ? ''
       : `Using the overlay driver instead of bridge, so that these networks reach all nodes: ${bridges.map(([name]) => name).join(', ')}\n\n`,
   ].join('')
+}
+
+function isIgnored(handling: Handling, { rules, edition }: ComposeFile): boolean {
+  if (handling === 'edition') return edition === undefined
+  return handling === 'ignored' || (handling !== 'applied' && rules !== 'compose')
 }
 
 /** Shortens a path pattern for the warning, for example to "build" or "ports.app_protocol". */
@@ -123,6 +129,7 @@ function ignoredValues(file: ComposeFile, key: string): readonly string[] {
   const { cpu_period: period, cpu_quota: quota, deploy, pull_policy: pull = '', restart } = service
   const memory = service.mem_limit ?? deploy?.resources?.limits?.memory
   const isOtherPull = !/^(?:|always|missing|if_not_present|never)$/.test(pull)
+  const exposed = file.edition === undefined ? [] : (service.expose ?? [])
   const isSwarm = file.rules !== 'compose'
   const isNo = restart === 'no' && deploy?.restart_policy === undefined
   return [
@@ -133,6 +140,7 @@ function ignoredValues(file: ComposeFile, key: string): readonly string[] {
     ...coveredTmpfs(service).map((text) => `tmpfs ${text}`),
     ...(period !== undefined && quota === undefined ? ['cpu_period'] : []),
     ...(service.memswap_limit !== undefined && memory === undefined ? ['memswap_limit'] : []),
+    ...exposed.filter((text) => !readPortRange(text)).map((text) => `expose ${text}`),
     ...(isOtherPull ? [`pull_policy ${pull}`] : []),
     ...(service.security_opt ?? [])
       .filter((option) => isSwarm && parseSecurityOption(option).type === 'unknown')

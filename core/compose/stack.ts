@@ -32,7 +32,7 @@ import { addressLabelOf, reservedAddresses } from './service/fixed-addresses.ts'
 import { hardwareLabels } from './service/hardware.ts'
 import { entrypointOf, isRunOnce, lifecycleLabels } from './service/lifecycle.ts'
 import { withLiteralBraces } from './service/literal-braces.ts'
-import { nameLabels, serviceAliases } from './service/names.ts'
+import { nameLabels, projectLabels, serviceAliases } from './service/names.ts'
 import { canPublishPorts, modeNetworkOf, namespaceLabels } from './service/namespaces.ts'
 import { servicePorts } from './service/ports.ts'
 import { mounts } from './service-mounts.ts'
@@ -90,7 +90,7 @@ export function stackNetworks(
         Labels: stackLabels(stack, network.labels),
         ...prune({
           Internal: network.internal,
-          Attachable: network.attachable,
+          Attachable: network.attachable ?? file.edition !== undefined,
           EnableIPv6: network.enable_ipv6,
           Options: isBridge ? undefined : network.driver_opts,
           IPAM: prune({
@@ -285,7 +285,7 @@ function container(key: string, service: ComposeService, around: ServiceContext)
   return {
     ...prune({
       Image: around.image,
-      Labels: stackLabels(around.stack, service.labels),
+      Labels: { ...stackLabels(around.stack, service.labels), ...projectLabels(key, around) },
       Command: entrypointOf(service),
       Args: service.command,
       Hostname: service.hostname,

@@ -68,16 +68,14 @@ function statusText(
   return `Up ${age}${words}`
 }
 
-function portRows({ runtime }: EngineParts, { config }: Container): readonly object[] {
-  const published = runtime.networks.portsOf(config.id).map(({ port }) => ({
+function portRows(parts: EngineParts, { config }: Container): readonly object[] {
+  const published = parts.runtime.networks.portsOf(config.id).map(({ port }) => ({
     IP: port.hostAddress ?? '0.0.0.0',
     PrivatePort: port.targetPort,
     PublicPort: port.publishedPort,
     Type: port.protocol,
   }))
-  const image = runtime.images.find(config.image.id)
-  const exposed = image === undefined || !('config' in image) ? [] : exposedPorts(image.config)
-  const open = exposed.flatMap((text) => {
+  const open = exposedPorts(parts, config).flatMap((text) => {
     const [port = '', Type = 'tcp'] = text.split('/')
     const isShown = published.some((row) => row.PrivatePort === Number(port) && row.Type === Type)
     return isShown ? [] : [{ PrivatePort: Number(port), Type }]
@@ -85,9 +83,11 @@ function portRows({ runtime }: EngineParts, { config }: Container): readonly obj
   return [...open, ...published]
 }
 
-function exposedPorts(config: unknown): readonly string[] {
-  const ports = record(config)['exposedPorts']
-  return Array.isArray(ports) ? ports.filter((port) => typeof port === 'string') : []
+/** Returns the ports that the image or the create request exposes, such as "80/tcp". */
+function exposedPorts(parts: EngineParts, { id, image }: ResolvedConfig): readonly string[] {
+  const ofImage = parts.images.find(image.id)?.config.exposedPorts ?? []
+  const asked = Object.keys(record(loadCreateRequest(parts, id)['ExposedPorts']))
+  return [...new Set([...ofImage, ...asked])]
 }
 
 function networkMode({ network, networkContainer, endpoints }: ResolvedConfig): string {
@@ -236,16 +236,21 @@ export function formatContainer(parts: EngineParts, container: Container): objec
       WorkingDir: config.folder,
       Labels: config.labels,
     },
-    NetworkSettings: { ...first, Ports: portMap(parts, config), Networks: networks },
+    NetworkSettings: { ...first, Ports: portMap(parts, container), Networks: networks },
   }
 }
 
 /**
  * Formats the published ports, for example {"80/tcp": [{"HostIp": "0.0.0.0", "HostPort": "8080"}]}.
+ * As in Docker, a port that is only exposed has the value null while the container runs.
  */
-function portMap({ runtime }: EngineParts, { id }: ResolvedConfig): object {
-  const ports: Record<string, object[]> = {}
-  for (const { port } of runtime.networks.portsOf(id)) {
+function portMap(parts: EngineParts, { config, state }: Container): object {
+  const isOpen = state.status === 'running' && config.network === 'own'
+  const exposed = isOpen ? exposedPorts(parts, config) : []
+  const ports: Record<string, object[] | null> = Object.fromEntries(
+    exposed.map((key) => [key, null]),
+  )
+  for (const { port } of parts.runtime.networks.portsOf(config.id)) {
     const key = `${port.targetPort}/${port.protocol}`
     const place = {
       HostIp: port.hostAddress ?? '0.0.0.0',

@@ -15,7 +15,7 @@ import { requireFields } from '../../containers/docker/field-versions.ts'
 import { taskLabel } from '../../containers/labels.ts'
 import { type ConnectedEndpoint, readEndpointConfig } from '../../containers/standalone-endpoint.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { param, readBody, sendJson, sendJsonText } from '../http/request-context.ts'
+import { readBody, sendJson, sendJsonText } from '../http/request-context.ts'
 import { engineErrorOf, parseObject } from './engine.ts'
 import { forwardWhenThawed } from './exec-turns.ts'
 import { passBody, passThrough, type RelayedResponse } from './pass-through.ts'
@@ -127,8 +127,7 @@ export async function createContainer(call: ClusterRequestContext): Promise<void
 /** POST /containers/{id}/exec forwards the request, and records which node owns the new exec ID. */
 export async function createExec(call: ClusterRequestContext): Promise<void> {
   const { remote, engine } = call.api
-  const path = `/containers/${encodeURIComponent(param(call))}/exec`
-  await forwardWhenThawed(call.api, path, async (owner) => {
+  await forwardWhenThawed(call.api, call.request, async (owner) => {
     if (owner === engine) return passThrough(engine, call.request, call.response)
     const { status, body } = await passBody(owner, call, await readBody(call))
     const id = parseObject(body)?.['Id']

@@ -2,21 +2,27 @@
 // refuse to start a process in a frozen container. The next freeze in turn waits for the request.
 // A container that the user has paused is still refused by the engine.
 
+import type { IncomingMessage } from 'node:http'
 import { CodedError } from '../../../core/base/error.ts'
 import { type JsonRecord, record, text } from '../../../core/base/loose-json.ts'
 import { systemClock } from '../../base/clock.ts'
 import type { ApiContext } from '../cluster-context.ts'
+import { pathOf, splitVersion } from '../http/version.ts'
+import { resolveContainerName } from './container-names.ts'
 import { type EngineProxy, engineTimeoutMs } from './engine.ts'
 
 const execRequest = /^(\/containers\/[^/]+)\/exec$|^(\/exec\/[0-9a-f]{64})\/start$/
 const startCheckMs = 50
 
-/** Calls `forward` with the engine that handles the path. Only exec requests may have to wait. */
+/** Calls `forward` with the engine that handles the request. Only exec requests may have to wait. */
 export async function forwardWhenThawed(
-  { backend, engine, remote }: ApiContext,
-  path: string,
+  api: ApiContext,
+  request: IncomingMessage,
   forward: (owner: EngineProxy) => Promise<void>,
 ): Promise<void> {
+  const { backend, engine, remote } = api
+  await resolveContainerName(api, request)
+  const path = pathOf(splitVersion(request.url ?? '/').rest)
   const owner = await remote.engineFor(path)
   const [isExec, container, exec] = execRequest.exec(path) ?? []
   const volumes = isExec && owner === engine ? backend.localVolumes() : undefined

@@ -142,7 +142,7 @@ export function taskOfContainer(view: View, reference: string): Task | undefined
  * Reports whether the local engine has the container. A local container takes precedence over a
  * remote task of the same name.
  */
-async function isKnown(engine: EngineProxy, reference: string): Promise<boolean> {
+export async function isKnown(engine: EngineProxy, reference: string): Promise<boolean> {
   if (engine.socketPath === undefined) return false
   const path = `/containers/${encodeURIComponent(reference)}/json`
   const answer = await engine.json({}, { path }).catch(() => undefined)

@@ -18,7 +18,7 @@ import { isMapping } from '../../../core/compose/reader.ts'
 import { applyResets, emptiedPlaces } from '../../../core/compose/reset.ts'
 import { absolutePath } from '../../../core/compose/resolve.ts'
 import type { StackRules } from '../../../core/compose/rules.ts'
-import { withoutEmptyCommands } from '../../../core/compose/service/lifecycle.ts'
+import { withoutEmptyValues } from '../../../core/compose/service/lifecycle.ts'
 import { clearedPlaces } from '../../../core/compose/service/overrides.ts'
 import type { CliIo } from '../cli-io.ts'
 import { exitError } from '../command.ts'
@@ -193,7 +193,7 @@ export class ProjectFiles {
       rules,
       isUnquoted,
     })
-    const read = rules === 'compose' ? whole : withoutEmptyCommands(whole)
+    const read = rules === 'compose' ? whole : withoutEmptyValues(whole)
     for (const warning of uniqueFindings(read.warnings)) {
       writeWarning(this.#io, formatFinding(source, warning))
     }

@@ -10,6 +10,7 @@ import type { ContainerConfig } from '../container-config.ts'
 /** The fields of a container config that have a different name or format on disk. */
 type StoredOtherwise =
   | ('image' | 'command' | 'args' | 'dir' | 'tty' | 'openStdin' | 'init' | 'readOnly' | 'mounts')
+  | 'exposedPorts'
   | ('stopSignal' | 'stopGraceNs' | 'files' | 'privileges' | 'isolation' | 'logDriver')
 
 /** The optional fields of a container config that always have a value in the resolved config. */

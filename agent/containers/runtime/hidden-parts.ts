@@ -35,7 +35,7 @@ const rules: Rules<ResolvedConfig> = {
   name: clear,
   createdAtMs: clear,
   image: clear,
-  labels: clearKeys(/^(com\.docker|skep)\./, 'labels'),
+  labels: clearKeys(/^(com\.docker|skep|io\.skep\.container)\./, 'labels'),
   entrypoint: emptied('command', []),
   command: emptied('command', []),
   env: emptied('environment', []),

@@ -70,6 +70,7 @@ export function resolveConfig(config: ContainerConfig, context: ResolveContext):
     files,
     privileges = {},
     isolation: _isolation,
+    exposedPorts: _exposedPorts,
     logDriver,
     ...same
   } = config

@@ -10,6 +10,8 @@ export type Handling =
   | 'applied'
   /** The key takes effect under Compose's rules, and is ignored with a warning under Swarm's. */
   | 'compose'
+  /** The key takes effect in a stack that has an edition, and is otherwise ignored with a warning. */
+  | 'edition'
   /** The key cannot break an application, and is ignored with a warning. */
   | 'ignored'
   /** The key is rejected under Compose's rules, and is ignored with a warning under Swarm's. */
@@ -55,7 +57,7 @@ const serviceKeys: Readonly<Record<ServiceKey, Handling>> = {
   entrypoint: 'applied',
   environment: 'applied',
   env_file: 'applied',
-  expose: 'ignored',
+  expose: 'edition',
   extends: 'applied',
   external_links: 'compose',
   extra_hosts: 'applied',

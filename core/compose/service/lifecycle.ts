@@ -51,8 +51,8 @@ export function entrypointOf({ entrypoint }: ComposeService): readonly string[] 
   return entrypoint?.length === 0 ? [''] : entrypoint
 }
 
-/** Drops each empty `entrypoint` and `command`, as `docker stack` does. */
-export function withoutEmptyCommands(read: ReadFile): ReadFile {
+/** Drops each empty `entrypoint` and `command`, and each `attachable: false`, as `docker stack` does. */
+export function withoutEmptyValues(read: ReadFile): ReadFile {
   const services = Object.entries(read.file.services)
   const warnings = services
     .filter(([, { entrypoint }]) => entrypoint?.length === 0)
@@ -66,9 +66,14 @@ export function withoutEmptyCommands(read: ReadFile): ReadFile {
     key,
     Object.fromEntries(Object.entries(service).filter(isKept)),
   ])
+  const networks = Object.entries(read.file.networks ?? {}).map(([key, network]) => {
+    const { attachable, ...others } = network
+    return [key, attachable === false ? others : network] as const
+  })
+  const changed = networks.length === 0 ? {} : { networks: Object.fromEntries(networks) }
   return {
     ...read,
-    file: { ...read.file, services: Object.fromEntries(kept) },
+    file: { ...read.file, services: Object.fromEntries(kept), ...changed },
     warnings: [...read.warnings, ...warnings],
   }
 }

@@ -1,8 +1,21 @@
 // Converts the keys that give a service additional DNS names under Compose's rules. The names from
 // `hostname` and the default container names (PROJECT-SERVICE-1) need no conversion, because
-// net/dns/zone.ts derives them from the tasks.
+// net/dns/zone.ts derives them from the tasks. This file also builds the container labels by which
+// users of the Docker socket recognize a project's containers.
 
-import { domainNameLabel, linksLabel } from '../../object/name-scope.ts'
+import {
+  composeProjectLabel,
+  composeServiceLabel,
+  containerNameLabel,
+  exposeLabel,
+  readPortRange,
+} from '../../object/container-labels.ts'
+import {
+  containerDnsLabel,
+  domainNameLabel,
+  linksLabel,
+  nameScopeLabel,
+} from '../../object/name-scope.ts'
 import type { ComposeFile, ComposeService } from '../compose-file.ts'
 import { errorAt } from '../place.ts'
 import { type Json, prune, scopedName } from '../stack-json.ts'
@@ -10,11 +23,43 @@ import { type Json, prune, scopedName } from '../stack-json.ts'
 /** Returns the names by which other containers reach the service on each of its networks. */
 export function serviceAliases(key: string, file: ComposeFile): readonly string[] {
   const name = file.rules === 'compose' ? file.services[key]?.container_name : undefined
-  // Docker accepts a container name with a leading slash.
-  return name === undefined || name === key ? [key] : [name.replace(/^\//, ''), key]
+  return name === undefined || name === key ? [key] : [withoutSlash(name), key]
 }
 
-/** Returns the labels for `links`, `external_links` and `domainname`. */
+/** Docker accepts a container name with a leading slash. */
+function withoutSlash(name: string): string {
+  return name.replace(/^\//, '')
+}
+
+/**
+ * Returns the container labels of a new stack. Docker Compose leaves these containers alone, because
+ * they lack its labels for the configuration's hash and for one-off containers.
+ */
+export function projectLabels(
+  key: string,
+  { stack, file }: { readonly stack: string; readonly file: ComposeFile },
+): Json {
+  if (file.edition === undefined) return {}
+  const { container_name: name = '', expose = [] } = file.services[key] ?? {}
+  return prune({
+    [composeProjectLabel]: stack,
+    [composeServiceLabel]: key,
+    [containerNameLabel]: withoutSlash(name),
+    [exposeLabel]: [...new Set(expose.filter(readPortRange))].sort().join(','),
+  })
+}
+
+/**
+ * Reports whether the service's name leads to its containers instead of a virtual IP. A start-first
+ * update changes a replica's address, which would cut off the clients that resolve the name once.
+ */
+function hasContainerDns({ edition }: ComposeFile, { deploy = {} }: ComposeService): boolean {
+  const isChosen = deploy.endpoint_mode !== undefined || Boolean(deploy.labels?.[nameScopeLabel])
+  const orders = [deploy.update_config?.order, deploy.rollback_config?.order]
+  return edition !== undefined && !isChosen && !orders.includes('start-first')
+}
+
+/** Returns the labels for `links`, `external_links`, `domainname` and the kind of DNS records. */
 export function nameLabels(
   key: string,
   { stack, file }: { readonly stack: string; readonly file: ComposeFile },
@@ -33,6 +78,7 @@ export function nameLabels(
   return prune({
     [linksLabel]: [...new Set(links)].sort().join(','),
     [domainNameLabel]: service.domainname,
+    [containerDnsLabel]: hasContainerDns(file, service) ? 'true' : '',
   })
 }
 

@@ -80,6 +80,7 @@ t.test('the request carries each field as the table of fields states', async (t)
     files: [{ source: '/secret', target: '/run/secrets/a' }],
     networkContainer: 'abc',
     namespaces: { pid: 'host' },
+    exposedPorts: ['53/udp'],
     isolation: 'process',
     name: 'other',
     endpoints: [{ addresses: ['10.0.0.2'], mac: '' }],

@@ -9,8 +9,10 @@ import { startOrder } from '../../../core/compose/depends-on.ts'
 import { ignoredOptions } from '../../../core/compose/ignored.ts'
 import { mergeResolved, readComposeFile } from '../../../core/compose/read.ts'
 import type { StackRules } from '../../../core/compose/rules.ts'
-import { restartNote, withoutEmptyCommands } from '../../../core/compose/service/lifecycle.ts'
+import { restartNote, withoutEmptyValues } from '../../../core/compose/service/lifecycle.ts'
+import { stackNetworks } from '../../../core/compose/stack.ts'
 import { scopedName, secretName } from '../../../core/compose/stack-json.ts'
+import { exposedPortsOf } from '../../../core/object/container-labels.ts'
 import { isDnsName } from '../../../core/object/meta.ts'
 import { fc } from '../../support/fast-check.ts'
 
@@ -20,7 +22,7 @@ function fileOf(services: Services, rules: StackRules = 'compose', rest = {}): C
   const entries = Object.entries(services).map(([key, each]) => [key, { image: 'a', ...each }])
   const read = readComposeFile({ services: Object.fromEntries(entries), ...rest }, {})
   deepStrictEqual(read.problems, [])
-  const { file } = rules === 'swarm' ? withoutEmptyCommands(read) : read
+  const { file } = rules === 'swarm' ? withoutEmptyValues(read) : read
   return { ...mergeResolved([file]), rules }
 }
 
@@ -173,4 +175,45 @@ t.test('the services that only Skep restarts are named', async (t) => {
   }
   t.match(restartNote({ rules: 'compose', services }), /no restart key \(web\)/)
   t.equal(restartNote({ rules: 'swarm', services }), '')
+})
+
+t.test("only a new stack gets Compose's container metadata and attachable networks", async (t) => {
+  const web = { container_name: '/site', expose: [80, '53/udp', '9000-9001', '80:80'] }
+  const networks = { default: {}, closed: { attachable: false } }
+  const old = fileOf({ web, db: { networks: ['closed'] } }, 'compose', { networks })
+  const file: ComposeFile = { ...old, edition: 2 }
+  const namespace = { 'com.docker.stack.namespace': 'shop' }
+  const attachable = (each: ComposeFile): readonly unknown[] =>
+    stackNetworks('shop', each).own.map(({ body }) => body['Attachable'])
+  t.strictSame(specOf(old).TaskTemplate.ContainerSpec.Labels, namespace)
+  t.strictSame(attachable(old), [undefined, undefined])
+  t.match(ignoredOptions(old), 'expose: Exposing ports is unnecessary')
+  const { Labels } = specOf(file).TaskTemplate.ContainerSpec
+  t.strictSame(Labels, {
+    ...namespace,
+    'com.docker.compose.project': 'shop',
+    'com.docker.compose.service': 'web',
+    'io.skep.container.name': 'site',
+    'io.skep.container.expose': '53/udp,80,9000-9001',
+  })
+  t.strictSame(exposedPortsOf(Labels), ['53/udp', '80/tcp', '9000/tcp', '9001/tcp'])
+  t.strictSame(attachable(file), [undefined, true])
+  t.equal(ignoredOptions(file), 'Ignoring unsupported options: expose 80:80\n\n')
+  t.strictSame(problemsOf(file), [])
+  t.strictSame(fileOf({}, 'swarm', { networks }).networks?.['closed'], {}, 'as Docker prints it')
+})
+
+t.test('names lead to containers in a new stack, unless the service needs a VIP', async (t) => {
+  const labelOf = (web: object, more: Partial<ComposeFile> = { edition: 2 }): unknown =>
+    specOf({ ...fileOf({ web }), ...more }).Labels['io.skep.stack.container-dns']
+  t.equal(labelOf({ ports: ['80:80'], deploy: { replicas: 2 } }), 'true')
+  t.equal(labelOf({}, {}), undefined)
+  for (const deploy of [
+    { endpoint_mode: 'vip' },
+    { labels: { 'skep.dns': 'healthy' } },
+    { update_config: { order: 'start-first' } },
+    { rollback_config: { order: 'start-first' } },
+  ]) {
+    t.equal(labelOf({ deploy }), undefined, JSON.stringify(deploy))
+  }
 })
