@@ -19,10 +19,7 @@ t.teardown(() => lab.close())
 const engine = await startEngine(lab.host(0))
 const [n1, n2] = await Promise.all([startAgent(lab.host(0), { engine }), startAgent(lab.host(1))])
 const image = 'localhost/shell:1'
-for (const agent of [n1, n2]) {
-  await importImage(agent, shellImage('localhost/shell'))
-  mkdirSync(agent.host.pathOf('/srv/out'), { recursive: true })
-}
+await Promise.all([n1, n2].map((agent) => importImage(agent, shellImage('localhost/shell'))))
 await n1.mustCli('init', '--acme', 'off')
 await n2.mustCli('join', await n1.mustCli('token', 'worker', '-q'))
 const site = new Site('Skep', [n1, n2])
@@ -36,7 +33,7 @@ async function deploy(stack: string, nodes: { db: string; web: string }, db = {}
     expose: [81],
     deploy: { placement: { constraints: [`node.hostname==${node}`] } },
   })
-  const flush = `sleep 4; wget -qO- -T 3 database > /out/${stack} 2>&1; exit`
+  const flush = `sleep 4; timeout 20 wget -qO- database > /out/result 2>&1; exit`
   const services = {
     db: {
       ...service(
@@ -49,18 +46,25 @@ async function deploy(stack: string, nodes: { db: string; web: string }, db = {}
     web: {
       ...service('front', nodes.web, `trap '${flush}' TERM`),
       links: ['db:database'],
-      volumes: ['/srv/out:/out'],
+      volumes: [`/srv/out/${stack}:/out`],
     },
   }
   mkdirSync(n1.host.pathOf(`/srv/${stack}`))
   writeFileSync(n1.host.pathOf(`/srv/${stack}/compose.yaml`), JSON.stringify({ services }))
-  const { code, stderr } = await site.run(stack, 'stack', 'deploy', '--detach=false')
+  const { code, stderr } = await site.run(
+    stack,
+    'stack',
+    'deploy',
+    '--detach=false',
+    '--timeout',
+    '2m',
+  )
   if (code !== 0) throw new Error(stderr)
 }
 
 function flushed(agent: Agent, stack: string): Promise<string> {
   return waitFor({ what: `the last request of ${stack}`, timeoutMs: 60_000 }, () => {
-    return readFileSync(agent.host.pathOf(`/srv/out/${stack}`), 'utf8').trim() || undefined
+    return readFileSync(agent.host.pathOf(`/srv/out/${stack}/result`), 'utf8').trim() || undefined
   })
 }
 
