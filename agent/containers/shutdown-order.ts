@@ -1,6 +1,6 @@
 // Stops a node's containers for a shutdown in the order that core/machine/task-order.ts has planned.
 
-import type { ShutdownTurn } from '../../core/machine/task-order.ts'
+import type { ShutdownTurn } from '../../core/object/dependency.ts'
 import type { Clock } from '../base/clock.ts'
 
 export interface StoppableContainer {

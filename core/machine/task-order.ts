@@ -5,7 +5,7 @@
 import type { TaskId } from '../base/id.ts'
 import { expectedUntilMs, waitText } from '../control/dependencies.ts'
 import { shutdownGraceSecondsMax } from '../object/defaults.ts'
-import { knownDependencies } from '../object/dependency.ts'
+import { knownDependencies, type ShutdownTurn } from '../object/dependency.ts'
 import { stopGraceMsOf } from '../object/lease.ts'
 import { isWanted, type Task } from '../object/task.ts'
 import { healthMessages, isAwaitingHealth } from '../spec/lifecycle-labels.ts'
@@ -63,14 +63,6 @@ export function findRemoteDependents(drivers: Iterable<TaskDriver>): ReadonlySet
     for (const { serviceName } of dependents.get(name) ?? []) found.add(serviceName)
   }
   return found
-}
-
-/** Says when a task gets its stop signal during a shutdown. */
-export interface ShutdownTurn {
-  /** The tasks that stop first. */
-  readonly after: readonly TaskId[]
-  /** The time since the start of the shutdown at which the task stops waiting for those tasks. */
-  readonly waitMsMax: number
 }
 
 /** The time that an engine may need to kill a container whose grace period is over. */

@@ -4,6 +4,7 @@
 //   skep.depends-on   db:healthy,migrate:completed,cache     SERVICE[:CONDITION[:optional]], ...
 
 import { CodedError } from '../base/error.ts'
+import type { TaskId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { similarNames } from '../base/similar.ts'
 import { isDnsName, type Labels } from './meta.ts'
@@ -28,6 +29,14 @@ export interface Dependency {
    * the tasks start without waiting. A dependency with the condition `started` is always optional.
    */
   readonly isOptional: boolean
+}
+
+/** Says when a task gets its stop signal during a shutdown. */
+export interface ShutdownTurn {
+  /** The tasks that stop first. */
+  readonly after: readonly TaskId[]
+  /** The time since the start of the shutdown at which the task stops waiting for those tasks. */
+  readonly waitMsMax: number
 }
 
 /** Parses the label. Throws `invalid-argument` if it is invalid. */
