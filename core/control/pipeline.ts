@@ -5,7 +5,7 @@
 // controllers make the changes of others safe. For example, one of them ends a second writer.
 
 import { type Bugs, bugRetryMs, fatalBugs } from '../base/bugs.ts'
-import type { NodeId, ServiceId } from '../base/id.ts'
+import type { ServiceId } from '../base/id.ts'
 import type { Random } from '../base/random.ts'
 import type { Service } from '../object/service.ts'
 import { scheduleTasks } from '../schedule/scheduler.ts'
@@ -24,6 +24,7 @@ import { rebalanceTasks } from './rebalance.ts'
 import { claimReplicaVolumes, followImageVolumes } from './replica-volumes.ts'
 import { scaleReplicas } from './replicated.ts'
 import { restartTasks } from './restart.ts'
+import { endLingering } from './stop-order.ts'
 import { updateTasks } from './update.ts'
 import { followNetworks } from './vips.ts'
 import { recordBindOrigins } from './volume/bind-origins.ts'
@@ -65,10 +66,8 @@ export function runControllers(
     readonly services: Iterable<ServiceId>
     readonly random: Random
     readonly wake: (service: ServiceId, atMs: number) => void
-    /**
-     * Reports whether this leader has heard from the node. The default returns true for every node.
-     */
-    readonly isHeard?: (node: NodeId) => boolean
+    /** The default returns true for every task. */
+    readonly isHeard?: ControlPass['isHeard']
     readonly leadingSinceMs?: number
     readonly bugs?: Bugs
   },
@@ -98,6 +97,7 @@ function control(pass: ControlPass, id: ServiceId): void {
     const service = pass.draft.get('service', id)
     if (service !== undefined) controller(pass, service)
   }
+  endLingering(pass, id)
   reapTasks(pass, id)
 }
 

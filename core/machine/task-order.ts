@@ -1,10 +1,13 @@
 // Decides the order in which a node restarts its tasks while no manager is reachable, for example
-// after a power failure that also affected the managers. Only dependencies on local tasks count,
-// because the node knows nothing about remote tasks and should not wait for them.
+// after a power failure that also affected the managers. The node knows nothing about remote tasks,
+// so it can only give their nodes time to boot. A shutdown stops the tasks in the reverse order.
 
+import type { TaskId } from '../base/id.ts'
 import { expectedUntilMs, waitText } from '../control/dependencies.ts'
-import { knownDependencies } from '../object/dependency.ts'
-import { isWanted } from '../object/task.ts'
+import { shutdownGraceSecondsMax } from '../object/defaults.ts'
+import { knownDependencies, type ShutdownTurn } from '../object/dependency.ts'
+import { stopGraceMsOf } from '../object/lease.ts'
+import { isWanted, type Task } from '../object/task.ts'
 import { healthMessages, isAwaitingHealth } from '../spec/lifecycle-labels.ts'
 import type { TaskDriver } from './task-driver.ts'
 
@@ -48,4 +51,54 @@ export function findLocalWait(
     if (untilMs > nowMs) return { text: waitText(dependency), untilMs }
   }
   return undefined
+}
+
+/** Returns the names of the services that depend, directly or not, on a service of another node. */
+export function findRemoteDependents(drivers: Iterable<TaskDriver>): ReadonlySet<string> {
+  const tasks = [...drivers].map(({ task }) => task).filter(isWanted)
+  const dependents = dependentsByName(tasks)
+  const local = new Set(tasks.map(({ serviceName }) => serviceName))
+  const found = new Set([...dependents.keys()].filter((name) => !local.has(name)))
+  for (const name of found) {
+    for (const { serviceName } of dependents.get(name) ?? []) found.add(serviceName)
+  }
+  return found
+}
+
+/** The time that an engine may need to kill a container whose grace period is over. */
+const killMs = 5_000
+
+/**
+ * Returns the turns of the tasks on which others depend. Every task keeps its whole grace period
+ * within the time limit of a shutdown, even if it then stops before its dependents.
+ */
+export function planShutdown(running: readonly Task[]): ReadonlyMap<TaskId, ShutdownTurn> {
+  const dependents = dependentsByName(running)
+  const turns = new Map<TaskId, ShutdownTurn>()
+  const turnOf = (task: Task): ShutdownTurn => {
+    const known = turns.get(task.id)
+    if (known !== undefined) return known
+    // The labels of old and new tasks can form a cycle, which this entry ends.
+    turns.set(task.id, { after: [], waitMsMax: 0 })
+    const first = dependents.get(task.serviceName) ?? []
+    const endsMs = first.map((each) => turnOf(each).waitMsMax + stopGraceMsOf(each) + killMs)
+    const latestMs = shutdownGraceSecondsMax * 1_000 - stopGraceMsOf(task)
+    const waitMsMax = Math.max(0, Math.min(latestMs, Math.max(0, ...endsMs)))
+    const turn = { after: first.map(({ id }) => id), waitMsMax }
+    turns.set(task.id, turn)
+    return turn
+  }
+  for (const task of running) turnOf(task)
+  return new Map([...turns].filter(([, { waitMsMax }]) => waitMsMax > 0))
+}
+
+/** Maps a service's name to the tasks that need the service to be running. */
+function dependentsByName(tasks: readonly Task[]): ReadonlyMap<string, readonly Task[]> {
+  const pairs = tasks.flatMap((task) =>
+    knownDependencies(task.serviceLabels)
+      .filter(({ condition }) => condition !== 'completed')
+      .map(({ service }) => ({ service, task })),
+  )
+  const groups = Map.groupBy(pairs, ({ service }) => service)
+  return new Map([...groups].map(([name, group]) => [name, group.map(({ task }) => task)]))
 }

@@ -7,6 +7,7 @@ import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import type { TaskId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
+import { lateBootMsMax } from '../control/dropouts.ts'
 import { fileReferences } from '../dispatch/files.ts'
 import type { Assignments, FileContent, FileId } from '../dispatch/protocol.ts'
 import { storableOrders } from '../dispatch/redact-storage.ts'
@@ -17,6 +18,7 @@ import { isLeased } from '../object/lease.ts'
 import {
   type ContainerStatus,
   isEnded,
+  isStarted,
   isWanted,
   stateRank,
   type Task,
@@ -36,6 +38,7 @@ import {
   type ContainerFacts,
   checkFailed,
   end,
+  endLinger,
   exited,
   fence,
   healthChanged,
@@ -52,7 +55,7 @@ import {
   withDownload,
 } from './task-driver.ts'
 import { findOwner, followOwner, ownerWait } from './task-network.ts'
-import { findLocalWait } from './task-order.ts'
+import { findLocalWait, findRemoteDependents } from './task-order.ts'
 import {
   lastWriter,
   missingVolume,
@@ -96,6 +99,8 @@ export class WorkerMachine {
   readonly #leased = new Set<TaskId>()
   /** The unfinished tasks that join the network of another task. */
   readonly #guests = new Set<TaskId>()
+  /** The tasks that keep running until their dependents have stopped. */
+  readonly #lingering = new Set<TaskId>()
   /** All tasks in the form that is stored on disk. */
   readonly #storedTasks = new Map<TaskId, Task>()
   /** The secrets and configs that this node's tasks need. */
@@ -135,9 +140,14 @@ export class WorkerMachine {
   #isAssigned = false
   #found: ReadonlyMap<TaskId, ContainerFacts> = new Map()
 
-  /** Returns the status of all tasks, which is sent when a session opens. */
+  /**
+   * Returns the status of the tasks, which is sent when a session opens. A task whose status may
+   * date from before a reboot is reported only when the containers have been listed.
+   */
   reports(): readonly TaskReport[] {
-    return [...this.#drivers.values()].map(({ task, status }) => ({ id: task.id, status }))
+    return [...this.#drivers.values()]
+      .filter((driver) => driver.isSeen || isEnded(driver.status.state))
+      .map(({ task, status }) => ({ id: task.id, status }))
   }
 
   /**
@@ -202,6 +212,7 @@ export class WorkerMachine {
     for (const driver of suspendUsers(this.#drivers.values(), this.#reserved)) this.#set(driver)
     if (this.#isConnected) this.#followOwners()
     if (this.#isDisconnected(event.nowMs)) this.#restartTasksLocally(event.nowMs, effects)
+    this.#limitLingering(event.nowMs)
     this.#updateOverlay(effects)
     this.#orderUntilMs = undefined
     if (this.#isConnected) this.#advance(event.nowMs, effects)
@@ -364,11 +375,25 @@ export class WorkerMachine {
    * The time at which the state machine needs a `ticked` event, or undefined if no timer is needed.
    */
   get wakeAtMs(): number | undefined {
-    const since = this.#cutOffSinceMs
-    if (since === undefined || this.#drivers.size === 0) return this.#orderUntilMs
-    if (!this.#isAlone) return since + aloneAfterMs
-    const atMs = Math.min(this.#restartAtMs ?? Infinity, this.#orderUntilMs ?? Infinity)
+    const atMs = this.#driversOf(this.#lingering).reduce(
+      (earliestMs, { lingersUntilMs = Infinity }) => Math.min(earliestMs, lingersUntilMs),
+      this.#restartWakeAtMs(),
+    )
     return atMs === Infinity ? undefined : atMs
+  }
+
+  #restartWakeAtMs(): number {
+    const since = this.#cutOffSinceMs
+    if (since === undefined || this.#drivers.size === 0) return this.#orderUntilMs ?? Infinity
+    if (!this.#isAlone) return since + aloneAfterMs
+    return Math.min(this.#restartAtMs ?? Infinity, this.#orderUntilMs ?? Infinity)
+  }
+
+  /** Ends the lingering that no manager will end, because none is reachable or the leader is older. */
+  #limitLingering(nowMs: number): void {
+    for (const driver of this.#driversOf(this.#lingering)) {
+      if (this.#isAlone || nowMs >= (driver.lingersUntilMs ?? 0)) this.#set(endLinger(driver))
+    }
   }
 
   /** Restores the assignments from disk. They apply until a manager sends new ones. */
@@ -438,6 +463,9 @@ export class WorkerMachine {
   /** Restarts exited tasks locally, according to their restart policies. */
   #restartTasksLocally(nowMs: number, effects: WorkerEffect[]): void {
     this.#restartAtMs = undefined
+    // The managers and the nodes of some dependencies may still be booting.
+    const bootsEndMs = this.#isRestored ? (this.#cutOffSinceMs ?? 0) + lateBootMsMax : -Infinity
+    const awaitingOthers = findRemoteDependents(nowMs < bootsEndMs ? this.#drivers.values() : [])
     for (const driver of this.#drivers.values()) {
       if (this.#isLeaseOver && isLeased(driver.task)) continue
       if (!hasEndedByItself(driver) || driver.operation !== undefined) continue
@@ -447,7 +475,10 @@ export class WorkerMachine {
         nowMs,
       )
       if (!decision.isAllowed) continue
-      const dueMs = driver.status.atMs + decision.delayMs
+      const dueMs = Math.max(
+        driver.status.atMs + decision.delayMs,
+        awaitingOthers.has(driver.task.serviceName) ? bootsEndMs : -Infinity,
+      )
       if (dueMs > nowMs) {
         this.#restartAtMs = Math.min(dueMs, this.#restartAtMs ?? Infinity)
         continue
@@ -579,11 +610,17 @@ export class WorkerMachine {
     })
   }
 
-  /** Returns reports for the tasks whose status has changed in this step. */
+  /** Returns reports for the tasks whose status has changed or has been confirmed in this step. */
   #changed(): TaskReport[] {
+    const isNews = (driver: TaskDriver): boolean => {
+      const was = this.#before.get(driver.task.id)
+      if (!driver.isSeen) return false
+      if (was === undefined ? isStarted(driver) : !was.isSeen && !isEnded(was.status.state))
+        return true
+      return was?.status !== driver.status && driver.status !== driver.task.status
+    }
     return this.#driversOf(this.#before.keys())
-      .filter((driver) => this.#before.get(driver.task.id)?.status !== driver.status)
-      .filter((driver) => driver.status !== driver.task.status)
+      .filter(isNews)
       .map((driver) => ({ id: driver.task.id, status: driver.status }))
   }
 
@@ -619,6 +656,8 @@ export class WorkerMachine {
       if (isLeased(driver.task) && !isEnded(driver.status.state)) this.#leased.add(id)
       else this.#leased.delete(id)
     }
+    if (driver?.lingersUntilMs === undefined) this.#lingering.delete(id)
+    else this.#lingering.add(id)
     const isGuest = driver !== undefined && networkOwnerOf(driver.task.serviceLabels) !== undefined
     if (isGuest && !isEnded(driver.status.state)) this.#guests.add(id)
     else this.#guests.delete(id)

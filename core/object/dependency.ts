@@ -4,6 +4,7 @@
 //   skep.depends-on   db:healthy,migrate:completed,cache     SERVICE[:CONDITION[:optional]], ...
 
 import { CodedError } from '../base/error.ts'
+import type { TaskId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { similarNames } from '../base/similar.ts'
 import { isDnsName, type Labels } from './meta.ts'
@@ -30,6 +31,14 @@ export interface Dependency {
   readonly isOptional: boolean
 }
 
+/** Says when a task gets its stop signal during a shutdown. */
+export interface ShutdownTurn {
+  /** The tasks that stop first. */
+  readonly after: readonly TaskId[]
+  /** The time since the start of the shutdown at which the task stops waiting for those tasks. */
+  readonly waitMsMax: number
+}
+
 /** Parses the label. Throws `invalid-argument` if it is invalid. */
 export function dependenciesOf(labels: Labels): readonly Dependency[] {
   const text = labels[dependsOnLabel] ?? ''
@@ -51,6 +60,14 @@ export function dependenciesOf(labels: Labels): readonly Dependency[] {
 export function knownDependencies(labels: Labels): readonly Dependency[] {
   const items = labels[dependsOnLabel]?.split(',') ?? []
   return items.flatMap((item) => readDependency(item.trim()) ?? [])
+}
+
+/** Reports whether a service with these labels needs the named service to be running. */
+export function dependsOn(labels: Labels, name: string): boolean {
+  if (labels[dependsOnLabel]?.includes(name) !== true) return false
+  return knownDependencies(labels).some(
+    ({ service, condition }) => service === name && condition !== 'completed',
+  )
 }
 
 /** Formats dependencies as a value for the label. */
