@@ -34,6 +34,7 @@ import { protectionWarnings } from '../spec/protections.ts'
 import { validateReferences } from '../spec/references.ts'
 import { isSameService } from '../spec/same-service.ts'
 import { makeServiceName } from '../spec/service-name.ts'
+import { withoutStop } from '../spec/stopped.ts'
 import { checkSupported } from '../spec/supported.ts'
 import { validateService, validateServiceChange } from '../spec/validate-service.ts'
 import type { Draft } from '../store/draft.ts'
@@ -146,8 +147,9 @@ export function updateService(
     ? service.spec
     : service.healthySpec
   const isFollowed = draft.get('stack', spec.labels[namespaceLabel] ?? '')?.source !== undefined
-  // An update that changes nothing must not destroy the target of a rollback.
-  const isRepeated = isSameService(service.spec, spec)
+  // An update that changes nothing, or only stops or starts the service, must not destroy the target
+  // of a rollback.
+  const isRepeated = isSameService(withoutStop(service.spec), withoutStop(spec))
   const previousSpec = (isRepeated && service.previousSpec) || service.spec
   putSpec(draft, {
     service: {

@@ -3,6 +3,7 @@
 
 import { nsPerMs, nsPerSecond } from '../base/time.ts'
 import { fullRestart } from '../object/defaults.ts'
+import { isOneOff } from '../object/one-off.ts'
 import { isExcused, isPrevented, type RestartHistory, type Task } from '../object/task.ts'
 import { suspendedError } from '../object/volume/reservation.ts'
 import { isFailureRetried } from '../spec/lifecycle-labels.ts'
@@ -42,7 +43,7 @@ export interface RestartDecision {
  * The restart condition `none` means that the program is started at most once, so it applies to
  * these failures too, unless it is certain that the program never started. It does not apply to a
  * task that was stopped only so that it can join the new network of another service, or so that
- * its volumes can be copied or restored.
+ * its volumes can be copied or restored. The task of a one-off job is never replaced.
  */
 export function decideRestart(task: Task, nowMs: number): RestartDecision {
   const policy = fullRestart(task.spec.restart)
@@ -54,10 +55,11 @@ export function decideRestart(task: Task, nowMs: number): RestartDecision {
   if (isLost || isExcused(task.status)) {
     return {
       isAllowed:
-        policy.condition !== 'none' ||
-        isPrevented(task.status) ||
-        hasLostOwner(task) ||
-        task.status.error === suspendedError,
+        !isOneOff(task.serviceLabels) &&
+        (policy.condition !== 'none' ||
+          isPrevented(task.status) ||
+          hasLostOwner(task) ||
+          task.status.error === suspendedError),
       delayMs: isLost ? 0 : excusedDelayMs(task),
       restarts: { ...before, failures, failingSinceMs },
     }

@@ -18,6 +18,7 @@ import { asId, type NodeId, type TaskId, type VolumeId } from '../base/id.ts'
 import { limits } from '../base/limits.ts'
 import { minuteMs, nsPerMs } from '../base/time.ts'
 import type { Node } from '../object/node.ts'
+import { isOneOff } from '../object/one-off.ts'
 import type { Mount, TaskSpec } from '../object/service.ts'
 import { compareInSlot, isEnded, slotKey, type Task } from '../object/task.ts'
 import { timingOf } from '../object/traffic-profile.ts'
@@ -256,7 +257,9 @@ function claim(
     if (known?.isRemote === true) return []
     const place = known?.places.find(({ nodeId }) => nodeId === node.id)
     const isMade = place?.isMade === true
-    const slot = volume.isReadOnly === true ? undefined : slotOf(task)
+    // The slots of one-off jobs would displace those of the services from the bounded list.
+    const isRecorded = volume.isReadOnly !== true && !isOneOff(task.serviceLabels)
+    const slot = isRecorded ? slotOf(task) : undefined
     putPlace(draft, { name: volume.name, nodeId: node.id, slot, isMade })
     // If no task has used the volume yet, the node is allowed to create the volume, which a user
     // might have just removed. No task's data can be lost in this case.

@@ -16,6 +16,7 @@ import {
 import { imageName, parseImage } from './image.ts'
 import { homeOf, parseHostPaths } from './project-home.ts'
 import { effectiveLabels } from './protections.ts'
+import { withoutStop } from './stopped.ts'
 
 /** The named volumes and the host paths, other than system paths, that tasks can write to. */
 export const writtenData = memoized(({ container: { mounts = [] } }: TaskSpec): readonly string[] =>
@@ -38,11 +39,12 @@ export function isSharing(spec: ServiceSpec): boolean {
   return effectiveLabels(spec)[sharedVolumesLabel] === 'true'
 }
 
-/** Returns the first of the names to which the service keeps writing. A job writes only briefly. */
-export function heldData(
-  { mode, task }: ServiceSpec,
-  names: readonly string[],
-): string | undefined {
+/**
+ * Returns the first of the names to which the service keeps writing. A job writes only briefly. A
+ * stopped stack keeps its data, because it can be started at any time.
+ */
+export function heldData(spec: ServiceSpec, names: readonly string[]): string | undefined {
+  const { mode, task } = withoutStop(spec)
   if (isJob(mode) || (mode.type === 'replicated' && mode.replicas === 0)) return undefined
   return writtenData(task).find((name) => names.includes(name))
 }

@@ -11,6 +11,7 @@ import { keepsImageVolumes } from '../object/volume/replica-volumes.ts'
 import { parseNetworkSpec } from '../spec/network-json.ts'
 import { withContainer, writtenSpec } from '../spec/same-service.ts'
 import { serviceSpecJson } from '../spec/service-json.ts'
+import { isStopped } from '../spec/stopped.ts'
 import type { StackRequest } from './deployment.ts'
 import { serviceDifferences } from './differences.ts'
 import { hasOtherImage } from './plan.ts'
@@ -163,7 +164,12 @@ function detailsOf({ action, before, wanted }: ServiceStep): readonly string[] {
   const image = hasOtherImage(before, wanted)
     ? [`ImageID: "${before.imageId}" -> "${wanted.imageId}"`]
     : []
-  return [...image, ...serviceDifferences(withContainer(before.spec, { mounts }), wanted.spec)]
+  const start = isStopped(before.stored) ? ['State: "stopped" -> "started"'] : []
+  return [
+    ...start,
+    ...image,
+    ...serviceDifferences(withContainer(before.spec, { mounts }), wanted.spec),
+  ]
 }
 
 /** Begins the error message for a step, as in "failed to create service shop_web". */

@@ -25,6 +25,7 @@ import {
   withProtections,
 } from '../spec/protections.ts'
 import { isSameService, withContainer } from '../spec/same-service.ts'
+import { isStopped } from '../spec/stopped.ts'
 import { projectSources } from '../spec/writers.ts'
 import { lostFiles, passwordWarnings, planFiles } from './files.ts'
 import { planNetworks } from './networks.ts'
@@ -155,7 +156,7 @@ function actionOf(
   if (hasOtherImage(wanted, before)) return { action: 'update', isForced: true }
   const isFinished = ending === 'complete' && intent === 'deploy' && keepsImageVolumes(spec)
   const isForced = isRepeating && (ending === 'failed' || isFinished)
-  if (!isSameService(spec, before.spec)) return { action: 'update', isForced }
+  if (isStopped(stored) || !isSameService(spec, before.spec)) return { action: 'update', isForced }
   const isRetried = updateState.endsWith('paused') && (isRepeating || intent === 'rollback')
   const isDue =
     (isJob(spec.mode) && !spec.labels[scheduleLabel]) ||

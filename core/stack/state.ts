@@ -7,16 +7,18 @@ import { isActive, slotsOf } from '../control/slots.ts'
 import type { Annotations } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { IpamConfig, NetworkSpec } from '../object/network.ts'
+import { isOneOff } from '../object/one-off.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import { belongsTo } from '../object/stack.ts'
 import type { RevisionFile, RevisionService } from '../object/stack-revision.ts'
 import { isLongDelayed } from '../schedule/restart-policy.ts'
 import { writtenSpec } from '../spec/same-service.ts'
+import { withoutStop } from '../spec/stopped.ts'
 import type { View } from '../store/view.ts'
 
 export interface RunningService extends RevisionService {
   readonly id: ServiceId
-  /** The spec as the cluster stores it. `spec` is its written form. */
+  /** The spec as the cluster stores it. `spec` is its written form, as if it were not stopped. */
   readonly stored: ServiceSpec
   readonly updateState?: string
   /** Present if all replicas have ended, and are not restarted or only after a long delay. */
@@ -49,13 +51,14 @@ export function stackStateOf(view: View, stack: string, isConfined: boolean): St
   const isOwn = ({ spec }: { readonly spec: Annotations }): boolean =>
     isConfined ? belongsTo(spec, stack) : spec.labels[namespaceLabel] === stack
   const services = view.all('service')
-  const others = services.filter((each) => !isOwn(each)).map(({ spec }) => spec)
+  const isMember = (each: Service): boolean => isOwn(each) && !isOneOff(each.spec.labels)
+  const others = services.filter((each) => !isMember(each)).map(({ spec }) => spec)
   const shared = new Set([
     ...others.flatMap(({ task }) => task.networks.map(({ target }) => target)),
     ...view.all('attachment').map(({ networkId }) => networkId),
   ])
   const obstacle = 'a container or a service outside the stack uses it'
-  const own = services.filter(isOwn).sort((a, b) => (a.spec.name < b.spec.name ? -1 : 1))
+  const own = services.filter(isMember).sort((a, b) => (a.spec.name < b.spec.name ? -1 : 1))
   return {
     stack,
     services: new Map(own.map((each) => [each.spec.name, runningService(view, each)])),
@@ -76,7 +79,7 @@ export function runningService(view: View, service: Service): RunningService {
   return {
     id,
     stored: spec,
-    spec: writtenSpec(spec, (target) => view.get('network', target)?.spec.name),
+    spec: writtenSpec(withoutStop(spec), (target) => view.get('network', target)?.spec.name),
     ...defined({
       imageId: imageIds?.[spec.task.container.image],
       registryAuth,

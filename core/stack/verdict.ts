@@ -8,6 +8,7 @@ import { scheduleLabel } from '../object/schedule.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isExcused, isUp, type Task } from '../object/task.ts'
 import { isAwaitingHealth, isUnhealthy } from '../spec/lifecycle-labels.ts'
+import { isStopped } from '../spec/stopped.ts'
 import type { View } from '../store/view.ts'
 
 export type ServiceVerdict =
@@ -25,6 +26,7 @@ export function judgeService(
 ): ServiceVerdict {
   const { id, spec, job, updateStatus } = service
   if (updateStatus?.state.endsWith('paused')) return updateFailure(service)
+  if (isStopped(spec)) return { type: 'unproven' }
   if (spec.labels[scheduleLabel]) return { type: 'good' }
   const slots = slotsOf(
     view.tasksOfService(id).filter((task) => task.jobIteration === job?.iteration),

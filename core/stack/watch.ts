@@ -8,6 +8,7 @@ import { isRolledBack } from '../control/stack-deployment.ts'
 import { recheckMsMax } from '../control/update.ts'
 import { forwardConfigOf, monitorMsOf } from '../control/update-settings.ts'
 import { type Rollout, revisionOf, type StackHistory } from '../object/stack-revision.ts'
+import { isStopped } from '../spec/stopped.ts'
 import type { Draft } from '../store/draft.ts'
 import { contentOf } from '../store/stack-history.ts'
 import { runningService } from './state.ts'
@@ -26,11 +27,11 @@ export function watchRollout(draft: Draft, history: StackHistory, leadingSinceMs
     present(revisionOf(history, history.current), 'the revision'),
   )
   const wanted = new Map(services.map(({ spec }) => [spec.name, spec]))
-  /** Returns undefined for a service that was removed or given other tasks by hand. */
+  /** Returns undefined for a service that was removed, stopped or given other tasks by hand. */
   const judge = (id: string, specVersion: number): ServiceVerdict | undefined => {
     const service = draft.get('service', id)
     const spec = service && wanted.get(service.spec.name)
-    if (service === undefined || spec === undefined) return undefined
+    if (service === undefined || spec === undefined || isStopped(service.spec)) return undefined
     if (service.specVersion !== specVersion) {
       if (isRolledBack(service)) return updateFailure(service)
       if (isTaskChange(spec, runningService(draft, service).spec)) return undefined

@@ -42,6 +42,7 @@ import {
 } from './task-messages.ts'
 import { lossId } from './volume/group-facts.ts'
 import { recoveryAdvice, sourceAges } from './volume/recovery-advice.ts'
+import { watchedServices } from './watched-services.ts'
 import { asSentence, formatCount } from './wording.ts'
 
 const ownEnds: readonly TaskState[] = ['failed', 'rejected', 'complete']
@@ -55,7 +56,7 @@ export function findServiceConditions(
     .all('node')
     .filter(isUnexpectedlyDown)
     .toSorted((a, b) => downSinceMs(a) - downSinceMs(b) || (a.id < b.id ? -1 : 1))
-  return checkEach(view.all('service'), { context, describe: describeService }, (service) => {
+  return checkEach(watchedServices(view), { context, describe: describeService }, (service) => {
     // A single node cannot tell whether a slot without an active task is running elsewhere.
     const slots = presentSlots(view, service).filter(
       ({ active }) => context.alone === undefined || active.length > 0,

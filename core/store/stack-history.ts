@@ -10,6 +10,7 @@ import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { asId, type StackId } from '../base/id.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
+import { isOneOff } from '../object/one-off.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import type { Stack } from '../object/stack.ts'
 import {
@@ -47,9 +48,11 @@ export function partsOf(view: Pick<View, 'get'>, stack: string): readonly Stored
   return [...ids].map((id) => ({ id, content: contentOf(view, { parts: [id] }) }))
 }
 
-/** Returns the services that have the stack's label. */
+/** Returns the services that have the stack's label, apart from one-off jobs. */
 export function servicesOfStack(view: Pick<View, 'all'>, stack: string): readonly Service[] {
-  return view.all('service').filter(({ spec }) => spec.labels[namespaceLabel] === stack)
+  return view
+    .all('service')
+    .filter(({ spec: { labels } }) => labels[namespaceLabel] === stack && !isOneOff(labels))
 }
 
 /** Returns a token that changes with each rollout, and with each change to a service's spec. */

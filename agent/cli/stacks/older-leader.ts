@@ -8,6 +8,7 @@ import { record } from '../../../core/base/loose-json.ts'
 import type { Json } from '../../../core/compose/stack-json.ts'
 import { dependsOnLabel } from '../../../core/object/dependency.ts'
 import { namespaceLabel } from '../../../core/object/name-scope.ts'
+import { isOneOff } from '../../../core/object/one-off.ts'
 import { pullPolicyLabel } from '../../../core/object/pull-policy.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import type { RevisionFile, StackContent } from '../../../core/object/stack-revision.ts'
@@ -58,7 +59,8 @@ export async function planLocally(
       ...defined({ updateState: UpdateStatus?.State }),
     }
   })
-  const isOwn = ({ spec }: RunningService): boolean => spec.labels[namespaceLabel] === stack
+  const isOwn = ({ spec }: RunningService): boolean =>
+    spec.labels[namespaceLabel] === stack && !isOneOff(spec.labels)
   const state: StackState = {
     stack,
     services: new Map(all.filter(isOwn).map((each) => [each.spec.name, each])),

@@ -5,12 +5,14 @@ import { supports } from '../../object/agent-capability.ts'
 import { nodeNetworkOf } from '../../object/network.ts'
 import type { Service } from '../../object/service.ts'
 import { isUp } from '../../object/task.ts'
+import { isStopped } from '../../spec/stopped.ts'
 import { type AuthService, authServiceOf } from '../../store/auth-services.ts'
 import { routesOfService } from '../../store/hosts.ts'
 import type { View } from '../../store/view.ts'
 import type { FoundCondition } from '../condition.ts'
 
 export function findAuthConditions(view: View, service: Service): readonly FoundCondition[] {
+  if (isStopped(service.spec)) return []
   const subject = service.spec.name
   const found = new Map<string, FoundCondition>()
   for (const route of routesOfService(view, service)) {

@@ -13,6 +13,7 @@ import {
   backupScheduleLabel,
 } from '../../object/volume/storage-labels.ts'
 import type { BackupStatus, VolumeGroup } from '../../object/volume/volume-group.ts'
+import { isStopped } from '../../spec/stopped.ts'
 import type { View } from '../../store/view.ts'
 import { endedBackupsOf, nameOfNode } from '../../store/volume-groups.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
@@ -33,6 +34,8 @@ interface ScheduledVolume {
   readonly group: VolumeGroup
   readonly status: BackupStatus
   readonly policy: BackupPolicy
+  /** True if the backup command has no container, because the service was stopped on purpose. */
+  readonly isSuspended: boolean
 }
 
 export function findBackupConditions(
@@ -44,7 +47,10 @@ export function findBackupConditions(
     backups.flatMap(({ name, use }) => {
       const policy = backupPolicyOf(use.task.serviceLabels)
       const status = group.backups.find((each) => each.name === name)
-      return status === undefined ? [] : { group, status, policy }
+      const service = view.get('service', use.task.serviceId)
+      const isSuspended =
+        policy.command !== undefined && service !== undefined && isStopped(service.spec)
+      return status === undefined ? [] : { group, status, policy, isSuspended }
     }),
   )
   const byTarget = Map.groupBy(volumes, ({ policy }) => policy.targetName)
@@ -130,12 +136,12 @@ function targetFault(view: View, name: string): string | undefined {
 
 function failedJob(
   view: View,
-  { group, status, policy }: ScheduledVolume,
+  { group, status, policy, isSuspended }: ScheduledVolume,
   job: (typeof jobs)[number],
   context: StatusContext,
 ): FoundCondition | [] {
   const schedule = policy[job.schedule]
-  if (schedule === undefined) return []
+  if (schedule === undefined || (isSuspended && job.key === 'backup')) return []
   const { name } = status
   const { succeededAtMs, error } = status[job.key] ?? {}
   const lastMs = Math.max(succeededAtMs ?? 0, status.sinceMs)

@@ -19,13 +19,14 @@ import {
 import type { View } from '../../store/view.ts'
 import { checkEach, describeService } from '../check.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
+import { watchedServices } from '../watched-services.ts'
 import { formatCount } from '../wording.ts'
 
 export function findStorageConditions(
   view: View,
   context: StatusContext,
 ): readonly FoundCondition[] {
-  return checkEach(view.all('service'), { context, describe: describeService }, (service) => {
+  return checkEach(watchedServices(view), { context, describe: describeService }, (service) => {
     if (service.spec.task.container.mounts === undefined) return []
     const tasks = view
       .tasksOfService(service.id)
