@@ -316,7 +316,11 @@ export interface TaskJson {
     readonly FailedHealthCheck?: { readonly ExitCode: number; readonly Output: string }
     readonly ImageDownload?: { readonly Message: string }
     readonly PortStatus?: { readonly Ports?: readonly PortJson[] }
-    readonly ContainerStatus?: { readonly ContainerID?: string; readonly PID?: number }
+    readonly ContainerStatus?: {
+      readonly ContainerID?: string
+      readonly PID?: number
+      readonly ExitCode?: number
+    }
   }
   readonly JobIteration?: VersionJson
 }

@@ -103,7 +103,7 @@ type Values = ReadonlyMap<string, readonly string[]>
 async function dispatch(invocation: Invocation): Promise<number> {
   const { io, loadCommands } = invocation
   const flags = [...globalFlags, versionFlag]
-  const start = parseOrExplain(invocation.argv, {
+  const start = await parseOrExplain(invocation.argv, {
     flags,
     isInterspersed: false,
     usage: `${programName} [OPTIONS] COMMAND [ARG...]`,
@@ -127,7 +127,7 @@ async function dispatch(invocation: Invocation): Promise<number> {
     return runWithoutVerb(await found.loadDefault())
   }
   const usage = usageLine(resolved)
-  const inner = parseOrExplain(rest, {
+  const inner = await parseOrExplain(rest, {
     flags: globalFlags,
     isInterspersed: false,
     usage,
@@ -197,7 +197,7 @@ async function runCommand(
   const { command } = resolved
   const own = new Set(command.flags.map((flag) => flag.name))
   const flags = [...command.flags, ...globalFlags.filter((flag) => !own.has(flag.name))]
-  const parsed = parseOrExplain(words, {
+  const parsed = await parseOrExplain(words, {
     flags,
     isInterspersed: command.isInterspersed !== false,
     usage: usageLine(resolved),
@@ -240,7 +240,7 @@ async function runCommand(
 }
 
 /** Parses flags, and appends the command's usage to any error. */
-function parseOrExplain(
+async function parseOrExplain(
   words: readonly string[],
   how: {
     readonly flags: readonly Flag[]
@@ -253,8 +253,10 @@ function parseOrExplain(
     return parseFlags(words, how)
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
+    const hint = (await import('./compose-hints.ts')).composeHint(how.path, error.message)
+    const text = hint === undefined ? error.message : `${error.message.split('\n')[0]}\n\n${hint}`
     throw exitError(
-      `${error.message}\n\nUsage:  ${how.usage}\n\nRun '${how.path} --help' for more information`,
+      `${text}\n\nUsage:  ${how.usage}\n\nRun '${how.path} --help' for more information`,
       125,
     )
   }

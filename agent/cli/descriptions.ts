@@ -13,6 +13,8 @@ const token =
   'Run this command on a manager. Keep the token secret, because anyone who has it can add a node. --rotate invalidates the old token, and does not affect nodes that have already joined.'
 const unlock =
   'With autolock enabled, a manager needs the unlock key after every restart. The key is read from the terminal or from standard input.'
+const oneOff =
+  "The command runs once in a new container on the node of the service's data, with the service's image, variables, secrets, networks and volumes. It receives no requests. The exit status is that of the command, or 125 if the command could not start or was interrupted by the cluster. Ctrl-C ends the command, but a lost connection does not."
 const ca =
   'Prints the root certificate with which nodes identify the cluster. --rotate replaces the cluster key. For the root certificate of HTTPS host names, use "agent host ca" instead.'
 
@@ -38,7 +40,7 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Runs the agent until it is stopped. You rarely need this command, because "agent init" and "agent join" install a system service that runs it, and they accept the same options.',
   doctor:
     'Checks whether this machine can run the agent and its containers. It changes nothing, and also works when the agent is not running. To check the whole cluster, use "agent status".',
-  exec: 'Runs a command in the container of a task, on whichever node the task runs. Run this command on a manager. Name the task by its ID, or by its service and slot, such as web.1.',
+  exec: 'Runs a command in the container of a task, on whichever node the task runs. Run this command on a manager. Name the task by its ID, or by its service and slot, such as web.1. In the directory of a Compose project, the name of a service in the project is enough.',
   'host ls':
     'Lists the domains that services declare with the label skep.host, and the state of their certificates. Problems and suggested fixes are printed as warnings.',
   'image push':
@@ -79,6 +81,7 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Stops and removes all tasks of the services, without asking for confirmation. Their logs, anonymous volumes and container files are deleted. Named volumes are kept.',
   'service rollback':
     'Returns a service to the configuration that it had before its last update. Data in volumes is not rolled back.',
+  'service run': `${oneOff} The service need not be running.`,
   'service scale':
     'Sets the number of replicas. Scale a service to 0 to stop it while keeping its configuration and its named volumes.',
   'service update':
@@ -86,13 +89,22 @@ export const descriptions: Readonly<Record<string, string>> = {
   'stack allow':
     'A grant lets the deploy keys and the repository of a stack use one thing outside the stack, such as a port, a host name or a directory. Without GRANT, the command lists the grants. Removing a grant stops no service.',
   'stack deploy':
-    'Creates or updates the services, networks, secrets and configs of a Compose file. Run this command on a manager. Images are not built. By default the command returns immediately. With --detach=false it waits, and exits with status 1 if an update is paused or rolled back. --prune removes services that are no longer in the file, and keeps their named volumes.',
+    'Creates or updates the services, networks, secrets and configs of a Compose file. Run this command on a manager. Missing images of services with the key build are built first. By default the command returns immediately. With --detach=false it waits, and exits with status 1 if an update is paused or rolled back. --prune removes services that are no longer in the file, and keeps their named volumes.',
+  'stack logs':
+    'Prints the logs of all services, or of the named ones, ordered by time. With --follow, lines are printed as they arrive. --tail applies to each task.',
   'stack recipient':
     'Encrypt a file with "age -r RECIPIENT", and give its secret the label skep.encrypted=age. A manager then decrypts the file when the stack is deployed. The keys are part of the cluster state, so make a backup after the first use and after --rotate.',
+  'stack restart':
+    "Replaces the tasks of each service in a rolling update, after the service's dependencies are ready again. Stopped services are started, and finished jobs do not run again. Changes to the Compose files are not applied.",
   'stack rm':
-    'Removes the services, networks, secrets and configs of the stacks, without asking for confirmation. Their revisions are removed too. Named volumes and their data are kept.',
+    "Removes the services, networks, secrets and configs of the stacks, without asking for confirmation. Their revisions are removed too. Named volumes are kept. --volumes DELETES THE DATA in the stack's own volumes and their copies after a confirmation, and keeps external volumes, volumes that other services use, directories and backups.",
   'stack rollback':
     'Restores the services, images, networks, secrets and configs of a stored revision, and removes the services that it does not have. The default is the last earlier revision that did not fail, or the current one if its services have since been changed by hand. Backups and copies continue, and the data in volumes is not restored.',
+  'stack run': `${oneOff} The settings come from the Compose files, so the service may be in a profile or not deployed yet. Missing or stopped dependencies are started. In a terminal, -it is the default.`,
+  'stack start':
+    'Restores the services that "agent stack stop" has stopped, with their earlier numbers of replicas. The stopped dependencies of the named services are started too.',
+  'stack stop':
+    'Stops each service after the services that depend on it, and suspends scheduled jobs. The containers are removed WITH THEIR LOGS and any files outside of named volumes. "agent stack start", a deployment or a rollback starts the services again.',
   status:
     'Lists the current problems of the cluster with their causes and suggested fixes. Exits with status 0 only if all nodes, apart from drained ones, are reachable and all services run as specified. A problem or a change in progress gives status 1, so you can use the command in scripts and health checks.',
   restart:

@@ -14,6 +14,11 @@ export function writeWarning(io: CliIo, text: string): void {
   writeLine(io.stderr, `${paint(io, io.stderr, { text: 'WARNING:', colour: 'yellow' })} ${text}`)
 }
 
+/** Returns an `io` that discards standard error, for reading files whose warnings do not matter. */
+export function withoutMessages(io: CliIo): CliIo {
+  return { ...io, stderr: { ...io.stderr, write: () => undefined } }
+}
+
 /** Prints a warning and asks the user to confirm. The end of input counts as "no". */
 export async function confirm({ stdin, stdout }: CliIo, warning: string): Promise<boolean> {
   stdout.write(`${warning}\nAre you sure you want to continue? [y/N] `)

@@ -12,17 +12,26 @@ import { type AnyCommand, exitError } from './command.ts'
  */
 export const mistakes: readonly (readonly [commands: readonly string[], hint: string])[] = [
   [
-    ['run', 'create', 'service run'],
-    'To run an image in the cluster, use "agent service create IMAGE".\nTo run one container on this node, use "agent container run IMAGE".',
+    ['run', 'create'],
+    'To run an image in the cluster, use "agent service create IMAGE".\nTo run one container on this node, use "agent container run IMAGE".\nTo run a command with the settings of a service, use "agent service run SERVICE COMMAND".',
   ],
   [
-    ['deploy', 'up', 'apply', 'compose', 'service deploy', 'stack create', 'stack update'],
+    ['deploy', 'up', 'apply', 'service deploy', 'stack create', 'stack update'],
     'To deploy or update a Compose file, use "agent stack deploy -c FILE STACK".',
   ],
+  [
+    ['compose'],
+    'Skep runs a Compose project as a stack. In the directory of the project, use\n"agent stack deploy", "agent stack ps", "agent stack logs", "agent stack run SERVICE COMMAND",\n"agent stack stop", "agent stack start", "agent stack restart" or "agent stack rm".\nTo run a command in a running service, use "agent exec -it SERVICE COMMAND".',
+  ],
   [['down'], 'To remove a stack, use "agent stack rm STACK".'],
+  [['stack kill', 'stack pause'], 'To stop the services of a stack, use "agent stack stop".'],
+  [
+    ['stack pull'],
+    'To update the images of a stack, use "agent stack deploy", which looks up their tags.',
+  ],
   [
     ['build', 'image build'],
-    'Skep does not build images. Build the image with Docker or Podman, and push it to a\nregistry or copy it to the cluster with "agent image push IMAGE".',
+    '"agent stack deploy" builds the images of a Compose project. Build any other image with Docker or\nPodman, and push it to a registry or copy it to the cluster with "agent image push IMAGE".',
   ],
   [['images'], 'To list the images on this node, use "agent image ls".'],
   [['pull'], 'To download an image to this node, use "agent image pull IMAGE".'],
@@ -33,7 +42,10 @@ export const mistakes: readonly (readonly [commands: readonly string[], hint: st
     ['rm'],
     'To remove a service, use "agent service rm SERVICE".\nTo remove a standalone container, use "agent container rm CONTAINER".',
   ],
-  [['scale'], 'To change the number of replicas, use "agent service scale SERVICE=REPLICAS".'],
+  [
+    ['scale', 'stack scale'],
+    'To change the number of replicas, use "agent service scale SERVICE=REPLICAS".',
+  ],
   [['rollback'], 'To undo the last update of a service, use "agent service rollback SERVICE".'],
   [['stats'], 'To see the resource usage of nodes and services, use "agent top".'],
   [
@@ -54,19 +66,21 @@ export const mistakes: readonly (readonly [commands: readonly string[], hint: st
     'To add a node, run "agent token worker" on a manager, and run the command that it\nprints on the new machine.',
   ],
   [
-    ['service restart', 'stack restart'],
-    'To restart the tasks of a service, use "agent service update --force SERVICE".',
+    ['service restart'],
+    'To restart the tasks of a service, use "agent service update --force SERVICE".\nFor a service of a stack, you can also use "agent stack restart STACK SERVICE".',
   ],
   [
-    ['service stop', 'stack stop'],
-    'To stop a service without removing it, use "agent service scale SERVICE=0".',
+    ['service stop'],
+    'To stop a service without removing it, use "agent service scale SERVICE=0".\nFor a service of a stack, "agent stack stop STACK SERVICE" remembers the number of replicas.',
   ],
   [
-    ['service start', 'stack start'],
-    'To start a service that was scaled to 0, use "agent service scale SERVICE=1".',
+    ['service start'],
+    'To start a service that was scaled to 0, use "agent service scale SERVICE=1".\nFor a stopped service of a stack, use "agent stack start STACK SERVICE".',
   ],
-  [['service exec'], 'To run a command in a task, use "agent exec SERVICE.SLOT COMMAND".'],
-  [['stack logs'], 'To see the logs of a service in a stack, use "agent logs STACK_SERVICE".'],
+  [
+    ['service exec', 'stack exec'],
+    'To run a command in a task, use "agent exec SERVICE.SLOT COMMAND".',
+  ],
   [
     ['secret update'],
     'A secret cannot be changed. Create a new secret, and switch to it with\n"agent service update --secret-rm OLD --secret-add NEW SERVICE".',

@@ -60,6 +60,7 @@ export const variantTests: readonly string[] = [
   'test/e2e/cluster/upgrade.test.ts',
   'test/e2e/containers/engines.test.ts',
   'test/e2e/examples.test.ts',
+  'test/e2e/services/daily-commands.test.ts',
   'test/e2e/services/replaced-mounts.test.ts',
   'test/e2e/services/waiting.test.ts',
   'test/e2e/services/stack-revisions.test.ts',

@@ -26,8 +26,8 @@ export async function runExec(
 ): Promise<number | undefined> {
   const { api, flags, io } = context
   const isAttached = !flags.isOn('detach')
-  const isTerminal = flags.isOn('tty')
-  const isInput = flags.isOn('interactive') && isAttached
+  const isTerminal = flags.isOn('tty') && !flags.isOn('no-tty')
+  const isInput = (flags.isOn('interactive') || flags.isOn('no-tty')) && isAttached
   const form = streamOptions(context, { isTerminal, isInput })
   const container = encodeURIComponent(await find())
   const environment = [

@@ -18,8 +18,9 @@ import {
   taskFlags,
   waitTimeoutFlag,
 } from '../flags/common-flags.ts'
-import { withNameHints } from './name-hints.ts'
+import { runFlags } from './run-flags.ts'
 import { createFlags, detachFlag, updateCommandFlags } from './service-flags.ts'
+import { withShortNames } from './short-names.ts'
 
 const commands: readonly CliCommand[] = [
   {
@@ -99,6 +100,16 @@ const commands: readonly CliCommand[] = [
   },
   {
     type: 'command',
+    name: 'run',
+    usage: '[OPTIONS] SERVICE [COMMAND] [ARG...]',
+    short: 'Run a one-off command with the settings of a service',
+    arguments: atLeast(1),
+    flags: runFlags,
+    isInterspersed: false,
+    run: async (context) => (await import('./service-run.ts')).runService(context),
+  },
+  {
+    type: 'command',
     name: 'scale',
     usage: 'SERVICE=REPLICAS [SERVICE=REPLICAS...]',
     short: 'Scale one or multiple replicated services',
@@ -119,7 +130,7 @@ const commands: readonly CliCommand[] = [
 ]
 
 export const serviceCommands: readonly CliCommand[] = commands.map((command) =>
-  ['create', 'ls'].includes(command.name) ? command : withNameHints(command),
+  ['create', 'ls'].includes(command.name) ? command : withShortNames(command),
 )
 
 function checkScaleArguments(args: readonly string[], resolved: ResolvedCommand): void {

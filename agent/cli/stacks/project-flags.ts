@@ -4,9 +4,17 @@ import type { Flag } from '../flags/flags.ts'
 
 export const composeFileFlag: Flag = {
   name: 'compose-file',
+  alias: 'file',
   short: 'c',
   kind: 'strings',
   help: 'Path to a Compose file, or "-" to read from stdin (default: COMPOSE_FILE, or compose.yaml and its override file)',
+}
+
+export const projectNameFlag: Flag = {
+  name: 'project-name',
+  short: 'p',
+  kind: 'string',
+  help: 'Name of the stack (default: that of the project in the current directory)',
 }
 
 export const envFileFlag: Flag = {

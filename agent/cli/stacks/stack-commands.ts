@@ -5,14 +5,31 @@ import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
 import {
   listFlags,
   listFormatFlag,
+  logFlags,
   quietProgressFlag,
   taskFlags,
   waitTimeoutFlag,
 } from '../flags/common-flags.ts'
+import { runFlags } from '../services/run-flags.ts'
 import { detachFlag } from '../services/service-flags.ts'
 import { deployCommands } from './deploy-commands.ts'
+import { composeFileFlag, envFileFlag, profileFlag, projectNameFlag } from './project-flags.ts'
+import type { NameUse } from './project-names.ts'
 
-export const stackCommands: readonly CliCommand[] = [
+/** The commands that find the stack of the project in the current directory if none is named. */
+const nameUses: Readonly<Record<string, NameUse>> = {
+  history: { isChange: false },
+  logs: { isChange: false, rest: 'services' },
+  ps: { isChange: false },
+  restart: { isChange: true, rest: 'services' },
+  rm: { isChange: true },
+  rollback: { isChange: true, rest: 'revision' },
+  services: { isChange: false },
+  start: { isChange: true, rest: 'services' },
+  stop: { isChange: true, rest: 'services' },
+}
+
+const commands: readonly CliCommand[] = [
   allowCommand,
   ...deployCommands,
   {
@@ -57,11 +74,29 @@ export const stackCommands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'history',
-    usage: '[OPTIONS] STACK',
+    usage: '[OPTIONS] [STACK]',
     short: 'List the revisions of a stack',
-    arguments: exactly(1),
+    arguments: between(0, 1),
     flags: [listFormatFlag],
     run: async (context) => (await import('./stack-revisions.ts')).listRevisions(context),
+  },
+  {
+    type: 'command',
+    name: 'logs',
+    usage: '[OPTIONS] [STACK] [SERVICE...]',
+    short: 'Fetch the merged logs of the services in a stack',
+    arguments: atLeast(0),
+    flags: [
+      ...logFlags.filter(({ name }) => ['follow', 'since', 'tail', 'timestamps'].includes(name)),
+      {
+        name: 'no-log-prefix',
+        kind: 'bool',
+        help: 'Do not print the name of the task before each line',
+      },
+      { name: 'until', kind: 'string', help: 'Show logs before a time, in the formats of --since' },
+      projectNameFlag,
+    ],
+    run: async (context) => (await import('./stack-logs.ts')).showStackLogs(context),
   },
   {
     type: 'command',
@@ -76,9 +111,9 @@ export const stackCommands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'ps',
-    usage: '[OPTIONS] STACK',
+    usage: '[OPTIONS] [STACK]',
     short: 'List the tasks in the stack',
-    arguments: exactly(1),
+    arguments: between(0, 1),
     flags: taskFlags,
     run: async (context) => (await import('./stack-list.ts')).listStackTasks(context),
   },
@@ -100,11 +135,20 @@ export const stackCommands: readonly CliCommand[] = [
   },
   {
     type: 'command',
+    name: 'restart',
+    usage: '[OPTIONS] [STACK] [SERVICE...]',
+    short: 'Restart the services of a stack in the order of their dependencies',
+    arguments: atLeast(0),
+    flags: [projectNameFlag, quietProgressFlag, waitTimeoutFlag],
+    run: async (context) => (await import('./stack-lifecycle.ts')).restartStack(context),
+  },
+  {
+    type: 'command',
     name: 'rm',
     aliases: ['remove', 'down'],
-    usage: '[OPTIONS] STACK [STACK...]',
+    usage: '[OPTIONS] [STACK...]',
     short: 'Remove one or more stacks',
-    arguments: atLeast(1),
+    arguments: atLeast(0),
     flags: [
       {
         name: 'detach',
@@ -113,16 +157,28 @@ export const stackCommands: readonly CliCommand[] = [
         help: 'Do not wait for stack removal',
         default: 'true',
       },
+      { name: 'force', kind: 'bool', help: 'With --volumes, do not prompt for confirmation' },
+      {
+        name: 'remove-orphans',
+        kind: 'bool',
+        help: 'Also remove the services that have left the files, which is always done',
+      },
+      {
+        name: 'volumes',
+        short: 'v',
+        kind: 'bool',
+        help: "Wait, and DELETE THE DATA in the stack's own volumes",
+      },
       waitTimeoutFlag,
     ],
-    run: async (context) => (await import('./stack-list.ts')).removeStacks(context),
+    run: async (context) => (await import('./stack-remove.ts')).removeStacks(context),
   },
   {
     type: 'command',
     name: 'rollback',
-    usage: '[OPTIONS] STACK [REVISION]',
+    usage: '[OPTIONS] [STACK] [REVISION]',
     short: 'Restore an earlier revision of a stack',
-    arguments: between(1, 2),
+    arguments: between(0, 2),
     flags: [
       detachFlag,
       { name: 'dry-run', kind: 'bool', help: 'Only show what the rollback would change' },
@@ -133,12 +189,52 @@ export const stackCommands: readonly CliCommand[] = [
   },
   {
     type: 'command',
+    name: 'run',
+    usage: '[OPTIONS] SERVICE [COMMAND] [ARG...]',
+    short: 'Run a one-off command with a service of the Compose files',
+    arguments: atLeast(1),
+    isInterspersed: false,
+    flags: [
+      ...runFlags,
+      composeFileFlag,
+      envFileFlag,
+      profileFlag,
+      projectNameFlag,
+      { name: 'build', kind: 'bool', help: 'Build the images first, even if they exist' },
+      {
+        name: 'no-deps',
+        kind: 'bool',
+        help: 'Do not start or wait for the dependencies of the service',
+      },
+    ],
+    run: async (context) => (await import('./stack-run.ts')).runInStack(context),
+  },
+  {
+    type: 'command',
     name: 'services',
-    usage: '[OPTIONS] STACK',
+    usage: '[OPTIONS] [STACK]',
     short: 'List the services in the stack',
-    arguments: exactly(1),
+    arguments: between(0, 1),
     flags: listFlags,
     run: async (context) => (await import('./stack-list.ts')).listStackServices(context),
+  },
+  {
+    type: 'command',
+    name: 'start',
+    usage: '[OPTIONS] [STACK] [SERVICE...]',
+    short: 'Start the stopped services of a stack',
+    arguments: atLeast(0),
+    flags: [detachFlag, projectNameFlag, quietProgressFlag, waitTimeoutFlag],
+    run: async (context) => (await import('./stack-lifecycle.ts')).startStack(context),
+  },
+  {
+    type: 'command',
+    name: 'stop',
+    usage: '[OPTIONS] [STACK] [SERVICE...]',
+    short: 'Stop the services of a stack without removing them',
+    arguments: atLeast(0),
+    flags: [projectNameFlag, waitTimeoutFlag],
+    run: async (context) => (await import('./stack-lifecycle.ts')).stopStack(context),
   },
   {
     type: 'command',
@@ -165,3 +261,13 @@ export const stackCommands: readonly CliCommand[] = [
     run: async (context) => (await import('./stack-follow.ts')).unfollowStacks(context),
   },
 ]
+
+export const stackCommands: readonly CliCommand[] = commands.map((command) => {
+  const use = nameUses[command.name]
+  if (use === undefined) return command
+  const run: CliCommand['run'] = async (context) => {
+    const args = await (await import('./project-names.ts')).withStackName(context, use)
+    return command.run({ ...context, args })
+  }
+  return { ...command, flags: [...command.flags, composeFileFlag], run }
+})

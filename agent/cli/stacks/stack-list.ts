@@ -1,22 +1,21 @@
-// Implements the stack commands that need no Compose file: ls, ps, services and rm. A stack
+// Implements the stack commands that need no Compose file: ls, ps and services. A stack
 // consists of all objects whose namespace label has the stack's name.
 
 import { hasCode } from '../../../core/base/error.ts'
 import { storedRules } from '../../../core/compose/rules.ts'
 import { namespaceLabel } from '../../../core/compose/stack-json.ts'
+import { isOneOff } from '../../../core/object/one-off.ts'
+import { stoppedLabel } from '../../../core/spec/stopped.ts'
 import { type ApiClient, type FilterValues, formatFilters } from '../api.ts'
-import type { NetworkJson, ObjectJson, ServiceJson, TaskJson } from '../api-json.ts'
-import type { CliIo } from '../cli-io.ts'
-import { attempt, type CommandContext, exitError, messageOf, throwAll } from '../command.ts'
+import type { ServiceJson, TaskJson } from '../api-json.ts'
+import { type CommandContext, exitError } from '../command.ts'
 import { filtersOf } from '../flags/key-value.ts'
 import { warnOfHosts } from '../hosts/service-hosts.ts'
 import { writeLine } from '../messages.ts'
 import { type ListForm, listFormat, writeList } from '../output/list.ts'
-import { compareNatural, compareText } from '../output/natural-order.ts'
+import { compareNatural } from '../output/natural-order.ts'
 import { writeServices } from '../services/service-list.ts'
-import { waitUntilStopped } from '../tasks/stop-wait.ts'
 import { printTasks } from '../tasks/task-list.ts'
-import { shouldWait } from '../wait-limit.ts'
 
 const stackForm: ListForm = {
   typeName: '*formatter.stackContext',
@@ -47,12 +46,23 @@ export async function servicesByStack(
   const services = await api.get<readonly ServiceJson[]>('/services', {
     query: { filters: formatFilters({ label: [namespaceLabel] }) },
   })
-  return Map.groupBy(services, ({ Spec: spec }) => spec?.Labels?.[namespaceLabel] ?? '')
+  return Map.groupBy(
+    services.filter(isMember),
+    ({ Spec: spec }) => spec?.Labels?.[namespaceLabel] ?? '',
+  )
 }
 
-/** Returns the deployed services of the stack. */
-export function stackServices(api: ApiClient, stack: string): Promise<readonly ServiceJson[]> {
-  return api.get('/services', { query: { filters: formatFilters(stackFilter(stack)) } })
+/** Returns the deployed services of the stack, apart from one-off jobs. */
+export async function stackServices(
+  api: ApiClient,
+  stack: string,
+): Promise<readonly ServiceJson[]> {
+  const query = { filters: formatFilters(stackFilter(stack)) }
+  return (await api.get<readonly ServiceJson[]>('/services', { query })).filter(isMember)
+}
+
+function isMember({ Spec: spec }: ServiceJson): boolean {
+  return !isOneOff(spec?.Labels)
 }
 
 export async function servicesByName(
@@ -74,7 +84,7 @@ export function sourcePath(stack: string): string {
 }
 
 /** Describes the source of each followed stack. Docker and older agents have no such stacks. */
-async function sourcesByStack(api: ApiClient): Promise<ReadonlyMap<string, string>> {
+export async function sourcesByStack(api: ApiClient): Promise<ReadonlyMap<string, string>> {
   try {
     const sources = await api.get<readonly SourceJson[]>('/skep/sources')
     return new Map(sources.map(({ Stack, Summary }) => [Stack, Summary]))
@@ -116,7 +126,15 @@ export async function listStackTasks(context: CommandContext): Promise<undefined
   const tasks = await context.api.get<readonly TaskJson[]>('/tasks', {
     query: { filters: formatFilters(filters) },
   })
-  if (tasks.length === 0) throw exitError(`nothing found in stack: ${stack}`, 1)
+  if (tasks.length === 0) {
+    const services = await stackServices(context.api, stack)
+    if (!services.some(({ Spec: spec }) => spec?.Labels?.[stoppedLabel]))
+      throw exitError(`nothing found in stack: ${stack}`, 1)
+    writeLine(
+      context.io.stderr,
+      `Stack ${stack} is stopped. To start it, run "agent stack start ${stack}".`,
+    )
+  }
   await printTasks(context, tasks)
   const services = new Set(tasks.flatMap(({ ServiceID }) => ServiceID ?? []))
   if (!context.flags.isOn('quiet')) await warnOfHosts(context, [...services])
@@ -138,96 +156,4 @@ export async function listStackServices(context: CommandContext): Promise<undefi
   if (services.length === 0) writeLine(io.stderr, `Nothing found in stack: ${stack}`)
   else writeServices(context, services)
   return undefined
-}
-
-/** The objects that belong to a stack. */
-export interface StackObjects {
-  readonly services: readonly ServiceJson[]
-  readonly networks: readonly NetworkJson[]
-  readonly secrets: readonly ObjectJson[]
-  readonly configs: readonly ObjectJson[]
-}
-
-/** Returns all objects that carry the stack's label. */
-async function stackObjects(api: ApiClient, stack: string): Promise<StackObjects> {
-  const query = { filters: formatFilters(stackFilter(stack)) }
-  return {
-    services: await api.get('/services', { query }),
-    networks: await api.get('/networks', { query }),
-    secrets: await api.get('/secrets', { query }),
-    configs: await api.get('/configs', { query }),
-  }
-}
-
-/** Runs `stack rm`. */
-export async function removeStacks(context: CommandContext): Promise<undefined> {
-  const { api, args, io } = context
-  for (const stack of args) checkStackName(stack)
-  const errors: string[] = []
-  const removed: string[] = []
-  const sources = await sourcesByStack(api)
-  for (const stack of args) {
-    // Otherwise the next commit would create the stack again.
-    if (sources.has(stack)) {
-      await attempt(`failed to unfollow stack ${stack}`, () => api.delete(sourcePath(stack)))
-      writeLine(io.stdout, `Stack ${stack} no longer follows its source`)
-    }
-    const { services, networks, secrets, configs } = await stackObjects(api, stack)
-    const all = [
-      ...named('service', services),
-      ...named('secret', secrets),
-      ...named('config', configs),
-      ...networks.map(({ Id: id, Name: name = '' }) => ({ kind: 'network', id, name })),
-    ]
-    if (all.length === 0) {
-      writeLine(io.stderr, `Nothing found in stack: ${stack}`)
-      continue
-    }
-    const isWhole = await removeAll({ api, io }, all)
-    if (!isWhole) errors.push(`failed to remove some resources from stack: ${stack}`)
-    else removed.push(stack)
-  }
-  for (const stack of shouldWait(context) ? removed : []) {
-    const continuing = `The removal of stack ${stack} continues in the background.`
-    await waitUntilStopped(context, { filters: stackFilter(stack), isQuiet: true, continuing })
-  }
-  throwAll(errors)
-  return undefined
-}
-
-/** A service, network, secret or config that is to be removed. */
-export interface RemovableObject {
-  readonly kind: string
-  readonly id: string
-  readonly name: string
-}
-
-function named(
-  kind: string,
-  objects: readonly { readonly ID: string; readonly Spec?: { readonly Name?: string } }[],
-): readonly RemovableObject[] {
-  return objects
-    .map(({ ID: id, Spec: spec }) => ({ kind, id, name: spec?.Name ?? '' }))
-    .toSorted((one, other) => compareText(one.name, other.name))
-}
-
-/**
- * Removes objects one at a time and prints each name. Returns false if any object could not be
- * removed.
- */
-async function removeAll(
-  { api, io }: { readonly api: ApiClient; readonly io: CliIo },
-  all: readonly RemovableObject[],
-): Promise<boolean> {
-  let isWhole = true
-  for (const { kind, id, name } of all) {
-    writeLine(io.stdout, `Removing ${kind} ${name}`)
-    try {
-      await api.delete(`/${kind}s/${id}`)
-    } catch (error) {
-      isWhole = false
-      writeLine(io.stderr, `Failed to remove ${kind} ${name}: ${messageOf(error)}`)
-    }
-  }
-  return isWhole
 }

@@ -1,4 +1,4 @@
-// Waits until tasks have stopped, for `node update --wait` and `stack rm --detach=false`.
+// Waits until tasks have stopped, for commands such as `node update --wait` and `stack stop`.
 
 import { type ApiClient, type FilterValues, formatFilters } from '../api.ts'
 import type { TaskJson } from '../api-json.ts'
@@ -10,20 +10,30 @@ import { nameResolver, taskName } from './task-list.ts'
 const ended = new Set(['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned'])
 const namesMax = 10
 
+export function hasEnded({ Status }: TaskJson): boolean {
+  return ended.has(Status?.State ?? '')
+}
+
 /**
  * Waits until no active task matches the filters. Ctrl-C makes the command exit with status 130, and
  * --timeout with status 1. Both errors end with the sentence `continuing`.
  */
 export async function waitUntilStopped(
   context: CommandContext,
-  how: { readonly filters: FilterValues; readonly isQuiet: boolean; readonly continuing: string },
+  how: {
+    readonly filters: FilterValues
+    /** Narrows the filters. */
+    readonly isAwaited?: (task: TaskJson) => boolean
+    readonly isQuiet: boolean
+    readonly continuing: string
+  },
 ): Promise<void> {
   const { api, flags, io } = context
   const query = { filters: formatFilters(how.filters) }
   let last = 'waiting for the tasks to stop'
   const ending = await pollWithinLimit(context, async (signal) => {
     const tasks = await api.get<readonly TaskJson[]>('/tasks', { query, signal })
-    const living = tasks.filter(({ Status }) => !ended.has(Status?.State ?? ''))
+    const living = tasks.filter((task) => !hasEnded(task) && how.isAwaited?.(task) !== false)
     if (living.length === 0) return true
     if (how.isQuiet) return false
     const text = await waitingFor(api, living)

@@ -2,7 +2,7 @@
 
 import { atLeast, between, type CliCommand, none } from '../command.ts'
 import { execFlags, logFlags, nodeLogFlags, taskFlags } from '../flags/common-flags.ts'
-import { withNameHints } from '../services/name-hints.ts'
+import { withShortNames } from '../services/short-names.ts'
 
 const commands: readonly CliCommand[] = [
   {
@@ -33,9 +33,18 @@ const commands: readonly CliCommand[] = [
     short: 'Run a command in a starting or running task on any node',
     arguments: atLeast(2),
     isInterspersed: false,
-    flags: execFlags,
+    flags: [
+      ...execFlags,
+      {
+        name: 'no-tty',
+        alias: 'no-TTY',
+        short: 'T',
+        kind: 'bool',
+        help: 'Keep STDIN open without a pseudo-TTY, as in Compose',
+      },
+    ],
     run: async (context) => (await import('./exec.ts')).execInTask(context),
   },
 ]
 
-export const taskCommands: readonly CliCommand[] = commands.map(withNameHints)
+export const taskCommands: readonly CliCommand[] = commands.map(withShortNames)

@@ -1,6 +1,7 @@
 // Tests the hints for common mistakes, and the names and hints that the CLI adds to the API's errors.
 
 import t, { type Test } from 'tap'
+import { composeHints } from '../../../agent/cli/compose-hints.ts'
 import { descriptions } from '../../../agent/cli/descriptions.ts'
 import { mistakes } from '../../../agent/cli/unknown-command.ts'
 import { localCommands } from '../../../agent/local/local-commands.ts'
@@ -41,12 +42,28 @@ t.test('each mistaken command gets its hint and exits with 1', async (t) => {
 
 t.test('hints and help paragraphs recommend only commands and flags that exist', async (t) => {
   const all = await allCommands()
-  const texts = [...mistakes.map(([, hint]) => hint), ...Object.values(descriptions)]
+  const texts = [
+    ...mistakes.map(([, hint]) => hint),
+    ...composeHints.map(([, , hint]) => hint),
+    ...Object.values(descriptions),
+  ]
   for (const [, line = ''] of texts.join('\n').matchAll(/"(agent [^"]+)"/g)) {
     const found = all.find(({ path }) => `${line} `.startsWith(`${path} `))
     const known = found?.command.flags.map(({ name }) => `--${name}`)
     const flags = line.split(' ').filter((word) => word.startsWith('--'))
     t.ok(known !== undefined && flags.every((flag) => known.includes(flag)), line)
+  }
+})
+
+t.test('each flag of Compose that a command lacks gets its hint', async (t) => {
+  for (const [commands, flags, hint] of composeHints) {
+    for (const line of commands.flatMap((command) =>
+      flags.split(' ').map((flag) => `${command} ${flag} 5`),
+    )) {
+      const { exitCode, err } = await run(line.split(' '))
+      // The -f of some commands is their own --filter, for which "5" is invalid too.
+      t.strictSame([exitCode, err.split('\n\n')[1]], [125, hint], line)
+    }
   }
 })
 

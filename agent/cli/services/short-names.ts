@@ -1,4 +1,4 @@
-// Suggests the full name of a stack's service. A Compose file calls a service "web", but the cluster
+// Finds or suggests the full name of a stack's service. A Compose file calls a service "web", but the cluster
 // calls it "shop_web", so users often type the short name.
 
 import { CodedError } from '../../../core/base/error.ts'
@@ -6,20 +6,26 @@ import type { ApiClient } from '../api.ts'
 import type { ServiceJson } from '../api-json.ts'
 import type { CliCommand } from '../command.ts'
 
+/** The commands that can be given a guessed name without any risk. */
+const readingCommands = ['inspect', 'logs', 'ps']
+
 /**
- * Wraps a command whose arguments name services, as NAME, NAME.SLOT or NAME=REPLICAS. If the
- * command fails because the user typed "web" for the stack service "shop_web", the error suggests
- * the full name. The original message and exit code are kept.
+ * Wraps a command whose arguments name services, as NAME, NAME.SLOT or NAME=REPLICAS. In a project's
+ * directory, the command accepts "web" for the stack service "shop_web". If the command fails because
+ * of such a name elsewhere, the error suggests the full name, and keeps its message and exit code.
  */
-export function withNameHints(command: CliCommand): CliCommand {
+export function withShortNames(command: CliCommand): CliCommand {
   const run: CliCommand['run'] = async (context) => {
+    // In a command such as `exec`, only the first argument is a service name. The other arguments
+    // are the command to run.
+    const typed = command.isInterspersed === false ? context.args.slice(0, 1) : context.args
+    const { withServiceNames } = await import('../stacks/project-names.ts')
+    const isChange = !readingCommands.includes(command.name)
+    const args = await withServiceNames(context, typed, { isChange })
     try {
-      return await command.run(context)
+      return await command.run({ ...context, args: [...args, ...context.args.slice(args.length)] })
     } catch (error) {
       if (!(error instanceof CodedError)) throw error
-      // In a command such as `exec`, only the first argument is a service name. The other arguments
-      // are the command to run.
-      const args = command.isInterspersed === false ? context.args.slice(0, 1) : context.args
       const mentioned = args.filter((arg) => error.message.includes(splitArgument(arg).name))
       const hints = await findFullNames(context.api, mentioned)
       if (hints.length === 0) throw error

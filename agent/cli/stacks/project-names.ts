@@ -1,0 +1,159 @@
+// Completes the names on a command line from the Compose project in the current directory: a missing
+// stack name, and "web" for the service "shop_web". A name that the user gives always wins.
+//
+// Projects in different directories can have the same name. If the stack of that name comes from
+// elsewhere, a command that changes something is refused, and any other command warns.
+
+import { hostname } from 'node:os'
+import { CodedError } from '../../../core/base/error.ts'
+import { record } from '../../../core/base/loose-json.ts'
+import { shellWord } from '../../../core/base/shell-word.ts'
+import { namespaceLabel, scopedName } from '../../../core/compose/stack-json.ts'
+import type { HistoryJson } from '../../../core/stack/history-json.ts'
+import type { ServiceJson } from '../api-json.ts'
+import { type CommandContext, exitError } from '../command.ts'
+import { flagValues } from '../flags/flags.ts'
+import { withoutMessages, writeLine, writeWarning } from '../messages.ts'
+import { findProject, type Project } from './find-project.ts'
+
+export interface NameUse {
+  /** True if the command can stop, change or delete something. */
+  readonly isChange: boolean
+  /** The arguments that can follow the stack's name, and can then also stand in its place. */
+  readonly rest?: 'services' | 'revision'
+}
+
+/** Returns the command's arguments with a stack's name in the first place. */
+export async function withStackName(
+  context: CommandContext,
+  use: NameUse,
+): Promise<readonly string[]> {
+  const { args, flags, path } = context
+  if (flags.isSet('project-name')) return [flags.text('project-name'), ...args]
+  const [first] = args
+  if (first !== undefined && use.rest === undefined) return args
+  if (first !== undefined && use.rest === 'revision' && !/^\d+$/.test(first)) return args
+  const project = await (first === undefined ? requireProject(context) : projectIfAny(context))
+  if (project === undefined || first === project.stack) return args
+  const services = await context.api.get<readonly ServiceJson[]>('/services')
+  const { stack } = project
+  if (first !== undefined) {
+    const isStack = namesIn(services, first).length > 0
+    const isService = fullName(stack, first, namesIn(services, stack)) !== undefined
+    if (use.rest === 'services' ? !isService : isStack) return args
+    if (isStack) {
+      throw exitError(
+        `${first} is both a stack and a service of stack ${stack}: run "${path} -p ${shellWord(first)}" for the stack, or "${path} -p ${shellWord(stack)} ${shellWord(first)}" for the service`,
+        1,
+      )
+    }
+  }
+  const example = [path, stack, ...args].map((word, at) => (at === 0 ? word : shellWord(word)))
+  await checkOrigin(context, project, { ...use, services, example: example.join(' ') })
+  return [stack, ...args]
+}
+
+/** Replaces short service names in arguments of the form NAME, NAME.SLOT or NAME=REPLICAS. */
+export async function withServiceNames(
+  context: CommandContext,
+  args: readonly string[],
+  use: NameUse,
+): Promise<readonly string[]> {
+  const project = args.length === 0 ? undefined : await projectIfAny(context)
+  if (project === undefined) return args
+  // The command itself reports that the cluster is unreachable.
+  const services = (await unlessFailing(context.api.get<readonly ServiceJson[]>('/services'))) ?? []
+  const all = new Set(services.map(({ Spec }) => Spec?.Name))
+  const own = namesIn(services, project.stack)
+  const completed = args.map((arg) => {
+    // A key of a Compose file may contain dots, but the name of a service may not.
+    const names = [arg.replace(/=.*/s, ''), arg.replace(/\.\d+$/, ''), arg.replace(/[.=].*/s, '')]
+    for (const name of names.some((each) => all.has(each)) ? [] : names) {
+      const full = fullName(project.stack, name, own)
+      if (full !== undefined) return `${full}${arg.slice(name.length)}`
+    }
+    return arg
+  })
+  const example = completed.find((arg, at) => arg !== args[at])
+  if (example !== undefined) await checkOrigin(context, project, { ...use, services, example })
+  return completed
+}
+
+/** Returns the one of `names` that a full name or a key of the stack's Compose file stands for. */
+export function fullName(
+  stack: string,
+  name: string,
+  names: readonly string[],
+): string | undefined {
+  return [name, scopedName(stack, name)].find((each) => names.includes(each))
+}
+
+/** Returns the project that --compose-file names, or else that of the current directory. */
+export async function requireProject(context: CommandContext): Promise<Project> {
+  try {
+    return await readProject(context)
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    throw exitError(`no stack name given, and the project could not be read: ${error.message}`, 1)
+  }
+}
+
+/** Works like `requireProject`, but a missing or broken project must not hinder the command. */
+export function projectIfAny(context: CommandContext): Promise<Project | undefined> {
+  return unlessFailing(readProject(context))
+}
+
+function readProject(context: CommandContext): Promise<Project> {
+  // The other flags are left out, because --env-file has another meaning for `exec`.
+  const names = ['compose-file'].filter((name) => context.flags.isSet(name))
+  const flags = flagValues([], new Map(names.map((name) => [name, context.flags.all(name)])))
+  return findProject({ ...context, io: withoutMessages(context.io), args: [], flags })
+}
+
+/**
+ * Throws or warns if the project's name has led to the stack of another project. `example` shows how
+ * to name that stack explicitly.
+ */
+export async function checkOrigin(
+  { api, io }: CommandContext,
+  { stack, directory, sources }: Project,
+  use: NameUse & { readonly services: readonly ServiceJson[]; readonly example: string },
+): Promise<void> {
+  const deployed = namesIn(use.services, stack)
+  if (deployed.length === 0) return
+  const path = `/skep/stacks/${encodeURIComponent(stack)}/history`
+  const { Revisions = [] } = (await unlessFailing(api.get<HistoryJson>(path))) ?? {}
+  const origin = Revisions.findLast(({ Origin }) => Origin !== 'found running')?.Origin
+  if (origin === `${hostname()}:${directory}`) return
+  const keys = [...sources.values()].flatMap(({ data }) =>
+    Object.keys(record(record(data)['services'])),
+  )
+  const isRelated = keys.length === 0 || keys.some((key) => fullName(stack, key, deployed))
+  if (origin === undefined && isRelated) {
+    if (use.isChange)
+      writeLine(io.stderr, `Using stack ${stack}, named by the project in ${directory}`)
+    return
+  }
+  const doubt =
+    origin === undefined
+      ? `${stack} has none of the services of the project in ${directory}`
+      : `${stack} was deployed from ${origin}, and not from ${directory} on this machine`
+  if (!use.isChange) return writeWarning(io, `Stack ${doubt}.`)
+  throw exitError(
+    `stack ${doubt}, so it may belong to another project and nothing was changed. If you mean that stack, give its name, as in "${use.example}"`,
+    1,
+  )
+}
+
+function namesIn(services: readonly ServiceJson[], stack: string): readonly string[] {
+  return services.flatMap(({ Spec }) =>
+    Spec?.Labels?.[namespaceLabel] === stack ? (Spec.Name ?? []) : [],
+  )
+}
+
+function unlessFailing<T>(work: Promise<T>): Promise<T | undefined> {
+  return work.catch((error: unknown) => {
+    if (error instanceof CodedError) return undefined
+    throw error
+  })
+}

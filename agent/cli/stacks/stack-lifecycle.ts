@@ -1,0 +1,168 @@
+// Implements `stack stop`, `stack start` and `stack restart` with ordinary updates of services, which
+// leaders of every version accept. core/spec/stopped.ts describes a stopped service.
+
+import { isOneOff } from '../../../core/object/one-off.ts'
+import { scheduleLabel } from '../../../core/object/schedule.ts'
+import { isJob, type ServiceSpec } from '../../../core/object/service.ts'
+import { backupCommandLabel } from '../../../core/object/volume/storage-labels.ts'
+import { parseServiceSpec, serviceSpecJson } from '../../../core/spec/service-json.ts'
+import { isStopped, stoppedLabel, withoutStop, withStop } from '../../../core/spec/stopped.ts'
+import { startGroups, withDependencies } from '../../../core/stack/order.ts'
+import { formatFilters } from '../api.ts'
+import type { ServiceJson, TaskJson } from '../api-json.ts'
+import { attempt, type CommandContext } from '../command.ts'
+import { writeLine, writeWarning } from '../messages.ts'
+import { retryOnConflict } from '../retry-on-conflict.ts'
+import { checkWait, type ServiceChange, waitOnServices } from '../services/progress.ts'
+import { hasEnded, waitUntilStopped } from '../tasks/stop-wait.ts'
+import { shouldWait } from '../wait-limit.ts'
+import { sourcesByStack, stackFilter } from './stack-list.ts'
+import { type Selection, type StackMember, selectMembers } from './stack-members.ts'
+
+/** Stops each service after the services that depend on it have stopped. */
+export async function stopStack(context: CommandContext): Promise<undefined> {
+  const selection = await selectMembers(context)
+  const { stack } = selection
+  const query = { filters: formatFilters(stackFilter(stack)) }
+  const tasks = await context.api.get<readonly TaskJson[]>('/tasks', { query })
+  const active = new Set(tasks.filter((task) => !hasEnded(task)).map(({ ServiceID }) => ServiceID))
+  for (const group of chosenGroups(selection).toReversed()) {
+    for (const member of group) {
+      const { service, spec } = member
+      const isActive = active.has(service.ID)
+      // Any update would run a finished job again.
+      const isFinished = isJob(spec.mode) && !isActive && !spec.labels[scheduleLabel]
+      if (isFinished || withStop(spec) === spec) continue
+      // Only a forced update ends the present run of a scheduled job.
+      const isForced = isJob(spec.mode) && isActive
+      await update(context, member, {
+        verb: 'stop',
+        change: (each) => withStop(isForced ? forced(each) : each),
+      })
+    }
+    await waitUntilStopped(context, {
+      filters: stackFilter(stack),
+      isAwaited: ({ ServiceID }) => group.some(({ service }) => service.ID === ServiceID),
+      isQuiet: true,
+      continuing: `Stack ${stack} is only partly stopped. Repeat the command to stop the rest.`,
+    })
+  }
+  await warnAfterStop(context, selection, active)
+  return undefined
+}
+
+async function warnAfterStop(
+  { api, io }: CommandContext,
+  { stack, chosen }: Selection,
+  active: ReadonlySet<string | undefined>,
+): Promise<void> {
+  for (const { spec } of chosen.filter(({ spec }) => spec.labels[backupCommandLabel])) {
+    const reason = 'because its backup command needs a running task'
+    writeWarning(io, `Service ${spec.name} is not backed up while it is stopped, ${reason}.`)
+  }
+  const query = { filters: formatFilters(stackFilter(stack)) }
+  for (const { ID, Spec } of await api.get<readonly ServiceJson[]>('/services', { query })) {
+    if (!isOneOff(Spec?.Labels) || !active.has(ID)) continue
+    const remedy = `To end it, run "agent service rm ${Spec?.Name}".`
+    writeWarning(io, `The one-off job ${Spec?.Name} keeps running. ${remedy}`)
+  }
+  if (!(await sourcesByStack(api)).has(stack)) return
+  writeWarning(
+    io,
+    `Stack ${stack} follows a source, and the next commit that changes the stack starts it again. To prevent this, run "agent stack unfollow ${stack}".`,
+  )
+}
+
+export async function startStack(context: CommandContext): Promise<undefined> {
+  const { stack, all, chosen } = await selectMembers(context)
+  const changes = await startMembers(context, withDependencies(chosen, all))
+  if (changes === undefined) writeLine(context.io.stdout, `Nothing to start in stack: ${stack}`)
+  else if (shouldWait(context)) await awaitChanges(context, changes)
+  return undefined
+}
+
+/**
+ * Starts the stopped ones among the services, and returns the changes to wait for, or undefined if
+ * none was stopped. The leader holds each task back until its dependencies are ready.
+ */
+export async function startMembers(
+  context: CommandContext,
+  members: readonly StackMember[],
+): Promise<readonly ServiceChange[] | undefined> {
+  const stopped = startGroups(members)
+    .flat()
+    .filter(({ spec }) => spec.labels[stoppedLabel] !== undefined)
+  for (const member of stopped)
+    await update(context, member, { verb: 'start', change: withoutStop })
+  return stopped.length === 0 ? undefined : changesOf(stopped)
+}
+
+/**
+ * Replaces the tasks of each service after those of its dependencies are ready. Unlike a stop and a
+ * start, this keeps the logs, and leaves nothing stopped if the client is interrupted.
+ */
+export async function restartStack(context: CommandContext): Promise<undefined> {
+  for (const all of chosenGroups(await selectMembers(context))) {
+    const group = all.filter(({ spec }) => !isJob(spec.mode) || isStopped(spec))
+    const change = (spec: ServiceSpec): ServiceSpec =>
+      withoutStop(isStopped(spec) ? spec : forced(spec))
+    for (const member of group) await update(context, member, { verb: 'restart', change })
+    await awaitChanges(context, changesOf(group))
+  }
+  return undefined
+}
+
+/** The order also holds between services that depend on each other only through others. */
+function chosenGroups({ all, chosen }: Selection): readonly (readonly StackMember[])[] {
+  return startGroups(all)
+    .map((group) => group.filter((member) => chosen.includes(member)))
+    .filter(({ length }) => length > 0)
+}
+
+function forced(spec: ServiceSpec): ServiceSpec {
+  return { ...spec, task: { ...spec.task, forceUpdate: spec.task.forceUpdate + 1 } }
+}
+
+/** A scheduled job has nothing to wait for. */
+function changesOf(members: readonly StackMember[]): readonly ServiceChange[] {
+  return members
+    .filter(({ spec }) => !spec.labels[scheduleLabel])
+    .map(({ service, spec }) => ({
+      id: service.ID,
+      name: spec.name,
+      isChanged: true,
+      before: service,
+    }))
+}
+
+async function awaitChanges(
+  context: CommandContext,
+  changes: readonly ServiceChange[],
+): Promise<void> {
+  checkWait(await waitOnServices(context, changes, { isQuiet: context.flags.isOn('quiet') }))
+}
+
+const progressWords = { stop: 'Stopping', start: 'Starting', restart: 'Restarting' }
+
+/** The leader's warnings are not shown, because the deployment of these settings has shown them. */
+async function update(
+  { api, io }: CommandContext,
+  { service, spec: { name } }: StackMember,
+  how: {
+    readonly verb: keyof typeof progressWords
+    readonly change: (spec: ServiceSpec) => ServiceSpec
+  },
+): Promise<void> {
+  writeLine(io.stdout, `${progressWords[how.verb]} service ${name}`)
+  const path = `/services/${service.ID}`
+  const send = async (): Promise<void> => {
+    const { Spec, Version } = await api.get<ServiceJson>(path)
+    await api.post(`${path}/update`, {
+      body: serviceSpecJson.format(how.change(parseServiceSpec(Spec))),
+      query: { version: String(Version?.Index ?? 0) },
+      // Without the second header, the manager takes these updates for a deployment by Docker's CLI.
+      headers: { 'X-Skep-Placement': 'checked', 'X-Skep-Planned': '1' },
+    })
+  }
+  await attempt(`failed to ${how.verb} service ${name}`, () => retryOnConflict(send))
+}

@@ -1,0 +1,242 @@
+// Tests how the daily commands choose their stack, services and volumes, and the rare endings of a
+// one-off command. test/e2e/services/daily-commands.test.ts runs them with real containers.
+
+import { hostname } from 'node:os'
+import t, { type Test } from 'tap'
+import { encodeFrame } from '../../../../agent/base/log-frames.ts'
+import { type Routes, startApiServer } from '../support/api-server.ts'
+import { type MemoryOptions, run } from '../support/memory-io.ts'
+
+const namespace = 'com.docker.stack.namespace'
+const project = { 'compose.yaml': 'name: shop\nservices: {web: {image: a}, db: {image: a}}' }
+
+function service(name: string, { labels = {}, mounts = [], tty = false } = {}) {
+  const stack = name.includes('_') ? { [namespace]: name.split('_')[0] } : {}
+  const TaskTemplate = { ContainerSpec: { Image: 'a', Mounts: mounts, TTY: tty } }
+  const Mode = { Replicated: { Replicas: 2 } }
+  return { ID: name, Spec: { Name: name, Labels: { ...stack, ...labels }, TaskTemplate, Mode } }
+}
+
+const shop = [service('shop_db'), service('shop_web', { labels: { 'skep.depends-on': 'shop_db' } })]
+
+/** Starts a manager with these services. Its `cli` also returns the requests that change something. */
+async function open(
+  t: Test,
+  { services = shop, origin = `${hostname()}:/home/me`, routes = {} as Routes } = {},
+) {
+  const server = await startApiServer({
+    ...routes,
+    'GET /skep/stacks/shop/history': () =>
+      origin === '' ? { status: 404 } : { body: { Revisions: [{ Origin: origin }] } },
+    'GET /skep/sources': () => ({ body: [] }),
+    'GET /services/': ({ path }) => {
+      const found = services.find(({ ID }) => path === `/services/${ID}`)
+      return found ? { body: found } : { status: 404, body: { message: 'not found' } }
+    },
+    'GET /services': ({ query }) => {
+      const wanted = Object.keys(JSON.parse(query.get('filters') ?? '{}').label ?? {})
+      const has = (labels: object) =>
+        wanted.every((each) => Object.entries(labels).some((pair) => pair.join('=') === each))
+      return { body: services.filter(({ Spec }) => has(Spec.Labels)) }
+    },
+    'GET /': () => ({ body: [] }),
+    'POST /': () => ({ body: { ID: 'job' } }),
+    'DELETE /': () => ({}),
+  })
+  t.teardown(server.close)
+  return async (line: string, options: MemoryOptions = { files: project }) => {
+    const from = server.requests.length
+    const result = await run(['-H', server.host, ...line.split(' ')], options)
+    const sent = server.requests.slice(from).filter(({ method }) => method !== 'GET')
+    return {
+      ...result,
+      changes: sent.map(({ path }) => path.replace(/^\/services\/|\/update$/g, '')),
+    }
+  }
+}
+
+t.test('in a project, commands find the stack and accept short service names', async (t) => {
+  const cli = await open(t, { services: [...shop, service('db')] })
+  for (const [line, changes] of [
+    ['stack down --remove-orphans', ['shop_web', 'shop_db']],
+    ['stack stop', ['shop_web', 'shop_db']],
+    ['stack stop db', ['shop_db']],
+    ['stack stop shop db', ['shop_db']],
+    ['service scale -d web=3', ['shop_web']],
+    ['service rm web db', ['shop_web', 'db']],
+  ]) {
+    t.hasStrict(await cli(line), { exitCode: 0, err: '', changes }, line)
+  }
+  t.match(await cli('stack rm', {}), { exitCode: 1, err: 'no stack name given' })
+  t.match(await cli('stack rm -c a.yml', { files: { 'a.yml': project['compose.yaml'] } }), {
+    exitCode: 0,
+  })
+  t.match(await cli('stack stop cache'), { exitCode: 1, err: 'cache is neither a deployed stack' })
+  t.match(await cli('service rm db', { files: { 'compose.yaml': '{' } }), { exitCode: 0 })
+})
+
+t.test('a lone number is a revision of the project', async (t) => {
+  const cli = await open(t, { routes: { 'POST /skep/stacks/': () => ({ status: 409 }) } })
+  t.strictSame((await cli('stack rollback 3')).changes, ['/skep/stacks/shop/rollback'])
+})
+
+t.test('a guessed name never changes the stack of another directory', async (t) => {
+  const cli = await open(t, { origin: `${hostname()}:/srv/shop` })
+  for (const line of [
+    'stack rm',
+    'stack stop',
+    'stack restart web',
+    'stack rollback',
+    'stack run web',
+    'service rm web',
+    'exec web sh',
+  ]) {
+    const { exitCode, err, changes } = await cli(line)
+    t.strictSame([exitCode, changes], [1, []], line)
+    t.match(err, /deployed from \S+:\/srv\/shop, and not from \/home\/me .* give its name/)
+  }
+  t.match(await cli('stack services'), {
+    exitCode: 0,
+    err: 'WARNING: Stack shop was deployed from',
+  })
+  t.equal((await cli('stack rm shop')).changes.length, 2)
+})
+
+t.test(
+  'a stack without revisions is named before it changes, and must fit the files',
+  async (t) => {
+    const cli = await open(t, { origin: '' })
+    t.match(await cli('stack stop'), { exitCode: 0, err: 'Using stack shop, named by the project' })
+    const files = { 'compose.yaml': 'name: shop\nservices: {blog: {image: a}}' }
+    t.match(await cli('stack rm', { files }), { exitCode: 1, err: 'has none of the services' })
+  },
+)
+
+t.test('a word that names both a stack and a service of the project is refused', async (t) => {
+  const cli = await open(t, { services: [...shop, service('db_main')] })
+  const { err, changes } = await cli('stack stop db')
+  t.match(err, '"agent stack stop -p db" for the stack, or "agent stack stop -p shop db"')
+  t.strictSame([changes, (await cli('stack stop -p db')).changes], [[], ['db_main']])
+})
+
+t.test('stack rm --volumes deletes only the volumes that belong to the stack alone', async (t) => {
+  const own = { Labels: { [namespace]: 'shop' } }
+  const mount = (Source: string, VolumeOptions?: object) => ({
+    Type: 'volume',
+    Source,
+    Target: '/d',
+    VolumeOptions,
+  })
+  const mounts = [
+    ...['shop_data', 'shop_shared', 'theirs', 'shop_{{.Task.Slot}}'].map((name) =>
+      mount(name, own),
+    ),
+    ...['media', 'shop_db.d.{{.Task.Slot}}'].map((name) => mount(name)),
+  ]
+  const volume = (Name: string, stack?: string, rest = {}) => ({
+    Name,
+    Labels: stack && { [namespace]: stack },
+    Node: { Hostname: 'n1' },
+    ...rest,
+  })
+  const Volumes = [
+    ...['shop_data', 'shop_shared', 'media', 'shop_1', 'old'].map((name) => volume(name, 'shop')),
+    ...['shop_db.d.1', 'shop_data_before-2026', '/srv/data'].map((name) => volume(name)),
+    volume('theirs', 'blog'),
+    volume('shop_data', undefined, { Role: 'copy', Node: { Hostname: 'n2' } }),
+  ]
+  const cli = await open(t, {
+    services: [
+      service('shop_db', { mounts }),
+      service('other', { mounts: [mount('shop_shared')] }),
+    ],
+    routes: { 'GET /skep/volumes': () => ({ body: { Volumes } }) },
+  })
+  const refused = await cli('stack down -v shop', {})
+  t.strictSame([refused.exitCode, refused.changes], [1, []])
+  t.strictSame(refused.err.split('\n'), [
+    'Keeping volume shop_shared: service other uses it',
+    'Keeping volume media: it is external',
+    'Keeping volume old: the stack no longer declares it; to delete its data, run "agent volume rm old"',
+    'Keeping volume theirs: stack blog created it',
+    'This removes stack shop and DELETES THE DATA in these volumes. Backups are kept.',
+    '  shop_1 on n1',
+    '  shop_data on n1, n2 (copy)',
+    '  shop_db.d.1 on n1',
+    'Nothing was removed, because there is no terminal on which to confirm this. To confirm it, add --force.',
+    '',
+  ])
+  t.strictSame((await cli('stack rm -v shop', { isTty: true, input: 'n\n' })).changes, [])
+  t.strictSame((await cli('stack rm -v shop', { isTty: true, input: 'y\n' })).changes, [
+    'shop_db',
+    ...['shop_1', 'shop_data', 'shop_db.d.1'].map((name) => `/skep/volumes/${name}`),
+  ])
+  Volumes.push(volume('shop_data', 'shop', { State: 'unreachable' }))
+  const early = await cli('stack rm -v --force shop', {})
+  t.strictSame([early.exitCode, early.changes], [1, []], 'an unreachable volume stops everything')
+})
+
+t.test('stack logs merges the lines of all services by time, also from a terminal', async (t) => {
+  const head = (second: number): string =>
+    `2026-01-01T00:00:0${second}.000000000Z com.docker.swarm.node.id=n,com.docker.swarm.service.id=s,com.docker.swarm.task.id=t${second % 2} `
+  const frames = [1, 3].map((second) =>
+    encodeFrame('stdout', Buffer.from(`${head(second)}é${second}\n`)),
+  )
+  const cli = await open(t, {
+    services: [service('shop_db'), service('shop_web', { tty: true })],
+    routes: {
+      'GET /services/shop_db/logs': () => ({ body: Buffer.concat(frames) }),
+      'GET /services/shop_web/logs': () => ({
+        body: Buffer.from(`${head(2)}a${head(2)}b\r\n${head(4)}c`),
+      }),
+      'GET /tasks/': () => ({ body: { Slot: 1 } }),
+    },
+  })
+  t.equal((await cli('stack logs -n 5')).out, 'db.1  | é1\nweb.1 | ab\ndb.1  | é3\nweb.1 | c\n')
+  t.equal((await cli('stack logs --no-log-prefix db')).out, 'é1\né3\n')
+})
+
+t.test('a one-off job is removed after any ending, but not after a lost connection', async (t) => {
+  const ContainerStatus = { ContainerID: 'c', ExitCode: 0 }
+  let Status: object | undefined
+  const cli = await open(t, {
+    routes: {
+      'GET /tasks/job/logs': () => ({}),
+      'GET /tasks': ({ query }) => {
+        if (!query.get('filters')?.includes('"job"')) return { body: [] }
+        return Status ? { body: [{ ID: 'job', Status }] } : { status: 503 }
+      },
+    },
+  })
+  for (const [status, err, changes] of [
+    [
+      { State: 'pending', Err: 'no suitable node (n1 is drained)' },
+      'cannot start: no suitable node',
+      ['create', 'job'],
+    ],
+    [
+      { State: 'orphaned', Message: 'node lost', ContainerStatus },
+      'is not repeated: node lost',
+      ['create', 'job'],
+    ],
+    [undefined, 'continues. "agent service logs', ['create']],
+  ]) {
+    Status = status
+    const result = await cli('service run shop_web migrate', {})
+    t.strictSame([result.exitCode, result.changes], [125, changes])
+    t.match(result.err, err)
+  }
+})
+
+t.test('input that cannot reach a one-off command is refused before the job exists', async (t) => {
+  const cli = await open(t, { routes: { 'GET /containers/json': () => ({ status: 403 }) } })
+  for (const [line, options, err] of [
+    ['service run -T shop_db psql', { input: 'select 1' }, 'agent exec -i'],
+    ['service run -i shop_db psql', {}, 'agent exec -i'],
+    ['service run -it shop_db psql', { isTty: true }, 'only an administrator'],
+  ]) {
+    const result = await cli(line, options)
+    t.strictSame([result.exitCode, result.changes], [1, []], line)
+    t.match(result.err, err)
+  }
+})
