@@ -16,7 +16,11 @@ export const composeHints: readonly (readonly [
     '-f --file -c --compose-file -p --project-name --env-file --profile',
     'Write this flag after the command. A Compose file is named with -c, as in "agent stack deploy -c FILE STACK".',
   ],
-  [[...changes, ...lists, 'stack run'], '-f', 'If you meant to name a Compose file, use -c FILE.'],
+  [
+    [...changes, ...lists, 'stack run'],
+    '-f --file',
+    'If you meant to name a Compose file, use -c FILE.',
+  ],
   [['stack rm', ...lists], '-p --project-name', 'Pass the name of the stack as an argument.'],
   [
     [...changes, ...lists, 'stack logs'],
@@ -42,6 +46,7 @@ export const composeHints: readonly (readonly [
   [['stack ps'], '-a --all', 'The list always includes ended tasks, so omit this flag.'],
   [['stack ps'], '--services', 'To list the services, use "agent stack services".'],
   [['stack ps'], '--status', 'To list only the current tasks, use --filter desired-state=running.'],
+  [['stack logs'], '--file', 'To name a Compose file, use -c FILE.'],
   [['stack logs'], '--no-color', 'The output has no colors, so omit this flag.'],
   [['stack logs'], '--index', 'To see the logs of one replica, use "agent logs SERVICE.SLOT".'],
   [['exec'], '--index', 'To choose a replica, name it as SERVICE.SLOT, such as web.2.'],

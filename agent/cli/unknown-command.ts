@@ -24,14 +24,9 @@ export const mistakes: readonly (readonly [commands: readonly string[], hint: st
     'Skep runs a Compose project as a stack. In the directory of the project, use\n"agent stack deploy", "agent stack ps", "agent stack logs", "agent stack run SERVICE COMMAND",\n"agent stack stop", "agent stack start", "agent stack restart" or "agent stack rm".\nTo run a command in a running service, use "agent exec -it SERVICE COMMAND".',
   ],
   [['down'], 'To remove a stack, use "agent stack rm STACK".'],
-  [['stack kill', 'stack pause'], 'To stop the services of a stack, use "agent stack stop".'],
-  [
-    ['stack pull'],
-    'To update the images of a stack, use "agent stack deploy", which looks up their tags.',
-  ],
   [
     ['build', 'image build'],
-    '"agent stack deploy" builds the images of a Compose project. Build any other image with Docker or\nPodman, and push it to a registry or copy it to the cluster with "agent image push IMAGE".',
+    'Skep does not build images. Build the image with Docker or Podman, and push it to a\nregistry or copy it to the cluster with "agent image push IMAGE".',
   ],
   [['images'], 'To list the images on this node, use "agent image ls".'],
   [['pull'], 'To download an image to this node, use "agent image pull IMAGE".'],
@@ -80,6 +75,11 @@ export const mistakes: readonly (readonly [commands: readonly string[], hint: st
   [
     ['service exec', 'stack exec'],
     'To run a command in a task, use "agent exec SERVICE.SLOT COMMAND".',
+  ],
+  [['stack kill', 'stack pause'], 'To stop the services of a stack, use "agent stack stop".'],
+  [
+    ['stack pull'],
+    'To update the images of a stack, use "agent stack deploy", which looks up their tags.',
   ],
   [
     ['secret update'],

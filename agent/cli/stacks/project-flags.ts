@@ -4,7 +4,6 @@ import type { Flag } from '../flags/flags.ts'
 
 export const composeFileFlag: Flag = {
   name: 'compose-file',
-  alias: 'file',
   short: 'c',
   kind: 'strings',
   help: 'Path to a Compose file, or "-" to read from stdin (default: COMPOSE_FILE, or compose.yaml and its override file)',

@@ -2,7 +2,6 @@
 // their time. With --follow, each line is printed when it arrives.
 
 import { hasCode } from '../../../core/base/error.ts'
-import { isJob } from '../../../core/object/service.ts'
 import { isStopped } from '../../../core/spec/stopped.ts'
 import type { TaskJson } from '../api-json.ts'
 import { type CommandContext, messageOf } from '../command.ts'
@@ -29,10 +28,7 @@ type Lines = AsyncGenerator<LogLine, void>
 export async function showStackLogs(context: CommandContext): Promise<undefined> {
   const { flags, io } = context
   const { stack, chosen } = await selectMembers(context)
-  if (
-    chosen.every(({ spec }) => isStopped(spec) || isJob(spec.mode)) &&
-    chosen.some(({ spec }) => isStopped(spec))
-  )
+  if (chosen.some(({ spec }) => isStopped(spec)))
     writeWarning(io, 'Stopped services have no logs, because their containers were removed.')
   const prefixOf = prefixes(context, stack, chosen)
   const write = async (line: LogLine): Promise<void> => {
