@@ -136,9 +136,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
     await test('a terminal reaches the command, even if the command ends at once', async (t) => {
       /** Types the input when the command first prints "ready". */
       const inTerminal = async (input: string, ...args: string[]) => {
-        const line = words(...args)
-          .map(shellWord)
-          .join(' ')
+        const line = [...host.enter, ...words(...args)].map(shellWord).join(' ')
         const child = spawn('script', ['-qec', line, '/dev/null'], { timeout: 120_000 })
         let stdout = ''
         child.stdout.on('data', (bytes) => {
