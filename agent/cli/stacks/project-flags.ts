@@ -9,6 +9,13 @@ export const composeFileFlag: Flag = {
   help: 'Path to a Compose file, or "-" to read from stdin (default: COMPOSE_FILE, or compose.yaml and its override file)',
 }
 
+export const projectNameFlag: Flag = {
+  name: 'project-name',
+  short: 'p',
+  kind: 'string',
+  help: 'Name of the stack (default: that of the project in the current directory)',
+}
+
 export const envFileFlag: Flag = {
   name: 'env-file',
   kind: 'list',
