@@ -32,6 +32,46 @@ export const composeHints: readonly (readonly [
     '-t --timeout',
     'The key stop_grace_period sets how long a container may take to stop. --timeout limits only the wait of this command, and needs a unit, as in --timeout 30s.',
   ],
+  [
+    ['stack deploy'],
+    '--force-recreate --always-recreate-deps',
+    'To replace the containers of unchanged services, run "agent stack restart" after the deployment.',
+  ],
+  [
+    ['stack deploy'],
+    '--no-recreate --no-deps --no-start',
+    'A deployment applies the whole file, and restarts only the services that it changes. "agent stack diff" shows them.',
+  ],
+  [['stack deploy'], '--dry-run', 'To see what a deployment would change, run "agent stack diff".'],
+  [
+    ['stack deploy'],
+    '--scale',
+    'Set deploy.replicas in the file, or run "agent service scale SERVICE=COUNT".',
+  ],
+  [
+    ['stack deploy'],
+    '--abort-on-container-exit --abort-on-container-failure --exit-code-from',
+    'To run a service once and get its exit status, use "agent stack run SERVICE".',
+  ],
+  [
+    ['stack deploy'],
+    '--attach --attach-dependencies --no-attach --no-log-prefix --timestamps',
+    'A deployment shows no logs. Run "agent stack logs --follow" afterwards.',
+  ],
+  [['stack deploy'], '--quiet-pull --quiet-build', 'Use --quiet instead.'],
+  [['stack deploy'], '--no-color', 'Set the variable NO_COLOR=1 instead.'],
+  [
+    ['stack deploy'],
+    '--project-directory',
+    'Paths are relative to the first file. Name that file with --file.',
+  ],
+  [
+    ['stack deploy'],
+    '--renew-anon-volumes -V',
+    'To start with empty volumes, first run "agent stack rm --volumes". This deletes the data in the named volumes too.',
+  ],
+  [['stack deploy'], '--watch -w', 'Run "agent stack deploy --build" after each edit.'],
+  [['stack deploy'], '-t', 'The key stop_grace_period sets how long a container may take to stop.'],
   [['stack rm'], '--rmi', 'To remove an image from a node, use "agent image rm IMAGE".'],
   [
     ['stack start'],

@@ -9,6 +9,7 @@
 import { defined } from '../base/defined.ts'
 import { networkOwnerOf } from '../object/host-access.ts'
 import { isLeased, replaceableAtMs } from '../object/lease.ts'
+import { isOneOff } from '../object/one-off.ts'
 import type { Service } from '../object/service.ts'
 import { isEnded, isHeldNewVersion, isUp, type Task } from '../object/task.ts'
 import { claimsOf } from '../object/volume/volume.ts'
@@ -29,7 +30,8 @@ export function evictTasks(pass: ControlPass, service: Service): void {
   orphanLost(pass, service)
   for (const slot of slotsOf(pass.draft.tasksOfService(service.id))) {
     const unwelcome = slot.active.filter((task) => !mayStayOnNode(pass, service, task))
-    if (unwelcome.length > 0) evict(pass, { service, slot, unwelcome })
+    if (isOneOff(service.spec.labels)) for (const task of unwelcome) putShutdown(pass, task)
+    else if (unwelcome.length > 0) evict(pass, { service, slot, unwelcome })
   }
 }
 

@@ -10,6 +10,7 @@
 
 import { equal } from '../base/equal.ts'
 import { dayMs, minuteMs } from '../base/time.ts'
+import { isOneOff } from '../object/one-off.ts'
 import { nextRunDateMs, type Plan, planAt, planNext, withRun } from '../object/schedule.ts'
 import { isJob, type JobStatus, type Service, type ServiceSpec } from '../object/service.ts'
 import { isEnded, slotKey, type Task } from '../object/task.ts'
@@ -121,8 +122,10 @@ export function runJob(pass: ControlPass, service: Service): void {
     if (slot.tasks.some(hasCompleted)) for (const task of slot.active) putShutdown(pass, task)
   }
   // A task that was stopped, for example by a drain, has not done its work, so its slot needs a new
-  // task.
-  const begun = slots.filter(({ tasks }) => tasks.some(({ status }) => status.state !== 'shutdown'))
+  // task. The command of a one-off job must not run twice.
+  const begun = slots.filter(
+    ({ tasks }) => isOneOff(spec.labels) || tasks.some(({ status }) => status.state !== 'shutdown'),
+  )
   if (spec.mode.type === 'global-job') {
     coverNodes(pass, service, new Set(begun.map(({ tasks }) => tasks[0]?.nodeId)))
     return

@@ -3,7 +3,13 @@
 import { atLeast, between, type CliCommand } from '../command.ts'
 import { quietProgressFlag, waitTimeoutFlag } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
-import { composeFileFlag, envFileFlag, profileFlag, rulesFlag } from './project-flags.ts'
+import {
+  composeFileFlag,
+  envFileFlag,
+  profileFlag,
+  projectNameFlag,
+  rulesFlag,
+} from './project-flags.ts'
 
 /** The flags that select the project. up-flags.ts translates those that come from Compose. */
 const fileFlags: readonly Flag[] = [
@@ -16,7 +22,7 @@ const fileFlags: readonly Flag[] = [
   composeFileFlag,
   envFileFlag,
   profileFlag,
-  { name: 'project-name', short: 'p', kind: 'string', help: 'Name of the stack' },
+  projectNameFlag,
   rulesFlag,
 ]
 

@@ -5,9 +5,8 @@ import { versionNewest } from '../../../core/compose/format.ts'
 import { escapeVariables } from '../../../core/compose/interpolate.ts'
 import { rulesKey } from '../../../core/compose/rules.ts'
 import { chooseRules } from '../../../core/compose/rules-choice.ts'
-import type { CliIo } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
-import { writeWarning } from '../messages.ts'
+import { withoutMessages, writeWarning } from '../messages.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
 import { checkFragment, checkOwnConflicts, checkStack } from './stack-check.ts'
 import { checkStackName } from './stack-list.ts'
@@ -17,7 +16,7 @@ import { formatYaml } from './yaml.ts'
 export async function showConfig(context: CommandContext): Promise<undefined> {
   const { args, flags } = context
   const isQuiet = flags.isOn('quiet')
-  const io = isQuiet ? silenced(context.io) : context.io
+  const io = isQuiet ? withoutMessages(context.io) : context.io
   for (const name of args) checkStackName(name)
   const isInterpolating = !flags.isOn('skip-interpolation')
   const loaded = await loadFiles(
@@ -45,12 +44,6 @@ export async function showConfig(context: CommandContext): Promise<undefined> {
   const file = printedFile(loaded)
   io.stdout.write(formatYaml(isAsked && isInterpolating ? escapeVariables(file) : file))
   return undefined
-}
-
-/** Errors are thrown, so they are still printed. */
-function silenced(io: CliIo): CliIo {
-  const { drained, onResize } = io.stderr
-  return { ...io, stderr: { write: () => undefined, drained, onResize, isTty: false } }
 }
 
 /**

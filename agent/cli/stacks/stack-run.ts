@@ -18,6 +18,7 @@ import { attempt, type CommandContext, exitError } from '../command.ts'
 import { flagValues } from '../flags/flags.ts'
 import { withoutMessages, writeLine } from '../messages.ts'
 import { createService, type RunSource, runOneOff } from '../services/service-run.ts'
+import { copyToNodes } from './copied-files.ts'
 import { findProject, type Project } from './find-project.ts'
 import { checkOrigin } from './project-names.ts'
 import { type StackFile, withUploads } from './secret-versions.ts'
@@ -64,6 +65,7 @@ async function prepare(context: CommandContext, uploads: StackFile[]): Promise<R
   const draft = select(resolved.files.map((file) => ({ ...file, id: file.id || newFileId })))
   const specs = draft.created.map(({ spec }) => spec)
   await checkPlan(context, resolved, specs)
+  await copyToNodes(context, resolved.loaded)
   const used = resolved.files.filter((file) => specs.some((spec) => isMounted(spec, file)))
   return withUploads(context, { files: used, isStaged: true }, async (uploaded) => {
     uploads.push(...uploaded.filter((_, at) => used[at]?.id === ''))

@@ -2,6 +2,8 @@
 // name to a container.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { containerNameLabel } from '../../../core/object/container-labels.ts'
+import type { Labels } from '../../../core/object/meta.ts'
 import type { ApiClient } from '../api.ts'
 import type { TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
@@ -18,6 +20,7 @@ export async function execInTask(context: CommandContext): Promise<number | unde
 /** Returns the ID or name of the container of the named task, which need not be healthy yet. */
 async function containerOf(api: ApiClient, name: string): Promise<string> {
   const task = await findTask(api, name)
+  if (task === undefined) return await findNamedContainer(api, name)
   if (!isLive(task)) {
     throw new CodedError(
       'failed-precondition',
@@ -31,7 +34,19 @@ async function containerOf(api: ApiClient, name: string): Promise<string> {
   )
 }
 
-async function findTask(api: ApiClient, name: string): Promise<TaskJson> {
+/** Returns the ID of the container whose Compose file gives it this `container_name`. */
+async function findNamedContainer(api: ApiClient, name: string): Promise<string> {
+  try {
+    const path = `/containers/${encodeURIComponent(name)}/json`
+    const { Id, Config } = await api.get<{ Id: string; Config?: { Labels?: Labels } }>(path)
+    if (Config?.Labels?.[containerNameLabel] === name) return Id
+  } catch (error) {
+    if (!hasCode(error, 'not-found')) throw error
+  }
+  throw exitError(`no such task or slot: ${name}`, 1)
+}
+
+async function findTask(api: ApiClient, name: string): Promise<TaskJson | undefined> {
   try {
     return await api.get<TaskJson>(`/tasks/${encodeURIComponent(name)}`)
   } catch (error) {
@@ -51,8 +66,7 @@ async function findTask(api: ApiClient, name: string): Promise<TaskJson> {
       present.slice(0, 1),
     ].find((tasks) => tasks.length > 0) ?? all.slice(0, 1)
   const [first] = found
-  if (first === undefined) throw exitError(`no such task or slot: ${name}`, 1)
-  if (found.length === 1) return first
+  if (found.length <= 1) return first
   throw ambiguous(
     name,
     found.map(({ ID }) => ID),

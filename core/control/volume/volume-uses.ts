@@ -5,6 +5,7 @@ import { defined } from '../../base/defined.ts'
 import type { NodeId } from '../../base/id.ts'
 import { networkOwnerOf } from '../../object/host-access.ts'
 import type { Node } from '../../object/node.ts'
+import { isOneOff } from '../../object/one-off.ts'
 import type { Service } from '../../object/service.ts'
 import { compareInSlot, isEnded, slotKey, type Task } from '../../object/task.ts'
 import { claimsOf, staysWithData, type VolumePlace } from '../../object/volume/volume.ts'
@@ -26,6 +27,8 @@ export interface VolumeUse {
 export function volumeUses(view: View): readonly VolumeUse[] {
   const services = view
     .all('service')
+    // A one-off job is bound to its node, but must not keep the data from moving.
+    .filter(({ spec }) => !isOneOff(spec.labels))
     .filter(({ spec }) => staysWithData({ spec: spec.task, serviceLabels: spec.labels }))
     .sort((a, b) => (a.spec.name < b.spec.name ? -1 : 1))
   const recorded = Map.groupBy(

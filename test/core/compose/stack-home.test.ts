@@ -22,16 +22,17 @@ function plan(given: Given): BindPlan {
   const { file } = readComposeFile({ services: { a: {}, b: given.b ?? {} } }, {})
   const keys = new Set(['a', 'b'])
   const nodes = (['n1', 'n2'] as const).map((id) => ({
-    ...{
-      id,
-      name: id,
-      isSelf: id === 'n1',
-      hasDocker: false,
-      takesFiles: true,
-      state: '',
-      kinds: new Map(),
-    },
-    ...{ recorded: new Set(), running: new Set(), allowed: keys, suitable: keys },
+    id,
+    name: id,
+    isSelf: id === 'n1',
+    hasDocker: false,
+    takesFiles: true,
+    state: '',
+    kinds: new Map(),
+    recorded: new Set(),
+    running: new Set(),
+    allowed: keys,
+    suitable: keys,
     ...given[id],
   }))
   const record = { node: given.previous, paths: {} }

@@ -86,6 +86,7 @@ t.test('the socket finds a container by its container_name, with its metadata', 
     t.equal(await inspect(agent, 'shop-store'), '{"80/tcp":null,"81/tcp":null} db')
   }
   t.equal(await docker(n1, 'exec', 'shop-store', 'cat', '/w/index.html'), 'saved')
+  t.equal(await n1.mustCli('exec', 'shop-store', 'cat', '/w/index.html'), 'saved')
 })
 
 t.test("a service's name resolves to its container, which keeps its address", async (t) => {
