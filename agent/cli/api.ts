@@ -45,6 +45,7 @@ export class ApiClient {
   readonly #client: HttpClient
   #version: string | undefined
   #nodeId: string | undefined
+  #agentVersion: string | undefined
   #staleMs: number | undefined
 
   /** Throws `invalid-argument` unless the host starts with unix://, tcp:// or ssh://. */
@@ -64,6 +65,7 @@ export class ApiClient {
       await readText(answer.body)
     }
     this.#nodeId = answer.headers['skep-node']
+    this.#agentVersion = answer.headers['skep-version']
     const known = answer.headers['api-version'] ?? apiVersionMin
     this.#version = compareVersions(known, commandVersionMax) < 0 ? known : commandVersionMax
     return this.#version
@@ -76,6 +78,12 @@ export class ApiClient {
   async nodeId(): Promise<string | undefined> {
     await this.version()
     return this.#nodeId
+  }
+
+  /** Returns whether the daemon is a release of Skep before `version`. */
+  async isOlderThan(version: string): Promise<boolean> {
+    await this.version()
+    return compareVersions(this.#agentVersion ?? version, version) < 0
   }
 
   async get<T>(path: string, request: ApiRequest = {}): Promise<T> {
@@ -151,6 +159,7 @@ export class ApiClient {
     if (agent !== undefined) {
       this.#version = version
       this.#nodeId = node
+      this.#agentVersion = agent
     }
     return answer
   }

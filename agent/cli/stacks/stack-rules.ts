@@ -23,7 +23,7 @@ import { writeLine } from '../messages.ts'
 import { formatFinding, type Source } from './source-file.ts'
 import { stackServices } from './stack-list.ts'
 
-/** The cluster's answer about the rules of a stack. All fields are absent for a new stack. */
+/** The cluster's answer about the rules of a stack. `stored` is absent for a new stack. */
 export interface DeployedRules {
   readonly stored?: StoredRules
   readonly hasEdition?: boolean
@@ -47,7 +47,8 @@ export async function readDeployed({ api }: CommandContext, stack: string): Prom
   if (stack === '') return {}
   try {
     const services = await stackServices(api, stack)
-    if (services.length === 0) return {}
+    // An older manager refuses the edition's label to access keys, because it does not know the label.
+    if (services.length === 0) return { hasEdition: !(await api.isOlderThan('0.3.0')) }
     const labels = services.map(({ Spec: spec }) => spec?.Labels)
     return { stored: storedRules(labels), hasEdition: labels.some((each) => each?.[editionLabel]) }
   } catch (error) {

@@ -234,3 +234,21 @@ secrets: {token: {environment: TOKEN}, key: {file: gone}}
   t.match(await stack('deploy', files), { exitCode: 0 })
   t.match(await stack('deploy --profile x', files), { exitCode: 1, err: 'TOKEN is not set' })
 })
+
+t.test('a new stack gets no edition from a released manager', async (t) => {
+  for (const [version, hasEdition] of [
+    ['0.2.0', false],
+    ['0.3.0', true],
+  ] as const) {
+    const headers = { 'api-version': '1.47', 'skep-version': version }
+    const server = await startApiServer({
+      ...stackRoutes(),
+      'GET /services': () => ({ headers, body: [] }),
+    })
+    t.teardown(server.close)
+    await run(['-H', server.host, 'stack', 'deploy', '-c', 'a.yml', 'shop'], {
+      files: { 'a.yml': plain },
+    })
+    t.equal(JSON.stringify(server.requests).includes('io.skep.stack.edition'), hasEdition, version)
+  }
+})
