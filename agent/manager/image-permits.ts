@@ -1,7 +1,7 @@
 // Decides whether a node may copy an image from other nodes. A node may do so only if one of its
-// tasks needs the image. Without this rule, any member could request any image by name, including
-// confidential images from private registries. Only managers know which tasks a node has, so
-// workers ask a manager.
+// tasks needs the image, or a task whose data is copied to it. Without this rule, any member could
+// request any image by name, including confidential images from private registries. Only managers
+// know which tasks a node has, so workers ask a manager.
 //
 //   worker --image request--> worker --permit request--> manager
 //   worker --image request--> manager (decides itself, even if it only relays the stream)
@@ -11,6 +11,8 @@
 
 import { hasCode } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
+import { groupPolicyOf } from '../../core/control/volume/group-policy.ts'
+import { volumeUses } from '../../core/control/volume/volume-uses.ts'
 import { isEnded, isWanted, type Task } from '../../core/object/task.ts'
 import { type ImageReference, parseImage } from '../../core/spec/image.ts'
 import type { View } from '../../core/store/view.ts'
@@ -71,11 +73,19 @@ export function createImagePermits(
   }
 }
 
-/** Reports whether a task that the node runs, or is supposed to run, uses the image. */
+/** Reports whether a task that the node runs, or would run after a move or failover, uses the image. */
 function needsImage(view: View, nodeId: NodeId, asked: ImageReference): boolean {
-  return view
+  const own = view
     .tasksOfNode(nodeId)
-    .some((task) => (isWanted(task) || !isEnded(task.status.state)) && isMadeOf(task, asked))
+    .filter((task) => isWanted(task) || !isEnded(task.status.state))
+  if (own.some((task) => isMadeOf(task, asked))) return true
+  const groups = view
+    .all('volume-group')
+    .filter(({ copies }) => copies.some((copy) => copy.nodeId === nodeId))
+  const uses = groups.length === 0 ? [] : volumeUses(view)
+  return groups.some((group) =>
+    groupPolicyOf(view, group, uses).uses.some(({ task }) => isMadeOf(task, asked)),
+  )
 }
 
 function isMadeOf({ spec, imageId }: Task, asked: ImageReference): boolean {

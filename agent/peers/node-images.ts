@@ -16,7 +16,7 @@
 //   requester -- image, layers --------------> node
 //             <-- 1 | zstd-compressed archive
 //
-// A worker gets only the images that its tasks need (image-permits.ts). A manager gets any image.
+// A worker gets only the images that it needs (image-permits.ts). A manager gets any image.
 //
 // An image requested by ID is accepted from any node, because the ID is a digest that can be
 // verified. Only managers are trusted to resolve a name or a registry digest, so that a compromised
