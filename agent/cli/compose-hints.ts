@@ -72,6 +72,11 @@ export const composeHints: readonly (readonly [
   ],
   [['stack deploy'], '--watch -w', 'Run "agent stack deploy --build" after each edit.'],
   [['stack deploy'], '-t', 'The key stop_grace_period sets how long a container may take to stop.'],
+  [
+    ['stack config'],
+    '--services --volumes --images --profiles',
+    'This command prints the whole file. "agent stack services" lists the deployed services.',
+  ],
   [['stack rm'], '--rmi', 'To remove an image from a node, use "agent image rm IMAGE".'],
   [
     ['stack start'],

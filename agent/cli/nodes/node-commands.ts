@@ -91,7 +91,7 @@ export const nodeCommands: readonly CliCommand[] = [
       {
         name: 'wait',
         kind: 'bool',
-        help: 'With --availability drain, wait until all tasks on the node have stopped',
+        help: 'With --availability drain, wait until the tasks on the node have stopped and its volume moves have ended',
       },
       waitTimeoutFlag,
       { name: 'label-add', kind: 'list', help: 'Add or update a node label ("key=value")' },

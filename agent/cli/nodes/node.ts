@@ -70,11 +70,7 @@ export async function updateNode(context: CommandContext): Promise<undefined> {
   await changeNode(context, name, (node) => changedSpec(context, node.Spec ?? {}))
   if (isWaiting) {
     const { ID } = await getNode(api, name)
-    await (await import('../tasks/stop-wait.ts')).waitUntilStopped(context, {
-      filters: { node: [ID] },
-      isQuiet: false,
-      continuing: 'The node continues to drain in the background.',
-    })
+    await (await import('./drain-wait.ts')).waitUntilDrained(context, ID)
   }
   writeLine(io.stdout, name)
   return undefined

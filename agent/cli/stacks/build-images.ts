@@ -32,6 +32,7 @@ import { writeLine, writeWarning } from '../messages.ts'
 import { type LoadedFiles, loadFiles } from './compose-files.ts'
 import { askedPlatform, nodePlatforms, type PlatformOf } from './image-platforms.ts'
 import { pendingImageName, pushObstacle } from './manager-images.ts'
+import { checkBuildOrigin } from './project-names.ts'
 import { checkStackName, servicesByName } from './stack-list.ts'
 import { withOwnFlags } from './up-flags.ts'
 
@@ -56,6 +57,7 @@ export async function buildStack(typed: CommandContext): Promise<undefined> {
     return undefined
   }
   const obstacle = deployed.failure?.message ?? (await pushObstacle(context))
+  if (obstacle === undefined) await checkBuildOrigin(context, loaded)
   const services = obstacle === undefined ? await servicesByName(api, stack) : undefined
   const ofNodes = nodePlatforms(api, loaded, (key) => services?.get(scopedName(stack, key))?.Spec)
   await withBuilder(context, async (builder) => {

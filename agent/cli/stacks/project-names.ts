@@ -116,7 +116,7 @@ function readProject(context: CommandContext): Promise<Project> {
  */
 export async function checkOrigin(
   { api, io }: CommandContext,
-  { stack, directory, sources }: Project,
+  { stack, directory, sources }: Pick<Project, 'stack' | 'directory' | 'sources'>,
   use: NameUse & { readonly services: readonly ServiceJson[]; readonly example: string },
 ): Promise<void> {
   const deployed = namesIn(use.services, stack)
@@ -142,6 +142,37 @@ export async function checkOrigin(
   throw exitError(
     `stack ${doubt}, so it may belong to another project and nothing was changed. If you mean that stack, give its name, as in "${use.example}"`,
     1,
+  )
+}
+
+/**
+ * Throws if a build under a guessed name would supply the code of another project's stack. Built images
+ * are named after the stack, so the deployment could not notice the difference.
+ */
+export async function checkBuildOrigin(
+  context: CommandContext,
+  { stack, directory }: Pick<Project, 'stack' | 'directory'>,
+): Promise<void> {
+  if (context.args.length > 0) return
+  const services = await context.api.get<readonly ServiceJson[]>('/services')
+  const example = `${context.path} -p ${shellWord(stack)}`
+  await checkOrigin(
+    context,
+    { stack, directory, sources: new Map() },
+    { isChange: true, services, example },
+  )
+}
+
+/** Warns if the name of a stack without services is a service of the project's stack, as in `up web`. */
+export async function warnOfServiceName(context: CommandContext, name: string): Promise<void> {
+  const { stack } = (await projectIfAny(context)) ?? {}
+  if (stack === undefined || stack === name) return
+  const services = (await unlessFailing(context.api.get<readonly ServiceJson[]>('/services'))) ?? []
+  if (namesIn(services, name).length > 0) return
+  if (fullName(stack, name, namesIn(services, stack)) === undefined) return
+  writeWarning(
+    context.io,
+    `${name} is a service of stack ${stack}, but this command takes it as the name of another stack. To act on stack ${stack}, omit the name.`,
   )
 }
 

@@ -36,6 +36,7 @@ import {
   pendingImageName,
   pushObstacle,
 } from './manager-images.ts'
+import { checkBuildOrigin } from './project-names.ts'
 import { imageOf, type PinnedImage, runsSuppliedImage } from './stack-images.ts'
 
 /**
@@ -237,6 +238,7 @@ async function buildMissing(
   if (flags.isOn('no-build'))
     throw refuseAll('--no-build prevents its build; omit the flag, or run "agent stack build"')
   await checkMayPush(context, `${keys.join(', ')} cannot be built`, `; ${buildElsewhere(stack)}`)
+  await checkBuildOrigin(context, loaded)
   const { withBuilder } = await import('../images/builder.ts')
   const { buildServices, pushBuilt } = await import('./build-images.ts')
   return await withBuilder(context, async (builder) => {

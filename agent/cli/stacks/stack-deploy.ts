@@ -12,6 +12,7 @@ import { writeLine, writeWarning } from '../messages.ts'
 import type { LoadedFiles } from './compose-files.ts'
 import { copyToNodes } from './copied-files.ts'
 import { forgetPendingImages } from './manager-images.ts'
+import { warnOfServiceName } from './project-names.ts'
 import { withUploads } from './secret-versions.ts'
 import {
   type AppliedJson,
@@ -30,7 +31,9 @@ const guardedTimeoutDefault = '10m'
 
 export async function deployStack(typed: CommandContext): Promise<undefined> {
   const context = withOwnFlags(typed)
-  const { api, io } = context
+  const { api, flags, io } = context
+  const [name] = typed.args
+  if (name !== undefined && !flags.isSet('compose-file')) await warnOfServiceName(context, name)
   const { resolved, applied } = await submitStack(context)
   const {
     loaded: { stack },

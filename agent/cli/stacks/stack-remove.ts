@@ -10,6 +10,7 @@ import { writeLine } from '../messages.ts'
 import { compareText } from '../output/natural-order.ts'
 import { waitUntilStopped } from '../tasks/stop-wait.ts'
 import { shouldWait } from '../wait-limit.ts'
+import { warnOfServiceName } from './project-names.ts'
 import { checkStackName, sourcePath, sourcesByStack, stackFilter } from './stack-list.ts'
 
 /** The objects that belong to a stack. */
@@ -55,6 +56,7 @@ export async function removeStacks(context: CommandContext): Promise<undefined> 
     ]
     if (all.length === 0) {
       if (volumes.length === 0) writeLine(io.stderr, `Nothing found in stack: ${stack}`)
+      if (!flags.isSet('compose-file')) await warnOfServiceName(context, stack)
       continue
     }
     const isWhole = await removeAll({ api, io }, all)

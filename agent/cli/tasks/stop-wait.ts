@@ -24,6 +24,8 @@ export async function waitUntilStopped(
     readonly filters: FilterValues
     /** Narrows the filters. */
     readonly isAwaited?: (task: TaskJson) => boolean
+    /** Names what must also end after the tasks have stopped. */
+    readonly readOthers?: (signal: AbortSignal) => Promise<readonly string[]>
     readonly isQuiet: boolean
     readonly continuing: string
   },
@@ -34,9 +36,11 @@ export async function waitUntilStopped(
   const ending = await pollWithinLimit(context, async (signal) => {
     const tasks = await api.get<readonly TaskJson[]>('/tasks', { query, signal })
     const living = tasks.filter((task) => !hasEnded(task) && how.isAwaited?.(task) !== false)
-    if (living.length === 0) return true
+    const others = living.length === 0 ? ((await how.readOthers?.(signal)) ?? []) : []
+    if (living.length + others.length === 0) return true
     if (how.isQuiet) return false
-    const text = await waitingFor(api, living)
+    const text =
+      living.length > 0 ? await waitingFor(api, living) : `waiting for ${others.join(', ')}`
     if (text !== last) writeLine(io.stderr, text)
     last = text
     return false

@@ -495,7 +495,7 @@ t.test('stack config and stack deploy reject what Skep cannot do, with a remedy'
   const [site] = clusters
   if (site === undefined) throw new Error('there is no cluster')
   for (const [project, error] of [
-    ['unbuilt', /compose\.yaml:\d.*docker (compose )?build .*push /s],
+    ['unbuilt', /the build of app failed/],
     ['unsupported', /compose\.yaml:4: .*mac_address is not supported: remove it/],
   ] as const) {
     site.copy(project)

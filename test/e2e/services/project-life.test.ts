@@ -2,7 +2,7 @@
 // n1 is a manager with the built-in runtime and Buildah, and n2 is a worker with Docker.
 
 import { execFileSync } from 'node:child_process'
-import { mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
+import { cpSync, mkdirSync, symlinkSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import t from 'tap'
 import { agentCommand, startAgent } from '../../support/agent.ts'
@@ -85,6 +85,15 @@ t.test('a project is built, and starts on one node', async (t) => {
   t.equal(await nodes(), 'n1\nn1\n')
 })
 
+t.test('another project of the same name cannot supply the code', async (t) => {
+  cpSync(pathOf('shop'), pathOf('other/shop'), { recursive: true })
+  for (const words of [['build'], ['deploy', '--build']]) {
+    const command = agent('stack', ...words, '-f', pathOf('other/shop/compose.yaml'))
+    await t.rejects(command, /may belong to another project/)
+  }
+  t.match(await agent('stack', 'down', 'web'), 'web is a service of stack shop')
+})
+
 t.test('an edit restarts only its service, and a migration reaches the data', async (t) => {
   write('shop/app/version', 'two')
   t.match(await agent('stack', 'deploy', '--build'), 'Unchanged services: shop_db')
@@ -114,5 +123,5 @@ t.test('the backup restores the rows, and the whole project follows its data', a
     async () => (await nodes()) === 'n2\nn2\n',
   )
   await awaitShop('one', ' migrated')
-  t.match(await agent('stack', 'deploy'), /home of stack shop is n2.*Unchanged services/s)
+  t.match(await agent('stack', 'deploy'), /Unchanged services: shop_db, shop_web.*is n2/s)
 })

@@ -13,7 +13,7 @@ const task = (Slot: number, State: string) => ({
   DesiredState: 'running',
 })
 
-async function open(answers: readonly (readonly unknown[])[]) {
+async function open(answers: readonly (readonly unknown[])[], volumes: unknown[][] = []) {
   let asked = 0
   return startApiServer({
     'GET /nodes/': () => ({
@@ -21,6 +21,7 @@ async function open(answers: readonly (readonly unknown[])[]) {
     }),
     'POST /nodes/': () => ({ body: {} }),
     'GET /services/': () => ({ body: { ID: 's-id', Spec: { Name: 'web' } } }),
+    'GET /skep/volumes': () => ({ body: { Volumes: volumes.shift() } }),
     'GET /tasks': () => ({ body: answers[Math.min(asked++, answers.length - 1)] }),
   })
 }
@@ -60,4 +61,12 @@ t.test('--timeout ends --wait with status 1, and names the remaining tasks', asy
   t.teardown(server.close)
   const ended = await run(['-H', server.host, ...drain, '--timeout=1m'])
   t.match(ended, { exitCode: 1, err: /still waiting for web\.1 after 1m/ })
+})
+
+t.test('--wait also waits for a volume that is leaving the node', async (t) => {
+  const moving = { Name: 'data', Role: 'primary', Group: { Move: { Phase: 'flushing' } } }
+  const server = await open([[]], [[moving], [moving], [{ ...moving, Role: 'copy' }]])
+  t.teardown(server.close)
+  const ended = await run(['-H', server.host, ...drain])
+  t.same(ended, { exitCode: 0, out: 'n1\n', err: 'waiting for the move of volume data\n' })
 })
