@@ -10,7 +10,7 @@ import { isStopped, stoppedLabel, withoutStop, withStop } from '../../../core/sp
 import { startGroups, withDependencies } from '../../../core/stack/order.ts'
 import { formatFilters } from '../api.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
-import { attempt, type CommandContext } from '../command.ts'
+import { attempt, type CommandContext, exitError } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import { retryOnConflict } from '../retry-on-conflict.ts'
 import { checkWait, type ServiceChange, waitOnServices } from '../services/progress.ts'
@@ -102,7 +102,19 @@ export async function startMembers(
  * start, this keeps the logs, and leaves nothing stopped if the client is interrupted.
  */
 export async function restartStack(context: CommandContext): Promise<undefined> {
-  for (const all of chosenGroups(await selectMembers(context))) {
+  const selection = await selectMembers(context)
+  const { stack, chosen } = selection
+  const stopped = withDependencies(chosen, selection.all).find(
+    (member) => isStopped(member.spec) && !chosen.includes(member),
+  )?.spec.name
+  if (stopped !== undefined) {
+    const remedy = `run "agent stack start -p ${stack} ${stopped}" first`
+    throw exitError(
+      `nothing was restarted, because the dependency ${stopped} is stopped: ${remedy}`,
+      1,
+    )
+  }
+  for (const all of chosenGroups(selection)) {
     const group = all.filter(({ spec }) => !isJob(spec.mode) || isStopped(spec))
     const change = (spec: ServiceSpec): ServiceSpec =>
       withoutStop(isStopped(spec) ? spec : forced(spec))
@@ -140,6 +152,15 @@ async function awaitChanges(
   changes: readonly ServiceChange[],
 ): Promise<void> {
   checkWait(await waitOnServices(context, changes, { isQuiet: context.flags.isOn('quiet') }))
+  // An update of a service without running tasks completes even if no node can run the new tasks.
+  for (const { id, name } of changes) {
+    const query = { filters: formatFilters({ service: [id] }) }
+    const tasks = await context.api.get<readonly TaskJson[]>('/tasks', { query })
+    const statuses = tasks.filter((task) => !hasEnded(task)).map(({ Status }) => Status)
+    const cause = statuses.find((status) => status?.Err)?.Err
+    if (cause !== undefined && statuses.every((status) => status?.State === 'pending'))
+      throw exitError(`${name} does not run: ${cause}`, 1)
+  }
 }
 
 const progressWords = { stop: 'Stopping', start: 'Starting', restart: 'Restarting' }

@@ -43,7 +43,12 @@ async function findNamedContainer(api: ApiClient, name: string): Promise<string>
   } catch (error) {
     if (!hasCode(error, 'not-found')) throw error
   }
-  throw exitError(`no such task or slot: ${name}`, 1)
+  const isService = await api.get(`/services/${encodeURIComponent(name)}`).then(
+    () => true,
+    () => false,
+  )
+  const hint = isService ? '; the service is stopped, or has no task yet' : ''
+  throw exitError(`no such task or slot: ${name}${hint}`, 1)
 }
 
 async function findTask(api: ApiClient, name: string): Promise<TaskJson | undefined> {

@@ -5,9 +5,11 @@ import { isActive } from '../../control/slots.ts'
 import { groupPolicyOf } from '../../control/volume/group-policy.ts'
 import { drainDestination } from '../../control/volume/moves.ts'
 import { type VolumeUse, volumeUses } from '../../control/volume/volume-uses.ts'
+import { namespaceLabel } from '../../object/name-scope.ts'
 import { type Node, nodeName } from '../../object/node.ts'
-import { slotName } from '../../object/task.ts'
+import { slotName, type Task } from '../../object/task.ts'
 import { describeVolume } from '../../object/volume/volume.ts'
+import { stackHomeOf } from '../../spec/project-home.ts'
 import type { View } from '../../store/view.ts'
 import { groupOn, nameOfNode } from '../../store/volume-groups.ts'
 import { formatNames } from '../wording.ts'
@@ -29,5 +31,24 @@ export function drainNotices(view: View, node: Node): readonly string[] {
       : `${slot} stops briefly and moves to ${nameOfNode(view, toNodeId)} with ${data}.`
   }
   // A global service does not move, because it has its own data on each node.
-  return all.filter(({ task }) => task.slot !== 0 && active.has(slotName(task))).map(describe)
+  const uses = all.filter(({ task }) => task.slot !== 0 && active.has(slotName(task)))
+  return [...uses.map(describe), ...describeFollowers(view, node, uses)]
+}
+
+/** Names the tasks without data that share the home of their stack with one of the uses. */
+function describeFollowers(view: View, node: Node, uses: readonly VolumeUse[]): readonly string[] {
+  const stackOf = ({ serviceId }: Task): string | undefined => {
+    const spec = view.get('service', serviceId)?.spec
+    return spec && stackHomeOf(spec) === node.id ? spec.labels[namespaceLabel] : undefined
+  }
+  const owners = new Set(uses.map(({ task }) => task.serviceId))
+  const stacks = new Set(uses.flatMap(({ task }) => stackOf(task) ?? []))
+  const others = view
+    .tasksOfNode(node.id)
+    .filter((task) => isActive(task) && !owners.has(task.serviceId))
+  return [...stacks].flatMap((stack) => {
+    const names = others.filter((task) => stackOf(task) === stack).map(slotName)
+    if (names.length === 0) return []
+    return `The other tasks of stack ${stack} also stop, and run only where its data is: ${formatNames(names.sort())}.`
+  })
 }

@@ -195,11 +195,18 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       t.equal(await must('stack', 'stop'), 'Stopping service shop_web\nStopping service shop_db\n')
       t.equal((await cli('status')).code, 0)
       t.equal(await must('service', 'run', 'db', 'cat', '/data/log'), 'stop web\nstop db\n')
+      t.match(await cli('stack', 'restart', 'web'), { code: 1, stderr: 'shop_db is stopped' })
       await must('stack', 'start', '-q', 'web')
       await must('stack', 'restart', '-q')
       await awaitLog('stop db\nstart db\nstop web\nstart web\n')
       t.equal(await must('stack', 'services', '--format={{.Replicas}}'), '1/1\n1/1\n')
       t.equal(await must('stack', 'history', '--format={{.Revision}}'), '1\n2\n')
+    })
+
+    await test('a restart fails if no node can run the service', async (t) => {
+      t.match(await must('node', 'update', '--availability=drain', '--wait', 'n2'), 'n2')
+      t.match(await cli('stack', 'restart', '-q', 'db'), { code: 1, stderr: /shop_db.*drained/ })
+      await must('node', 'update', '--availability=active', 'n2')
     })
 
     await test('stack down -v deletes the data only after a confirmation', async (t) => {

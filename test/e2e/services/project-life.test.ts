@@ -117,6 +117,8 @@ t.test('the backup restores the rows, and the whole project follows its data', a
   await agent('volume', 'restore', 'shop_rows')
   await agent('stack', 'start', '--detach')
   await awaitShop('one', ' migrated')
+  const drained = await agent('node', 'update', '--availability=drain', '--wait', 'n1')
+  t.match(drained, 'also stop, and run only where its data is: shop_web.1.')
   await agent('volume', 'mv', 'shop_rows', 'n2')
   await waitFor(
     { what: 'both services on n2', timeoutMs: 90_000, everyMs: 500, describe: nodes },

@@ -53,8 +53,12 @@ async function awaitTasks(stack: Stack): Promise<void> {
   const { tasks: count } = stacks[stack]
   const filters = JSON.stringify({ label: [`com.docker.stack.namespace=${stack}`] })
   const path = `/tasks?filters=${encodeURIComponent(filters)}`
-  const describe = async (): Promise<string> =>
-    (await docker('stack', 'ps', '--no-trunc', stack)).stdout
+  const describe = async (): Promise<string> => {
+    const ids = (await node.engineMust('network', 'ls', '-q')).split('\n')
+    const format = '{{.Name}} {{.IPAM.Config}} {{.Labels}} {{.Containers}}'
+    const networks = await node.engineMust('network', 'inspect', '--format', format, ...ids)
+    return `${networks}\n${(await docker('stack', 'ps', '--no-trunc', stack)).stdout}`
+  }
   await waitFor({ what: `${count} tasks of ${stack}`, timeoutMs: 90_000, describe }, async () => {
     const tasks = (await node.agent.json({ path })) as readonly TaskJson[]
     const done = tasks.filter(
