@@ -205,7 +205,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
 
     await test('a restart fails if no node can run the service', async (t) => {
       t.match(await must('node', 'update', '--availability=drain', '--wait', 'n2'), 'n2')
-      t.match(await cli('stack', 'restart', '-q', 'db'), { code: 1, stderr: /shop_db.*drained/ })
+      t.match(await cli('stack', 'restart', '-q', 'db'), { code: 1, stderr: /does not run.*drain/ })
       await must('node', 'update', '--availability=active', 'n2')
     })
 
