@@ -1,7 +1,7 @@
 // Tests how the agent and its commands save memory on a small machine.
 
-import { watchExhaustion } from '../../../agent/base/small-machine.ts'
 import t from 'tap'
+import { watchExhaustion } from '../../../agent/base/small-machine.ts'
 import { run } from '../../../scripts/process.ts'
 
 const source = new URL('../../../agent/base/small-machine.ts', import.meta.url)
@@ -27,7 +27,11 @@ t.test('a command ends only if memory stays exhausted', async (t) => {
     check = next
     return () => undefined
   }
-  watchExhaustion({ after }, (reason) => reasons.push(reason), () => bytes)
+  watchExhaustion(
+    { after },
+    (reason) => reasons.push(reason),
+    () => bytes,
+  )
   for (let count = 0; count < 100; count++) {
     bytes = count % 9 === 0 ? 30e6 : 9e6
     check()
