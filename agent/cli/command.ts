@@ -124,6 +124,14 @@ export async function attempt<T>(what: string, work: () => Promise<T>): Promise<
   }
 }
 
+/** Returns undefined if the work fails with a CodedError. Any other error indicates a bug and is rethrown. */
+export function unlessFailing<T>(work: Promise<T>): Promise<T | undefined> {
+  return work.catch((error: unknown) => {
+    if (error instanceof CodedError) return undefined
+    throw error
+  })
+}
+
 /** Returns the message of a CodedError. Any other error indicates a bug and is rethrown. */
 export function messageOf(error: unknown): string {
   if (error instanceof CodedError) return error.message

@@ -118,3 +118,9 @@ export const waitTimeoutFlag: Flag = {
   kind: 'positiveDuration',
   help: 'Wait at most this long for the result, such as 90s or 10m, and then exit with status 1 (default: no limit)',
 }
+
+export const registryAuthFlag: Flag = {
+  name: 'with-registry-auth',
+  kind: 'bool',
+  help: 'Send registry authentication details to Swarm agents',
+}

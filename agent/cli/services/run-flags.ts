@@ -1,6 +1,6 @@
 // Defines the flags that `service run` and `stack run` share.
 
-import { execFlags } from '../flags/common-flags.ts'
+import { execFlags, registryAuthFlag } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
 
 export const runFlags: readonly Flag[] = [
@@ -27,9 +27,5 @@ export const runFlags: readonly Flag[] = [
     kind: 'string',
     help: 'Use the node and the volumes of this replica, or of this node for a global service (default: the first)',
   },
-  {
-    name: 'with-registry-auth',
-    kind: 'bool',
-    help: 'Send registry authentication details to Swarm agents',
-  },
+  registryAuthFlag,
 ]

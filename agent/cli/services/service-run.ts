@@ -16,7 +16,7 @@ import { withoutStop } from '../../../core/spec/stopped.ts'
 import { systemClock } from '../../base/clock.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
 import type { ServiceJson, TaskJson } from '../api-json.ts'
-import { type CommandContext, exitError, messageOf } from '../command.ts'
+import { type CommandContext, exitError, messageOf, unlessFailing } from '../command.ts'
 import { streamOptions } from '../containers/conversation.ts'
 import { given } from '../flags/flags.ts'
 import { parseBool } from '../flags/number.ts'
@@ -127,9 +127,7 @@ export function createService(
 
 /** A job that cannot be removed now is removed by the next run, and must not hide the exit status. */
 async function removeJob(api: ApiClient, id: string): Promise<void> {
-  await api.delete(`/services/${id}`).catch((error: unknown) => {
-    if (!(error instanceof CodedError)) throw error
-  })
+  await unlessFailing(api.delete(`/services/${id}`))
 }
 
 /** Returns the IDs of the service's one-off jobs that have ended. */

@@ -8,7 +8,7 @@ import type { NodeCopy } from '../../../core/compose/service/bind-home.ts'
 import { differenceWarning, uncopyableProblem } from '../../../core/compose/service/bind-texts.ts'
 import { sha256Hex } from '../../base/sha256.ts'
 import type { CliIo } from '../cli-io.ts'
-import { attempt, type CommandContext } from '../command.ts'
+import { attempt, type CommandContext, unlessFailing } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
 import { readSmallFile } from '../small-file.ts'
 import type { LoadedFiles } from './compose-files.ts'
@@ -73,10 +73,7 @@ export async function findDifferences(
 ): Promise<readonly Finding[]> {
   const warnings: Finding[] = []
   for (const copy of copies) {
-    const differing = await compare(context, stack, copy).catch((error: unknown) => {
-      if (error instanceof CodedError) return undefined
-      throw error
-    })
+    const differing = await unlessFailing(compare(context, stack, copy))
     if (differing?.length !== 0) warnings.push(differenceWarning(copy, differing))
   }
   return warnings

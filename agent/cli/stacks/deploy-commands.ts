@@ -1,7 +1,7 @@
 // Defines the `agent stack` commands that turn the files of a project into a stack.
 
 import { atLeast, between, type CliCommand } from '../command.ts'
-import { quietProgressFlag, waitTimeoutFlag } from '../flags/common-flags.ts'
+import { quietProgressFlag, registryAuthFlag, waitTimeoutFlag } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
 import {
   composeFileFlag,
@@ -51,11 +51,7 @@ const planFlags: readonly Flag[] = [
     help: 'Query the registry to resolve image digest and supported platforms ("always", "changed", "never")',
     default: 'always',
   },
-  {
-    name: 'with-registry-auth',
-    kind: 'bool',
-    help: 'Send registry authentication details to Swarm agents',
-  },
+  registryAuthFlag,
 ]
 
 export const deployCommands: readonly CliCommand[] = [

@@ -3,7 +3,7 @@
 import { CodedError } from '../../../core/base/error.ts'
 import { builtImageName } from '../../../core/compose/service/build.ts'
 import { type ApiClient, formatFilters } from '../api.ts'
-import { type CommandContext, exitError } from '../command.ts'
+import { type CommandContext, exitError, unlessFailing } from '../command.ts'
 import { withDefaultTag } from '../images/image-names.ts'
 import type { InspectedJson } from '../images/push.ts'
 
@@ -53,8 +53,6 @@ export function pendingImageName(stack: string, key: string): string {
 export async function forgetPendingImages(api: ApiClient, names: readonly string[]): Promise<void> {
   for (const name of names) {
     // The deployment has succeeded, even if its author may not remove the name.
-    await api.delete(`/images/${name}`).catch((error: unknown) => {
-      if (!(error instanceof CodedError)) throw error
-    })
+    await unlessFailing(api.delete(`/images/${name}`))
   }
 }

@@ -11,7 +11,7 @@ import { shellWord } from '../../../core/base/shell-word.ts'
 import { namespaceLabel, scopedName } from '../../../core/compose/stack-json.ts'
 import type { HistoryJson } from '../../../core/stack/history-json.ts'
 import type { ServiceJson } from '../api-json.ts'
-import { type CommandContext, exitError } from '../command.ts'
+import { type CommandContext, exitError, unlessFailing } from '../command.ts'
 import { flagValues } from '../flags/flags.ts'
 import { withoutMessages, writeLine, writeWarning } from '../messages.ts'
 import { findProject, type Project } from './find-project.ts'
@@ -19,7 +19,7 @@ import { findProject, type Project } from './find-project.ts'
 export interface NameUse {
   /** True if the command can stop, change or delete something. */
   readonly isChange: boolean
-  /** The arguments that can follow the stack's name, and can then also stand in its place. */
+  /** The arguments that can follow the stack's name. With them, the name is optional too. */
   readonly rest?: 'services' | 'revision'
 }
 
@@ -180,11 +180,4 @@ function namesIn(services: readonly ServiceJson[], stack: string): readonly stri
   return services.flatMap(({ Spec }) =>
     Spec?.Labels?.[namespaceLabel] === stack ? (Spec.Name ?? []) : [],
   )
-}
-
-function unlessFailing<T>(work: Promise<T>): Promise<T | undefined> {
-  return work.catch((error: unknown) => {
-    if (error instanceof CodedError) return undefined
-    throw error
-  })
 }

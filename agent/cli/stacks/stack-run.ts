@@ -2,7 +2,6 @@
 // Compose, it first creates or starts what the service needs. It changes no running service, and
 // stores no revision.
 
-import { CodedError } from '../../../core/base/error.ts'
 import { list, record, text } from '../../../core/base/loose-json.ts'
 import { shellWord } from '../../../core/base/shell-word.ts'
 import { scopedName } from '../../../core/compose/stack-json.ts'
@@ -14,7 +13,7 @@ import { formatNetworkSpec } from '../../../core/spec/network-json.ts'
 import { startGroups, withDependencies } from '../../../core/stack/order.ts'
 import { parseDeployRequest } from '../../../core/stack/plan-json.ts'
 import type { NetworkJson, ServiceJson } from '../api-json.ts'
-import { attempt, type CommandContext, exitError } from '../command.ts'
+import { attempt, type CommandContext, exitError, unlessFailing } from '../command.ts'
 import { flagValues } from '../flags/flags.ts'
 import { withoutMessages, writeLine } from '../messages.ts'
 import { createService, type RunSource, runOneOff } from '../services/service-run.ts'
@@ -36,10 +35,7 @@ export async function runInStack(context: CommandContext): Promise<number> {
     return await runOneOff(context, { isTerminalDefault: true }, () => prepare(preparing, uploads))
   } finally {
     // The cluster refuses to remove the secrets and configs that a service still uses.
-    for (const { kind, id } of uploads)
-      await api.delete(`/${kind}s/${id}`).catch((error: unknown) => {
-        if (!(error instanceof CodedError)) throw error
-      })
+    for (const { kind, id } of uploads) await unlessFailing(api.delete(`/${kind}s/${id}`))
   }
 }
 
