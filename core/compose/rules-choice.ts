@@ -14,7 +14,7 @@
 //
 // A file therefore gets the same rules whether it was found or named with --compose-file. Version 3.x
 // is the exception: `docker stack deploy -c docker-compose.yml` is how most Swarm stacks are deployed,
-// so the name of such a file is no sign.
+// so the name of such a file does not affect the choice.
 
 import { formatPlace } from './place.ts'
 import { isMapping } from './reader.ts'

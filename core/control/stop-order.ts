@@ -23,7 +23,7 @@ const removalsMs = 3_000
 const stopSlackMs = 30_000
 const lookMs = 100
 
-/** Tells the tasks of a service to stop. Call this after the service has been removed from the draft. */
+/** Marks the tasks of a service for removal. Call this after the service has been removed from the draft. */
 export function removeTasks(draft: Draft, service: Service): void {
   const tasks = draft.tasksOfService(service.id).filter((task) => task.desiredState !== 'remove')
   const mayLinger = (task: Task): boolean => mayRun(task) && isStarted(task)

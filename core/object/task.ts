@@ -221,7 +221,7 @@ export interface TaskHold {
 
 /**
  * Marks a task of a removed service that keeps running and serving until the services that depend
- * on it have stopped (core/control/stop-order.ts). Older workers stop such a task at once.
+ * on it have stopped (core/control/stop-order.ts). Older workers stop such a task immediately.
  */
 export interface TaskLinger {
   readonly sinceMs: number
@@ -255,7 +255,7 @@ export function mayRun({ desiredState }: Pick<Task, 'desiredState'>): boolean {
   return desiredState === 'running' || desiredState === 'complete'
 }
 
-/** Reports whether the task is starting or running, whether or not it has been told to stop. */
+/** Reports whether the task is starting or running, regardless of its desired state. */
 export function isStarted({ status: { state } }: Pick<Task, 'status'>): boolean {
   return state === 'starting' || state === 'running'
 }

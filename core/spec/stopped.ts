@@ -10,7 +10,7 @@ export const stoppedLabel = 'io.skep.stack.stopped'
 
 const noNode = 'node.id==stopped'
 
-/** Reports whether `stack stop` has stopped the service, and nobody has scaled it up since. */
+/** Reports whether `stack stop` has stopped the service, and it has not been scaled up since. */
 export function isStopped({ labels, mode, task }: ServiceSpec): boolean {
   if (!labels[stoppedLabel]) return false
   return countOf(mode) === 0 || task.placement?.constraints?.includes(noNode) === true

@@ -172,7 +172,7 @@ function endingOf({ io }: CommandContext, task: TaskJson): RunEnding {
   if (State === 'complete') return { type: 'exited', exitCode: 0 }
   if (isUnstarted(task))
     return { type: 'failed', reason: `the task cannot start: ${reasonOf(task)}` }
-  // A task that exits at once may report no container.
+  // A task that exits immediately may report no container.
   const [, code = ContainerStatus?.ExitCode ?? 0] = /non-zero exit \((\d+)\)/.exec(Err) ?? []
   const exitCode = State === 'failed' ? Number(code) : 0
   if (exitCode <= 0)

@@ -39,7 +39,7 @@ export async function saveStack(typed: CommandContext): Promise<undefined> {
   const archives = await io.imageArchives()
   await withBuilder(context, async (builder) => {
     const platform = asked ?? `linux/${builder.architecture}`
-    // The images are collected after the file has been created, so that a wrong path fails at once.
+    // The file is created first, so that a wrong path fails before any image is built.
     const bytes = async function* (): AsyncGenerator<Uint8Array> {
       const opened: OpenedImages[] = []
       try {

@@ -239,7 +239,7 @@ t.test('a dependent waits for a node that connects before it has listed containe
   t.same(dependentsAfter(5_000).toSorted(), ['api', 'web'])
 })
 
-t.test('a dependent waits for a dependency that its node is restarting by itself', async (t) => {
+t.test('a dependent waits for a dependency that its node is restarting locally', async (t) => {
   const { cluster, dependentsAfter, boot } = openChain()
   cluster.cutPower()
   cluster.restart('n2', { isReboot: true })

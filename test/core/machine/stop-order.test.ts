@@ -114,21 +114,24 @@ t.test('a lost node ends the waiting on both sides', async (t) => {
   t.equal(runningAfter(12_000), 'web')
 })
 
-t.test('a node stops a lingering task by itself if the leader never ends the wait', async (t) => {
-  const { cluster, ids } = openStack()
-  const { machine } = cluster.worker('n2')
-  const [db] = cluster.view.tasksOfService(ids.db) as [Task]
-  const linger = { sinceMs: 0, dependents: [], virtualIps: [] }
-  const tasks = [{ ...db, desiredState: 'remove', linger } as const]
-  const rest = { removed: [], files: [], removedFiles: [] }
-  const changes = { isComplete: false, overlay: noOverlayChange, mesh: noMeshChange }
-  const { nowMs } = cluster
-  const assignments = { tasks, ...rest, ...changes }
-  const isStop = ({ type }: { readonly type: string }): boolean => type === 'run'
-  t.notOk(machine.step({ type: 'assigned', nowMs, assignments }).some(isStop))
-  t.equal(machine.wakeAtMs, nowMs + lingerMsMax)
-  t.ok(machine.step({ type: 'ticked', nowMs: nowMs + lingerMsMax }).some(isStop))
-})
+t.test(
+  'a node stops a lingering task automatically if the leader never ends the wait',
+  async (t) => {
+    const { cluster, ids } = openStack()
+    const { machine } = cluster.worker('n2')
+    const [db] = cluster.view.tasksOfService(ids.db) as [Task]
+    const linger = { sinceMs: 0, dependents: [], virtualIps: [] }
+    const tasks = [{ ...db, desiredState: 'remove', linger } as const]
+    const rest = { removed: [], files: [], removedFiles: [] }
+    const changes = { isComplete: false, overlay: noOverlayChange, mesh: noMeshChange }
+    const { nowMs } = cluster
+    const assignments = { tasks, ...rest, ...changes }
+    const isStop = ({ type }: { readonly type: string }): boolean => type === 'run'
+    t.notOk(machine.step({ type: 'assigned', nowMs, assignments }).some(isStop))
+    t.equal(machine.wakeAtMs, nowMs + lingerMsMax)
+    t.ok(machine.step({ type: 'ticked', nowMs: nowMs + lingerMsMax }).some(isStop))
+  },
+)
 
 t.test('a shutdown waits for dependents, but leaves each task its grace period', async (t) => {
   const { cluster } = openStack()

@@ -133,7 +133,7 @@ for (const runtime of selectVariants(['built-in', 'docker'], ['built-in'])) {
       t.strictSame([ran.code, ran.stdout], [0, 'done\n'], ran.stderr)
     })
 
-    await test('a terminal reaches the command, even if the command ends at once', async (t) => {
+    await test('a terminal reaches the command, even if the command ends immediately', async (t) => {
       /** Types the input when the command first prints "ready". */
       const inTerminal = async (input: string, ...args: string[]) => {
         const line = [...host.enter, ...words(...args)].map(shellWord).join(' ')

@@ -16,7 +16,7 @@ export interface MemoryOptions {
   readonly files?: Readonly<Record<string, string | Uint8Array>>
   /** If true, files that are not listed in `files` are read from the disk. */
   readonly isReadingFiles?: boolean
-  /** Stands in for the programs that a command runs. */
+  /** Simulates the programs that a command runs. */
   readonly programs?: Pick<CliIo, 'runProgram' | 'showProgram'>
   readonly input?: string
   readonly isTty?: boolean
