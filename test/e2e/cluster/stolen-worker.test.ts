@@ -114,7 +114,11 @@ t.test(
     }
     t.match(await manager.mustCli('node', 'ls', '--format', '{{.Hostname}}'), /^w \[2J 1$/m)
     await worker.restart()
-    t.match(await hosts[0].fetch(`http://${hosts[1].address}:8080/`), 'ddd-web')
+    // SIGTERM closes the ports, and the next agent opens its API before it has listed its containers.
+    const page = await waitFor({ what: 'page of the restarted worker', timeoutMs: 60_000 }, () =>
+      hosts[0].fetch(`http://${hosts[1].address}:8080/`),
+    )
+    t.match(page, 'ddd-web')
     t.notMatch(manager.log() + worker.log(), /agent\.(fatal|failed)/)
   },
 )
