@@ -5,6 +5,7 @@ import { derivedMac, plainAddress } from '../../core/base/address.ts'
 import { defined } from '../../core/base/defined.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import { composeServiceLabel, exposedPortsOf } from '../../core/object/container-labels.ts'
+import { type DockerPath, dockerPathOf } from '../../core/object/docker-socket.ts'
 import { hostAccessOf, joinKeyOf, type LocalTask } from '../../core/object/host-access.ts'
 import type { Labels } from '../../core/object/meta.ts'
 import { domainNameLabel } from '../../core/object/name-scope.ts'
@@ -56,10 +57,19 @@ export interface TaskFiles {
   readonly sweep: (kept: ReadonlySet<TaskId>) => Promise<void>
 }
 
-/** Returns the container config of a task. `files` contains its secrets and configs. */
+/** The paths that this node mounts in place of Docker's. A node with Docker has no `volumes`. */
+export type OwnPaths = Readonly<Partial<Record<DockerPath, string>>>
+
+interface TaskSurroundings {
+  readonly nodeId: NodeId
+  /** The task's secrets and configs. */
+  readonly files: readonly PlacedFile[]
+  readonly ownPaths?: OwnPaths | undefined
+}
+
 export function configOfTask(
   task: LocalTask,
-  { nodeId, files }: { readonly nodeId: NodeId; readonly files: readonly PlacedFile[] },
+  { nodeId, files, ownPaths = {} }: TaskSurroundings,
 ): ContainerConfig {
   const { container, resources, logDriver, networks } = task.spec
   const { secrets: _secrets, configs: _configs, ...spec } = container
@@ -68,9 +78,12 @@ export function configOfTask(
   // During an update, a task with the old spec can already have the label skep.network-of.
   const isGuest = task.owner !== undefined
   const network = isGuest ? 'none' : nodeNetworkOf(networks)
+  const mounts = spec.mounts
+    ?.map((mount) => withoutRecreation(task, mount))
+    .map((mount) => (task.hasClusterSocket ? withOwnPath(mount, ownPaths) : mount))
   return {
     ...spec,
-    ...defined({ mounts: spec.mounts?.map((mount) => withoutRecreation(task, mount)) }),
+    ...defined({ mounts }),
     name: taskName(task),
     ...defined({ domainname: task.serviceLabels[domainNameLabel] || undefined }),
     image: imageOf(container),
@@ -113,6 +126,15 @@ function withoutRecreation({ directories = [] }: Task, mount: Mount): Mount {
   if (createMountpoint !== true) return mount
   const path = cleanPath(mount.source ?? '')
   return directories.some(({ name, isNew }) => name === path && !isNew) ? { ...mount, bind } : mount
+}
+
+/** The volume directory may not exist yet. A directory must never be created at the socket's path. */
+function withOwnPath(mount: Mount, ownPaths: OwnPaths): Mount {
+  const path = dockerPathOf(mount)
+  const source = path && ownPaths[path]
+  if (source === undefined) return mount
+  const { createMountpoint: _, ...bind } = mount.bind ?? {}
+  return { ...mount, source, bind: path === 'volumes' ? { ...bind, createMountpoint: true } : bind }
 }
 
 /**

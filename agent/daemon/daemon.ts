@@ -156,6 +156,7 @@ async function startParts(
     ...nodeOptions(options, { damages, runtime, files }),
     ...defined({ installation: options.installation }),
     traffic,
+    whenListening: apiServer.promise,
     machine: machine.look,
     watchMachine: errors.watch,
     judgeCluster: async (workerId) => {

@@ -19,6 +19,7 @@ export function openDockerRuntime(options: Omit<EmbeddedOptions, 'damages'>): Ta
         files,
         neighbors,
         volumeMemory,
+        ownPaths: { socket: config.socketPath },
         forwarding: new Forwarding(join(config.stateDirectory, forwardingFile), [6]),
         recordPath: join(config.stateDirectory, 'docker-containers.json'),
       }),

@@ -118,6 +118,7 @@ export async function openEmbedded({
         log,
         files,
         volumeMemory,
+        ownPaths: { socket: config.socketPath, volumes: join(directory, 'volumes') },
         traits: config.traits,
         reclaimer: images.reclaimer,
       })

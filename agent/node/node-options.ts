@@ -37,6 +37,8 @@ export interface NodeOptions {
   readonly log: Log
   /** The agent's API socket. */
   readonly socketPath: string
+  /** Resolves when that socket is listening. */
+  readonly whenListening?: Promise<unknown>
   /** The directory in which the tmpfs for secrets and configs is mounted. */
   readonly filesDirectory: string
   readonly makeExecutor: (nodeId: NodeId, files: TaskFiles, neighbors: Neighbors) => Executor

@@ -369,13 +369,14 @@ export class NodeWorker {
   }
 
   #createHost(machine: WorkerMachine): WorkerHost {
-    const { traffic, clock, log, onFatal } = this.#options
+    const { traffic, whenListening, clock, log, onFatal } = this.#options
     const { usage, onReport } = this.#parts
     const { executor, networks, description } = this
     return new WorkerHost({
       machine,
       executor,
       usage,
+      whenListening,
       clock,
       log,
       onFatal,

@@ -60,6 +60,8 @@ export interface WorkerHostOptions {
   readonly executor: Executor
   readonly ingress: IngressPort
   readonly usage?: UsagePort
+  /** Containers wait for the agent's socket, because they may mount it and a reboot has removed it. */
+  readonly whenListening?: Promise<unknown> | undefined
   readonly overlay: Pick<OverlayKeeper, 'setState' | 'ready' | 'started' | 'ended' | 'engineFound'>
   readonly clock: Clock
   readonly log: Log
@@ -457,12 +459,14 @@ export class WorkerHost {
     const { executor } = this.#options
     switch (operation) {
       case 'prepare': {
+        await this.#options.whenListening
         await this.#options.overlay.ready(networksOf(task), signal)
         await this.#turn()
         const preparation = executor.prepare(this.#expanded(task), signal)
         return { type: 'prepared', ...(await this.#downloads.during(task.id, preparation)) }
       }
       case 'start': {
+        await this.#options.whenListening
         // The machine may have rebooted since the task was prepared, which removes the bridges.
         await this.#options.overlay.ready(networksOf(task), signal)
         await this.#options.ingress.whenServing?.()

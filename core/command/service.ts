@@ -17,8 +17,10 @@ import { withLeftVolumes } from '../control/replica-volumes.ts'
 import { isHealthy, putSpec } from '../control/spec-change.ts'
 import { removeTasks } from '../control/stop-order.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
+import { socketDefaultAfter } from '../object/docker-socket.ts'
 import { imageScheduleLabel } from '../object/image-policy.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
+import { oneOffLabel } from '../object/one-off.ts'
 import { nextRunDateMs, scheduleLabel } from '../object/schedule.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import { replicaPaths, withImpliedMounts } from '../object/volume/replica-volumes.ts'
@@ -45,6 +47,7 @@ import { serviceNeeds } from './access/needs.ts'
 import { delegatedStacks, grantsOfStack } from './access/stack.ts'
 import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
+import { dockerPathWarnings } from './docker-paths.ts'
 import { checkHosts, hostWarnings } from './domains/hosts.ts'
 import { checkVersion } from './version.ts'
 import { checkWriters } from './volume/second-writers.ts'
@@ -75,6 +78,7 @@ export function createService(
       virtualIps: allocateVips(draft, { id, spec, had: [] }),
     },
     ...defined({ job, registryAuth: command.registryAuth, losses: command.losses }),
+    ...socketDefaultAfter(draft.named('service', spec.labels[oneOffLabel] ?? ''), spec),
     ...imageIdsAfter(undefined, { spec, imageId: command.imageId }),
   })
   const ofWriters = checkWriters(draft, { id, listedIndex: command.listedIndex })
@@ -119,6 +123,7 @@ export function serviceWarnings(view: View, spec: ServiceSpec): readonly string[
         : [`These driver options of network ${network} have no effect: ${names.join(', ')}.`]
     }),
     ...volumeWarnings(view, spec),
+    ...dockerPathWarnings(view, spec),
     ...misplacedLabelWarnings(spec),
     ...hostWarnings(view, spec),
   ]
@@ -154,6 +159,7 @@ export function updateService(
   putSpec(draft, {
     service: {
       ...withoutStaleCheck(service, spec),
+      ...socketDefaultAfter(service, spec),
       ...defined({ registryAuth, previousRegistryAuth: isRepeated ? before : auth, healthySpec }),
       ...imageIdsAfter(service, { spec, imageId: command.imageId }, [
         previousSpec,

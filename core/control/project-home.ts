@@ -49,7 +49,7 @@ export function followHome(pass: ControlPass, service: Service): void {
 function newHomeOf(pass: ControlPass, service: Service, home: string): NodeId | undefined {
   const view = pass.draft
   const stack = service.spec.labels[namespaceLabel]
-  const task = withoutHome(trialTask(service.spec, service.id))
+  const task = withoutHome(trialTask(service.spec, service))
   const [anyNode] = view.all('node')
   const own = anyNode === undefined ? [] : dataOf(service, anyNode)
   // A service without data of its own follows the directories that it reads.
@@ -83,7 +83,7 @@ export function homeObstacle(
     if (left !== undefined) {
       return `service ${name} uses this data together with ${describeVolume(left)}, which would stay behind; mount both in one task, without ":ro", so that they move together`
     }
-    const task = withoutHome(trialTask(service.spec, service.id))
+    const task = withoutHome(trialTask(service.spec, service))
     if (!isAllowedOn(node, task)) {
       return `service ${name} also mounts this data, but its constraints or its platform exclude ${nodeName(node)}`
     }
@@ -100,10 +100,11 @@ export function homeObstacle(
 }
 
 /** Returns the volumes and pinned directories of two replicas, which show whether replicas differ. */
-function dataOf({ id, spec }: Service, node: Node): readonly string[] {
+function dataOf(service: Service, node: Node): readonly string[] {
+  const { spec } = service
   const slots = spec.mode.type === 'replicated' && spec.mode.replicas > 1 ? [1, 2] : [1]
   return slots
-    .flatMap((slot) => volumesOn(node, { ...trialTask(spec, id), slot }))
+    .flatMap((slot) => volumesOn(node, { ...trialTask(spec, service), slot }))
     .map(({ name }) => name)
 }
 

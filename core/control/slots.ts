@@ -5,6 +5,7 @@
 import { defined } from '../base/defined.ts'
 import { equal } from '../base/equal.ts'
 import { makeId, type TaskId } from '../base/id.ts'
+import { dockerSocketLabel, socketOfTask } from '../object/docker-socket.ts'
 import { fixedAddressesOf } from '../object/fixed-address.ts'
 import type { Labels } from '../object/meta.ts'
 import {
@@ -97,6 +98,7 @@ export function isDirty(service: Service, task: Task): boolean {
   if (task.specVersion === service.specVersion) return false
   return (
     !isSameLabels(task.serviceLabels, service.spec.labels) ||
+    task.hasClusterSocket !== socketOfTask(service).hasClusterSocket ||
     !isSameTask(task.spec, service.spec.task) ||
     !isSamePorts(hostPorts(task.ports), hostPorts(service.endpoint.ports))
   )
@@ -106,6 +108,7 @@ export function isDirty(service: Service, task: Task): boolean {
 export function isTaskChange(from: ServiceSpec, to: ServiceSpec): boolean {
   return (
     !isSameLabels(from.labels, to.labels) ||
+    (from.labels[dockerSocketLabel] ?? '') !== (to.labels[dockerSocketLabel] ?? '') ||
     !isSameTask(from.task, to.task) ||
     !isSamePorts(hostPorts(portsOf(from)), hostPorts(portsOf(to)))
   )
@@ -169,6 +172,7 @@ export function putTask(
     ports: service.endpoint.ports,
     networks: [],
     ...(keepsImageVolumes(service.spec) && { keepsImageVolumes: true }),
+    ...socketOfTask(service, spec),
     status: {
       state: 'pending',
       atMs: pass.draft.nowMs,

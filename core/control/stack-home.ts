@@ -57,8 +57,8 @@ function isHomeLost(pass: ControlPass, service: Service, node: Node | undefined)
   return pass.draft.nowMs >= keptMs
 }
 
-function suits(view: View, node: Node, { id, spec }: Service): boolean {
-  const task = { ...trialTask(spec, id), desiredState: 'ready' } as const
+function suits(view: View, node: Node, service: Service): boolean {
+  const task = { ...trialTask(service.spec, service), desiredState: 'ready' } as const
   const usage = forTask(usageOf(view, node), task)
   return filters.every(
     (each) => each === homeFilter || each === ownerFilter || each.passes(usage, task, view),

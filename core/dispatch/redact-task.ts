@@ -118,6 +118,7 @@ const rules: Rules<Task> = {
   volumes: clear,
   directories: clear,
   keepsImageVolumes: clear,
+  hasClusterSocket: clear,
   status: {
     state: clear,
     atMs: clear,

@@ -68,6 +68,8 @@ export const agentCapabilities = {
 
   // core/schedule/features.ts says which tasks need these settings, and which runtimes have them.
   'cdi-devices': plugin,
+  /** The node mounts the agent's socket in place of Docker's. */
+  'cluster-socket': plugin,
   /** The node accepts a copy of a project's writable files. */
   'copied-files': plugin,
   /** The node checks the identity of its data, and sets a copy aside instead of overwriting it. */

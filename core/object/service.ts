@@ -345,6 +345,8 @@ export interface Service extends Meta<ServiceId> {
    * field is kept during an automatic rollback.
    */
   readonly unattended?: 'image' | 'stack'
+  /** True if Docker's socket means the cluster by default (docker-socket.ts). Releases do not set it. */
+  readonly hasClusterDefault?: true
   readonly imageUpdates?: ImageUpdates
   readonly job?: JobStatus
   /** True while a requested one-time rebalancing is in progress. */

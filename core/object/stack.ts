@@ -3,7 +3,7 @@
 // kind hold the stack's revisions (core/store/stack-history.ts).
 
 import type { StackId } from '../base/id.ts'
-import type { Annotations, Meta } from './meta.ts'
+import type { Annotations, Labels, Meta } from './meta.ts'
 import { namespaceLabel } from './name-scope.ts'
 import type { StackContent, StackHistory } from './stack-revision.ts'
 import type { StackSource } from './stack-source.ts'
@@ -29,6 +29,11 @@ export function belongsTo({ name, labels }: Annotations, stack: string): boolean
  * not start with "skep.", because older leaders reject such labels if they do not know them.
  */
 export const rulesLabel = 'io.skep.stack.rules'
+
+/** Reports whether the service with these labels follows Compose's rules. */
+export function hasComposeRules(labels: Labels): boolean {
+  return /^compose(:|$)/.test(labels[rulesLabel] ?? '')
+}
 
 /**
  * The service label that records the edition of a stack under Compose's rules. A new stack gets the

@@ -298,6 +298,8 @@ export interface Task extends Meta<TaskId> {
    * set it, because it would let two tasks write to such a volume.
    */
   readonly keepsImageVolumes?: true
+  /** Asks the node to mount its own paths in place of Docker's (docker-socket.ts). */
+  readonly hasClusterSocket?: true
   readonly status: TaskStatus
   readonly desiredState: DesiredState
   /** The earliest time at which a waiting task (desired state `ready`) may be started. */

@@ -72,6 +72,15 @@ const features: readonly Feature[] = [
     released: [],
   },
   {
+    name: 'cluster-socket',
+    label: "the cluster's API at Docker's socket",
+    key: 'volumes',
+    // A released agent with Docker can run the task. host-paths.ts prefers the other nodes.
+    isUsed: () => false,
+    runtimes: both,
+    released: [],
+  },
+  {
     name: 'volume-options',
     label: 'volume driver options',
     key: 'volumes',

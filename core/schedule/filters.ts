@@ -15,7 +15,7 @@ import { claim, formatAmounts } from './generic-resources.ts'
 import { explainHome, isAtHome } from './home.ts'
 import { networkFault } from './networks.ts'
 import { type NodeUsage, tasksOf } from './node-usage.ts'
-import { explainObstacles } from './obstacle.ts'
+import { explainObstacles, listNodes } from './obstacle.ts'
 import { certainObstaclesOn } from './requirements.ts'
 import { explainOwnerPlace, isWithOwner } from './shared-network.ts'
 import { nameVolumePlaces } from './volume-waits.ts'
@@ -102,7 +102,7 @@ export const filters: readonly Filter[] = [
     name: 'constraints',
     passes: ({ node }, task) => matchesNode(parseConstraints(writtenConstraints(task)), node),
     explain: (count) => `scheduling constraints not satisfied on ${nodes(count)}`,
-    advise: (_out, task) => `no node satisfies ${writtenConstraints(task).join(', ')}`,
+    advise: (_out, task, view) => explainConstraints(view, writtenConstraints(task)),
   },
   {
     name: 'platform',
@@ -165,6 +165,14 @@ export const filters: readonly Filter[] = [
   },
   ownerFilter,
 ]
+
+/** Another filter may exclude the nodes that satisfy the constraints. */
+function explainConstraints(view: View, constraints: readonly string[]): string {
+  const parsed = parseConstraints(constraints)
+  const matching = view.all('node').filter((node) => matchesNode(parsed, node))
+  const subject = matching.length === 0 ? 'no node' : `only ${listNodes(matching)}`
+  return `${subject} ${matching.length > 1 ? 'satisfy' : 'satisfies'} ${constraints.join(', ')}`
+}
 
 /** Reports whether the node accepts new tasks. */
 export function isAvailable({ status, spec }: Node): boolean {

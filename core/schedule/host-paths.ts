@@ -6,11 +6,12 @@
 
 import { CodedError } from '../base/error.ts'
 import { asId, type TaskId } from '../base/id.ts'
+import { supports } from '../object/agent-capability.ts'
+import { dockerPathAt, dockerSocketLabel } from '../object/docker-socket.ts'
 import { devicesLabel, hostAccessOf } from '../object/host-access.ts'
 import type { Node, PathKind, PathReport } from '../object/node.ts'
 import type { Mount } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
-import { isDockerSocket } from '../object/volume/task-storage.ts'
 import { expandMounts } from '../template/expand.ts'
 import { isLocalDriver } from './features.ts'
 import type { Obstacle } from './obstacle.ts'
@@ -55,12 +56,19 @@ export function hostPathsOf(task: Task, node: Node): readonly HostPath[] {
       // A privileged container gets the devices that exist, and starts without the others.
       ...devices.map(({ path }): HostPath => ({ path, use: 'device', isOptional: isPrivileged })),
     ]
-    return all.filter(({ path }) => path.startsWith('/'))
+    return all.filter((each) => each.path.startsWith('/') && !isSupplied(each, task, node))
   } catch (error) {
     // The node will reject the task with the same error.
     if (error instanceof CodedError) return []
     throw error
   }
+}
+
+/** Reports whether the node mounts a path of its own in place of this one. */
+function isSupplied({ path, use }: HostPath, task: Task, node: Node): boolean {
+  if (!task.hasClusterSocket || use !== 'bind source') return false
+  const kind = supports(node, 'cluster-socket') ? dockerPathAt(path) : undefined
+  return kind === 'socket' || (kind === 'volumes' && node.description?.runtime === 'embedded')
 }
 
 function pathOfMount({ type, source = '', bind, volume }: Mount): HostPath | undefined {
@@ -84,7 +92,7 @@ export function pathObstacles(task: Task, node: Node): readonly Obstacle[] {
       requirement: `${use} ${path}`,
       key: isDevice ? 'devices' : 'volumes',
       reason,
-      remedy: isDevice ? 'connect the device or correct its path' : remedyFor(path),
+      remedy: isDevice ? 'connect the device or correct its path' : remedyFor(path, task),
     })
     if (kind === undefined) {
       const remedy = 'check the agent on that node'
@@ -92,14 +100,19 @@ export function pathObstacles(task: Task, node: Node): readonly Obstacle[] {
     }
     if (kind === 'unchecked') return [lacking(false, 'cannot be checked')]
     if (kind === 'missing') return [lacking(true, 'does not exist')]
+    if (task.hasClusterSocket && dockerPathAt(path) === 'socket')
+      return [lacking(false, "the agent is too old to serve the cluster's API there")]
     return isDevice && kind === 'file' ? [lacking(true, 'not a device')] : []
   })
 }
 
-function remedyFor(path: string): string {
-  return isDockerSocket(path)
-    ? `install Docker, or mount the agent's socket instead with /run/skep/agent.sock:${path}`
-    : 'create or correct the path'
+function remedyFor(path: string, { hasClusterSocket }: Task): string {
+  const kind = dockerPathAt(path)
+  if (kind === undefined) return 'create or correct the path'
+  if (hasClusterSocket)
+    return kind === 'socket' ? 'upgrade the agent' : 'upgrade the agent, or correct the path'
+  const own = kind === 'socket' ? "the agent's socket" : 'the volumes of the built-in runtime'
+  return `install Docker, or set the label ${dockerSocketLabel}=cluster to mount ${own} there`
 }
 
 const indexes = new WeakMap<PathReport, ReadonlyMap<string, PathKind>>()

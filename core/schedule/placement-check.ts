@@ -2,6 +2,7 @@
 // updated. Other reasons for a pending task, such as a lack of memory, are not considered here.
 
 import { asId, type ServiceId, type TaskId } from '../base/id.ts'
+import { socketDefaultAfter, socketOfTask } from '../object/docker-socket.ts'
 import { type Node, nodeName } from '../object/node.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import type { Task } from '../object/task.ts'
@@ -30,8 +31,8 @@ const slotsMax = 32
 /** The service's ID in templates, until the service has an ID. */
 const unknownId = asId<ServiceId>('unknown-service-id')
 
-/** Returns a task like the first one that the spec would create. */
-export function trialTask(spec: ServiceSpec, serviceId = unknownId): Task {
+/** Returns a task like the first one that the spec would create. `service` is absent if it is new. */
+export function trialTask(spec: ServiceSpec, service?: Service): Task {
   const { mode } = spec
   return {
     kind: 'task',
@@ -39,7 +40,7 @@ export function trialTask(spec: ServiceSpec, serviceId = unknownId): Task {
     version: 0,
     createdAtMs: 0,
     updatedAtMs: 0,
-    serviceId,
+    serviceId: service?.id ?? unknownId,
     serviceName: spec.name,
     serviceLabels: spec.labels,
     slot: mode.type === 'global' || mode.type === 'global-job' ? 0 : 1,
@@ -49,14 +50,15 @@ export function trialTask(spec: ServiceSpec, serviceId = unknownId): Task {
     networks: [],
     status: { state: 'pending', atMs: 0, message: '' },
     desiredState: 'running',
+    ...socketOfTask({ spec, ...socketDefaultAfter(service, spec) }),
     ...(mode.type === 'replicated-job' ? { jobIteration: 0 } : {}),
   }
 }
 
 /** Returns tasks like those that the spec would create, or none if they can run on every node. */
-export function trialTasks(spec: ServiceSpec, serviceId = unknownId): readonly Task[] {
+export function trialTasks(spec: ServiceSpec, service?: Service): readonly Task[] {
   const { mode } = spec
-  const first = trialTask(spec, serviceId)
+  const first = trialTask(spec, service)
   if (!hasRequirements(first)) return []
   if (mode.type !== 'replicated') return [first]
   const length = Math.min(mode.replicas, hasPathTemplates(first) ? slotsMax : 1)
@@ -107,7 +109,7 @@ function findUnsupported(
   const lacking = lackedBy(task)
   if (allowed.length === 0 || lacking.length < allowed.length) return undefined
   // A service that already has this problem can still be changed in other ways.
-  const [earlier] = before === undefined ? [] : trialTasks(before.spec, before.id)
+  const [earlier] = before === undefined ? [] : trialTasks(before.spec, before)
   const isOld = earlier !== undefined && lackedBy(earlier).length === allowed.length
   return {
     isUnsupported: !isOld,
@@ -153,7 +155,7 @@ function findUnlisted(
   allowed: readonly Node[],
   before: Service | undefined,
 ): PlacementProblem | undefined {
-  const [earlier] = before === undefined ? [] : trialTasks(before.spec, before.id)
+  const [earlier] = before === undefined ? [] : trialTasks(before.spec, before)
   const lacking = withObstacles(allowed, (node) => {
     const old = earlier === undefined ? [] : obstaclesOn(node, earlier)
     return obstaclesOn(node, task).filter(

@@ -9,6 +9,7 @@
 import { createAddressBook } from '../allocate/addresses.ts'
 import { subnetWaits } from '../allocate/networks.ts'
 import type { NodeId, ServiceId } from '../base/id.ts'
+import { withSocketOn } from '../object/docker-socket.ts'
 import { networkOwnerOf } from '../object/host-access.ts'
 import type { Node } from '../object/node.ts'
 import { isWanted, slotKey, type Task } from '../object/task.ts'
@@ -99,7 +100,7 @@ export function scheduleTasks(
     const claimed = claim(chosen.genericFree, reserved) ?? []
     const volumes = claimVolumes(draft, task, chosen.node)
     const placed = draft.put<Task>({
-      ...task,
+      ...withSocketOn(chosen.node, task),
       nodeId: chosen.node.id,
       networks,
       ...volumes,

@@ -113,6 +113,8 @@ const rows: Readonly<Record<string, LabelRow>> = {
   'skep.health': service({ fault: oneOf(...healthModes), grant: 'free' }),
   'skep.restart': service({ fault: oneOf(...restartModes), grant: 'free' }),
   'skep.pull': service({ fault: oneOf(...pullPolicies), grant: 'free' }),
+  // Either socket gives root access to the node, and the mount needs its own grant.
+  'skep.docker-socket': service({ fault: oneOf('cluster', 'engine'), grant: 'free' }),
   'skep.ports': service({
     fault: (value) => void parseBoundPorts(value),
     grant: 'port',

@@ -34,7 +34,7 @@ const copiedLabels = [
   ...['io.skep.stack.rules', 'io.skep.stack.edition'],
   ...['skep.devices', 'skep.device-cgroup-rules', 'skep.cdi-devices', 'skep.privileged'],
   ...['skep.namespaces', 'skep.network-of', 'skep.links', 'skep.domainname', 'skep.pull'],
-  ...['skep.volume.pin', 'skep.volume.shared'],
+  ...['skep.volume.pin', 'skep.volume.shared', 'skep.docker-socket'],
 ]
 
 export function oneOffSpec(spec: ServiceSpec, options: OneOffOptions): ServiceSpec {

@@ -25,6 +25,7 @@ import { findMachineConditions } from './machine-conditions.ts'
 import { findMemberConditions } from './member-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
 import { findServiceConditions } from './service-conditions.ts'
+import { findSocketConditions } from './socket-conditions.ts'
 import { findSourceConditions } from './source-conditions.ts'
 import { findStackConditions } from './stack-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
@@ -64,6 +65,7 @@ const finders: readonly Finder[] = [
     kinds: ['task-fails', 'task-waits', 'update', 'service'],
     find: findServiceConditions,
   },
+  { area: "Docker's socket", kinds: ['service'], find: findSocketConditions },
   { area: 'image updates', kinds: ['image-update'], find: findImageConditions },
   { area: 'stacks', kinds: ['stack'], find: findStackConditions },
   { area: 'followed stacks', kinds: ['stack-source'], find: findSourceConditions },

@@ -180,7 +180,7 @@ async function findProblems(
   deployments: readonly Deployment[],
 ): Promise<readonly (PlacementProblem | undefined)[]> {
   const trials = deployments.map(({ spec, before }) => ({
-    tasks: trialTasks(spec, before?.id),
+    tasks: trialTasks(spec, before),
     before,
   }))
   const all = trials.flatMap(({ tasks }) => tasks)

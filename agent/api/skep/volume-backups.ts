@@ -195,7 +195,7 @@ function plannedTasks(view: View, name: string): readonly Task[] {
   return view
     .all('service')
     .filter(({ spec }) => spec.task.container.mounts?.some(({ source }) => source === name))
-    .map(({ id, spec }) => trialTask(spec, id))
+    .map((service) => trialTask(service.spec, service))
 }
 
 /** Returns the first task, but prefers a task whose service has labels for backups. */

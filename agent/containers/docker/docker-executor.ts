@@ -28,7 +28,13 @@ import type { PullResult } from '../pull-source.ts'
 import { ReplicaVolumes } from '../replica-volumes.ts'
 import { stopTogether } from '../shutdown-order.ts'
 import { createStartGate, type StartGate } from '../start-gate.ts'
-import { configOfTask, imageOf, slotLabelsOf, type TaskFiles } from '../task-container.ts'
+import {
+  configOfTask,
+  imageOf,
+  type OwnPaths,
+  slotLabelsOf,
+  type TaskFiles,
+} from '../task-container.ts'
 import { explainUlimitError } from '../ulimits.ts'
 import { type PlacedVolumes, VolumeKeeper } from '../volume-keeper.ts'
 import type { VolumeMemory } from '../volume-memory.ts'
@@ -79,6 +85,7 @@ export interface DockerExecutorOptions {
   readonly neighbors?: Neighbors
   /** The record of the volumes that tasks have used on this node. */
   readonly volumeMemory?: VolumeMemory
+  readonly ownPaths?: OwnPaths
   /** Controls IPv6 forwarding on this host. */
   readonly forwarding?: Forwarding
   /** The file that keeps the record of interrupted and removed containers across restarts. */
@@ -235,7 +242,8 @@ class DockerExecutor {
     }
     if (adopted !== undefined) await this.#remove(task.id, signal)
     const files = await this.#placeFiles(task, signal)
-    const config = configOfTask(task, { nodeId: this.#options.nodeId, files })
+    const { nodeId, ownPaths } = this.#options
+    const config = configOfTask(task, { nodeId, files, ownPaths })
     const engineVersion = await this.#client.engineVersion(signal)
     const endpoints = await this.#endpointsOf(config, signal)
     const requestOf = await requestBuilderFor(task.serviceLabels, () => this.#client.setup(signal))
@@ -245,7 +253,7 @@ class DockerExecutor {
     // would be unused during a long pull, and might be removed.
     const image = pulled.name ?? config.image
     const { whole, volumes, nested } = await this.#placeVolumes(task, image, signal)
-    const { mounts = [] } = configOfTask(whole, { nodeId: this.#options.nodeId, files })
+    const { mounts = [] } = configOfTask(whole, { nodeId, files, ownPaths })
     const extended = { ...config, mounts: [...mounts, ...nested.map(subpathMount)] }
     const isExtended = whole !== task || nested.length > 0
     const complete = isExtended ? requestOf(extended, { engineVersion, endpoints }) : request

@@ -36,7 +36,7 @@ import { joinedLabel, nodeLabel, taskLabel } from '../labels.ts'
 import { findNestedVolumes, makeNestedDirectories } from '../nested-volumes.ts'
 import { ReplicaVolumes } from '../replica-volumes.ts'
 import { createStartGate, type StartGate } from '../start-gate.ts'
-import { configOfTask, type TaskFiles } from '../task-container.ts'
+import { configOfTask, type OwnPaths, type TaskFiles } from '../task-container.ts'
 import { VolumeKeeper } from '../volume-keeper.ts'
 import type { VolumeMemory } from '../volume-memory.ts'
 import type { ContainerState } from './container.ts'
@@ -57,6 +57,7 @@ export interface EmbeddedExecutorOptions {
   readonly files?: TaskFiles
   /** The record of the volumes that tasks have used on this node. */
   readonly volumeMemory?: VolumeMemory
+  readonly ownPaths?: OwnPaths
   readonly traits?: NodeTraits
   /** Frees disk space for new containers. */
   readonly reclaimer?: Pick<DiskReclaimer, 'withRoom'>
@@ -175,10 +176,10 @@ class EmbeddedExecutor {
     image: Awaited<ReturnType<Runtime['images']['ensure']>>,
     signal: AbortSignal,
   ): Promise<{ readonly containerId: string }> {
-    const { runtime, nodeId, clock } = this.#options
+    const { runtime, nodeId, ownPaths, clock } = this.#options
     const { containers, networks } = runtime
     const edits = (await selectDevices(task.serviceLabels, cdiSupportOf('embedded')))?.edits
-    const asked = configOfTask(task, { nodeId, files: await this.#placeFiles(task) })
+    const asked = configOfTask(task, { nodeId, files: await this.#placeFiles(task), ownPaths })
     signal.throwIfAborted()
     const nested = findNestedVolumes(asked.mounts ?? [], image.config.volumes)
     const resolved = resolveConfig(edits === undefined ? asked : withEdits(asked, edits), {
@@ -294,7 +295,7 @@ class EmbeddedExecutor {
         networkId === undefined ? [] : [{ networkId, addresses, mac }],
       ),
       resolvers: config.dns.nameservers,
-      ...defined({ storage: await storageOf(config) }),
+      ...defined({ storage: await storageOf(config, this.#options.ownPaths?.volumes) }),
       hasHealthCheck: config.health !== undefined,
     }
   }

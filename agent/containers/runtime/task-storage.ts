@@ -18,12 +18,18 @@ import type { ResolvedConfig } from './container.ts'
 import type { ResolveContext } from './resolve-config.ts'
 import type { Runtime } from './runtime.ts'
 
-export function storageOf(config: ResolvedConfig): Promise<TaskStorage | undefined> {
+/** The directory of all volumes is not the task's data, like the path of Docker that it replaces. */
+export function storageOf(
+  config: ResolvedConfig,
+  volumesDirectory?: string,
+): Promise<TaskStorage | undefined> {
   const { mounts } = config
   return describeStorage({
     containerId: config.id,
     binds: mounts.flatMap((mount) =>
-      mount.type === 'bind' && !mount.isReadOnly ? mount.source : [],
+      mount.type === 'bind' && !mount.isReadOnly && mount.source !== volumesDirectory
+        ? mount.source
+        : [],
     ),
     anonymous: anonymousOf(config),
     labels: config.labels,

@@ -54,7 +54,7 @@ function trialsOf(
 ): readonly Task[] {
   const { registryAuth, imageIds, spec } = service
   const first = {
-    ...trialTask(spec, service.id),
+    ...trialTask(spec, service),
     ...defined({ registryAuth, imageId: imageIds?.[spec.task.container.image] }),
   }
   if (first.slot === 0) {

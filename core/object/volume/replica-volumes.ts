@@ -8,7 +8,7 @@
 
 import { limits } from '../../base/limits.ts'
 import { isJob, type Mount, type ServiceSpec, type TaskSpec } from '../service.ts'
-import { rulesLabel } from '../stack.ts'
+import { hasComposeRules } from '../stack.ts'
 import type { Task } from '../task.ts'
 import { type AnonymousVolume, cleanPath } from './task-storage.ts'
 
@@ -19,7 +19,7 @@ const suffixCharactersMax = 26
 
 /** Reports whether the VOLUME paths of the service's image become replica volumes. */
 export function keepsImageVolumes({ labels, mode }: ServiceSpec): boolean {
-  return /^compose(:|$)/.test(labels[rulesLabel] ?? '') && !isJob(mode)
+  return hasComposeRules(labels) && !isJob(mode)
 }
 
 /** Returns the name of the service's volumes at a path of the container, without the slot. */

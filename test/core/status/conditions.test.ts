@@ -371,7 +371,7 @@ t.test(
     small.advance(20_000)
     t.same(wrongIn(small), [
       '! n2 has been down since 00:16.',
-      '  web.1 is pending until n2 returns: no node satisfies node.labels.printer==yes.',
+      '  web.1 is pending until n2 returns: only n2 satisfies node.labels.printer==yes.',
     ])
     labelNode(small, 'n2', {})
     small.repair('n2')

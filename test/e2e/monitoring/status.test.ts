@@ -89,7 +89,7 @@ t.test(
     t.match(stdout, /^Cluster n1: 2 problems\n\n/)
     t.match(
       stdout,
-      /^n3 has been down since \d\d:\d\d\.\n {2}n3 rejoins automatically .*\n {2}report\.1 is pending until n3 returns: no node satisfies node\.labels\.printer==yes\.\n {2}2 of 3 managers are reachable\. If one more manager fails, the cluster loses quorum and you cannot make changes\.\n/m,
+      /^n3 has been down since \d\d:\d\d\.\n {2}n3 rejoins automatically .*\n {2}report\.1 is pending until n3 returns: only n3 satisfies node\.labels\.printer==yes\.\n {2}2 of 3 managers are reachable\. If one more manager fails, the cluster loses quorum and you cannot make changes\.\n/m,
     )
     const failing =
       /collector\.1 has failed \d+ times: non-zero exit \(3\)\.\n {2}agent service logs --tail 20 collector\n/
