@@ -71,9 +71,7 @@ export function findProcesses(socketPath: string): readonly number[] {
     const isOpen = isMailboxOpen(join(directory, name))
     if (!isOpen) rmSync(join(directory, name), { force: true })
     // The process may be in another PID namespace.
-    return isOpen && readTextIfAny(`/proc/${pid}/cmdline`).includes(`\0${trafficCommand}\0`)
-      ? [pid]
-      : []
+    return isOpen && ownerOf(pid) !== undefined ? [pid] : []
   })
 }
 
@@ -103,9 +101,7 @@ export async function endProcess(
   clock: Pick<Clock, 'sleep'>,
 ): Promise<void> {
   const path = mailboxOf(socketPath, pid)
-  const isOwn = readTextIfAny(`/proc/${pid}/cmdline`).includes(
-    `\0${trafficCommand}\0${socketPath}\0`,
-  )
+  const isOwn = ownerOf(pid)?.socketPath === socketPath
   try {
     if (isOwn || isMailboxOpen(path)) process.kill(pid, 'SIGKILL')
   } catch (error) {
@@ -130,13 +126,12 @@ export async function endStrays(
   const ended: number[] = []
   for (const pid of readdirSync('/proc').map(Number)) {
     if (!(pid > 0) || readTextIfAny(`/proc/${pid}/comm`) !== `${trafficName}\n`) continue
-    const [, words = ''] = readTextIfAny(`/proc/${pid}/cmdline`).split(`\0${trafficCommand}\0`)
-    const [itsSocketPath = '', , itsDirectory] = words.split('\0')
-    if (itsDirectory !== resolve(stateDirectory) || reachable.includes(pid)) continue
+    const owner = ownerOf(pid)
+    if (owner?.stateDirectory !== resolve(stateDirectory) || reachable.includes(pid)) continue
     // An agent in a container can have the same paths.
     if (networkOf(pid) !== networkOf('self')) continue
-    await endProcess(itsSocketPath, pid, clock)
-    endHolder(holderPathOf(itsSocketPath))
+    await endProcess(owner.socketPath, pid, clock)
+    endHolder(holderPathOf(owner.socketPath))
     ended.push(pid)
   }
   return ended
@@ -150,6 +145,13 @@ export async function endAllTraffic(owner: Owner, clock: Pick<Clock, 'sleep'>): 
   await Promise.all(pids.map((pid) => endProcess(socketPath, pid, clock)))
   endHolder(holderPathOf(socketPath))
   return strays.length + pids.length > 0
+}
+
+/** Reads the arguments that `startProcess` has given. Returns undefined for any other program. */
+function ownerOf(pid: number): Owner | undefined {
+  const [, words] = readTextIfAny(`/proc/${pid}/cmdline`).split(`\0${trafficCommand}\0`)
+  const [socketPath, , stateDirectory = ''] = words?.split('\0') ?? []
+  return socketPath === undefined ? undefined : { socketPath, stateDirectory }
 }
 
 function networkOf(pid: number | 'self'): string | undefined {

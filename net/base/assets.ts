@@ -3,8 +3,8 @@
 // relative to the repository root. When the agent runs from source, the files are read from the
 // repository instead.
 
-import { readFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { constants, readFileSync, statSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 import { getAsset, getRawAsset, isSea } from 'node:sea'
 import { Worker, type WorkerOptions } from 'node:worker_threads'
 
@@ -35,6 +35,17 @@ export function startWorker(path: string, options: WorkerOptions = {}): Worker {
  */
 export function isExecutable(): boolean {
   return isSea()
+}
+
+/** Reports whether a user other than root can load the rest of this program. */
+export function isLoadableByAll(): boolean {
+  return isSea() || isReadableByAll(import.meta.filename)
+}
+
+export function isReadableByAll(file: string): boolean {
+  const allows = (path: string, bit: number): boolean =>
+    (statSync(path).mode & bit) !== 0 && (path === '/' || allows(dirname(path), constants.S_IXOTH))
+  return allows(file, constants.S_IROTH)
 }
 
 function sourcePath(path: string): string {

@@ -144,5 +144,24 @@ t.test('npm installs the agent', { skip }, async (t) => {
     const agent = join(prefix, 'bin/agent')
     t.equal(await must([agent, '--version'], machine), `Skep agent version ${version}`)
     await serve(machine, agent)
+    // The traffic process loads the code for passwords after it has dropped its privileges.
+    const users = join(machine.directory, 'users')
+    writeFileSync(users, 'ann:$2y$05$Tba2L/caxkAHLbzQy/9ET.TGsO63Il/aC4F13Kgb8L4eWIzwB5BFu\n')
+    await must([agent, 'secret', 'create', 'users', users], machine)
+    const labels = ['skep.host=web.lan:8080', 'skep.host.https=off', 'skep.host.auth=secret:users']
+    const added = labels.flatMap((label) => ['--label-add', label])
+    await must([agent, 'service', 'update', '--detach', ...added, 'web'], machine)
+    const curl = [
+      'curl',
+      '-sSf',
+      '-H',
+      'Host: web.lan',
+      '-u',
+      'ann:open sesame',
+      `http://${machine.address}/`,
+    ]
+    await waitFor({ what: 'the protected page', timeoutMs: 60_000 }, () => must(curl, machine))
+    const status = await must(['sh', '-c', 'cat /proc/$(pgrep -x skep-traffic)/status'], machine)
+    t.match(status, /^CapPrm:\t0+2400$/m, 'the traffic process cannot read the files of root')
   }
 })

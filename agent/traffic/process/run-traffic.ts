@@ -5,7 +5,7 @@
 // Without arguments, the command only shows that this executable can adopt a traffic process.
 
 import { hasCode, reasonOf } from '../../../core/base/error.ts'
-import { isExecutable } from '../../../net/base/assets.ts'
+import { isLoadableByAll } from '../../../net/base/assets.ts'
 import { readTextIfAny, writeFileSync } from '../../../net/linux/kernel-files.ts'
 import { dropPrivileges, type KeptCapability } from '../../../net/linux/privileges.ts'
 import { receiveDescriptors } from '../../../net/linux/sockets/descriptor-passing.ts'
@@ -44,7 +44,7 @@ export async function runTraffic([socketPath, build]: readonly string[]): Promis
     // Low ports need the first capability, and connections from a client's address need the second.
     const kept: KeptCapability[] = ['NET_BIND_SERVICE', 'NET_RAW']
     // The npm package loads its source files on demand, possibly from root's home directory.
-    dropPrivileges(userId, isExecutable() ? kept : [...kept, 'DAC_READ_SEARCH'])
+    dropPrivileges(userId, isLoadableByAll() ? kept : [...kept, 'DAC_READ_SEARCH'])
   } catch (error) {
     server.link.log('warn', 'traffic.privileges-kept', { reason: reasonOf(error) })
   }
