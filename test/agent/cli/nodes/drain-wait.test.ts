@@ -70,3 +70,26 @@ t.test('--wait also waits for a volume that is leaving the node', async (t) => {
   const ended = await run(['-H', server.host, ...drain])
   t.same(ended, { exitCode: 0, out: 'n1\n', err: 'waiting for the move of volume data\n' })
 })
+
+t.test(
+  '--wait does not take a failed request for the end of a move, unless the node is down',
+  async (t) => {
+    const states = ['ready', 'ready', 'ready', 'down']
+    const server = await startApiServer({
+      'GET /nodes/': () => ({
+        body: {
+          ID: 'n-id',
+          Version: { Index: 1 },
+          Spec: { Role: 'worker' },
+          Status: { State: states.shift() },
+        },
+      }),
+      'POST /nodes/': () => ({ body: {} }),
+      'GET /skep/volumes': () => ({ status: 503, body: { message: 'n1 does not respond' } }),
+      'GET /tasks': () => ({ body: [] }),
+    })
+    t.teardown(server.close)
+    const ended = await run(['-H', server.host, ...drain])
+    t.same(ended, { exitCode: 0, out: 'n1\n', err: "waiting for the list of the node's volumes\n" })
+  },
+)
