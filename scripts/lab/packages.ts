@@ -97,7 +97,6 @@ export const shortNeeds: readonly Need[] = [
 /** The programs that `make test-full` needs. */
 export const testNeeds: readonly Need[] = [
   ...shortNeeds,
-  ...machineNeeds,
   ...chaosNeeds,
   // Image archives can also be compressed with xz and bzip2.
   { program: 'xz', debianPackage: 'xz-utils' },
@@ -118,6 +117,7 @@ export const testNeeds: readonly Need[] = [
   { program: 'buildah', debianPackage: 'buildah' },
   // sshd is the server for --host ssh://.
   { program: 'sshd', debianPackage: 'openssh-server' },
+  { program: 'ssh', debianPackage: 'openssh-client' },
   // These programs create the file systems on which the identity of data is tested.
   { program: 'mkfs.xfs', debianPackage: 'xfsprogs' },
   { program: 'mkfs.btrfs', debianPackage: 'btrfs-progs' },

@@ -47,6 +47,7 @@ export const soakTests: readonly string[] = [
   'test/e2e/cluster/new-addresses.test.ts', // cluster/chaos and network/old-addresses
   'test/e2e/cluster/self-upgrade.test.ts', // cluster/released-upgrade and cluster/executable-trial
   'test/e2e/cluster/wrong-clocks.test.ts', // cluster/stepped-clocks and cluster/chaos
+  'test/e2e/containers/image-push-transfer.test.ts', // containers/image-push-ssh and containers/layer-transfers
   'test/e2e/hosts/browser.test.ts', // hosts/certificates
   'test/e2e/network/browser.test.ts', // network/ingress-mesh and network/published-ports
   'test/e2e/volumes/hung-target.test.ts', // agent/base/path-process
@@ -106,7 +107,7 @@ export const phases: Readonly<Record<string, Phase>> = {
     paths: ['test/e2e'],
     // There are more files at a time than CPU cores, because these tests spend much time waiting.
     concurrency: 3,
-    timeoutMs: 25 * minuteMs, // The first run builds virtual machines and root file systems.
+    timeoutMs: 25 * minuteMs, // The first run builds root file systems.
     needsRoot: true,
   },
   // `make soak` runs these tests. Those in test/long simulate network and machine failures that
@@ -117,9 +118,9 @@ export const phases: Readonly<Record<string, Phase>> = {
     timeoutMs: 25 * minuteMs,
     needsRoot: true,
   },
-  // `make machines` selects the kinds of machine with MACHINES. The e2e phase runs only one kind.
+  // `make machines` selects the kinds of machine with MACHINES.
   machines: {
-    paths: ['test/e2e/machines.test.ts', 'test/machines'],
+    paths: ['test/machines'],
     concurrency: 1,
     timeoutMs: 180 * minuteMs,
     needsRoot: true,
@@ -185,7 +186,6 @@ export const coreTests: readonly string[] = [
 /** Files that take minutes. They start first, so that no core is idle at the end of their phase. */
 export const longestTests: readonly string[] = [
   'test/e2e/examples.test.ts',
-  'test/e2e/machines.test.ts',
   'test/e2e/services/docker-compose.test.ts',
   'test/e2e/services/updates.test.ts',
   'test/e2e/services/volumes.test.ts',

@@ -1,6 +1,5 @@
 // Follows the README on virtual machines with real systemd, firewalls, reboots and power cuts.
-// `make test` uses one kind of machine, and `make machines` uses all kinds in
-// scripts/lab/machines.ts.
+// `make machines` runs it on the kinds of machine in scripts/lab/machines.ts.
 
 import { writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -53,8 +52,6 @@ PERL5LIB=$lib/perl-base $lib/ld-linux-x86-64.so.2 --library-path $lib /machine/b
   while (defined $socket->recv(my $text, 99)) { $socket->send("heard $text") }' &
 sleep 1000000 & wait
 `
-/** Whether MACHINES is set, in which case there is time for the slower checks. */
-const isThorough = process.env['MACHINES'] !== undefined
 
 const skip = machineSkipReason() ?? (await releasedSkipReason()) ?? false
 
@@ -63,7 +60,7 @@ t.setTimeout(0) // The test runner's time limit still applies.
 const wanted = known.filter((name) => asked.includes('all') || asked.includes(name))
 for (const name of wanted)
   await t.test(machineKinds[name].about, { skip }, (t) => testMachine(t, name))
-// This happens when `make machines` selects only machines that test/machines covers.
+// This happens when `make machines` selects only machines that other files cover.
 if (wanted.length === 0) t.test('usual machines', { skip: 'not asked for' })
 
 async function testMachine(t: Test, name: UsualMachine): Promise<void> {
@@ -143,9 +140,8 @@ async function testMachine(t: Test, name: UsualMachine): Promise<void> {
     },
   )
 
-  // These checks are too slow for `make test`, and would show nothing new on other kinds of
-  // machine.
-  const isWhole = name === 'debian' && isThorough
+  // These checks are slow, and would show nothing new on other kinds of machine.
+  const isWhole = name === 'debian'
   if (isWhole) {
     const spent = 'grep usage_usec /sys/fs/cgroup/system.slice/skep.service/cpu.stat'
     const before = await first.must(`${spent}; sleep 30; ${spent}`)
@@ -155,9 +151,9 @@ async function testMachine(t: Test, name: UsualMachine): Promise<void> {
     await withSecond(t, scene)
   }
 
-  const plainCount = name === 'docker' && isThorough ? 10 : 0
+  const plainCount = name === 'docker' ? 10 : 0
   await t.test('a reboot stops containers gracefully, and all services return', async (t) => {
-    if (isThorough) await first.must('agent service scale web-fe=9')
+    await first.must('agent service scale web-fe=9')
     if (plainCount > 0) {
       const start = `docker run --detach --restart always ${web}`
       await first.must(`for i in $(seq ${plainCount}); do ${start}; done`)
@@ -175,7 +171,7 @@ async function testMachine(t: Test, name: UsualMachine): Promise<void> {
     await awaitPage(lab, first)
     await awaitNamedPage(lab, first)
     await awaitKeeper(first)
-    if (isThorough) await awaitServers(first, 9 + plainCount)
+    await awaitServers(first, 9 + plainCount)
     note('all services are running again')
     t.equal(await first.must(`cat ${notes}/log`), 'told')
     const { stdout } = await first.run('journalctl -b -1 -u skep')
