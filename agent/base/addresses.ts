@@ -2,11 +2,13 @@
 // default.
 
 import { type NetworkInterfaceInfo, networkInterfaces } from 'node:os'
-import { containsIp, type HostPort, ipBits, parseCidr } from '../../core/base/address.ts'
+import { containsIp, type HostPort, ipBits, parseCidr, parseIp } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
-import { readFileSync } from '../../net/linux/kernel-files.ts'
+import { readTextIfAny } from '../../net/linux/kernel-files.ts'
 
 const defaultPort = 2377
+/** IFA_F_TEMPORARY, IFA_F_DADFAILED and IFA_F_DEPRECATED of linux/if_addr.h. */
+const unstableFlags = 0x01 | 0x08 | 0x20
 
 /**
  * Matches loopback, container and tunnel interfaces, which are not used to reach other machines.
@@ -65,19 +67,13 @@ export function formatHostPort({ host, port }: HostPort): string {
   return host.includes(':') ? `[${host}]:${port}` : `${host}:${port}`
 }
 
-/**
- * Returns the first address of the named interface, preferring IPv4. Text that is not an interface
- * name is returned unchanged.
- */
+/** Returns the best address of the named interface. Other text is returned unchanged. */
 function resolveInterface(name: string): string {
   // An IP address is not an interface name, so skip the lookup. The lookup is slow: listing the
   // interfaces takes as long as a whole API request, and each container makes it slower.
   if (/^[\d.]*$|:/.test(name)) return name
-  const addresses = networkInterfaces()[name]
-  if (addresses === undefined) return name
-  const own = withoutGuests(addresses)
-  const first = own.find((each) => each.family === 'IPv4') ?? own[0]
-  return first?.address ?? name
+  const own = withoutGuests(networkInterfaces()[name] ?? [])
+  return bestAddress(own.map(({ address }) => ({ name, address }))) ?? name
 }
 
 /**
@@ -94,35 +90,59 @@ function withoutGuests(all: readonly NetworkInterfaceInfo[]): readonly NetworkIn
 }
 
 /**
- * Returns the default address to advertise. The interface with the default route is preferred.
- * Otherwise any external interface is used. A machine without a network uses the loopback address
- * and can form only a single-node cluster.
+ * Returns the default address to advertise. A machine without a network uses the loopback address and
+ * can form only a single-node cluster.
  */
 function defaultAddress(): string {
   const outward = Object.entries(networkInterfaces()).flatMap(([name, addresses = []]) =>
     isExternalInterface(name)
       ? withoutGuests(addresses)
           .filter((each) => !each.internal && !each.address.startsWith('fe80:'))
-          .map((each) => ({ name, ...each }))
+          .map(({ address }) => ({ name, address }))
       : [],
   )
-  const byRoute = outward.find(
-    (each) => each.name === defaultRouteInterface() && each.family === 'IPv4',
-  )
-  const chosen = byRoute ?? outward.find((each) => each.family === 'IPv4') ?? outward[0]
-  return chosen?.address ?? '127.0.0.1'
+  return bestAddress(outward) ?? '127.0.0.1'
 }
 
 /**
- * Returns the interface of the IPv4 default route, if any, according to /proc/net/route (see
- * proc(5)).
+ * Chooses the address at which other machines most likely reach this one. It prefers IPv4 to IPv6, a
+ * stable IPv6 address to a temporary one, and then the interface with the default route.
  */
-export function defaultRouteInterface(): string | undefined {
-  try {
-    const lines = readFileSync('/proc/net/route', 'utf8').split('\n').slice(1)
-    const route = lines.map((line) => line.split('\t')).find((cells) => cells[1] === '00000000')
-    return route?.[0]
-  } catch {
-    return undefined
+export function bestAddress(
+  candidates: readonly { readonly name: string; readonly address: string }[],
+  read: (path: string) => string = readTextIfAny,
+): string | undefined {
+  const routed = { 4: defaultRouteInterface(4, read), 6: defaultRouteInterface(6, read) }
+  // The columns are the address, the index, the prefix length, the scope, the flags and the name.
+  const unstable = read('/proc/net/if_inet6')
+    .split('\n')
+    .map((line) => line.split(/\s+/))
+    .filter(([, , , , flags = '0']) => (Number.parseInt(flags, 16) & unstableFlags) !== 0)
+    .map(([hex]) => BigInt(`0x${hex}`))
+  const rankOf = ({ name, address }: (typeof candidates)[number]): number => {
+    const version = address.includes(':') ? 6 : 4
+    const detour = name === routed[version] ? 0 : 1
+    if (version === 4) return (isPlaceholder(address) ? 6 : 0) + detour
+    if (address.startsWith('fe80:')) return 8
+    return (unstable.includes(parseIp(address)?.value ?? 0n) ? 4 : 2) + detour
   }
+  return candidates.toSorted((one, other) => rankOf(one) - rankOf(other))[0]?.address
+}
+
+/**
+ * Reports whether a machine gives itself this IPv4 address on a network without IPv4. It is either
+ * link-local (RFC 3927) or belongs to the translator of 464XLAT (RFC 7335).
+ */
+export function isPlaceholder(host: string): boolean {
+  return /^(169\.254\.|192\.0\.0\.[0-7]$)/.test(host)
+}
+
+/** Returns the interface of the default route, if there is one (see proc_net(5)). */
+export function defaultRouteInterface(
+  version: 4 | 6,
+  read: (path: string) => string = readTextIfAny,
+): string | undefined {
+  if (version === 4) return /^(\S+)\t0{8}\t/m.exec(read('/proc/net/route'))?.[1]
+  // The kernel lists its "unreachable" entry as a default route of the loopback interface.
+  return /^0{32} 00 .* (?!lo$)(\S+)$/m.exec(read('/proc/net/ipv6_route'))?.[1]
 }

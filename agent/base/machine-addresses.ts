@@ -3,7 +3,13 @@
 
 import { type Cidr, isLoopback, parseCidr, parseIp, sameIp } from '../../core/base/address.ts'
 import { Netlink } from '../../net/linux/netlink/netlink.ts'
-import { defaultRouteInterface, isExternalInterface } from './addresses.ts'
+import {
+  defaultRouteInterface,
+  formatHostPort,
+  isExternalInterface,
+  isPlaceholder,
+  splitHostPort,
+} from './addresses.ts'
 
 export interface MachineAddress {
   readonly host: string
@@ -22,7 +28,9 @@ export interface MachineAddress {
 export interface MachineAddresses {
   /** All addresses, including those of interfaces that are unplugged. */
   readonly all: readonly MachineAddress[]
+  /** The interfaces of the default routes of IPv4 and IPv6. */
   readonly defaultRouteInterface: string | undefined
+  readonly defaultRouteInterface6?: string | undefined
 }
 
 /** Reads the current addresses. Throws a CodedError if the kernel cannot be queried. */
@@ -47,7 +55,11 @@ export function readMachineAddresses(): MachineAddresses {
             (cidr.ip.version === 4 || scope !== 'link'),
         }
       })
-    return { all, defaultRouteInterface: defaultRouteInterface() }
+    return {
+      all,
+      defaultRouteInterface: defaultRouteInterface(4),
+      defaultRouteInterface6: defaultRouteInterface(6),
+    }
   } finally {
     netlink.close()
   }
@@ -66,6 +78,17 @@ export function hasAddress(machine: MachineAddresses, host: string): boolean {
 
 export function isWildcard(host: string): boolean {
   return /^[0.:]*$/.test(host)
+}
+
+/**
+ * Returns the host:port to bind, so that the listener covers the advertised host. As in Docker,
+ * 0.0.0.0 stands for all addresses. It includes IPv6 only if the node advertises an IPv6 address,
+ * because the firewall of another node may have rules for IPv4 only.
+ */
+export function coveringAddress(listenAddress: string, advertisedHost: string): string {
+  const { host, port } = splitHostPort(listenAddress)
+  const isWidened = isWildcard(host) && advertisedHost.includes(':')
+  return isWidened ? formatHostPort({ host: '::', port }) : listenAddress
 }
 
 export function isLoopbackHost(host: string): boolean {
@@ -92,7 +115,7 @@ export function addressOn(
       each.cidr.ip.version === version,
   )
   // A DHCP client falls back to 169.254.0.0/16 while there is no server, and may keep that address.
-  const leased = candidates.filter(({ host }) => !host.startsWith('169.254.'))
+  const leased = candidates.filter(({ host }) => !isPlaceholder(host))
   const best = leased.length > 0 ? leased : candidates
   const own = findAddress(machine, current)
   return own !== undefined && best.includes(own) ? current : best[0]?.host
@@ -103,17 +126,38 @@ export function addressOn(
  * advertised so far. `home` is the interface that the node has been using. Another interface is
  * chosen only while `home` has no address and the other interface has the default route, so that a
  * late lease does not move the node to an unrelated network.
+ *
+ * The IP version changes only for a node that was created without a network. That node takes an IPv6
+ * address if no IPv4 address appears, and returns to IPv4 if a lease with a default route follows.
  */
 export function nextDefaultAddress(
   machine: MachineAddresses,
   { current, home }: { readonly current: string; readonly home: string | undefined },
 ): string {
+  const same = successorOf(machine, current, home) ?? current
+  if (home !== undefined) return same
+  const isUsable = (host: string): boolean => !isLoopbackHost(host) && !isPlaceholder(host)
+  if (current.includes(':')) {
+    const routed = [machine.defaultRouteInterface].find((name) => isExternalInterface(name ?? ''))
+    const leased = addressOn(machine, routed, '0.0.0.0')
+    return leased !== undefined && isUsable(leased) ? leased : same
+  }
+  const isOffline = isLoopbackHost(current) && !isUsable(same)
+  return isOffline ? (successorOf(machine, '::', home) ?? same) : same
+}
+
+/** Returns the best address that has the IP version of `current`. */
+function successorOf(
+  machine: MachineAddresses,
+  current: string,
+  home: string | undefined,
+): string | undefined {
   const own = findAddress(machine, current)?.interfaceName
   const others = [
-    machine.defaultRouteInterface,
+    current.includes(':') ? machine.defaultRouteInterface6 : machine.defaultRouteInterface,
     own,
     ...(home === undefined ? machine.all.map(({ interfaceName }) => interfaceName) : []),
   ].filter((name) => name !== undefined && isExternalInterface(name))
   const found = [home, ...others].map((name) => addressOn(machine, name, current))
-  return found.find((host) => host !== undefined) ?? current
+  return found.find((host) => host !== undefined)
 }

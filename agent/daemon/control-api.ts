@@ -47,6 +47,7 @@ import type { ConnectRequest, DisconnectRequest } from '../containers/standalone
 import type { MachineWatch } from '../doctor/machine-watch.ts'
 import { closedPorts } from '../firewall/other-firewalls.ts'
 import { makeBackup } from '../node/backup.ts'
+import { findUncovered } from '../node/own-addresses.ts'
 import type { InitRequest, RecoveryPlan } from '../node/requests.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
 import type { Damages } from '../storage/damage.ts'
@@ -172,7 +173,9 @@ export class LocalControlApi implements ControlApi {
 
   /** Returns the warnings of /info that the node description does not already contain. */
   #warnings(): readonly string[] {
-    const lacks = this.kernelLacks().filter((text) => !text.startsWith('No overlay networks'))
+    const lacks = this.kernelLacks().filter(
+      (text) => !text.startsWith('No overlay networks') && !this.#uncovered().includes(text),
+    )
     return [...this.damages(), ...lacks]
   }
 
@@ -429,7 +432,19 @@ export class LocalControlApi implements ControlApi {
     }
     // The warnings about blocked ports are not cached. A user who has just published a port or
     // opened it in the firewall expects current warnings.
-    return [...this.#lacks.ofNetworks, ...this.#closedPorts(), ...this.#lacks.rest]
+    return [
+      ...this.#lacks.ofNetworks,
+      ...this.#uncovered(),
+      ...this.#closedPorts(),
+      ...this.#lacks.rest,
+    ]
+  }
+
+  /** Returns a warning if the listener does not cover the advertised address. */
+  #uncovered(): readonly string[] {
+    const { node } = this.#local
+    const findings = node === undefined ? [] : findUncovered(node.identity)
+    return findings.map(({ text, remedy }) => `${text} ${remedy}`)
   }
 
   /**

@@ -4,7 +4,14 @@ import { isIP } from 'node:net'
 import type { HostPort } from '../../core/base/address.ts'
 import { defined } from '../../core/base/defined.ts'
 import { CodedError } from '../../core/base/error.ts'
-import { formatHostPort, interfaceIn, parseAdvertised, parseHostPort } from '../base/addresses.ts'
+import {
+  formatHostPort,
+  interfaceIn,
+  parseAdvertised,
+  parseHostPort,
+  splitHostPort,
+} from '../base/addresses.ts'
+import { coveringAddress, isLoopbackHost, isWildcard } from '../base/machine-addresses.ts'
 import type { AddressNotes } from '../keys/address-notes.ts'
 import type { Addresses } from '../keys/identity.ts'
 import { swarmTexts } from '../node/swarm-texts.ts'
@@ -33,23 +40,29 @@ export interface OwnAddresses {
  * Swarm's message.
  */
 export function ownAddresses(request: OwnAddressFlags, configured: Addresses): OwnAddresses {
-  const listen = localAddress(request.listenAddress || configured.listen, {
-    refusal: swarmTexts.badListen,
-  })
-  const advertise = localAddress(request.advertiseAddress || defaultAdvertise(configured, listen), {
+  const listenText = request.listenAddress || configured.listen
+  const listen = localAddress(listenText, { refusal: swarmTexts.badListen })
+  const usual = defaultAdvertise(configured, listen)
+  // As in Docker, a node that listens on one address advertises that address by default.
+  const isListenAdvertised =
+    splitHostPort(configured.advertise).host === '' &&
+    !(isWildcard(listen.host) || isLoopbackHost(listen.host) || listen.host === usual.host)
+  const advertiseText = request.advertiseAddress || (isListenAdvertised ? listenText : '')
+  const advertise = localAddress(advertiseText || formatHostPort(usual), {
     port: listen.port,
     refusal: swarmTexts.badAdvertise,
   })
-  if (/^[0.:]+$/.test(advertise.host)) {
+  if (isWildcard(advertise.host)) {
     throw new CodedError('bad-request', `${swarmTexts.badAdvertise}: ${advertise.host}`)
   }
   const dataPath = request.dataPathAddress ? dataPathAddress(request.dataPathAddress) : undefined
   const interfaces = defined({
-    advertiseInterface: interfaceIn(request.advertiseAddress ?? ''),
+    advertiseInterface: interfaceIn(advertiseText),
     listenInterface: interfaceIn(request.listenAddress ?? ''),
     dataPathInterface: interfaceIn(request.dataPathAddress ?? ''),
   })
-  return { listenOn: formatHostPort(listen), advertise, dataPath, interfaces }
+  const listenOn = coveringAddress(formatHostPort(listen), advertise.host)
+  return { listenOn, advertise, dataPath, interfaces }
 }
 
 /**
@@ -57,17 +70,17 @@ export function ownAddresses(request: OwnAddressFlags, configured: Addresses): O
  * configuration uses the same port for advertising and listening, the result has the port of
  * `listen` instead.
  */
-function defaultAdvertise(configured: Addresses, listen: HostPort): string {
+function defaultAdvertise(configured: Addresses, listen: HostPort): HostPort {
   const { host, port } = parseAdvertised(configured.advertise)
   const isOwnPort = port === parseHostPort(configured.listen).port
-  return formatHostPort({ host, port: isOwnPort ? listen.port : port })
+  return { host, port: isOwnPort ? listen.port : port }
 }
 
 /** Resolves an IP address or interface name, which must not have a port. */
 function dataPathAddress(text: string): string {
   // Port 1 is passed as the default. If the result has any other port, the text contained a port.
   const { host, port } = localAddress(text, { port: 1, refusal: swarmTexts.badDataPath })
-  if (port === 1 && !/^[0.:]+$/.test(host)) return host
+  if (port === 1 && !isWildcard(host)) return host
   throw new CodedError('bad-request', `${swarmTexts.badDataPath}: ${text}`)
 }
 

@@ -17,7 +17,7 @@ import {
 } from '../base/machine-addresses.ts'
 import type { NodeIdentity } from '../keys/identity.ts'
 import type { NodeOptions } from './node-options.ts'
-import { findVanished, followAddresses } from './own-addresses.ts'
+import { findUncovered, findVanished, followAddresses, listenAddressOf } from './own-addresses.ts'
 
 export interface AddressFollowerOptions extends Pick<NodeOptions, 'clock' | 'log' | 'onFatal'> {
   readonly configured: NodeOptions['configured']
@@ -41,7 +41,7 @@ const retryMs = 5_000
 export class AddressFollower {
   readonly #options: AddressFollowerOptions
   #machine: MachineAddresses | undefined
-  #vanished: readonly Finding[] = []
+  #findings: readonly Finding[] = []
   #reported: { readonly from: MachineState; readonly state: MachineState } | undefined
   /** The host:port that the listener is bound to. */
   #bound: string | undefined
@@ -83,10 +83,10 @@ export class AddressFollower {
    */
   async listen(): Promise<void> {
     const { identity, peers } = this.#options
-    const { listenAddress, addressNotes } = identity()
+    const listenAddress = listenAddressOf(identity())
     if (this.#bound === listenAddress) return
     const address = splitHostPort(listenAddress)
-    const wasOwn = addressNotes?.ownHosts?.includes(address.host) === true
+    const wasOwn = identity().addressNotes?.ownHosts?.includes(address.host) === true
     if (wasOwn && this.#machine !== undefined && !hasAddress(this.#machine, address.host)) {
       this.#port = address.port
       return
@@ -96,11 +96,11 @@ export class AddressFollower {
     this.#bound = listenAddress
   }
 
-  /** Adds the vanished addresses to the findings. The result is the same object until a change. */
+  /** Adds the problems of addresses to the findings. The result is the same object until a change. */
   withFindings(state: MachineState): MachineState {
-    if (this.#vanished.length === 0) return state
+    if (this.#findings.length === 0) return state
     if (this.#reported === undefined || !equal(this.#reported.from, state)) {
-      const findings = [...this.#vanished, ...(state.findings ?? [])].slice(0, limits.findingsMax)
+      const findings = [...this.#findings, ...(state.findings ?? [])].slice(0, limits.findingsMax)
       this.#reported = { from: state, state: { ...state, findings } }
     }
     return this.#reported.state
@@ -152,13 +152,13 @@ export class AddressFollower {
     } finally {
       const { managerAddress, dataPathAddress } = identity()
       const hasMoved = managerAddress !== before.managerAddress
-      const vanished = findVanished(identity(), machine)
+      const findings = [...findVanished(identity(), machine), ...findUncovered(identity())]
       const isChanged =
         hasMoved ||
         dataPathAddress !== before.dataPathAddress ||
-        !equal(vanished, this.#vanished) ||
+        !equal(findings, this.#findings) ||
         !equal(externalHosts(known ?? machine), externalHosts(machine))
-      this.#vanished = vanished
+      this.#findings = findings
       if (isChanged) this.#reported = undefined
       if (hasMoved)
         log('info', 'node.address', { before: before.managerAddress, now: managerAddress })

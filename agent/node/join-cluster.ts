@@ -15,6 +15,7 @@ import { parseHostPort } from '../base/addresses.ts'
 import type { Clock } from '../base/clock.ts'
 import { stateLevel, version } from '../base/version.ts'
 import {
+  type Addresses,
   eraseState,
   markFinished,
   markUnfinished,
@@ -85,6 +86,9 @@ export async function joinCluster(
   const { clock, stateDirectory: directory } = options
   const token = parseJoinToken(request.token)
   const addresses = managersOf(request, token.addresses)
+  // The default address is read together with the request's addresses. At boot, the machine may get
+  // its address during the join, and the node follows only a default that differs from this one.
+  const configured = addressesOf(options)
   const place = { disk: realDisk, directory }
   const peers = createJoiningPeers(options)
   let node: ClusterNode | undefined
@@ -98,7 +102,7 @@ export async function joinCluster(
     // Release the port, because the new node is about to listen on it.
     await peers.close()
     const isManager = grant.role === 'manager'
-    const identity = identityOf(joining.nodeId, { request, reply, grant, options })
+    const identity = identityOf(joining.nodeId, { request, reply, grant, configured })
     const initialState = isManager ? joinState(grant.epoch) : undefined
     if (initialState === undefined) await managerKeys.remove()
     else {
@@ -182,7 +186,7 @@ function identityOf(
     readonly request: JoinRequest
     readonly reply: CallReply
     readonly grant: JoinGrant
-    readonly options: NodeOptions
+    readonly configured: Addresses
   },
 ): NodeIdentity {
   const { request, reply, grant } = of
@@ -196,7 +200,7 @@ function identityOf(
     listenAddress: request.listenOn,
     managerAddress: request.managerAddress,
     ...defined({ dataPathAddress, addressNotes: request.addressNotes }),
-    configured: addressesOf(of.options),
+    configured: of.configured,
     epoch: grant.epoch,
     clusterKey,
     formerKeys: [],

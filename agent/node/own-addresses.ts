@@ -4,8 +4,10 @@
 //   an interface      follows the address of that interface
 //   an IP address     is kept, and is reported if the machine had it and has lost it
 //
-// A listen address or data path address that equals the advertised address moves with it.
+// A listen address or data path address that equals the advertised address moves with it. A listener
+// on all addresses includes IPv6 once the node advertises an IPv6 address.
 
+import { parseIp, sameIp } from '../../core/base/address.ts'
 import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import type { Finding } from '../../core/object/node.ts'
@@ -18,9 +20,11 @@ import {
 } from '../base/addresses.ts'
 import {
   addressOn,
+  coveringAddress,
   findAddress,
   hasAddress,
   isLoopbackHost,
+  isWildcard,
   type MachineAddresses,
   nextDefaultAddress,
 } from '../base/machine-addresses.ts'
@@ -65,7 +69,9 @@ export function followAddresses(
   }
   const flagged = followConfiguration({ ...identity, configured: before }, { configured: now })
   const moved = followInterfaces({ ...flagged, addressNotes: kept }, { old: identity, machine })
-  const next = { ...moved, addressNotes: takeNotes(moved, { old: identity, machine }) }
+  const addressNotes = takeNotes(moved, { old: identity, machine })
+  // The result is stored, so that a released agent also listens on IPv6 after a rollback.
+  const next = { ...moved, listenAddress: listenAddressOf(moved), addressNotes }
   return equal(next, identity) ? identity : next
 }
 
@@ -97,6 +103,32 @@ export function followConfiguration(
     configured: { listen: now.listen, advertise: now.advertise },
     listenAddress: follow('listen', identity.listenAddress),
   }
+}
+
+/** Returns the host:port to which the node binds its listener. */
+export function listenAddressOf({ listenAddress, managerAddress }: NodeIdentity): string {
+  return coveringAddress(listenAddress, hostOf(managerAddress))
+}
+
+/**
+ * Reports a node that advertises one of its machine's addresses and listens only on another. An
+ * address that the machine has never had is not reported, because a router may forward it.
+ */
+export function findUncovered(identity: NodeIdentity): Finding[] {
+  const { listenAddress, managerAddress, addressNotes, manager } = identity
+  const [listening, advertised] = [hostOf(listenAddress), hostOf(managerAddress)]
+  const [one, other] = [parseIp(listening), parseIp(advertised)]
+  if (one === undefined || other === undefined || isWildcard(listening) || sameIp(one, other))
+    return []
+  if (addressNotes?.ownHosts?.includes(advertised) !== true) return []
+  return [
+    {
+      // A worker is still reached through its managers, and a loopback address is chosen on purpose.
+      level: manager === undefined || isLoopbackHost(listening) ? 'limit' : 'fault',
+      text: `This node advertises ${managerAddress} but listens only on ${listenAddress}, so other nodes cannot connect to it.`,
+      remedy: `Restart the agent with --listen-addr ${withHost(listenAddress, '0.0.0.0')}, or with the same address in --listen-addr and --advertise-addr.`,
+    },
+  ]
 }
 
 /** Reports the node's addresses that the machine once had and has lost. */
@@ -201,7 +233,8 @@ function withManagerAddress(identity: NodeIdentity, managerAddress: string): Nod
  */
 function followMachine(inUse: string, before: string, now: string): string {
   const [own, old, fresh] = [splitHostPort(inUse), splitHostPort(before), splitHostPort(now)]
-  if (own.host !== old.host || isLoopbackHost(fresh.host)) return inUse
+  const isSame = own.host === old.host || (isWildcard(own.host) && isWildcard(old.host))
+  if (!isSame || isLoopbackHost(fresh.host)) return inUse
   return formatHostPort({ host: fresh.host, port: own.port === old.port ? fresh.port : own.port })
 }
 

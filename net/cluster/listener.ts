@@ -174,6 +174,10 @@ function portOf(server: Server): number | undefined {
 function listen(server: Server, address: Address): Promise<void> {
   return new Promise((resolve, reject) => {
     const failed = (error: NodeJS.ErrnoException): void => {
+      if (error.code === 'EAFNOSUPPORT' && address.host === '::') {
+        // The kernel has no IPv6, so all of the machine's addresses are IPv4 addresses.
+        return resolve(listen(server, { host: '0.0.0.0', port: address.port }))
+      }
       const why = explain(error, address)
       const text = `cannot listen on ${formatAddress(address)}: ${why}`
       reject(new CodedError('unavailable', text, { cause: error }))

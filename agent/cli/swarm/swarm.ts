@@ -51,7 +51,7 @@ export async function initSwarm(context: CommandContext): Promise<undefined> {
     "To add a manager to this swarm, run 'agent token manager' and follow the instructions.",
   )
   if (flags.isOn('autolock')) await writeUnlockKey(context)
-  writeFirewall(io, await api.get<InfoJson>('/info'))
+  writeReachWarnings(io, await api.get<InfoJson>('/info'))
   // The ACME settings are sent last, so that a failure cannot prevent the unlock key from being
   // shown.
   if (acme !== undefined) {
@@ -83,9 +83,10 @@ function listenAddressOf(flags: FlagValues): string {
   return flags.isSet('listen-addr') ? parseNodeAddress(flags.text('listen-addr')) : ''
 }
 
-/** Prints the daemon's warnings about a firewall that may block other nodes. */
-function writeFirewall(io: CommandContext['io'], { Warnings }: InfoJson): void {
-  for (const text of Warnings ?? []) if (text.includes('firewall')) writeLine(io.stderr, text)
+/** Prints the daemon's warnings about a firewall or a listen address that keeps other nodes out. */
+function writeReachWarnings(io: CommandContext['io'], { Warnings }: InfoJson): void {
+  for (const text of Warnings ?? [])
+    if (/firewall|--listen-addr/.test(text)) writeLine(io.stderr, text)
 }
 
 async function postInit(api: ApiClient, body: unknown): Promise<string> {
@@ -164,7 +165,7 @@ async function join(
   const info = await api.get<InfoJson>('/info')
   const role = info.Swarm?.ControlAvailable === true ? 'manager' : 'worker'
   writeLine(io.stdout, `This node joined a swarm as a ${role}.`)
-  writeFirewall(io, info)
+  writeReachWarnings(io, info)
   return undefined
 }
 

@@ -4,7 +4,7 @@ import t from 'tap'
 import { splitHostPort } from '../../../agent/base/addresses.ts'
 import { type AddressNotes, readAddressNotes } from '../../../agent/keys/address-notes.ts'
 import type { NodeIdentity } from '../../../agent/keys/identity.ts'
-import { findVanished, followAddresses } from '../../../agent/node/own-addresses.ts'
+import { findUncovered, findVanished, followAddresses } from '../../../agent/node/own-addresses.ts'
 import { machineOf } from './machine.ts'
 
 const cases: readonly {
@@ -65,6 +65,35 @@ const cases: readonly {
       ['eth0 ~fd00::5/64, eth0 ~fd01::77/64', 'fd00::5'],
       ['eth0 ~fd00::5/64, eth0 ~fd01::77/64, eth0 fd01::5/64', 'fd01::5'],
     ],
+    finalListen: '[::]:2377',
+  },
+  {
+    name: 'a node that was created without a network takes an IPv6 address and listens there',
+    steps: [
+      ['', '127.0.0.1'],
+      ['eth0 ~fe80::5/64', '127.0.0.1'],
+      ['eth1 fd07::5/64, eth0* 169.254.3.3/16, eth0* fd00::5/64', 'fd00::5'],
+      ['eth1 fd07::5/64, eth0* 169.254.3.3/16, eth0* fd01::5/64', 'fd01::5'],
+    ],
+    finalListen: '[::]:2377',
+  },
+  {
+    name: 'a node that was created without a network prefers a late IPv4 lease',
+    steps: [
+      ['', '127.0.0.1'],
+      ['eth0* fd00::5/64', 'fd00::5'],
+      ['eth0* fd00::5/64, eth0* 10.0.0.5/24', '10.0.0.5'],
+      ['eth0* fd00::5/64', '10.0.0.5!'],
+    ],
+    finalListen: '[::]:2377',
+  },
+  {
+    name: 'a node that was created with IPv6 keeps it when IPv4 appears',
+    steps: [
+      ['eth0* fd00::5/64', 'fd00::5'],
+      ['eth0* fd00::5/64, eth0* 10.0.0.5/24', 'fd00::5'],
+    ],
+    finalListen: '[::]:2377',
   },
   {
     name: 'an interface in the flags is followed, even if it is missing for a while',
@@ -143,3 +172,48 @@ for (const { name, flags, steps, notes = {}, listen = '0.0.0.0:2377', ...rest } 
     t.equal(identity.listenAddress, rest.finalListen ?? listen)
   })
 }
+
+const identityAt = (listenAddress: string, managerAddress: string, more = {}): NodeIdentity =>
+  ({
+    address: splitHostPort(managerAddress).host,
+    managerAddress,
+    listenAddress,
+    configured: { listen: listenAddress, advertise: managerAddress },
+    ...more,
+  }) as NodeIdentity
+
+t.test('the listener follows new flags to IPv6 and to another port', async (t) => {
+  const machine = machineOf('eth0* 10.0.0.5/24, eth0* fd00::5/64')
+  const moved = followAddresses(identityAt('0.0.0.0:2400', '10.0.0.5:2400'), {
+    machine,
+    configured: {
+      listen: '0.0.0.0:2400',
+      advertise: '[fd00::5]:2400',
+      given: ['listen', 'advertise'],
+    },
+  })
+  t.match(moved, { listenAddress: '[::]:2400', managerAddress: '[fd00::5]:2400' })
+  const usual = followAddresses(moved, {
+    machine,
+    configured: { listen: '0.0.0.0:2377', advertise: '[fd00::5]:2377', given: ['advertise'] },
+  })
+  t.match(usual, { listenAddress: '[::]:2377', managerAddress: '[fd00::5]:2377' })
+})
+
+t.test('a listener that misses an advertised address of the machine is reported', async (t) => {
+  const addressNotes = { ownHosts: ['fd00::5'] }
+  const find = (listen: string, advertise: string, manager?: object) =>
+    findUncovered(identityAt(listen, advertise, { addressNotes, manager }))
+  t.match(find('10.0.0.5:2377', '[fd00::5]:2377', {}), [
+    {
+      level: 'fault',
+      text: 'advertises [fd00::5]:2377 but listens only on 10.0.0.5:2377',
+      remedy: '--listen-addr 0.0.0.0:2377',
+    },
+  ])
+  t.equal(find('10.0.0.5:2377', '[fd00::5]:2377')[0]?.level, 'limit', 'on a worker')
+  t.equal(find('127.0.0.1:2377', '[fd00::5]:2377', {})[0]?.level, 'limit')
+  t.same(find('[fd00:0::5]:2377', '[fd00::5]:2377', {}), [])
+  t.same(find('0.0.0.0:2377', '[fd00::5]:2377', {}), [])
+  t.same(find('10.0.0.5:2377', '192.0.2.1:2377', {}), [], 'behind a router')
+})

@@ -224,19 +224,11 @@ t.test('nodes that have only IPv6 find each other after a new prefix', async () 
     await machine.kill()
     await machine.sh('ip -4 addr flush dev eth0')
     machine.agent.wipe()
-    machine.flags = ['--listen-addr', '[::]:2377']
+    machine.flags = []
   }
   await Promise.all(pair.map((machine) => machine.start()))
-  await n3.agent.mustCli('swarm', 'init', '--listen-addr', '[::]:2377')
-  await n4.agent.mustCli(
-    'swarm',
-    'join',
-    '--listen-addr',
-    '[::]:2377',
-    '--token',
-    await n3.token('worker'),
-    '[fd99::13]:2377',
-  )
+  await n3.agent.mustCli('swarm', 'init')
+  await n4.agent.mustCli('swarm', 'join', '--token', await n3.token('worker'), '[fd99::13]:2377')
   await Promise.all(
     pair.map((machine, index) =>
       machine.sh(
