@@ -1,6 +1,7 @@
 // The rules of `agent doctor`, which check the facts that machine-facts.ts has read. Each finding
 // includes one suggested fix. The rules are ordered by the severity of the problem.
 
+import { ip6OnlyFinding } from '../../core/object/ip6-only.ts'
 import type { Finding } from '../../core/object/node.ts'
 import { readOnlyFault } from './read-only-disk.ts'
 
@@ -30,6 +31,8 @@ export interface MachineFacts {
   readonly init: 'systemd' | 'scripts' | 'none'
   readonly isClockSynchronized?: boolean
   readonly hasDefaultRoute: boolean
+  /** Whether only IPv6 has a default route. */
+  readonly isIp6Only?: boolean
   readonly hasNameserver: boolean
   /** The file system that holds, or will hold, the state directory. */
   readonly disk: {
@@ -130,6 +133,7 @@ const rules: readonly Rule[] = [
           "there is no default route, so this node's address cannot be detected",
           'agent init --advertise-addr ADDRESS',
         ),
+  ({ isIp6Only }) => (isIp6Only === true ? ip6OnlyFinding : undefined),
   ({ missingControllers, isRaspberryPi }) => {
     if (missingControllers.length === 0) return undefined
     const text = `containers cannot be limited, because these cgroup controllers are disabled: ${missingControllers.join(', ')}`

@@ -9,6 +9,7 @@ import { CodedError } from '../../core/base/error.ts'
 import { isClockSynchronized } from '../../net/linux/clock-sync.ts'
 import { existsSync, readTextIfAny } from '../../net/linux/kernel-files.ts'
 import { findPortHolder } from '../../net/linux/port-holder.ts'
+import { defaultRouteInterface } from '../base/addresses.ts'
 import { exists, readTextOrEmpty } from '../base/async-files.ts'
 import { isListening } from '../base/sockets.ts'
 import { closedPorts } from '../firewall/other-firewalls.ts'
@@ -61,6 +62,8 @@ export async function readStaticFacts(
   Omit<MachineFacts, 'isRoot' | 'init' | 'closedPorts' | 'docker' | 'agent' | 'agentWarnings'>
 > {
   const clock = isClockSynchronized()
+  const hasRoute4 = defaultRouteInterface(4) !== undefined
+  const hasRoute6 = defaultRouteInterface(6) !== undefined
   const directory = `/lib/modules/${release()}`
   return {
     kernel: release(),
@@ -70,7 +73,8 @@ export async function readStaticFacts(
     missingControllers: missingControllers(),
     isRaspberryPi: readTextIfAny('/proc/device-tree/model').startsWith('Raspberry Pi'),
     ...defined({ isClockSynchronized: clock }),
-    hasDefaultRoute: hasDefaultRoute(),
+    hasDefaultRoute: hasRoute4 || hasRoute6,
+    isIp6Only: hasRoute6 && !hasRoute4,
     hasNameserver: /^\s*nameserver\s+\S/m.test(await readTextOrEmpty('/etc/resolv.conf')),
     disk: await diskOf(stateDirectory),
   }
@@ -111,12 +115,6 @@ function missingControllers(): readonly string[] {
     unified.split(/\s+/).includes(name) ||
     new RegExp(`^${name}\\s.*\\s1$`, 'm').test(readTextIfAny('/proc/cgroups'))
   return controllers.filter((name) => !isOn(name))
-}
-
-function hasDefaultRoute(): boolean {
-  const isDefault = (line: string): boolean => line.split(/\s+/)[1] === '00000000'
-  const hasV6 = /^0{32} 00 .* (?!.*\blo$)\S+$/m.test(readTextIfAny('/proc/net/ipv6_route'))
-  return readTextIfAny('/proc/net/route').split('\n').some(isDefault) || hasV6
 }
 
 /** Describes the file system of the state directory, or of its nearest existing parent. */

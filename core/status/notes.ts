@@ -1,12 +1,13 @@
 // Finds the facts that `agent status` mentions although they are not problems: the checks that an
-// older agent makes impossible, the updates that were rolled back automatically, the nodes that an
-// upgrade has left behind, and recent stalls and dropouts.
+// older agent makes impossible, the updates that were rolled back automatically, the tasks without a
+// route out, the nodes that an upgrade has left behind, and recent stalls and dropouts.
 
 import type { Service } from '../object/service.ts'
 import type { View } from '../store/view.ts'
 import type { StatusContext } from './condition.ts'
 import { floatingNotes } from './floating-status.ts'
 import { pairNotes } from './node-conditions.ts'
+import { outboundNotes } from './outbound-notes.ts'
 import { strainNotes } from './strain-notes.ts'
 import { upgradeNotes } from './upgrade-conditions.ts'
 import { formatNames } from './wording.ts'
@@ -36,7 +37,7 @@ export function notesOf(view: View, context: StatusContext): readonly string[] {
   for (const { losses } of view.all('service')) {
     if (losses) notes.push(`${losses.join(' ')} The next update of the service removes this note.`)
   }
-  return [...notes, ...upgradeNotes(view), ...strainNotes(view, context)]
+  return [...notes, ...outboundNotes(view), ...upgradeNotes(view), ...strainNotes(view, context)]
 }
 
 /**
