@@ -1,7 +1,8 @@
-// Opens streams to local daemons and pipes, using the socket wrappers in net/.
+// Opens streams to local daemons and pipes, and listens on loopback, using the socket wrappers in net/.
 
-import type { NetConnectOpts, Socket } from 'node:net'
-import { openSocket } from '../../net/linux/sockets/tcp-socket.ts'
+import { once } from 'node:events'
+import type { NetConnectOpts, Server, Socket } from 'node:net'
+import { makeTcpServer, openSocket } from '../../net/linux/sockets/tcp-socket.ts'
 
 /**
  * Starts connecting. With `allowHalfOpen`, the socket stays writable after the peer has closed its
@@ -9,6 +10,21 @@ import { openSocket } from '../../net/linux/sockets/tcp-socket.ts'
  */
 export function dial(options: NetConnectOpts): Socket {
   return openSocket(options).connect(options)
+}
+
+/**
+ * Listens on 127.0.0.1, and allows half-closed connections. Port 0 selects a free port. Rejects with
+ * the system's error.
+ */
+export async function listenOnLoopback(
+  port: number,
+  onConnection: (socket: Socket) => void,
+): Promise<Server> {
+  // A later error only means that one connection could not be accepted.
+  const onError = (): void => undefined
+  const server = makeTcpServer({ allowHalfOpen: true, noDelay: true, onConnection, onError })
+  await once(server.listen({ host: '127.0.0.1', port }), 'listening')
+  return server
 }
 
 /**

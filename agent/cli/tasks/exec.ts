@@ -1,99 +1,12 @@
-// Implements `agent exec`, which runs a command in a task on any node. This file resolves the given
-// name to a container.
+// Implements `agent exec`, which runs a command in a task on any node.
 
-import { CodedError, hasCode } from '../../../core/base/error.ts'
-import { containerNameLabel } from '../../../core/object/container-labels.ts'
-import type { Labels } from '../../../core/object/meta.ts'
-import type { ApiClient } from '../api.ts'
-import type { TaskJson } from '../api-json.ts'
-import { type CommandContext, exitError } from '../command.ts'
+import type { CommandContext } from '../command.ts'
 import { runExec } from '../containers/exec.ts'
-import { isLive, slotTasks } from './slot-tasks.ts'
-import { nameResolver, taskName } from './task-list.ts'
+import { findContainer } from './find-container.ts'
 
-/** Runs `agent exec`. */
 export async function execInTask(context: CommandContext): Promise<number | undefined> {
   const [name = '', ...command] = context.args
-  return runExec(context, { find: () => containerOf(context.api, name), command })
-}
-
-/** Returns the ID or name of the container of the named task, which need not be healthy yet. */
-async function containerOf(api: ApiClient, name: string): Promise<string> {
-  const task = await findTask(api, name)
-  if (task === undefined) return await findNamedContainer(api, name)
-  if (!isLive(task)) {
-    throw new CodedError(
-      'failed-precondition',
-      `task ${task.ID} is ${task.Status?.State}: commands can only be run in a task that is starting or running`,
-    )
-  }
-  // An older agent does not report the container's ID until the task is healthy.
-  return (
-    task.Status?.ContainerStatus?.ContainerID ??
-    `${await taskName(nameResolver(api, { isResolving: true }), task)}.${task.ID}`
-  )
-}
-
-/** Returns the ID of the container whose Compose file gives it this `container_name`. */
-async function findNamedContainer(api: ApiClient, name: string): Promise<string> {
-  try {
-    const path = `/containers/${encodeURIComponent(name)}/json`
-    const { Id, Config } = await api.get<{ Id: string; Config?: { Labels?: Labels } }>(path)
-    if (Config?.Labels?.[containerNameLabel] === name) return Id
-  } catch (error) {
-    if (!hasCode(error, 'not-found')) throw error
-  }
-  const isService = await api.get(`/services/${encodeURIComponent(name)}`).then(
-    () => true,
-    () => false,
-  )
-  const hint = isService ? '; the service is stopped, or has no task yet' : ''
-  throw exitError(`no such task or slot: ${name}${hint}`, 1)
-}
-
-async function findTask(api: ApiClient, name: string): Promise<TaskJson | undefined> {
-  try {
-    return await api.get<TaskJson>(`/tasks/${encodeURIComponent(name)}`)
-  } catch (error) {
-    if (!hasCode(error, 'not-found')) throw error
-  }
-  const all = await slotTasks(api, name)
-  const wanted = all.filter(({ DesiredState: state }) => state !== 'shutdown' && state !== 'remove')
-  const present = wanted.filter(({ Status }) => Status?.State !== 'complete')
-  const slots = [...new Map(present.map((task) => [task.Slot || task.NodeID, task])).values()]
-  if (slots.length > 1) throw ambiguous(name, await slotNames(api, name, slots))
-  // A slot has two tasks during an update, and while a new task waits for its predecessor to stop.
-  const found =
-    [
-      wanted.filter(({ Status }) => Status?.State === 'running'),
-      wanted.filter(isLive),
-      all.filter(isLive).slice(0, 1),
-      present.slice(0, 1),
-    ].find((tasks) => tasks.length > 0) ?? all.slice(0, 1)
-  const [first] = found
-  if (found.length <= 1) return first
-  throw ambiguous(
-    name,
-    found.map(({ ID }) => ID),
-  )
-}
-
-/** Returns a name for each task that selects only that task. */
-async function slotNames(
-  api: ApiClient,
-  name: string,
-  tasks: readonly TaskJson[],
-): Promise<readonly string[]> {
-  const resolver = nameResolver(api, { isResolving: true })
-  const names: string[] = []
-  for (const { Slot, NodeID = '' } of tasks) {
-    names.push(`${name}.${Slot || (await resolver.node(NodeID))}`)
-  }
-  // Several nodes can have the same host name.
-  return new Set(names).size === names.length ? names : tasks.map(({ ID }) => ID)
-}
-
-function ambiguous(name: string, names: readonly string[]): CodedError {
-  const list = names.toSorted().join(', ')
-  return exitError(`${name} has ${names.length} tasks; specify one of them: ${list}`, 1)
+  const find = async (): Promise<string> =>
+    (await findContainer(context.api, name, 'commands can only be run in')).id
+  return runExec(context, { find, command })
 }

@@ -1,6 +1,6 @@
-// Defines the `agent ps`, `agent logs` and `agent exec` commands.
+// Defines the `agent ps`, `agent logs`, `agent exec` and `agent port-forward` commands.
 
-import { atLeast, between, type CliCommand, none } from '../command.ts'
+import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
 import { execFlags, logFlags, nodeLogFlags, taskFlags } from '../flags/common-flags.ts'
 import { withShortNames } from '../services/short-names.ts'
 
@@ -44,6 +44,15 @@ const commands: readonly CliCommand[] = [
       },
     ],
     run: async (context) => (await import('./exec.ts')).execInTask(context),
+  },
+  {
+    type: 'command',
+    name: 'port-forward',
+    usage: 'SERVICE|SERVICE.SLOT [LOCAL:]PORT',
+    short: 'Forward a local TCP port to a task on any node',
+    arguments: exactly(2),
+    flags: [],
+    run: async (context) => (await import('./port-forward.ts')).forwardPort(context),
   },
 ]
 

@@ -406,6 +406,11 @@ t.test(
       'POST /containers/web/attach HTTP/1.1\r\nHost: skep\r\nConnection: Upgrade\r\nUpgrade: tcp\r\n\r\n'
     const refused = dial(t, (await openKey(t, api, deploy)).socket, attach)
     t.match(await refused.until(/}/), /^HTTP\/1.1 403/)
+    const forward = attach.replace('/containers/web/attach', '/skep/containers/web/dial?port=80')
+    for (const rights of [deploy, { role: 'read' }] as const) {
+      const { until } = dial(t, (await openKey(t, api, rights)).socket, forward)
+      t.match(await until(/}/), /^HTTP\/1.1 403/)
+    }
     const admin = await openKey(t, api, { role: 'admin' })
     const attached = dial(t, admin.socket, attach)
     await attached.until(/^HTTP\/1.1 101/)

@@ -1,0 +1,156 @@
+// Implements `agent port-forward`. Each local connection becomes an upgraded request to the route in
+// agent/api/skep/dial.ts. The task is looked up again whenever a connection to its container fails.
+
+import { once } from 'node:events'
+import type { Server, Socket } from 'node:net'
+import { type CodedError, hasCode, shortReasonOf } from '../../../core/base/error.ts'
+import { codeOf } from '../../../core/base/system-faults.ts'
+import { createSemaphore } from '../../../net/base/semaphore.ts'
+import { joinSockets } from '../../base/join-sockets.ts'
+import { listenOnLoopback } from '../../base/sockets.ts'
+import { type ApiClient, daemonPrefix } from '../api.ts'
+import type { UpgradedConnection } from '../client/http-upgrade.ts'
+import { type CommandContext, exitError, messageOf } from '../command.ts'
+import { interruptible } from '../interruptible.ts'
+import { writeLine } from '../messages.ts'
+import { findContainer } from './find-container.ts'
+import { nameResolver, taskName } from './task-list.ts'
+
+/** This is half of the streams that a manager can open to one node. */
+const connectionsMax = 512
+/** Each connection through ssh:// is a login, and sshd drops logins while 10 others are in progress. */
+const openingMax = 8
+
+interface Target {
+  /** The request that connects to the container's port. */
+  readonly path: string
+  /** The name in messages, such as "shop_db.1 on n2". */
+  readonly name: string
+}
+
+export async function forwardPort({ api, args, io }: CommandContext): Promise<undefined> {
+  const [name = '', ports = ''] = args
+  const { localPort, port } = parsePorts(ports)
+  const first = await findTarget(api, name, port)
+  const dial = createDialer(api, first, {
+    find: () => findTarget(api, name, port),
+    onMove: (target) => announce(target),
+  })
+  const opening = createSemaphore(openingMax)
+  const open = new Map<Socket, Promise<void>>()
+  const forward = async (local: Socket): Promise<void> => {
+    const closed = new AbortController()
+    local.once('close', () => {
+      open.delete(local)
+      closed.abort()
+    })
+    try {
+      const remote = await opening.run(() => dial(closed.signal), closed.signal)
+      joinSockets({ socket: local }, remote)
+      // ssh reports the end of the server's data only by exiting, so it accepts no further data.
+      if (api.target.type === 'program') remote.socket.once('end', () => local.destroySoon())
+    } catch (error) {
+      if (!closed.signal.aborted) writeLine(io.stderr, messageOf(error))
+      local.destroy()
+    }
+  }
+  const server = await listenOnLoopback(localPort, (local) =>
+    open.set(local, forward(local)),
+  ).catch((error: unknown) => {
+    throw exitError(explainListen(error, localPort, port), 1)
+  })
+  server.maxConnections = connectionsMax
+  server.on('drop', () => {
+    writeLine(io.stderr, `a connection was refused, because ${connectionsMax} are already open`)
+  })
+  const announce = (target: Target): void =>
+    writeLine(
+      io.stdout,
+      `Forwarding 127.0.0.1:${portOf(server)} to ${target.name}. Press Ctrl-C to stop.`,
+    )
+  await interruptible(io, async (signal) => {
+    announce(first)
+    await once(signal, 'abort')
+  })
+  server.close()
+  for (const local of open.keys()) local.destroy()
+  // A lookup that outlived the command would leave a connection open, and the process would not exit.
+  await Promise.all(open.values())
+  return undefined
+}
+
+/** Parses `[LOCAL:]PORT`. The local port 0 stands for any free port. */
+function parsePorts(text: string): { readonly localPort: number; readonly port: number } {
+  const [, local, remote] = /^(?:(\d+):)?(\d+)$/.exec(text) ?? []
+  const [localPort, port] = [Number(local ?? remote), Number(remote)]
+  if (localPort <= 65_535 && port >= 1 && port <= 65_535) return { localPort, port }
+  throw exitError(
+    `invalid port ${JSON.stringify(text)}: use PORT or LOCAL:PORT with TCP ports up to 65535, such as 15432:5432`,
+    1,
+  )
+}
+
+/** Finds the container, and checks that this client may reach it and that the agents can. */
+async function findTarget(api: ApiClient, given: string, port: number): Promise<Target> {
+  const { id, task } = await findContainer(api, given, 'a port can only be forwarded to')
+  const names = nameResolver(api, { isResolving: true })
+  const name =
+    task === undefined
+      ? given
+      : `${await taskName(names, task)} on ${await names.node(task.NodeID ?? '')}`
+  const target = { name, path: `/skep/containers/${encodeURIComponent(id)}/dial?port=${port}` }
+  try {
+    await api.post(target.path)
+    return target
+  } catch (error) {
+    if (!hasCode(error, 'not-found', 'not-supported')) throw failureOf(target, error)
+    throw exitError(
+      'the agent of this manager is too old to forward ports: upgrade it with "agent upgrade"',
+      1,
+    )
+  }
+}
+
+/** Returns a function that opens a connection. Connections that fail together share one lookup. */
+function createDialer(
+  api: ApiClient,
+  first: Target,
+  { find, onMove }: { readonly find: () => Promise<Target>; readonly onMove: (to: Target) => void },
+): (signal: AbortSignal) => Promise<UpgradedConnection> {
+  let current = first
+  let finding: Promise<void> | undefined
+  const refresh = async (): Promise<void> => {
+    const found = await find()
+    if (found.path !== current.path) onMove(found)
+    current = found
+  }
+  const dial = async (signal: AbortSignal): Promise<UpgradedConnection> => {
+    const tried = current
+    try {
+      return await api.upgrade(tried.path)
+    } catch (error) {
+      signal.throwIfAborted()
+      finding ??= refresh().finally(() => {
+        finding = undefined
+      })
+      await finding
+      if (current.path === tried.path) throw failureOf(tried, error)
+      return await dial(signal)
+    }
+  }
+  return dial
+}
+
+function failureOf({ name }: Target, error: unknown): CodedError {
+  return exitError(`cannot forward to ${name}: ${messageOf(error).replace(daemonPrefix, '')}`, 1)
+}
+
+function explainListen(error: unknown, localPort: number, port: number): string {
+  const reason = codeOf(error) === 'EADDRINUSE' ? 'the port is in use' : shortReasonOf(error)
+  return `cannot listen on 127.0.0.1:${localPort}: ${reason}; choose another local port with LOCAL:${port}, or any free port with 0:${port}`
+}
+
+function portOf(server: Server): number | undefined {
+  const address = server.address()
+  return typeof address === 'object' ? address?.port : undefined
+}
