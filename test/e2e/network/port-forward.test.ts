@@ -111,6 +111,7 @@ async function forward(t: Test, name: string, port: number, env: object = {}) {
     open,
     ask,
     printed,
+    output: () => output,
     /** Waits for a response, because the container's servers start a moment after the container. */
     responds: (want: string, input = '') => until(want, async () => (await ask(input)) === want),
     interrupt: async () => child.kill('SIGINT') && (await exited)[0],
@@ -199,8 +200,9 @@ t.test('the listener outlives the task and the agents', async (t) => {
   await survives("a restart of the node's agent", () => n3.restart('kill'))
   await survives("a restart of the manager's agent", () => n1.restart())
   await n1.mustCli('service', 'scale', 'shop_far=0')
-  await waitFor({ what: 'a closed connection', timeoutMs }, async () => (await echo.ask()) === '')
-  await echo.printed(/no such task|task \w+ is shutdown/)
+  await waitFor({ what: 'the reason', timeoutMs, describe: echo.output }, async () => {
+    return (await echo.ask()) === '' && /no such task|task \w+ is shutdown/.test(echo.output())
+  })
 })
 
 t.test(
