@@ -48,6 +48,7 @@ const containers = () => import('./proxy/containers.ts')
 const volumes = () => import('./proxy/volumes.ts')
 const services = () => import('./services.ts')
 const clusterVolumes = () => import('./skep/cluster-volumes.ts')
+const dial = () => import('./skep/dial.ts')
 const nodeLogs = () => import('./skep/node-log.ts')
 const placement = () => import('./skep/placement.ts')
 const projectFiles = () => import('./skep/project-files.ts')
@@ -113,6 +114,11 @@ export const routes: readonly ClusterRoute[] = [
   // This is the former path of the route above. Clients from earlier releases still use this path.
   route('read', 'GET /skep/figures', lazy(usage, 'showUsage')),
   route('admin', 'GET /skep/nodes/{id}/logs', lazy(nodeLogs, 'nodeLog')),
+  // server.ts handles a request for this route that upgrades the connection.
+  {
+    ...route('admin', 'POST /skep/containers/{id}/dial', lazy(dial, 'checkDial')),
+    canUpgrade: true,
+  },
   route('any', 'GET /skep/services/{id}/access-log', lazy(accessLog, 'accessLog')),
   route('read', 'GET /skep/overview', lazy(overview, 'showOverview')),
   route('read', 'GET /skep/upgrade', lazy(upgrade, 'showUpgrade')),

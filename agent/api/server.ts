@@ -112,12 +112,15 @@ function createListener(api: ApiContext, gate: Gate): HttpListener {
       // itself.
       requestTimeout: 0,
       keepAliveTimeout: idleTimeoutMs,
-      shouldUpgradeCallback: ({ method = 'GET', url = '/' }) =>
-        gate.mayUseEngine() && isForEngine(method, pathOf(splitVersion(url).rest)),
+      shouldUpgradeCallback: ({ method = 'GET', url = '/' }) => {
+        const path = pathOf(splitVersion(url).rest)
+        const canUpgrade = findClusterRoute(method, path)?.route.canUpgrade === true
+        return gate.mayUseEngine() && (canUpgrade || isForEngine(method, path))
+      },
     },
     connectionsMax,
     answer: (request, response) => answerRequest(http, { request, response }),
-    upgrade: (request, client) => upgradeToEngine(api, request, client),
+    upgrade: (request, client) => upgradeConnection(api, request, client),
     refuse: refuseBroken,
     log: api.log,
   })
@@ -195,13 +198,20 @@ function logFailure(api: ApiContext, request: IncomingMessage, failure: Failure)
   })
 }
 
-async function upgradeToEngine(
+async function upgradeConnection(
   api: ApiContext,
   request: IncomingMessage,
   client: { readonly socket: Duplex; readonly head: Buffer },
 ): Promise<void> {
   try {
-    await negotiateVersion(api, splitVersion(request.url ?? '/').version)
+    const { version, rest } = splitVersion(request.url ?? '/')
+    await negotiateVersion(api, version)
+    // The agent's only own route that can upgrade is the dial route.
+    const [id] = findClusterRoute(request.method ?? 'GET', pathOf(rest))?.params ?? []
+    if (id !== undefined) {
+      const { dialContainer } = await import('./skep/dial.ts')
+      return await dialContainer(api, { id, request, client })
+    }
     await forwardWhenThawed(api, request, (owner) => passUpgrade(owner, request, client))
   } catch (error) {
     if (error instanceof AssertionError) throw error

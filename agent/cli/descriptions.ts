@@ -41,6 +41,8 @@ export const descriptions: Readonly<Record<string, string>> = {
   doctor:
     'Checks whether this machine can run the agent and its containers. It changes nothing, and also works when the agent is not running. To check the whole cluster, use "agent status".',
   exec: 'Runs a command in the container of a task, on whichever node the task runs. Run this command on a manager. Name the task by its ID, or by its service and slot, such as web.1. In the directory of a Compose project, the name of a service in the project is enough.',
+  'port-forward':
+    'Listens on 127.0.0.1 and forwards each connection to PORT in the container of a task, until you press Ctrl-C. The service needs no published port, and its program may listen on localhost only. LOCAL defaults to PORT, and 0 selects a free port. Run this command on a manager, through ssh://, or with an access key of the role admin.',
   'host ls':
     'Lists the domains that services declare with the label skep.host, and the state of their certificates. Problems and suggested fixes are printed as warnings.',
   'image push':

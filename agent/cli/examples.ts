@@ -57,6 +57,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   ],
   doctor: ['doctor', 'doctor --save report.tar.gz'],
   exec: ['exec web.1 ps', 'exec --interactive --tty web.1 sh'],
+  'port-forward': ['port-forward shop_db 15432:5432', 'port-forward web.2 8080'],
   events: [
     'events',
     'events --tasks --since 1h',

@@ -37,6 +37,7 @@ const tasks: Readonly<Record<string, readonly string[]>> = {
     'ps',
     'logs',
     'exec',
+    'port-forward',
     'events',
     'audit',
     'inspect',

@@ -61,6 +61,8 @@ export const variantTests: readonly string[] = [
   'test/e2e/cluster/upgrade.test.ts',
   'test/e2e/containers/engines.test.ts',
   'test/e2e/examples.test.ts',
+  'test/e2e/network/ipv6-only.test.ts',
+  'test/e2e/network/port-forward.test.ts',
   'test/e2e/services/building.test.ts',
   'test/e2e/services/daily-commands.test.ts',
   'test/e2e/services/replaced-mounts.test.ts',

@@ -14,6 +14,7 @@ import type { IncomingMessage, ServerResponse } from 'node:http'
 import type { Duplex, Readable } from 'node:stream'
 import { CodedError } from '../../../core/base/error.ts'
 import { padAuth } from '../../../core/spec/registry-login.ts'
+import { joinSockets } from '../../base/join-sockets.ts'
 import { type RequestContext, readBody } from '../http/request-context.ts'
 import { pathForEngine, requireParameters } from '../http/version.ts'
 import { type EngineProxy, noAnswer, readAnswer } from './engine.ts'
@@ -329,28 +330,6 @@ function statusLines(answer: IncomingMessage, rawHeaders: readonly string[]): st
     text += `${rawHeaders[at]}: ${rawHeaders[at + 1]}\r\n`
   }
   return `${text}\r\n`
-}
-
-interface Peer {
-  readonly socket: Duplex
-  /** The bytes that have already been read from the socket. */
-  readonly head: Buffer
-}
-
-/** Joins two sockets by forwarding data and half-closes in both directions. */
-function joinSockets(client: Peer, engine: Peer): void {
-  for (const [from, to] of [
-    [client, engine],
-    [engine, client],
-  ] as const) {
-    if (from.head.length > 0) to.socket.write(from.head)
-    from.socket.pipe(to.socket)
-    from.socket.on('error', () => to.socket.destroy())
-    from.socket.on('close', () => {
-      // If one socket was aborted rather than closed cleanly, abort the other socket too.
-      if (!from.socket.readableEnded) to.socket.destroy()
-    })
-  }
 }
 
 /** Writes an error response directly to the socket of an upgrade request, and closes the socket. */
