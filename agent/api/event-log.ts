@@ -271,18 +271,26 @@ const nameFilters = [
 ]
 
 /** Reports whether the event matches the filters of `docker events`. */
-export function isWanted(event: ClusterEvent, filters: QueryFilters): boolean {
+export function isWanted(
+  event: Pick<ClusterEvent, 'id' | 'attributes'> & Readonly<Record<'type' | 'action', string>>,
+  filters: QueryFilters,
+  scope: 'swarm' | 'local' = 'swarm',
+): boolean {
   const name = event.attributes['name'] ?? ''
+  const image = event.type === 'image' ? name : (event.attributes['image'] ?? '')
+  const images = [event.id, image].flatMap((each) => [each, each.replace(/(:[^/:@]*)?(@.*)?$/, '')])
+  // An action such as `health_status: healthy` also matches the part before its colon.
+  const actions = [event.action, event.action.replace(/: .*/s, '')]
   return (
-    matchesExactly(filters, 'event', event.action) &&
+    actions.some((action) => matchesExactly(filters, 'event', action)) &&
     matchesExactly(filters, 'type', event.type) &&
-    matchesExactly(filters, 'scope', 'swarm') &&
+    matchesExactly(filters, 'scope', scope) &&
     nameFilters.every((key) =>
       event.type === 'task' && (key === 'service' || key === 'node')
         ? matchesExactly(filters, key, event.attributes[key] ?? '')
         : matchesPrefix(filters, key, event.id) || matchesPrefix(filters, key, name),
     ) &&
-    matchesExactly(filters, 'image', event.id) &&
+    images.some((each) => matchesExactly(filters, 'image', each)) &&
     matchesLabels(filters, 'label', event.attributes)
   )
 }

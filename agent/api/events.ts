@@ -13,7 +13,8 @@ import { parseFilters, type QueryFilters } from '../../core/store/query.ts'
 import { readLines } from '../../net/base/streams.ts'
 import { type ClusterRequestContext, isRestricted } from './cluster-context.ts'
 import { type ClusterEvent, type EventKinds, formatEvent, isWanted } from './event-log.ts'
-import { readFlag } from './http/request-context.ts'
+import { readFlag, readTime } from './http/request-context.ts'
+import { translateEvents } from './proxy/overlay-names.ts'
 
 /** The maximum length of an engine event. A typical event has about 500 bytes, including labels. */
 const lineBytesMax = 1024 * 1024
@@ -78,22 +79,6 @@ export async function streamEvents(call: ClusterRequestContext): Promise<void> {
     merge.close()
   }
   call.response.end()
-}
-
-/**
- * Converts a Unix time in seconds, which may have a fraction, to milliseconds. Throws `bad-request`.
- */
-export function readTime(call: ClusterRequestContext, name: string): number | undefined {
-  const text = call.query.get(name) ?? ''
-  if (text === '') return undefined
-  const match = /^(-?\d{1,12})(?:\.(\d{0,20}))?$/.exec(text)
-  if (match === null) {
-    throw new CodedError(
-      'bad-request',
-      `invalid value for '${name}': invalid timestamp ${JSON.stringify(text)}: want seconds.nanoseconds`,
-    )
-  }
-  return Number(match[1]) * 1000 + Number(`0.${match[2] || '0'}`) * 1000
 }
 
 function pastEvents(
@@ -193,17 +178,25 @@ function pause(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms))
 }
 
-async function copyLines(body: AsyncIterable<Uint8Array>, merge: Merge): Promise<void> {
+async function copyLines(
+  body: AsyncIterable<Uint8Array>,
+  merge: Merge,
+  translate: (line: string) => Promise<string | undefined>,
+): Promise<void> {
   const error = (): Error =>
     new CodedError('too-large', 'an event from the container engine is too long')
-  for await (const line of readLines(body, { sizeMax: lineBytesMax, error })) merge.line(line)
+  for await (const line of readLines(body, { sizeMax: lineBytesMax, error })) {
+    const shown = await translate(line)
+    if (shown !== undefined) merge.line(shown)
+  }
 }
 
 async function copyOnce(
   call: ClusterRequestContext,
   merge: Merge,
 ): Promise<'ended' | 'broken' | 'absent'> {
-  const url = await call.api.engine.adaptVersion(call.request.url ?? '/events')
+  const { path, translate } = translateEvents(call)
+  const url = await call.api.engine.adaptVersion(path)
   const request = call.api.engine.open({
     method: 'GET',
     path: url,
@@ -221,7 +214,7 @@ async function copyOnce(
       resolve('ended')
       return
     }
-    copyLines(answer, merge).then(
+    copyLines(answer, merge, translate).then(
       // Without `until`, the engine's stream ends only when the engine stops, so the end of the
       // stream counts as a failure.
       () => resolve(call.query.get('until') ? 'ended' : 'broken'),

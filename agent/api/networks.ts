@@ -1,6 +1,6 @@
 // Implements the /networks routes. Clients see the cluster's networks and the engine's networks as
 // one list. On this node, each overlay network uses a bridge network in the engine. Those bridge
-// networks are hidden from clients.
+// networks are hidden from clients, and their names and IDs stand for the overlay.
 //
 //   a name matches -> a cluster network    handled here, with the engine's details of the underlying bridge
 //                  -> an engine network    forwarded to the engine
@@ -251,6 +251,10 @@ async function findNetwork(call: ClusterRequestContext, scope: string): Promise<
   if (exact !== undefined) return { type: 'ours', network: exact }
   const { list: theirs, fault } =
     scope === 'swarm' ? { list: [], fault: undefined } : await reachableNetworks(call, '')
+  const helper = theirs.find(({ id, name, helps }) => helps && [id, name].includes(term))
+  const helped = ours.find(({ id }) => id === helper?.helps)
+  if (helped !== undefined && !ours.some(({ name }) => name === term))
+    return { type: 'ours', network: helped }
   const all: readonly Found[] = [
     ...ours.map((network) => ({ type: 'ours', network }) as const),
     ...theirs

@@ -45,6 +45,7 @@ const logs = () => import('./logs.ts')
 const networks = () => import('./networks.ts')
 const nodes = () => import('./nodes.ts')
 const containers = () => import('./proxy/containers.ts')
+const containerViews = () => import('./proxy/container-views.ts')
 const volumes = () => import('./proxy/volumes.ts')
 const services = () => import('./services.ts')
 const clusterVolumes = () => import('./skep/cluster-volumes.ts')
@@ -203,7 +204,8 @@ export const routes: readonly ClusterRoute[] = [
   route('deploy', 'POST /secrets/{id}/update', secrets.update),
   route('deploy', 'DELETE /secrets/{id}', secrets.remove),
 
-  route('admin', 'GET /containers/json', lazy(containers, 'listContainers')),
+  route('admin', 'GET /containers/json', lazy(containerViews, 'listContainers')),
+  route('admin', 'GET /containers/{id}/json', lazy(containerViews, 'inspectContainer')),
   route('admin', 'POST /containers/create', lazy(containers, 'createContainer')),
   route('admin', 'POST /containers/{id}/exec', lazy(containers, 'createExec')),
   route('any', 'GET /networks', lazy(networks, 'listNetworks')),

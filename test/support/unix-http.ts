@@ -6,6 +6,7 @@ export interface Answer {
   readonly status: number
   readonly headers: Readonly<Record<string, string | readonly string[] | undefined>>
   readonly body: string
+  readonly bytes: Buffer
 }
 
 export interface Ask {
@@ -38,10 +39,12 @@ export function request(ask: Ask): Promise<Answer> {
         incoming.on('data', (chunk: Buffer) => chunks.push(chunk))
         incoming.on('error', reject)
         incoming.on('end', () => {
+          const bytes = Buffer.concat(chunks)
           resolve({
             status: incoming.statusCode ?? 0,
             headers: incoming.headers,
-            body: Buffer.concat(chunks).toString(),
+            body: bytes.toString(),
+            bytes,
           })
         })
       },

@@ -1,6 +1,7 @@
 // Implements `docker attach`. Output is read from the container's log as the log grows, so every
-// client sees all output. Input goes to the container's terminal, or to a pipe that becomes stdin
-// when the container starts.
+// client sees all output. Input goes to the container's terminal, or to the pipe that its launcher
+// keeps open. With StdinOnce, the input must end when the client's input ends, so a client that
+// attaches before the start gets its own pipe, which becomes stdin.
 //
 // `docker run -it` sends a create request, then an attach request, and then a start request. The
 // attach request waits for the container to start, so the client does not miss the first output.
@@ -8,6 +9,7 @@
 import type { Socket } from 'node:net'
 import { encodeFrame } from '../../base/log-frames.ts'
 import type { ContainerEvent } from '../../containers/runtime/containers.ts'
+import { loadCreateRequest } from '../../containers/runtime/create-request.ts'
 import { holdLog } from '../../containers/runtime/log-reader.ts'
 import { isOn, param } from '../http/request-context.ts'
 import { requireContainer } from './container-find.ts'
@@ -26,10 +28,13 @@ export async function attachContainer(call: EngineRequestContext): Promise<void>
   // it before the client has read it.
   const directory = call.parts.runtime.containers.directoryOf(config.id)
   const releaseLog = isStarted ? () => undefined : await holdLog(directory)
-  const pipe = hasInput && !config.isTty && !isStarted ? attachments.hold(config.id) : undefined
+  const isOnce = loadCreateRequest(call.parts, config.id)['StdinOnce'] === true
+  const hasOwnPipe = hasInput && isOnce && !config.isTty && !isStarted
+  const pipe = hasOwnPipe ? attachments.hold(config.id) : undefined
+  call.parts.events.addContainer('attach', config)
   const stream = hijack(call, { isFramed: !config.isTty })
   if (pipe !== undefined) pipeInput(stream, pipe)
-  const attached = { stream, id: config.id, isStarted, hasInput, releaseLog }
+  const attached = { stream, id: config.id, isStarted, hasInput: hasInput && !pipe, releaseLog }
   const reading = copyOutput(call, attached).finally(releaseLog)
   // A container started with --rm is not removed until its last output has been read.
   attachments.read(config.id, reading)
@@ -42,6 +47,7 @@ async function copyOutput(
     readonly stream: RawStream
     readonly id: string
     readonly isStarted: boolean
+    /** Whether the client's input has yet to be connected to the container. */
     readonly hasInput: boolean
     /**
      * Allows log rotation to resume. This function is called after reading of the log has begun.
@@ -74,6 +80,10 @@ async function copyOutput(
       // Output from before the attach request is sent only if the client set the `logs` parameter.
       ...(isStarted && !isOn(call, 'logs') ? { tail: 0 } : {}),
       ...(isStarted ? {} : { sinceMs: state.startedAtMs ?? 0, heldUntil: releaseLog }),
+      // Input waits until the earlier output has been skipped, or the reply could be skipped too.
+      onCaughtUp: () => {
+        if (hasInput && !config.isTty) shareInput(stream, containers.input(id))
+      },
     },
     stream.signal,
   )
@@ -87,6 +97,22 @@ function pipeInput({ input }: RawStream, pipe: Socket): void {
   pipe.on('error', () => pipe.destroy())
   if (input === undefined) pipe.end()
   else input.pipe(pipe)
+}
+
+/**
+ * Copies the client's input to a pipe that stays open for later clients. As in Docker, the client is
+ * detached when its input ends.
+ */
+function shareInput({ input, write, end }: RawStream, pipe: Socket | undefined): void {
+  if (pipe === undefined) {
+    const notice =
+      'The input is discarded, because this container is not accepting further clients. Restart the container to send input.\n'
+    input?.once('data', () => void write(encodeFrame('stderr', Buffer.from(notice))))
+  } else if (input === undefined) pipe.destroy()
+  else {
+    pipe.on('error', () => input.resume()).on('finish', end)
+    input.on('close', () => pipe.destroySoon()).pipe(pipe)
+  }
 }
 
 /** Ctrl-P followed by Ctrl-Q detaches the client and leaves the container running. */

@@ -41,12 +41,14 @@ export interface CreateContext {
    * Allocates an endpoint on a local network. Returns undefined if no local network has that name.
    */
   readonly placeOn: (name: string, settings: JsonRecord) => ContainerEndpoint | undefined
+  /** Returns the ID of the overlay that has this name or ID. */
+  readonly overlayId?: (term: string) => NetworkId | undefined
 }
 
 /** Parses the request body. Throws `not-supported` or `bad-request`. */
 export function parseCreateRequest(body: JsonRecord, context: CreateContext): ContainerConfig {
   const host = record(body['HostConfig'])
-  const { network, endpoints } = networkOf(host, body, context.placeOn)
+  const { network, endpoints } = networkOf(host, body, context)
   const limits = readLimits(host)
   return {
     name: context.name,
@@ -346,15 +348,15 @@ function portRange(value: string): readonly [first: number, last?: number] {
 function networkOf(
   host: JsonRecord,
   body: JsonRecord,
-  placeOn: CreateContext['placeOn'],
+  { placeOn, overlayId }: CreateContext,
 ): Part<'network' | 'endpoints'> {
   const mode = text(host['NetworkMode'])
   if (mode === 'host' || mode === 'none') return { network: mode, endpoints: [] }
   if (mode.includes(':')) throw unsupported(`--network ${mode}`)
   const places = record(record(body['NetworkingConfig'])['EndpointsConfig'])
   const own = ['', 'default', 'bridge']
-  // Before it forwarded this request, the agent's API server replaced the names of cluster networks
-  // with their IDs. It also added the container's IP addresses on those networks.
+  // Before it forwarded this request, the agent's API server added the container's IP addresses on
+  // cluster networks.
   const names = [...new Set([mode, ...Object.keys(places)])].filter((name) => !own.includes(name))
   const endpoints = names.map((name): ContainerEndpoint => {
     const place = record(places[name])
@@ -366,7 +368,9 @@ function networkOf(
     // the image is missing, and would pull the image.
     if (addresses.length === 0) throw new CodedError('bad-request', `network ${name} not found`)
     const mac = text(place['MacAddress']) || (derivedMac(addresses) ?? '')
-    return { networkId: asId<NetworkId>(name), addresses, mac }
+    const aliases = words(place['Aliases'])
+    const networkId = overlayId?.(name) ?? asId<NetworkId>(name)
+    return { networkId, addresses, mac, ...(aliases.length === 0 ? {} : { aliases }) }
   })
   const ownPlaces = [body, ...own.map((name) => record(places[name]))]
   if (ownPlaces.some((place) => text(record(place['IPAMConfig'])['IPv4Address']) !== '')) {
@@ -377,7 +381,9 @@ function networkOf(
   // If the client did not choose a MAC address, the endpoint list stays empty. The runtime then
   // chooses both the IP address and the MAC address on the default bridge network.
   const ownPlace = mac === '' ? [] : [{ addresses: [], mac }]
-  return { network: 'own', endpoints: endpoints.length > 0 ? endpoints : ownPlace }
+  if (endpoints.length === 0) return { network: 'own', endpoints: ownPlace }
+  const onBridge = 'bridge' in places ? [{ addresses: [], mac }] : []
+  return { network: 'own', endpoints: [...endpoints, ...onBridge] }
 }
 
 // Unsupported options

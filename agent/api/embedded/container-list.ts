@@ -1,5 +1,6 @@
 // Implements GET /containers/json, which lists and filters containers.
 
+import { CodedError } from '../../../core/base/error.ts'
 import {
   checkFilters,
   matchesLabels,
@@ -12,6 +13,7 @@ import { isOn, sendJson } from '../http/request-context.ts'
 import { requireContainer } from './container-find.ts'
 import { formatContainerRow, stateOf } from './container-json.ts'
 import { sizesOf } from './disk-use.ts'
+import { networksOf, portRows } from './endpoint-json.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
 /** GET /containers/json */
@@ -21,21 +23,24 @@ export async function listContainers(call: EngineRequestContext): Promise<void> 
     'ancestor',
     'before',
     'exited',
+    'expose',
     'health',
     'id',
     'label',
     'name',
     'network',
+    'publish',
     'since',
     'status',
     'volume',
   ])
+  checkValues(filters)
   const { runtime } = call.parts
   const limit = Number(call.query.get('limit') ?? 0)
   const isAll = isOn(call, 'all') || limit > 0 || filters.has('status') || filters.has('exited')
   const found = runtime.containers
     .list()
-    .filter(({ state }) => isAll || state.status === 'running')
+    .filter((each) => isAll || !['created', 'exited'].includes(stateOf(call.parts, each)))
     .filter((container) => matches(call, filters, container))
     .sort((left, right) => right.config.createdAtMs - left.config.createdAtMs)
   const shown = limit > 0 ? found.slice(0, limit) : found
@@ -47,25 +52,55 @@ export async function listContainers(call: EngineRequestContext): Promise<void> 
   sendJson(call, 200, await Promise.all(rows))
 }
 
+/** A port or a range of ports, with an optional protocol. */
+const portsPattern = /^(\d+)(?:-(\d+))?(?:\/(tcp|udp|sctp))?$/
+
+const valuePatterns: Readonly<Record<string, RegExp>> = {
+  exited: /^-?\d+$/,
+  expose: portsPattern,
+  health: /^(starting|healthy|unhealthy|none)$/,
+  publish: portsPattern,
+  status: /^(created|restarting|running|removing|paused|exited|dead)$/,
+}
+
+function checkValues(filters: QueryFilters): void {
+  for (const [name, values] of filters) {
+    const wrong = [...values].find((value) => valuePatterns[name]?.test(value) === false)
+    if (wrong !== undefined)
+      throw new CodedError('bad-request', `invalid filter '${name}=${wrong}'`)
+  }
+}
+
 function matches(call: EngineRequestContext, filters: QueryFilters, container: Container): boolean {
   const { parts } = call
   const { config, state } = container
   const createdAtMs = (name: string): number => requireContainer(call, name).config.createdAtMs
+  const hasPort = (value: string, side: 'PrivatePort' | 'PublicPort'): boolean => {
+    const [, first, last = first, protocol = 'tcp'] = portsPattern.exec(value) ?? []
+    return portRows(parts, container).some(
+      ({ Type, [side]: port = -1 }) =>
+        Type === protocol && port >= Number(first) && port <= Number(last),
+    )
+  }
   const tests: Readonly<Record<string, (value: string) => boolean>> = {
     ancestor: (value) => parts.images.find(value)?.id === config.image.id,
     before: (value) => config.createdAtMs < createdAtMs(value),
     exited: (value) => state.status === 'ended' && state.exitCode === Number(value),
+    expose: (value) => hasPort(value, 'PrivatePort'),
     health: (value) => parts.runtime.health.statusOf(config.id) === value,
     id: (value) => config.id.startsWith(value),
     // Container names start with a slash in the API. The pattern in a `name` filter can include or
     // omit that slash.
     name: (value) => isIn(value, `/${config.name}`) || isIn(value, config.name),
-    network: (value) => networkNames(parts, config).includes(value),
+    network: (value) =>
+      networksOf(parts, config).some(({ id, name }) => name === value || id.startsWith(value)),
+    publish: (value) => hasPort(value, 'PublicPort'),
     since: (value) => createdAtMs(value) < config.createdAtMs,
     status: (value) => stateOf(parts, container) === value,
     volume: (value) =>
       config.mounts.some((mount) => {
-        return mount.target === value || (mount.type === 'volume' && mount.name === value)
+        if (mount.type === 'tmpfs') return mount.target === value
+        return [mount.target, mount.type === 'bind' ? mount.source : mount.name].includes(value)
       }),
   }
   return (
@@ -75,19 +110,6 @@ function matches(call: EngineRequestContext, filters: QueryFilters, container: C
       return values.length === 0 || values.some(test)
     })
   )
-}
-
-/** Returns the names and IDs of the container's networks. */
-function networkNames(
-  { runtime }: EngineRequestContext['parts'],
-  { network, endpoints }: Container['config'],
-): readonly string[] {
-  if (network !== 'own') return [network]
-  return endpoints.flatMap(({ networkId }) => {
-    return networkId === undefined
-      ? ['bridge']
-      : [networkId, runtime.networks.find(networkId)?.name ?? '']
-  })
 }
 
 function isIn(pattern: string, name: string): boolean {

@@ -2,22 +2,33 @@
 // usage.
 
 import { cpus, totalmem } from 'node:os'
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
+import type { JsonRecord } from '../../../core/base/loose-json.ts'
 import { formatTime } from '../../../core/base/time.ts'
 import { drained } from '../../base/drained.ts'
+import type { Container } from '../../containers/runtime/containers.ts'
 import type { InterfaceUse } from '../../containers/runtime/processes.ts'
 import { isOn, param, sendJson } from '../http/request-context.ts'
+import {
+  noBlockStats,
+  noCpuStats,
+  readBlockStats,
+  readCpuStats,
+  readMemoryStats,
+} from './cgroup-stats.ts'
 import { requireContainer } from './container-find.ts'
-import type { EngineRequestContext } from './request-context.ts'
+import type { EngineParts, EngineRequestContext } from './request-context.ts'
 
 /** GET /containers/{id}/top */
 export async function topContainer(call: EngineRequestContext): Promise<void> {
   const { config } = requireContainer(call, param(call))
   const asked = call.query.get('ps_args') ?? '-ef'
-  if (!['', '-ef', 'ef', 'aux'].includes(asked)) {
+  if (!['-ef', 'ef', 'aux'].includes(asked)) {
     throw new CodedError('not-supported', `top ${asked}: the built-in runtime supports only -ef`)
   }
   const processes = call.parts.runtime.containers.processes(config.id)
+  call.parts.events.addContainer('top', config)
   const clock = (seconds: number): string => new Date(seconds * 1000).toISOString().slice(11, 19)
   sendJson(call, 200, {
     Titles: ['UID', 'PID', 'PPID', 'C', 'STIME', 'TTY', 'TIME', 'CMD'],
@@ -34,56 +45,64 @@ const statsMs = 1_000
 
 /** GET /containers/{id}/stats */
 export async function containerStats(call: EngineRequestContext): Promise<void> {
-  const { config } = requireContainer(call, param(call))
+  const { config, state } = requireContainer(call, param(call))
   const isStream = !call.query.has('stream') || isOn(call, 'stream')
   const { clock } = call.parts
-  let before = readStats(call, config.id)
-  if (!isStream && isOn(call, 'one-shot')) return sendJson(call, 200, before)
+  const isSingle = !isStream && (isOn(call, 'one-shot') || state.status !== 'running')
   call.response.writeHead(200, { 'Content-Type': 'application/json' })
-  do {
-    // The client needs two samples to compute a CPU percentage.
-    await clock.sleep(statsMs, call.signal).catch(() => undefined)
-    if (call.signal.aborted || call.parts.runtime.containers.find(config.id) === undefined) break
-    const now = readStats(call, config.id)
-    const line = `${JSON.stringify({ ...now, precpu_stats: before.cpu_stats })}\n`
-    // Wait for a slow client instead of buffering samples.
-    if (!call.response.write(line)) await drained(call.response)
+  let before = stoppedSample
+  for (let count = 1; ; count++) {
+    const container = call.parts.runtime.containers.find(config.id)
+    if (call.signal.aborted || container === undefined) break
+    const now = readSample(call.parts, container)
+    // A client needs two samples to compute a CPU percentage.
+    const isLast = !isStream && (isSingle || count === 2)
+    if (isStream || isLast) {
+      const names = { id: config.id, name: `/${container.config.name}` }
+      const json = { ...now, ...names, preread: before.read, precpu_stats: before.cpu_stats }
+      // Wait for a slow client instead of buffering samples.
+      if (!call.response.write(`${JSON.stringify(json)}\n`)) await drained(call.response)
+    }
+    if (isLast) break
     before = now
-  } while (isStream)
+    await clock.sleep(statsMs, call.signal).catch(() => undefined)
+  }
   call.response.end()
 }
 
-function readStats({ parts }: EngineRequestContext, id: string) {
-  const { containers } = parts.runtime
-  const container = containers.find(id)
-  const isRunning = container?.state.status === 'running'
-  const usage = isRunning ? containers.usage(id) : undefined
+type Sample = JsonRecord & { readonly read: string; readonly cpu_stats: object }
+
+const stoppedSample: Sample = {
+  read: '0001-01-01T00:00:00Z',
+  pids_stats: {},
+  blkio_stats: noBlockStats,
+  num_procs: 0,
+  storage_stats: {},
+  cpu_stats: noCpuStats,
+  memory_stats: {},
+}
+
+function readSample({ runtime, clock }: EngineParts, { config, state }: Container): Sample {
+  if (state.status !== 'running') return stoppedSample
+  const { id, limits } = config
+  const usage = runtime.containers.usage(id)
   const { system, cpus, totalBytes } = machineUsage()
   return {
-    id,
-    name: `/${container?.config.name ?? ''}`,
-    read: formatTime(parts.clock.nowMs()),
-    preread: '0001-01-01T00:00:00Z',
-    pids_stats: usage === undefined ? {} : { current: usage.processes },
-    blkio_stats: {},
-    num_procs: 0,
-    storage_stats: {},
-    networks: Object.fromEntries((usage?.traffic ?? []).map(trafficRow)),
+    ...stoppedSample,
+    read: formatTime(clock.nowMs()),
+    pids_stats: { current: usage.processes, ...defined({ limit: limits.pids }) },
+    blkio_stats: readBlockStats(runtime.cgroups, id),
     cpu_stats: {
-      cpu_usage: { total_usage: usage?.cpuNs ?? 0, usage_in_kernelmode: 0, usage_in_usermode: 0 },
+      ...readCpuStats(runtime.cgroups, id),
       system_cpu_usage: system,
       online_cpus: cpus,
-      throttling_data: {},
     },
-    memory_stats:
-      usage === undefined
-        ? {}
-        : {
-            usage: usage.memoryBytes,
-            max_usage: usage.memoryBytesMax,
-            stats: { inactive_file: usage.cacheBytes, total_inactive_file: usage.cacheBytes },
-            limit: container?.config.limits.memoryBytes ?? totalBytes,
-          },
+    memory_stats: {
+      usage: usage.memoryBytes,
+      ...readMemoryStats(runtime.cgroups, id),
+      limit: Math.min(limits.memoryBytes ?? totalBytes, totalBytes),
+    },
+    networks: Object.fromEntries(usage.traffic.map(trafficRow)),
   }
 }
 

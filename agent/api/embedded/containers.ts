@@ -5,7 +5,6 @@ import { CodedError } from '../../../core/base/error.ts'
 import { record, text } from '../../../core/base/loose-json.ts'
 import { parseFilters } from '../../../core/store/query.ts'
 import { SIGKILL } from '../../../net/linux/constants.ts'
-import { encodeFrame } from '../../base/log-frames.ts'
 import {
   architectureName,
   checkPlatform,
@@ -30,7 +29,6 @@ import { sizesOf } from './disk-use.ts'
 import { readSize } from './exec.ts'
 import { allocateEndpoint } from './networks.ts'
 import { nextEvent } from './next-event.ts'
-import { hijack } from './raw-stream.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
 /** How long to wait for the container's processes to exit after SIGKILL. */
@@ -45,7 +43,7 @@ export async function createContainer(call: EngineRequestContext): Promise<void>
   if (image === undefined) {
     throw new CodedError('not-found', `No such image: ${reference}`)
   }
-  const platform = call.query.get('platform') || undefined
+  const platform = call.query.get('platform') ?? undefined
   const built = platformOf({ platform: image.document.json })
   if (platform !== undefined) checkPlatform(reference, built, parsePlatform(platform))
   const id = Buffer.from(clock.randomBytes(32)).toString('hex')
@@ -56,6 +54,7 @@ export async function createContainer(call: EngineRequestContext): Promise<void>
   const asked = parseCreateRequest(body, {
     name,
     exposedPorts: image.config.exposedPorts,
+    overlayId: (term) => runtime.networks.findOverlay(term)?.id,
     placeOn: (term, settings) => {
       const network = runtime.networks.findLocal(term)
       return network === undefined ? undefined : allocateEndpoint(runtime, network, settings)
@@ -124,7 +123,10 @@ function checkName(name: string): void {
 
 /** GET /containers/{id}/json */
 export async function inspectContainer(call: EngineRequestContext): Promise<void> {
-  sendJson(call, 200, formatContainer(call.parts, requireContainer(call, param(call))))
+  const container = requireContainer(call, param(call))
+  const json = formatContainer(call.parts, container)
+  const sizes = isOn(call, 'size') ? await sizesOf(call.parts, container.config) : {}
+  sendJson(call, 200, { ...json, ...sizes })
 }
 
 /** POST /containers/{id}/start */
@@ -168,6 +170,7 @@ export async function restartContainer(call: EngineRequestContext): Promise<void
   await stop(call, config.id)
   await restarts.want(config.id, true)
   await runtime.containers.start(config.id)
+  call.parts.events.addContainer('restart', config)
   sendNothing(call, 204)
 }
 
@@ -241,6 +244,7 @@ export async function pruneContainers(call: EngineRequestContext): Promise<void>
     ids.push(config.id)
     SpaceReclaimed += SizeRw
   }
+  parts.events.addPrune('container', SpaceReclaimed)
   sendJson(call, 200, { ContainersDeleted: ids.length === 0 ? null : ids, SpaceReclaimed })
 }
 
@@ -250,6 +254,7 @@ export async function renameContainer(call: EngineRequestContext): Promise<void>
   const name = call.query.get('name')?.replace(/^\//, '') ?? ''
   checkName(name)
   await call.parts.runtime.containers.rename(config.id, name)
+  call.parts.events.addContainer('rename', { ...config, name }, { oldName: `/${config.name}` })
   sendNothing(call, 204)
 }
 
@@ -270,6 +275,7 @@ export async function updateContainer(call: EngineRequestContext): Promise<void>
   const limits = readLimits(HostConfig)
   if (changes.length > 0) await parts.runtime.containers.limit(config.id, limits)
   await parts.runtime.containers.changeRequest(config.id, { ...kept, HostConfig })
+  parts.events.addContainer('update', config)
   const warnings = parts.runtime.cgroups.discarded(limits)
   sendJson(call, 200, { Warnings: warnings.length === 0 ? null : warnings })
 }
@@ -286,20 +292,25 @@ export function freezeContainer(isFrozen: boolean): (call: EngineRequestContext)
 /** POST /containers/{id}/resize */
 export async function resizeContainer(call: EngineRequestContext): Promise<void> {
   const { config } = requireContainer(call, param(call))
+  const size = readSize(call)
   const terminal = call.parts.runtime.containers.terminal(config.id)
-  terminal.resize(readSize(call))
+  terminal.resize(size)
   terminal.stream.destroy()
+  const attributes = { height: String(size.rows), width: String(size.columns) }
+  call.parts.events.addContainer('resize', config, attributes)
   sendNothing(call)
 }
 
 /** POST /containers/{id}/wait sends the headers immediately, and the exit code once it is known. */
 export async function waitContainer(call: EngineRequestContext): Promise<void> {
   const { config, state } = requireContainer(call, param(call))
-  const condition = call.query.get('condition') ?? ''
+  const condition = call.query.get('condition') ?? 'not-running'
+  if (!['not-running', 'next-exit', 'removed'].includes(condition)) {
+    throw new CodedError('bad-request', `invalid condition: ${JSON.stringify(condition)}`)
+  }
   call.response.writeHead(200, { 'Content-Type': 'application/json' })
   call.response.flushHeaders()
-  const isNext = condition === 'next-exit' || condition === 'removed'
-  const hasEnded = state.status === 'ended' && !isNext
+  const hasEnded = condition === 'not-running' && state.status !== 'running'
   const { containers } = call.parts.runtime
   // Wait for the next exit. If the container is removed first, use its last exit status.
   const next = hasEnded
@@ -320,44 +331,8 @@ export async function waitContainer(call: EngineRequestContext): Promise<void> {
   // If the container failed to start, omit the error from this response. The response to the start
   // request already contains that error, and the CLI would otherwise print it twice.
   const hasRun = end.startedAtMs !== undefined
-  const error = end.error === undefined || !hasRun ? null : { Message: end.error }
+  const error = end.error === undefined || !hasRun ? undefined : { Message: end.error }
   call.response.end(`${JSON.stringify({ StatusCode: end.exitCode, Error: error })}\n`)
-}
-
-/** GET /containers/{id}/logs */
-export async function containerLogs(call: EngineRequestContext): Promise<void> {
-  const { config } = requireContainer(call, param(call))
-  const [stdout, stderr] = [isOn(call, 'stdout'), isOn(call, 'stderr')]
-  if (!stdout && !stderr) {
-    throw new CodedError('bad-request', 'Bad parameters: you must choose at least one stream')
-  }
-  const log = record(record(loadCreateRequest(call.parts, config.id)['HostConfig'])['LogConfig'])
-  if (text(log['Type']) === 'none') {
-    throw new CodedError('not-supported', 'configured logging driver does not support reading')
-  }
-  const [sinceMs, untilMs] = ['since', 'until'].map((name) => {
-    const seconds = Number(call.query.get(name) ?? 0)
-    return Number.isFinite(seconds) && seconds > 0 ? seconds * 1000 : undefined
-  })
-  const tail = Number(call.query.get('tail') ?? Number.NaN)
-  const hasTimes = isOn(call, 'timestamps')
-  const stream = hijack(call, { isFramed: !config.isTty })
-  const entries = call.parts.runtime.containers.logs(
-    config.id,
-    {
-      stdout,
-      stderr,
-      follow: isOn(call, 'follow'),
-      ...defined({ sinceMs, untilMs }),
-      ...(Number.isInteger(tail) && tail >= 0 ? { tail } : {}),
-    },
-    stream.signal,
-  )
-  for await (const { stream: of, time, data } of entries) {
-    const line = hasTimes ? Buffer.concat([Buffer.from(`${time} `), data]) : data
-    await stream.write(config.isTty ? line : encodeFrame(of, line))
-  }
-  stream.end()
 }
 
 function notModified(call: EngineRequestContext): void {

@@ -15,6 +15,8 @@ import { requireContainer } from './container-find.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
 const statHeader = 'X-Docker-Container-Path-Stat'
+/** The event that each kind of job causes. */
+const actions = { pack: 'archive-path', extract: 'extract-to-dir', export: 'export' } as const
 
 /** HEAD /containers/{id}/archive */
 export async function statPath(call: EngineRequestContext): Promise<void> {
@@ -78,4 +80,6 @@ async function run(
   const hasMounts = job.type !== 'export'
   const view = await call.parts.runtime.containers.files(config.id, { hasMounts })
   await runFileJob(job, { ...streams, rootFd: view.fd, signal: call.signal }).finally(view.close)
+  if (job.type !== 'stat' && job.type !== 'fill')
+    call.parts.events.addContainer(actions[job.type], config)
 }

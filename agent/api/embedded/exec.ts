@@ -11,6 +11,7 @@ import type { Execution } from '../../containers/runtime/exec.ts'
 import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { pipeTerminalInput } from './attach.ts'
 import { requireContainer } from './container-find.ts'
+import type { Exec } from './executions.ts'
 import { hijack, type RawStream } from './raw-stream.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
@@ -33,7 +34,7 @@ export async function createExec(call: EngineRequestContext): Promise<void> {
   const [directory, user] = [text(body['WorkingDir']), text(body['User'])]
   const exec = call.parts.executions.make({
     container,
-    wantsOutput: body['AttachStdout'] === true || body['AttachStderr'] === true,
+    attached: { stdout: body['AttachStdout'] === true, stderr: body['AttachStderr'] === true },
     program: {
       args,
       env: list(body['Env']).map(text),
@@ -44,7 +45,26 @@ export async function createExec(call: EngineRequestContext): Promise<void> {
       hasInput: body['AttachStdin'] === true,
     },
   })
+  addEvent(call, exec, 'exec_create')
   sendJson(call, 201, { Id: exec.id })
+}
+
+/** The event history keeps this many characters of a command. */
+const commandLengthMax = 4_096
+
+function addEvent(
+  { parts }: EngineRequestContext,
+  { id: execID, container, program, exitCode }: Exec,
+  action: 'exec_create' | 'exec_start' | 'exec_die',
+): void {
+  const { config } = parts.runtime.containers.find(container.config.id) ?? container
+  if (action === 'exec_die') {
+    parts.events.addContainer(action, config, { execID, exitCode: String(exitCode) })
+    return
+  }
+  const [path, ...args] = program.args
+  const command = `${path} ${args.join(' ')}`.slice(0, commandLengthMax)
+  parts.events.addContainer(`${action}: ${command}`, config, { execID })
 }
 
 /** POST /exec/{id}/start */
@@ -56,6 +76,7 @@ export async function startExec(call: EngineRequestContext): Promise<void> {
     throw new CodedError('conflict', `exec ${exec.id} has already been started`)
   }
   exec.isStarted = true
+  addEvent(call, exec, 'exec_start')
   const isFramed = program.isTty !== true
   const isDetached = body['Detach'] === true
   let execution: Execution
@@ -66,6 +87,7 @@ export async function startExec(call: EngineRequestContext): Promise<void> {
     // Send the error message as if it were output of the process. An attached client would not
     // display an HTTP error response.
     exec.exitCode = notRunnableCode
+    addEvent(call, exec, 'exec_die')
     const stream = hijack(call, { isFramed })
     await writeError(stream, { isFramed, message: reasonOf(error) })
     return stream.end()
@@ -75,6 +97,7 @@ export async function startExec(call: EngineRequestContext): Promise<void> {
     exec.exitCode = exitCode
     exec.pid = execution.pid()
     exec.execution = undefined
+    addEvent(call, exec, 'exec_die')
     return error
   })
   const [rows = 0, columns = 0] = list(body['ConsoleSize']).map(number)
@@ -158,8 +181,8 @@ export async function inspectExec(call: EngineRequestContext): Promise<void> {
       ...defined({ user: program.user }),
     },
     OpenStdin: program.hasInput === true,
-    OpenStderr: true,
-    OpenStdout: true,
+    OpenStderr: exec.attached.stderr,
+    OpenStdout: exec.attached.stdout,
     CanRemove: false,
     ContainerID: container.config.id,
     DetachKeys: '',

@@ -10,7 +10,8 @@ export interface Exec {
   readonly id: string
   readonly container: Container
   readonly program: ExecRequest
-  readonly wantsOutput: boolean
+  /** The streams that the client wants to receive. */
+  readonly attached: Readonly<Record<'stdout' | 'stderr', boolean>>
   isStarted?: boolean
   /** The process and its streams. They are released when the process exits, to free their buffers. */
   execution?: Execution | undefined
@@ -23,6 +24,8 @@ export interface Executions {
   readonly make: (exec: Omit<Exec, 'id'>) => Exec
   /** Returns the exec instance with this ID. Throws `not-found`. */
   readonly find: (id: string) => Exec
+  /** Returns the IDs of a container's exec instances that have not exited. */
+  readonly idsOf: (containerId: string) => readonly string[]
 }
 
 /**
@@ -44,6 +47,13 @@ export function createExecutions({ clock }: { readonly clock: Clock }): Executio
       }
       return exec
     },
+    idsOf: (containerId) =>
+      [...execs.values()]
+        .filter(
+          ({ container, exitCode }) =>
+            container.config.id === containerId && exitCode === undefined,
+        )
+        .map(({ id }) => id),
     find: (id) => {
       const found = execs.get(id)
       if (found !== undefined) return found

@@ -13,7 +13,7 @@ const directoryFlags = constants.O_RDONLY | constants.O_DIRECTORY
  * is needed because the scan keeps one file descriptor open for each level. Real trees have about
  * twenty levels.
  */
-const depthMax = 200
+export const depthMax = 200
 
 /** Returns the bytes used under `path`. Files that disappear during the walk count as zero. */
 export async function bytesUnder(path: string, depth = 0): Promise<number> {

@@ -2,10 +2,11 @@
 
 import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
 import { parseTime } from '../../../core/base/time.ts'
+import { isOlder } from '../../base/api-version.ts'
 import type { StoredImage } from '../../containers/images/image-store.ts'
 
 /** Formats one entry of GET /images/json. */
-export function formatImageRow(image: StoredImage): object {
+export function formatImageRow(image: StoredImage, version: string): object {
   const [tags, digests] = namesOf(image)
   const isNameless = tags.length === 0
   return {
@@ -19,12 +20,12 @@ export function formatImageRow(image: StoredImage): object {
     RepoTags: isNameless ? ['<none>:<none>'] : tags,
     SharedSize: -1,
     Size: image.sizeBytes,
-    VirtualSize: image.sizeBytes,
+    ...virtualSize(image, version),
   }
 }
 
 /** Formats the response of GET /images/{name}/json. */
-export function formatImageInspect(image: StoredImage): object {
+export function formatImageInspect(image: StoredImage, version: string): object {
   const { json, architecture, variant, os, author, diffIds } = image.document
   const [RepoTags, RepoDigests] = namesOf(image)
   return {
@@ -34,8 +35,12 @@ export function formatImageInspect(image: StoredImage): object {
     Parent: '',
     Comment: text(json['comment']),
     Created: text(json['created']) || '0001-01-01T00:00:00Z',
-    Container: text(json['container']),
-    ContainerConfig: formatConfig(record(json['container_config'])),
+    ...(isOlder(version, '1.45')
+      ? {
+          Container: text(json['container']),
+          ContainerConfig: formatConfig(record(json['container_config'])),
+        }
+      : {}),
     DockerVersion: text(json['docker_version']),
     Author: author,
     Config: formatConfig(record(json['config'])),
@@ -43,7 +48,7 @@ export function formatImageInspect(image: StoredImage): object {
     ...(variant === '' ? {} : { Variant: variant }),
     Os: os,
     Size: image.sizeBytes,
-    VirtualSize: image.sizeBytes,
+    ...virtualSize(image, version),
     GraphDriver: {
       Name: 'overlay2',
       Data: {
@@ -54,6 +59,10 @@ export function formatImageInspect(image: StoredImage): object {
     RootFS: { Type: 'layers', Layers: diffIds },
     Metadata: { LastTagTime: '0001-01-01T00:00:00Z' },
   }
+}
+
+function virtualSize({ sizeBytes }: StoredImage, version: string): object {
+  return isOlder(version, '1.44') ? { VirtualSize: sizeBytes } : {}
 }
 
 /** Fills in missing fields of a container configuration, because clients expect all of them. */
@@ -112,7 +121,7 @@ export function namesOf({
   references,
 }: StoredImage): readonly [readonly string[], readonly string[]] {
   return [
-    references.filter((name) => !name.includes('@')),
+    references.filter((name) => !name.includes('@')).sort(),
     references.filter((name) => name.includes('@')),
   ]
 }

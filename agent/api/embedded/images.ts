@@ -15,6 +15,7 @@ import {
 import { noteFileChunk } from '../../../net/native/gc-pressure.ts'
 import { drained } from '../../base/drained.ts'
 import { clientPattern } from '../../base/pattern.ts'
+import { type Removed, repositoryOf } from '../../containers/images/image-removal.ts'
 import type { StoredImage } from '../../containers/images/image-store.ts'
 import type { PullProgress } from '../../containers/images/incoming-image.ts'
 import { parsePlatform } from '../../containers/images/platform.ts'
@@ -84,12 +85,16 @@ export async function listImages(call: EngineRequestContext): Promise<void> {
     .map((image) => onlyMatching(image, patterns))
     .filter((image) => patterns.length === 0 || image.references.length > 0)
   rows.sort((left, right) => createdSeconds(right) - createdSeconds(left))
-  sendJson(call, 200, rows.map(formatImageRow))
+  sendJson(
+    call,
+    200,
+    rows.map((image) => formatImageRow(image, call.version)),
+  )
 }
 
 /** GET /images/{name}/json */
 export async function inspectImage(call: EngineRequestContext): Promise<void> {
-  sendJson(call, 200, formatImageInspect(present(call, param(call))))
+  sendJson(call, 200, formatImageInspect(present(call, param(call)), call.version))
 }
 
 /** GET /images/{name}/history */
@@ -116,7 +121,7 @@ async function pullImage(call: EngineRequestContext): Promise<void> {
   const name = nameFrom(call, 'fromImage')
   const reference = parseImage(name)
   if (reference === undefined) throw new CodedError('bad-request', imageFault(name))
-  const platform = call.query.get('platform') || undefined
+  const platform = call.query.get('platform') ?? undefined
   const wanted = platform === undefined ? {} : { platform: parsePlatform(platform) }
   const before = images.find(name)?.id
   await streamJson(call, async (write) => {
@@ -140,6 +145,8 @@ async function pullImage(call: EngineRequestContext): Promise<void> {
       },
     })
     begin()
+    const pulled = formatImage(reference)
+    call.parts.events.addImage('pull', { ...image, id: pulled }, repositoryOf(pulled))
     const digest = /@(.*)/.exec(namesOf(image)[1].at(-1) ?? '')?.[1]
     if (digest !== undefined) write({ status: `Digest: ${digest}` })
     const isNew = image.id !== before
@@ -160,6 +167,8 @@ async function importImage(call: EngineRequestContext): Promise<void> {
       ...defined({ reference }),
       ...(message === '' ? {} : { message }),
     })
+    if (reference !== undefined) call.parts.events.addImage('tag', image, image.references[0])
+    call.parts.events.addImage('import', image)
     write({ status: image.id })
   })
 }
@@ -181,6 +190,7 @@ export async function loadImages(call: EngineRequestContext): Promise<void> {
       },
     })
     for (const { image, references } of loaded) {
+      call.parts.events.addImage('load', image)
       const names = references.map((name) => `Loaded image: ${name}\n`)
       const lines = names.length === 0 ? [`Loaded image ID: ${image.id}\n`] : names
       for (const stream of lines) write({ stream })
@@ -193,6 +203,7 @@ export async function saveImages(call: EngineRequestContext): Promise<void> {
   const names = call.params.length > 0 ? call.params : call.query.getAll('names')
   if (names.length === 0) throw new CodedError('bad-request', 'no image names were specified')
   const archive = call.parts.images.save(names)
+  const saved = new Map(names.map((name) => present(call, name)).map((image) => [image.id, image]))
   const { response } = call
   response.writeHead(200, { 'Content-Type': 'application/x-tar' })
   for await (const bytes of archive) {
@@ -200,18 +211,24 @@ export async function saveImages(call: EngineRequestContext): Promise<void> {
     noteFileChunk(bytes.length)
     if (!response.write(bytes)) await drained(response)
   }
+  for (const image of saved.values()) call.parts.events.addImage('save', image)
   response.end()
 }
 
 /** POST /images/{name}/tag */
 export async function tagImage(call: EngineRequestContext): Promise<void> {
-  await call.parts.images.tag(param(call), nameFrom(call, 'repo'))
+  const [image, name] = [present(call, param(call)), nameFrom(call, 'repo')]
+  await call.parts.images.tag(image.id, name)
+  const reference = parseImage(name)
+  call.parts.events.addImage('tag', image, reference && formatImage(reference))
   call.response.writeHead(201, { 'Content-Length': 0 }).end()
 }
 
 /** DELETE /images/{name} */
 export async function removeImage(call: EngineRequestContext): Promise<void> {
+  const before = call.parts.images.list()
   const removed = await call.parts.images.remove(param(call), { isForced: isOn(call, 'force') })
+  addRemovalEvents(call, before, removed)
   sendJson(call, 200, removed.map(formatRemoved))
 }
 
@@ -223,6 +240,7 @@ export async function pruneImages(call: EngineRequestContext): Promise<void> {
   const filters = readFilters(call, ['dangling', 'label', 'label!', 'until'])
   const isAll = readSwitch(filters, 'dangling') === false
   const untils = [...(filters.get('until') ?? [])].map((value) => timeOf(value, call))
+  const before = call.parts.images.list()
   const { removed, freedBytes } = await call.parts.images.prune((image) => {
     const isOld = untils.every((ms) => createdSeconds(image) * 1000 < ms)
     const labels = labelsOf(image)
@@ -231,10 +249,26 @@ export async function pruneImages(call: EngineRequestContext): Promise<void> {
       (filters.get('label!') === undefined || !matchesLabels(filters, 'label!', labels))
     return isOld && isMeant && (isAll || namesOf(image)[0].length === 0)
   })
+  addRemovalEvents(call, before, removed)
+  call.parts.events.addPrune('image', freedBytes)
   sendJson(call, 200, {
     ImagesDeleted: removed.length === 0 ? null : removed.map(formatRemoved),
     SpaceReclaimed: freedBytes,
   })
+}
+
+function addRemovalEvents(
+  { parts }: EngineRequestContext,
+  before: readonly StoredImage[],
+  removed: readonly Removed[],
+): void {
+  for (const each of removed) {
+    const image = before.find(({ id, references }) =>
+      'untagged' in each ? references.includes(each.untagged) : id === each.deleted,
+    )
+    // The list of removed items also contains layers, which cause no event.
+    if (image !== undefined) parts.events.addImage('untagged' in each ? 'untag' : 'delete', image)
+  }
 }
 
 function present(call: EngineRequestContext, name: string): StoredImage {
@@ -298,6 +332,6 @@ function formatProgress({ layer, status, currentBytes, totalBytes }: PullProgres
   return { status, progressDetail, ...defined({ id: layer }) }
 }
 
-function formatRemoved(removed: { untagged: string } | { deleted: string }): object {
+function formatRemoved(removed: Removed): object {
   return 'untagged' in removed ? { Untagged: removed.untagged } : { Deleted: removed.deleted }
 }

@@ -53,7 +53,13 @@ export function readNetwork(
     bridge: options[nameOption] ?? `br-${id.slice(0, 12)}`,
     mtu: Number(options[mtuOption] ?? 1500),
     isInternal: body['Internal'] === true,
-    local: { createdAtMs: nowMs, labels: texts(body['Labels']), options, ...readRange(body) },
+    local: {
+      createdAtMs: nowMs,
+      labels: texts(body['Labels']),
+      options,
+      ...readRange(body),
+      ...(body['Attachable'] === true ? { isAttachable: true } : {}),
+    },
   }
 }
 

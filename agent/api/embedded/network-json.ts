@@ -1,16 +1,18 @@
-// Formats this node's local networks as JSON for Docker's API.
+// Formats this node's networks as JSON for Docker's API.
 
 import { defined } from '../../../core/base/defined.ts'
 import type { NetworkId } from '../../../core/base/id.ts'
 import { formatTime } from '../../../core/base/time.ts'
+import { networkLabel } from '../../containers/labels.ts'
 import type { ResolvedConfig } from '../../containers/runtime/container.ts'
 import type { RuntimeNetwork } from '../../containers/runtime/network/network.ts'
+import { addressOn, endpointId } from './endpoint-json.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
 /** The predefined networks that every Docker engine has. */
 export const builtinNetworks: readonly string[] = ['bridge', 'host', 'none']
 
-/** Formats all local networks for GET /networks. */
+/** Formats all networks for GET /networks. As in Docker, the list omits their containers. */
 export function formatNetworks(call: EngineRequestContext) {
   const { networks } = call.parts.runtime
   const own = networks.find(undefined)
@@ -28,21 +30,27 @@ export function formatNetworks(call: EngineRequestContext) {
     ...rest,
     Options: {},
     Labels: {} as Readonly<Record<string, string>>,
-    Containers: Name === 'bridge' ? formatUsers(call, own) : {},
+    Containers: {},
   }))
-  const made = networks.locals().map((network) => ({
-    Name: network.name,
-    Id: network.id,
-    Created: formatTime(network.local.createdAtMs),
-    ...common,
-    Internal: network.isInternal,
-    Driver: 'bridge',
-    IPAM: formatIpam(network),
-    ...rest,
-    Options: network.local.options,
-    Labels: network.local.labels,
-    Containers: formatUsers(call, network),
-  }))
+  const made = networks.all().flatMap((network) => {
+    const { id, local } = network
+    if (id === undefined) return []
+    return {
+      Name: network.name,
+      Id: id,
+      Created: formatTime(local?.createdAtMs ?? 0),
+      ...common,
+      Attachable: local?.isAttachable === true,
+      Internal: network.isInternal,
+      Driver: 'bridge',
+      IPAM: formatIpam(network),
+      ...rest,
+      Options: local?.options ?? {},
+      // The label makes an overlay look like a helper network in Docker, which the agent hides.
+      Labels: local?.labels ?? { [networkLabel]: id },
+      Containers: {},
+    }
+  })
   return [...standing, ...made]
 }
 
@@ -56,15 +64,22 @@ function formatIpam(network: RuntimeNetwork | undefined): object {
   return { Driver: 'default', Options: null, Config }
 }
 
-function formatUsers(call: EngineRequestContext, network: RuntimeNetwork | undefined): object {
+/** Formats the field Containers of the network that has this ID in the API. */
+export function formatUsers(call: EngineRequestContext, id: string): object {
+  const network = call.parts.runtime.networks.all().find((each) => (each.id ?? 'bridge') === id)
   if (network === undefined) return {}
-  const [, prefix = ''] = network.subnets[0]?.subnet.split('/') ?? []
   return Object.fromEntries(
     usersOf(call, network.id).map(({ id, name, endpoints }) => {
       const place = endpoints.find(({ networkId }) => networkId === network.id)
-      const IPv4Address = `${place?.addresses[0] ?? ''}/${prefix}`
-      const addresses = { MacAddress: place?.mac ?? '', IPv4Address, IPv6Address: '' }
-      return [id, { Name: name, EndpointID: '', ...addresses }]
+      const [IPv4Address, IPv6Address] = ([4, 6] as const).map((version) => {
+        const { address, prefix } = addressOn(network, place, version)
+        return address === '' ? '' : `${address}/${prefix}`
+      })
+      const EndpointID = endpointId(id, network.id ?? 'bridge')
+      return [
+        id,
+        { Name: name, EndpointID, MacAddress: place?.mac ?? '', IPv4Address, IPv6Address },
+      ]
     }),
   )
 }

@@ -9,6 +9,7 @@ import { type JsonRecord, list, record, text } from '../../../core/base/loose-js
 import { parseFilters } from '../../../core/store/query.ts'
 import type { ContainerEndpoint } from '../../containers/container-config.ts'
 import type { ResolvedConfig } from '../../containers/runtime/container.ts'
+import { loadCreateRequest } from '../../containers/runtime/create-request.ts'
 import { overlap, type RuntimeNetwork } from '../../containers/runtime/network/network.ts'
 import type { LocalRuntimeNetwork } from '../../containers/runtime/network/networks.ts'
 import type { Runtime } from '../../containers/runtime/runtime.ts'
@@ -16,8 +17,9 @@ import { logDiscardedSettings } from '../../containers/standalone-endpoint.ts'
 import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { checkNetworkFilters, matchesNetwork, matchesPrune } from '../network-filters.ts'
 import { requireContainer } from './container-find.ts'
+import { requestedAddress } from './endpoint-json.ts'
 import { readNetwork } from './network-create.ts'
-import { builtinNetworks, formatNetworks, usersOf } from './network-json.ts'
+import { builtinNetworks, formatNetworks, formatUsers, usersOf } from './network-json.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
 /** GET /networks */
@@ -31,7 +33,7 @@ export async function listNetworks(call: EngineRequestContext): Promise<void> {
       driver: network.Driver,
       scope: 'local',
       labels: network.Labels,
-      isUsed: Object.keys(network.Containers).length > 0,
+      isUsed: filters.has('dangling') && Object.keys(formatUsers(call, network.Id)).length > 0,
       type: builtinNetworks.includes(network.Name) ? 'builtin' : 'custom',
     }),
   )
@@ -41,12 +43,11 @@ export async function listNetworks(call: EngineRequestContext): Promise<void> {
 /** GET /networks/{id} */
 export async function inspectNetwork(call: EngineRequestContext): Promise<void> {
   const term = param(call)
-  const id = builtinNetworks.includes(term) ? term : present(call, term).id
-  sendJson(
-    call,
-    200,
-    formatNetworks(call).find((network) => network.Id === id),
-  )
+  const isId =
+    builtinNetworks.includes(term) || call.parts.runtime.networks.findOverlay(term)?.id === term
+  const id = isId ? term : present(call, term).id
+  const json = formatNetworks(call).find((network) => network.Id === id)
+  sendJson(call, 200, { ...json, Containers: formatUsers(call, id) })
 }
 
 /** POST /networks/create */
@@ -67,6 +68,7 @@ export async function createNetwork(call: EngineRequestContext): Promise<void> {
   await networks.ensure(
     readNetwork(body, { id, name, others: networks.all(), nowMs: call.parts.clock.nowMs() }),
   )
+  call.parts.events.addNetwork('create', { id, name, driver: 'bridge' })
   sendJson(call, 201, { Id: id, Warning: '' })
 }
 
@@ -82,8 +84,16 @@ export async function removeNetwork(call: EngineRequestContext): Promise<void> {
     const message = `error while removing network: network ${name} id ${id} has active endpoints`
     throw new CodedError('forbidden', message)
   }
-  await call.parts.runtime.networks.remove(id, [])
+  await remove(call, { id, name })
   sendNothing(call, 204)
+}
+
+async function remove(
+  { parts }: EngineRequestContext,
+  { id, name }: Pick<LocalRuntimeNetwork, 'id' | 'name'>,
+): Promise<void> {
+  await parts.runtime.networks.remove(id, [])
+  parts.events.addNetwork('destroy', { id, name, driver: 'bridge' })
 }
 
 /** POST /networks/prune */
@@ -94,7 +104,8 @@ export async function pruneNetworks(call: EngineRequestContext): Promise<void> {
   const going = runtime.networks
     .locals()
     .filter(({ id, local }) => isOld(local) && usersOf(call, id).length === 0)
-  for (const { id } of going) await runtime.networks.remove(id, [])
+  for (const network of going) await remove(call, network)
+  call.parts.events.addPrune('network', 0)
   const names = going.map(({ name }) => name)
   sendJson(call, 200, { NetworksDeleted: names.length === 0 ? null : names })
 }
@@ -102,7 +113,7 @@ export async function pruneNetworks(call: EngineRequestContext): Promise<void> {
 /** POST /networks/{id}/connect */
 export async function connectNetwork(call: EngineRequestContext): Promise<void> {
   const body = record(await readJson(call))
-  const { config } = requireContainer(call, text(body['Container']))
+  const { config, state } = requireContainer(call, text(body['Container']))
   const term = param(call)
   const network = term === 'bridge' ? undefined : present(call, term)
   if (config.network !== 'own') {
@@ -111,10 +122,21 @@ export async function connectNetwork(call: EngineRequestContext): Promise<void> 
   }
   if (config.endpoints.some(({ networkId }) => networkId === network?.id)) {
     const message = `endpoint with name ${config.name} already exists in network ${term}`
-    throw new CodedError('forbidden', message)
+    if (state.status === 'running') throw new CodedError('forbidden', message)
+    // As in Docker, a container that is not running gets the new settings of the endpoint.
+    await call.parts.runtime.containers.disconnect(config.id, network?.id)
   }
   const place = allocateEndpoint(call.parts.runtime, network, record(body['EndpointConfig']))
   await call.parts.runtime.containers.connect(config.id, place)
+  if (network !== undefined && requestedAddress(body['EndpointConfig']) !== '') {
+    // The stored request is where inspection finds out that the client has chosen the address.
+    const kept = loadCreateRequest(call.parts, config.id)
+    const others = record(record(kept['NetworkingConfig'])['EndpointsConfig'])
+    const NetworkingConfig = {
+      EndpointsConfig: { ...others, [network.id]: body['EndpointConfig'] },
+    }
+    await call.parts.runtime.containers.changeRequest(config.id, { ...kept, NetworkingConfig })
+  }
   logDiscardedSettings(call.parts.log, { container: config.id, settings: body['EndpointConfig'] })
   sendNothing(call)
 }
@@ -139,7 +161,7 @@ export function allocateEndpoint(
   settings: JsonRecord,
 ): ContainerEndpoint {
   const configs = containers.list().map(({ config }) => config)
-  const asked = text(record(settings['IPAMConfig'])['IPv4Address'])
+  const asked = requestedAddress(settings)
   if (asked !== '' && network === undefined) {
     const message = 'user specified IP address is supported on user defined networks only'
     throw new CodedError('bad-request', message)

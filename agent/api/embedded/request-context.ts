@@ -6,6 +6,7 @@ import type { ImageStore } from '../../containers/images/image-store.ts'
 import type { Runtime } from '../../containers/runtime/runtime.ts'
 import type { RequestContext } from '../http/request-context.ts'
 import type { AttachPipes } from './attach-pipes.ts'
+import type { EngineEvents } from './event-history.ts'
 import type { Executions } from './executions.ts'
 import type { ContainerRestarts } from './restarts.ts'
 
@@ -14,6 +15,7 @@ export interface EngineParts {
   readonly images: ImageStore
   readonly runtime: Runtime
   readonly attachments: AttachPipes
+  readonly events: EngineEvents
   readonly executions: Executions
   readonly restarts: ContainerRestarts
   readonly clock: Clock

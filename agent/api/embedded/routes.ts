@@ -5,10 +5,11 @@ import { CodedError } from '../../../core/base/error.ts'
 import { param, sendJson } from '../http/request-context.ts'
 import { createRouter, type Route, type Router } from '../http/router.ts'
 import { attachContainer } from './attach.ts'
+import { listChanges } from './container-changes.ts'
 import { listContainers } from './container-list.ts'
+import { containerLogs } from './container-logs.ts'
 import { containerStats, topContainer } from './container-stats.ts'
 import {
-  containerLogs,
   createContainer,
   freezeContainer,
   inspectContainer,
@@ -25,6 +26,7 @@ import {
 } from './containers.ts'
 import { copyIn, copyOut, exportFiles, statPath } from './copy.ts'
 import { diskUse } from './disk-use.ts'
+import { streamEvents } from './event-history.ts'
 import { createExec, inspectExec, resizeExec, startExec } from './exec.ts'
 import {
   createImage,
@@ -50,7 +52,7 @@ import {
   removeNetwork,
 } from './networks.ts'
 import type { EngineParts, EngineRequestContext } from './request-context.ts'
-import { info, ping, streamEvents, version } from './system.ts'
+import { info, ping, version } from './system.ts'
 import { createVolume, inspectVolume, listVolumes, pruneVolumes, removeVolume } from './volumes.ts'
 
 const loadInstead = 'use a machine with Docker, and transfer the image with save and load'
@@ -94,6 +96,7 @@ export const engineRoutes: readonly Route<Shared>[] = [
   { method: 'GET', path: '/containers/{id}/logs', handle: containerLogs },
   { method: 'GET', path: '/containers/{id}/top', handle: topContainer },
   { method: 'GET', path: '/containers/{id}/stats', handle: containerStats },
+  { method: 'GET', path: '/containers/{id}/changes', handle: listChanges },
   { method: 'HEAD', path: '/containers/{id}/archive', handle: statPath },
   { method: 'GET', path: '/containers/{id}/archive', handle: copyOut },
   { method: 'PUT', path: '/containers/{id}/archive', handle: copyIn },

@@ -17,10 +17,12 @@ import { answerRequest, type HttpApi } from '../http/request-handler.ts'
 import { pathOf, splitVersion } from '../http/version.ts'
 import { createAttachPipes } from './attach-pipes.ts'
 import { startAutoRemove } from './auto-remove.ts'
+import { EngineEvents } from './event-history.ts'
 import { createExecutions } from './executions.ts'
 import type { EngineParts } from './request-context.ts'
 import { ContainerRestarts } from './restarts.ts'
 import { findEngineRoute } from './routes.ts'
+import { reportRuntimeEvents } from './runtime-events.ts'
 
 /**
  * How long to keep reading the body of a rejected request, such as an archive upload. A client that
@@ -43,9 +45,11 @@ export async function startEngineServer(
   const parts: EngineParts = {
     ...runtime,
     attachments: createAttachPipes(runtime.runtime.containers),
+    events: new EngineEvents(runtime.clock),
     executions: createExecutions(runtime),
     restarts: new ContainerRestarts(runtime),
   }
+  const stopReporting = reportRuntimeEvents(parts)
   parts.restarts.start()
   const stopRemoving = startAutoRemove(parts)
   const http = httpApi(parts)
@@ -65,6 +69,7 @@ export async function startEngineServer(
   return {
     close: () => {
       stopRemoving()
+      stopReporting()
       parts.restarts.close()
       return listener.close(0)
     },

@@ -1,15 +1,17 @@
-// Implements the ping, version, info and events routes of the built-in engine.
+// Implements the ping, version and info routes of the built-in engine.
 
 import { cpus, hostname, release, totalmem } from 'node:os'
+import { formatTime } from '../../../core/base/time.ts'
 import { hubAddress } from '../../../core/spec/registry-login.ts'
-import { matchesExactly, matchesLabels, parseFilters } from '../../../core/store/query.ts'
 import { apiVersionMin, ownEngineVersion } from '../../base/api-version.ts'
+import { readTextOrEmpty } from '../../base/async-files.ts'
 import { withoutCredentials } from '../../base/registry-settings.ts'
+import { sha256Hex } from '../../base/sha256.ts'
 import { version as agentVersion } from '../../base/version.ts'
-import type { Container, ContainerEvent } from '../../containers/runtime/containers.ts'
 import { logDrivers, volumeDrivers } from '../../containers/runtime/drivers/supported.ts'
 import type { RegistryHttpOptions } from '../../outbound/docker-settings.ts'
 import { sendJson } from '../http/request-context.ts'
+import { stateOf } from './container-json.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
 /** GET and HEAD /_ping */
@@ -39,16 +41,17 @@ export async function version(call: EngineRequestContext): Promise<void> {
 export async function info(call: EngineRequestContext): Promise<void> {
   const { runtime, images, labels } = call.parts
   const all = runtime.containers.list()
-  const count = (status: string): number =>
-    all.filter(({ state }) => state.status === status).length
-  const running = count('running')
+  const states = all.map((container) => stateOf(call.parts, container))
+  const count = (...names: readonly string[]): number =>
+    states.filter((state) => names.includes(state)).length
+  const directory = images.layersDirectory.replace(/\/images\/layers$/, '')
   const { offers } = runtime.cgroups
   sendJson(call, 200, {
-    ID: '',
+    ID: await engineId(directory),
     Containers: all.length,
-    ContainersRunning: running,
-    ContainersPaused: 0,
-    ContainersStopped: all.length - running,
+    ContainersRunning: count('running', 'restarting'),
+    ContainersPaused: count('paused'),
+    ContainersStopped: count('created', 'exited'),
     Images: images.list().length,
     Driver: 'overlay2',
     DriverStatus: [],
@@ -58,6 +61,7 @@ export async function info(call: EngineRequestContext): Promise<void> {
     Plugins: {
       Volume: volumeDrivers,
       Network: ['bridge', 'host', 'null', 'overlay'],
+      Authorization: null,
       Log: logDrivers,
     },
     MemoryLimit: offers('memory'),
@@ -65,11 +69,15 @@ export async function info(call: EngineRequestContext): Promise<void> {
     PidsLimit: offers('pids'),
     CpuCfsQuota: offers('cpu'),
     CpuCfsPeriod: offers('cpu'),
+    CPUShares: offers('cpu'),
+    CPUSet: false,
+    OomKillDisable: false,
     IPv4Forwarding: true,
     Debug: false,
     NFd: 0,
     NGoroutines: 0,
-    NEventsListener: 0,
+    NEventsListener: call.parts.events.listenerCount,
+    SystemTime: formatTime(call.parts.clock.nowMs()),
     KernelVersion: release(),
     OperatingSystem: 'Linux',
     OSType: 'linux',
@@ -78,7 +86,9 @@ export async function info(call: EngineRequestContext): Promise<void> {
     MemTotal: totalmem(),
     Name: hostname(),
     ServerVersion: agentVersion,
-    DockerRootDir: images.layersDirectory.replace(/\/images\/layers$/, ''),
+    DockerRootDir: directory,
+    GenericResources: null,
+    Isolation: '',
     Labels: Object.entries(labels).map(([key, value]) => `${key}=${value}`),
     ExperimentalBuild: false,
     LiveRestoreEnabled: true,
@@ -89,6 +99,16 @@ export async function info(call: EngineRequestContext): Promise<void> {
     ...registriesOf(images.registries),
     Warnings: null,
   })
+}
+
+/**
+ * Derives an ID in the form of a UUID, by which dashboards tell their engines apart. The hostname is
+ * included, because machines that were installed from one disk image can have the same machine ID.
+ */
+async function engineId(directory: string): Promise<string> {
+  const facts = [await readTextOrEmpty('/etc/machine-id'), hostname(), directory]
+  const hex = sha256Hex(Buffer.from(facts.join('\n')))
+  return hex.replace(/^(.{8})(.{4})(.{4})(.{4})(.{12}).*/, '$1-$2-$3-$4-$5')
 }
 
 /**
@@ -117,70 +137,4 @@ function registriesOf({ insecure, mirrors, proxies }: RegistryHttpOptions): obje
     HttpsProxy: withoutCredentials(proxies.https ?? ''),
     NoProxy: proxies.none ?? '',
   }
-}
-
-/** Maps runtime events to Docker's event actions. Events that are not listed are not sent. */
-const actions: Readonly<Partial<Record<ContainerEvent['type'], string>>> = {
-  created: 'create',
-  started: 'start',
-  ended: 'die',
-  removed: 'destroy',
-}
-
-/** GET /events streams new events only, because past events are not stored. */
-export async function streamEvents(call: EngineRequestContext): Promise<void> {
-  const { response, signal, parts } = call
-  const filters = parseFilters(call.query.get('filters') ?? undefined)
-  const untilMs = Number(call.query.get('until') ?? Number.NaN) * 1000
-  response.writeHead(200, { 'Content-Type': 'application/json' })
-  response.flushHeaders()
-  const nowMs = parts.clock.nowMs()
-  if (untilMs <= nowMs) return void response.end()
-  const send = (action: string, { config }: Container, more: Readonly<Record<string, string>>) => {
-    const isWanted =
-      matchesExactly(filters, 'type', 'container') &&
-      matchesExactly(filters, 'scope', 'local') &&
-      // The filter `health_status` matches all health events, such as `health_status: healthy`.
-      (matchesExactly(filters, 'event', action) ||
-        matchesExactly(filters, 'event', action.replace(/: .*/, ''))) &&
-      matchesLabels(filters, 'label', config.labels)
-    const isMeant = [...(filters.get('container') ?? [config.id])].some(
-      (name) => name === config.name || config.id.startsWith(name),
-    )
-    if (!isWanted || !isMeant) return
-    const timeMs = parts.clock.nowMs()
-    const Attributes = {
-      ...config.labels,
-      image: config.image.reference,
-      name: config.name,
-      ...more,
-    }
-    const event = {
-      status: action,
-      id: config.id,
-      from: config.image.reference,
-      Type: 'container',
-      Action: action,
-      Actor: { ID: config.id, Attributes },
-      scope: 'local',
-      time: Math.floor(timeMs / 1000),
-      timeNano: timeMs * 1_000_000,
-    }
-    response.write(`${JSON.stringify(event)}\n`)
-  }
-  const stopContainers = parts.runtime.containers.listen(({ type, container }) => {
-    const action = actions[type]
-    if (action === undefined) return
-    const { state } = container
-    send(action, container, type === 'ended' ? { exitCode: String(state.exitCode) } : {})
-  })
-  // Send health events too, because tools such as reverse proxies and watchdogs depend on them.
-  const stopHealth = parts.runtime.onHealth((container, health) => {
-    send(`health_status: ${health}`, container, {})
-  })
-  const wait = Number.isFinite(untilMs) ? untilMs - nowMs : Number.POSITIVE_INFINITY
-  await parts.clock.sleep(wait, signal).catch(() => undefined)
-  stopContainers()
-  stopHealth()
-  response.end()
 }

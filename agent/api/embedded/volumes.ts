@@ -98,6 +98,7 @@ export async function pruneVolumes(call: EngineRequestContext): Promise<void> {
     VolumesDeleted.push(name)
     SpaceReclaimed += bytes
   }
+  call.parts.events.addPrune('volume', SpaceReclaimed)
   sendJson(call, 200, { VolumesDeleted, SpaceReclaimed })
 }
 

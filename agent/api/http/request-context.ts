@@ -8,12 +8,14 @@ import { readJson as readJsonText } from '../../../core/base/json.ts'
 import { untilAborted, withDeadline } from '../../../net/base/abort.ts'
 import { readBytes } from '../../../net/base/streams.ts'
 import { systemClock } from '../../base/clock.ts'
+import { pathOf } from './version.ts'
 
 export interface RequestContext {
   readonly request: IncomingMessage
   readonly response: ServerResponse
   /** The decoded values of the `{...}` placeholders in the route's path, in order. */
   readonly params: readonly string[]
+  /** See `parseQuery` for the meaning of empty parameters. */
   readonly query: URLSearchParams
   /** The API version that the client requested, or the newest supported version by default. */
   readonly version: string
@@ -153,6 +155,20 @@ export function readBody(
 }
 
 /**
+ * Parses the query of a URL that has no version prefix. Some of Docker's clients send every
+ * parameter, and Docker treats an empty one as absent. The exception is `stream`, which is false if
+ * it is empty. The routes under /skep keep empty values, so that a script with an unset variable gets
+ * an error instead of, for example, the latest backup.
+ */
+export function parseQuery(url: string): URLSearchParams {
+  const query = new URLSearchParams(url.slice(pathOf(url).length))
+  if (url.startsWith('/skep/')) return query
+  return new URLSearchParams(
+    [...query].filter(([name, value]) => value !== '' || name === 'stream'),
+  )
+}
+
+/**
  * Parses a boolean query parameter as Docker does. Every value except "", 0, no, false and none is
  * true.
  */
@@ -187,4 +203,20 @@ export function readObjectVersion(call: RequestContext, kind: string): number {
 /** Returns the value of the path placeholder with index `at`. */
 export function param(call: Pick<RequestContext, 'params'>, at = 0): string {
   return call.params[at] ?? ''
+}
+
+/**
+ * Converts a Unix time in seconds, which may have a fraction, to milliseconds. Throws `bad-request`.
+ */
+export function readTime(call: Pick<RequestContext, 'query'>, name: string): number | undefined {
+  const text = call.query.get(name) ?? ''
+  if (text === '') return undefined
+  const match = /^(-?\d{1,12})(?:\.(\d{0,20}))?$/.exec(text)
+  if (match === null) {
+    throw new CodedError(
+      'bad-request',
+      `invalid value for '${name}': invalid timestamp ${JSON.stringify(text)}: want seconds.nanoseconds`,
+    )
+  }
+  return Number(match[1]) * 1000 + Number(`0.${match[2] || '0'}`) * 1000
 }

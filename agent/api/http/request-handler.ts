@@ -7,7 +7,7 @@ import type { Duplex } from 'node:stream'
 import { AssertionError } from '../../../core/base/assert.ts'
 import { CodedError, errorCodes } from '../../../core/base/error.ts'
 import { apiVersionMin, isOlder } from '../../base/api-version.ts'
-import { type RequestContext, sendJson } from './request-context.ts'
+import { parseQuery, type RequestContext, sendJson } from './request-context.ts'
 import type { Router } from './router.ts'
 import { pathOf, splitVersion } from './version.ts'
 
@@ -98,7 +98,7 @@ class Call implements RequestContext {
 
   // `query` and `signal` are created lazily because most handlers do not use them.
   get query(): URLSearchParams {
-    this.#query ??= new URLSearchParams(this.#url.slice(pathOf(this.#url).length))
+    this.#query ??= parseQuery(this.#url)
     return this.#query
   }
 

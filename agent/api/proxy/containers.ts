@@ -4,30 +4,22 @@
 // network and the IP address that the cluster has allocated. The rest of the request is forwarded
 // unchanged.
 //
-//   {"NetworkMode": "uber-net"}  ->  {"NetworkMode": ID, "EndpointsConfig": {ID: {address}}}
+//   {"NetworkMode": "uber-net"}  ->  {"NetworkMode": HELPER, "EndpointsConfig": {HELPER: {address}}}
 
 import { CodedError, errorCodes, formatError, hasCode } from '../../../core/base/error.ts'
 import { list, record, text } from '../../../core/base/loose-json.ts'
-import { parseFilters } from '../../../core/store/query.ts'
 import { isOlder } from '../../base/api-version.ts'
 import { endpointMacVersion, endpointSettings } from '../../containers/docker/docker-network.ts'
 import { requireFields } from '../../containers/docker/field-versions.ts'
-import { taskLabel } from '../../containers/labels.ts'
 import { type ConnectedEndpoint, readEndpointConfig } from '../../containers/standalone-endpoint.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { readBody, sendJson, sendJsonText } from '../http/request-context.ts'
+import { readBody, sendJson } from '../http/request-context.ts'
 import { engineErrorOf, parseObject } from './engine.ts'
 import { forwardWhenThawed } from './exec-turns.ts'
 import { passBody, passThrough, type RelayedResponse } from './pass-through.ts'
 import { refuseReserved } from './volumes.ts'
 
 type Json = Readonly<Record<string, unknown>>
-
-/**
- * The timeout is long because the engine visits every file when the client requests container
- * sizes.
- */
-const listTimeoutMs = 600_000
 
 const connectTimeoutMs = 60_000
 
@@ -39,52 +31,6 @@ interface AllocatedEndpoint {
 
 /** The network modes that never refer to a cluster network. */
 const modesOfEngine = new Set(['', 'default', 'bridge', 'host', 'none'])
-
-/**
- * GET /containers/json returns the engine's list. The agent applies the `is-task` filter itself,
- * because the engine recognizes only the tasks of Docker Swarm and not those of Skep.
- */
-export async function listContainers(call: ClusterRequestContext): Promise<void> {
-  const { engine } = call.api
-  const given = call.query.get('filters') ?? ''
-  const filters = given.includes('is-task') ? parseFilters(given) : undefined
-  const asked = filters?.get('is-task')
-  const facts = asked === undefined ? undefined : await engine.facts()
-  if (asked === undefined || filters === undefined || facts === undefined) {
-    return passThrough(engine, call.request, call.response)
-  }
-  const wantsTasks = readIsTask([...asked])
-  const others = [...filters].filter(([name]) => name !== 'is-task')
-  const query = new URLSearchParams(call.query)
-  query.set(
-    'filters',
-    JSON.stringify(Object.fromEntries(others.map(([name, all]) => [name, [...all]]))),
-  )
-  // Apply the limit after filtering. As in Docker, a request with a limit also lists stopped
-  // containers.
-  const limit = Number(query.get('limit') ?? 0)
-  if (limit > 0) query.set('all', '1')
-  query.delete('limit')
-  const path = `/containers/json?${query}`
-  const answer = await engine.json(call, { path, timeoutMs: listTimeoutMs })
-  if (answer.status !== 200) return sendJsonText(call, answer.status, answer.body.trimEnd())
-  // JSON.parse is called so that it throws if the engine's response is not valid JSON. Without this
-  // error, the client would mistake the failure for an empty list.
-  const rows = list(answer.json ?? JSON.parse(answer.body)).filter((row) => {
-    return taskLabel in record(record(row)['Labels']) === wantsTasks
-  })
-  sendJson(call, 200, limit > 0 ? rows.slice(0, limit) : rows)
-}
-
-/**
- * Parses the `is-task` filter. Like Docker, throws `bad-request` unless the value is true or false.
- */
-function readIsTask(values: readonly string[]): boolean {
-  const [value = ''] = values
-  if (values.length === 1 && /^(true|1)$/i.test(value)) return true
-  if (values.length === 1 && /^(false|0)$/i.test(value)) return false
-  throw new CodedError('bad-request', `invalid filter 'is-task=[${values.join(' ')}]'`)
-}
 
 /**
  * POST /containers/create forwards the request to the engine, after allocating endpoints on any
@@ -109,7 +55,10 @@ export async function createContainer(call: ClusterRequestContext): Promise<void
       requireFields(spec, { engine: facts.apiVersion, asked: call.version })
     }
     const asked = isOld ? withPlainMac(spec) : spec
-    const changed = given.length === 0 ? asked : withEndpoints(asked, given, isOld)
+    const changed =
+      given.length === 0
+        ? asked
+        : withEndpoints(asked, given, { isOld, containerName: nameOf(call) })
     const { first, others } = isOld ? onFirstNetwork(changed) : { first: changed, others: [] }
     const next = first === spec ? body : Buffer.from(JSON.stringify(first))
     const answer = await passBody(call.api.engine, call, next, async (made) => {
@@ -135,12 +84,17 @@ export async function createExec(call: ClusterRequestContext): Promise<void> {
   })
 }
 
+/** Clients may pass the name as they have read it, with a leading slash. */
+function nameOf(call: ClusterRequestContext): string {
+  return call.query.get('name')?.replace(/^\//, '') ?? ''
+}
+
 async function attach(
   call: ClusterRequestContext,
   network: string,
   config: unknown,
 ): Promise<ConnectedEndpoint | undefined> {
-  const name = call.query.get('name') ?? ''
+  const name = nameOf(call)
   try {
     return await call.api.backend.attach({ network, name, ...readEndpointConfig(record(config)) })
   } catch (error) {
@@ -251,15 +205,21 @@ async function connectOthers(
   }
 }
 
-function withEndpoints(spec: Json, given: readonly AllocatedEndpoint[], isOld: boolean): Json {
+function withEndpoints(
+  spec: Json,
+  given: readonly AllocatedEndpoint[],
+  { isOld, containerName }: { readonly isOld: boolean; readonly containerName: string },
+): Json {
   const host = record(spec['HostConfig'])
   const endpoints = { ...endpointsOf(spec) }
   let mode = host['NetworkMode']
   for (const { name, place } of given) {
     const settings = record(endpoints[name])
     delete endpoints[name]
-    const key = isOld ? (place.name ?? place.engineId) : place.engineId
-    endpoints[key] = endpointSettings({ ...place, settings }, endpointMacVersion)
+    // A name stays a name and an ID stays an ID, so that the client reads back what it has written.
+    const isName = place.name === name || place.name?.startsWith(`${name}.`)
+    const key = isOld || isName ? (place.name ?? place.engineId) : place.engineId
+    endpoints[key] = endpointSettings({ ...place, settings, containerName }, endpointMacVersion)
     if (mode === name) mode = key
   }
   const isOpen = !Array.isArray(host['Dns']) || host['Dns'].length === 0

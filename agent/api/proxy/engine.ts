@@ -15,7 +15,7 @@ import { type ClientRequest, type IncomingMessage, request } from 'node:http'
 import type { Duplex } from 'node:stream'
 import { CodedError, type ErrorCode, reasonOf } from '../../../core/base/error.ts'
 import { type JsonRecord, parseJson, record, text } from '../../../core/base/loose-json.ts'
-import { readBytes, type SizeLimit } from '../../../net/base/streams.ts'
+import { readBytes } from '../../../net/base/streams.ts'
 import { dial } from '../../base/sockets.ts'
 import { pathForEngine } from '../http/version.ts'
 
@@ -70,6 +70,8 @@ export interface EngineJsonRequest {
   readonly body?: unknown
   /** The default is `engineTimeoutMs`. */
   readonly timeoutMs?: number
+  /** The size limit of the response, if it may be unusually large. */
+  readonly bytesMax?: number
 }
 
 /** The default timeout of the agent's own requests. A healthy engine responds within a few milliseconds. */
@@ -80,11 +82,6 @@ export const engineTimeoutMs = 5_000
  * about 10 kB.
  */
 const answerBytesMax = 8 * 1024 * 1024
-const answerLimit: SizeLimit = {
-  sizeMax: answerBytesMax,
-  error: () =>
-    new CodedError('too-large', `the container engine's response exceeds ${answerBytesMax} bytes`),
-}
 
 /**
  * The agent of another node. That agent offers the same API as an engine, but is not reached
@@ -216,7 +213,7 @@ export class EngineProxy {
     signal.addEventListener('abort', stop, { once: true })
     if (signal.aborted) stop()
     try {
-      const { answer, body: bytes } = await readAnswer(call, sent)
+      const { answer, body: bytes } = await readAnswer(call, sent, options.bytesMax)
       const body = bytes.toString('utf8')
       return {
         status: answer.statusCode ?? 0,
@@ -287,7 +284,10 @@ export function engineErrorOf(
 export function readAnswer(
   call: ClientRequest,
   body?: Buffer,
+  sizeMax = answerBytesMax,
 ): Promise<{ readonly answer: IncomingMessage; readonly body: Buffer }> {
+  const error = (): Error =>
+    new CodedError('too-large', `the container engine's response exceeds ${sizeMax} bytes`)
   return new Promise((resolve, reject) => {
     let isBegun = false
     call.on('error', reject)
@@ -296,7 +296,7 @@ export function readAnswer(
     call.on('close', () => isBegun || reject(noAnswer()))
     call.on('response', (answer) => {
       isBegun = true
-      readBytes(answer, answerLimit).then((body) => resolve({ answer, body }), reject)
+      readBytes(answer, { sizeMax, error }).then((body) => resolve({ answer, body }), reject)
     })
     call.end(body)
   })

@@ -49,6 +49,7 @@ export interface EndpointPlan {
   readonly settings?: object
   /** The address at which the agent serves DNS on this network. */
   readonly gateway?: string
+  readonly containerName?: string
 }
 
 /**
@@ -93,6 +94,11 @@ export function helperRequest(plan: NetworkPlan, options: HelperName): JsonRecor
   }
 }
 
+/** Returns the names that the helper network of an overlay can have, in order of preference. */
+export function helperNames({ id, name }: Pick<NetworkPlan, 'id' | 'name'>): readonly string[] {
+  return [name, `${name}.${id.slice(0, 10)}`]
+}
+
 function hasIp6({ subnets }: NetworkPlan): boolean {
   return subnets.some(({ subnet }) => subnet.includes(':'))
 }
@@ -107,7 +113,8 @@ export function endpointSettings(plan: EndpointPlan, engineVersion: string): Jso
   const ip4 = plan.addresses.find((address) => !address.includes(':'))
   const ip6 = plan.addresses.find((address) => address.includes(':'))
   const hasMac = plan.mac !== undefined && takesAllEndpoints(engineVersion)
-  const settings = record(plan.settings)
+  // Settings that were copied from another container have the overlay's ID, which Docker does not know.
+  const { NetworkID: _, ...settings } = record(plan.settings)
   return {
     ...settings,
     IPAMConfig: {
@@ -115,8 +122,11 @@ export function endpointSettings(plan: EndpointPlan, engineVersion: string): Jso
       ...defined({ IPv4Address: ip4, IPv6Address: ip6 }),
     },
     // Network aliases are not passed to Docker, which would resolve them only to containers on this
-    // node. The agent's DNS server resolves them across the cluster instead.
-    ...('Aliases' in settings ? { Aliases: [] } : {}),
+    // node. The agent's DNS server resolves them across the cluster instead. The container's own
+    // name is kept, because only the engine can tell later that this name was also an alias.
+    ...('Aliases' in settings
+      ? { Aliases: list(settings['Aliases']).filter((alias) => alias === plan.containerName) }
+      : {}),
     ...(hasMac && text(settings['MacAddress']) === '' ? { MacAddress: plan.mac } : {}),
   }
 }
@@ -276,7 +286,7 @@ export class HelperNetworks {
     plan: NetworkPlan,
     signal: AbortSignal,
   ): Promise<Pick<HelperNetwork, 'engineId' | 'name'>> {
-    const names = [plan.name, `${plan.name}.${plan.id.slice(0, 10)}`]
+    const names = helperNames(plan)
     for (const name of names) {
       const body = helperRequest(plan, { name, nodeId: this.#nodeId })
       try {

@@ -28,6 +28,11 @@ export function createDockerStandaloneRuntime(
   client: DockerClient,
   networks: HelperNetworks,
 ): StandaloneRuntime {
+  const find: StandaloneRuntime['find'] = async (container, signal) => {
+    const path = `/containers/${encodeURIComponent(container)}/json`
+    const found = record(await client.call({ method: 'GET', path }, signal))
+    return { id: text(found['Id']), name: text(found['Name']).replace(/^\//, '') }
+  }
   return {
     list: async (signal) => {
       const helpers = await networks.list(signal)
@@ -47,7 +52,9 @@ export function createDockerStandaloneRuntime(
       try {
         const path = `/networks/${encodeURIComponent(name)}`
         const found = await client.call({ method: 'GET', path }, signal)
-        return texts(record(found)['Labels'])[networkLabel] === undefined
+        // A network of Docker's own Swarm is hidden from clients, and may share an overlay's name.
+        const { Labels, Scope } = record(found)
+        return Scope !== 'swarm' && texts(Labels)[networkLabel] === undefined
       } catch (error) {
         if (hasCode(error, 'not-found')) return false
         throw error
@@ -56,18 +63,15 @@ export function createDockerStandaloneRuntime(
     side: (id, signal) => networks.find(id, signal),
     connect: async (container, place, signal) => {
       const engineVersion = await client.engineVersion(signal)
-      await networks.connect(container, place, { engineVersion, signal })
+      const { name: containerName } = await find(container, signal)
+      await networks.connect(container, { ...place, containerName }, { engineVersion, signal })
     },
     disconnect: async (container, { engineId, isForced }, signal) => {
       const path = `/networks/${engineId}/disconnect`
       const body = { Container: container, Force: isForced }
       await client.slowCall({ method: 'POST', path, body }, signal)
     },
-    find: async (container, signal) => {
-      const path = `/containers/${encodeURIComponent(container)}/json`
-      const found = record(await client.call({ method: 'GET', path }, signal))
-      return { id: text(found['Id']), name: text(found['Name']).replace(/^\//, '') }
-    },
+    find,
   }
 }
 

@@ -135,6 +135,6 @@ export async function* entriesIn(
 }
 
 /** Reports whether the entry is a whiteout, which hides a file of a lower layer. */
-function isWhiteout(stat: Stats): boolean {
+export function isWhiteout(stat: Stats): boolean {
   return stat.isCharacterDevice() && stat.rdev === 0
 }

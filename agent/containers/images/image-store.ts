@@ -632,6 +632,7 @@ function documentOfImport(
     architecture: architectureName(),
     os: 'linux',
     created,
+    comment: message,
     config,
     rootfs: { type: 'layers', diff_ids: [diffId] },
     history: [{ created, comment: message }],

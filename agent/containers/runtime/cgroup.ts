@@ -105,6 +105,8 @@ export interface Cgroups {
   /** Removes the parent of all containers' cgroups, unless it contains another agent's cgroups. */
   readonly removeParent: () => void
   readonly usage: (id: string) => CgroupUsage
+  /** Returns the directory that has a controller's files, such as `memory.stat`, for a container. */
+  readonly directoryOf: (controller: string, id: string) => string
   /** Returns how many of the container's processes the kernel's OOM killer has killed. */
   readonly oomKills: (id: string) => number
   /** Returns how often a limit has kept the container from starting a process or thread. */
@@ -281,6 +283,7 @@ function firstVersion(
     processes: (id) => pidsIn(directories(id)[0] ?? ''),
     remove: (id) => removeAll(directories(id)),
     removeParent: () => directories('').forEach(removeOne),
+    directoryOf: directory,
     usage: (id) => {
       const memory = directory('memory', id)
       return {
@@ -399,6 +402,7 @@ function secondVersion(root: string): Cgroups {
     processes: (id) => pidsIn(directory(id)),
     remove: (id) => removeAll([directory(id)]),
     removeParent: () => removeOne(directory('')),
+    directoryOf: (_controller, id) => directory(id),
     usage: (id) => ({
       cpuNs: readCpuNs({ version: 2, path: directory(id) }) ?? 0,
       ...memoryIn({ version: 2, path: directory(id) }),

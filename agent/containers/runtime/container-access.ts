@@ -2,11 +2,13 @@
 // pause.
 
 import { closeSync } from 'node:fs'
+import type { Socket } from 'node:net'
 import { join } from 'node:path'
 import { CodedError } from '../../../core/base/error.ts'
 import { takeDescriptorOf } from '../../../net/linux/spawn.ts'
 import { exists } from '../../base/async-files.ts'
 import type { Clock } from '../../base/clock.ts'
+import { writePipe } from '../../base/sockets.ts'
 import { removedLogNotice } from '../disk-reclaimer.ts'
 import type { LogEntry } from '../executor.ts'
 import type { Cgroups, CgroupUsage } from './cgroup.ts'
@@ -86,6 +88,17 @@ export class ContainerAccess {
     }
     const { launcher: pid, terminal: fd } = status
     return openTerminal(takeDescriptorOf({ pid: Number(pid), fd: Number(fd) }))
+  }
+
+  /**
+   * Opens the standard input of a running container without a terminal. Closing the result does not
+   * end the container's input. Returns undefined if the launcher does not offer the input, because
+   * it was given to a client or because an older agent has started the container.
+   */
+  input({ config, state, status }: HeldContainer): Socket | undefined {
+    if (config.isTty || state.status !== 'running' || !status?.terminal) return undefined
+    const { launcher: pid, terminal: fd } = status
+    return writePipe(takeDescriptorOf({ pid: Number(pid), fd: Number(fd) }))
   }
 
   async files({ config, state }: HeldContainer, hasMounts: boolean): Promise<ContainerFileView> {

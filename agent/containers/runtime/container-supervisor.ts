@@ -73,6 +73,7 @@ export interface SupervisorOptions {
   /** All containers, by ID. */
   readonly held: ReadonlyMap<string, HeldContainer>
   readonly onChange: (type: 'started' | 'ended', held: HeldContainer) => void
+  readonly onSignal: (signal: number, held: HeldContainer) => void
 }
 
 type OnNotified = (status: LaunchStatus | undefined) => void
@@ -393,6 +394,7 @@ export class ContainerSupervisor {
       // ESRCH means that the container has just exited, which its launcher will report.
       if (codeOf(error) !== 'ESRCH') throw error
     }
+    this.#options.onSignal(signal, held)
     const isEnd = signal === SIGKILL || signal === stopSignal
     if (isEnd && cgroups.isFrozen(id)) cgroups.freeze(id, false)
   }
@@ -408,7 +410,7 @@ export class ContainerSupervisor {
         await waitForExit(held, AbortSignal.any([deadline, signal]))
       } catch (error) {
         if (!deadline.aborted) throw error
-        if (isRunning(held)) this.kill(held, SIGKILL)
+        if (isRunning(held) && stopSignal !== SIGKILL) this.kill(held, SIGKILL)
         await waitForExit(held, AbortSignal.any([signal, AbortSignal.timeout(killMsMax)]))
       }
     })

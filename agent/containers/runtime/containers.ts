@@ -11,6 +11,7 @@
 // Containers keep running without the agent. At startup, the agent reads these directories and
 // adopts the running containers (see container-supervisor.ts).
 
+import type { Socket } from 'node:net'
 import { join, relative } from 'node:path'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { NetworkId } from '../../../core/base/id.ts'
@@ -114,6 +115,14 @@ export type ContainerEvent = {
   readonly container: Container
 }
 
+/** Something that was done to a container. The API reports these actions as events. */
+export type ContainerAction =
+  | { readonly type: 'kill'; readonly signal: number }
+  | { readonly type: 'stop' | 'pause' | 'unpause' }
+  | { readonly type: 'connect' | 'disconnect'; readonly networkId: NetworkId | undefined }
+
+type ActionListener = (action: ContainerAction, container: Container) => void
+
 /** An empty cgroup that belongs to no known container is removed once it is this old. */
 const unknownCgroupMsMin = 60_000
 /**
@@ -138,6 +147,7 @@ export class Containers {
    */
   readonly #damaged: readonly string[]
   readonly #listeners = new Set<(event: ContainerEvent) => void>()
+  readonly #actionListeners = new Set<ActionListener>()
   #hasUsualFilter = false
   readonly #hidden: HiddenParts
   readonly #supervisor: ContainerSupervisor
@@ -171,6 +181,7 @@ export class Containers {
         else this.#forwarding.noteExit(held.config.id)
         this.#emit(type, held)
       },
+      onSignal: (signal, held) => this.#report({ type: 'kill', signal }, held),
     })
     const { containers, gone, damaged, isWhole } = this.#files.open()
     this.#damaged = isWhole ? damaged : [...damaged, '']
@@ -258,6 +269,12 @@ export class Containers {
     return () => this.#listeners.delete(listener)
   }
 
+  /** Registers a listener for actions. Returns a function that removes the listener. */
+  onAction(listener: ActionListener): () => void {
+    this.#actionListeners.add(listener)
+    return () => this.#actionListeners.delete(listener)
+  }
+
   directoryOf(id: string): string {
     return this.#files.at(id)
   }
@@ -303,6 +320,10 @@ export class Containers {
   #emit(type: ContainerEvent['type'], held: HeldContainer): void {
     const event = { type, container: viewOf(held) }
     for (const listener of [...this.#listeners]) listener(event)
+  }
+
+  #report(action: ContainerAction, held: HeldContainer): void {
+    for (const listener of this.#actionListeners) listener(action, viewOf(held))
   }
 
   #sourcesOf(config: ResolvedConfig): PlanSources {
@@ -432,7 +453,10 @@ export class Containers {
    * exited, or immediately if it already has.
    */
   async stop(id: string, options: StopOptions): Promise<void> {
-    await this.#supervisor.stop(this.#require(id), options)
+    const held = this.#require(id)
+    const wasActive = held.isStarting || isRunning(held)
+    await this.#supervisor.stop(held, options)
+    if (wasActive) this.#report({ type: 'stop' }, held)
   }
 
   /**
@@ -468,7 +492,7 @@ export class Containers {
         `container ${id} is running; stop it first, or force its removal`,
       )
     }
-    await this.stop(id, { graceMs: 0, stopSignal: SIGKILL, signal })
+    await this.#supervisor.stop(held, { graceMs: 0, stopSignal: SIGKILL, signal })
     held.removing ??= this.#remove(held, hasVolumes).catch((error: unknown) => {
       held.removing = undefined
       throw error
@@ -529,6 +553,7 @@ export class Containers {
       networks.disconnect(endpoint, held.state.pid)
       throw error
     }
+    if (isRunning(held)) this.#report({ type: 'connect', networkId: endpoint.networkId }, held)
   }
 
   /** Disconnects the container from a network, if it is connected. */
@@ -540,6 +565,7 @@ export class Containers {
       this.#options.networks.disconnect(endpoint, held.state.pid)
     }
     await this.#rewrite(held, { endpoints: endpoints.filter((endpoint) => !leaves(endpoint)) })
+    if (endpoints.some(leaves)) this.#report({ type: 'disconnect', networkId }, held)
   }
 
   /**
@@ -631,6 +657,11 @@ export class Containers {
     return this.#access.terminal(this.#require(id))
   }
 
+  /** See `ContainerAccess.input`. */
+  input(id: string): Socket | undefined {
+    return this.#access.input(this.#require(id))
+  }
+
   /**
    * Opens the files of a running or stopped container. The caller must close the result. If
    * `hasMounts` is false, the container's mounts (/proc, volumes) are left out, and the files can
@@ -649,7 +680,9 @@ export class Containers {
    * running.
    */
   freeze(id: string, isFrozen: boolean): void {
-    this.#access.freeze(this.#require(id), isFrozen)
+    const held = this.#require(id)
+    this.#access.freeze(held, isFrozen)
+    this.#report({ type: isFrozen ? 'pause' : 'unpause' }, held)
   }
 
   isFrozen(id: string): boolean {

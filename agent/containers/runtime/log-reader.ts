@@ -51,6 +51,8 @@ export interface ReadOptions extends LogOptions {
    * and then calls the unlock function.
    */
   readonly heldUntil?: () => void
+  /** Called when a followed log has been read to its end. All later output is then yielded. */
+  readonly onCaughtUp?: () => void
 }
 
 /**
@@ -76,6 +78,7 @@ export async function* readLog(
     if (found === 'caught-up') {
       if (!hasCaughtUp) yield* newest(last, tail)
       hasCaughtUp = true
+      options.onCaughtUp?.()
       continue
     }
     const { atMs, entry } = found

@@ -9,7 +9,7 @@ import type { Log } from '../../../core/base/log-record.ts'
 import { createAsyncQueue } from '../../../net/base/async-queue.ts'
 import type { StandaloneContainer, StandaloneRuntime } from '../executor.ts'
 import { taskLabel } from '../labels.ts'
-import { logDiscardedSettings } from '../standalone-endpoint.ts'
+import { logDiscardedSettings, readEndpointConfig } from '../standalone-endpoint.ts'
 import type { Container, Containers } from './containers.ts'
 import type { Runtime } from './runtime.ts'
 
@@ -35,7 +35,8 @@ export function createStandaloneRuntime(
       networks.findLocal(name) !== undefined,
     connect: async (container, { engineId, addresses, mac, settings }) => {
       const networkId = asId<NetworkId>(engineId)
-      const endpoint = { networkId, addresses, mac: mac ?? '' }
+      const { aliases } = readEndpointConfig(settings ?? {})
+      const endpoint = { networkId, addresses, mac: mac ?? '', aliases }
       await containers.connect(mustFind(container).config.id, endpoint)
       logDiscardedSettings(log, { container, settings })
     },
@@ -50,7 +51,7 @@ export function createStandaloneRuntime(
       const network = networks.find(id)
       if (network === undefined) return undefined
       const gateway = network.subnets[0]?.gateway
-      return { engineId: id, ...defined({ gateway }) }
+      return { engineId: id, name: network.name, ...defined({ gateway }) }
     },
   }
 }

@@ -49,11 +49,13 @@ export interface VolumeStore {
   /** Removes the volume and its files, if it exists. A mounted file system keeps its files. */
   readonly remove: (name: string) => Promise<void>
   /**
-   * Registers a listener that is called when a volume is created or removed. Returns a function
-   * that removes the listener.
+   * Registers a listener that is called when a volume is created, changed or removed. Returns a
+   * function that removes the listener.
    */
-  readonly listen: (listener: () => void) => () => void
+  readonly listen: (listener: VolumeListener) => () => void
 }
+
+type VolumeListener = (change: 'created' | 'changed' | 'removed', name: string) => void
 
 export interface VolumesOptions {
   readonly directory: string
@@ -83,9 +85,9 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
   const isMountable = (name: string): boolean => hasOptions(known.get(name)?.options ?? {})
   /** Serializes the creation and removal of each volume. */
   const queue = createKeyedQueue()
-  const listeners = new Set<() => void>()
-  const tell = (): void => {
-    for (const listener of [...listeners]) listener()
+  const listeners = new Set<VolumeListener>()
+  const tell: VolumeListener = (change, name) => {
+    for (const listener of [...listeners]) listener(change, name)
   }
 
   /**
@@ -127,7 +129,7 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
       await Promise.all([files.write(join(path, 'volume.json'), JSON.stringify(volume)), ...named])
     }
     known.set(volume.name, found ?? volume)
-    tell()
+    tell(found === undefined ? 'created' : 'changed', volume.name)
     return found ?? volume
   }
 
@@ -156,7 +158,7 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
         const volume = { ...found, options }
         await files.write(join(pathOf(name), 'volume.json'), JSON.stringify(volume))
         known.set(name, volume)
-        tell()
+        tell('changed', name)
       }),
     directoryOf: (name) =>
       isMountable(name) ? join(mountsDirectoryOf(directory), name) : join(pathOf(name), '_data'),
@@ -172,7 +174,7 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
         // The volume is renamed first, so that a power failure cannot leave it partially deleted.
         await disk.rename(pathOf(name), gone)
         known.delete(name)
-        tell()
+        tell('removed', name)
         await disk.syncDirectory(directory)
         await disk.remove(gone)
       }),

@@ -151,8 +151,9 @@ t.test(
     })
     const names = (await api.json('GET', '/networks')).map(({ Name }: Json) => Name)
     t.same(names, ['uber-net', 'ingress', 'bridge', 'mine'], 'the underlying bridge is hidden')
-    t.equal(await refusal(api, 'GET', '/networks/below'), '404 network below not found')
-    t.equal(await refusal(api, 'DELETE', '/networks/below'), '404 network below not found')
+    for (const term of ['below', 'd'.repeat(64)]) {
+      t.match(await api.json('GET', `/networks/${term}`), { Id, Scope: 'swarm' }, term)
+    }
     const shown = await api.json('GET', '/networks/uber-net?verbose=true')
     const { NodeID } = (await api.json('GET', '/info')).Swarm
     t.match(shown, {

@@ -26,7 +26,8 @@ export function logName(age: number): string {
 
 /**
  * The fields of the status file, eight bytes each. Add new fields only at the end, because newer
- * agents read the files of older launchers.
+ * agents read the files of older launchers. `terminal` is the launcher's descriptor of the
+ * container's terminal, or of the pipe to its standard input, or 0.
  */
 export const statusWords = [
   ...(['phase', 'pid', 'startedSeconds', 'startedNs', 'wait', 'endedSeconds', 'endedNs'] as const),

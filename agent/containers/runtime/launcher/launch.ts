@@ -56,8 +56,8 @@ export interface LaunchPlan {
   readonly namespaces?: Namespaces
   readonly isTty: boolean
   /**
-   * The source of the container's standard input. The value 'held' means that it stays open but
-   * receives no data. The value 'given' means that it is the launcher's file descriptor 4.
+   * The source of the container's standard input. The value 'held' means that the launcher keeps a
+   * pipe open for clients that attach. The value 'given' means that it is the launcher's descriptor 4.
    */
   readonly input: 'none' | 'held' | 'given'
   readonly hasInit: boolean
@@ -136,7 +136,10 @@ export function launchProgram(plan: LaunchPlan, given: number): Program {
 
   // The following instructions run in the launcher.
   for (const { other } of [sync, ...streams]) program.call('close', [other])
-  if (held !== undefined) program.call('close', [held.one])
+  if (held !== undefined) {
+    program.call('close', [held.one])
+    program.subtract(held.other, 0, { to: status.terminal })
+  }
   if (plan.network === 'own') program.call('close', [networkDescriptor])
   const [runs, failed] = [program.label(), program.label()]
   // If the child's execve succeeds, the socket closes and the read returns 0. On failure, the child

@@ -32,6 +32,8 @@ export interface LocalNetwork {
   readonly options: Readonly<Record<string, string>>
   /** The CIDR range from which container addresses are allocated. */
   readonly range?: string
+  /** This setting is only shown, because containers can attach to every local network. */
+  readonly isAttachable?: boolean
 }
 
 /** A container's connection to a network. */

@@ -113,6 +113,11 @@ export class Networks {
     return begun.length === 1 ? begun[0] : undefined
   }
 
+  /** Finds an overlay that is set up in this runtime by its ID or name. */
+  findOverlay(term: string): RuntimeNetwork | undefined {
+    return this.all().findLast((each) => isOverlay(each) && [each.id, each.name].includes(term))
+  }
+
   find(id: NetworkId | undefined): RuntimeNetwork | undefined {
     return this.#list.get(id)
   }

@@ -40,7 +40,13 @@ export async function startEngine(
   const volumes = openVolumes({ directory: join(directory, 'v'), files, clock })
   const { store: images } = await makeStore(t, options)
   const cgroups = { version: 2, offers: () => true }
-  const parts = { images, runtime: { containers, volumes, cgroups }, clock, log, labels: {} }
+  const parts = {
+    images,
+    runtime: { containers, volumes, cgroups, onHealth: () => log },
+    clock,
+    log,
+    labels: {},
+  }
   const socketPath = join(directory, 'engine.sock')
   const server = await startEngineServer(
     parts as unknown as Parameters<typeof startEngineServer>[0],

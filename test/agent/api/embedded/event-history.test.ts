@@ -1,0 +1,8 @@
+import t from 'tap'
+import { EngineEvents } from '../../../../agent/api/embedded/event-history.ts'
+
+t.test('only the last 256 events are kept', async (t) => {
+  const events = new EngineEvents({ nowMs: () => 1 })
+  for (let count = 0; count < 1_000; count++) events.addVolume('create', `v${count}`)
+  t.same([events.recent().length, events.recent()[0]?.id], [256, 'v744'])
+})
