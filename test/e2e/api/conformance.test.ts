@@ -129,6 +129,16 @@ for (const [kind, node] of Object.entries({ docker, bare })) {
   }
 }
 
+t.test('a pull causes the same event on both runtimes', async (t) => {
+  for (const node of [docker, bare]) {
+    await node.must('pull', pushed)
+    const window = ['--until', String(Date.now() / 1000), '--filter', 'event=pull']
+    const format = ['--format', '{{.Type}} {{.Actor.ID}} {{.Actor.Attributes.name}}']
+    const events = await node.must('events', ...window, ...format)
+    t.equal(events.split('\n').at(-1), `image ${pushed} 127.0.0.1:5000/skep/shell`)
+  }
+})
+
 async function live(t: Test, on: { node: OneNode; version: string }): Promise<void> {
   const api = new Client(t, on)
   await aroundSwarm(api)

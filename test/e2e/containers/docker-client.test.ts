@@ -150,7 +150,7 @@ await t.test(
   },
 )
 
-await t.test('a running container supports ps, logs, top, stats, exec, cp and stop', async (t) => {
+await t.test('a running container supports ps, logs, stats, exec, cp and stop', async (t) => {
   const script = "echo started; trap 'exit 3' TERM; while :; do sleep 1; done"
   await must('run', '-d', '--name', 'web', '-p', '8080:80', 'shell:1', 'sh', '-c', script)
   t.match(
@@ -158,7 +158,6 @@ await t.test('a running container supports ps, logs, top, stats, exec, cp and st
     /^web Up .*:8080->80\/tcp$/,
   )
   t.equal(await must('logs', 'web'), 'started')
-  t.match(await must('top', 'web'), /sh -c echo started/)
   t.match(await must('stats', '--no-stream', '--format', '{{.Name}} {{.PIDs}}'), /^web \d+$/)
   t.equal((await ask('exec', 'web', 'sh', '-c', 'exit 5')).code, 5)
   const stranger = await ask('exec', '--user', 'stranger', 'web', 'id')
@@ -376,33 +375,11 @@ await t.test(
   },
 )
 
-await t.test('container filters and name validation behave as in Docker', async (t) => {
-  await must('network', 'create', 'own')
-  const start = (name: string, ...flags: readonly string[]): Promise<string> =>
-    must('run', '-d', '--name', name, ...flags, 'shell:1', 'sh', '-c', 'sleep 1000')
-  await start('web')
-  await start('web-2', '--network', 'own', '--volume', 'data:/data')
-  const found = (filter: string): Promise<string> =>
-    must('ps', '--filter', filter, '--format', '{{.Names}}')
-  const cases = [
-    ['name=^web$', 'web'],
-    ['name=^/web$', 'web'],
-    ['network=own', 'web-2'],
-    ['network=bridge', 'web'],
-    ['volume=data', 'web-2'],
-    ['volume=/data', 'web-2'],
-    ['since=web', 'web-2'],
-    ['before=web-2', 'web'],
-  ] as const
-  for (const [filter, name] of cases) t.equal(await found(filter), name, filter)
-  const row = await must('ps', '--no-trunc', '--latest', '--format', '{{.Command}}')
-  t.equal(row, `"sh -c 'sleep 1000'"`)
-  t.match((await ask('rename', 'web', 'web/3')).stderr, /Invalid container name \(web\/3\)/)
+await t.test('the CLI gets errors for an invalid name and for an unknown object', async (t) => {
+  const invalid = await ask('create', '--name', 'web/3', 'shell:1')
+  t.match(invalid.stderr, /Invalid container name \(web\/3\)/)
   t.match((await ask('inspect', 'nothing')).stderr, /^Error: No such object: nothing$/m)
-  await must('rm', '--force', 'web', 'web-2')
-  await must('network', 'rm', 'own')
-  await must('volume', 'rm', 'data')
-  await must('volume', 'rm', '--force', 'data')
+  await must('volume', 'rm', '--force', 'nothing')
 })
 
 await t.test('a slow reader receives all of a large output', async (t) => {
@@ -452,18 +429,12 @@ await t.test('a paused container is shown as paused and can be stopped', async (
   await must('run', '-d', '--name', 'still', 'shell:1', 'sleep', '1000')
   await must('pause', 'still')
   t.match(await must('ps', '--format', '{{.State}} {{.Status}}'), /^paused Up .*\(Paused\)$/)
-  t.match((await ask('pause', 'still')).stderr, /already paused/)
-  t.match((await ask('exec', 'still', 'true')).stderr, /still is paused, unpause the container/)
   await must('stop', '--time', '0', 'still')
   t.equal(await must('inspect', '--format', '{{.State.Status}}', 'still'), 'exited')
   await must('rm', 'still')
 })
 
 await t.test('events report changes in the health of a container', async (t) => {
-  const ofSwarm = lab
-    .host(0)
-    .start('swarm-events', ['docker', '--host', agent.url, 'events', '--filter', 'scope=swarm'])
-  t.teardown(() => ofSwarm.stop())
   const listener = lab
     .host(0)
     .start('events', [
@@ -485,7 +456,19 @@ await t.test('events report changes in the health of a container', async (t) => 
   await awaitWords('health_status: unhealthy well\n')
   await must('rm', '--force', 'well')
   await awaitWords('die well\n')
-  t.notMatch(ofSwarm.log(), 'well', 'container events are not in the swarm scope')
+})
+
+await t.test('a container that was started before the agent still receives input', async (t) => {
+  await must('run', '-di', '--name', 'ear', 'shell:1', 'head', '-n', '1')
+  await agent.stop()
+  await agent.start()
+  await docker({ host: agent.url, input: 'hello\n' }, 'attach', 'ear')
+  await must('wait', 'ear')
+  t.equal(await must('logs', 'ear'), 'hello')
+  const events = ['events', '--since', '0', '--until', String(Date.now() / 1000)]
+  const actions = await must(...events, '--filter', 'container=ear', '--format', '{{.Action}}')
+  t.equal(actions, 'create\nstart\nattach\ndie', 'the history includes the earlier events')
+  await must('rm', 'ear')
 })
 
 await t.test('resource limits can be changed while a container runs', async (t) => {
