@@ -81,6 +81,13 @@ export const chaosNeeds: readonly Need[] = [
   { program: 'restic', debianPackage: 'restic' },
 ]
 
+/** The programs and Python modules that the test of Ansible needs. Only `make soak` runs that test. */
+export const ansibleNeeds: readonly Need[] = [
+  { program: 'ansible-playbook', debianPackage: 'ansible' },
+  { program: '/usr/lib/python3/dist-packages/docker', debianPackage: 'python3-docker' },
+  { program: '/usr/lib/python3/dist-packages/jsondiff', debianPackage: 'python3-jsondiff' },
+]
+
 const arm64Libraries = '/usr/aarch64-linux-gnu/lib'
 
 /** The programs that `make test` needs. */
