@@ -1,3 +1,5 @@
+// Tests the size of the event history. test/e2e/api/differential compares its events with Docker's.
+
 import t from 'tap'
 import { EngineEvents } from '../../../../agent/api/embedded/event-history.ts'
 

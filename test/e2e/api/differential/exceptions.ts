@@ -63,6 +63,11 @@ export const runtimeExceptions: readonly Exception[] = [
     reason: 'The predefined networks are never created, and have no options.',
   },
   {
+    key: /^network list dangling: body$/,
+    skep: /^0$/,
+    reason: 'Docker 26 lists a network as dangling although a container is running on it.',
+  },
+  {
     key: /^inspect created: body\.(\w+Path|NetworkSettings\.Networks\.front\.(NetworkID|DNSNames.*))$/,
     docker: /^(""|null|absent)$/,
     reason: 'Docker fills in these fields only at the first start.',

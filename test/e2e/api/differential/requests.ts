@@ -300,8 +300,10 @@ async function recordLists(api: Recorder): Promise<void> {
     await api.ask(`list ${step}`, 'GET /containers/json', { query, view: names })
   }
   await api.ask('network inspect bridge', 'GET /networks/bridge')
-  await api.ask('network list used', 'GET /networks', {
-    query: filtersOf('name=front', 'dangling=false'),
+  await api.ask('network list used', 'GET /networks', { query: filtersOf('name=front') })
+  await api.ask('network list dangling', 'GET /networks', {
+    query: filtersOf('name=front', 'dangling=true'),
+    view: (rows) => rows.length,
   })
   await api.ask('disk usage', 'GET /system/df', {
     view: (usage) => ({ ...usage, Containers: usage.Containers.length }),
@@ -328,7 +330,7 @@ async function recordEvents(
   api: Recorder,
   { since, all }: { readonly since: number; readonly all: readonly Json[] },
 ): Promise<void> {
-  const until = Date.now() / 1000
+  const until = (Date.now() + 1) / 1000
   const read = async (query: object): Promise<Json[]> => {
     const found = await api.must('GET /events', { query: { until, ...query } })
     return found === '' ? [] : [found].flat()
