@@ -185,7 +185,9 @@ class Keeper {
     const found = (await runtime.list(this.#engineTimeoutSignal())).find((each) => each.id === id)
     if (found?.endpoints.some((endpoint) => endpoint.networkId === networkId) === true) {
       const text = `endpoint with name ${name} already exists in network ${networkId}`
-      throw new CodedError('forbidden', text)
+      if (found.pid !== 0) throw new CodedError('forbidden', text)
+      // As in Docker, a container that is not running gets the new settings of the endpoint.
+      await this.#disconnect({ networkId, container: id, isForced: false })
     }
     const endpoint = readEndpointConfig(config)
     const place = await this.#attach({ ...endpoint, network: networkId, containerId: id, name })
@@ -204,11 +206,18 @@ class Keeper {
     if (side === undefined) {
       throw new CodedError('not-found', `container ${container} is not on network ${networkId}`)
     }
+    const { id } = await runtime.find(container, this.#engineTimeoutSignal())
+    const found = (await runtime.list(this.#engineTimeoutSignal())).find((each) => each.id === id)
+    const held = (found?.endpoints ?? [])
+      .filter((endpoint) => endpoint.networkId === networkId)
+      .flatMap((endpoint) => this.#idOf(endpoint))
     await runtime.disconnect(
       container,
       { engineId: side.engineId, isForced },
       this.#engineTimeoutSignal(),
     )
+    // The address is released at once, because tools give it to a replacement of the container.
+    for (const attachment of held) await this.#settle(attachment, undefined)
     this.#scheduleCompare(lookDelayMs)
   }
 
