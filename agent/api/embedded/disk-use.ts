@@ -23,7 +23,7 @@ export async function diskUse(call: EngineRequestContext): Promise<void> {
   sendJson(call, 200, {
     LayersSize: [...layers.values()].reduce((sum, bytes) => sum + bytes, 0),
     Images: sizes.map(({ image }) => ({
-      ...formatImageRow(image, call.version),
+      ...formatImageRow(image),
       Containers: containers.filter(({ config }) => config.image.id === image.id).length,
       SharedSize: 0,
     })),

@@ -2,11 +2,10 @@
 
 import { type JsonRecord, list, record, text } from '../../../core/base/loose-json.ts'
 import { parseTime } from '../../../core/base/time.ts'
-import { isOlder } from '../../base/api-version.ts'
 import type { StoredImage } from '../../containers/images/image-store.ts'
 
 /** Formats one entry of GET /images/json. */
-export function formatImageRow(image: StoredImage, version: string): object {
+export function formatImageRow(image: StoredImage): object {
   const [tags, digests] = namesOf(image)
   const isNameless = tags.length === 0
   return {
@@ -20,12 +19,12 @@ export function formatImageRow(image: StoredImage, version: string): object {
     RepoTags: isNameless ? ['<none>:<none>'] : tags,
     SharedSize: -1,
     Size: image.sizeBytes,
-    ...virtualSize(image, version),
+    VirtualSize: image.sizeBytes,
   }
 }
 
 /** Formats the response of GET /images/{name}/json. */
-export function formatImageInspect(image: StoredImage, version: string): object {
+export function formatImageInspect(image: StoredImage): object {
   const { json, architecture, variant, os, author, diffIds } = image.document
   const [RepoTags, RepoDigests] = namesOf(image)
   return {
@@ -35,12 +34,8 @@ export function formatImageInspect(image: StoredImage, version: string): object 
     Parent: '',
     Comment: text(json['comment']),
     Created: text(json['created']) || '0001-01-01T00:00:00Z',
-    ...(isOlder(version, '1.45')
-      ? {
-          Container: text(json['container']),
-          ContainerConfig: formatConfig(record(json['container_config'])),
-        }
-      : {}),
+    Container: text(json['container']),
+    ContainerConfig: formatConfig(record(json['container_config'])),
     DockerVersion: text(json['docker_version']),
     Author: author,
     Config: formatConfig(record(json['config'])),
@@ -48,7 +43,7 @@ export function formatImageInspect(image: StoredImage, version: string): object 
     ...(variant === '' ? {} : { Variant: variant }),
     Os: os,
     Size: image.sizeBytes,
-    ...virtualSize(image, version),
+    VirtualSize: image.sizeBytes,
     GraphDriver: {
       Name: 'overlay2',
       Data: {
@@ -59,10 +54,6 @@ export function formatImageInspect(image: StoredImage, version: string): object 
     RootFS: { Type: 'layers', Layers: diffIds },
     Metadata: { LastTagTime: '0001-01-01T00:00:00Z' },
   }
-}
-
-function virtualSize({ sizeBytes }: StoredImage, version: string): object {
-  return isOlder(version, '1.44') ? { VirtualSize: sizeBytes } : {}
 }
 
 /** Fills in missing fields of a container configuration, because clients expect all of them. */

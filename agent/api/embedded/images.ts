@@ -85,16 +85,12 @@ export async function listImages(call: EngineRequestContext): Promise<void> {
     .map((image) => onlyMatching(image, patterns))
     .filter((image) => patterns.length === 0 || image.references.length > 0)
   rows.sort((left, right) => createdSeconds(right) - createdSeconds(left))
-  sendJson(
-    call,
-    200,
-    rows.map((image) => formatImageRow(image, call.version)),
-  )
+  sendJson(call, 200, rows.map(formatImageRow))
 }
 
 /** GET /images/{name}/json */
 export async function inspectImage(call: EngineRequestContext): Promise<void> {
-  sendJson(call, 200, formatImageInspect(present(call, param(call)), call.version))
+  sendJson(call, 200, formatImageInspect(present(call, param(call))))
 }
 
 /** GET /images/{name}/history */

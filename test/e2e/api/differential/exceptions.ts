@@ -54,6 +54,11 @@ export const runtimeExceptions: readonly Exception[] = [
     reason: 'The image store records neither the version that imported an image nor times of tags.',
   },
   {
+    key: /\.(VirtualSize|Container|ContainerConfig)\b/,
+    docker: /^absent$/,
+    reason: 'Docker has dropped these fields of images, but releases of Skep have sent them.',
+  },
+  {
     key: /^image remove: body\.2\.Deleted$/,
     docker: /^absent$/,
     reason: 'Docker omits the layer of an imported image from the list of deleted items.',
