@@ -19,8 +19,10 @@ const buildahOptions = {
   // The default format, OCI, drops HEALTHCHECK. Without layers, an unchanged build gets a new ID.
   buildFlags: ['--format', 'docker', '--layers'],
   pullFlag: '--pull-always',
-  save: (image: string, path: string) => ['push', '--quiet', image, `docker-archive:${path}`],
 }
+
+/** Podman cannot push to an archive on macOS and Windows, so it saves images as Docker does. */
+const save: Program['save'] = (image, path) => ['save', '--output', path, image]
 
 const programs: readonly Program[] = [
   {
@@ -28,10 +30,15 @@ const programs: readonly Program[] = [
     probe: ['version', '--format', '{{.Server.Arch}} {{.Server.Platform.Name}}'],
     buildFlags: [],
     pullFlag: '--pull',
-    save: (image, path) => ['save', '--output', path, image],
+    save,
   },
-  { name: 'podman', probe: ['info', '--format', '{{.Host.Arch}}'], ...buildahOptions },
-  { name: 'buildah', probe: ['info', '--format', '{{.host.arch}}'], ...buildahOptions },
+  { name: 'podman', probe: ['info', '--format', '{{.Host.Arch}}'], ...buildahOptions, save },
+  {
+    name: 'buildah',
+    probe: ['info', '--format', '{{.host.arch}}'],
+    ...buildahOptions,
+    save: (image, path) => ['push', '--quiet', image, `docker-archive:${path}`],
+  },
 ]
 
 /** An attestation contains the time, and would give an unchanged build a new ID. */
@@ -144,9 +151,15 @@ export async function exportImage(
 /** Connects to the builder's engine if it is Docker on this machine, which can deliver single layers. */
 export async function connectEngine({ io, program }: Builder): Promise<ApiClient | undefined> {
   if (program.name !== 'docker') return undefined
+  const host = await findDockerHost(io)
+  return host.startsWith('unix://') ? new ApiClient(host) : undefined
+}
+
+/** Returns the address of the engine that the `docker` command uses, or '' without that command. */
+export async function findDockerHost(io: CliIo): Promise<string> {
   const format = ['--format', '{{.Endpoints.docker.Host}}']
-  const host =
+  return (
     io.env['DOCKER_HOST'] ||
     (await io.runProgram(['docker', 'context', 'inspect', ...format], probeOptions)).output.trim()
-  return host.startsWith('unix://') ? new ApiClient(host) : undefined
+  )
 }
