@@ -5,6 +5,7 @@ import type { ComposeFile, ComposeObject, ComposeService, ServiceVolume } from '
 import type { Environment } from './interpolate.ts'
 import { errorAt } from './place.ts'
 import { profilePath } from './security-opt.ts'
+import { fromWindows, windowsRootOf } from './windows-paths.ts'
 
 /** The directory and variables with which a Compose file is resolved. */
 export interface ResolveContext {
@@ -89,7 +90,8 @@ function resolveVolume(
     throw errorAt(place, `cannot expand ${source}: the HOME variable is not set`)
   }
   const path = source.startsWith('~') ? `${home}${source.slice(1)}` : source
-  return { ...volume, source: absolutePath(directory, path) }
+  // An absolute source is a path of the node, so it gets no drive on Windows.
+  return { ...volume, source: absolutePath(source.startsWith('/') ? '/' : directory, path) }
 }
 
 function resolveObjects(
@@ -112,12 +114,19 @@ function resolveObjects(
   return Object.fromEntries(objects)
 }
 
-/** Resolves a path against a directory, and removes "." and ".." segments. */
+/**
+ * Resolves a path against a directory, and removes "." and ".." segments. If the directory is on
+ * Windows (windows-paths.ts), the path is read as Windows reads it.
+ */
 export function absolutePath(directory: string, path: string): string {
+  const drive = windowsRootOf(directory)
+  const given = drive === '' ? path : fromWindows(path)
+  const root = drive && (windowsRootOf(given) || drive)
+  const whole = given.startsWith('/') ? given : `${directory}/${given}`
   const parts: string[] = []
-  for (const part of `${path.startsWith('/') ? '' : `${directory}/`}${path}`.split('/')) {
+  for (const part of whole.slice(windowsRootOf(whole) === root ? root.length : 0).split('/')) {
     if (part === '..') parts.pop()
     else if (part !== '' && part !== '.') parts.push(part)
   }
-  return `/${parts.join('/')}`
+  return [root, ...parts].join('/') || '/'
 }

@@ -254,20 +254,27 @@ const longVolume = table(
 /** Reads one entry of a service's `volumes`, which is `source:target:options` or a mapping. */
 export const volume: Reader<ServiceVolume> = (value, spot) => {
   if (typeof value === 'string') {
-    return isWindowsPath(value) ? spot.reject(windowsPath(value)) : shortVolume(value, spot)
+    const short = withSlashes(value)
+    return isWindowsPath(short) ? spot.reject(windowsPath(value)) : shortVolume(short, spot)
   }
-  const read = longVolume(value, spot) as ServiceVolume | undefined
+  const long = longVolume(value, spot) as ServiceVolume | undefined
+  const read = long?.source === undefined ? long : { ...long, source: withSlashes(long.source) }
   const { type, source = '', target = '' } = read ?? {}
   const short = `${source}:${target}`
   return type !== 'npipe' && isWindowsPath(short) ? spot.reject(windowsPath(short)) : read
 }
 
+/** Converts a relative source such as `.\data`, which means the same on every machine. */
+function withSlashes(text: string): string {
+  return text.replace(/^(\.\.?|~)\\[^:]*/, (source) => source.replaceAll('\\', '/'))
+}
+
 /**
- * Reports whether the text contains a Windows path such as `C:\data`, `c:/data:/data` or `.\data`.
+ * Reports whether the text contains an absolute Windows path such as `C:\data` or `c:/data:/data`.
  * The text "v:/data" does not count, because it mounts a volume with a one-letter name.
  */
 function isWindowsPath(text: string): boolean {
-  return /(^|:)[a-z]:\\|^[a-z]:\/[^:]*:\/|^\.{0,2}\\/i.test(text)
+  return /(^|:)[a-z]:\\|^[a-z]:\/[^:]*:\/|^\\/i.test(text)
 }
 
 function windowsPath(text: string): string {

@@ -116,8 +116,8 @@ function resolveBuild(build: unknown, directory: string, env: Environment = {}):
   const located = (path: string): string => {
     if (isRemote(path) || path.startsWith('service:')) return path
     const home = env['HOME']
-    if (!/^~(\/|$)/.test(path)) return absolutePath(directory, path)
-    return home === undefined ? path : absolutePath(home, `.${path.slice(1)}`)
+    if (!/^~([\\/]|$)/.test(path)) return absolutePath(directory, path)
+    return home === undefined ? path : absolutePath(directory, `${home}/${path.slice(1)}`)
   }
   if (typeof long['context'] === 'string') long['context'] = located(long['context'])
   for (const key of ['args', 'labels', 'additional_contexts']) {
