@@ -13,7 +13,7 @@ import { buffer } from 'node:stream/consumers'
 import { CodedError } from '../../../core/base/error.ts'
 import { type JsonRecord, list, parseJson, record, text } from '../../../core/base/loose-json.ts'
 import { formatImage, parseImage } from '../../../core/spec/image.ts'
-import { digestOf } from './image-index.ts'
+import { digestOf } from '../../base/sha256.ts'
 import {
   architectureName,
   choosePlatform,

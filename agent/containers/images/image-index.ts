@@ -17,7 +17,7 @@
 
 import { CodedError, hasCode, reasonOf } from '../../../core/base/error.ts'
 import { type JsonRecord, list, number, record, text } from '../../../core/base/loose-json.ts'
-import { sha256 } from '../../../net/secure/crypto.ts'
+import { digestOf } from '../../base/sha256.ts'
 import { removeIfPossible, writeVolatile } from '../../base/volatile-file.ts'
 import { type Damages, reasonWithoutRemedy } from '../../storage/damage.ts'
 import { type Disk, unlessReadOnly } from '../../storage/disk.ts'
@@ -430,9 +430,7 @@ export class ImageIndex {
 }
 
 /** Returns the digest of the bytes in the form "sha256:HEX". */
-export function digestOf(bytes: Uint8Array): string {
-  return `sha256:${Buffer.from(sha256(bytes)).toString('hex')}`
-}
+export { digestOf }
 
 function hexOf(id: string): string {
   if (!/^sha256:[a-f0-9]{64}$/.test(id)) throw new CodedError('not-found', `No such image: ${id}`)
