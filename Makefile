@@ -63,7 +63,7 @@ mutants: setup ## inject classic Raft bugs one at a time, and check that the sim
 bench: setup ## run the benchmarks and compare the results with their budgets (needs root; FILES=... selects files)
 	@$(NODE) scripts/test/bench.ts $(FILES)
 
-build: setup ## build the executable dist/agent, and agent.tar.zst with its libraries (ARCH=arm64 builds agent-arm64)
+build: setup ## build the executable dist/agent, agent.tar.zst with its libraries, and the client agent-client.mjs (ARCH=arm64 builds agent-arm64)
 	@$(NODE) scripts/build/build.ts --arch $(ARCH) --archive
 
 package: build ## build the Debian package dist/skep_*.deb (ARCH=arm64 builds it for arm64)

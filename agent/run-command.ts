@@ -24,6 +24,10 @@ export function runCommand(args: readonly string[]): Promise<number> {
     sleep: (ms, signal) => systemClock.sleep(ms, signal).catch(() => undefined),
     localFiles: async () => (await import('./local/local-files.ts')).localFiles,
     imageArchives: async () => (await import('./local/image-archives.ts')).imageArchives,
+    createKeyClient: async (key) => (await import('./access/key-client.ts')).createKeyClient(key),
+    forbidCoreDumps: async () => (await import('./base/core-dump.ts')).forbidCoreDumps(),
+    disableOutputProcessing: async (fd) =>
+      (await import('./cli/client/raw-terminal.ts')).disableOutputProcessing(fd),
   })
   const end = (reason: string): void => {
     io.stderr.write(`${reason}\n`)

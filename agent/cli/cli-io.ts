@@ -2,7 +2,7 @@
 // process-io.ts implements the interface for the real process, and tests implement it with buffers.
 // No other file in this directory accesses these resources directly.
 
-import type { Writable } from 'node:stream'
+import type { Duplex, Writable } from 'node:stream'
 import type { LocalKind } from '../../core/compose/service/bind-uses.ts'
 import type { LocalTree } from '../../core/compose/service/sent-files.ts'
 import type { ProgramOptions, ShownProgramOptions } from '../base/child.ts'
@@ -175,6 +175,12 @@ export interface ProgramResult {
 }
 
 export interface CliIo {
+  /** True in the client (agent/client), which has no native code and no agent on its machine. */
+  readonly isClient?: boolean
+  /** Returns a function that connects to a manager with an access key. This needs native code. */
+  readonly createKeyClient?: (key: string) => Promise<() => Promise<Duplex>>
+  /** Keeps a password or key that the user enters out of core dumps. This needs native code. */
+  readonly forbidCoreDumps?: () => Promise<void>
   readonly stdout: CliOutput
   readonly stderr: CliOutput
   /** Receives each warning in addition to standard error. */

@@ -20,7 +20,7 @@ import {
   usageLine,
 } from './command.ts'
 import { commandGroups, loadApiCommands } from './commands.ts'
-import { chooseHost, hostDefault } from './daemon-host.ts'
+import { chooseHost, hostAdvice, hostDefault } from './daemon-host.ts'
 import { checkFlagVersions } from './flag-versions.ts'
 import { type Flag, flagValues, parseFlags } from './flags/flags.ts'
 import { writeLine, writeWarning } from './messages.ts'
@@ -28,6 +28,12 @@ import { formatHumanDuration } from './output/units.ts'
 
 /** The commands that act on the local machine instead of only calling the API. */
 export type LocalCommands = readonly AnyCommand[]
+
+/** The names of the local commands that the client lacks, because they need an agent on its machine. */
+export const nodeCommandNames: readonly string[] = [
+  ...['daemon', 'init', 'join', 'restore', 'service-unit'],
+  ...['uninstall', 'restart', 'stop', 'doctor', 'dial-stdio'],
+]
 
 /** The program name shown in help texts and errors. */
 const programName = 'agent'
@@ -64,7 +70,7 @@ export function runCli(
   loadLocal: () => Promise<LocalCommands> = async () => [],
 ): Promise<number> {
   const loadCommands = async () => [...(await loadApiCommands()), ...(await loadLocal())]
-  const connect = (flag: string | undefined) => new ApiClient(...chooseHost(flag, io.env))
+  const connect = (flag: string | undefined) => new ApiClient(...chooseHost(flag, io.env, io))
   return invoke({ argv, io, loadCommands, connect })
 }
 
@@ -113,6 +119,10 @@ async function dispatch(invocation: Invocation): Promise<number> {
   const [word, ...rest] = start.rest
   if (word === undefined) return showRootHelp(invocation)
   if (word === '__complete') return completeLine(invocation, rest)
+  if (io.isClient === true && nodeCommandNames.includes(word)) {
+    const problem = `"agent ${word}" acts on the machine that runs it, but this is the Skep client, which cannot be a node`
+    throw exitError(`${problem}. Run the command on a Linux machine. ${hostAdvice}`, 1)
+  }
   if (start.isHelp) return showHelpTopic(invocation, start.rest)
   if (word === 'help') return showHelpTopic(invocation, rest)
   const found = findCommand(commandGroups, word) ?? findCommand(await loadCommands(), word)

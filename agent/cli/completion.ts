@@ -109,7 +109,7 @@ const files: readonly Candidate[] = [{ value: ':files' }]
 export async function completeWords(io: CliIo, request: CompletionRequest): Promise<void> {
   const cursor = await readCursor(request)
   const names = async (kind: string): Promise<readonly Candidate[]> => {
-    const api = new ApiClient(...chooseHost(cursor.host, io.env))
+    const api = new ApiClient(...chooseHost(cursor.host, io.env, io))
     try {
       return ((await lists[kind]?.(api)) ?? []).map((value) => ({ value }))
     } finally {

@@ -19,24 +19,48 @@ export const keyHost = '$AGENT_KEY'
  * Returns the arguments for an ApiClient. The flag --host takes precedence over AGENT_KEY, which
  * takes precedence over AGENT_HOST, so that a job with a key never gets more rights by accident.
  */
-export function chooseHost(flag: string | undefined, env: CliIo['env']): [string, HttpTarget] {
+export function chooseHost(
+  flag: string | undefined,
+  env: CliIo['env'],
+  { isClient, createKeyClient }: Pick<CliIo, 'isClient' | 'createKeyClient'> = {},
+): [string, HttpTarget] {
   const key = env['AGENT_KEY']
   if (flag || !key) {
-    const host = (flag ?? env['AGENT_HOST']) || hostDefault
-    return [host, parseHost(host)]
+    const host = (flag ?? env['AGENT_HOST']) || (isClient === true ? undefined : hostDefault)
+    // Only a connection fails, because commands such as `stack config` need no agent.
+    return host === undefined
+      ? ['$AGENT_HOST', { type: 'stream', open: refuseWithoutHost }]
+      : [host, parseHost(host)]
   }
-  let client: (() => Promise<Duplex>) | undefined
+  let client: Promise<() => Promise<Duplex>> | undefined
   const open = async (): Promise<Duplex> => {
-    const { createKeyClient } = await import('../access/key-client.ts')
+    if (createKeyClient === undefined) throw invalid(keyRefusal)
     client ??= createKeyClient(key)
-    return client()
+    return (await client)()
   }
   return [keyHost, { type: 'stream', open }]
 }
 
-/** Parses `unix:///path`, `tcp://host:port` or `ssh://user@host:port`. */
+const keyRefusal =
+  'this is the Skep client, which cannot use AGENT_KEY. Unset the variable, and use the key through a forced SSH command, as "Use a key through SSH" in docs/access-keys.md describes.'
+
+/** Tells the user of the client how to choose a cluster. */
+export const hostAdvice = `To operate a cluster, set AGENT_HOST to a manager, or pass --host:
+
+  export AGENT_HOST=ssh://USER@MANAGER      # macOS and Linux
+  $env:AGENT_HOST = "ssh://USER@MANAGER"    # PowerShell`
+
+async function refuseWithoutHost(): Promise<never> {
+  const message = `this is the Skep client, which has no agent on this machine. ${hostAdvice}`
+  throw new CodedError('invalid-argument', message, { detail: { isConnect: true } })
+}
+
+/** Parses `unix:///path`, `tcp://host:port`, `ssh://user@host:port`, or Docker's pipe on Windows. */
 export function parseHost(host: string): HttpTarget {
   if (host.startsWith('unix://')) return { type: 'unix', path: host.slice('unix://'.length) }
+  if (process.platform === 'win32' && host.startsWith('npipe://')) {
+    return { type: 'unix', path: host.slice('npipe://'.length).replaceAll('/', '\\') }
+  }
   if (host.includes('SKEPKEY-')) throw invalid('an access key is not a host: put it in AGENT_KEY')
   if (host.startsWith('ssh://')) return parseSshHost(host)
   const tcp = /^tcp:\/\/(\[[^\]]+\]|[^:/]+)(?::(\d+))?\/?$/.exec(host)
@@ -79,6 +103,9 @@ const connectErrors = ['ENOENT', 'ECONNREFUSED', 'EACCES', 'EHOSTUNREACH', 'ETIM
 export function connectFailure(host: string, cause: unknown): CodedError | undefined {
   const code = cause instanceof Error && 'code' in cause ? String(cause.code) : ''
   if (!connectErrors.includes(code)) return undefined
+  if (code === 'ENOENT' && host.startsWith('ssh://')) {
+    return invalid(`cannot connect to ${host}, because ssh is not in the PATH: install OpenSSH`)
+  }
   const message =
     code === 'EACCES'
       ? `permission denied while trying to connect to the Skep agent at ${host}. Run the command as root, or as a member of the socket's group.`

@@ -8,16 +8,21 @@ import { readPrefix } from '../../net/base/streams.ts'
 import type { CliInput, CliIo, CliOutput } from './cli-io.ts'
 import { invalid } from './flags/invalid.ts'
 
-/** The parts of CliIo that the caller supplies: the clock and the archive implementations. */
-export type CliTools = Pick<CliIo, 'now' | 'sleep' | 'localFiles' | 'imageArchives'>
+/** The parts that the caller supplies: the clock, and everything that differs between systems. */
+export interface CliTools
+  extends Pick<CliIo, 'now' | 'sleep' | 'localFiles' | 'imageArchives'>,
+    Pick<CliIo, 'isClient' | 'createKeyClient' | 'forbidCoreDumps'> {
+  /** Stops the terminal from inserting `\r` before each `\n`, until it leaves raw mode. */
+  readonly disableOutputProcessing: (fd: number) => Promise<void>
+}
 
 /** Returns the CliIo of this process. */
-export function processIo(tools: CliTools): CliIo {
+export function processIo({ disableOutputProcessing, ...tools }: CliTools): CliIo {
   return {
     ...tools,
     stdout: outputOf(1, () => process.stdout),
     stderr: outputOf(2, () => process.stderr),
-    stdin: processInput(),
+    stdin: processInput(disableOutputProcessing),
     env: process.env,
     directory: process.cwd(),
     readFile,
@@ -49,9 +54,10 @@ const exitCodeOfPipe = 141
 
 /**
  * Output up to this size is written straight to the file descriptor, without a Node stream. The
- * size is half of a pipe's capacity, so the write does not block.
+ * size is half of a pipe's capacity, so the write does not block. The console of Windows would
+ * decode such output with its code page instead of UTF-8.
  */
-const directBytesMax = 32 * 1024
+const directBytesMax = process.platform === 'win32' ? 0 : 32 * 1024
 
 /**
  * Returns a CliOutput that opens its Node stream only when necessary. Opening the stream takes
@@ -180,7 +186,7 @@ async function* streamFile(path: string): AsyncGenerator<Uint8Array> {
 const signalExitCodes = { SIGHUP: 129, SIGINT: 130, SIGTERM: 143 } as const
 
 /** Calls `remove` if the user cancels the command, until the returned function is called. */
-function removeOnCancel(remove: () => void): () => void {
+export function removeOnCancel(remove: () => void): () => void {
   const leave = (signal: keyof typeof signalExitCodes): never =>
     process.exit(signalExitCodes[signal])
   const signals = Object.keys(signalExitCodes)
@@ -194,7 +200,7 @@ function removeOnCancel(remove: () => void): () => void {
 
 async function withTemporaryDirectory<T>(work: (path: string) => Promise<T>): Promise<T> {
   const { mkdtemp } = await import('node:fs/promises')
-  const parent = process.env['TMPDIR'] || '/tmp'
+  const parent = (await import('node:os')).tmpdir()
   const path = await mkdtemp(`${parent}/skep-`).catch((cause: unknown) => {
     const text = `cannot create a directory in ${parent} (${fileError(cause)}): set TMPDIR to another directory`
     throw new CodedError('invalid-argument', text, { cause })
@@ -242,7 +248,7 @@ function fileError(cause: unknown): string {
   return shortReasonOf(cause)
 }
 
-function processInput(): CliInput {
+function processInput(disableOutputProcessing: CliTools['disableOutputProcessing']): CliInput {
   return {
     // This is a getter because the first access to process.stdin opens the stream, and most
     // commands do not need standard input.
@@ -260,9 +266,8 @@ function processInput(): CliInput {
       }
     },
     setRaw: async () => {
-      const { disableOutputProcessing: passOutput } = await import('./client/raw-terminal.ts')
       process.stdin.setRawMode(true)
-      passOutput(process.stdin.fd)
+      await disableOutputProcessing(process.stdin.fd)
       return () => process.stdin.setRawMode(false)
     },
   }

@@ -17,15 +17,15 @@ import { Readable } from 'node:stream'
 import { AssertionError } from '../../core/base/assert.ts'
 import { list, parseJson, record, text } from '../../core/base/loose-json.ts'
 import { readBytes, readPrefix } from '../../net/base/streams.ts'
-import { createSha256 } from '../../net/secure/crypto.ts'
 import { createHttpListener } from '../api/http/http-listener.ts'
 import { systemClock } from '../base/clock.ts'
+import { digestOf, digestStream } from '../base/sha256.ts'
 import { ApiClient } from '../cli/api.ts'
 import type { ArchivedLayer, EngineImage, OpenedImages, WantedLayers } from '../cli/cli-io.ts'
 import { readProgress } from '../cli/images/images.ts'
-import { digestOf } from '../containers/images/image-index.ts'
-import { openUnnamed, type UnnamedFile, withSpaceCheck } from '../containers/images/spool.ts'
+import { type UnnamedFile, withSpaceCheck } from '../containers/images/spool.ts'
 import { unpacked } from '../containers/images/unpacked.ts'
+import { openTemporary } from './temporary-file.ts'
 
 /**
  * The port is fixed, because the engine remembers the digests of small layers only for the registry
@@ -173,14 +173,9 @@ class LayerReceiver {
     const found = new Map<string, ArchivedLayer>()
     for (const [diffId, { path }] of this.uploads() ?? []) {
       const content = () => unpacked({ path, offset: 0, size: Infinity })
-      const hash = createSha256()
-      let archiveBytes = 0
-      for await (const bytes of content()) {
-        hash.update(bytes)
-        archiveBytes += bytes.length
-      }
-      if (`sha256:${Buffer.from(hash.digest()).toString('hex')}` !== diffId) return undefined
-      found.set(diffId, { diffId, archiveBytes, content })
+      const { digest, sizeBytes } = await digestStream(content())
+      if (digest !== diffId) return undefined
+      found.set(diffId, { diffId, archiveBytes: sizeBytes, content })
     }
     const config = found.get(this.#image.id)
     if (config === undefined) return undefined
@@ -208,7 +203,7 @@ class LayerReceiver {
         // The engine copies the size into the manifest, where nothing reads it.
         return this.#has(last) ? [200, { 'Content-Length': '1' }] : [404]
       case 'POST blobs':
-        return [202, uploadHeaders(String(this.#files.push(await openUnnamed(tmpdir())) - 1))]
+        return [202, uploadHeaders(String(this.#files.push(await openTemporary()) - 1))]
       case 'PATCH blobs': {
         if (upload === undefined) return [404]
         let size = 0

@@ -4,20 +4,22 @@
 
 import { statSync } from 'node:fs'
 import { tmpdir } from 'node:os'
+import { join } from 'node:path'
 import { Readable } from 'node:stream'
 import { constants, createGzip, createZstdCompress } from 'node:zlib'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import { parseJson } from '../../core/base/loose-json.ts'
 import { codeOf, describeErrorCode } from '../../core/base/system-faults.ts'
+import { digestOf } from '../base/sha256.ts'
 import type { ImageArchives } from '../cli/cli-io.ts'
 import { readArchive } from '../containers/images/image-archive.ts'
 import { parseImageDocument } from '../containers/images/image-config.ts'
-import { digestOf } from '../containers/images/image-index.ts'
 import { writeArchive } from '../containers/images/image-save.ts'
 import { platformOf } from '../containers/images/platform.ts'
 import { spoolUnnamed } from '../containers/images/spool.ts'
 import type { FileRange } from '../containers/images/unpack.ts'
 import { compressionOf, headOf, readRange } from '../containers/images/unpacked.ts'
+import { openTemporary } from './temporary-file.ts'
 
 /**
  * The fastest compression levels are used, because stronger compression would often take longer
@@ -119,7 +121,7 @@ async function fileOf(
       if (isPlain) return { archive, close: () => undefined }
       stream = readRange({ ...archive, size: stat.isFile() ? stat.size : Infinity })
     }
-    return await spoolUnnamed(stream, tmpdir(), isNeeded)
+    return await spoolUnnamed(stream, openTemporary, isNeeded)
   } catch (error) {
     const errno = codeOf(error)
     if (errno === 'ENOSPC' || errno === 'EDQUOT') {
@@ -127,7 +129,7 @@ async function fileOf(
       throw new CodedError('invalid-argument', text)
     }
     const { path } = error as { readonly path?: unknown }
-    if (typeof path === 'string' && path.startsWith(`${tmpdir()}/skep-`)) {
+    if (typeof path === 'string' && path.startsWith(join(tmpdir(), 'skep-'))) {
       const text = `cannot write a temporary copy of the image to ${tmpdir()} (${reasonOf(error)}): set TMPDIR to another directory`
       throw new CodedError('invalid-argument', text, { cause: error })
     }

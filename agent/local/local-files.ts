@@ -1,10 +1,12 @@
 // Reads and writes local files as tar archives for `agent container cp`. The built-in runtime uses
 // the same code for the files of containers.
 
-import { lstatSync, realpathSync, statSync } from 'node:fs'
-import { posix } from 'node:path'
+import { realpathSync } from 'node:fs'
+import { basename, join, posix, relative } from 'node:path'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf, describeErrorCode } from '../../core/base/system-faults.ts'
+import { isWithin } from '../../core/object/volume/task-storage.ts'
+import { mountEntries } from '../../net/linux/mount-points.ts'
 import { partsOf } from '../base/confined-path.ts'
 import type { LocalFiles } from '../cli/cli-io.ts'
 import { LayerDirectory } from '../containers/images/layer-directory.ts'
@@ -12,7 +14,7 @@ import { LayerWriter } from '../containers/images/layer-writer.ts'
 import { TarReader } from '../containers/images/tar/tar-reader.ts'
 import { packTree } from '../containers/images/tar/tar-tree.ts'
 import { tarEnd } from '../containers/images/tar/tar-writer.ts'
-import { isReplaced, kindAt, readTree } from './project-tree.ts'
+import { findFile, kindAt, readTree } from './project-tree.ts'
 
 const bytesOf = (text: string): string => Buffer.from(text).toString('latin1')
 
@@ -21,11 +23,7 @@ export const localFiles: LocalFiles = {
   kindAt: async (path) => kindAt(path),
   readTree: async (path) => readTree(path),
   isReplaced,
-
-  find: (path, isFollowed) => {
-    const stat = (isFollowed ? statSync : lstatSync)(path, { throwIfNoEntry: false })
-    return stat === undefined ? undefined : { isDirectory: stat.isDirectory() }
-  },
+  find: findFile,
 
   pack: async function* (path, { name, isFollowed, isOwned }) {
     const whole = isFollowed ? realpathSync(path) : path
@@ -101,5 +99,26 @@ function inDirectory<T>(path: string, open: (path: string) => T): T {
     const code = codeOf(error)
     if (code === '' || error instanceof CodedError) throw error
     throw new CodedError('invalid-argument', `open ${path}: ${describeErrorCode(code) ?? code}`)
+  }
+}
+
+/**
+ * Reports whether a process has mounted something other than what is now at `source`. The kernel's
+ * mount table follows a source that was renamed or deleted, and every user may read it.
+ */
+function isReplaced(pid: number, source: string, target: string): boolean {
+  try {
+    const path = realpathSync(source)
+    const current = mountEntries('self')
+      .filter(({ point }) => isWithin(path, point))
+      .map(({ device, root, point }) => `${device} ${join(root, relative(point, path))}`)
+    // The target's directory may be a link in the image, as /var/run is.
+    const mounted = mountEntries(pid).filter(({ point }) => basename(point) === basename(target))
+    if (current.length === 0 || mounted.length === 0) return false
+    return !mounted.some(({ device, root }) => current.includes(`${device} ${root}`))
+  } catch (error) {
+    // The process may have ended, or may be hidden from this user.
+    if (codeOf(error) === '') throw error
+    return false
   }
 }

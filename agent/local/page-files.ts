@@ -4,7 +4,7 @@
 // the agent runs from source or from npm, no bundler is available. Each imported module is then
 // served as a separate file with its types stripped, and the browser resolves the imports.
 
-import { dirname, join } from 'node:path'
+import { posix } from 'node:path'
 import { isExecutable, readAsset, readPackedAsset } from '../../net/base/assets.ts'
 import type { PageFile } from '../cli/ui/server.ts'
 import { paths } from '../ui/protocol.ts'
@@ -46,7 +46,7 @@ function modulesOf(entry: string): ReadonlyMap<string, string> {
     const text = stripTypeScriptTypes(readAsset(source))
     modules.set(source, text)
     for (const [, path = ''] of text.matchAll(/^(?:import|export|\})(?:.* from)? '(\.[^']+)'$/gm)) {
-      waiting.push(join(dirname(source), path))
+      waiting.push(posix.join(source, '..', path))
     }
   }
   return modules

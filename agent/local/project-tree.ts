@@ -1,7 +1,7 @@
-// Examines the files of a Compose project that its services mount.
+// Examines the files of a Compose project that its services mount. It works on every system.
 
-import { accessSync, constants, readdirSync, realpathSync, statSync } from 'node:fs'
-import { basename, join, relative } from 'node:path'
+import { accessSync, constants, lstatSync, readdirSync, realpathSync, statSync } from 'node:fs'
+import { sep } from 'node:path'
 import { limits } from '../../core/base/limits.ts'
 import { codeOf, describeErrorCode } from '../../core/base/system-faults.ts'
 import type { LocalKind } from '../../core/compose/service/bind-uses.ts'
@@ -13,7 +13,12 @@ import {
   treeLimits,
 } from '../../core/compose/service/sent-files.ts'
 import { isWithin } from '../../core/object/volume/task-storage.ts'
-import { mountEntries } from '../../net/linux/mount-points.ts'
+import type { LocalFile } from '../cli/cli-io.ts'
+
+export function findFile(path: string, isFollowed: boolean): LocalFile | undefined {
+  const stat = (isFollowed ? statSync : lstatSync)(path, { throwIfNoEntry: false })
+  return stat === undefined ? undefined : { isDirectory: stat.isDirectory() }
+}
 
 export function kindAt(path: string): LocalKind {
   try {
@@ -32,11 +37,12 @@ export function readTree(root: string): LocalTree | string {
   const files: TreeFile[] = []
   const emptyDirectories: string[] = []
   const paths = ['']
+  const realOf = (path: string): string => realpathSync(path).replaceAll(sep, '/')
   try {
-    const realRoot = realpathSync(root)
+    const realRoot = realOf(root)
     for (const path of paths) {
       const whole = `${root}${path}`
-      if (!isWithin(realpathSync(whole), realRoot)) return `${whole} is a link that leads out of it`
+      if (!isWithin(realOf(whole), realRoot)) return `${whole} is a link that leads out of it`
       const stat = statSync(whole)
       if (stat.isDirectory()) {
         const names = readdirSync(whole).sort()
@@ -63,25 +69,4 @@ export function readTree(root: string): LocalTree | string {
   const totalBytes = files.reduce((sum, { sizeBytes }) => sum + sizeBytes, 0)
   if (totalBytes <= treeLimits.bytesMax) return { files, emptyDirectories }
   return `it is larger than ${treeLimits.bytesMax / 2 ** 20} MiB`
-}
-
-/**
- * Reports whether a process has mounted something other than what is now at `source`. The kernel's
- * mount table follows a source that was renamed or deleted, and every user may read it.
- */
-export function isReplaced(pid: number, source: string, target: string): boolean {
-  try {
-    const path = realpathSync(source)
-    const current = mountEntries('self')
-      .filter(({ point }) => isWithin(path, point))
-      .map(({ device, root, point }) => `${device} ${join(root, relative(point, path))}`)
-    // The target's directory may be a link in the image, as /var/run is.
-    const mounted = mountEntries(pid).filter(({ point }) => basename(point) === basename(target))
-    if (current.length === 0 || mounted.length === 0) return false
-    return !mounted.some(({ device, root }) => current.includes(`${device} ${root}`))
-  } catch (error) {
-    // The process may have ended, or may be hidden from this user.
-    if (codeOf(error) === '') throw error
-    return false
-  }
 }

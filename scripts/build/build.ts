@@ -1,4 +1,5 @@
-// Builds dist/agent, a single executable that contains Node, the agent's code and its assets.
+// Builds dist/agent, a single executable that contains Node, the agent's code and its assets, and
+// dist/agent-client.mjs, the client for other systems (client.ts).
 //
 //   the agent's code (bundle.ts) -------------------+
 //   a code cache of its commands (code-cache.ts) ---+--node --build-sea--> dist/agent
@@ -8,7 +9,7 @@
 // under qemu. If qemu is not installed, the executable has no code cache. With --archive, the
 // executable is also packed together with its libraries (archive.ts).
 
-import { mkdirSync, readFileSync, rmSync, statSync, writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, renameSync, rmSync, statSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
 import { parseArgs } from 'node:util'
 import { sealExecutable } from '../../agent/upgrade/files/stamp.ts'
@@ -57,6 +58,9 @@ async function build(arch: Architecture, hasArchive: boolean): Promise<void> {
   mkdirSync(work, { recursive: true })
   try {
     const built = await bundle(work)
+    const client = join(work, 'agent-client.mjs')
+    writeFileSync(client, built.client, { mode: 0o755 })
+    renameSync(client, join(dist, 'agent-client.mjs'))
     const output = join(dist, name)
     await makeExecutable({ arch, built, work, output })
     report(output, performance.now() - started)

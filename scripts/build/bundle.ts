@@ -8,6 +8,7 @@
 //   agent/base/path-operations.ts -> paths.cjs.zst  the child process that accesses users' paths
 //   agent/traffic/process/run-traffic.ts -> traffic.cjs.zst  the traffic process
 //   agent/ui/page.{html,css,ts} -> the same, .gz    minified, and sent to browsers as they are stored
+//   agent/npm/agent-client.mjs  -> agent-client.mjs the client, which is not part of the executable (client.ts)
 //   LICENSE                     includes the licences of all bundled packages (licenses.ts)
 //   stamp                       identifies the executable for an upgrade (agent/upgrade/files/stamp.ts)
 //
@@ -21,6 +22,7 @@ import { type BuildOptions, build, buildSync, type Plugin } from 'esbuild'
 import { stateLevel } from '../../agent/base/version.ts'
 import { encodeStamp } from '../../agent/upgrade/files/stamp.ts'
 import { scriptOfChunk } from './chunks.ts'
+import { bundleClient } from './client.ts'
 import { licenseFile, licenseText } from './licenses.ts'
 import { must } from './node-binary.ts'
 
@@ -29,6 +31,8 @@ const zstdParams = { [constants.ZSTD_c_compressionLevel]: 19 }
 
 export interface Bundle {
   readonly main: string
+  /** The text of the client. */
+  readonly client: string
   readonly programs: readonly Program[]
   readonly assets: Readonly<Record<string, string>>
 }
@@ -98,12 +102,16 @@ export async function bundle(work: string): Promise<Bundle> {
   packages.delete('')
   writeFileSync(join(work, licenseFile), licenseText([...packages].sort()))
   assets[licenseFile] = join(work, licenseFile)
+  const shared = Object.entries(assets).filter(
+    ([name]) => name.endsWith('.gz') || name === licenseFile,
+  )
+  const client = await bundleClient(options, Object.fromEntries(shared))
   const stamp = join(work, 'stamp')
   writeFileSync(
     stamp,
     encodeStamp({ version, commit, commitSeconds: commitMs / 1_000, stateLevel }),
   )
-  return { main, programs, assets: { ...assets, ...daemon.assets, stamp } }
+  return { main, client, programs, assets: { ...assets, ...daemon.assets, stamp } }
 }
 
 /**
@@ -190,7 +198,7 @@ const programWrap = {
   footer: { js: '})' },
 }
 
-const buildOptions: BuildOptions = {
+export const buildOptions: BuildOptions = {
   absWorkingDir: root,
   bundle: true,
   platform: 'node',

@@ -85,7 +85,11 @@ function pinnedNode(arch: Architecture): Pinned {
 
 async function nodeBinary(arch: Architecture, pinned: Pinned): Promise<string> {
   const installed = join(root, 'node_modules', pinned.name, 'bin/node')
-  if (arch === process.arch && existsSync(installed)) return installed
+  return arch === process.arch && existsSync(installed) ? installed : await fetchNode(pinned)
+}
+
+/** Returns the program in one of npm's packages of Node, which is fetched and checked once. */
+export async function fetchNode(pinned: Pinned): Promise<string> {
   const directory = join(cache, `${pinned.name}-${pinned.version}`)
   const path = join(directory, 'package/bin/node')
   if (existsSync(path)) return path
@@ -104,9 +108,7 @@ async function nodeBinary(arch: Architecture, pinned: Pinned): Promise<string> {
   const integrity = `sha512-${createHash('sha512').update(readFileSync(archive)).digest('base64')}`
   if (integrity !== pinned.integrity) {
     rmSync(partial, { recursive: true })
-    throw new Error(
-      `build: ${spec} has the digest ${integrity}, but package-lock.json requires ${pinned.integrity}`,
-    )
+    throw new Error(`build: ${spec} has the digest ${integrity}, but must have ${pinned.integrity}`)
   }
   await must('tar', ['-xzf', archive, '-C', partial, 'package/bin/node'])
   rmSync(archive)

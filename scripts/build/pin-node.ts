@@ -1,9 +1,9 @@
 // Pins a different Node version, which also updates OpenSSL and nghttp2. Run `make node
 // VERSION=26.11.0`, then `make test`.
 //
-// The version appears three times in package.json (one package for each architecture, and
-// `engines`), and again with its digests in the lock file. Only these lines change, and no other
-// package is resolved again.
+// The version appears in package.json once for each architecture, and again with its digests in the
+// lock file. Only these lines change, and no other package is resolved again. `engines` stays, because
+// it names the oldest Node that runs the client.
 
 import { readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
@@ -13,7 +13,6 @@ import { type Architecture, architectures, must } from './node-binary.ts'
 interface Manifest {
   readonly version?: string
   readonly integrity?: string
-  readonly engines?: Readonly<Record<string, string>>
   readonly optionalDependencies?: Readonly<Record<string, string>>
 }
 
@@ -41,7 +40,6 @@ export function withNode({ manifest, lock }: PackageFiles, pin: NodePin): Packag
   const { version } = pin
   const named = (entry: Manifest = {}): Manifest => ({
     ...entry,
-    engines: { ...entry.engines, node: `>=${version} <${Number.parseInt(version, 10) + 1}` },
     optionalDependencies: {
       ...entry.optionalDependencies,
       ...Object.fromEntries(architectures.map((arch) => [`node-linux-${arch}`, version])),

@@ -1,13 +1,16 @@
 // Installs the agent as users do: with apt, and with npm from a tarball and (in `make soak`) from a
 // git URL. Each installation must be able to run a service without using this checkout or Docker.
+// On other systems, npm must install a client that the user's own Node.js runs.
 
-import { mkdirSync, readdirSync, readFileSync, writeFileSync } from 'node:fs'
-import { join } from 'node:path'
+import { mkdirSync, readdirSync, readFileSync, rmSync, writeFileSync } from 'node:fs'
+import { dirname, join } from 'node:path'
 import t from 'tap'
 import { freshAgent } from '../../scripts/build/fresh-agent.ts'
 import { engineRoot } from '../../scripts/lab/engines.ts'
+import { oldestNode } from '../../scripts/lab/oldest-node.ts'
 import { run } from '../../scripts/process.ts'
 import { type Host, type Lab, openLab } from '../support/lab.ts'
+import { scratchDirectory } from '../support/scratch.ts'
 import { selectVariants } from '../support/variants.ts'
 import { waitFor } from '../support/wait.ts'
 
@@ -164,4 +167,44 @@ t.test('npm installs the agent', { skip }, async (t) => {
     const status = await must(['sh', '-c', 'cat /proc/$(pgrep -x skep-traffic)/status'], machine)
     t.match(status, /^CapPrm:\t0+2400$/m, 'the traffic process cannot read the files of root')
   }
+})
+
+t.test('npm installs the client on other systems', async (t) => {
+  const directory = scratchDirectory(t)
+  await freshAgent()
+  const npm = ['npm', '--no-audit', '--no-fund', '--loglevel=error']
+  const packed = await must([...npm, 'pack', root, '--pack-destination', directory])
+  const archive = join(directory, packed.split('\n').at(-1) ?? '')
+  await must([...npm, 'install', '--global', '--prefix', directory, '--os=darwin', archive])
+  const installed = join(directory, 'lib/node_modules/skep')
+  t.notMatch(readdirSync(join(installed, 'node_modules')).join(), 'node-linux')
+  const manifest = JSON.parse(readFileSync(join(installed, 'package.json'), 'utf8'))
+  t.equal(manifest.scripts, undefined, 'no script needs a shell or the development tools')
+  const launcher = readFileSync(join(installed, manifest.bin['agent-client']), 'utf8')
+  t.match(launcher, /^#!\/usr\/bin\/env -S node --\n/, "npm's shims on Windows run node")
+
+  writeFileSync(join(directory, 'bin/uname'), '#!/bin/sh\necho Darwin arm64\n', { mode: 0o755 })
+  writeFileSync(join(directory, 'compose.yaml'), 'services: {web: {image: "web:$TAG"}}')
+  writeFileSync(join(directory, 'first'), 'TAG=1')
+  writeFileSync(join(directory, 'second'), 'TAG=2')
+  const env = { PATH: `${directory}/bin:${dirname(await oldestNode())}:/usr/bin:/bin` }
+  const client = (name: string, line: string) =>
+    run(join(directory, 'bin', name), line.split(' '), { timeoutMs, cwd: directory, env })
+  const config = 'stack config --env-file first --env-file second'
+  t.match(await client('agent', config), { code: 0, stdout: 'image: web:2' })
+  t.match(await client('agent-client', 'licenses'), { code: 0, stdout: 'yaml 2.', stderr: /^$/ })
+  const bundle = join(installed, 'dist/agent-client.mjs')
+  const sources =
+    readFileSync(bundle, 'utf8').match(/(?<=^\/\/ )(agent|core|net)\/\S+\.ts$/gm) ?? []
+  t.ok(sources.includes('agent/local/image-archives.ts'))
+  // A package from a Git URL has only the sources.
+  rmSync(bundle)
+  const imports = ['agent/npm/strip-types.mjs', ...sources].map(
+    (path) => `await import('./${path}')`,
+  )
+  const load = ['--input-type=module', '--no-warnings', '--eval', imports.join('\n')]
+  const loaded = await run(await oldestNode(), load, { timeoutMs, cwd: installed })
+  t.match(loaded, { code: 0, stderr: /^$/ }, 'every source file of the client loads')
+  t.match(await client('agent-client', config), { code: 0, stdout: 'image: web:2' })
+  t.match(await client('agent', 'init'), { code: 1, stderr: /^"agent init" .* the Skep client/ })
 })

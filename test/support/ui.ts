@@ -27,9 +27,13 @@ export interface UiProcess {
  */
 export async function startUi(
   host: string,
-  options: { readonly flags?: readonly string[]; readonly env?: NodeJS.ProcessEnv } = {},
+  options: {
+    readonly command?: readonly string[]
+    readonly flags?: readonly string[]
+    readonly env?: NodeJS.ProcessEnv
+  } = {},
 ): Promise<UiProcess> {
-  const [program = '', ...words] = agentCommand()
+  const [program = '', ...words] = options.command ?? agentCommand()
   const child = spawn(
     program,
     [...words, '-H', host, 'ui', '--port', '0', ...(options.flags ?? [])],

@@ -9,6 +9,8 @@
 
 import { posix } from 'node:path'
 import { hasCode } from '../../../core/base/error.ts'
+import { absolutePath } from '../../../core/compose/resolve.ts'
+import { fromWindows, toWindows, windowsRootOf } from '../../../core/compose/windows-paths.ts'
 import type { ApiClient } from '../api.ts'
 import type { CliIo, LocalFile } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
@@ -25,7 +27,7 @@ interface Place {
 
 /** Runs `container cp`. */
 export async function copyFiles(context: CommandContext): Promise<undefined> {
-  const [from, to] = context.args.map(parsePlace)
+  const [from, to] = parsePlaces(context.args, context.io.directory)
   if (from === undefined || to === undefined || from.path === '') {
     throw exitError('source can not be empty', 1)
   }
@@ -38,6 +40,11 @@ export async function copyFiles(context: CommandContext): Promise<undefined> {
   else throw exitError('must specify at least one container source', 1)
 }
 
+/** Parses both arguments by the rules of the system that has `directory`. */
+export function parsePlaces(args: readonly string[], directory: string): readonly Place[] {
+  return args.map(windowsRootOf(directory) === '' ? parsePlace : parseWindowsPlace)
+}
+
 /**
  * Parses an argument such as "web:/etc". A path that starts with "/" or "." is always local, even
  * if it contains a colon.
@@ -45,6 +52,18 @@ export async function copyFiles(context: CommandContext): Promise<undefined> {
 function parsePlace(text: string): Place {
   const { before, after, isCut } = cut(text, ':')
   return isCut && !/^[/.]/.test(text) ? { container: before, path: after } : { path: text }
+}
+
+/**
+ * Works like `parsePlace`, but knows drive letters. In "c:/data", c is a container with a one-letter
+ * name only if the other argument cannot be the container.
+ */
+function parseWindowsPlace(text: string, at: number, args: readonly string[]): Place {
+  const isLocal = (each: string): boolean =>
+    /^([a-z]:)?\\/i.test(each) || parsePlace(each).container === undefined
+  const other = args[1 - at] ?? ''
+  const isDrive = /^[a-z]:\//i.test(text) && !isLocal(other) && !/^[a-z]:\//i.test(other)
+  return isDrive || isLocal(text) ? { path: fromWindows(text) } : parsePlace(text)
 }
 
 const pathOf = (container: string): string => `/containers/${encodeURIComponent(container)}/archive`
@@ -69,7 +88,7 @@ async function copyOut(
     return
   }
   const source = { name: posix.basename(whole), isContents, ...statOf(answer.headers) }
-  const there = posix.resolve(io.directory, to.path)
+  const there = absolutePath(io.directory, to.path)
   const files = await io.localFiles()
   const place = targetOf(source, { path: there, given: to.path, there: files.find(there, true) })
   const counter = counted(answer.body)
@@ -78,7 +97,11 @@ async function copyOut(
     isOwned: flags.isOn('archive'),
     isRoot: path === '/',
   })
-  report(io, flags.isOn('quiet'), `${formatDecimalBytes(counter.count(), 3)} to ${there}`)
+  report(
+    io,
+    flags.isOn('quiet'),
+    `${formatDecimalBytes(counter.count(), 3)} to ${toWindows(there)}`,
+  )
 }
 
 async function copyIn(
@@ -104,10 +127,11 @@ async function copyIn(
   }
   const files = await io.localFiles()
   const isContents = namesContents(from.path)
-  const here = posix.resolve(io.directory, from.path)
+  const here = absolutePath(io.directory, from.path)
   const isFollowed = flags.isOn('follow-link') || isInside(from.path)
   const source = files.find(here, isFollowed)
-  if (source === undefined) throw exitError(`lstat ${here}: no such file or directory`, 1)
+  if (source === undefined)
+    throw exitError(`lstat ${toWindows(here)}: no such file or directory`, 1)
   const place = targetOf(
     { ...source, name: posix.basename(here), isContents },
     { path: whole, given: to.path, there: found },

@@ -17,12 +17,13 @@ import { createRateMeter, formatTransfer } from '../../../core/status/transfer-p
 import { formatBytes } from '../../../core/status/wording.ts'
 import { findUnpackFailure, isContainerdStore } from '../../base/containerd-store.ts'
 import { ApiClient, formatFilters } from '../api.ts'
-import type { ArchivedImage, ArchivedLayer, ImageArchives, OpenedImages } from '../cli-io.ts'
+import type { ArchivedImage, ArchivedLayer, CliIo, ImageArchives, OpenedImages } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { hostDefault } from '../daemon-host.ts'
 import { writeLine } from '../messages.ts'
 import { type ProgressWriter, progressWriter } from '../output/progress-lines.ts'
 import { truncateId } from '../output/table.ts'
+import { findDockerHost } from './builder.ts'
 import { withDefaultTag } from './image-names.ts'
 import { type ImageJson, readProgress, splitTag } from './images.ts'
 
@@ -289,7 +290,7 @@ async function findEngine(
   name: string,
 ): Promise<{ readonly engine: ApiClient; readonly image: InspectedJson }> {
   const from = flags.text('from')
-  const hosts = from === '' ? [io.env['DOCKER_HOST'] || dockerSocket, hostDefault] : [from]
+  const hosts = from === '' ? await localEngines(io) : [from]
   const asked: string[] = []
   for (const host of hosts) {
     const engine = new ApiClient(host)
@@ -307,6 +308,12 @@ async function findEngine(
   if (asked.length > 0) throw exitError(`No such image: ${name} (searched ${asked.join(', ')})`, 1)
   const text = `no container engine is reachable on this machine (${hosts.join(', ')})`
   throw exitError(`${text}: specify an engine with --from, or an archive with --input`, 1)
+}
+
+/** On a client, Docker runs in a virtual machine, and only its context knows the socket or pipe. */
+async function localEngines(io: CliIo): Promise<readonly string[]> {
+  if (io.isClient === true) return [(await findDockerHost(io)) || dockerSocket]
+  return [io.env['DOCKER_HOST'] || dockerSocket, hostDefault]
 }
 
 export async function inspectImage(

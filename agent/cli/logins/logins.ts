@@ -3,7 +3,6 @@
 
 import { decodeTextFile } from '../../../core/base/text-file.ts'
 import { registryOf } from '../../../core/spec/registry-login.ts'
-import { forbidCoreDumps } from '../../base/core-dump.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { promptForSecret, writeLine, writeWarning } from '../messages.ts'
@@ -31,7 +30,7 @@ export async function logIn(context: CommandContext): Promise<undefined> {
   const { api, args, flags, io } = context
   if (flags.isOn('ls')) return await listLogins(context)
   const registry = registryOf(args[0] ?? '')
-  forbidCoreDumps()
+  await io.forbidCoreDumps?.()
   const login = await askForLogin(io, {
     registry,
     user: flags.text('username'),

@@ -129,7 +129,7 @@ export async function loadFiles(
       values,
       projectPaths: projectPathsOf(project.files, {
         directory,
-        home: env['HOME'],
+        home: env['HOME'] && absolutePath(directory, env['HOME']),
         others: distinct.map(({ path }) => absolutePath(io.directory, `${path}/..`)),
       }),
       hasRelabelling: distinct.some(({ data }) => hasRelabelling(data)),

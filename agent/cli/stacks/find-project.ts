@@ -11,6 +11,7 @@ import { isMapping } from '../../../core/compose/reader.ts'
 import { absolutePath } from '../../../core/compose/resolve.ts'
 import type { StackRules } from '../../../core/compose/rules.ts'
 import { normalizeProjectName } from '../../../core/compose/stack-json.ts'
+import { windowsRootOf } from '../../../core/compose/windows-paths.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { parseCsv } from '../flags/csv.ts'
@@ -77,7 +78,7 @@ export async function findProject({ args, flags, io }: CommandContext): Promise<
   const withoutDotenv = env
   // The .env file of the current directory can set COMPOSE_FILE, and thereby the project directory.
   if (isDiscovered) env = await withDotenv(env, io.directory)
-  const paths = isDiscovered ? (listedFiles(env) ?? (await searchFiles(io))) : named
+  const paths = isDiscovered ? (listedFiles(io, env) ?? (await searchFiles(io))) : named
   const [first] = paths
   if (first === undefined) throw exitError('Specify a Compose file (with --compose-file)', 1)
   const directory = first === '-' ? io.directory : absolutePath(io.directory, `${first}/..`)
@@ -101,9 +102,10 @@ export async function findProject({ args, flags, io }: CommandContext): Promise<
   return { paths, sources, isDiscovered, directory, readVariables, found, stack }
 }
 
-function listedFiles(env: Environment): readonly string[] | undefined {
+function listedFiles(io: CliIo, env: Environment): readonly string[] | undefined {
   const list = env['COMPOSE_FILE'] ?? ''
-  const paths = list.split(env['COMPOSE_PATH_SEPARATOR'] || ':').filter((path) => path !== '')
+  const separator = windowsRootOf(io.directory) === '' ? ':' : ';'
+  const paths = list.split(env['COMPOSE_PATH_SEPARATOR'] || separator).filter((path) => path !== '')
   return paths.length === 0 ? undefined : paths
 }
 
@@ -111,7 +113,7 @@ async function searchFiles(io: CliIo): Promise<readonly string[]> {
   for (let directory = io.directory; ; directory = absolutePath(directory, '..')) {
     const base = await firstFile(io, directory, baseNames)
     if (base.length > 0) return [...base, ...(await firstFile(io, directory, overrideNames))]
-    if (directory === '/') break
+    if (directory === absolutePath(directory, '..')) break
   }
   throw exitError(
     `no Compose file found: neither ${io.directory} nor a parent directory contains one of ${baseNames.join(', ')}; specify a file with --compose-file`,

@@ -21,6 +21,7 @@ import {
 } from '../../../core/compose/service/bind-uses.ts'
 import type { LocalTree } from '../../../core/compose/service/sent-files.ts'
 import { scopedName } from '../../../core/compose/stack-json.ts'
+import { toWindows, windowsRootOf } from '../../../core/compose/windows-paths.ts'
 import type { PathKind } from '../../../core/object/node.ts'
 import { isCreatablePath, isDockerSocket } from '../../../core/object/volume/task-storage.ts'
 import { hostPathsLabel } from '../../../core/object/volume/volume.ts'
@@ -55,6 +56,7 @@ export async function withPlannedBinds(
   const hasPaths = projectPaths.devices.size > 0 || volumes.some(({ type }) => type === 'bind')
   const isPlanned = hasPaths || bridgingServices(file).length + homeServices(file).length > 0
   if (file.rules !== 'compose' || !isPlanned) {
+    refuseWindowsSources(loaded)
     checkContents(io, file, contents)
     return { loaded, contents }
   }
@@ -76,6 +78,7 @@ export async function withPlannedBinds(
   const nodes = found.nodes.map((node) => (isRepository ? { ...node, takesFiles: false } : node))
   const isLocal =
     !isRepository &&
+    io.isClient !== true &&
     api.host.startsWith('unix://') &&
     seesProject(nodes, uses, projectPaths.directory)
   const plan = planBinds(file, {
@@ -93,6 +96,7 @@ export async function withPlannedBinds(
   })
   const refusals = [...plan.problems, ...(await findCopyProblems(io, stack, plan.copies))]
   if (refusals.length > 0) throw refuse(refusals)
+  refuseWindowsSources({ ...loaded, file: plan.file })
   if (plan.summary !== '') writeLine(io.stderr, plan.summary)
   const differences = await findDifferences(context, stack, plan.compared)
   for (const warning of [...plan.warnings, ...differences])
@@ -113,6 +117,24 @@ export async function withPlannedBinds(
   checkContents(io, plan.file, all)
   await warnOfFormerConfigs(context, file, plan.file)
   return { loaded: planned, contents: all }
+}
+
+/** Throws if a service would mount a path of a client on Windows, which no node can have. */
+function refuseWindowsSources({ file, refuse }: LoadedFiles): void {
+  const remedy =
+    file.rules === 'compose'
+      ? 'use a named volume, or a path on the Linux nodes'
+      : 'deploy with "--rules compose" to send the files, or use a path on the Linux nodes'
+  const problems = Object.entries(file.services).flatMap(([key, { volumes = [] }]) =>
+    volumes.flatMap(({ type, source = '' }, index) => {
+      const path =
+        type === 'bind' ? source : (file.volumes?.[source]?.driver_opts?.['device'] ?? '')
+      if (windowsRootOf(path) === '') return []
+      const message = `service ${key} mounts ${toWindows(path)}, which only this machine has: ${remedy}`
+      return [{ place: ['services', key, 'volumes', index], message }]
+    }),
+  )
+  if (problems.length > 0) throw refuse(problems)
 }
 
 /** Reads ahead whatever the plan may ask for, because a repository's files need a download. */

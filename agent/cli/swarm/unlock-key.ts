@@ -2,7 +2,6 @@
 // after every restart.
 
 import { CodedError } from '../../../core/base/error.ts'
-import { forbidCoreDumps } from '../../base/core-dump.ts'
 import type { ApiClient } from '../api.ts'
 import type { InfoJson } from '../api-json.ts'
 import type { CliIo, CliOutput } from '../cli-io.ts'
@@ -69,7 +68,7 @@ export async function unlockSwarm({ api, io }: CommandContext): Promise<undefine
  * not shown.
  */
 export async function askForKey(io: CliIo, question: string): Promise<string> {
-  forbidCoreDumps()
+  await io.forbidCoreDumps?.()
   if (!io.stdin.isTty) return (await io.stdin.readLine()).trim()
   return (await promptForSecret(io, question)).trim()
 }

@@ -52,7 +52,7 @@ export async function showVersion({ api, flags, io }: CommandContext): Promise<n
     ApiVersion: server === undefined ? commandVersionMax : await api.version(),
     DefaultAPIVersion: commandVersionMax,
     ...libraryVersions(),
-    Os: process.platform,
+    Os: process.platform === 'win32' ? 'windows' : process.platform,
     Arch: process.arch === 'x64' ? 'amd64' : process.arch,
   }
   const data = { Client: client, Server: server ?? null }

@@ -1,6 +1,6 @@
 // Manages the connections from `agent ui` to the agent. Over ssh, all connections share one session
 // (ControlMaster in ssh_config(5)), whose control socket is in a directory that only the current
-// user can open.
+// user can open. OpenSSH for Windows cannot share sessions, so each connection logs in there.
 
 import { mkdtempSync, rmSync } from 'node:fs'
 import { tmpdir } from 'node:os'
@@ -47,7 +47,7 @@ export function openAgentConnection({ host, target }: ApiClient): AgentConnectio
     },
     close: async () => {
       shared.close()
-      await login?.close()
+      await login?.close?.()
     },
   }
 }
@@ -60,18 +60,20 @@ type Words = readonly [string, ...string[]]
  */
 const plainDirectory = /^[\w./-]{1,60}$/
 
-function sharedLogin([ssh, ...rest]: Words): { words: Words; close: () => Promise<void> } {
+/** Keepalive messages detect a broken connection, which would otherwise produce no error. */
+const keepalive = ['-o', 'ServerAliveInterval=10', '-o', 'ServerAliveCountMax=3']
+
+function sharedLogin([ssh, ...rest]: Words): { words: Words; close?: () => Promise<void> } {
+  if (process.platform === 'win32') return { words: [ssh, ...keepalive, ...rest] }
   const directory = mkdtempSync(join(plainDirectory.test(tmpdir()) ? tmpdir() : '/tmp', 'skep-ui-'))
   const options = [
     ...['ControlMaster=auto', `ControlPath=${directory}/ssh`],
     // The ssh session stays open for slightly longer than the idle timeout of `agent ui`. The time
     // is limited so that ssh exits by itself if this process is killed.
     `ControlPersist=${limits.uiUnseenMs / 1000 + 60}`,
-    // Keepalive messages detect a broken connection, which would otherwise produce no error.
-    ...['ServerAliveInterval=10', 'ServerAliveCountMax=3'],
   ].flatMap((option) => ['-o', option])
   return {
-    words: [ssh, ...options, ...rest],
+    words: [ssh, ...options, ...keepalive, ...rest],
     close: async () => {
       const how = { input: '', timeoutMs: 5_000, isQuiet: true }
       await runProgram([ssh, '-O', 'exit', ...options, ...rest], how)

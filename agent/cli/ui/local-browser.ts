@@ -9,9 +9,11 @@ import type { CliIo } from '../cli-io.ts'
 
 /**
  * Reports whether a local browser can be opened. Returns false over ssh, where the display belongs
- * to another machine, and under sudo, where the browser would run as root.
+ * to another machine, and under sudo, where the browser would run as root. Other systems than Linux
+ * do not report the owner of a connection, so the user opens the printed link there.
  */
 export function hasBrowser({ env }: Pick<CliIo, 'env'>): boolean {
+  if (process.platform !== 'linux') return false
   const isSet = (name: string): boolean => (env[name] ?? '') !== ''
   return ['DISPLAY', 'WAYLAND_DISPLAY'].some(isSet) && !['SSH_CONNECTION', 'SUDO_USER'].some(isSet)
 }

@@ -1,8 +1,9 @@
 // Implements `agent upgrade`, which starts, steers or shows an upgrade of the cluster's agents.
 
-import { resolve } from 'node:path'
 import { hasCode } from '../../../core/base/error.ts'
 import { parseDuration } from '../../../core/base/time.ts'
+import { absolutePath } from '../../../core/compose/resolve.ts'
+import { toWindows } from '../../../core/compose/windows-paths.ts'
 import { manualProcedure } from '../../../core/control/upgrade-plan.ts'
 import type { AgentFile } from '../../../core/object/agent-file.ts'
 import type { UpgradeProgress } from '../../../core/status/upgrade-progress.ts'
@@ -69,7 +70,9 @@ async function upload(context: CommandContext, request: object): Promise<object>
   const { uploadAgentFile } = await import('../client/agent-upload.ts')
   const opened: OpenAgentFile[] = []
   try {
-    for (const path of args) opened.push(await openAgentFile(resolve(io.directory, path)))
+    for (const path of args) {
+      opened.push(await openAgentFile(toWindows(absolutePath(io.directory, path))))
+    }
     const body = { ...request, Files: opened.map(({ file }) => fileJson(file)) }
     await supported(api.post('/skep/upgrade/check', { body }))
     for (const each of opened) {

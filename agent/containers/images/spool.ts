@@ -130,18 +130,18 @@ export function diskFullError(
 }
 
 /**
- * Writes an archive to an unlinked file, so that nothing remains if the user interrupts the
- * program. Archive members that are not needed become holes in that file and use no space. Throws
- * `not-supported`, `damaged-data` or the source's error.
+ * Writes an archive to the temporary file that `create` returns. Archive members that are not
+ * needed become holes in that file and use no space. Throws `not-supported`,
+ * `damaged-data` or the source's error.
  */
 export async function spoolUnnamed(
   source: AsyncIterable<Uint8Array>,
-  directory: string,
+  create: () => Promise<UnnamedFile>,
   isNeeded: (name: string) => boolean,
 ): Promise<{ readonly archive: FileRange; readonly close: () => void }> {
   const bytes = source[Symbol.asyncIterator]()
   const head = await takeHead(bytes)
-  const { file, path, close } = await openUnnamed(directory)
+  const { file, path, close } = await create()
   let [at, isKept] = [0, true]
   const pending: { readonly part: Uint8Array; readonly position: number }[] = []
   const write = (part: Uint8Array): void => {

@@ -22,7 +22,7 @@ t.test(
       version: '99.1.2',
       integrity: (arch) => `sha512-${arch}`,
     })
-    t.strictSame(manifest.engines, { node: '>=99.1.2 <100' })
+    t.strictSame(manifest.engines, files.manifest.engines, 'the client keeps its oldest version')
     t.notMatch(JSON.stringify([manifest, lock.packages['']]), process.versions.node)
     const changed = Object.entries(lock.packages).filter(
       ([place, entry]) => entry !== files.lock.packages[place],

@@ -1,0 +1,118 @@
+// Extracts the archive of `agent container cp` on any system. A container chooses the names and links
+// in the archive, so nothing is written through a link, and no name can lead out of the destination.
+
+import {
+  closeSync,
+  constants,
+  copyFileSync,
+  fchmodSync,
+  futimesSync,
+  lchownSync,
+  lstatSync,
+  mkdirSync,
+  openSync,
+  symlinkSync,
+  unlinkSync,
+  writeFileSync,
+} from 'node:fs'
+import { join } from 'node:path'
+import { CodedError, reasonOf } from '../../core/base/error.ts'
+import { codeOf } from '../../core/base/system-faults.ts'
+import type { LocalFiles } from '../cli/cli-io.ts'
+import { type TarEntry, TarReader } from '../containers/images/tar/tar-reader.ts'
+
+type Destination = Parameters<LocalFiles['unpack']>[1] & { readonly isWindows: boolean }
+
+/** Implements `LocalFiles.unpack`. A hard link becomes a copy, which every file system can store. */
+export async function unpackFiles(
+  archive: AsyncIterable<Uint8Array>,
+  to: Destination,
+): Promise<void> {
+  let file: { readonly fd: number; readonly mtime: number } | undefined
+  const closeFile = (): void => {
+    if (file === undefined) return
+    const { fd, mtime } = file
+    file = undefined
+    futimesSync(fd, mtime, mtime)
+    closeSync(fd)
+  }
+  const reader = new TarReader({
+    entry: (entry) => {
+      closeFile()
+      const fd = create(entry, to)
+      if (fd !== undefined) file = { fd, mtime: entry.mtime }
+    },
+    content: (bytes) => {
+      if (file !== undefined) writeFileSync(file.fd, bytes)
+    },
+  })
+  try {
+    for await (const bytes of archive) reader.push(bytes)
+    reader.finish()
+  } catch (cause) {
+    if (cause instanceof CodedError || codeOf(cause) === '') throw cause
+    throw refusal(`to ${to.directory}`, reasonOf(cause))
+  } finally {
+    closeFile()
+  }
+}
+
+/** Creates an entry, and returns its descriptor if it is a regular file. */
+function create(entry: TarEntry, to: Destination): number | undefined {
+  const { type, mode } = entry
+  const path = placeOf(entry.path, to)
+  // The destination directory itself is not modified.
+  if (path === to.directory) return undefined
+  const there = lstatSync(path, { throwIfNoEntry: false })
+  if (there !== undefined && there.isDirectory() !== (type === 'directory')) {
+    throw refusal(`over ${path}`, 'the source or the destination is a directory')
+  }
+  const source = type === 'hard-link' ? placeOf(entry.target, to) : undefined
+  const isSupported =
+    source === undefined
+      ? ['file', 'directory', 'symlink'].includes(type) && entry.sparse === undefined
+      : lstatSync(source).isFile()
+  if (!isSupported) throw refusal(textOf(entry.path), 'it is a special file')
+  if (there?.isDirectory() === false) unlinkSync(path)
+  const fd = type === 'file' ? openSync(path, 'wx', 0o600) : undefined
+  if (fd !== undefined) fchmodSync(fd, to.isWindows ? 0o666 : mode & 0o777)
+  else if (source !== undefined) copyFileSync(source, path, constants.COPYFILE_EXCL)
+  else if (type === 'symlink') symlinkSync(linkTargetOf(entry, to), path)
+  else if (there === undefined) mkdirSync(path, (mode & 0o777) | 0o700)
+  if (to.isOwned && !to.isWindows) lchownSync(path, entry.uid, entry.gid)
+  return fd
+}
+
+/** Returns the local path of a member, after it has checked that all its parents are directories. */
+function placeOf(member: string, { directory, name, isRoot, isWindows }: Destination): string {
+  const text = textOf(member)
+  // The first component is the name of the copied source, and is replaced by the destination's name.
+  const inner = text.split('/').filter((part) => part !== '' && part !== '.')
+  const names = [...(name === '.' ? [] : [name]), ...inner.slice(isRoot ? 0 : 1)]
+  return names.reduce((parent, part) => {
+    // Windows reads a backslash as a separator and a colon as a stream, and drops final dots.
+    if (part === '..' || (isWindows && /[\\:*?"<>|]|[. ]$/.test(part))) {
+      throw refusal(text, `this system does not allow the file name ${JSON.stringify(part)}`)
+    }
+    if (parent !== directory && !lstatSync(parent).isDirectory()) {
+      throw refusal(text, `${parent} is not a directory`)
+    }
+    return join(parent, part)
+  }, directory)
+}
+
+/** Windows would connect to the server of a target such as //server/share, and send credentials. */
+function linkTargetOf({ path, target }: TarEntry, { isWindows }: Destination): string {
+  if (!isWindows || !/^[\\/][\\/?]/.test(target)) return textOf(target)
+  throw refusal(textOf(path), 'it is a link to a network path')
+}
+
+/** Decodes a name of the archive, in which each character is one byte. */
+function textOf(bytes: string): string {
+  return Buffer.from(bytes, 'latin1').toString()
+}
+
+function refusal(what: string, reason: string): CodedError {
+  const remedy = 'use - as the destination to get a tar archive'
+  return new CodedError('invalid-argument', `cannot copy ${what}: ${reason}; ${remedy}`)
+}

@@ -1,0 +1,84 @@
+// The commands that need more than the agent's API, but do not need an agent on this machine. Both the
+// executable and the client (agent/client) have them.
+
+import { systemClock } from '../base/clock.ts'
+import { preferMemoryToSpeed } from '../base/small-machine.ts'
+import { type CliCommand, type CommandContext, none } from '../cli/command.ts'
+import { listFormatFlag } from '../cli/flags/common-flags.ts'
+
+/** Returns the text that `status` prints if the agent does not respond. */
+type Examiner = (call: CommandContext) => Promise<string>
+
+export function portableCommands(examine: Examiner): readonly CliCommand[] {
+  return [statusRow(examine), uiRow, licensesRow]
+}
+
+const statusRow = (examine: Examiner): CliCommand => ({
+  type: 'command',
+  name: 'status',
+  usage: '[OPTIONS]',
+  short: 'Show problems in the cluster and suggest fixes',
+  arguments: none,
+  flags: [
+    listFormatFlag,
+    { name: 'quiet', short: 'q', kind: 'bool', help: 'Only set the exit code' },
+    {
+      name: 'test-alert',
+      alias: 'tell',
+      kind: 'string',
+      help: 'Send a test alert to the URL stored in this secret; exit with status 1 if delivery fails',
+    },
+  ],
+  run: async (call) => {
+    if (call.flags.isSet('test-alert')) {
+      const { sendTestAlert: tellTarget } = await import('../cli/status/test-alert.ts')
+      return tellTarget(call)
+    }
+    const { showStatus } = await import('../cli/status/status.ts')
+    return showStatus(call, () => examine(call))
+  },
+})
+
+const uiRow: CliCommand = {
+  type: 'command',
+  name: 'ui',
+  usage: '[OPTIONS]',
+  short: 'Open the web UI in a browser',
+  arguments: none,
+  flags: [
+    {
+      name: 'listen-addr',
+      kind: 'string',
+      help: 'Serve a read-only web UI on this private IP address (not encrypted)',
+    },
+    {
+      name: 'port',
+      kind: 'uint',
+      help: 'Port of the web UI; 0 selects any free port',
+      default: '7377',
+    },
+  ],
+  run: async (call) => {
+    // V8 is configured to save memory, because this process runs for hours and mostly forwards log
+    // lines. With a busy log, heap growth and the optimizing compilers would otherwise nearly
+    // double the memory use.
+    preferMemoryToSpeed()
+    const { pageFiles } = await import('./page-files.ts')
+    const { runUi } = await import('../cli/ui/ui.ts')
+    return runUi(call, { files: pageFiles(), clock: systemClock })
+  },
+}
+
+const licensesRow: CliCommand = {
+  type: 'command',
+  name: 'licenses',
+  usage: '',
+  short: 'Print the licenses of all software in this executable',
+  arguments: none,
+  flags: [],
+  run: async ({ io }) => {
+    const { readAsset } = await import('../../net/base/assets.ts')
+    io.stdout.write(readAsset('LICENSE'))
+    return undefined
+  },
+}
