@@ -11,19 +11,18 @@ import {
   defaultSocket,
   defaultStateDirectory,
 } from '../base/daemon-flags.ts'
-import { preferMemoryToSpeed } from '../base/small-machine.ts'
 import { ApiClient } from '../cli/api.ts'
 import type { LocalCommands } from '../cli/cli.ts'
 import { between, type CliCommand, type CommandContext, exitError, none } from '../cli/command.ts'
 import { hostDefault, keyHost } from '../cli/daemon-host.ts'
 import { checkFlagVersions } from '../cli/flag-versions.ts'
-import { listFormatFlag } from '../cli/flags/common-flags.ts'
 import type { Flag, FlagValues } from '../cli/flags/flags.ts'
 import { parseNodeAddress } from '../cli/flags/swarm.ts'
 import { writeLine } from '../cli/messages.ts'
 import { dryRunFlag, initFlags, joinFlags, keyFileFlag } from '../cli/swarm/swarm-flags.ts'
 import type { DoctorPlaces } from './doctor.ts'
 import type { DaemonFlagValues, EnsureDaemonOptions } from './ensure-daemon.ts'
+import { portableCommands } from './portable-commands.ts'
 
 const daemonFlagNames = Object.keys(daemonFlags) as DaemonFlag[]
 
@@ -281,36 +280,6 @@ const doctorRow: CliCommand = {
 }
 
 /**
- * `status` also works with remote agents. It is nevertheless defined here, because it runs the
- * doctor's checks if the local agent does not respond.
- */
-const statusRow: CliCommand = {
-  type: 'command',
-  name: 'status',
-  usage: '[OPTIONS]',
-  short: 'Show problems in the cluster and suggest fixes',
-  arguments: none,
-  flags: [
-    listFormatFlag,
-    { name: 'quiet', short: 'q', kind: 'bool', help: 'Only set the exit code' },
-    {
-      name: 'test-alert',
-      alias: 'tell',
-      kind: 'string',
-      help: 'Send a test alert to the URL stored in this secret; exit with status 1 if delivery fails',
-    },
-  ],
-  run: async (call) => {
-    if (call.flags.isSet('test-alert')) {
-      const { sendTestAlert: tellTarget } = await import('../cli/status/test-alert.ts')
-      return tellTarget(call)
-    }
-    const { showStatus } = await import('../cli/status/status.ts')
-    return showStatus(call, () => examineWithoutAgent(call))
-  },
-}
-
-/**
  * Returns the doctor's findings about an unresponsive agent, or '' if the agent is not on this
  * machine.
  */
@@ -337,50 +306,6 @@ async function placesOf(config: DaemonConfig): Promise<DoctorPlaces> {
   }
 }
 
-const uiRow: CliCommand = {
-  type: 'command',
-  name: 'ui',
-  usage: '[OPTIONS]',
-  short: 'Open the web UI in a browser',
-  arguments: none,
-  flags: [
-    {
-      name: 'listen-addr',
-      kind: 'string',
-      help: 'Serve a read-only web UI on this private IP address (not encrypted)',
-    },
-    {
-      name: 'port',
-      kind: 'uint',
-      help: 'Port of the web UI; 0 selects any free port',
-      default: '7377',
-    },
-  ],
-  run: async (call) => {
-    // V8 is configured to save memory, because this process runs for hours and mostly forwards log
-    // lines. With a busy log, heap growth and the optimizing compilers would otherwise nearly
-    // double the memory use.
-    preferMemoryToSpeed()
-    const { pageFiles } = await import('./page-files.ts')
-    const { runUi } = await import('../cli/ui/ui.ts')
-    return runUi(call, { files: pageFiles(), clock: systemClock })
-  },
-}
-
-const licensesRow: CliCommand = {
-  type: 'command',
-  name: 'licenses',
-  usage: '',
-  short: 'Print the licenses of all software in this executable',
-  arguments: none,
-  flags: [],
-  run: async ({ io }) => {
-    const { readAsset } = await import('../../net/base/assets.ts')
-    io.stdout.write(readAsset('LICENSE'))
-    return undefined
-  },
-}
-
 /** ssh runs this command on the remote machine for `--host ssh://...`. */
 const dialStdioRow: CliCommand = {
   type: 'command',
@@ -404,9 +329,7 @@ export const localCommands: LocalCommands = [
   restartRow,
   stopRow,
   doctorRow,
-  statusRow,
-  uiRow,
-  licensesRow,
+  ...portableCommands(examineWithoutAgent),
   dialStdioRow,
 ]
 

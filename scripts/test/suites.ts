@@ -57,6 +57,7 @@ export const soakTests: readonly string[] = [
 /** Files of which `make soak` runs more variants than CI does (test/support/variants.ts). */
 export const variantTests: readonly string[] = [
   'test/build/packages.test.ts',
+  'test/e2e/client.test.ts',
   'test/e2e/cluster/init-scripts.test.ts',
   'test/e2e/cluster/upgrade.test.ts',
   'test/e2e/containers/engines.test.ts',

@@ -254,15 +254,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/outbound',
   ],
   'agent/ui': ['core/*', 'agent/base'],
-  'agent/cli': [
-    'core/*',
-    'net/base',
-    'net/native',
-    'agent/access',
-    'agent/base',
-    'agent/upgrade',
-    'agent/ui',
-  ],
+  'agent/cli': ['core/*', 'net/base', 'net/native', 'agent/base', 'agent/upgrade', 'agent/ui'],
   'agent/doctor': [
     'agent/firewall',
     'core/base',
@@ -274,6 +266,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/containers',
   ],
   'agent/daemon': ['core/*', 'net/*', 'agent/*'],
+  'agent/client': ['core/*', 'agent/base', 'agent/cli', 'agent/containers', 'agent/local'],
   'agent/local': ['core/*', 'net/*', 'agent/*'],
   agent: ['core/*', 'net/*', 'agent/*'],
 }
@@ -451,6 +444,7 @@ const nameRestrictions: readonly NameRestriction[] = [
       // allowed to run it.
       ...['agent/cli/process-io.ts', 'agent/daemon/unit-installer.ts', 'agent/local/selinux.ts'],
       ...['agent/daemon/init-script.ts', 'agent/daemon/own-service.ts'],
+      'agent/client/unpack-files.ts',
     ],
   },
   {
@@ -861,6 +855,7 @@ function unreached(texts: ReadonlyMap<string, SourceText>): string[] {
   const isEntry = (path: string): boolean =>
     path === 'agent/main.ts' ||
     path === 'agent/executable.ts' ||
+    path === 'agent/client/run-client.ts' ||
     path === 'agent/ui/page.ts' ||
     path.endsWith('.worker.ts') ||
     path.endsWith('.test.ts') ||
