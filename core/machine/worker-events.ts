@@ -108,6 +108,13 @@ export type WorkerEvent =
       readonly taskId: TaskId
       readonly download: ImageDownload | undefined
     }
+  /** The preparation of a task has begun to wait for something. An empty reason ends the wait. */
+  | {
+      readonly type: 'waitSeen'
+      readonly nowMs: number
+      readonly taskId: TaskId
+      readonly reason: string
+    }
   /** The ports on which a watched container is listening. */
   | ({
       readonly type: 'listenersSeen'

@@ -302,6 +302,9 @@ export class WorkerMachine {
       case 'downloadSeen':
         this.#update(event.taskId, (driver) => withDownload(driver, event.download))
         return
+      case 'waitSeen':
+        this.#update(event.taskId, (driver) => waitFor(driver, event.reason))
+        return
       case 'listenersSeen':
         this.#update(event.taskId, (driver) => listenersSeen(driver, event, event.nowMs))
         return

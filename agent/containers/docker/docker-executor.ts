@@ -168,7 +168,8 @@ class DockerExecutor {
         const info = await this.#client.call({ method: 'GET', path: '/info' }, signal)
         return parseDescription(info)
       },
-      prepare: (task, signal) => this.#attempt(() => this.#prepare(task, signal), signal),
+      prepare: (task, signal, onWait) =>
+        this.#attempt(() => this.#prepare(task, signal, onWait), signal),
       downloadOf: (id) => this.#images.downloadOf(id),
       start: (task, signal) => {
         const start = (): Promise<Started> => this.#start(task, signal)
@@ -231,15 +232,16 @@ class DockerExecutor {
     return this.#reclaimer.withRoom(0, () => operation().catch(explain))
   }
 
-  async #prepare(task: Task, signal: AbortSignal): Promise<{ containerId: string }> {
+  async #prepare(
+    task: Task,
+    signal: AbortSignal,
+    onWait?: (reason: string) => void,
+  ): Promise<{ containerId: string }> {
     const adopted = await this.#adopt(task, signal)
     // An existing container that has several networks and has never been started is recreated. An
     // earlier attempt to create it may have been interrupted before all networks were connected.
     const isWhole = adopted?.state !== 'created' || task.networks.length < 2
-    if (adopted !== undefined && isWhole) {
-      if (adopted.state === 'created') await this.#awaitSwarmContainers(task, signal)
-      return { containerId: adopted.id }
-    }
+    if (adopted !== undefined && isWhole) return { containerId: adopted.id }
     if (adopted !== undefined) await this.#remove(task.id, signal)
     const files = await this.#placeFiles(task, signal)
     const { nodeId, ownPaths } = this.#options
@@ -249,6 +251,9 @@ class DockerExecutor {
     const requestOf = await requestBuilderFor(task.serviceLabels, () => this.#client.setup(signal))
     const request = requestOf(config, { engineVersion, endpoints })
     const pulled = await this.#images.ensure(task, signal)
+    // The container must not exist during this wait, because a restarted agent would start it.
+    const { clock } = this.#options
+    await awaitSwarmContainers(task, { client: this.#client, clock, signal, onWait })
     // Volumes are created only after the image has been pulled. A volume that was created earlier
     // would be unused during a long pull, and might be removed.
     const image = pulled.name ?? config.image
@@ -278,7 +283,6 @@ class DockerExecutor {
       await this.#volumes.undo(volumes, neverAborted)
       throw error
     }
-    await this.#awaitSwarmContainers(task, signal)
     return { containerId }
   }
 
@@ -307,20 +311,6 @@ class DockerExecutor {
     const path = `/images/${encodeURIComponent(pulled.name ?? imageOf(task.spec.container))}/json`
     const inspect = (): Promise<unknown> => this.#client.call({ method: 'GET', path }, signal)
     if ((await this.#ignoring('not-found', inspect)) === undefined) throw missingImage(task, pulled)
-  }
-
-  /**
-   * Waits until no Docker Swarm container uses the task's volumes or ports. Removes the task's
-   * container if the wait fails.
-   */
-  async #awaitSwarmContainers(task: Task, signal: AbortSignal): Promise<void> {
-    try {
-      const { clock } = this.#options
-      await awaitSwarmContainers(task, { client: this.#client, clock, signal })
-    } catch (error) {
-      await this.#remove(task.id, neverAborted)
-      throw error
-    }
   }
 
   /**

@@ -1,8 +1,9 @@
 // Delays a task while a Docker Swarm container on the same engine uses the task's volumes or host
 // ports. This happens when a user migrates the same stacks from Swarm. Waiting ensures that two
 // databases never write to one volume, and that the host port is free when the task starts.
+//
+// The wait has no time limit, because a failure would use up the task's restart attempts.
 
-import { CodedError } from '../../../core/base/error.ts'
 import { list, number, record, text, texts } from '../../../core/base/loose-json.ts'
 import type { Task } from '../../../core/object/task.ts'
 import type { Clock } from '../../base/clock.ts'
@@ -10,11 +11,46 @@ import { nodeLabel, taskLabel } from '../labels.ts'
 import type { DockerClient } from './docker-client.ts'
 
 /**
- * How long a task waits for a Docker Swarm container to release a volume or port before the task
- * reports a conflict. The containers of a removed Swarm service normally exit much sooner.
+ * How long a Swarm container that is not running keeps a volume. Swarm deletes the containers of a
+ * removed service at once, so such a container normally means that Swarm is restarting its task.
  */
-const waitMsMax = 60_000
+const restartMsMax = 60_000
 const lookMs = 250
+
+interface WaitOptions {
+  readonly client: Pick<DockerClient, 'call'>
+  readonly clock: Pick<Clock, 'sleep' | 'steadyMs'>
+  readonly signal: AbortSignal
+  /** Receives the reason for the wait whenever it changes, and '' at the end. */
+  readonly onWait?: ((reason: string) => void) | undefined
+}
+
+interface Holder {
+  readonly what: string
+  readonly service: string
+  readonly isRunning: boolean
+}
+
+/** Waits until no Swarm container uses a resource that the task needs. */
+export async function awaitSwarmContainers(task: Task, options: WaitOptions): Promise<void> {
+  const { client, clock, signal, onWait } = options
+  const needs = needsOf(task)
+  if (needs.size === 0) return
+  const query = { all: true, filters: { label: [taskLabel] } }
+  let seenRunningMs = clock.steadyMs()
+  for (let reported = ''; ; await clock.sleep(lookMs, signal)) {
+    const answer = await client.call({ method: 'GET', path: '/containers/json', query }, signal)
+    const holders = list(answer).flatMap((each) => heldBy(each, needs))
+    if (holders.some(({ isRunning }) => isRunning)) seenRunningMs = clock.steadyMs()
+    const [first] = clock.steadyMs() - seenRunningMs > restartMsMax ? [] : holders
+    const reason = first
+      ? `waiting for Docker Swarm to release ${first.what}, and starts when ${first.service} is removed from Swarm`
+      : ''
+    if (reason !== reported) onWait?.(reason)
+    if (first === undefined) return
+    reported = reason
+  }
+}
 
 /**
  * Returns the resources that the task needs exclusively, such as "volume shop_data" and "port
@@ -32,46 +68,19 @@ function needsOf(task: Task): ReadonlySet<string> {
   return new Set([...volumes, ...ports])
 }
 
-/**
- * Waits until no Swarm container uses a resource that the task needs. After one minute, throws
- * `failed-precondition` with the name of the container.
- */
-export async function awaitSwarmContainers(
-  task: Task,
-  options: { readonly client: DockerClient; readonly clock: Clock; readonly signal: AbortSignal },
-): Promise<void> {
-  const { client, clock, signal } = options
-  const needs = needsOf(task)
-  if (needs.size === 0) return
-  const filters = { label: [taskLabel], status: ['running', 'paused'] }
-  const deadlineMs = clock.steadyMs() + waitMsMax
-  for (;;) {
-    const request = { method: 'GET', path: '/containers/json', query: { filters } } as const
-    const found = list(await client.call(request, signal)).flatMap((each) => heldBy(each, needs))
-    const [first] = found
-    if (first === undefined) return
-    if (clock.steadyMs() > deadlineMs) {
-      throw new CodedError(
-        'failed-precondition',
-        `${first.what} is in use by ${first.container} of the Docker Swarm on this node; stop its service in Swarm with "docker service scale SERVICE=0" or "docker service rm"`,
-      )
-    }
-    await clock.sleep(lookMs, signal)
-  }
-}
-
-function heldBy(
-  answer: unknown,
-  needs: ReadonlySet<string>,
-): readonly { readonly what: string; readonly container: string }[] {
+function heldBy(answer: unknown, needs: ReadonlySet<string>): readonly Holder[] {
   const container = record(answer)
-  if (Object.hasOwn(texts(container['Labels']), nodeLabel)) return []
+  const labels = texts(container['Labels'])
+  if (Object.hasOwn(labels, nodeLabel)) return []
   const volumes = list(container['Mounts']).map(record)
   const ports = list(container['Ports']).map(record)
   const held = [
     ...volumes.filter(({ RW }) => RW !== false).map(({ Name }) => `volume ${text(Name)}`),
     ...ports.map(({ PublicPort, Type }) => `port ${number(PublicPort)}/${text(Type)}`),
   ]
-  const name = text(list(container['Names'])[0]).replace(/^\//, '')
-  return held.filter((what) => needs.has(what)).map((what) => ({ what, container: name }))
+  const service = labels['com.docker.swarm.service.name'] ?? 'its service'
+  const isRunning = ['running', 'paused'].includes(text(container['State']))
+  return [...needs]
+    .filter((what) => held.includes(what))
+    .map((what) => ({ what, service, isRunning }))
 }
