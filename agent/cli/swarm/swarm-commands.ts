@@ -100,6 +100,28 @@ const caCommand: CliCommand = {
 
 export const swarmCommands: readonly CliCommand[] = [
   caCommand,
+  {
+    type: 'command',
+    name: 'import',
+    usage: '[OPTIONS] [STACK...]',
+    short: 'Copy the stacks of a running Docker Swarm into this cluster',
+    arguments: atLeast(0),
+    flags: [
+      dryRunFlag,
+      {
+        name: 'from',
+        kind: 'string',
+        help: 'Docker socket of a Swarm manager',
+        default: 'unix:///var/run/docker.sock',
+      },
+      {
+        name: 'include',
+        kind: 'list',
+        help: 'Start this service immediately, although it could then run twice',
+      },
+    ],
+    run: async (context) => (await import('./import.ts')).importSwarm(context),
+  },
   initCommand,
   {
     type: 'command',

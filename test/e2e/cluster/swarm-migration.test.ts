@@ -1,190 +1,383 @@
-// Migrates a real Swarm to Skep on the same three machines, following docs/migrating-from-swarm.md. The
-// agents are installed next to the Swarm. Each stack is deployed on Skep and removed from the
-// Swarm, and finally the machines leave the Swarm.
+// Migrates a real Swarm to Skep on the same two machines, following docs/migrating-from-swarm.md and
+// without editing a file. A proxy finds the application through Docker's socket, and each request
+// adds a row to a database. CI uses shell scripts for both, and `make soak` also uses Traefik and
+// PostgreSQL.
 
-import { writeFileSync } from 'node:fs'
+import { mkdirSync, readFileSync, writeFileSync } from 'node:fs'
 import { join } from 'node:path'
+import { setTimeout as sleep } from 'node:timers/promises'
 import t from 'tap'
-import { type Agent, startAgent } from '../../support/agent.ts'
-import { docker, mustDocker } from '../../support/docker-cli.ts'
+import { formatShellWords } from '../../../agent/base/shell.ts'
+import { traefikProgram } from '../../../scripts/lab/conda-programs.ts'
+import { agentCommand, startAgent } from '../../support/agent.ts'
+import { mustDocker } from '../../support/docker-cli.ts'
 import { startEngine } from '../../support/engine.ts'
-import { importTestImages } from '../../support/images/images.ts'
+import { applicationsOf, loadApplications } from '../../support/images/applications.ts'
+import { importImage, shellImage } from '../../support/images/images.ts'
 import { openLab } from '../../support/lab.ts'
+import { selectVariants } from '../../support/variants.ts'
 import { waitFor } from '../../support/wait.ts'
-import { shell, web1 } from '../support/one-node.ts'
 
-t.setTimeout(300_000)
+t.setTimeout(900_000)
+
+const shell = 'skep/shell:1'
+const serve = `["sh", "-c", "trap 'exit 0' TERM; httpd -f -p 8080 -h /www & wait"]`
+const page = (command: string): string =>
+  `#!/bin/sh\nbody=$(${command}) && printf '\\r\\n%s' "$body" || printf 'Status: 502\\r\\n\\r\\n'\n`
+const mountPage = (source: string): string =>
+  `configs: [{ source: ${source}, target: /www/cgi-bin/rows, mode: 0555 }]`
+
+/** The parts of the stack files that differ between the variants. */
+interface Variant {
+  readonly proxy: string
+  readonly image: string
+  readonly database: string
+  /** A command that adds a row and prints the number of rows. */
+  readonly insert: string
+}
+
+const variants: Readonly<Record<string, () => Promise<Variant>>> = {
+  scripts: async () => ({
+    // The image has links to /usr, so that it can run the machine's curl.
+    proxy: `command: ${serve}
+    ${mountPage('route')}
+    volumes: ["/var/run/docker.sock:/var/run/docker.sock:ro", "/usr:/usr:ro"]`,
+    image: shell,
+    database: `command: ${serve}
+    ${mountPage('store')}`,
+    insert: 'timeout 2 wget -qO- http://db:8080/cgi-bin/rows?$(cat /run/secrets/password)',
+  }),
+  'Traefik and PostgreSQL': async () => ({
+    proxy: `command: [/traefik, "--entrypoints.web.address=:8080", --providers.swarm.exposedByDefault=false,
+      --providers.swarm.network=proxy, --providers.swarm.refreshSeconds=1, --global.checkNewVersion=false]
+    volumes: ["/var/run/docker.sock:/var/run/docker.sock:ro", "${await traefikProgram()}:/traefik:ro"]`,
+    image: 'postgres:17',
+    database: 'environment: { POSTGRES_PASSWORD_FILE: /run/secrets/password }',
+    insert: `PGCONNECT_TIMEOUT=2 PGPASSWORD=$(cat /run/secrets/password) /usr/local/bin/psql -qAt -h db -U postgres -c 'CREATE TABLE IF NOT EXISTS visit (at timestamp); INSERT INTO visit VALUES (now()); SELECT count(*) FROM visit'`,
+  }),
+}
 
 // The stacks use host-mode ports and DNS round robin, because Swarm's routing mesh and virtual IPs
 // need IPVS in the kernel.
-const shopFile = `
-version: "3.8"
+function filesOf(
+  { proxy, image, database, insert }: Variant,
+  directory: string,
+): Record<string, string> {
+  const onManager = 'endpoint_mode: dnsrr, placement: { constraints: [node.role == manager] }'
+  return {
+    'edge.yml': `version: "3.8"
 services:
-  db:
+  proxy:
     image: ${shell}
-    command: ["sh", "-c", "cat /run/secrets/password /motd >> /data/starts; trap 'exit 0' TERM; sleep 1d & wait"]
-    networks: [back]
-    secrets: [password]
-    configs: [{ source: motd, target: /motd }]
-    volumes: ["data:/data"]
-    deploy: { endpoint_mode: dnsrr, placement: { constraints: [node.hostname == n2] } }
-networks: { back: { driver: overlay } }
-volumes: { data: {} }
-secrets: { password: { external: true } }
-configs: { motd: { external: true } }
-`
-const siteFile = `
-version: "3.8"
+    ${proxy}
+    ports: [{ target: 8080, published: 80, mode: host }]
+    networks: [proxy]
+    deploy: { mode: global, ${onManager} }
+networks: { proxy: { external: true } }
+configs: { route: { file: ./route } }
+`,
+    'shop.yml': `version: "3.8"
 services:
   web:
-    image: ${web1}
-    ports: [{ target: 8080, published: 8080, mode: host }]
-    networks: [front]
-    deploy: { replicas: 3, endpoint_mode: dnsrr, placement: { max_replicas_per_node: 1 } }
-networks: { front: { driver: overlay } }
-`
-
-const lab = await openLab({ hosts: 3 })
-t.teardown(() => lab.close())
-const files = { shop: join(lab.directory, 'shop.yml'), site: join(lab.directory, 'site.yml') }
-writeFileSync(files.shop, shopFile)
-writeFileSync(files.site, siteFile)
-const engines = await Promise.all(
-  lab.hosts.map(async (host) => {
-    const engine = await startEngine(host)
-    await importTestImages(engine)
-    return engine
-  }),
-)
-
-/** Runs the docker CLI directly against the engine of the given host. */
-function swarm(place: number, ...args: readonly string[]): Promise<string> {
-  return mustDocker({ host: engines[place]?.url ?? '' }, ...args)
-}
-
-function containerOf(service: string, place: number): Promise<string> {
-  const filter = `label=com.docker.swarm.service.name=${service}`
-  return swarm(place, 'ps', '--quiet', '--filter', filter, '--filter', 'status=running')
-}
-
-/** Returns everything that the database has written to its volume. */
-function rows(): Promise<string> {
-  return swarm(1, 'run', '--rm', '--volume', 'shop_data:/data', shell, 'cat', '/data/starts')
-}
-
-const agents: Agent[] = []
-const first = (): Agent => agents[0] as Agent
-
-async function stateOf(stack: string): Promise<readonly string[]> {
-  const flags = ['--filter', 'desired-state=running', '--format', '{{.CurrentState}}']
-  const text = await first().mustCli('stack', 'ps', ...flags, stack)
-  return text.split('\n').map((line) => line.split(' ')[0] ?? '')
-}
-
-/** Waits until Skep has exactly `count` containers, all created but not started. */
-async function awaitMade(count: number): Promise<void> {
-  await waitFor({ what: `${count} containers that wait`, timeoutMs: 50_000 }, async () => {
-    const filters = ['--filter', 'label=skep.node', '--format', '{{.Status}}']
-    const all = await Promise.all([0, 1, 2].map((place) => swarm(place, 'ps', '--all', ...filters)))
-    const states = all.flatMap((text) => text.split('\n').filter(Boolean))
-    return states.length === count && states.every((state) => state === 'Created')
-  })
-}
-
-t.test('a real Swarm runs two stacks, one of them with a database', async (t) => {
-  const { address = '' } = lab.hosts[0] ?? {}
-  await swarm(0, 'swarm', 'init', '--advertise-addr', address)
-  const token = await swarm(0, 'swarm', 'join-token', '--quiet', 'manager')
-  for (const place of [1, 2]) await swarm(place, 'swarm', 'join', '--token', token, address)
-  const input = { host: engines[0]?.url ?? '' }
-  await mustDocker({ ...input, input: 'horse\n' }, 'secret', 'create', 'password', '-')
-  await mustDocker({ ...input, input: 'hello\n' }, 'config', 'create', 'motd', '-')
-  for (const [stack, path] of Object.entries(files)) {
-    await swarm(0, 'stack', 'deploy', '--resolve-image=never', '--compose-file', path, stack)
+    image: ${image}
+    command: ${serve}
+    stop_signal: SIGTERM
+    ${mountPage('insert')}
+    secrets: [password]
+    networks: [proxy, back]
+    deploy: { ${onManager}, labels: [traefik.enable=true, "traefik.http.routers.shop.rule=PathPrefix(\`/\`)",
+      traefik.http.services.shop.loadbalancer.server.port=8080] }
+  db:
+    image: ${image}
+    ${database}
+    secrets: [password, key]
+    volumes: ["data:/var/lib/postgresql/data"]
+    networks: [back]
+    deploy:
+      endpoint_mode: dnsrr
+      restart_policy: { max_attempts: 1 }
+      placement: { constraints: [node.labels.disk == ssd] }
+  mailer:
+    image: ${shell}
+    command: ["sh", "-c", "echo start >> /spool/log; trap 'sleep 2; echo stop >> /spool/log; exit' TERM; sleep 1d & wait"]
+    volumes: ["${directory}/spool:/spool"]
+    networks: [back]
+    deploy: { ${onManager} }
+networks: { proxy: { external: true }, back: { ipam: { config: [{ subnet: 10.0.9.0/24 }] } } }
+volumes: { data: {} }
+secrets: { password: { external: true }, key: { file: ./key } }
+configs: { insert: { file: ./insert }, store: { file: ./store } }
+`,
+    key: 'only on the worker\n',
+    insert: page(insert),
+    route: page(
+      `timeout 2 wget -qO- http://$(/usr/bin/curl -s --unix-socket /var/run/docker.sock 'http://d/services?filters=%7B%22label%22:%7B%22traefik.enable%22:true%7D%7D' | grep -o 'shop_web' | head -1):8080/cgi-bin/rows`,
+    ),
+    store: page(
+      'cd /var/lib/postgresql/data && [ "$QUERY_STRING" = "$(cat /run/secrets/password)" ] && echo row >> rows && wc -l < rows',
+    ),
   }
-  await waitFor({ what: 'stacks on the Swarm', timeoutMs: 90_000 }, async () => {
-    const all = [0, 1, 2].map((place) => containerOf('site_web', place))
-    return (await Promise.all([...all, containerOf('shop_db', 1)])).every((id) => id !== '')
-  })
-  t.equal(await rows(), 'horse\nhello')
-})
+}
 
-t.test('init names the process that uses its port and suggests --listen-addr', async (t) => {
-  for (const [place, host] of lab.hosts.entries()) {
-    const engine = engines[place]
-    if (engine !== undefined) agents.push(await startAgent(host, { engine }))
-  }
-  const refused = await first().cli('init')
-  t.match(refused.stderr, /:2377: the address is in use by dockerd \(process \d+\)/)
-  const flag = /--listen-addr \S+:2378/.exec(refused.stderr)?.[0] ?? ''
-  t.match(await first().mustCli('init', ...flag.split(' ')), /agent join \S+:2378\n/)
-  const token = await first().mustCli('token', 'manager', '-q')
-  for (const agent of agents.slice(1)) {
-    await agent.mustCli('join', '--listen-addr', '0.0.0.0:2378', token)
-  }
-  await waitFor({ what: 'three nodes', timeoutMs: 30_000 }, async () => {
-    const text = await first().mustCli('node', 'ls', '--format', '{{.Status}}')
-    return text === 'Ready\nReady\nReady'
-  })
-})
+for (const name of selectVariants(Object.keys(variants), ['scripts'])) {
+  t.test(`a Swarm with ${name} moves to Skep`, async (t) => {
+    const variant = await (variants[name] as () => Promise<Variant>)()
+    const lab = await openLab({ hosts: 2 })
+    t.teardown(() => lab.close())
+    const [n1, n2] = [lab.host(0), lab.host(1)]
+    const pathOf = (file: string): string => join(lab.directory, file)
+    const files = filesOf(variant, lab.directory)
+    for (const [file, content] of Object.entries(files)) writeFileSync(pathOf(file), content)
+    mkdirSync(pathOf('spool'))
+    const [engine1, engine2] = await Promise.all([startEngine(n1), startEngine(n2)])
+    const links = ['lib', 'lib64'].map((path) => ({ path, link: `usr/${path}` }))
+    for (const engine of [engine1, engine2]) {
+      await engine.host.run(['ln', '-s', engine.socket, '/run/docker.sock'])
+      await importImage(engine, { ...shellImage(), files: links })
+      if (variant.image !== shell)
+        await loadApplications(engine, await applicationsOf(`  image: ${variant.image}`))
+    }
+    const swarm = (...args: readonly string[]): Promise<string> =>
+      mustDocker({ host: engine1.url }, ...args)
+    const worker = (...args: readonly string[]): Promise<string> =>
+      mustDocker({ host: engine2.url }, ...args)
+    const addRow = async (): Promise<number> => {
+      const text = await n1.fetch('http://127.0.0.1/cgi-bin/rows', 3_000)
+      if (!/^\d+$/.test(text)) throw new Error(`the site responded with ${text}`)
+      return Number(text)
+    }
 
-t.test(
-  'each stack is deployed next to the old stack and starts when the old stack is removed',
-  async (t) => {
-    const secret = await swarm(
-      1,
-      'exec',
-      await containerOf('shop_db', 1),
-      'cat',
-      '/run/secrets/password',
+    await swarm('swarm', 'init', '--advertise-addr', n1.address)
+    await worker(
+      'swarm',
+      'join',
+      '--token',
+      await swarm('swarm', 'join-token', '-q', 'worker'),
+      n1.address,
     )
-    const data = await swarm(0, 'config', 'inspect', '--format', '{{json .Spec.Data}}', 'motd')
-    const config = Buffer.from(JSON.parse(data), 'base64').toString()
-    const own = { host: first().url }
-    await mustDocker({ ...own, input: `${secret}\n` }, 'secret', 'create', 'password', '-')
-    await mustDocker({ ...own, input: config }, 'config', 'create', 'motd', '-')
-    const deploy = (stack: 'shop' | 'site'): Promise<string> =>
-      first().mustCli('stack', 'deploy', '--resolve-image=never', '-c', files[stack], stack)
-    await deploy('shop')
-    await deploy('site')
-    await awaitMade(4)
-    await first().mustCli('stack', 'rm', 'site')
-    await awaitMade(1)
-    await deploy('site')
-    await awaitMade(4)
-    t.equal(await rows(), 'horse\nhello', 'two databases never use the volume at the same time')
-    t.match(await lab.host(0).fetch('http://127.0.0.1:8080/'), 'version 1.0')
+    await swarm('node', 'update', '--label-add', 'disk=ssd', 'n2')
+    await swarm('network', 'create', '--driver', 'overlay', '--attachable', 'proxy')
+    await mustDocker({ host: engine1.url, input: 'horse' }, 'secret', 'create', 'password', '-')
+    for (const stack of ['edge', 'shop'])
+      await swarm('stack', 'deploy', '--resolve-image=never', '-c', pathOf(`${stack}.yml`), stack)
+    const once = [
+      '--detach',
+      '--no-resolve-image',
+      '--network',
+      'host',
+      '--restart-condition',
+      'none',
+    ]
+    await swarm('service', 'create', ...once, '--name', 'setup', shell, 'true')
+    await swarm('run', '--detach', '--init', '--network', 'proxy', '--name', 'visitor', shell)
+    const [agent, second] = await Promise.all([
+      startAgent(n1, { engine: engine1 }),
+      startAgent(n2, { engine: engine2 }),
+    ])
+    const describeSwarm = (): Promise<string> => swarm('stack', 'ps', '--no-trunc', 'shop')
+    await waitFor({ what: 'site on Swarm', timeoutMs: 120_000, describe: describeSwarm }, addRow)
+    await waitFor(
+      { what: 'settled tasks', timeoutMs: 60_000, describe: describeSwarm },
+      async () => {
+        const tasks = (await engine1.json({ path: '/tasks' })) as {
+          DesiredState: string
+          Status: { State: string }
+        }[]
+        return tasks.every(({ DesiredState, Status }) =>
+          DesiredState === 'running'
+            ? Status.State === 'running'
+            : Status.State === 'complete' || Status.State === 'failed',
+        )
+      },
+    )
+    // The manager now looks as if the database had run there once.
+    await swarm('node', 'update', '--label-add', 'disk=ssd', 'n1')
+    await swarm('volume', 'create', 'shop_data')
 
-    for (const stack of Object.keys(files)) await swarm(0, 'stack', 'rm', stack)
-    await waitFor({ what: 'stacks on Skep', timeoutMs: 60_000 }, async () => {
-      const states = [...(await stateOf('shop')), ...(await stateOf('site'))]
-      return states.length === 4 && states.every((state) => state === 'Running')
+    const importing = (...args: readonly string[]) =>
+      agent.cli('swarm', 'import', '--from', engine1.url, ...args)
+    const objectsOf = (
+      target: Pick<typeof engine1, 'json'>,
+      kinds: readonly string[],
+    ): Promise<unknown> =>
+      Promise.all(
+        kinds.map(async (kind) => {
+          const all = (await target.json({ path: `/${kind}` })) as unknown[]
+          return all.map((each) => JSON.stringify(each)).toSorted()
+        }),
+      )
+    const swarmObjects = (): Promise<unknown> =>
+      objectsOf(engine1, ['services', 'tasks', 'nodes', 'networks', 'secrets', 'configs'])
+    /** Runs printed commands on the manager. The stand-in for ssh runs its command against n2's engine. */
+    const paste = async (commands: string): Promise<void> => {
+      const script = `agent() { ${formatShellWords([...agentCommand(), '-H', agent.url])} "$@"; }
+ssh() { shift; DOCKER_HOST=${engine2.url} sh -c "$*"; }
+${commands}`
+      const ended = await n1.run(['sh', '-ec', script], 120_000)
+      if (ended.code !== 0) throw new Error(`${commands}\n${ended.stdout}${ended.stderr}`)
+    }
+    const before = await swarmObjects()
+
+    await t.test(
+      'init names the process that uses its port and suggests --listen-addr',
+      async (t) => {
+        const refused = await agent.cli('init')
+        t.match(refused.stderr, /:2377: the address is in use by dockerd \(process \d+\)/)
+        const flag = /--listen-addr \S+:2378/.exec(refused.stderr)?.[0] ?? ''
+        t.match(await agent.mustCli('init', ...flag.split(' ')), /agent join \S+:2378\n/)
+      },
+    )
+
+    await t.test('the import lists all obstacles, and its remedies remove them', async (t) => {
+      const refused = await importing('shop')
+      t.equal(refused.code, 1)
+      t.match(refused.stderr, /node n2 is not a ready node of Skep/)
+      t.match(refused.stderr, /Import all of them: shop edge\n/)
+      t.same(await objectsOf(agent, ['services', 'secrets', 'configs']), [[], [], []])
+      t.match((await agent.cli('swarm', 'import', '--from', agent.url)).stderr, /is a Skep agent/)
+      t.match((await agent.cli('swarm', 'import', '--from', engine2.url)).stderr, /is a worker/)
+      await second.mustCli(
+        'join',
+        '--listen-addr',
+        '0.0.0.0:2378',
+        await agent.mustCli('token', 'worker', '-q'),
+      )
+      await paste(
+        /shop_key can be read only on n2\. Run: (.*)/.exec(refused.stderr)?.[1] ?? 'false',
+      )
     })
-    t.equal(
-      await rows(),
-      'horse\nhello\nhorse\nhello',
-      'the volume, the secret and the config were migrated',
-    )
-  },
-)
 
-t.test('Skep keeps working after the machines leave the Swarm', async (t) => {
-  for (const place of [2, 1, 0]) await swarm(place, 'swarm', 'leave', '--force')
-  t.same([...(await stateOf('shop')), ...(await stateOf('site'))], Array(4).fill('Running'))
-  const client = { host: first().url }
-  await mustDocker(
-    client,
-    ...['service', 'create', '--quiet', '--name', 'mesh', '--network', 'site_front'],
-    ...['--publish', '8090:8080', '--constraint', 'node.hostname==n3', web1],
-  )
-  for (const { address } of lab.hosts) {
-    t.match(await lab.host(0).fetch(`http://${address}:8080/`), 'version 1.0')
-    t.match(await lab.host(0).fetch(`http://${address}:8090/`), 'version 1.0')
-  }
-  const web = await containerOf('site_web', 0)
-  const asked = ['exec', web, 'wget', '-q', '-O', '-', 'http://mesh:8080/']
-  const answer = await docker({ host: engines[0]?.url ?? '' }, ...asked)
-  t.match(answer, { code: 0, stdout: /version 1\.0/, stderr: '' })
-  const names = await swarm(0, 'network', 'ls', '--filter', 'scope=swarm', '--format', '{{.Name}}')
-  t.equal(names, '', 'the engine has no network of the Swarm')
-})
+    await t.test('--dry-run prints the plan, and changes neither cluster', async (t) => {
+      const kinds = ['services', 'secrets', 'configs']
+      const own = await objectsOf(agent, kinds)
+      const { stdout, stderr } = await waitFor({ what: 'plan', timeoutMs: 60_000 }, async () => {
+        const ended = await importing('--dry-run')
+        if (ended.code !== 0) throw new Error(ended.stderr)
+        return ended
+      })
+      t.comment(`${stdout}${stderr}`)
+      t.match(stdout, 'edge and shop share the network proxy')
+      t.match(stdout, 'shop_db will run on n2')
+      t.match(stdout, 'setup is imported stopped, because it is a job')
+      t.match(stderr, "Standalone containers use Swarm's network proxy")
+      t.same(await objectsOf(agent, kinds), own)
+      t.equal(await agent.mustCli('node', 'inspect', '-f', '{{len .Spec.Labels}}', 'n2'), '0')
+      t.same(await swarmObjects(), before)
+    })
+
+    const taskIds = (): Promise<string> =>
+      agent.mustCli('service', 'ps', '-q', 'edge_proxy', 'shop_web', 'shop_db', 'shop_mailer')
+    const describe = async (): Promise<string> =>
+      `${(await agent.cli('status')).stdout}${await agent.mustCli('stack', 'ps', '--no-trunc', 'shop')}`
+    const spool = (): string => readFileSync(pathOf('spool/log'), 'utf8')
+    let commands = ''
+
+    await t.test(
+      'the import starts no second writer, and leaves the Swarm as it was',
+      async (t) => {
+        const imported = await importing()
+        t.equal(imported.code, 0, imported.stderr)
+        commands = imported.stdout.split('To switch to Skep, run:\n')[1] ?? ''
+        t.comment(commands)
+        const isWaiting = async (): Promise<string | false> => {
+          const { stdout } = await agent.cli('status')
+          return (
+            ['volume shop_data', 'port 80/tcp'].every((what) =>
+              stdout.replace(/\s+/g, ' ').includes(`waiting for Docker Swarm to release ${what}`),
+            ) && stdout
+          )
+        }
+        await waitFor({ what: 'waiting tasks', timeoutMs: 60_000, describe }, isWaiting)
+        await second.restart()
+        const status = await waitFor(
+          { what: 'waiting tasks', timeoutMs: 60_000, describe },
+          isWaiting,
+        )
+        t.comment(status)
+        t.match(status, 'shop_mailer was imported from Docker Swarm and is stopped')
+        const again = await waitFor({ what: 'second import', timeoutMs: 60_000 }, async () => {
+          const ended = await importing()
+          if (ended.code !== 0) throw new Error(ended.stderr)
+          return ended.stdout
+        })
+        t.match(again, 'There is nothing left to import.')
+        t.ok(again.endsWith(commands), 'a second run prints the same commands')
+        t.equal(await worker('ps', '--all', '--quiet', '--filter', 'label=skep.node'), '')
+        t.equal(spool(), 'start\n')
+        t.match(await agent.mustCli('network', 'inspect', 'shop_back'), '"10.0.9.0/24"')
+        t.same(await swarmObjects(), before)
+      },
+    )
+
+    await t.test('the printed commands move the site to Skep with all its rows', async (t) => {
+      const seen = [{ count: await addRow(), atMs: performance.now() }]
+      let isOver = false
+      const visiting = (async () => {
+        for (; !isOver; await sleep(100)) {
+          const count = await addRow().catch(() => undefined)
+          if (count !== undefined) seen.push({ count, atMs: performance.now() })
+        }
+      })()
+      try {
+        await paste(commands.replace('agent status', ''))
+        const switchedMs = performance.now()
+        await waitFor({ what: 'site on Skep', timeoutMs: 120_000, describe }, async () => {
+          const isServed = (seen.at(-1)?.atMs ?? 0) > switchedMs
+          const { code, stdout } = await agent.cli('status')
+          return isServed && code === 0 && !/Swarm|progress/.test(stdout)
+        })
+      } finally {
+        isOver = true
+        await visiting
+      }
+      const steps = seen.slice(1).map(({ count, atMs }, at) => ({
+        added: count - (seen[at]?.count ?? 0),
+        gapMs: atMs - (seen[at]?.atMs ?? 0),
+      }))
+      t.comment(`downtime: ${(Math.max(...steps.map(({ gapMs }) => gapMs)) / 1000).toFixed(1)} s`)
+      t.same(
+        steps.filter(({ added }) => added < 1),
+        [],
+        'no acknowledged row is lost',
+      )
+      await waitFor(
+        { what: 'new mailer', timeoutMs: 60_000, describe: spool },
+        () => spool() === 'start\nstop\nstart\n',
+      )
+      t.equal(
+        await agent.mustCli('exec', 'shop_db', 'cat', '/run/secrets/key'),
+        'only on the worker',
+      )
+      t.equal(
+        await agent.mustCli('service', 'ps', '-q', 'setup'),
+        '',
+        'the finished job has not run again',
+      )
+    })
+
+    await t.test(
+      'the original files take over without a restart, and the machines leave the Swarm',
+      async (t) => {
+        const ids = await taskIds()
+        for (const stack of ['edge', 'shop'])
+          await agent.mustCli(
+            'stack',
+            'deploy',
+            '--resolve-image=never',
+            '-c',
+            pathOf(`${stack}.yml`),
+            stack,
+          )
+        t.notMatch(
+          await agent.mustCli('service', 'inspect', '-f', '{{json .Spec}}', 'shop_db'),
+          'node.hostname',
+        )
+        await swarm('rm', '--force', 'visitor')
+        await worker('swarm', 'leave')
+        await swarm('swarm', 'leave', '--force')
+        t.ok((await waitFor({ what: 'site', timeoutMs: 60_000, describe }, addRow)) > 2)
+        t.same((await taskIds()).split('\n').toSorted(), ids.split('\n').toSorted())
+      },
+    )
+  })
+}

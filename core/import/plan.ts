@@ -1,0 +1,190 @@
+// Computes what `agent swarm import` creates, and everything that prevents the import. Objects that
+// already exist with the same settings are left out, so a second run completes an interrupted one.
+
+import { defined } from '../base/defined.ts'
+import { isHostMode, isJob, portsConflict, type ServiceSpec } from '../object/service.ts'
+import { isSoleWriter } from '../object/volume/volume.ts'
+import { portsOf } from '../spec/bound-ports.ts'
+import { matchesNode, parseConstraints } from '../spec/constraint.ts'
+import { isSameService, writtenSpec } from '../spec/same-service.ts'
+import { importedLabel, isStopped, startCommand, withoutStop, withStop } from '../spec/stopped.ts'
+import { checkSupported } from '../spec/supported.ts'
+import { validateService } from '../spec/validate-service.ts'
+import {
+  check,
+  conflictText,
+  type Findings,
+  type ImportInput,
+  type PlanContext,
+} from './context.ts'
+import { type Candidate, checkData, findCollision, findHome } from './data.ts'
+import { type LabelStep, planNodes } from './nodes.ts'
+import { type ObjectSteps, planObjects } from './objects.ts'
+import { selectServices } from './selection.ts'
+import { isRunning, type SeenService } from './snapshot.ts'
+
+export interface ImportPlan extends ObjectSteps, Findings {
+  readonly labels: readonly LabelStep[]
+  /** All selected services, including those that an earlier run has created. */
+  readonly services: readonly ServiceStep[]
+}
+
+export interface ServiceStep {
+  readonly action: 'create' | 'start' | 'keep'
+  readonly spec: ServiceSpec
+  /** The running spec, with constraints that select the same nodes before their labels are copied. */
+  readonly trial: ServiceSpec
+}
+
+export function planImport(input: ImportInput): ImportPlan {
+  const findings: Findings = { obstacles: [], warnings: [], notes: [] }
+  const { nodeOf, steps: labels } = planNodes(input, findings)
+  const context: PlanContext = { ...input, ...findings, nodeOf }
+  const selected = selectServices(context)
+  const objects = planObjects(
+    context,
+    selected.map(({ spec }) => spec),
+  )
+  const candidates = selected.flatMap((service) => candidateOf(context, service) ?? [])
+  const isAnyDelayed = candidates.some(
+    (each) =>
+      findCollision(context, each) || isSoleWriter({ spec: each.spec.task, serviceLabels: {} }),
+  )
+  const services = candidates.map((each) => planService(context, each, isAnyDelayed))
+  const obstacles = [...new Set(findings.obstacles)]
+  return { ...findings, ...objects, obstacles, labels, services }
+}
+
+/** Translates a service, or returns undefined if Skep cannot accept it. */
+function candidateOf(context: PlanContext, service: SeenService): Candidate | undefined {
+  const { swarm, cluster, nodeOf, obstacles, warnings } = context
+  const { name } = service.spec
+  const before = obstacles.length
+  if (service.fault !== undefined)
+    obstacles.push(`Skep cannot read the service ${name}: ${service.fault}.`)
+  else {
+    check(context, `service ${name}`, () => validateService(service.spec))
+    check(context, `service ${name}`, () => checkSupported(service.spec))
+  }
+  if (obstacles.length > before) return undefined
+  if (/^(updating|rollback_started)$|paused$/.test(service.updateState)) {
+    warnings.push(
+      `The last update of ${name} has not finished in Swarm. Skep runs the newest settings, which may not work.`,
+    )
+  }
+  const written = service.spec.task.placement?.constraints ?? []
+  const constraints = parseConstraints(written).map(({ key, operator, value }, at) => {
+    const node = key.toLowerCase() === 'node.id' ? nodeOf.get(value) : undefined
+    if (node === undefined) return written[at] ?? ''
+    warnings.push(
+      `${name} refers to ${node.hostname} by its ID in Swarm. Before you deploy its file again, write node.hostname${operator}${node.hostname} there.`,
+    )
+    return `node.id${operator}${node.id}`
+  })
+  const spec = withAssignedPorts(withConstraints(service.spec, constraints), service)
+  const labelled = new Map([...cluster.nodes, ...nodeOf.values()].map((node) => [node.id, node]))
+  const allowed = [...labelled.values()].filter(
+    (node) =>
+      node.isReady &&
+      node.spec.availability === 'active' &&
+      matchesNode(parseConstraints(constraints), node),
+  )
+  const own = swarm.tasks.filter(({ serviceId }) => serviceId === service.id)
+  const tasks = [...Map.groupBy(own, ({ slot, nodeId }) => slot || nodeId).values()].flatMap(
+    (slot) => slot.slice(0, 1),
+  )
+  if (allowed.length === 0 && tasks.some(isRunning)) {
+    obstacles.push(
+      `No active node of Skep satisfies the constraints of ${name} (${constraints.join(', ')}). Give the nodes the roles that they have in Swarm, with "agent node promote" or "agent node demote".`,
+    )
+  }
+  return { spec, tasks, allowed }
+}
+
+function planService(context: PlanContext, service: Candidate, isAnyDelayed: boolean): ServiceStep {
+  const { cluster, included, obstacles, notes } = context
+  const { name, task } = service.spec
+  checkData(context, service)
+  const home = findHome(context, service)
+  const added = home === undefined ? [] : [`node.hostname==${home.hostname}`]
+  const running = withConstraints(service.spec, [...(task.placement?.constraints ?? []), ...added])
+  const excluded = cluster.nodes.filter(
+    ({ id }) => !(home ? [home] : service.allowed).some((node) => node.id === id),
+  )
+  const trial = withConstraints(
+    running,
+    excluded.map(({ id }) => `node.id!=${id}`),
+  )
+  const existing = cluster.services.find(({ spec }) => spec.name === name)?.spec
+  if (existing === undefined) checkPorts(context, running)
+  else {
+    const plain = (spec: ServiceSpec): ServiceSpec =>
+      writtenSpec(withoutStop(spec), () => undefined)
+    if (!isSameService(plain(existing), plain(running)))
+      obstacles.push(conflictText('service', name))
+    if (!isStopped(existing)) return { action: 'keep', spec: running, trial }
+  }
+  if (included.includes(name))
+    return { action: existing ? 'start' : 'create', spec: running, trial }
+  const action = existing ? 'keep' : 'create'
+  const stopped = withStop(running)
+  if (stopped === running) return { action, spec: running, trial }
+  const { condition = 'any', maxAttempts = 0 } = task.restart ?? {}
+  const isFinished =
+    condition !== 'any' &&
+    service.tasks.length > 0 &&
+    !service.tasks.some(isRunning) &&
+    service.tasks.every(({ state }) => state === 'complete' || condition === 'none')
+  if (isJob(running.mode) || isFinished) {
+    notes.push(
+      `${name} is imported stopped, because it is a job that would run again. To run it, use "${startCommand(stopped)}".`,
+    )
+    return { action, spec: stopped, trial }
+  }
+  const reason =
+    findCollision(context, service) ??
+    (condition === 'none' ? 'it may be a job that must not run twice' : undefined) ??
+    (maxAttempts > 0 && isAnyDelayed && !isSoleWriter({ spec: task, serviceLabels: {} })
+      ? 'it could use up its restart attempts while other services wait for Swarm'
+      : undefined)
+  if (reason === undefined) return { action, spec: existing ?? running, trial }
+  notes.push(`${name} is imported stopped, because ${reason}.`)
+  return {
+    action,
+    spec: { ...stopped, labels: { ...stopped.labels, [importedLabel]: 'true' } },
+    trial,
+  }
+}
+
+function checkPorts({ cluster, obstacles }: PlanContext, spec: ServiceSpec): void {
+  for (const { spec: other } of cluster.services) {
+    const port = portsOf(spec).find((one) =>
+      portsOf(other).some(
+        (each) => portsConflict(one, each) && !(isHostMode(one) && isHostMode(each)),
+      ),
+    )
+    if (port === undefined) continue
+    obstacles.push(
+      `${spec.name} publishes port ${port.publishedPort}/${port.protocol}, which Skep's service ${other.name} already uses. Change the port of one of them.`,
+    )
+  }
+}
+
+function withConstraints(spec: ServiceSpec, constraints: readonly string[]): ServiceSpec {
+  return { ...spec, task: { ...spec.task, placement: { ...spec.task.placement, constraints } } }
+}
+
+/** Keeps the numbers that Swarm has chosen for published ports, because clients know them. */
+function withAssignedPorts(spec: ServiceSpec, { ports: assigned }: SeenService): ServiceSpec {
+  if (spec.endpoint === undefined) return spec
+  const written = new Set(spec.endpoint.ports.map(({ publishedPort }) => publishedPort))
+  const free = assigned.filter(({ publishedPort }) => !written.has(publishedPort))
+  const ports = spec.endpoint.ports.map((port) => {
+    const at = free.findIndex(
+      ({ targetPort, protocol }) => targetPort === port.targetPort && protocol === port.protocol,
+    )
+    if (port.publishedPort || at < 0) return port
+    return { ...port, ...defined({ publishedPort: free.splice(at, 1)[0]?.publishedPort }) }
+  })
+  return { ...spec, endpoint: { ...spec.endpoint, ports } }
+}

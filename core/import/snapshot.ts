@@ -1,0 +1,227 @@
+// Reads the objects of a cluster from the responses of the Docker Engine API. The same code reads the
+// Docker Swarm that is imported, and the Skep cluster that receives it.
+
+import { containsIp, parseCidr } from '../base/address.ts'
+import { CodedError } from '../base/error.ts'
+import { asId, type ConfigId, type NodeId, type SecretId } from '../base/id.ts'
+import { type JsonRecord, list, number, record, text, texts } from '../base/loose-json.ts'
+import { parseAs } from '../base/schema.ts'
+import { type NetworkSpec, vniOption } from '../object/network.ts'
+import type { NodeSpec } from '../object/node.ts'
+import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
+import type { OpenPort, ServiceSpec } from '../object/service.ts'
+import { portJson } from '../spec/common-json.ts'
+import type { ConstrainedNode } from '../spec/constraint.ts'
+import { parseNetworkSpec } from '../spec/network-json.ts'
+import { parseNodeSpec } from '../spec/node-json.ts'
+import { withContainer, withNetworks } from '../spec/same-service.ts'
+import { parseConfigSpec, parseSecretSpec } from '../spec/secret-json.ts'
+import { parseServiceSpec } from '../spec/service-json.ts'
+import { builtinPool } from '../spec/validate.ts'
+
+/** The responses to GET /info, /nodes, /services, /tasks, /networks, /secrets and /configs. */
+export type Responses = Readonly<
+  Record<'info' | 'nodes' | 'services' | 'tasks' | 'networks' | 'secrets' | 'configs', unknown>
+>
+
+export interface Snapshot {
+  /** The node that has responded. */
+  readonly nodeId: string
+  readonly nodes: readonly SeenNode[]
+  readonly services: readonly SeenService[]
+  /** The tasks that have had a container, with the running ones first, and then the newest. */
+  readonly tasks: readonly SeenTask[]
+  readonly networks: readonly SeenNetwork[]
+  readonly secrets: readonly Seen<SecretSpec>[]
+  readonly configs: readonly Seen<ConfigSpec>[]
+}
+
+export interface Seen<Spec> {
+  readonly id: string
+  readonly spec: Spec
+}
+
+export interface SeenNode extends ConstrainedNode {
+  readonly spec: NodeSpec
+  readonly hostname: string
+  readonly isReady: boolean
+  readonly hasDocker: boolean
+}
+
+/** The spec refers to networks, secrets and configs by name, so that both clusters can be compared. */
+export interface SeenService extends Seen<ServiceSpec> {
+  /** The reason why the spec could not be read. Only its name and labels are then valid. */
+  readonly fault?: string
+  readonly updateState: string
+  /** The ports with the numbers that the cluster has assigned. */
+  readonly ports: readonly OpenPort[]
+}
+
+export interface SeenTask {
+  readonly serviceId: string
+  readonly nodeId: string
+  readonly slot: number
+  readonly state: string
+  readonly containerId: string
+  readonly secrets: readonly { readonly name: string; readonly path: string }[]
+}
+
+/** The spec has only the subnets that a user chose, and `subnets` has all of them. */
+export interface SeenNetwork extends Seen<NetworkSpec> {
+  readonly subnets: readonly string[]
+}
+
+export function readSnapshot(responses: Responses): Snapshot {
+  const records = (name: keyof Responses): readonly JsonRecord[] =>
+    list(responses[name]).map(record)
+  const tasks = records('tasks')
+  const attached = tasks.flatMap((task) =>
+    list(task['NetworksAttachments']).map((each) => at(each, 'Network')),
+  )
+  const swarm = at(responses.info, 'Swarm')
+  const chosen = new Set(
+    attached.flatMap((network) =>
+      list(at(network, 'Spec', 'IPAMOptions')['Configs']).map((each) => record(each)['Subnet']),
+    ),
+  )
+  const isChosen = (subnet: string): boolean =>
+    chosen.has(subnet) || !isFromPool(subnet, at(swarm, 'Cluster'))
+  const names = new Map(records('networks').map(({ Id, Name }) => [Id, text(Name)]))
+  return {
+    nodeId: text(swarm['NodeID']),
+    nodes: records('nodes').map(readNode),
+    services: records('services')
+      .map((each) => readService(each, (id) => names.get(id)))
+      .toSorted((a, b) => (a.spec.name < b.spec.name ? -1 : 1)),
+    tasks: tasks
+      .toSorted((a, b) => Date.parse(text(b['CreatedAt'])) - Date.parse(text(a['CreatedAt'])))
+      .map(readTask)
+      .filter(({ containerId, state }) => containerId !== '' && startedStates.includes(state))
+      .toSorted((a, b) => Number(isRunning(b)) - Number(isRunning(a))),
+    networks: records('networks')
+      .filter(({ Scope, Ingress }) => Scope === 'swarm' && Ingress !== true)
+      .map((each) => readNetwork(each, isChosen)),
+    secrets: records('secrets').map(({ ID, Spec }) => ({
+      id: text(ID),
+      spec: parseSecretSpec(Spec),
+    })),
+    configs: records('configs').map(({ ID, Spec }) => ({
+      id: text(ID),
+      spec: parseConfigSpec(Spec),
+    })),
+  }
+}
+
+const startedStates = ['starting', 'running', 'complete', 'failed', 'shutdown', 'orphaned']
+
+/** A task with a health check is `starting` until the check passes. */
+export function isRunning({ state }: SeenTask): boolean {
+  return state === 'running' || state === 'starting'
+}
+
+/** Sets the ID of each secret and config that the spec mounts. */
+export function withFileIds(
+  spec: ServiceSpec,
+  idOf: (kind: 'secret' | 'config', name: string) => string,
+): ServiceSpec {
+  const { secrets = [], configs = [] } = spec.task.container
+  return withContainer(spec, {
+    secrets: secrets.map((each) => ({
+      ...each,
+      secretId: asId<SecretId>(idOf('secret', each.secretName)),
+    })),
+    configs: configs.map((each) => ({
+      ...each,
+      configId: asId<ConfigId>(idOf('config', each.configName)),
+    })),
+  })
+}
+
+function at(value: unknown, ...path: readonly string[]): JsonRecord {
+  return path.reduce((outer, key) => record(outer[key]), record(value))
+}
+
+function readNode(json: JsonRecord): SeenNode {
+  const hostname = text(at(json, 'Description')['Hostname'])
+  const { Architecture, OS } = at(json, 'Description', 'Platform')
+  const { EngineVersion, Labels } = at(json, 'Description', 'Engine')
+  const { State, Addr } = at(json, 'Status')
+  return {
+    id: asId<NodeId>(text(json['ID'])),
+    spec: parseNodeSpec(json['Spec']),
+    description: {
+      hostname,
+      platform: { architecture: text(Architecture), os: text(OS) },
+      engine: { version: text(EngineVersion), labels: texts(Labels), plugins: [] },
+    },
+    status: { address: text(Addr) },
+    hostname,
+    isReady: State === 'ready',
+    // The built-in runtime reports the agent's version as its own.
+    hasDocker: EngineVersion !== at(json, 'Agent')['Version'],
+  }
+}
+
+function readService(
+  json: JsonRecord,
+  networkName: (id: string) => string | undefined,
+): SeenService {
+  const id = text(json['ID'])
+  const updateState = text(at(json, 'UpdateStatus')['State'])
+  const ports = list(at(json, 'Endpoint')['Ports']).map((each) => parseAs(portJson, each))
+  try {
+    const { hasOwnNetworks: _, ...parsed } = parseServiceSpec(json['Spec'])
+    const spec = withFileIds(withNetworks(parsed, networkName), (_kind, name) => name)
+    return { id, spec, updateState, ports }
+  } catch (error) {
+    if (!(error instanceof CodedError)) throw error
+    const { Name, Labels } = at(json, 'Spec')
+    const spec = parseServiceSpec({ Name, Labels, TaskTemplate: { ContainerSpec: {} } })
+    return { id, spec, fault: error.message, updateState, ports }
+  }
+}
+
+function readTask(json: JsonRecord): SeenTask {
+  return {
+    serviceId: text(json['ServiceID']),
+    nodeId: text(json['NodeID']),
+    slot: number(json['Slot']),
+    state: text(at(json, 'Status')['State']),
+    containerId: text(at(json, 'Status', 'ContainerStatus')['ContainerID']),
+    secrets: list(at(json, 'Spec', 'ContainerSpec')['Secrets']).map((each) => {
+      const file = text(at(each, 'File')['Name'])
+      const path = file.startsWith('/') ? file : `/run/secrets/${file}`
+      return { name: text(record(each)['SecretName']), path }
+    }),
+  }
+}
+
+function readNetwork(json: JsonRecord, isChosen: (subnet: string) => boolean): SeenNetwork {
+  const { [vniOption]: _, ...Options } = texts(json['Options'])
+  const pools = list(at(json, 'IPAM')['Config']).map(record)
+  const IPAM = { ...at(json, 'IPAM'), Config: pools.filter(({ Subnet }) => isChosen(text(Subnet))) }
+  const { Name, Driver, Labels, Internal, Attachable, EnableIPv6 } = json
+  return {
+    id: text(json['Id']),
+    spec: parseNetworkSpec({
+      Name,
+      Driver,
+      Labels,
+      Internal,
+      Attachable,
+      EnableIPv6,
+      IPAM,
+      Options,
+    }),
+    subnets: pools.map(({ Subnet }) => text(Subnet)),
+  }
+}
+
+/** Reports whether the cluster could have chosen the subnet. Only a network's tasks tell for certain. */
+function isFromPool(subnet: string, { DefaultAddrPool, SubnetSize }: JsonRecord): boolean {
+  const cidr = parseCidr(subnet)
+  const pools = list(DefaultAddrPool ?? builtinPool).flatMap((each) => parseCidr(text(each)) ?? [])
+  return (
+    cidr?.prefix === (number(SubnetSize) || 24) && pools.some((pool) => containsIp(pool, cidr.ip))
+  )
+}
