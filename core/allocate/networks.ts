@@ -229,7 +229,7 @@ function localPool(id: ClusterId | undefined): Cidr {
  * Returns the first subnet in the pool that does not overlap any subnet in use. The search starts
  * at `fromValue`.
  */
-function firstFree(
+export function firstFree(
   pool: Cidr,
   options: {
     readonly prefix: number

@@ -20,6 +20,7 @@ import type { Forwarding } from '../../firewall/forwarding.ts'
 import type { NetworkPlan } from '../executor.ts'
 import { networkLabel, nodeLabel } from '../labels.ts'
 import type { DockerClient } from './docker-client.ts'
+import { besideSwarmNetworks } from './swarm-containers.ts'
 
 /** The first API version that accepts a MAC address for each endpoint. */
 export const endpointMacVersion = '1.44'
@@ -220,7 +221,11 @@ export class HelperNetworks {
     }
     if (found?.bridge === plan.bridge) return found
     if (found !== undefined) await this.#delete(found.engineId, signal)
-    const { engineId, name } = await this.#create(plan, signal)
+    const { engineId, name } = await besideSwarmNetworks(
+      plan,
+      { client: this.#client, signal },
+      () => this.#create(plan, signal),
+    )
     const { id, bridge, isInternal } = plan
     const common = { id, engineId, name, bridge, isInternal, hasIp6: hasIp6(plan) }
     const addresses = plan.subnets.map(addressOf)

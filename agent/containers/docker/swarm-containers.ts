@@ -2,11 +2,15 @@
 // ports. This happens when a user migrates the same stacks from Swarm. Waiting ensures that two
 // databases never write to one volume, and that the host port is free when the task starts.
 //
-// The wait has no time limit, because a failure would use up the task's restart attempts.
+// A task also waits for a subnet, because Docker cannot have two networks with the same addresses.
+// The waits have no time limit, because a failure would use up the task's restart attempts.
 
+import { overlaps, parseCidr } from '../../../core/base/address.ts'
+import { CodedError } from '../../../core/base/error.ts'
 import { list, number, record, text, texts } from '../../../core/base/loose-json.ts'
 import type { Task } from '../../../core/object/task.ts'
 import type { Clock } from '../../base/clock.ts'
+import type { NetworkPlan } from '../executor.ts'
 import { nodeLabel, taskLabel } from '../labels.ts'
 import type { DockerClient } from './docker-client.ts'
 
@@ -49,6 +53,34 @@ export async function awaitSwarmContainers(task: Task, options: WaitOptions): Pr
     if (reason !== reported) onWait?.(reason)
     if (first === undefined) return
     reported = reason
+  }
+}
+
+/**
+ * Calls `create` for a network. If that fails and Swarm has an overlapping network, the error has
+ * `detail.isWait`. A Swarm manager also lists networks that it does not use, so the call is always tried.
+ */
+export async function besideSwarmNetworks<T>(
+  { subnets }: Pick<NetworkPlan, 'subnets'>,
+  { client, signal }: Pick<WaitOptions, 'client' | 'signal'>,
+  create: () => Promise<T>,
+): Promise<T> {
+  const own = subnets.flatMap(({ subnet }) => parseCidr(subnet) ?? [])
+  const query = { filters: { driver: ['overlay'] } }
+  const other = list(await client.call({ method: 'GET', path: '/networks', query }, signal))
+    .map(record)
+    .find(({ IPAM }) =>
+      list(record(IPAM)['Config'])
+        .flatMap((each) => parseCidr(text(record(each)['Subnet'])) ?? [])
+        .some((subnet) => own.some((each) => overlaps(each, subnet))),
+    )
+  try {
+    return await create()
+  } catch (cause) {
+    if (other === undefined || !(cause instanceof CodedError) || cause.code === 'unavailable')
+      throw cause
+    const reason = `waiting for Docker Swarm to release subnet ${subnets[0]?.subnet}, and starts when no container on its node uses Swarm's network ${text(other['Name'])}`
+    throw new CodedError('conflict', reason, { cause, detail: { isWait: true } })
   }
 }
 
