@@ -1,7 +1,8 @@
 // Plans the networks, configs and secrets of an import. An object is copied if a selected service
 // uses it or a selected stack owns it. An import of the whole Swarm copies the other objects too.
 
-import { overlaps, parseCidr } from '../base/address.ts'
+import { firstFree } from '../allocate/networks.ts'
+import { type Cidr, firstIp, formatCidr, overlaps, parseCidr, subnetSize } from '../base/address.ts'
 import { equal } from '../base/equal.ts'
 import { shellWord } from '../base/shell-word.ts'
 import type { Annotations } from '../object/meta.ts'
@@ -11,20 +12,13 @@ import type { ConfigSpec, SecretSpec } from '../object/secret.ts'
 import type { ServiceSpec } from '../object/service.ts'
 import { validateConfig, validateNetwork, validateSecret } from '../spec/validate.ts'
 import { check, conflictText, hostnameOf, type PlanContext } from './context.ts'
-import { isRunning, type Seen, type SeenNetwork } from './snapshot.ts'
-
-/** A file in a running container on the Swarm's manager that holds a secret. */
-export interface SecretFile {
-  readonly name: string
-  readonly containerId: string
-  readonly path: string
-}
+import { isRunning, type SecretFile, type Seen, type SeenNetwork } from './snapshot.ts'
 
 export interface ObjectSteps {
   readonly networks: readonly NetworkSpec[]
   readonly configs: readonly ConfigSpec[]
   readonly secrets: readonly SecretSpec[]
-  /** The files from which the missing secrets can be read. */
+  /** The files on the Swarm's manager from which the missing secrets can be read. */
   readonly secretFiles: readonly SecretFile[]
 }
 
@@ -59,10 +53,7 @@ export function planObjects(context: PlanContext, services: readonly ServiceSpec
   const secretFiles: SecretFile[] = []
   const overlays = swarm.networks.filter(({ spec }) => !isNodeNetwork(spec.name))
   return {
-    // An automatic subnet could otherwise take the place of a chosen one.
-    networks: planEach('network', overlays, planNetwork).toSorted(
-      (a, b) => b.ipam.configs.length - a.ipam.configs.length,
-    ),
+    networks: withSubnets(context, planEach('network', overlays, planNetwork)),
     configs: planEach('config', swarm.configs, planConfig),
     secrets: planEach('secret', swarm.secrets, (inner, { spec }) =>
       planSecret(inner, spec, secretFiles),
@@ -87,7 +78,6 @@ function planNetwork(context: PlanContext, { spec }: SeenNetwork): NetworkSpec |
     return undefined
   }
   check(context, `network ${spec.name}`, () => validateNetwork(spec))
-  const cidrs = (texts: readonly string[]) => texts.flatMap((each) => parseCidr(each) ?? [])
   for (const other of own) {
     if (!cidrs(other.subnets).some((a) => cidrs(subnets).some((b) => overlaps(a, b)))) continue
     obstacles.push(
@@ -95,6 +85,42 @@ function planNetwork(context: PlanContext, { spec }: SeenNetwork): NetworkSpec |
     )
   }
   return spec
+}
+
+/**
+ * Chooses the subnets of the networks that have none. Skep and Swarm both start at the beginning of
+ * their pools, and a Docker engine cannot have the same subnet twice. Skep continues after its
+ * newest network, so later deployments avoid Swarm's subnets too.
+ */
+function withSubnets(
+  { swarm, cluster }: PlanContext,
+  specs: readonly NetworkSpec[],
+): readonly NetworkSpec[] {
+  const hasSubnet = ({ ipam }: NetworkSpec): boolean =>
+    ipam.configs.some(({ subnet }) => subnet?.includes('.'))
+  const pool = cluster.pools.find((own) => swarm.pools.some((each) => overlaps(each, own)))
+  // The API does not show the routes of a node, so the surroundings of its address stand for them.
+  const obstacles = cidrs([
+    ...[...swarm.networks, ...cluster.networks].flatMap(({ subnets }) => subnets),
+    ...cluster.nodes.map(({ status }) => `${status.address}/16`),
+  ]).map((subnet) => ({ subnet, text: '' }))
+  const others = specs
+    .filter((spec) => !hasSubnet(spec))
+    .map((spec) => {
+      const fromValue = pool === undefined ? 0n : firstIp(pool).value + (subnetSize(pool) / 4n) * 3n
+      const subnet = pool && firstFree(pool, { prefix: cluster.subnetPrefix, obstacles, fromValue })
+      if (subnet === undefined) return spec
+      obstacles.push({ subnet, text: '' })
+      return {
+        ...spec,
+        ipam: { ...spec.ipam, configs: [{ subnet: formatCidr(subnet) }, ...spec.ipam.configs] },
+      }
+    })
+  return [...specs.filter(hasSubnet), ...others]
+}
+
+function cidrs(texts: readonly string[]): readonly Cidr[] {
+  return texts.flatMap((each) => parseCidr(each) ?? [])
 }
 
 function planConfig(context: PlanContext, { spec }: Seen<ConfigSpec>): ConfigSpec | undefined {
@@ -123,10 +149,8 @@ function planSecret(
   const isPlain = !driver?.name && !templating?.name
   const copies = (isPlain ? swarm.tasks : [])
     .filter(isRunning)
-    .flatMap(({ secrets, nodeId, containerId }) =>
-      secrets
-        .filter((each) => each.name === name)
-        .map(({ path }) => ({ name, containerId, path, nodeId })),
+    .flatMap(({ secrets, nodeId, pid }) =>
+      secrets.flatMap((file) => (file.name === name ? { ...file, nodeId, pid } : [])),
     )
   files.push(...copies.filter(({ nodeId }) => nodeId === swarm.nodeId))
   const data = secretData.get(name)
@@ -142,23 +166,24 @@ function planSecret(
   ]
     .map(shellWord)
     .join(' ')
-  const copy = copies.find(({ nodeId }) => nodeId !== swarm.nodeId)
+  const copy = copies.find(({ nodeId }) => nodeId === swarm.nodeId) ?? copies[0]
   if (copy === undefined) {
-    const why = isPlain
-      ? copies.length === 0
-        ? 'no running task has it'
-        : 'Docker did not return its file'
-      : 'it comes from a template or a secret driver'
+    const why = isPlain ? 'no running task has it' : 'it comes from a template or a secret driver'
     obstacles.push(
       `The secret ${name} cannot be read, because ${why}. Create it from its source: ${create} FILE`,
     )
-  } else {
-    const host = hostnameOf(context, copy.nodeId)
-    // The remote shell removes one level of quoting.
-    const file = shellWord(shellWord(`${copy.containerId.slice(0, 12)}:${copy.path}`))
-    obstacles.push(
-      `The secret ${name} can be read only on ${host}. Run: ssh ${shellWord(host)} docker cp ${file} - | tar -xO | ${create} -`,
-    )
+    return undefined
   }
+  const { containerId, path, user, nodeId, pid } = copy
+  const host = hostnameOf(context, nodeId)
+  // The remote shell removes one level of quoting.
+  const remote = ['docker', 'exec', '-u', user, containerId.slice(0, 12), 'cat', path].map((word) =>
+    shellWord(shellWord(word)),
+  )
+  obstacles.push(
+    nodeId === swarm.nodeId
+      ? `The secret ${name} cannot be read with "cat" in its container. As root on ${host}, run: ${create} ${shellWord(`/proc/${pid}/root${path}`)}`
+      : `The secret ${name} can be read only on ${host}. Run: ssh ${shellWord(host)} ${remote.join(' ')} | ${create} -`,
+  )
   return undefined
 }

@@ -1,7 +1,7 @@
 // Reads the objects of a cluster from the responses of the Docker Engine API. The same code reads the
 // Docker Swarm that is imported, and the Skep cluster that receives it.
 
-import { containsIp, parseCidr } from '../base/address.ts'
+import { type Cidr, containsIp, parseCidr } from '../base/address.ts'
 import { CodedError } from '../base/error.ts'
 import { asId, type ConfigId, type NodeId, type SecretId } from '../base/id.ts'
 import { type JsonRecord, list, number, record, text, texts } from '../base/loose-json.ts'
@@ -27,6 +27,9 @@ export type Responses = Readonly<
 export interface Snapshot {
   /** The node that has responded. */
   readonly nodeId: string
+  /** The address ranges of automatic subnets, and the prefix length of such a subnet. */
+  readonly pools: readonly Cidr[]
+  readonly subnetPrefix: number
   readonly nodes: readonly SeenNode[]
   readonly services: readonly SeenService[]
   /** The tasks that have had a container, with the running ones first, and then the newest. */
@@ -63,7 +66,17 @@ export interface SeenTask {
   readonly slot: number
   readonly state: string
   readonly containerId: string
-  readonly secrets: readonly { readonly name: string; readonly path: string }[]
+  readonly pid: number
+  readonly secrets: readonly SecretFile[]
+}
+
+/** The file in a task's container that holds a secret. */
+export interface SecretFile {
+  readonly name: string
+  readonly containerId: string
+  readonly path: string
+  /** The file's owner, as UID:GID. Even root cannot read the file without its capabilities. */
+  readonly user: string
 }
 
 /** The spec has only the subnets that a user chose, and `subnets` has all of them. */
@@ -84,11 +97,23 @@ export function readSnapshot(responses: Responses): Snapshot {
       list(at(network, 'Spec', 'IPAMOptions')['Configs']).map((each) => record(each)['Subnet']),
     ),
   )
-  const isChosen = (subnet: string): boolean =>
-    chosen.has(subnet) || !isFromPool(subnet, at(swarm, 'Cluster'))
+  const { DefaultAddrPool, SubnetSize } = at(swarm, 'Cluster')
+  const pools = list(DefaultAddrPool ?? builtinPool).flatMap((each) => parseCidr(text(each)) ?? [])
+  const subnetPrefix = number(SubnetSize) || 24
+  // Only a network's tasks tell for certain whether a user chose a subnet that could be automatic.
+  const isChosen = (subnet: string): boolean => {
+    const cidr = parseCidr(subnet)
+    return (
+      chosen.has(subnet) ||
+      cidr?.prefix !== subnetPrefix ||
+      !pools.some((pool) => containsIp(pool, cidr.ip))
+    )
+  }
   const names = new Map(records('networks').map(({ Id, Name }) => [Id, text(Name)]))
   return {
     nodeId: text(swarm['NodeID']),
+    pools,
+    subnetPrefix,
     nodes: records('nodes').map(readNode),
     services: records('services')
       .map((each) => readService(each, (id) => names.get(id)))
@@ -182,16 +207,24 @@ function readService(
 }
 
 function readTask(json: JsonRecord): SeenTask {
+  const { ContainerID, PID } = at(json, 'Status', 'ContainerStatus')
+  const containerId = text(ContainerID)
   return {
     serviceId: text(json['ServiceID']),
     nodeId: text(json['NodeID']),
     slot: number(json['Slot']),
     state: text(at(json, 'Status')['State']),
-    containerId: text(at(json, 'Status', 'ContainerStatus')['ContainerID']),
+    containerId,
+    pid: number(PID),
     secrets: list(at(json, 'Spec', 'ContainerSpec')['Secrets']).map((each) => {
-      const file = text(at(each, 'File')['Name'])
+      const { Name: file = '', UID, GID } = texts(at(each, 'File'))
       const path = file.startsWith('/') ? file : `/run/secrets/${file}`
-      return { name: text(record(each)['SecretName']), path }
+      return {
+        name: text(record(each)['SecretName']),
+        containerId,
+        path,
+        user: `${UID || 0}:${GID || 0}`,
+      }
     }),
   }
 }
@@ -215,13 +248,4 @@ function readNetwork(json: JsonRecord, isChosen: (subnet: string) => boolean): S
     }),
     subnets: pools.map(({ Subnet }) => text(Subnet)),
   }
-}
-
-/** Reports whether the cluster could have chosen the subnet. Only a network's tasks tell for certain. */
-function isFromPool(subnet: string, { DefaultAddrPool, SubnetSize }: JsonRecord): boolean {
-  const cidr = parseCidr(subnet)
-  const pools = list(DefaultAddrPool ?? builtinPool).flatMap((each) => parseCidr(text(each)) ?? [])
-  return (
-    cidr?.prefix === (number(SubnetSize) || 24) && pools.some((pool) => containsIp(pool, cidr.ip))
-  )
 }

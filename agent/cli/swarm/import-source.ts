@@ -1,19 +1,21 @@
-// Reads a Docker Swarm for `agent swarm import`. The client is private to this file and has no
-// method that changes anything. Even secrets are read with GET, from the files of running tasks.
+// Reads a Docker Swarm for `agent swarm import`. The client is private to this file, and sends only
+// GET requests, except to run `cat` on the file of a secret. The route for archives cannot replace
+// that, because it returns the empty file on which the secret is mounted.
 
 import { type CodedError, hasCode } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import { list, record, text } from '../../../core/base/loose-json.ts'
-import type { SecretFile } from '../../../core/import/objects.ts'
-import type { Responses } from '../../../core/import/snapshot.ts'
+import type { Responses, SecretFile } from '../../../core/import/snapshot.ts'
 import { readPrefix } from '../../../net/base/streams.ts'
+import { FrameDecoder } from '../../base/log-frames.ts'
 import { ApiClient, formatFilters, type Query } from '../api.ts'
 import type { InfoJson, ServiceJson } from '../api-json.ts'
 import { exitError, unlessFailing } from '../command.ts'
 
 /** A Swarm without a quorum does not respond to some requests. */
 const answerMsMax = 60_000
-const blockBytes = 512
+/** Output that is cut off here is too large for a secret, and fails its validation. */
+const outputBytesMax = 2 * limits.secretBytesMax
 
 export class SwarmSource {
   readonly #api: ApiClient
@@ -69,15 +71,24 @@ export class SwarmSource {
       : Object.keys(record(record(record(found)['Config'])['Volumes']))
   }
 
-  /** Returns undefined if the file cannot be read, for example because its task has just stopped. */
-  async readSecret({ containerId, path }: SecretFile): Promise<Uint8Array | undefined> {
-    const request = { query: { path }, signal: AbortSignal.timeout(answerMsMax) }
-    const answer = await unlessFailing(
-      this.#api.stream('GET', `/containers/${containerId}/archive`, request),
+  /** Returns undefined if the file cannot be read, for example because the image has no `cat`. */
+  readSecret(file: SecretFile): Promise<Uint8Array | undefined> {
+    return unlessFailing(this.#cat(file))
+  }
+
+  async #cat({ containerId, path, user }: SecretFile): Promise<Uint8Array | undefined> {
+    const signal = AbortSignal.timeout(answerMsMax)
+    const body = { Cmd: ['cat', path], User: user, AttachStdout: true }
+    const { Id } = await this.#api.post<{ readonly Id: string }>(
+      `/containers/${containerId}/exec`,
+      { body, signal },
     )
-    const archive =
-      answer && (await unlessFailing(readPrefix(answer.body, 4 * limits.secretBytesMax)))
-    return archive && firstFile(archive)
+    const output = await this.#api.stream('POST', `/exec/${Id}/start`, { body: {}, signal })
+    const frames = new FrameDecoder().push(await readPrefix(output.body, outputBytesMax))
+    const { ExitCode, Running } = record(await this.#get(`/exec/${Id}/json`))
+    return ExitCode === 0 && Running === false
+      ? Buffer.concat([...frames].map(({ bytes }) => bytes))
+      : undefined
   }
 
   close(): void {
@@ -104,15 +115,4 @@ export async function readLists(
     secrets: await get('/secrets'),
     configs: await get('/configs'),
   }
-}
-
-/** Returns the first member of a tar archive, if that member is a complete regular file. */
-function firstFile(archive: Buffer): Uint8Array | undefined {
-  const type = archive.toString('latin1', 156, 157)
-  const sizeBytes = Number.parseInt(archive.toString('latin1', 124, 136), 8)
-  if (!(sizeBytes >= 0 && blockBytes + sizeBytes <= archive.length)) return undefined
-  if (type === '0') return archive.subarray(blockBytes, blockBytes + sizeBytes)
-  // An extended header precedes a file with a long name or with attributes.
-  const next = blockBytes * (1 + Math.ceil(sizeBytes / blockBytes))
-  return type === 'x' || type === 'L' ? firstFile(archive.subarray(next)) : undefined
 }

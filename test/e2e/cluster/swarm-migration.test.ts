@@ -83,8 +83,8 @@ services:
     command: ${serve}
     stop_signal: SIGTERM
     ${mountPage('insert')}
-    secrets: [password]
-    networks: [proxy, back]
+    secrets: [{ source: password, uid: '70', mode: 0400 }]
+    networks: [proxy, back, mail]
     deploy: { ${onManager}, labels: [traefik.enable=true, "traefik.http.routers.shop.rule=PathPrefix(\`/\`)",
       traefik.http.services.shop.loadbalancer.server.port=8080] }
   db:
@@ -101,9 +101,9 @@ services:
     image: ${shell}
     command: ["sh", "-c", "echo start >> /spool/log; trap 'sleep 2; echo stop >> /spool/log; exit' TERM; sleep 1d & wait"]
     volumes: ["${directory}/spool:/spool"]
-    networks: [back]
+    networks: [mail]
     deploy: { ${onManager} }
-networks: { proxy: { external: true }, back: { ipam: { config: [{ subnet: 10.0.9.0/24 }] } } }
+networks: { proxy: { external: true }, back: {}, mail: { ipam: { config: [{ subnet: 10.0.9.0/24 }] } } }
 volumes: { data: {} }
 secrets: { password: { external: true }, key: { file: ./key } }
 configs: { insert: { file: ./insert }, store: { file: ./store } }
@@ -124,6 +124,7 @@ for (const name of selectVariants(Object.keys(variants), ['scripts'])) {
     const variant = await (variants[name] as () => Promise<Variant>)()
     const lab = await openLab({ hosts: 2 })
     t.teardown(() => lab.close())
+    t.bail = true
     const [n1, n2] = [lab.host(0), lab.host(1)]
     const pathOf = (file: string): string => join(lab.directory, file)
     const files = filesOf(variant, lab.directory)
@@ -207,7 +208,14 @@ for (const name of selectVariants(Object.keys(variants), ['scripts'])) {
         }),
       )
     const swarmObjects = (): Promise<unknown> =>
-      objectsOf(engine1, ['services', 'tasks', 'nodes', 'networks', 'secrets', 'configs'])
+      objectsOf(engine1, [
+        'services',
+        'tasks',
+        'nodes',
+        'secrets',
+        'configs',
+        `networks?filters=${encodeURIComponent('{"scope":["swarm"]}')}`,
+      ])
     /** Runs printed commands on the manager. The stand-in for ssh runs its command against n2's engine. */
     const paste = async (commands: string): Promise<void> => {
       const script = `agent() { ${formatShellWords([...agentCommand(), '-H', agent.url])} "$@"; }
@@ -282,7 +290,7 @@ ${commands}`
         const isWaiting = async (): Promise<string | false> => {
           const { stdout } = await agent.cli('status')
           return (
-            ['volume shop_data', 'port 80/tcp'].every((what) =>
+            ['volume shop_data', 'port 80/tcp', 'subnet 10.0.9.0/24'].every((what) =>
               stdout.replace(/\s+/g, ' ').includes(`waiting for Docker Swarm to release ${what}`),
             ) && stdout
           )
@@ -304,7 +312,7 @@ ${commands}`
         t.ok(again.endsWith(commands), 'a second run prints the same commands')
         t.equal(await worker('ps', '--all', '--quiet', '--filter', 'label=skep.node'), '')
         t.equal(spool(), 'start\n')
-        t.match(await agent.mustCli('network', 'inspect', 'shop_back'), '"10.0.9.0/24"')
+        t.match(await agent.mustCli('network', 'inspect', 'shop_mail'), '"10.0.9.0/24"')
         t.same(await swarmObjects(), before)
       },
     )
