@@ -55,8 +55,8 @@ export function planObjects(context: PlanContext, services: readonly ServiceSpec
   return {
     networks: withSubnets(context, planEach('network', overlays, planNetwork)),
     configs: planEach('config', swarm.configs, planConfig),
-    secrets: planEach('secret', swarm.secrets, (inner, { spec }) =>
-      planSecret(inner, spec, secretFiles),
+    secrets: planEach('secret', swarm.secrets, (inner, secret) =>
+      planSecret(inner, secret, secretFiles),
     ),
     secretFiles,
   }
@@ -134,7 +134,7 @@ function planConfig(context: PlanContext, { spec }: Seen<ConfigSpec>): ConfigSpe
 
 function planSecret(
   context: PlanContext,
-  spec: SecretSpec,
+  { id, spec }: Seen<SecretSpec>,
   files: SecretFile[],
 ): SecretSpec | undefined {
   const { swarm, cluster, secretData, obstacles, notes } = context
@@ -149,8 +149,8 @@ function planSecret(
   const isPlain = !driver?.name && !templating?.name
   const copies = (isPlain ? swarm.tasks : [])
     .filter(isRunning)
-    .flatMap(({ secrets, nodeId, pid }) =>
-      secrets.flatMap((file) => (file.name === name ? { ...file, nodeId, pid } : [])),
+    .flatMap(({ secrets, nodeId }) =>
+      secrets.flatMap((file) => (file.name === name ? { ...file, nodeId } : [])),
     )
   files.push(...copies.filter(({ nodeId }) => nodeId === swarm.nodeId))
   const data = secretData.get(name)
@@ -174,7 +174,7 @@ function planSecret(
     )
     return undefined
   }
-  const { containerId, path, user, nodeId, pid } = copy
+  const { containerId, path, user, nodeId } = copy
   const host = hostnameOf(context, nodeId)
   // The remote shell removes one level of quoting.
   const remote = ['docker', 'exec', '-u', user, containerId.slice(0, 12), 'cat', path].map((word) =>
@@ -182,7 +182,7 @@ function planSecret(
   )
   obstacles.push(
     nodeId === swarm.nodeId
-      ? `The secret ${name} cannot be read with "cat" in its container. As root on ${host}, run: ${create} ${shellWord(`/proc/${pid}/root${path}`)}`
+      ? `The secret ${name} cannot be read with "cat" in its container. As root on ${host}, run: ${create} ${shellWord(`${swarm.engineDirectory}/containers/${containerId}/mounts/secrets/${id}`)}`
       : `The secret ${name} can be read only on ${host}. Run: ssh ${shellWord(host)} ${remote.join(' ')} | ${create} -`,
   )
   return undefined

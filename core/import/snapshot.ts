@@ -27,6 +27,8 @@ export type Responses = Readonly<
 export interface Snapshot {
   /** The node that has responded. */
   readonly nodeId: string
+  /** The directory in which that node's engine keeps its data. */
+  readonly engineDirectory: string
   /** The address ranges of automatic subnets, and the prefix length of such a subnet. */
   readonly pools: readonly Cidr[]
   readonly subnetPrefix: number
@@ -66,7 +68,6 @@ export interface SeenTask {
   readonly slot: number
   readonly state: string
   readonly containerId: string
-  readonly pid: number
   readonly secrets: readonly SecretFile[]
 }
 
@@ -112,6 +113,7 @@ export function readSnapshot(responses: Responses): Snapshot {
   const names = new Map(records('networks').map(({ Id, Name }) => [Id, text(Name)]))
   return {
     nodeId: text(swarm['NodeID']),
+    engineDirectory: text(at(responses.info)['DockerRootDir']),
     pools,
     subnetPrefix,
     nodes: records('nodes').map(readNode),
@@ -207,15 +209,13 @@ function readService(
 }
 
 function readTask(json: JsonRecord): SeenTask {
-  const { ContainerID, PID } = at(json, 'Status', 'ContainerStatus')
-  const containerId = text(ContainerID)
+  const containerId = text(at(json, 'Status', 'ContainerStatus')['ContainerID'])
   return {
     serviceId: text(json['ServiceID']),
     nodeId: text(json['NodeID']),
     slot: number(json['Slot']),
     state: text(at(json, 'Status')['State']),
     containerId,
-    pid: number(PID),
     secrets: list(at(json, 'Spec', 'ContainerSpec')['Secrets']).map((each) => {
       const { Name: file = '', UID, GID } = texts(at(each, 'File'))
       const path = file.startsWith('/') ? file : `/run/secrets/${file}`

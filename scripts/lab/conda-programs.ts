@@ -14,7 +14,6 @@ export async function seaweedProgram(): Promise<string> {
   return isInPath('weed') ? 'weed' : condaProgram('seaweedfs', '4.18', 'weed')
 }
 
-/** Returns the path of a statically linked Traefik. */
 export function traefikProgram(): Promise<string> {
   return condaProgram('traefik', '3.7.1', 'traefik')
 }

@@ -24,6 +24,8 @@ const shell = 'skep/shell:1'
 const serve = `["sh", "-c", "trap 'exit 0' TERM; httpd -f -p 8080 -h /www & wait"]`
 const page = (command: string): string =>
   `#!/bin/sh\nbody=$(${command}) && printf '\\r\\n%s' "$body" || printf 'Status: 502\\r\\n\\r\\n'\n`
+/** The image has links to /usr, so that it can run programs that need the machine's libraries. */
+const proxyMounts = '"/var/run/docker.sock:/var/run/docker.sock:ro", "/usr:/usr:ro"'
 const mountPage = (source: string): string =>
   `configs: [{ source: ${source}, target: /www/cgi-bin/rows, mode: 0555 }]`
 
@@ -38,10 +40,9 @@ interface Variant {
 
 const variants: Readonly<Record<string, () => Promise<Variant>>> = {
   scripts: async () => ({
-    // The image has links to /usr, so that it can run the machine's curl.
     proxy: `command: ${serve}
     ${mountPage('route')}
-    volumes: ["/var/run/docker.sock:/var/run/docker.sock:ro", "/usr:/usr:ro"]`,
+    volumes: [${proxyMounts}]`,
     image: shell,
     database: `command: ${serve}
     ${mountPage('store')}`,
@@ -50,7 +51,7 @@ const variants: Readonly<Record<string, () => Promise<Variant>>> = {
   'Traefik and PostgreSQL': async () => ({
     proxy: `command: [/traefik, "--entrypoints.web.address=:8080", --providers.swarm.exposedByDefault=false,
       --providers.swarm.network=proxy, --providers.swarm.refreshSeconds=1, --global.checkNewVersion=false]
-    volumes: ["/var/run/docker.sock:/var/run/docker.sock:ro", "${await traefikProgram()}:/traefik:ro"]`,
+    volumes: [${proxyMounts}, "${await traefikProgram()}:/traefik:ro"]`,
     image: 'postgres:17',
     database: 'environment: { POSTGRES_PASSWORD_FILE: /run/secrets/password }',
     insert: `PGCONNECT_TIMEOUT=2 PGPASSWORD=$(cat /run/secrets/password) /usr/local/bin/psql -qAt -h db -U postgres -c 'CREATE TABLE IF NOT EXISTS visit (at timestamp); INSERT INTO visit VALUES (now()); SELECT count(*) FROM visit'`,
@@ -328,12 +329,15 @@ ${commands}`
       })()
       try {
         await paste(commands.replace('agent status', ''))
-        const switchedMs = performance.now()
-        await waitFor({ what: 'site on Skep', timeoutMs: 120_000, describe }, async () => {
-          const isServed = (seen.at(-1)?.atMs ?? 0) > switchedMs
+        await waitFor({ what: 'tasks on Skep', timeoutMs: 120_000, describe }, async () => {
           const { code, stdout } = await agent.cli('status')
-          return isServed && code === 0 && !/Swarm|progress/.test(stdout)
+          return code === 0 && !/Swarm|progress/.test(stdout)
         })
+        const count = seen.length
+        await waitFor(
+          { what: 'site on Skep', timeoutMs: 60_000, describe },
+          () => seen.length > count,
+        )
       } finally {
         isOver = true
         await visiting

@@ -44,7 +44,7 @@ function service(Name: string, container: Json = {}, task: Json = {}, spec: Json
 }
 
 function task(ServiceID: string, NodeID: string, State = 'running', more: Json = {}): Json {
-  const Status = { State, ContainerStatus: { ContainerID: `c${NodeID}`, PID: 7 } }
+  const Status = { State, ContainerStatus: { ContainerID: `c${NodeID}` } }
   return { ServiceID, NodeID, Slot: 1, CreatedAt: '2026-01-01T00:00:00Z', Status, ...more }
 }
 
@@ -94,7 +94,9 @@ async function open(t: Test, site: Site) {
   const first = (own: Routes = {}, others: Routes): Routes => ({ ...own, ...others, ...own })
   const swarm = await startApiServer(
     first(site.swarmRoutes, {
-      'GET /info': () => ({ body: { Swarm: { NodeID: 'old1', ControlAvailable: true } } }),
+      'GET /info': () => ({
+        body: { DockerRootDir: '/docker', Swarm: { NodeID: 'old1', ControlAvailable: true } },
+      }),
       'GET /images/': () => ({ body: {} }),
       'POST /containers/cold1/exec': () => ({ body: { Id: 'e' } }),
       'POST /exec/e/start': () => ({ body: encodeFrame('stdout', Buffer.from([0, 255, 10])) }),
@@ -303,7 +305,7 @@ const refusals: readonly (readonly [string, Site, string, string[]?])[] = [
       swarm: keyOn('old1'),
       swarmRoutes: { 'GET /exec/e/json': () => ({ body: { ExitCode: 126, Running: false } }) },
     },
-    "agent secret create key '/proc/7/root/run/secrets/it",
+    'agent secret create key /docker/containers/cold1/mounts/secrets/old-key',
   ],
   ['a secret without a task', { swarm: { ...keyOn('old1'), tasks: [] } }, 'no running task has it'],
   [
