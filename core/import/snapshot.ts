@@ -121,7 +121,7 @@ export function readSnapshot(responses: Responses): Snapshot {
       .map((each) => readService(each, (id) => names.get(id)))
       .toSorted((a, b) => (a.spec.name < b.spec.name ? -1 : 1)),
     tasks: tasks
-      .toSorted((a, b) => Date.parse(text(b['CreatedAt'])) - Date.parse(text(a['CreatedAt'])))
+      .toSorted((a, b) => (createdAt(a) < createdAt(b) ? 1 : -1))
       .map(readTask)
       .filter(({ containerId, state }) => containerId !== '' && startedStates.includes(state))
       .toSorted((a, b) => Number(isRunning(b)) - Number(isRunning(a))),
@@ -166,6 +166,11 @@ export function withFileIds(
 
 function at(value: unknown, ...path: readonly string[]): JsonRecord {
   return path.reduce((outer, key) => record(outer[key]), record(value))
+}
+
+/** Returns a time that sorts as text. Docker's times are in UTC, with fractions of any length. */
+function createdAt(json: JsonRecord): string {
+  return text(json['CreatedAt']).replace('Z', '')
 }
 
 function readNode(json: JsonRecord): SeenNode {

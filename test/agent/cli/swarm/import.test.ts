@@ -3,6 +3,7 @@
 
 import t, { type Test } from 'tap'
 import { encodeFrame } from '../../../../agent/base/log-frames.ts'
+import { scratchDirectory } from '../../../support/scratch.ts'
 import { type Routes, startApiServer } from '../support/api-server.ts'
 import { run } from '../support/memory-io.ts'
 
@@ -666,7 +667,7 @@ for (const [what, site, message] of warnings) {
 }
 
 t.test('a socket that does not exist is not mistaken for the agent', async (t) => {
-  const from = `unix://${t.testdir()}/none.sock`
+  const from = `unix://${scratchDirectory(t)}/none.sock`
   t.match(await (await open(t, {})).run('--from', from), {
     exitCode: 1,
     err: /none\.sock cannot be reached .*: use --from/,

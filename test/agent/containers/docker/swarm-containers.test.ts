@@ -1,3 +1,5 @@
+// Tests how long a task waits for the containers of a Docker Swarm, with a simulated clock.
+
 import t from 'tap'
 import { awaitSwarmContainers } from '../../../../agent/containers/docker/swarm-containers.ts'
 import { trialTask } from '../../../../core/schedule/placement-check.ts'
