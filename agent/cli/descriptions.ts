@@ -113,6 +113,8 @@ export const descriptions: Readonly<Record<string, string>> = {
     'New connections and DNS queries wait until the agent is back. Requests in progress get up to two seconds to finish, and connections through published ports are then closed. The agent runs the executable that is installed now, with the same flags. A manager with autolock stays unlocked. The command returns when the agent is back. To restart the tasks of a service, use "agent service update --force SERVICE".',
   stop: 'The node stays a member of the cluster, and other nodes take over its tasks where they can. The agent starts again at the next boot, or with "systemctl start skep". To stop a single service, use "agent service scale SERVICE=0".',
   'swarm ca': ca,
+  'swarm import':
+    'Copies the services, networks, configs, secrets and node labels of a Docker Swarm that runs on the same machines. Without arguments, all stacks and services are copied. The command checks everything first, and never changes the Swarm. It prints the commands that complete the move. You can run it again after an interruption.',
   'swarm init': `${init} Unlike "agent init", this command requires a running agent.`,
   'swarm join': `${join} Unlike "agent join", this command requires a running agent.`,
   'swarm join-token': token,

@@ -208,6 +208,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   restart: ['restart'],
   stop: ['stop'],
   'swarm ca': ['swarm ca', 'swarm ca --rotate'],
+  'swarm import': ['swarm import --dry-run', 'swarm import edge shop'],
   'swarm init': ['swarm init', 'swarm init --advertise-addr eth0'],
   'swarm join': [`swarm join --token ${token} 192.0.2.10:2377`],
   'swarm join-token': ['swarm join-token worker', 'swarm join-token --rotate manager'],

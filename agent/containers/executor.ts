@@ -38,10 +38,13 @@ export interface Executor {
    * Throws `not-found` ("No such image: X"), `invalid-argument` or `engine` if the task must be
    * rejected. No container remains in that case. Throws `unavailable` if the engine is unreachable
    * or a volume is missing. Throws `disk-full` if freeing space has not helped.
+   *
+   * `onWait` receives the reason for a wait that may be long, and '' when that wait ends.
    */
   readonly prepare: (
     task: LocalTask,
     signal: AbortSignal,
+    onWait?: (reason: string) => void,
   ) => Promise<{ readonly containerId: string }>
   /** Returns the progress of the image download for which `prepare` is waiting, if there is one. */
   readonly downloadOf?: (id: TaskId) => DownloadCount | undefined

@@ -91,6 +91,8 @@ export interface WorkerHostOptions {
  * state changes of a starting container.
  */
 const reportDelayMs = 1_000
+/** Each attempt makes Docker log an error, but the pause adds to the downtime of a migration. */
+const subnetRetryMs = 1_000
 const retryMsMin = 500
 const retryMsMax = 15_000
 
@@ -460,9 +462,11 @@ export class WorkerHost {
     switch (operation) {
       case 'prepare': {
         await this.#options.whenListening
-        await this.#options.overlay.ready(networksOf(task), signal)
+        const onWait = (reason: string): void =>
+          this.#dispatch({ type: 'waitSeen', nowMs: this.#nowMs(), taskId: task.id, reason })
+        await this.#awaitNetworks(task, signal, onWait)
         await this.#turn()
-        const preparation = executor.prepare(this.#expanded(task), signal)
+        const preparation = executor.prepare(this.#expanded(task), signal, onWait)
         return { type: 'prepared', ...(await this.#downloads.during(task.id, preparation)) }
       }
       case 'start': {
@@ -487,6 +491,26 @@ export class WorkerHost {
         return { type: 'removed' }
       default:
         return operation satisfies never
+    }
+  }
+
+  /** Creates the task's networks, and waits while Docker Swarm has one of their subnets. */
+  async #awaitNetworks(
+    task: Task,
+    signal: AbortSignal,
+    onWait: (reason: string) => void,
+  ): Promise<void> {
+    for (let hasWaited = false; ; hasWaited = true) {
+      try {
+        await this.#options.overlay.ready(networksOf(task), signal)
+        if (hasWaited) onWait('')
+        return
+      } catch (error) {
+        if (!hasCode(error, 'conflict') || error.detail['isWait'] !== true) throw error
+        onWait(error.message)
+        await this.#wait(subnetRetryMs, signal)
+        signal.throwIfAborted()
+      }
     }
   }
 

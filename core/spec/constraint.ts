@@ -8,12 +8,18 @@
 import { containsIp, parseCidr, parseIp, sameIp } from '../base/address.ts'
 import { CodedError } from '../base/error.ts'
 import type { Labels } from '../object/meta.ts'
-import type { Node } from '../object/node.ts'
+import type { Node, NodeDescription } from '../object/node.ts'
 
 export interface Constraint {
   readonly key: string
   readonly operator: '==' | '!='
   readonly value: string
+}
+
+/** The parts of a node that constraints can refer to. */
+export interface ConstrainedNode extends Pick<Node, 'id' | 'spec'> {
+  readonly description?: Pick<NodeDescription, 'hostname' | 'platform' | 'engine'>
+  readonly status: Pick<Node['status'], 'address'>
 }
 
 const operators = ['==', '!='] as const
@@ -51,7 +57,7 @@ function parseConstraint(text: string): Constraint {
  * Maps each key to a function that reads its value from a node. Label keys are handled by
  * `labelsOf`.
  */
-const readerOf: Readonly<Record<string, (node: Node) => string>> = {
+const readerOf: Readonly<Record<string, (node: ConstrainedNode) => string>> = {
   'node.id': (node) => node.id,
   'node.hostname': (node) => node.description?.hostname ?? '',
   'node.role': (node) => node.spec.role,
@@ -59,7 +65,7 @@ const readerOf: Readonly<Record<string, (node: Node) => string>> = {
   'node.platform.arch': (node) => node.description?.platform.architecture ?? '',
 }
 
-const labelsOf: Readonly<Record<string, (node: Node) => Labels>> = {
+const labelsOf: Readonly<Record<string, (node: ConstrainedNode) => Labels>> = {
   'node.labels.': (node) => node.spec.labels,
   'engine.labels.': (node) => node.description?.engine.labels ?? {},
 }
@@ -83,12 +89,12 @@ export function whyUnsatisfiable({ key, value }: Constraint): string | undefined
 }
 
 /** Reports whether the node satisfies all of the constraints. */
-export function matchesNode(constraints: readonly Constraint[], node: Node): boolean {
+export function matchesNode(constraints: readonly Constraint[], node: ConstrainedNode): boolean {
   return constraints.every((constraint) => holds(constraint, node))
 }
 
 /** Reports whether the node satisfies the constraint. */
-export function holds(constraint: Constraint, node: Node): boolean {
+export function holds(constraint: Constraint, node: ConstrainedNode): boolean {
   const { key, operator, value } = constraint
   if (key.toLowerCase() === 'node.ip') {
     const isThere = isAddressIn(value, node.status.address ?? '')
@@ -111,7 +117,7 @@ export function isNodeKey(key: string): boolean {
  * Returns the node's value for a key. Returns an empty string for a missing label, and undefined
  * for an unknown key.
  */
-export function valueOnNode(key: string, node: Node): string | undefined {
+export function valueOnNode(key: string, node: ConstrainedNode): string | undefined {
   const folded = key.toLowerCase()
   if (Object.hasOwn(readerOf, folded)) return readerOf[folded]?.(node)
   const prefix = labelPrefix(key)

@@ -204,6 +204,7 @@ const rows: Readonly<Record<string, LabelRow>> = {
   'io.skep.container.expose': { places: ['container'], grant: 'free', isInternal: true },
   'io.skep.stack.image-id': { places: ['container', 'service'], grant: 'free', isInternal: true },
   'io.skep.stack.stopped': service({ grant: 'free', isInternal: true }),
+  'io.skep.stack.imported': service({ grant: 'free', isInternal: true }),
   'io.skep.run': service({ grant: 'free', isInternal: true }),
   'io.skep.stack.remounted': { places: ['container'], grant: 'free', isInternal: true },
 

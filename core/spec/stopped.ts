@@ -4,9 +4,14 @@
 //   replicated, replicated-job   the count becomes 0, and the label holds the earlier count
 //   global, global-job           the spec gets a constraint that no node satisfies
 
+import { shellWord } from '../base/shell-word.ts'
+import { namespaceLabel } from '../object/name-scope.ts'
 import type { ServiceMode, ServiceSpec } from '../object/service.ts'
 
 export const stoppedLabel = 'io.skep.stack.stopped'
+
+/** Marks a service that `swarm import` has created stopped, and that the user has yet to start. */
+export const importedLabel = 'io.skep.stack.imported'
 
 const noNode = 'node.id==stopped'
 
@@ -28,7 +33,7 @@ export function withStop(spec: ServiceSpec): ServiceSpec {
 /** Undoes `withStop`. A service that was scaled up in the meantime keeps its count. */
 export function withoutStop(spec: ServiceSpec): ServiceSpec {
   if (spec.labels[stoppedLabel] === undefined) return spec
-  const { [stoppedLabel]: text = '', ...labels } = spec.labels
+  const { [stoppedLabel]: text = '', [importedLabel]: _, ...labels } = spec.labels
   const count = countOf(spec.mode)
   if (count === undefined)
     return withConstraints({ ...spec, labels }, (all) => all.filter((each) => each !== noNode))
@@ -53,4 +58,13 @@ function withConstraints(
   const { placement } = spec.task
   const constraints = change(placement?.constraints ?? [])
   return { ...spec, task: { ...spec.task, placement: { ...placement, constraints } } }
+}
+
+/** Returns the command that starts a stopped service. */
+export function startCommand(spec: ServiceSpec): string {
+  const stack = spec.labels[namespaceLabel]
+  if (stack !== undefined) return `agent stack start -p ${shellWord(stack)} ${spec.name}`
+  const count = countOf(withoutStop(spec).mode)
+  const change = count === undefined ? `--constraint-rm ${noNode}` : `--replicas ${count}`
+  return `agent service update ${change} ${spec.name}`
 }

@@ -59,6 +59,7 @@ export const variantTests: readonly string[] = [
   'test/build/packages.test.ts',
   'test/e2e/client.test.ts',
   'test/e2e/cluster/init-scripts.test.ts',
+  'test/e2e/cluster/swarm-migration.test.ts',
   'test/e2e/cluster/upgrade.test.ts',
   'test/e2e/containers/engines.test.ts',
   'test/e2e/examples.test.ts',
