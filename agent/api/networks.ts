@@ -1,6 +1,6 @@
 // Implements the /networks routes. Clients see the cluster's networks and the engine's networks as
 // one list. On this node, each overlay network uses a bridge network in the engine. Those bridge
-// networks are hidden from clients, and their names and IDs stand for the overlay.
+// networks are hidden from clients, and their names and IDs refer to the overlay.
 //
 //   a name matches -> a cluster network    handled here, with the engine's details of the underlying bridge
 //                  -> an engine network    forwarded to the engine

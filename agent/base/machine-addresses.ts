@@ -82,7 +82,7 @@ export function isWildcard(host: string): boolean {
 
 /**
  * Returns the host:port to bind, so that the listener covers the advertised host. As in Docker,
- * 0.0.0.0 stands for all addresses. It includes IPv6 only if the node advertises an IPv6 address,
+ * 0.0.0.0 means all addresses. It includes IPv6 only if the node advertises an IPv6 address,
  * because the firewall of another node may have rules for IPv4 only.
  */
 export function coveringAddress(listenAddress: string, advertisedHost: string): string {

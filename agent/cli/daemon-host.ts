@@ -44,7 +44,7 @@ export function chooseHost(
 const keyRefusal =
   'this is the Skep client, which cannot use AGENT_KEY. Unset the variable, and use the key through a forced SSH command, as "Use a key through SSH" in docs/access-keys.md describes.'
 
-/** Tells the user of the client how to choose a cluster. */
+/** Explains how the client chooses a cluster. */
 export const hostAdvice = `To operate a cluster, set AGENT_HOST to a manager, or pass --host:
 
   export AGENT_HOST=ssh://USER@MANAGER      # macOS and Linux

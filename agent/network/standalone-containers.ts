@@ -216,7 +216,7 @@ class Keeper {
       { engineId: side.engineId, isForced },
       this.#engineTimeoutSignal(),
     )
-    // The address is released at once, because tools give it to a replacement of the container.
+    // The address is released immediately, because tools give it to a replacement of the container.
     for (const attachment of held) await this.#settle(attachment, undefined)
     this.#scheduleCompare(lookDelayMs)
   }

@@ -51,7 +51,7 @@ export function findHome(context: PlanContext, service: Candidate): SeenNode | u
     if (spread === undefined) return undefined
     const hosts = formatNames(holders(spread).map(({ hostname }) => hostname))
     obstacles.push(
-      `The volume ${spread} of ${spec.name} exists on ${hosts}, and Skep cannot tell which copy each replica needs. Choose a node with "docker service update --constraint-add node.hostname==NODE ${spec.name}".`,
+      `The volume ${spread} of ${spec.name} exists on ${hosts}, and Skep cannot determine which copy each replica needs. Choose a node with "docker service update --constraint-add node.hostname==NODE ${spec.name}".`,
     )
     return undefined
   }

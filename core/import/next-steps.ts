@@ -17,7 +17,7 @@ export function nextSteps(specs: readonly ServiceSpec[], docker: string): readon
       return held.map(
         (spec) => `# When no node runs Swarm's ${spec.name} any longer: ${startCommand(spec)}`,
       )
-    // Swarm removes a service at once, but lists its tasks until their containers have stopped.
+    // Swarm removes a service immediately, but lists its tasks until their containers have stopped.
     return [
       `until ${docker} stack ps ${shellWord(stack)} 2>&1 | grep -qi 'nothing found'; do sleep 1; done`,
       `agent stack start -d -p ${shellWord(stack)} ${names(held)}`,

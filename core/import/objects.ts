@@ -99,7 +99,7 @@ function withSubnets(
   const hasSubnet = ({ ipam }: NetworkSpec): boolean =>
     ipam.configs.some(({ subnet }) => subnet?.includes('.'))
   const pool = cluster.pools.find((own) => swarm.pools.some((each) => overlaps(each, own)))
-  // The API does not show the routes of a node, so the surroundings of its address stand for them.
+  // The API does not show the routes of a node, so the /16 around its address is avoided instead.
   const obstacles = cidrs([
     ...[...swarm.networks, ...cluster.networks].flatMap(({ subnets }) => subnets),
     ...cluster.nodes.map(({ status }) => `${status.address}/16`),

@@ -48,7 +48,7 @@ export function selectServices(context: PlanContext): readonly SeenService[] {
   return services
 }
 
-/** A service outside any stack moves by itself, under its own name. */
+/** A service outside any stack moves separately, under its own name. */
 function unitOf({ spec }: SeenService): string {
   return spec.labels[namespaceLabel] ?? spec.name
 }

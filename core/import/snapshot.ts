@@ -101,7 +101,7 @@ export function readSnapshot(responses: Responses): Snapshot {
   const { DefaultAddrPool, SubnetSize } = at(swarm, 'Cluster')
   const pools = list(DefaultAddrPool ?? builtinPool).flatMap((each) => parseCidr(text(each)) ?? [])
   const subnetPrefix = number(SubnetSize) || 24
-  // Only a network's tasks tell for certain whether a user chose a subnet that could be automatic.
+  // Only a network's tasks show for certain whether a user chose a subnet that could be automatic.
   const isChosen = (subnet: string): boolean => {
     const cidr = parseCidr(subnet)
     return (

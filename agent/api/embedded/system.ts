@@ -102,7 +102,7 @@ export async function info(call: EngineRequestContext): Promise<void> {
 }
 
 /**
- * Derives an ID in the form of a UUID, by which dashboards tell their engines apart. The hostname is
+ * Derives an ID in the form of a UUID, by which dashboards distinguish their engines. The hostname is
  * included, because machines that were installed from one disk image can have the same machine ID.
  */
 async function engineId(directory: string): Promise<string> {

@@ -39,7 +39,7 @@ export async function loadOverlayNames(
 }
 
 /**
- * Finds the overlay that the engine's ID or name of a network stands for. The agent removes a helper
+ * Finds the overlay to which the engine's ID or name of a network refers. The agent removes a helper
  * network that is no longer needed, so `formerName` identifies a network that the engine lacks.
  */
 function findOverlay(

@@ -91,7 +91,7 @@ async function makePlan(
   const secretData = new Map<string, Uint8Array>()
   const included = flags.all('include')
   const input = { swarm, cluster, names: args, included, volumes, imageVolumes, secretData }
-  // The first plan only tells which secrets are needed, so that no others are read.
+  // The first plan only determines which secrets are needed, so that no others are read.
   for (const file of planImport(input).secretFiles) {
     const data = secretData.get(file.name) ?? (await source.readSecret(file))
     if (data !== undefined) secretData.set(file.name, data)

@@ -79,7 +79,7 @@ export async function forwardPort({ api, args, io }: CommandContext): Promise<un
   return undefined
 }
 
-/** Parses `[LOCAL:]PORT`. The local port 0 stands for any free port. */
+/** Parses `[LOCAL:]PORT`. The local port 0 selects any free port. */
 function parsePorts(text: string): { readonly localPort: number; readonly port: number } {
   const [, local, remote] = /^(?:(\d+):)?(\d+)$/.exec(text) ?? []
   const [localPort, port] = [Number(local ?? remote), Number(remote)]

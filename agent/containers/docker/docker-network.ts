@@ -124,7 +124,7 @@ export function endpointSettings(plan: EndpointPlan, engineVersion: string): Jso
     },
     // Network aliases are not passed to Docker, which would resolve them only to containers on this
     // node. The agent's DNS server resolves them across the cluster instead. The container's own
-    // name is kept, because only the engine can tell later that this name was also an alias.
+    // name is kept, because only the engine can show later that this name was also an alias.
     ...('Aliases' in settings
       ? { Aliases: list(settings['Aliases']).filter((alias) => alias === plan.containerName) }
       : {}),

@@ -16,7 +16,7 @@ import type { DockerClient } from './docker-client.ts'
 
 /**
  * How long a Swarm container that is not running keeps a volume. Swarm deletes the containers of a
- * removed service at once, so such a container normally means that Swarm is restarting its task.
+ * removed service immediately, so such a container normally means that Swarm is restarting its task.
  */
 const restartMsMax = 60_000
 const lookMs = 250

@@ -429,9 +429,6 @@ export class ImageIndex {
   }
 }
 
-/** Returns the digest of the bytes in the form "sha256:HEX". */
-export { digestOf }
-
 function hexOf(id: string): string {
   if (!/^sha256:[a-f0-9]{64}$/.test(id)) throw new CodedError('not-found', `No such image: ${id}`)
   return id.slice(7)

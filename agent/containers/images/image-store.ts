@@ -16,6 +16,7 @@ import {
   parseImage,
 } from '../../../core/spec/image.ts'
 import type { Clock } from '../../base/clock.ts'
+import { digestOf } from '../../base/sha256.ts'
 import type { RegistryHttpOptions } from '../../outbound/docker-settings.ts'
 import { Damages } from '../../storage/damage.ts'
 import { type Disk, unlessReadOnly } from '../../storage/disk.ts'
@@ -31,7 +32,7 @@ import type { Assembly, ExportedImage } from '../neighbor-images.ts'
 import { readArchive } from './image-archive.ts'
 import { ImageCollector } from './image-collector.ts'
 import { type ImageConfig, type ImageDocument, parseImageDocument } from './image-config.ts'
-import { digestOf, ImageIndex, type ImageRow } from './image-index.ts'
+import { ImageIndex, type ImageRow } from './image-index.ts'
 import {
   describeRemoteImage,
   findDigest,

@@ -2,8 +2,8 @@
 
 import { CodedError } from '../../../core/base/error.ts'
 import { formatImage, type ImageReference } from '../../../core/spec/image.ts'
+import { digestOf } from '../../base/sha256.ts'
 import { type LocalImages, namesFor } from '../neighbor-images.ts'
-import { digestOf } from './image-index.ts'
 import type { ImageStore } from './image-store.ts'
 
 export function storeImages(images: ImageStore): LocalImages {

@@ -86,7 +86,7 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
   /** Serializes the creation and removal of each volume. */
   const queue = createKeyedQueue()
   const listeners = new Set<VolumeListener>()
-  const tell: VolumeListener = (change, name) => {
+  const notify: VolumeListener = (change, name) => {
     for (const listener of [...listeners]) listener(change, name)
   }
 
@@ -129,7 +129,7 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
       await Promise.all([files.write(join(path, 'volume.json'), JSON.stringify(volume)), ...named])
     }
     known.set(volume.name, found ?? volume)
-    tell(found === undefined ? 'created' : 'changed', volume.name)
+    notify(found === undefined ? 'created' : 'changed', volume.name)
     return found ?? volume
   }
 
@@ -158,7 +158,7 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
         const volume = { ...found, options }
         await files.write(join(pathOf(name), 'volume.json'), JSON.stringify(volume))
         known.set(name, volume)
-        tell('changed', name)
+        notify('changed', name)
       }),
     directoryOf: (name) =>
       isMountable(name) ? join(mountsDirectoryOf(directory), name) : join(pathOf(name), '_data'),
@@ -174,7 +174,7 @@ export function openVolumes({ directory, files, clock }: VolumesOptions): Volume
         // The volume is renamed first, so that a power failure cannot leave it partially deleted.
         await disk.rename(pathOf(name), gone)
         known.delete(name)
-        tell('removed', name)
+        notify('removed', name)
         await disk.syncDirectory(directory)
         await disk.remove(gone)
       }),

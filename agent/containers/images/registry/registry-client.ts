@@ -13,8 +13,8 @@ import { type JsonRecord, parseJson, record, text } from '../../../../core/base/
 import { noteFileChunk } from '../../../../net/native/gc-pressure.ts'
 import { createSha256 } from '../../../../net/secure/crypto.ts'
 import type { Clock } from '../../../base/clock.ts'
+import { digestOf } from '../../../base/sha256.ts'
 import type { RegistryHttpOptions } from '../../../outbound/docker-settings.ts'
-import { digestOf } from '../image-index.ts'
 import { RegistryRequests } from './registry-requests.ts'
 import {
   type Descriptor,

@@ -30,7 +30,7 @@ t.test('an invalid port is refused', async (t) => {
   }
 })
 
-t.test('the command fails at once if the local port is in use', async (t) => {
+t.test('the command fails immediately if the local port is in use', async (t) => {
   const holder = createServer().listen(0, '127.0.0.1')
   await once(holder, 'listening')
   t.teardown(() => void holder.close())
@@ -42,7 +42,7 @@ t.test('the command fails at once if the local port is in use', async (t) => {
   })
 })
 
-t.test('the command fails at once if the task cannot be reached', async (t) => {
+t.test('the command fails immediately if the task cannot be reached', async (t) => {
   const rows = [
     [{ status: 404 }, 'running', /^the agent of this manager is too old/],
     [{ status: 501 }, 'running', /^the agent of this manager is too old/],

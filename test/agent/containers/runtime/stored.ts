@@ -1,7 +1,8 @@
 // Test fixtures for the runtime's stored data: containers that are only configured, and images with
 // one layer and one file.
 
-import { digestOf, type ImageIndex } from '../../../../agent/containers/images/image-index.ts'
+import { digestOf } from '../../../../agent/base/sha256.ts'
+import type { ImageIndex } from '../../../../agent/containers/images/image-index.ts'
 import type { ResolvedConfig } from '../../../../agent/containers/runtime/container.ts'
 import {
   Containers,
