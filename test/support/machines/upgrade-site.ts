@@ -19,6 +19,8 @@ import { type Machine, startMachine } from './machine.ts'
 import { awaitPage, patience, waitMs } from './machine-story.ts'
 
 export const installedPath = '/usr/local/bin/agent'
+/** A trial lasts longer on a slow machine. Under emulation, its limit can exceed 15 minutes. */
+const trialMsMax = 3 * waitMs
 const web = 'nigelpoulton/ddd-web:1.0'
 
 export interface Executable {
@@ -134,13 +136,16 @@ export async function openUpgradeSite(
     start: ({ path }, monitor = '1s') =>
       manager.mustCli('upgrade', '--detach', '--node', machine.name, '--monitor', monitor, path),
     awaitResult: () =>
-      waitFor({ what: 'result of the upgrade', ...patience, everyMs: 500, describe }, async () => {
-        // The managers also mark a node as failed if it is overdue, but the node has not reported then.
-        return (await progress()).Nodes.find(
-          ({ State, Message }) =>
-            ['done', 'failed', 'postponed', 'unable'].includes(State) &&
-            !Message.includes('has not returned'),
-        )
-      }),
+      waitFor(
+        { what: 'result of the upgrade', timeoutMs: trialMsMax, everyMs: 500, describe },
+        async () => {
+          // The managers also mark a node as failed if it is overdue, but the node has not reported then.
+          return (await progress()).Nodes.find(
+            ({ State, Message }) =>
+              ['done', 'failed', 'postponed', 'unable'].includes(State) &&
+              !Message.includes('has not returned'),
+          )
+        },
+      ),
   }
 }
