@@ -317,6 +317,7 @@ function nodeOptions(
   return {
     stateDirectory,
     socketPath,
+    dockerSocket: config.engineSocket,
     clock,
     log,
     bugs,

@@ -5,6 +5,7 @@ import { contain } from '../../core/base/bugs.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import { imagePolicyOf } from '../../core/object/image-policy.ts'
 import type { ObjectKind } from '../../core/object/object.ts'
+import type { Service } from '../../core/object/service.ts'
 import type { Stack } from '../../core/object/stack.ts'
 import type { Applied } from '../../core/store/change.ts'
 import type { View } from '../../core/store/view.ts'
@@ -15,6 +16,7 @@ import type { SourceRunner } from '../stack-source/source-runner.ts'
 import type { StateBackups, StateBackupsOptions } from '../volume/cluster/state-backups.ts'
 import { type BackupParts, makeBackup } from './backup.ts'
 import type { NodeOptions } from './node-options.ts'
+import type { SwarmWatch } from './swarm-watch.ts'
 
 export interface LeaderJobs {
   readonly sources: Pick<Feature<SourceRunner>, 'load'>
@@ -42,7 +44,7 @@ interface LeaderJob<T> {
 }
 
 export function createLeaderJobs(options: NodeOptions, parts: LeaderJobParts): LeaderJobs {
-  const { clock, bugs, log, registries, serveScoped } = options
+  const { clock, bugs, log, registries, serveScoped, dockerSocket } = options
   const { nodeId, manager, openedManager, directories } = parts
   const common = {
     nodeId,
@@ -96,6 +98,25 @@ export function createLeaderJobs(options: NodeOptions, parts: LeaderJobParts): L
     open: async (scope) => {
       const { ImageChecks } = await import('../image-updates/checks.ts')
       return new ImageChecks({ ...common, ...scope, manager, registries })
+    },
+  })
+  const held = (): readonly Service[] =>
+    (manager()?.machine.view.all('service') ?? []).filter(
+      ({ swarmHold }) => swarmHold !== undefined,
+    )
+  add<SwarmWatch>({
+    subject: 'the start of imported services',
+    kind: 'service',
+    hasWork: () => held().length > 0,
+    open: async (scope) => {
+      const { SwarmWatch } = await import('./swarm-watch.ts')
+      return new SwarmWatch({
+        ...scope,
+        dockerSocket,
+        held,
+        submit: (command) => common.leaderClient().submit(command),
+        log,
+      })
     },
   })
   return {

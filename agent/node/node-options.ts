@@ -37,7 +37,9 @@ export interface NodeOptions {
   readonly log: Log
   /** The agent's API socket. */
   readonly socketPath: string
-  /** Resolves when that socket is listening. */
+  /** The path of Docker's socket, which need not exist. */
+  readonly dockerSocket: string
+  /** Resolves when the API socket is listening. */
   readonly whenListening?: Promise<unknown>
   /** The directory in which the tmpfs for secrets and configs is mounted. */
   readonly filesDirectory: string

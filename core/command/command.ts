@@ -207,6 +207,8 @@ export type Command =
   | { readonly type: 'service.remove'; readonly id: ServiceId }
   /** Spreads the service's tasks evenly over the nodes, once. */
   | { readonly type: 'service.rebalance'; readonly id: ServiceId }
+  /** Ends the wait of an imported service, because Docker Swarm has removed its services. */
+  | { readonly type: 'service.release'; readonly id: ServiceId }
   | { readonly type: 'secret.create'; readonly spec: SecretSpec }
   /**
    * Changes a secret's labels. No other field is allowed to change. If the command omits the

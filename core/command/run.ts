@@ -74,6 +74,7 @@ import {
   redeployStack,
   unfollowStack,
 } from './stack-source.ts'
+import { releaseService } from './swarm-hold.ts'
 import { reportTasks } from './task.ts'
 import { changeUpgrade } from './upgrade.ts'
 import { adoptRestored, cancelMove, moveVolume } from './volume/move.ts'
@@ -109,6 +110,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'service.update': updateService,
   'service.remove': endingStack('service', removeService),
   'service.rebalance': rebalanceService,
+  'service.release': releaseService,
   'service.follow': followImage,
   'service.checked': noteImageCheck,
   'secret.create': createSecret,

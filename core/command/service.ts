@@ -49,6 +49,7 @@ import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { dockerPathWarnings } from './docker-paths.ts'
 import { checkHosts, hostWarnings } from './domains/hosts.ts'
+import { followHoldLabel, withoutHoldLabel } from './swarm-hold.ts'
 import { checkVersion } from './version.ts'
 import { checkWriters } from './volume/second-writers.ts'
 import { volumeWarnings } from './volume/volume-warnings.ts'
@@ -58,7 +59,10 @@ export function createService(
   command: Extract<Command, { type: 'service.create' }>,
   context: CommandContext,
 ): CommandAnswer {
-  const asked = withLeftVolumes(draft, withShmSize(named(draft, command.spec, context)))
+  const asked = withLeftVolumes(
+    draft,
+    withShmSize(named(draft, withoutHoldLabel(command.spec), context)),
+  )
   const { spec, warnings } = withLiftedLabels(draft, asked)
   validateService(spec)
   checkSupported(spec)
@@ -81,6 +85,7 @@ export function createService(
     ...socketDefaultAfter(draft.named('service', spec.labels[oneOffLabel] ?? ''), spec),
     ...imageIdsAfter(undefined, { spec, imageId: command.imageId }),
   })
+  followHoldLabel(draft, id, command.spec)
   const ofWriters = checkWriters(draft, { id, listedIndex: command.listedIndex })
   return {
     id,
@@ -137,7 +142,7 @@ export function updateService(
   checkVersion(service, command.version)
   if (command.rollback) return rollBack(draft, service)
   const paths = replicaPaths(service.spec.name, service.spec.task)
-  const asked = withImpliedMounts(withShmSize(command.spec, service.spec), paths)
+  const asked = withImpliedMounts(withShmSize(withoutHoldLabel(command.spec), service.spec), paths)
   const { spec, warnings: ofLabels } = withLiftedLabels(draft, asked)
   validateServiceChange(service.spec, spec)
   checkSupported(spec)
@@ -170,6 +175,7 @@ export function updateService(
     previousSpec,
     unattended: isFollowed ? 'stack' : undefined,
   })
+  followHoldLabel(draft, service.id, command.spec)
   const warnings = [
     ...ofLabels,
     ...serviceWarnings(draft, spec),

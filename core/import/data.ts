@@ -1,9 +1,7 @@
-// Keeps an imported service with its data, and finds the services that must not start yet.
+// Keeps an imported service with its data, and finds what it must not use at the same time as Swarm.
 //
-//   a local named volume                    the task goes to the volume's node, where it waits until
-//                                           Swarm has removed its container (swarm-containers.ts)
-//   a bind mount, or a volume of a driver   Swarm may write from any node, so the service is stopped
-//   an anonymous volume                     Swarm deletes it with its container, so the user is warned
+//   a named volume or a bind mount   the task goes to the data's node, after Swarm has removed the service
+//   an anonymous volume              Swarm deletes it with its container, so the user is warned
 
 import { CodedError } from '../base/error.ts'
 import { asId, type NodeId, type ServiceId, type TaskId } from '../base/id.ts'
@@ -137,26 +135,27 @@ function isLocalVolume({ volumes }: PlanContext, mount: Mount): boolean {
   )
 }
 
-/** Returns why Skep's tasks would collide with Swarm's in a way that their nodes cannot wait for. */
-export function findCollision(
-  context: PlanContext,
-  { spec, allowed }: Candidate,
-): string | undefined {
-  const { container, networks } = spec.task
-  const shared = container.mounts?.find((mount) => {
-    const known = context.volumes.filter(({ name }) => name === mount.source)
-    const options = [mount.volume?.driver?.options ?? {}, ...known.map((each) => each.options)]
-    if (!isDataMount(mount) || options.some((each) => each['type'] === 'tmpfs')) return false
-    // A local volume with a device can be a directory of a cluster file system.
-    return !isLocalVolume(context, mount) || options.some((each) => each['device'])
-  })
-  if (shared !== undefined)
-    return `Swarm may still write to its ${describeVolume(shared.source ?? '')}`
-  const hasHostPort =
-    spec.endpoint?.ports.some(isHostMode) && allowed.some(({ hasDocker }) => !hasDocker)
-  return hasHostPort || networks.some(({ target }) => target === 'host')
-    ? 'Swarm may still use its ports'
-    : undefined
+/** Lists what the service cannot use together with Swarm's tasks, such as "volume shop_data". */
+export function exclusiveResources(
+  { swarm }: PlanContext,
+  { task, endpoint }: ServiceSpec,
+): readonly string[] {
+  return [
+    ...(task.container.mounts ?? [])
+      .filter((mount) => isDataMount(mount) && mount.volume?.driver?.options['type'] !== 'tmpfs')
+      .map(({ type, source = '' }) => describeVolume(type === 'bind' ? cleanPath(source) : source)),
+    ...(endpoint?.ports ?? [])
+      .filter(isHostMode)
+      .map(({ publishedPort = 0, protocol }) => `host port ${publishedPort}/${protocol}`),
+    // A Docker engine cannot have two networks with the same subnet.
+    ...task.networks
+      .filter(
+        ({ target }) =>
+          target === 'host' ||
+          swarm.networks.some(({ spec }) => spec.name === target && spec.ipam.configs.length > 0),
+      )
+      .map(({ target }) => `network ${target}`),
+  ]
 }
 
 /** Reports the data that the move would lose, or to which another service of Skep already writes. */

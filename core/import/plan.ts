@@ -2,14 +2,16 @@
 // already exist with the same settings are left out, so a second run completes an interrupted one.
 
 import { defined } from '../base/defined.ts'
+import { shellWord } from '../base/shell-word.ts'
 import { isHostMode, isJob, portsConflict, type ServiceSpec } from '../object/service.ts'
-import { isSoleWriter } from '../object/volume/volume.ts'
+import type { SwarmHold } from '../object/swarm-hold.ts'
 import { portsOf } from '../spec/bound-ports.ts'
 import { matchesNode, parseConstraints } from '../spec/constraint.ts'
 import { isSameService, writtenSpec } from '../spec/same-service.ts'
-import { importedLabel, isStopped, startCommand, withoutStop, withStop } from '../spec/stopped.ts'
+import { startCommand, withoutStop, withStop } from '../spec/stopped.ts'
 import { checkSupported } from '../spec/supported.ts'
 import { validateService } from '../spec/validate-service.ts'
+import { formatNames } from '../status/wording.ts'
 import {
   check,
   conflictText,
@@ -17,7 +19,7 @@ import {
   type ImportInput,
   type PlanContext,
 } from './context.ts'
-import { type Candidate, checkData, findCollision, findHome } from './data.ts'
+import { type Candidate, checkData, exclusiveResources, findHome } from './data.ts'
 import { type LabelStep, planNodes } from './nodes.ts'
 import { type ObjectSteps, planObjects } from './objects.ts'
 import { selectServices } from './selection.ts'
@@ -34,6 +36,8 @@ export interface ServiceStep {
   readonly spec: ServiceSpec
   /** The running spec, with constraints that select the same nodes before their labels are copied. */
   readonly trial: ServiceSpec
+  /** The services that Swarm must remove before this one starts. */
+  readonly hold?: SwarmHold
 }
 
 export function planImport(input: ImportInput): ImportPlan {
@@ -46,11 +50,9 @@ export function planImport(input: ImportInput): ImportPlan {
     selected.map(({ spec }) => spec),
   )
   const candidates = selected.flatMap((service) => candidateOf(context, service) ?? [])
-  const isAnyDelayed = candidates.some(
-    (each) =>
-      findCollision(context, each) || isSoleWriter({ spec: each.spec.task, serviceLabels: {} }),
-  )
-  const services = candidates.map((each) => planService(context, each, isAnyDelayed))
+  const isAnyHeld = candidates.some(({ spec }) => exclusiveResources(context, spec).length > 0)
+  const services = candidates.map((each) => planService(context, each, { selected, isAnyHeld }))
+  if (services.some(({ hold }) => hold !== undefined)) checkWatcher(context)
   const obstacles = [...new Set(findings.obstacles)]
   return { ...findings, ...objects, obstacles, labels, services }
 }
@@ -101,8 +103,15 @@ function candidateOf(context: PlanContext, service: SeenService): Candidate | un
   return { spec, tasks, allowed }
 }
 
-function planService(context: PlanContext, service: Candidate, isAnyDelayed: boolean): ServiceStep {
-  const { cluster, included, obstacles, notes } = context
+function planService(
+  context: PlanContext,
+  service: Candidate,
+  {
+    selected,
+    isAnyHeld,
+  }: { readonly selected: readonly SeenService[]; readonly isAnyHeld: boolean },
+): ServiceStep {
+  const { swarm, cluster, included, obstacles, notes } = context
   const { name, task } = service.spec
   checkData(context, service)
   const home = findHome(context, service)
@@ -122,38 +131,47 @@ function planService(context: PlanContext, service: Candidate, isAnyDelayed: boo
       writtenSpec(withoutStop(spec), () => undefined)
     if (!isSameService(plain(existing), plain(running)))
       obstacles.push(conflictText('service', name))
-    if (!isStopped(existing)) return { action: 'keep', spec: running, trial }
   }
   if (included.includes(name))
     return { action: existing ? 'start' : 'create', spec: running, trial }
   const action = existing ? 'keep' : 'create'
-  const stopped = withStop(running)
-  if (stopped === running) return { action, spec: running, trial }
   const { condition = 'any', maxAttempts = 0 } = task.restart ?? {}
   const isFinished =
     condition !== 'any' &&
     service.tasks.length > 0 &&
     !service.tasks.some(isRunning) &&
     service.tasks.every(({ state }) => state === 'complete' || condition === 'none')
-  if (isJob(running.mode) || isFinished) {
-    notes.push(
-      `${name} is imported stopped, because it is a job that would run again. To run it, use "${startCommand(stopped)}".`,
+  const isOver = isJob(running.mode) || isFinished
+  const resources = exclusiveResources(context, running)
+  // A task without restarts may be a job. Limited restarts could run out while a database waits.
+  if (!isOver && resources.length === 0 && condition !== 'none' && !(maxAttempts > 0 && isAnyHeld))
+    return { action, spec: running, trial }
+  // A service that stays in Swarm may share a directory, as it does today, and must not block this one.
+  const services = selected
+    .filter(
+      ({ spec }) =>
+        spec.name === name ||
+        exclusiveResources(context, spec).some((each) => resources.includes(each)),
     )
-    return { action, spec: stopped, trial }
+    .map(({ id, spec }) => ({ name: spec.name, id }))
+  const spec = isOver ? withStop(running) : running
+  if (existing === undefined) {
+    notes.push(
+      spec === running
+        ? `${name} starts when Swarm has removed ${formatNames(services.map((each) => each.name))}.`
+        : `${name} is imported stopped, because it is a job that would run again. To run it, use "${startCommand(spec)}".`,
+    )
   }
-  const reason =
-    findCollision(context, service) ??
-    (condition === 'none' ? 'it may be a job that must not run twice' : undefined) ??
-    (maxAttempts > 0 && isAnyDelayed && !isSoleWriter({ spec: task, serviceLabels: {} })
-      ? 'it could use up its restart attempts while other services wait for Swarm'
-      : undefined)
-  if (reason === undefined) return { action, spec: existing ?? running, trial }
-  notes.push(`${name} is imported stopped, because ${reason}.`)
-  return {
-    action,
-    spec: { ...stopped, labels: { ...stopped.labels, [importedLabel]: 'true' } },
-    trial,
-  }
+  return { action, spec, trial, hold: { swarmId: swarm.clusterId, services } }
+}
+
+/** Only a manager of both clusters can see that Swarm has removed a service. */
+function checkWatcher({ swarm, nodeOf, obstacles }: PlanContext): void {
+  const managers = swarm.nodes.filter(({ spec, isReady }) => isReady && spec.role === 'manager')
+  if (managers.some(({ id }) => nodeOf.get(id)?.spec.role === 'manager')) return
+  obstacles.push(
+    `No manager of the Swarm is a manager of Skep, so Skep could not see when its services may start. Run "agent node promote ${shellWord(managers[0]?.hostname ?? 'NODE')}".`,
+  )
 }
 
 function checkPorts({ cluster, obstacles }: PlanContext, spec: ServiceSpec): void {

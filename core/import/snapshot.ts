@@ -25,6 +25,7 @@ export type Responses = Readonly<
 >
 
 export interface Snapshot {
+  readonly clusterId: string
   /** The node that has responded. */
   readonly nodeId: string
   /** The directory in which that node's engine keeps its data. */
@@ -112,6 +113,7 @@ export function readSnapshot(responses: Responses): Snapshot {
   }
   const names = new Map(records('networks').map(({ Id, Name }) => [Id, text(Name)]))
   return {
+    clusterId: text(at(swarm, 'Cluster')['ID']),
     nodeId: text(swarm['NodeID']),
     engineDirectory: text(at(responses.info)['DockerRootDir']),
     pools,

@@ -9,6 +9,7 @@ import type { ImageUpdates } from './image-policy.ts'
 import type { Annotations, Labels, Meta } from './meta.ts'
 import type { GenericResource, Platform } from './node.ts'
 import type { SecretDriver } from './secret.ts'
+import type { SwarmHold } from './swarm-hold.ts'
 
 export interface ServiceSpec extends Annotations {
   readonly task: TaskSpec
@@ -355,6 +356,8 @@ export interface Service extends Meta<ServiceId> {
   readonly losses?: readonly string[]
   /** The services that must stop writing to this service's data before its tasks are scheduled. */
   readonly awaitedWriters?: readonly ServiceId[]
+  /** Present while the tasks must not be scheduled, because Docker Swarm still has the service. */
+  readonly swarmHold?: SwarmHold
   /** The nodes on which stopped tasks wrote to local bind mounts that are not pinned, oldest first. */
   readonly bindOrigins?: readonly BindOrigin[]
   /**

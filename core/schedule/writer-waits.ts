@@ -1,9 +1,10 @@
 // Keeps a stack's task unscheduled while the service that it succeeds still writes to the same data.
 // A node makes the same check for its named volumes and pinned directories. This check also covers
-// network volumes and other bind mounts.
+// network volumes and other bind mounts. An imported service waits for its predecessor in Docker Swarm.
 
 import type { ServiceId } from '../base/id.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
+import { explainSwarmHold } from '../object/swarm-hold.ts'
 import { isEnded, isWanted, type Task, taskName } from '../object/task.ts'
 import { describeVolume } from '../object/volume/volume.ts'
 import { heldData, isSharing, sharingAdvice, writtenData } from '../spec/writers.ts'
@@ -14,8 +15,16 @@ export function writerWaits(view: View): (task: Task) => string | undefined {
   let leaving: readonly Leaving[] | undefined
   return ({ serviceId, spec, serviceLabels }) => {
     const [stack, names] = [serviceLabels[namespaceLabel], writtenData(spec)]
-    const service = stack === undefined ? undefined : view.get('service', serviceId)
-    if (service === undefined || names.length === 0 || isSharing(service.spec)) return undefined
+    const service = view.get('service', serviceId)
+    if (service?.swarmHold !== undefined)
+      return explainSwarmHold(service.swarmHold, service.spec.name)
+    if (
+      service === undefined ||
+      stack === undefined ||
+      names.length === 0 ||
+      isSharing(service.spec)
+    )
+      return undefined
     for (const id of service.awaitedWriters ?? []) {
       const other = view.get('service', id)?.spec
       const name = other && heldData(other, names)

@@ -7,6 +7,7 @@ import { addressLabelFault } from '../object/fixed-address.ts'
 import { domainNameFault, linksFault, nameScopes } from '../object/name-scope.ts'
 import { pullPolicies } from '../object/pull-policy.ts'
 import type { ServiceSpec } from '../object/service.ts'
+import { parseSwarmHold } from '../object/swarm-hold.ts'
 import { trafficProfiles } from '../object/traffic-profile.ts'
 import { parseRetention } from '../object/volume/storage-labels.ts'
 import { alertLabelFault } from './alert-target.ts'
@@ -115,6 +116,7 @@ const rows: Readonly<Record<string, LabelRow>> = {
   'skep.pull': service({ fault: oneOf(...pullPolicies), grant: 'free' }),
   // Either socket gives root access to the node, and the mount needs its own grant.
   'skep.docker-socket': service({ fault: oneOf('cluster', 'engine'), grant: 'free' }),
+  'skep.await-swarm': service({ fault: (value) => void parseSwarmHold(value), grant: 'free' }),
   'skep.ports': service({
     fault: (value) => void parseBoundPorts(value),
     grant: 'port',
@@ -204,7 +206,6 @@ const rows: Readonly<Record<string, LabelRow>> = {
   'io.skep.container.expose': { places: ['container'], grant: 'free', isInternal: true },
   'io.skep.stack.image-id': { places: ['container', 'service'], grant: 'free', isInternal: true },
   'io.skep.stack.stopped': service({ grant: 'free', isInternal: true }),
-  'io.skep.stack.imported': service({ grant: 'free', isInternal: true }),
   'io.skep.run': service({ grant: 'free', isInternal: true }),
   'io.skep.stack.remounted': { places: ['container'], grant: 'free', isInternal: true },
 

@@ -10,9 +10,6 @@ import type { ServiceMode, ServiceSpec } from '../object/service.ts'
 
 export const stoppedLabel = 'io.skep.stack.stopped'
 
-/** Marks a service that `swarm import` has created stopped, and that the user has yet to start. */
-export const importedLabel = 'io.skep.stack.imported'
-
 const noNode = 'node.id==stopped'
 
 /** Reports whether `stack stop` has stopped the service, and it has not been scaled up since. */
@@ -33,7 +30,7 @@ export function withStop(spec: ServiceSpec): ServiceSpec {
 /** Undoes `withStop`. A service that was scaled up in the meantime keeps its count. */
 export function withoutStop(spec: ServiceSpec): ServiceSpec {
   if (spec.labels[stoppedLabel] === undefined) return spec
-  const { [stoppedLabel]: text = '', [importedLabel]: _, ...labels } = spec.labels
+  const { [stoppedLabel]: text = '', ...labels } = spec.labels
   const count = countOf(spec.mode)
   if (count === undefined)
     return withConstraints({ ...spec, labels }, (all) => all.filter((each) => each !== noNode))

@@ -3,7 +3,6 @@
 // route out, the nodes that an upgrade has left behind, and recent stalls and dropouts.
 
 import type { Service } from '../object/service.ts'
-import { importedLabel, isStopped, startCommand } from '../spec/stopped.ts'
 import type { View } from '../store/view.ts'
 import type { StatusContext } from './condition.ts'
 import { floatingNotes } from './floating-status.ts'
@@ -35,12 +34,7 @@ export function notesOf(view: View, context: StatusContext): readonly string[] {
       `The last update of ${formatNames(names.sort())} failed and was rolled back. Run "agent service ps NAME" to see why. The next "agent service update" removes this note.`,
     )
   }
-  for (const { losses, spec } of view.all('service')) {
-    if (spec.labels[importedLabel] && isStopped(spec)) {
-      notes.push(
-        `${spec.name} was imported from Docker Swarm and is stopped. When Swarm no longer runs the service, run "${startCommand(spec)}".`,
-      )
-    }
+  for (const { losses } of view.all('service')) {
     if (losses) notes.push(`${losses.join(' ')} The next update of the service removes this note.`)
   }
   return [...notes, ...outboundNotes(view), ...upgradeNotes(view), ...strainNotes(view, context)]

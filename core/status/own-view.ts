@@ -2,6 +2,7 @@
 // receives tasks but no services, so each service is reconstructed from its local tasks. The
 // overview's rows and messages can then be computed in the same way as on a manager.
 
+import { dockerSocketLabel } from '../object/docker-socket.ts'
 import type { Node } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
 import { isWanted, type Task } from '../object/task.ts'
@@ -30,6 +31,7 @@ function serviceOf(tasks: readonly Task[]): readonly Service[] {
   const { serviceId: id, serviceName: name, serviceLabels: labels, jobIteration } = newest
   const replicas = new Set(wanted.map(({ slot }) => slot)).size
   const isGlobal = newest.slot === 0
+  const socket = newest.hasClusterSocket ? 'cluster' : 'engine'
   const job = { maxConcurrent: replicas, totalCompletions: replicas }
   const mode =
     jobIteration === undefined
@@ -47,7 +49,8 @@ function serviceOf(tasks: readonly Task[]): readonly Service[] {
       specVersion: newest.specVersion,
       createdAtMs: newest.createdAtMs,
       updatedAtMs: newest.createdAtMs,
-      spec: { name, labels, task: newest.spec, mode },
+      // Only a manager knows why a task has Docker's socket, so the label states what the task has.
+      spec: { name, labels: { ...labels, [dockerSocketLabel]: socket }, task: newest.spec, mode },
       endpoint: { ports: newest.ports, virtualIps: [] },
       ...(jobIteration === undefined ? {} : { job: { iteration: jobIteration } }),
     },

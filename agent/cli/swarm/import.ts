@@ -11,6 +11,7 @@ import { nextSteps } from '../../../core/import/next-steps.ts'
 import { type ImportPlan, planImport } from '../../../core/import/plan.ts'
 import { readSnapshot, type Snapshot, withFileIds } from '../../../core/import/snapshot.ts'
 import type { SecretSpec } from '../../../core/object/secret.ts'
+import { formatSwarmHold, swarmHoldLabel } from '../../../core/object/swarm-hold.ts'
 import { driverJson } from '../../../core/spec/common-json.ts'
 import { formatNetworkSpec } from '../../../core/spec/network-json.ts'
 import { explainPull } from '../../../core/spec/pull-faults.ts'
@@ -220,9 +221,13 @@ function writesOf(
     ...plan.networks.map((spec) => create('network', spec.name, () => formatNetworkSpec(spec))),
     ...plan.configs.map((spec) => create('config', spec.name, () => fileBody(spec))),
     ...plan.secrets.map((spec) => create('secret', spec.name, () => fileBody(spec))),
-    ...plan.services.flatMap(({ action, spec }): readonly Write[] => {
+    ...plan.services.flatMap(({ action, spec, hold }): readonly Write[] => {
+      const wait = hold === undefined ? 'false' : formatSwarmHold(hold)
+      const labelled = { ...spec, labels: { ...spec.labels, [swarmHoldLabel]: wait } }
       const body = (): unknown =>
-        serviceSpecJson.format(withFileIds(spec, (kind, name) => ids.get(`${kind} ${name}`) ?? ''))
+        serviceSpecJson.format(
+          withFileIds(labelled, (kind, name) => ids.get(`${kind} ${name}`) ?? ''),
+        )
       if (action === 'create') return [create('service', spec.name, body)]
       const send = update(`/services/${spec.name}`, body)
       return action === 'start' ? [{ verb: 'start', what: `service ${spec.name}`, send }] : []

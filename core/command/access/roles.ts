@@ -12,6 +12,7 @@ export const authorOfCommand: {
   'service.remove': 'deploy',
   'service.rebalance': 'deploy',
   'service.follow': 'image-policy',
+  'service.release': 'admin',
   'service.checked': 'admin',
   'secret.create': 'deploy',
   'secret.update': 'deploy',

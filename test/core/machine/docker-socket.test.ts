@@ -12,6 +12,7 @@ import { trialTask } from '../../../core/schedule/placement-check.ts'
 import { obstaclesOn } from '../../../core/schedule/requirements.ts'
 import { oneOffSpec } from '../../../core/spec/one-off.ts'
 import { conditionsOf } from '../../../core/status/conditions.ts'
+import { ownView } from '../../../core/status/own-view.ts'
 import { create, open, running, service, spec, update } from './support/one-service.ts'
 import type { SmallCluster } from './support/small-cluster.ts'
 
@@ -57,7 +58,10 @@ function createReleased(cluster: SmallCluster, wanted: ServiceSpec): ServiceId {
   return id
 }
 
-function statusOf(cluster: SmallCluster): { problems: string[]; notes: readonly string[] } {
+function statusOf(cluster: Pick<SmallCluster, 'view' | 'nowMs'>): {
+  problems: string[]
+  notes: readonly string[]
+} {
   const { conditions, notes = [] } = conditionsOf(cluster.view, { nowMs: cluster.nowMs })
   const isAboutSocket = (text: string): boolean => text.includes(socket)
   const problems = conditions.map(({ message }) => message).filter(isAboutSocket)
@@ -108,6 +112,14 @@ t.test('a service of a release keeps Docker until its label asks for the cluster
   const { version, spec } = service(cluster, id)
   cluster.submit({ type: 'service.update', id, version, spec, rollback: true })
   t.equal(socketOf(cluster, id), 'engine')
+})
+
+t.test('a worker has no note, because it does not know who created a service', async (t) => {
+  const cluster = openUpgraded()
+  const id = create(cluster, mounting(socket))
+  t.equal(socketOf(cluster, id), 'cluster')
+  const view = ownView(present(cluster.view.get('node', 'n1'), 'n1'), running(cluster, id))
+  t.strictSame(statusOf({ view, nowMs: cluster.nowMs }), { problems: [], notes: [] })
 })
 
 t.test('a mount that an update adds means the cluster', async (t) => {

@@ -288,22 +288,16 @@ ${commands}`
         t.equal(imported.code, 0, imported.stderr)
         commands = imported.stdout.split('To switch to Skep, run:\n')[1] ?? ''
         t.comment(commands)
-        const isWaiting = async (): Promise<string | false> => {
-          const { stdout } = await agent.cli('status')
-          return (
-            ['volume shop_data', 'port 80/tcp', 'subnet 10.0.9.0/24'].every((what) =>
-              stdout.replace(/\s+/g, ' ').includes(`waiting for Docker Swarm to release ${what}`),
-            ) && stdout
-          )
-        }
-        await waitFor({ what: 'waiting tasks', timeoutMs: 60_000, describe }, isWaiting)
-        await second.restart()
-        const status = await waitFor(
-          { what: 'waiting tasks', timeoutMs: 60_000, describe },
-          isWaiting,
-        )
-        t.comment(status)
-        t.match(status, 'shop_mailer was imported from Docker Swarm and is stopped')
+        const awaitWaiting = (): Promise<string> =>
+          waitFor({ what: 'waiting tasks', timeoutMs: 60_000, describe }, async () => {
+            const { stdout } = await agent.cli('status')
+            const isWaiting = (name: string): boolean =>
+              new RegExp(`^${name}\\S* (on n1 )?is waiting for Docker Swarm`, 'm').test(stdout)
+            return ['shop_db', 'edge_proxy', 'shop_web', 'shop_mailer'].every(isWaiting) && stdout
+          })
+        t.comment(await awaitWaiting())
+        await agent.restart()
+        await awaitWaiting()
         const again = await waitFor({ what: 'second import', timeoutMs: 60_000 }, async () => {
           const ended = await importing()
           if (ended.code !== 0) throw new Error(ended.stderr)
@@ -315,6 +309,45 @@ ${commands}`
         t.equal(spool(), 'start\n')
         t.match(await agent.mustCli('network', 'inspect', 'shop_mail'), '"10.0.9.0/24"')
         t.same(await swarmObjects(), before)
+      },
+    )
+
+    await t.test(
+      'no task starts while Swarm has no container, or after a deployment',
+      async (t) => {
+        const count = await addRow()
+        await agent.mustCli(
+          'stack',
+          'deploy',
+          '--detach',
+          '--resolve-image=never',
+          '-c',
+          pathOf('edge.yml'),
+          'edge',
+        )
+        await agent.mustCli('service', 'update', '--detach', '--force', 'shop_mailer')
+        await swarm('service', 'scale', '--detach', 'shop_db=0')
+        const filter = 'label=com.docker.swarm.service.name=shop_db'
+        await waitFor({ what: 'end of the database', timeoutMs: 60_000 }, async () => {
+          return (await worker('ps', '--all', '--quiet', '--filter', filter)) === ''
+        })
+        await swarm(
+          'service',
+          'update',
+          '--detach',
+          '--replicas=1',
+          '--constraint-add=node.hostname==n2',
+          'shop_db',
+        )
+        t.ok(
+          (await waitFor(
+            { what: 'site on Swarm', timeoutMs: 120_000, describe: describeSwarm },
+            addRow,
+          )) > count,
+        )
+        for (const client of [swarm, worker])
+          t.equal(await client('ps', '--all', '--quiet', '--filter', 'label=skep.node'), '')
+        t.equal(spool(), 'start\n')
       },
     )
 

@@ -96,7 +96,10 @@ async function open(t: Test, site: Site) {
   const swarm = await startApiServer(
     first(site.swarmRoutes, {
       'GET /info': () => ({
-        body: { DockerRootDir: '/docker', Swarm: { NodeID: 'old1', ControlAvailable: true } },
+        body: {
+          DockerRootDir: '/docker',
+          Swarm: { NodeID: 'old1', ControlAvailable: true, Cluster: { ID: 'swarm1' } },
+        },
       }),
       'GET /images/': () => ({ body: {} }),
       'POST /containers/cold1/exec': () => ({ body: { Id: 'e' } }),
@@ -114,8 +117,11 @@ async function open(t: Test, site: Site) {
     (kind): Routes => ({
       [`POST /${kind}/create`]: ({ body }) => {
         const ID = `new-${(body as Json)['Name']}`
+        const { 'skep.await-swarm': hold, ...Labels } = ((body as Json)['Labels'] ?? {}) as Json
         stored[kind].push(
-          kind === 'networks' ? { ...(body as Json), Id: ID, Scope: 'swarm' } : { ID, Spec: body },
+          kind === 'networks'
+            ? { ...(body as Json), Id: ID, Scope: 'swarm' }
+            : { ID, hold, Spec: { ...(body as Json), Labels } },
         )
         return { body: { ID } }
       },
@@ -373,6 +379,14 @@ const refusals: readonly (readonly [string, Site, string, string[]?])[] = [
     'No active node of Skep satisfies',
   ],
   [
+    'a Swarm whose managers are workers of Skep',
+    {
+      swarm: { services: [db], nodes: [node('old1'), node('old2', { Spec: { Role: 'worker' } })] },
+      skep: { nodes: [node('new1', { Spec: { Role: 'worker' } }), node('new2')] },
+    },
+    'agent node promote n1',
+  ],
+  [
     'a writer that Skep already runs',
     { swarm: { services: [db] }, skep: { services: [service('mine', volume('data'))] } },
     'second writer on the volume data',
@@ -402,9 +416,24 @@ const x = (container: Json, task: Json = {}, spec: Json = {}): Json =>
 const nfs = { type: 'nfs', device: ':/export' }
 const limited = x({}, { RestartPolicy: { MaxAttempts: 3 } })
 
-/** `held` services are started by the printed commands, and `stopped` ones are not. */
+/** `held` services start when Swarm has removed them, and `stopped` ones do not. */
 const starts: readonly (readonly [string, Site, 'running' | 'held' | 'stopped'])[] = [
-  ['a local volume', alone(x(volume('data'))), 'running'],
+  ['a local volume', alone(x(volume('data'))), 'held'],
+  [
+    'a fixed subnet',
+    alone(x({}, on('lan')), { swarm: { networks: [network('lan', '192.0.2.0/24')] } }),
+    'held',
+  ],
+  [
+    'an automatic subnet',
+    alone(x({}, on('auto')), { swarm: { networks: [network('auto')] } }),
+    'running',
+  ],
+  [
+    'a volume that is named after it',
+    alone(x(volume('{{.Service.Name}}')), { volumes: ['shop_x@n2'] }),
+    'held',
+  ],
   ['a read-only bind mount', alone(x(bind('/srv/a', { ReadOnly: true }))), 'running'],
   ["Docker's socket", alone(x(bind('/var/run/docker.sock'))), 'running'],
   ['limited restarts, and nothing to wait for', alone(limited), 'running'],
@@ -465,28 +494,44 @@ for (const [what, site, expected] of starts) {
     const { exitCode, out, err } = await opened.run()
     t.same([exitCode, err], [0, ''])
     const isStopped = JSON.stringify(opened.stored.services[0]).includes('io.skep.stack.stopped')
-    const isStarted = out.includes(
-      "'nothing found'; do sleep 1; done\n  agent stack start -d -p shop shop_x\n",
-    )
-    t.equal(isStarted && isStopped ? 'held' : isStopped ? 'stopped' : 'running', expected)
+    const isHeld = opened.stored.services[0]?.['hold'] === 'swarm1,shop_x=shop_x'
+    t.equal(isHeld ? (isStopped ? 'stopped' : 'held') : 'running', expected)
     const count = opened.writes().length
     t.match(await opened.run(), { exitCode: 0, out: out.slice(out.indexOf('\nSwarm still')) })
     t.equal(opened.writes().length, count)
   })
 }
 
-t.test(
-  '--include starts a service, also after an earlier run has created it stopped',
-  async (t) => {
-    for (const isSecondRun of [false, true]) {
-      const opened = await open(t, alone(x(bind('/srv/a'))))
-      if (isSecondRun) await opened.run()
-      t.notMatch((await opened.run('--include', 'shop_x')).out, 'stack start')
-      const path = isSecondRun ? '/services/shop_x/update' : '/services/create'
-      t.match(opened.writes().at(-1), { path, body: replicas(1) })
-    }
-  },
-)
+t.test('--include starts a service, also after an earlier run has made it wait', async (t) => {
+  for (const isSecondRun of [false, true]) {
+    const opened = await open(t, alone(x(bind('/srv/a'))))
+    if (isSecondRun) await opened.run()
+    await opened.run('--include', 'shop_x')
+    const path = isSecondRun ? '/services/shop_x/update' : '/services/create'
+    t.match(opened.writes().at(-1), {
+      path,
+      body: { ...replicas(1), Labels: { 'skep.await-swarm': 'false' } },
+    })
+  }
+})
+
+t.test('a service waits for all services of Swarm that write to its volume', async (t) => {
+  const services = [
+    x(volume('data')),
+    service('shop_y', volume('data')),
+    service('shop_z', volume('own')),
+  ]
+  const opened = await open(t, alone(x({}), { swarm: { services } }))
+  await opened.run()
+  t.equal(opened.stored.services[0]?.['hold'], 'swarm1,shop_x=shop_x,shop_y=shop_y')
+})
+
+t.test('a service does not wait for a stack that stays in Swarm', async (t) => {
+  const services = [x(bind('/srv/a')), service('other_y', bind('/srv/a'))]
+  const opened = await open(t, alone(x({}), { swarm: { services } }))
+  await opened.run('shop')
+  t.equal(opened.stored.services[0]?.['hold'], 'swarm1,shop_x=shop_x')
+})
 
 t.test('a constraint is added only if the data could be on several nodes', async (t) => {
   const older = task('shop_x', 'old1', 'failed', { CreatedAt: '2025-01-01T00:00:00Z' })
@@ -592,6 +637,7 @@ t.test(
     t.equal(
       (await second.run()).out,
       `Skep already has a secret named key, and keeps it without comparing the values.
+shop_web starts when Swarm has removed shop_web.
 Creating service loose
 Creating service shop_web
 

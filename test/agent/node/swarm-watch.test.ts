@@ -1,0 +1,61 @@
+// Runs the watch against a fake Docker whose Swarm changes after each look.
+
+import { once } from 'node:events'
+import { createServer } from 'node:http'
+import { join } from 'node:path'
+import t from 'tap'
+import { systemClock } from '../../../agent/base/clock.ts'
+import { SwarmWatch } from '../../../agent/node/swarm-watch.ts'
+import type { Service } from '../../../core/object/service.ts'
+import { scratchDirectory } from '../../support/scratch.ts'
+
+const task = (State: string) => ({ ServiceID: 'abc', Status: { State } })
+
+/** Only the last of these states lets the service start. */
+const states: readonly Readonly<Record<string, unknown>>[] = [
+  { swarm: undefined },
+  { swarm: { ID: 'another' } },
+  { services: [{ ID: 'abc', Spec: { Name: 'db' } }] },
+  { services: [{ ID: 'redeployed', Spec: { Name: 'db' } }] },
+  { services: undefined },
+  { tasks: [task('shutdown'), task('running')] },
+  { tasks: undefined },
+  { services: [{ ID: 'x', Spec: { Name: 'web' } }], tasks: [task('shutdown')] },
+]
+
+t.test(
+  'a service starts only when its own Swarm has neither the service nor an active task',
+  async (t) => {
+    let at = 0
+    const server = createServer(({ url = '' }, response) => {
+      const usual = {
+        version: { ApiVersion: '1.41' },
+        swarm: { ID: 'swarm1' },
+        services: [],
+        tasks: [],
+      }
+      const body = Reflect.get({ ...usual, ...states[at] }, url.split('/').at(-1) ?? '')
+      response.writeHead(body === undefined ? 503 : 200, {
+        'Content-Type': 'application/json',
+        'Api-Version': '1.41',
+      })
+      response.end(JSON.stringify(body ?? { message: 'no leader' }))
+    })
+    const dockerSocket = join(scratchDirectory(t), 'docker.sock')
+    await once(server.listen(dockerSocket), 'listening')
+    t.teardown(() => server.close())
+    const swarmHold = { swarmId: 'swarm1', services: [{ name: 'db', id: 'abc' }] }
+    const service = { id: 's1', spec: { name: 'db' }, swarmHold } as unknown as Service
+    const releases: number[] = []
+    await new SwarmWatch({
+      dockerSocket,
+      held: () => (at < states.length ? [service] : []),
+      submit: async () => releases.push(at),
+      clock: { ...systemClock, sleep: async () => void at++ },
+      signal: new AbortController().signal,
+      fail: (error) => t.error(error),
+      log: () => undefined,
+    }).wake()
+    t.strictSame(releases, [states.length - 1])
+  },
+)
