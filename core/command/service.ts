@@ -49,7 +49,7 @@ import type { Command, CommandAnswer } from './command.ts'
 import type { CommandContext } from './context.ts'
 import { dockerPathWarnings } from './docker-paths.ts'
 import { checkHosts, hostWarnings } from './domains/hosts.ts'
-import { followHoldLabel, withoutHoldLabel } from './swarm-hold.ts'
+import { followHold, withoutHoldLabel } from './swarm-hold.ts'
 import { checkVersion } from './version.ts'
 import { checkWriters } from './volume/second-writers.ts'
 import { volumeWarnings } from './volume/volume-warnings.ts'
@@ -85,7 +85,7 @@ export function createService(
     ...socketDefaultAfter(draft.named('service', spec.labels[oneOffLabel] ?? ''), spec),
     ...imageIdsAfter(undefined, { spec, imageId: command.imageId }),
   })
-  followHoldLabel(draft, id, command.spec)
+  followHold(draft, id, { asked: command.spec })
   const ofWriters = checkWriters(draft, { id, listedIndex: command.listedIndex })
   return {
     id,
@@ -175,7 +175,7 @@ export function updateService(
     previousSpec,
     unattended: isFollowed ? 'stack' : undefined,
   })
-  followHoldLabel(draft, service.id, command.spec)
+  followHold(draft, service.id, { asked: command.spec, before: service.spec })
   const warnings = [
     ...ofLabels,
     ...serviceWarnings(draft, spec),

@@ -6,6 +6,7 @@ import type { ClusterId, NodeId } from '../base/id.ts'
 import type { StoredAlertState } from './alert.ts'
 import type { FloatingAddress } from './floating-address.ts'
 import type { Annotations, Meta } from './meta.ts'
+import type { HeldData } from './swarm-hold.ts'
 import type { Timeline } from './timeline.ts'
 import type { StateBackup } from './volume/state-backup.ts'
 
@@ -224,6 +225,8 @@ export interface Cluster extends Meta<ClusterId> {
    * (core/store/level.ts). The default is 1.
    */
   readonly stateLevel?: number
+  /** The data of imported services that Docker Swarm has not released yet. */
+  readonly heldData?: readonly HeldData[]
   /** The time of the last backup. Absent if no backup has been recorded. */
   readonly lastBackupMs?: number
   /** The schedule of the backups of the cluster state, and their last result. */

@@ -17,6 +17,13 @@ export interface SwarmHold {
   readonly services: readonly { readonly name: string; readonly id: string }[]
 }
 
+/** Data that Swarm may still write to. Every service that gets this data gets the hold too. */
+export interface HeldData {
+  /** The name of a volume, or the path of a bind mount. */
+  readonly name: string
+  readonly hold: SwarmHold
+}
+
 export function formatSwarmHold({ swarmId, services }: SwarmHold): string {
   return [swarmId, ...services.map(({ name, id }) => `${name}=${id}`)].join(',')
 }
@@ -43,5 +50,5 @@ export function explainSwarmHold({ services }: SwarmHold, name: string): string 
     .map((each) => each.name)
     .slice(0, 5)
     .join(', ')
-  return `waits for Docker Swarm to remove ${names}${services.length > 5 ? ' and others' : ''}; if that Swarm no longer runs on any machine, run "agent service update --label-add ${swarmHoldLabel}=false ${name}"`
+  return `waits for Docker Swarm to remove ${names}${services.length > 5 ? ' and others' : ''}, and to stop the tasks on all nodes; if that Swarm no longer runs on any machine, run "agent service update --label-add ${swarmHoldLabel}=false ${name}"`
 }

@@ -116,6 +116,7 @@ const rows: Readonly<Record<string, LabelRow>> = {
   'skep.pull': service({ fault: oneOf(...pullPolicies), grant: 'free' }),
   // Either socket gives root access to the node, and the mount needs its own grant.
   'skep.docker-socket': service({ fault: oneOf('cluster', 'engine'), grant: 'free' }),
+  // For data, this label changes the cluster object, which the role deploy cannot do.
   'skep.await-swarm': service({ fault: (value) => void parseSwarmHold(value), grant: 'free' }),
   'skep.ports': service({
     fault: (value) => void parseBoundPorts(value),

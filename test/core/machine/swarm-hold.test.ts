@@ -1,6 +1,7 @@
 // Tests in virtual time that an imported service has no task until its wait for Docker Swarm ends.
 
 import t from 'tap'
+import type { ServiceId } from '../../../core/base/id.ts'
 import type { ServiceSpec } from '../../../core/object/service.ts'
 import { create, open, places, service, spec, update } from './support/one-service.ts'
 
@@ -28,7 +29,7 @@ t.test(
     }
     t.match(
       cluster.view.pendingTasks().at(-1)?.status.error,
-      /^waits for Docker Swarm to remove shop_db;/,
+      /^waits for Docker Swarm to remove shop_db,/,
     )
     cluster.submit({ type: 'service.release', id })
     cluster.advance(20_000)
@@ -48,3 +49,35 @@ t.test('the value false ends the wait, and another value is refused', async (t) 
   t.strictSame(places(cluster, id), ['good@n1'])
   t.strictSame(service(cluster, id).spec.labels, {})
 })
+
+function writer(name: string, source: string, labels = {}): ServiceSpec {
+  const container = { image: 'good', mounts: [{ type: 'bind', source, target: '/x' } as const] }
+  return spec('good', { container }, { name, labels })
+}
+
+t.test(
+  'the wait passes to every service that gets the data, until Swarm has released it',
+  async (t) => {
+    const cluster = open()
+    const isHeld = (id: ServiceId): boolean => service(cluster, id).swarmHold !== undefined
+    const remove = (id: ServiceId): unknown => cluster.submit({ type: 'service.remove', id })
+    const first = create(cluster, writer('files', '/srv/a', awaiting('swarm1,files=abc').labels))
+    const [copy, other] = [
+      create(cluster, writer('copy', '/srv/a/')),
+      create(cluster, writer('other', '/srv/b')),
+    ]
+    t.strictSame([copy, other].map(isHeld), [true, false])
+    for (const id of [first, copy]) remove(id)
+    t.equal(cluster.view.cluster()?.heldData?.length, 1)
+    update(cluster, other, writer('other', '/srv/a'))
+    t.ok(isHeld(other))
+    remove(other)
+    const renamed = create(cluster, writer('renamed', '/srv/a'))
+    cluster.advance(20_000)
+    t.strictSame(places(cluster, renamed), [])
+    cluster.submit({ type: 'service.release', id: renamed })
+    remove(renamed)
+    t.notOk(isHeld(create(cluster, writer('later', '/srv/a'))))
+    t.equal(cluster.view.cluster()?.heldData, undefined)
+  },
+)

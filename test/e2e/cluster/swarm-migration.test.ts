@@ -325,7 +325,16 @@ ${commands}`
           pathOf('edge.yml'),
           'edge',
         )
-        await agent.mustCli('service', 'update', '--detach', '--force', 'shop_mailer')
+        await agent.mustCli('service', 'rm', 'shop_mailer')
+        const shop = ['--resolve-image=never', '-c', pathOf('shop.yml'), 'shop']
+        await agent.mustCli('stack', 'deploy', '--detach', ...shop)
+        await agent.mustCli(
+          'service',
+          'update',
+          '--detach',
+          '--constraint-add=node.hostname==n2',
+          'shop_db',
+        )
         await swarm('service', 'scale', '--detach', 'shop_db=0')
         const filter = 'label=com.docker.swarm.service.name=shop_db'
         await waitFor({ what: 'end of the database', timeoutMs: 60_000 }, async () => {
