@@ -46,9 +46,11 @@ export function networkMode(parts: EngineParts, config: ResolvedConfig): string 
 export function formatNetworkSettings(parts: EngineParts, container: Container): object {
   const Networks = formatEndpoints(parts, container, { hasNames: true })
   const { config, state } = container
-  const onBridge = Object.entries(noAddresses).map(([name, none]) => [
+  // Docker repeats only the default bridge here. Releases of Skep repeat the first network.
+  const first = Networks['bridge'] ?? Object.values(Networks)[0]
+  const repeated = Object.entries({ ...noAddresses, NetworkID: '' }).map(([name, none]) => [
     name,
-    Networks['bridge']?.[name] ?? none,
+    first?.[name] ?? none,
   ])
   return {
     Bridge: '',
@@ -60,7 +62,7 @@ export function formatNetworkSettings(parts: EngineParts, container: Container):
     LinkLocalIPv6PrefixLen: 0,
     SecondaryIPAddresses: null,
     SecondaryIPv6Addresses: null,
-    ...Object.fromEntries(onBridge),
+    ...Object.fromEntries(repeated),
     Networks,
   }
 }

@@ -12,7 +12,7 @@ import type { EngineRequestContext } from './request-context.ts'
 /** The predefined networks that every Docker engine has. */
 export const builtinNetworks: readonly string[] = ['bridge', 'host', 'none']
 
-/** Formats all networks for GET /networks. As in Docker, the list omits their containers. */
+/** Formats all networks, without their containers. */
 export function formatNetworks(call: EngineRequestContext) {
   const { networks } = call.parts.runtime
   const own = networks.find(undefined)

@@ -26,17 +26,19 @@ import type { EngineRequestContext } from './request-context.ts'
 export async function listNetworks(call: EngineRequestContext): Promise<void> {
   const filters = parseFilters(call.query.get('filters') ?? undefined)
   checkNetworkFilters(filters)
-  const all = formatNetworks(call).filter((network) =>
-    matchesNetwork(filters, {
-      id: network.Id,
-      name: network.Name,
-      driver: network.Driver,
-      scope: 'local',
-      labels: network.Labels,
-      isUsed: filters.has('dangling') && Object.keys(formatUsers(call, network.Id)).length > 0,
-      type: builtinNetworks.includes(network.Name) ? 'builtin' : 'custom',
-    }),
-  )
+  const all = formatNetworks(call)
+    .map((network) => ({ ...network, Containers: formatUsers(call, network.Id) }))
+    .filter((network) =>
+      matchesNetwork(filters, {
+        id: network.Id,
+        name: network.Name,
+        driver: network.Driver,
+        scope: 'local',
+        labels: network.Labels,
+        isUsed: Object.keys(network.Containers).length > 0,
+        type: builtinNetworks.includes(network.Name) ? 'builtin' : 'custom',
+      }),
+    )
   sendJson(call, 200, all)
 }
 

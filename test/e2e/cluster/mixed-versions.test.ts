@@ -28,6 +28,14 @@ const passing = [
  * detailed.
  */
 const passingText = /^Up | ago$|^0001-01-01T|^no suitable node /
+/** The values in which the release differed from Docker. test/e2e/api/differential checks them. */
+const corrected = [
+  /\/HostConfig\/(NetworkMode|LogConfig\/Type|PidsLimit|ShmSize|CgroupnsMode|IpcMode|MemorySwappiness|Dns\/0):/,
+  /\/EndpointID: "",/,
+  // Docker sorts the tags, and lists no ports for a container that is not running.
+  /\/RepoTags\/\d: "skep\/[^"]+", now "skep\//,
+  /^\/\/containers\/json.*\/Ports\/0\/\w+: .*, now undefined$/,
+]
 
 /**
  * Lists the paths at which `now` lacks or changes a value of `then`. Additional fields in `now` are
@@ -76,7 +84,10 @@ await t.test(
     const parse = (text: string): unknown => JSON.parse(text.replaceAll(/\/tmp\/skep-in[^/]+/g, ''))
     const now = parse(JSON.stringify(await recordApi(agent)))
     const then = parse(readFileSync(join(host.directory, 'answers.json'), 'utf8'))
-    t.same(lost(then, now), [])
+    t.same(
+      lost(then, now).filter((line) => !corrected.some((pattern) => pattern.test(line))),
+      [],
+    )
 
     await agent.mustCli('node', 'update', '--availability', 'active', 'n1')
     const inside = (container: string, script: string): Promise<string> =>

@@ -59,6 +59,16 @@ export const runtimeExceptions: readonly Exception[] = [
     reason: 'Docker has dropped these fields of images, but releases of Skep have sent them.',
   },
   {
+    key: /\.NetworkSettings\.(NetworkID|EndpointID|Gateway|IPAddress|IPPrefixLen|MacAddress)$/,
+    docker: /^(absent|""|0)$/,
+    reason: 'Releases of Skep repeat the first network here, and Docker only the default bridge.',
+  },
+  {
+    key: /\blist\b.*\.Containers\b/,
+    docker: /^(absent|\{\})$/,
+    reason: 'Releases of Skep include the containers in the list of networks.',
+  },
+  {
     key: /^image remove: body\.2\.Deleted$/,
     docker: /^absent$/,
     reason: 'Docker omits the layer of an imported image from the list of deleted items.',
