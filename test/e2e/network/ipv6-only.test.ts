@@ -192,30 +192,36 @@ t.test('init and status explain a listen address that misses the advertised one'
   await n2.mustCli('swarm', 'leave', '--force')
 })
 
-t.test('a restored manager accepts nodes', { skip: !variants.includes('restore') }, async (t) => {
-  await n2.mustCli('swarm', 'init')
-  const [backup, keyFile] = [join(lab.directory, 'backup'), join(lab.directory, 'key')]
-  const { stdout, stderr } = await n2.cli('backup', backup)
-  writeFileSync(keyFile, /SWMKEY-\S+/.exec(stdout + stderr)?.[0] ?? '')
-  await n2.mustCli('swarm', 'leave', '--force')
-  await Promise.all([reset(n1), reset(n3)])
-  await start(n1)
-  await n1.mustCli('restore', '--key-file', keyFile, backup)
-  t.match(await n2.mustCli('join', await n1.mustCli('token', 'worker', '-q')), /as a worker/)
-  await n2.mustCli('swarm', 'leave')
-})
-
-const skip = !variants.includes('release') || (await releasedSkipReason('2ebe45ec'))
-t.test("a release's manager listens after an upgrade and after a rollback", { skip }, async (t) => {
-  const released = await releasedCommand(join(lab.directory, 'released'), '2ebe45ec')
-  await start(n3, released)
-  await n3.mustCli('swarm', 'init')
-  t.match(await listenerOf(n3), /0\.0\.0\.0:2377/)
-  for (const command of [agentCommand(), released]) {
-    await daemons.get(n3)?.stop()
-    await start(n3, command)
-    await awaitNodes(n3, /n3 Ready Leader/)
-    t.match(await n2.mustCli('join', await n3.mustCli('token', 'worker', '-q')), /as a worker/)
+if (variants.includes('restore'))
+  t.test('a restored manager accepts nodes', async (t) => {
+    await n2.mustCli('swarm', 'init')
+    const [backup, keyFile] = [join(lab.directory, 'backup'), join(lab.directory, 'key')]
+    const { stdout, stderr } = await n2.cli('backup', backup)
+    writeFileSync(keyFile, /SWMKEY-\S+/.exec(stdout + stderr)?.[0] ?? '')
+    await n2.mustCli('swarm', 'leave', '--force')
+    await Promise.all([reset(n1), reset(n3)])
+    await start(n1)
+    await n1.mustCli('restore', '--key-file', keyFile, backup)
+    t.match(await n2.mustCli('join', await n1.mustCli('token', 'worker', '-q')), /as a worker/)
     await n2.mustCli('swarm', 'leave')
-  }
-})
+  })
+
+const skip = (await releasedSkipReason('2ebe45ec')) ?? false
+if (variants.includes('release'))
+  t.test(
+    "a release's manager listens after an upgrade and after a rollback",
+    { skip },
+    async (t) => {
+      const released = await releasedCommand(join(lab.directory, 'released'), '2ebe45ec')
+      await start(n3, released)
+      await n3.mustCli('swarm', 'init')
+      t.match(await listenerOf(n3), /0\.0\.0\.0:2377/)
+      for (const command of [agentCommand(), released]) {
+        await daemons.get(n3)?.stop()
+        await start(n3, command)
+        await awaitNodes(n3, /n3 Ready Leader/)
+        t.match(await n2.mustCli('join', await n3.mustCli('token', 'worker', '-q')), /as a worker/)
+        await n2.mustCli('swarm', 'leave')
+      }
+    },
+  )

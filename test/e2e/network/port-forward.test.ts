@@ -205,10 +205,8 @@ t.test('the listener outlives the task and the agents', async (t) => {
   })
 })
 
-t.test(
-  'a client that stops reading stops the server',
-  { skip: !variants.includes('stall') },
-  async (t) => {
+if (variants.includes('stall'))
+  t.test('a client that stops reading stops the server', async (t) => {
     const [flood, sums] = [await forward(t, 'nat', 7005), await forward(t, 'nat', 7001)]
     const stalled = flood.open()
     t.teardown(() => void stalled.destroy())
@@ -230,74 +228,77 @@ t.test(
     await waitFor({ what: 'the end of the server', timeoutMs }, async () => {
       return (await written()) === '[]'
     })
-  },
-)
+  })
 
-t.test('psql and pgbench reach PostgreSQL', { skip: !variants.includes('postgres') }, async (t) => {
-  const applications = await applicationsOf('  image: postgres:17')
-  await loadApplications(engine, applications)
-  await n1.mustCli(
-    ...[
-      'service',
-      'create',
-      '-d',
-      '--name',
-      'db',
-      '--constraint',
-      'node.hostname==n2',
-      '--no-resolve-image',
-    ],
-    ...[
-      '-e',
-      'POSTGRES_PASSWORD=hush',
-      'postgres:17',
-      'postgres',
-      '-c',
-      'listen_addresses=127.0.0.1',
-    ],
-  )
-  await waitFor(
-    { what: 'db', timeoutMs },
-    async () => (await n1.cli('exec', 'db', 'true')).code === 0,
-  )
-  const { localPort } = await forward(t, 'db', 5432, admin)
-  const client = (program: string, ...args: readonly string[]) =>
-    lab.runOnSwitch(
-      [
-        ...['env', 'PGPASSWORD=hush', 'PGDATABASE=postgres', ...applications.client],
-        ...[program, '-h', '127.0.0.1', '-p', `${localPort}`, '-U', 'postgres', ...args],
+if (variants.includes('postgres'))
+  t.test('psql and pgbench reach PostgreSQL', async (t) => {
+    const applications = await applicationsOf('  image: postgres:17')
+    await loadApplications(engine, applications)
+    await n1.mustCli(
+      ...[
+        'service',
+        'create',
+        '-d',
+        '--name',
+        'db',
+        '--constraint',
+        'node.hostname==n2',
+        '--no-resolve-image',
       ],
-      timeoutMs,
+      ...[
+        '-e',
+        'POSTGRES_PASSWORD=hush',
+        'postgres:17',
+        'postgres',
+        '-c',
+        'listen_addresses=127.0.0.1',
+      ],
     )
-  await waitFor({ what: 'tables', timeoutMs }, async () => {
-    const { code, stderr } = await client('pgbench', '-i')
-    if (code !== 0) throw new Error(stderr)
-    return true
-  })
-  t.match(await client('pgbench', '-c', '30', '-t', '10'), {
-    code: 0,
-    stdout: /processed: 300\/300/,
-  })
-  t.match(await client('psql', '-Atc', 'SELECT count(*) FROM pgbench_history'), { stdout: '300\n' })
-})
-
-const skip = !variants.includes('release') || (await releasedSkipReason('2ebe45ec'))
-t.test('a released node or manager is named as too old', { skip }, async (t) => {
-  const command = await releasedCommand(join(lab.directory, 'released'), '2ebe45ec')
-  const fails = (name: string, pattern: RegExp) =>
-    waitFor({ what: `${pattern}`, timeoutMs }, async () => {
-      const { code, stderr } = await n1.cli('port-forward', name, '0:7001')
-      return code === 1 && pattern.test(stderr)
+    await waitFor(
+      { what: 'db', timeoutMs },
+      async () => (await n1.cli('exec', 'db', 'true')).code === 0,
+    )
+    const { localPort } = await forward(t, 'db', 5432, admin)
+    const client = (program: string, ...args: readonly string[]) =>
+      lab.runOnSwitch(
+        [
+          ...['env', 'PGPASSWORD=hush', 'PGDATABASE=postgres', ...applications.client],
+          ...[program, '-h', '127.0.0.1', '-p', `${localPort}`, '-U', 'postgres', ...args],
+        ],
+        timeoutMs,
+      )
+    await waitFor({ what: 'tables', timeoutMs }, async () => {
+      const { code, stderr } = await client('pgbench', '-i')
+      if (code !== 0) throw new Error(stderr)
+      return true
     })
-  await Promise.all([n2.stop(), n3.stop()])
-  await Promise.all([startAgent(n2.host, { engine, command }), startAgent(n3.host, { command })])
-  t.ok(await fails('shop_nat', /shop_nat\.1 on n2: the agent of that node is too old/))
-  t.ok(await fails('shop_host', /shop_host\.1 on n3: the agent of that node is too old/))
-  await n2.mustCli('swarm', 'leave')
-  await n2.mustCli('swarm', 'init')
-  await n2.mustCli('service', 'create', '--name', 'old', '--no-resolve-image', 'skep/shell:1')
-  t.match(await n2.cli('port-forward', 'old', '0:80'), {
-    code: 1,
-    stderr: /this manager is too old/,
+    t.match(await client('pgbench', '-c', '30', '-t', '10'), {
+      code: 0,
+      stdout: /processed: 300\/300/,
+    })
+    t.match(await client('psql', '-Atc', 'SELECT count(*) FROM pgbench_history'), {
+      stdout: '300\n',
+    })
   })
-})
+
+const skip = (await releasedSkipReason('2ebe45ec')) ?? false
+if (variants.includes('release'))
+  t.test('a released node or manager is named as too old', { skip }, async (t) => {
+    const command = await releasedCommand(join(lab.directory, 'released'), '2ebe45ec')
+    const fails = (name: string, pattern: RegExp) =>
+      waitFor({ what: `${pattern}`, timeoutMs }, async () => {
+        const { code, stderr } = await n1.cli('port-forward', name, '0:7001')
+        return code === 1 && pattern.test(stderr)
+      })
+    await Promise.all([n2.stop(), n3.stop()])
+    await Promise.all([startAgent(n2.host, { engine, command }), startAgent(n3.host, { command })])
+    t.ok(await fails('shop_nat', /shop_nat\.1 on n2: the agent of that node is too old/))
+    t.ok(await fails('shop_host', /shop_host\.1 on n3: the agent of that node is too old/))
+    await n2.mustCli('swarm', 'leave')
+    await n2.mustCli('swarm', 'init')
+    await n2.mustCli('service', 'create', '--name', 'old', '--no-resolve-image', 'skep/shell:1')
+    t.match(await n2.cli('port-forward', 'old', '0:80'), {
+      code: 1,
+      stderr: /this manager is too old/,
+    })
+  })
