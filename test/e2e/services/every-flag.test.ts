@@ -272,6 +272,13 @@ const look = `id; hostname; pwd; env | grep -v DOCKER_RESOURCE | sort
 
 async function seenIn(way: Variant, isFirst: boolean): Promise<string> {
   const id = await newestOf(way, isFirst)
+  // A container is listed as soon as it has been created.
+  await waitFor({ what: `start of ${id}`, timeoutMs: 60_000 }, async () => {
+    return (
+      (await mustDocker({ host: way.engine.url }, 'inspect', '-f', '{{.State.Running}}', id)) ===
+      'true'
+    )
+  })
   const text = await mustDocker({ host: way.engine.url }, 'exec', id, 'sh', '-c', `(${look}) 2>&1`)
   // Docker's runc sometimes raises the soft limit on open files for programs started with exec.
   return text.replaceAll(/172\.17\.0\.\d+|(?<=Max open files +)\d+ +/g, 'OWN ')
