@@ -103,7 +103,7 @@ function inDirectory<T>(path: string, open: (path: string) => T): T {
 }
 
 /**
- * Reports whether a process has mounted something other than what is now at `source`. The kernel's
+ * Reports whether a process has mounted another file than the current file at `source`. The kernel's
  * mount table follows a source that was renamed or deleted, and every user may read it.
  */
 function isReplaced(pid: number, source: string, target: string): boolean {

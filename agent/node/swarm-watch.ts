@@ -6,6 +6,7 @@ import type { Log } from '../../core/base/log-record.ts'
 import { list, record, text } from '../../core/base/loose-json.ts'
 import type { Command } from '../../core/command/command.ts'
 import type { Service } from '../../core/object/service.ts'
+import { endedStates } from '../../core/object/task.ts'
 import type { FeatureScope } from '../base/feature.ts'
 import { DockerClient } from '../containers/docker/docker-client.ts'
 
@@ -21,7 +22,6 @@ export interface SwarmWatchOptions extends FeatureScope {
 const lookMs = 500
 /** The pause while Docker is absent or cannot answer for the Swarm. */
 const retryMs = 3_000
-const endedStates = ['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned']
 
 export class SwarmWatch {
   readonly #options: SwarmWatchOptions
@@ -69,7 +69,7 @@ export class SwarmWatch {
     if (removed.length === 0) return
     const active = list(await get('/tasks'))
       .map(record)
-      .filter(({ Status }) => !endedStates.includes(text(record(Status)['State'])))
+      .filter(({ Status }) => !endedStates.has(text(record(Status)['State'])))
     for (const { id, spec, swarmHold } of removed) {
       if (swarmHold?.services.some((each) => active.some(({ ServiceID }) => ServiceID === each.id)))
         continue

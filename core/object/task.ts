@@ -52,6 +52,9 @@ export function isEnded(state: TaskState): boolean {
   return stateRank(state) > stateRank('running')
 }
 
+/** The terminal states, for comparison with the text that an API has returned. */
+export const endedStates: ReadonlySet<string> = new Set(taskStates.filter(isEnded))
+
 export interface ContainerStatus {
   readonly id: string
   readonly pid: number

@@ -12,7 +12,7 @@ import type { EngineRequestContext } from './request-context.ts'
 /** The predefined networks that every Docker engine has. */
 export const builtinNetworks: readonly string[] = ['bridge', 'host', 'none']
 
-/** Formats all networks, without their containers. */
+/** Formats all networks for GET /networks. */
 export function formatNetworks(call: EngineRequestContext) {
   const { networks } = call.parts.runtime
   const own = networks.find(undefined)
@@ -30,7 +30,6 @@ export function formatNetworks(call: EngineRequestContext) {
     ...rest,
     Options: {},
     Labels: {} as Readonly<Record<string, string>>,
-    Containers: {},
   }))
   const made = networks.all().flatMap((network) => {
     const { id, local } = network
@@ -48,10 +47,9 @@ export function formatNetworks(call: EngineRequestContext) {
       Options: local?.options ?? {},
       // The label makes an overlay look like a helper network in Docker, which the agent hides.
       Labels: local?.labels ?? { [networkLabel]: id },
-      Containers: {},
     }
   })
-  return [...standing, ...made]
+  return [...standing, ...made].map((each) => ({ ...each, Containers: formatUsers(call, each.Id) }))
 }
 
 function formatIpam(network: RuntimeNetwork | undefined): object {
@@ -65,7 +63,7 @@ function formatIpam(network: RuntimeNetwork | undefined): object {
 }
 
 /** Formats the field Containers of the network that has this ID in the API. */
-export function formatUsers(call: EngineRequestContext, id: string): object {
+function formatUsers(call: EngineRequestContext, id: string): object {
   const network = call.parts.runtime.networks.all().find((each) => (each.id ?? 'bridge') === id)
   if (network === undefined) return {}
   return Object.fromEntries(

@@ -19,26 +19,24 @@ import { checkNetworkFilters, matchesNetwork, matchesPrune } from '../network-fi
 import { requireContainer } from './container-find.ts'
 import { requestedAddress } from './endpoint-json.ts'
 import { readNetwork } from './network-create.ts'
-import { builtinNetworks, formatNetworks, formatUsers, usersOf } from './network-json.ts'
+import { builtinNetworks, formatNetworks, usersOf } from './network-json.ts'
 import type { EngineRequestContext } from './request-context.ts'
 
 /** GET /networks */
 export async function listNetworks(call: EngineRequestContext): Promise<void> {
   const filters = parseFilters(call.query.get('filters') ?? undefined)
   checkNetworkFilters(filters)
-  const all = formatNetworks(call)
-    .map((network) => ({ ...network, Containers: formatUsers(call, network.Id) }))
-    .filter((network) =>
-      matchesNetwork(filters, {
-        id: network.Id,
-        name: network.Name,
-        driver: network.Driver,
-        scope: 'local',
-        labels: network.Labels,
-        isUsed: Object.keys(network.Containers).length > 0,
-        type: builtinNetworks.includes(network.Name) ? 'builtin' : 'custom',
-      }),
-    )
+  const all = formatNetworks(call).filter((network) =>
+    matchesNetwork(filters, {
+      id: network.Id,
+      name: network.Name,
+      driver: network.Driver,
+      scope: 'local',
+      labels: network.Labels,
+      isUsed: Object.keys(network.Containers).length > 0,
+      type: builtinNetworks.includes(network.Name) ? 'builtin' : 'custom',
+    }),
+  )
   sendJson(call, 200, all)
 }
 
@@ -49,7 +47,7 @@ export async function inspectNetwork(call: EngineRequestContext): Promise<void> 
     builtinNetworks.includes(term) || call.parts.runtime.networks.findOverlay(term)?.id === term
   const id = isId ? term : present(call, term).id
   const json = formatNetworks(call).find((network) => network.Id === id)
-  sendJson(call, 200, { ...json, Containers: formatUsers(call, id) })
+  sendJson(call, 200, json)
 }
 
 /** POST /networks/create */

@@ -1,5 +1,6 @@
 // Waits until tasks have stopped, for commands such as `node update --wait` and `stack stop`.
 
+import { endedStates } from '../../../core/object/task.ts'
 import { type ApiClient, type FilterValues, formatFilters } from '../api.ts'
 import type { TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
@@ -7,11 +8,10 @@ import { writeLine } from '../messages.ts'
 import { pollWithinLimit } from '../wait-limit.ts'
 import { nameResolver, taskName } from './task-list.ts'
 
-const ended = new Set(['complete', 'shutdown', 'failed', 'rejected', 'remove', 'orphaned'])
 const namesMax = 10
 
 export function hasEnded({ Status }: TaskJson): boolean {
-  return ended.has(Status?.State ?? '')
+  return endedStates.has(Status?.State ?? '')
 }
 
 /**

@@ -80,7 +80,7 @@ t.test('only the paths among the arguments of a builder are converted', async (t
   )
 })
 
-t.test('cp tells a drive from a container with a one-letter name', async (t) => {
+t.test('cp distinguishes a drive from a container with a one-letter name', async (t) => {
   for (const [line, want] of [
     ['C:\\x c:/y', [{ path: '/C:/x' }, { container: 'c', path: '/y' }]],
     ['c:/y .\\x\\.', [{ container: 'c', path: '/y' }, { path: './x/.' }]],

@@ -238,7 +238,7 @@ async function recordAccess(api: Recorder): Promise<void> {
   await api.ask('stats once', 'GET /containers/plain/stats', once)
 }
 
-/** Records containers that exit by themselves, use a terminal, or have a health check. */
+/** Records containers that exit without a signal, use a terminal, or have a health check. */
 async function recordOutput(api: Recorder): Promise<void> {
   await create(api, 'once', { Cmd: ['seq', '3'], HostConfig: { NetworkMode: 'none' } })
   await api.must('POST /containers/once/start')
