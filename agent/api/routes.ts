@@ -145,6 +145,7 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'POST /skep/deferred-join', lazy(tokens, 'deferJoin')),
   route('any', 'GET /skep/stacks/{name}/recipient', lazy(encryptedSecrets, 'showRecipient')),
   route('admin', 'POST /skep/stacks/{name}/recipient', lazy(encryptedSecrets, 'createRecipient')),
+  route('any', 'GET /skep/rights', lazy(keys, 'showRights')),
   route('admin', 'GET /skep/keys', lazy(keys, 'listKeys')),
   route('admin', 'POST /skep/keys/create', lazy(keys, 'createKey')),
   route('admin', 'DELETE /skep/keys/{name}', lazy(keys, 'removeKey')),

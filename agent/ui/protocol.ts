@@ -122,6 +122,17 @@ export interface Hello {
    * Run button.
    */
   readonly canRun: boolean
+  /** Absent if the agent is too old to report it. The web UI then offers every action. */
+  readonly user?: User
+}
+
+/** The response of GET /skep/rights. */
+export interface User {
+  readonly Role: 'read' | 'deploy' | 'admin'
+  /** The only stack that the role `deploy` can see and change. */
+  readonly Stack?: string
+  /** The name of the access key. Absent for a client of the local socket. */
+  readonly Key?: string
 }
 
 /**

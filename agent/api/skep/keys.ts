@@ -38,6 +38,17 @@ const grantsJson = schema.object<{ readonly grants: readonly string[] }>({
   grants: schema.always('Grants', schema.strings, []),
 })
 
+/** Reports the client's own role. */
+export async function showRights(call: ClusterRequestContext): Promise<void> {
+  const { access } = call.api
+  const Key =
+    access?.author.type === 'key'
+      ? access.unscoped.stale().view.get('credential', access.author.id)?.name
+      : undefined
+  const Role = access?.rights.role ?? 'admin'
+  sendJson(call, 200, { Role, ...defined({ Stack: stackOf(call), Key }) })
+}
+
 export async function createKey(call: ClusterRequestContext): Promise<void> {
   const { backend } = call.api
   const request = schema.parseAs(keyJson, await readJson(call))

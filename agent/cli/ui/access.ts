@@ -6,6 +6,24 @@
 import { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import type { Clock } from '../../base/clock.ts'
+import type { KeyResponse } from '../../ui/protocol.ts'
+import { userIdOf } from './local-browser.ts'
+import type { PageRoute } from './server.ts'
+
+/** Returns the route that exchanges the secret of a link for a session key. */
+export function keyRoute(access: Access): PageRoute {
+  return {
+    isOpen: true,
+    atOnceMax: limits.uiRequestsMax,
+    handle: async (call) => {
+      const { secret } = await call.readJson()
+      if (typeof secret !== 'string')
+        throw new CodedError('bad-request', 'secret: must be a string')
+      const key = await access.redeemLink(secret, () => userIdOf(call.socket))
+      call.sendJson({ key } satisfies KeyResponse)
+    },
+  }
+}
 
 export interface Access {
   /**

@@ -6,16 +6,15 @@ import { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import type { Clock } from '../../base/clock.ts'
 import {
-  type KeyResponse,
   type PortStats,
   paths,
   type RunLine,
   type StreamLine,
+  type User,
 } from '../../ui/protocol.ts'
 import type { Query } from '../api.ts'
 import type { CliIo } from '../cli-io.ts'
 import { writeLine } from '../messages.ts'
-import type { Access } from './access.ts'
 import { checkWords, namePattern, runAction } from './actions.ts'
 import type { AgentConnection } from './agent-connection.ts'
 import {
@@ -26,7 +25,6 @@ import {
   readStacks,
   readVolumes,
 } from './lists.ts'
-import { userIdOf } from './local-browser.ts'
 import type { PageCall, PageRoute } from './server.ts'
 import { type Get, readServiceConfig } from './service-config.ts'
 import { sendStream } from './stream.ts'
@@ -35,9 +33,10 @@ export interface RouteOptions {
   readonly io: CliIo
   readonly clock: Clock
   readonly line: AgentConnection
-  readonly access: Access
   readonly machine: string
   readonly canRun: boolean
+  /** Shown in the browser when the server shuts down. Without it, the browser reconnects. */
+  readonly farewell?: string
   /**
    * Called when a browser tab with the web UI becomes visible. Returns a function to call when the
    * tab is hidden or closed.
@@ -48,7 +47,7 @@ export interface RouteOptions {
 /** Returns the allowed routes, keyed by method and path. */
 export function pageRoutes(options: RouteOptions): ReadonlyMap<string, PageRoute> {
   const { uiStreamsMax, uiCommandsMax, uiRequestsMax } = limits
-  const route = (handle: typeof issueKey, atOnceMax: number): PageRoute => {
+  const route = (handle: typeof stream, atOnceMax: number): PageRoute => {
     return { atOnceMax, handle: (call) => handle(call, options) }
   }
   const detail = (read: (get: Get, call: PageCall) => Promise<unknown>): PageRoute =>
@@ -57,7 +56,6 @@ export function pageRoutes(options: RouteOptions): ReadonlyMap<string, PageRoute
       call.sendJson(await read(get, call))
     }, uiRequestsMax)
   return new Map([
-    [`POST ${paths.key}`, { ...route(issueKey, uiRequestsMax), isOpen: true }],
     [`GET ${paths.stream}`, route(stream, uiStreamsMax)],
     [`GET ${paths.history}`, route(history, uiRequestsMax)],
     [`GET ${paths.ports}`, route(ports, uiRequestsMax)],
@@ -72,29 +70,32 @@ export function pageRoutes(options: RouteOptions): ReadonlyMap<string, PageRoute
   ])
 }
 
-async function issueKey(call: PageCall, { access }: RouteOptions): Promise<void> {
-  const { secret } = await call.readJson()
-  if (typeof secret !== 'string') throw new CodedError('bad-request', 'secret: must be a string')
-  const answer: KeyResponse = { key: await access.redeemLink(secret, () => userIdOf(call.socket)) }
-  call.sendJson(answer)
-}
-
 async function stream(call: PageCall, options: RouteOptions): Promise<void> {
-  const { line, clock, machine, canRun } = options
+  const { line, clock, machine, canRun, farewell } = options
   const logs = nameIn(call, 'logs')
   const service = nameIn(call, 'service')
   const query = {
     ...defined({ logs, service }),
   }
-  const message = `agent ui has stopped on ${machine}; start it again there to reconnect`
-  const send = call.beginLines<StreamLine>({ type: 'end', message })
+  const user = await readUser(call, line)
+  const send = call.beginLines<StreamLine>(
+    farewell ? { type: 'end', message: farewell } : undefined,
+  )
   const unsee = options.onSeen()
   try {
-    await send({ type: 'hello', machine, canRun })
+    await send({ type: 'hello', machine, canRun, ...defined({ user }) })
     await sendStream({ line, clock, query, send, signal: call.signal })
   } finally {
     unsee()
   }
+}
+
+/** Returns undefined if the agent is too old to say, or cannot be reached. The stream reports the latter. */
+function readUser(call: PageCall, line: AgentConnection): Promise<User | undefined> {
+  return ask<User>(call, line, { path: '/skep/rights', query: {} }).catch((error: unknown) => {
+    if (error instanceof CodedError || call.signal.aborted) return undefined
+    throw error
+  })
 }
 
 async function history(call: PageCall, { line }: RouteOptions): Promise<void> {

@@ -15,12 +15,13 @@ import { CodedError, hasCode, shortReasonOf } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import { formatHostPort } from '../../base/addresses.ts'
 import type { Clock } from '../../base/clock.ts'
+import { paths } from '../../ui/protocol.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import type { FlagValues } from '../flags/flags.ts'
 import { readUint } from '../flags/number.ts'
 import { writeLine } from '../messages.ts'
-import { createAccess } from './access.ts'
+import { createAccess, keyRoute } from './access.ts'
 import { type AgentConnection, openAgentConnection } from './agent-connection.ts'
 import { hasBrowser, openBrowser } from './local-browser.ts'
 import { pageRoutes } from './routes.ts'
@@ -106,15 +107,12 @@ async function serve({ io, flags }: CommandContext, serving: Serving): Promise<v
     writeLine(io.stdout, 'Stopping, because the web UI has not been viewed for an hour.')
     ending.abort()
   })
-  const routes = pageRoutes({
-    io,
-    clock,
-    line,
-    access,
-    machine,
-    canRun: isLocal,
-    onSeen: unseen.onSeen,
-  })
+  const farewell = `agent ui has stopped on ${machine}; start it again there to reconnect`
+  const { onSeen } = unseen
+  const routes = new Map(
+    pageRoutes({ io, clock, line, machine, canRun: isLocal, farewell, onSeen }),
+  )
+  routes.set(`POST ${paths.key}`, keyRoute(access))
   let server: PageServer
   try {
     server = await startPageServer({ address, files, routes, access })
