@@ -11,7 +11,8 @@
 import { CodedError } from '../../core/base/error.ts'
 import { parseFilters, type QueryFilters } from '../../core/store/query.ts'
 import { readLines } from '../../net/base/streams.ts'
-import { type ClusterRequestContext, isRestricted } from './cluster-context.ts'
+import { stackEvents } from './access/stack-status.ts'
+import { type ClusterRequestContext, isRestricted, stackOf, unscoped } from './cluster-context.ts'
 import { type ClusterEvent, type EventKinds, formatEvent, isWanted } from './event-log.ts'
 import { readFlag, readTime } from './http/request-context.ts'
 import { translateEvents } from './proxy/overlay-names.ts'
@@ -56,11 +57,12 @@ export async function streamEvents(call: ClusterRequestContext): Promise<void> {
   const nowMs = call.api.backend.nowMs()
   const isPast = until !== undefined && until <= nowMs
 
-  const merge = startMerge(call, pastEvents(call, { filters, since, until, kinds }))
+  const shown = eventsOfClient(call)
+  const merge = startMerge(call, pastEvents(call, { filters, since, until, kinds }).flatMap(shown))
   const stopListening = isPast
     ? undefined
     : call.api.events.listen((event) => {
-        if (isWanted(event, filters)) merge.take(event)
+        if (isWanted(event, filters)) shown(event).forEach(merge.take)
       }, kinds)
   const timer =
     until === undefined || isPast
@@ -79,6 +81,16 @@ export async function streamEvents(call: ClusterRequestContext): Promise<void> {
     merge.close()
   }
   call.response.end()
+}
+
+function eventsOfClient(
+  call: ClusterRequestContext,
+): (event: ClusterEvent) => readonly ClusterEvent[] {
+  const stack = stackOf(call)
+  if (stack === undefined) return (event) => [event]
+  const { backend } = unscoped(call.api)
+  return (event) =>
+    backend.state().isManager ? stackEvents(backend.stale().view, stack, event) : []
 }
 
 function pastEvents(

@@ -74,6 +74,7 @@ const encryptedSecrets = () => import('./skep/encrypted-secrets.ts')
 const accessLog = () => import('./skep/access-log.ts')
 const overview = () => import('./skep/overview.ts')
 const pushes = () => import('./proxy/pushes.ts')
+const webUi = () => import('./skep/web-ui.ts')
 const upgrade = () => import('./skep/upgrade.ts')
 const upgradeFiles = () => import('./skep/upgrade-files.ts')
 
@@ -83,7 +84,7 @@ export const routes: readonly ClusterRoute[] = [
   route('any', 'HEAD /_ping', ping),
   route('any', 'GET /version', version),
   route('any', 'GET /info', info),
-  route('read', 'GET /events', lazy(events, 'streamEvents')),
+  route('any', 'GET /events', lazy(events, 'streamEvents')),
 
   route('admin', 'GET /swarm', inspectSwarm),
   route('admin', 'POST /swarm/init', initSwarm),
@@ -111,9 +112,9 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'POST /skep/backup/forget', lazy(backupSchedule, 'forgetBackups')),
   route('admin', 'POST /skep/restore', restoreSwarm),
   route('read', 'GET /skep/metrics', showMetrics),
-  route('read', 'GET /skep/usage', lazy(usage, 'showUsage')),
+  route('any', 'GET /skep/usage', lazy(usage, 'showUsage')),
   // This is the former path of the route above. Clients from earlier releases still use this path.
-  route('read', 'GET /skep/figures', lazy(usage, 'showUsage')),
+  route('any', 'GET /skep/figures', lazy(usage, 'showUsage')),
   route('admin', 'GET /skep/nodes/{id}/logs', lazy(nodeLogs, 'nodeLog')),
   // server.ts handles a request for this route that upgrades the connection.
   {
@@ -121,7 +122,7 @@ export const routes: readonly ClusterRoute[] = [
     canUpgrade: true,
   },
   route('any', 'GET /skep/services/{id}/access-log', lazy(accessLog, 'accessLog')),
-  route('read', 'GET /skep/overview', lazy(overview, 'showOverview')),
+  route('any', 'GET /skep/overview', lazy(overview, 'showOverview')),
   route('read', 'GET /skep/upgrade', lazy(upgrade, 'showUpgrade')),
   route('admin', 'POST /skep/upgrade/{action}', lazy(upgrade, 'steerUpgrade')),
   route('admin', 'POST /skep/upgrade/files/{sha256}/begin', lazy(upgradeFiles, 'beginUpload')),
@@ -184,6 +185,9 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'POST /skep/hosts/{name}/retry', lazy(hosts, 'retryHost')),
   route('read', 'GET /skep/host-ca', lazy(hosts, 'showHostRoot')),
   route('admin', 'POST /skep/host-ca/rotate', lazy(hosts, 'rotateHostRoot')),
+  route('any', 'GET /skep/ui', lazy(webUi, 'showWebUi')),
+  route('admin', 'POST /skep/ui', lazy(webUi, 'enableWebUi')),
+  route('admin', 'DELETE /skep/ui', lazy(webUi, 'disableWebUi')),
   route('admin', 'GET /skep/acme', lazy(acme, 'inspectAcme')),
   route('admin', 'POST /skep/acme', lazy(acme, 'updateAcme')),
   route('admin', 'GET /skep/host-labels', lazy(hostLabels, 'showHostLabels')),

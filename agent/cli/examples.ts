@@ -231,7 +231,7 @@ const examples: Readonly<Record<string, readonly string[]>> = {
   'token rm': ['token rm berlin'],
   'token worker': ['token worker', 'token worker --quiet', 'token worker --rotate'],
   top: ['top', 'top web db', "top --no-stream --format '{{.Name}} {{.CPUPerc}} {{.MemUsage}}'"],
-  ui: ['ui', 'ui --port 7378', 'ui --listen-addr 192.168.1.11'],
+  ui: ['ui', 'ui --listen-addr 192.168.1.11', 'ui enable ui.example.com', 'ui disable'],
   uninstall: ['uninstall', 'uninstall --force --remove-volumes'],
   unlock: ['unlock'],
   upgrade: [

@@ -3,7 +3,7 @@
 
 import { systemClock } from '../base/clock.ts'
 import { preferMemoryToSpeed } from '../base/small-machine.ts'
-import { type CliCommand, type CommandContext, none } from '../cli/command.ts'
+import { between, type CliCommand, type CommandContext, exitError, none } from '../cli/command.ts'
 import { listFormatFlag } from '../cli/flags/common-flags.ts'
 
 /** Returns the text that `status` prints if the agent does not respond. */
@@ -42,10 +42,24 @@ const statusRow = (examine: Examiner): CliCommand => ({
 const uiRow: CliCommand = {
   type: 'command',
   name: 'ui',
-  usage: '[OPTIONS]',
-  short: 'Open the web UI in a browser',
-  arguments: none,
+  usage: '[OPTIONS] [enable DOMAIN | disable | status]',
+  short: 'Open the web UI in a browser, or give it a permanent address',
+  arguments: between(0, 2),
+  checkArguments: ([verb, ...rest]) => {
+    const isKnown =
+      verb === 'enable'
+        ? rest.length === 1
+        : rest.length === 0 && /^(disable|status)$/.test(verb ?? 'status')
+    if (isKnown) return
+    const forms = '"agent ui", "agent ui enable DOMAIN", "agent ui disable" or "agent ui status"'
+    throw exitError(`invalid command "agent ui ${[verb, ...rest].join(' ')}": run ${forms}`, 1)
+  },
   flags: [
+    {
+      name: 'https',
+      kind: 'string',
+      help: 'With enable, the source of the certificate: auto, acme, local, secret:NAME or dns:NAME',
+    },
     {
       name: 'listen-addr',
       kind: 'string',
@@ -59,6 +73,16 @@ const uiRow: CliCommand = {
     },
   ],
   run: async (call) => {
+    const [verb] = call.args
+    const allowed =
+      verb === undefined ? ['listen-addr', 'port'] : verb === 'enable' ? ['https'] : []
+    const stray = uiRow.flags.find(({ name }) => call.flags.isSet(name) && !allowed.includes(name))
+    if (stray !== undefined) {
+      const place =
+        stray.name === 'https' ? '"agent ui enable DOMAIN"' : '"agent ui" without a command'
+      throw exitError(`--${stray.name} applies only to ${place}`, 125)
+    }
+    if (verb !== undefined) return (await import('../cli/ui/address.ts')).manageAddress(call)
     // V8 is configured to save memory, because this process runs for hours and mostly forwards log
     // lines. With a busy log, heap growth and the optimizing compilers would otherwise nearly
     // double the memory use.

@@ -12,6 +12,7 @@ import { emptyOverlay, noOverlayChange, type OverlayState } from '../../core/dis
 import type { Assignments } from '../../core/dispatch/protocol.ts'
 import { planShutdown } from '../../core/machine/task-order.ts'
 import { WorkerMachine } from '../../core/machine/worker.ts'
+import { webUiId } from '../../core/object/domains/web-ui.ts'
 import type { NetworkDescription } from '../../core/object/node.ts'
 import { isEnded, type TaskReport } from '../../core/object/task.ts'
 import { noOrders } from '../../core/object/volume/storage-order.ts'
@@ -21,6 +22,7 @@ import { linuxFeatures } from '../../net/linux/features.ts'
 import { openDataPlane } from '../../net/overlay/data-plane.ts'
 import type { DataPlane } from '../../net/overlay/plane.ts'
 import { isAccessSelection } from '../../net/wire/log-messages.ts'
+import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import { parseHostPort } from '../base/addresses.ts'
 import { hostTimeMs, withoutSteps } from '../base/date-watch.ts'
 import type { Executor } from '../containers/executor.ts'
@@ -65,6 +67,7 @@ export interface NodeWorkerParts {
   /** Returns the reason why clients should not be led to this node, if there is one. */
   readonly obstacle: () => string | undefined
   readonly isLocked: () => boolean
+  readonly serveWebUi: (stream: MuxStream) => Promise<void>
   /** Returns the size of the cluster and its heartbeat period, which is longer on metered links. */
   readonly cluster: () => { readonly nodeCount: number; readonly heartbeatMs: number }
   /** Called when the node's description or other data in its session request has changed. */
@@ -177,7 +180,10 @@ export class NodeWorker {
       dnsTable: names.dnsTable,
       wantTunnel: (nodeId) => services.tunnels.want(nodeId),
       checkTunnels: () => services.tunnels.recheck(),
-      relay: (stream) => services.tunnels.relay(stream),
+      relay: (stream) =>
+        Object(stream.header).nodeId === webUiId
+          ? parts.serveWebUi(stream)
+          : services.tunnels.relay(stream),
       onAccess: (batch) => this.#accessLogs.add(batch),
       askOutside: this.#authClient.ask,
     })

@@ -71,6 +71,7 @@ import { createServiceImages, type ServiceImages } from './service-images.ts'
 import { swarmTexts } from './swarm-texts.ts'
 import { createTableCatchUp, type TableCatchUp } from './table-catch-up.ts'
 import { TrustRepair } from './trust-repair.ts'
+import { createWebUi } from './web-ui.ts'
 
 const pollMs = 50
 /**
@@ -189,6 +190,7 @@ export class ClusterNode {
       identity: () => this.identity,
       services: this.#services,
       listenPort: () => this.#ownAddresses.listenPort,
+      serveWebUi: createWebUi(options, { node: this, signal: this.#closing.signal }),
       isLocking: () => this.#lifecycle.isLocking,
       obstacle: () => (this.#clones.isCopy ? 'it is a copy of another node' : undefined),
       isLocked: () => this.isLocked,

@@ -6,7 +6,6 @@
 
 import type { Socket } from 'node:net'
 import { CodedError } from '../../core/base/error.ts'
-import { FrameReader, withLength } from '../../net/base/length-prefix.ts'
 import {
   openDescriptorPair,
   receiveDescriptors,
@@ -16,9 +15,10 @@ import { openSocket } from '../../net/linux/sockets/tcp-socket.ts'
 import { openSocketPair } from '../../net/linux/spawn.ts'
 import { closeFd, hasErrno } from '../../net/native/ffi.ts'
 import { decode, encodeView } from '../../net/wire/codec.ts'
-import { bulkRecordBytes, Mux, muxLimits, type RecordLink } from '../../net/wire/mux.ts'
+import type { Mux } from '../../net/wire/mux.ts'
 import type { MuxStream } from '../../net/wire/mux-stream.ts'
 import type { Clock } from '../base/clock.ts'
+import { openLocalMux } from '../peers/local-mux.ts'
 
 export type ChannelEnd = readonly [messages: number, descriptors: number, streams: number]
 
@@ -38,16 +38,6 @@ export interface ChannelOptions {
 const headBytes = 8
 const limits = { bytesMax: 256 * 1024 * 1024, depthMax: 32, itemsMax: 50_000_000 }
 const congestedBytes = 1024 * 1024
-const hello = {
-  ...muxLimits,
-  versionMin: 1,
-  versionMax: 1,
-  agentVersion: '',
-  features: [],
-  // The connections between the nodes have their own, lower limits.
-  streamsMax: 65_536,
-  streamWindowBytes: 128 * 1024,
-}
 
 /** Throws `unavailable`, and leaves nothing open in that case. */
 export function openChannelEnds(): { readonly own: ChannelEnd; readonly other: ChannelEnd } {
@@ -86,7 +76,8 @@ export class Channel<Sent> {
     this.#socket = openSocket({ fd: messageFd })
     this.#socket.on('data', (chunk: Buffer) => this.#attempt(() => this.#receive(chunk)))
     this.#socket.on('close', () => this.#lose(undefined))
-    this.#mux = openMux(openSocket({ fd: streamFd }), options)
+    const [socket, { isAgent, clock, onStream }] = [openSocket({ fd: streamFd }), options]
+    this.#mux = openLocalMux({ input: socket, output: socket, isAgent, clock, onStream })
   }
 
   /** True while the other side does not read its messages. */
@@ -159,47 +150,4 @@ export class Channel<Sent> {
     this.#chunks = rest.length === 0 ? [] : [rest]
     this.#receivedBytes = rest.length
   }
-}
-
-function openMux(socket: Socket, { isAgent, clock, onStream }: ChannelOptions): Mux {
-  const link: RecordLink = {
-    send: (record, onSent) => void socket.write(withLength(record), () => onSent()),
-    listen: ({ onRecord, onClose }) => {
-      const frames = new FrameReader()
-      socket.on('close', () => onClose(undefined))
-      socket.on('data', (chunk: Buffer) => {
-        frames.push(chunk)
-        for (let record = frames.next(); record !== undefined; record = frames.next())
-          onRecord(record)
-      })
-    },
-    useAes: () => undefined,
-    close: () => void socket.destroy(),
-    destroy: () => void socket.destroy(),
-  }
-  const ignore = (): undefined => undefined
-  const rethrow = (error: unknown): never => {
-    throw error
-  }
-  const mux = new Mux({
-    link,
-    isDialer: isAgent,
-    hello,
-    recordBytes: bulkRecordBytes,
-    timers: clock,
-    handlers: {
-      onOpen: ignore,
-      onMessage: ignore,
-      onRequest: ignore,
-      onLeave: ignore,
-      onClose: ignore,
-      onFault: rethrow,
-      onStream: (stream) =>
-        void onStream(stream).catch((error: unknown) =>
-          error instanceof CodedError ? stream.reset(error) : rethrow(error),
-        ),
-    },
-  })
-  mux.start()
-  return mux
 }

@@ -1,6 +1,13 @@
 // Sends requests to `agent ui` (see protocol.ts), and stores the key that authenticates them.
 
-import { type ErrorBody, type KeyRequest, type KeyResponse, keyHeader, paths } from './protocol.ts'
+import {
+  type ErrorBody,
+  type KeyRequest,
+  type KeyResponse,
+  keyHeader,
+  loginHeader,
+  paths,
+} from './protocol.ts'
 
 /**
  * An error response from `agent ui`. Any other error means that the server could not be reached.
@@ -20,6 +27,9 @@ export interface RequestOptions {
   readonly body?: object
   readonly signal?: AbortSignal
 }
+
+/** `isOffered` is true at the permanent address. `reason` is set once the user must log in there. */
+export const login: { isOffered: boolean; reason?: string } = { isOffered: false }
 
 /** Holds the authentication key if the browser has disabled localStorage. */
 let unstoredKey: string | undefined
@@ -73,8 +83,10 @@ async function request(path: string, { query, body, signal }: RequestOptions): P
       ...(body && { method: 'POST', body: JSON.stringify(body) }),
     },
   )
+  login.isOffered ||= response.headers.has(loginHeader)
   if (response.ok) return response
   const refusal: Partial<ErrorBody> = await response.json().catch(() => ({}))
+  if (response.status === 401 && login.isOffered) login.reason ??= refusal.message ?? ''
   throw new ResponseError(
     response.status,
     refusal.message ?? `the server responded with status ${response.status}`,
@@ -83,5 +95,7 @@ async function request(path: string, { query, body, signal }: RequestOptions): P
 
 /** Returns a message for the user that explains why a request failed. */
 export function whyFailed(error: unknown): string {
-  return error instanceof ResponseError ? error.message : 'agent ui is not responding'
+  return error instanceof ResponseError
+    ? error.message
+    : `${login.isOffered ? 'the manager' : 'agent ui'} is not responding`
 }

@@ -7,6 +7,7 @@ import { clusterScreen } from './cluster-screen.ts'
 import { copyableCommand } from './copy.ts'
 import { helpScreen } from './help-screen.ts'
 import { accessScreen, domainList, stackList, volumeList } from './list-screens.ts'
+import { logoutButton } from './login.ts'
 import { logsScreen } from './logs-screen.ts'
 import { mark } from './marks.ts'
 import { nodeScreen } from './node-screen.ts'
@@ -71,6 +72,7 @@ export function frame(view: View, place: Place, silentMs: number): Content {
         ),
         h('time', { class: 'live' }, formatTimeOfDay(clock.nowMs, clock, 'seconds')),
         helpLink(place),
+        logoutButton(),
       ),
       notice &&
         h('div', { class: 'notice' }, h('p', {}, mark('warn'), h('span', {}, unbroken(notice)))),

@@ -2,11 +2,12 @@
 // screen and the user's input. Any change causes one redraw before the browser's next frame. A
 // hidden tab neither sends requests nor draws.
 
-import { redeemLink, whyFailed } from './client.ts'
+import { login, redeemLink, whyFailed } from './client.ts'
 import { draw } from './draw.ts'
 import { detailsFor, followStream, pollDetail, pollFor, streamQueryOf } from './follow.ts'
 import { visibleText } from './foreign-text.ts'
 import { emptyFrame, frame, titleOf } from './frame.ts'
+import { loginScreen } from './login.ts'
 import { formatPlace, type Place, parsePlace } from './place.ts'
 import { beatEveryMs, keyHeader, type StreamLine, secretPattern } from './protocol.ts'
 import { runAction } from './run-action.ts'
@@ -37,7 +38,9 @@ let opener: Element | null = null
 
 function take(line: StreamLine): void {
   const machine = known.hello === undefined ? '' : ` on ${known.hello.machine}`
-  const ended = `agent ui has stopped${machine}; start it again there to reconnect`
+  const ended = login.isOffered
+    ? 'The connection to the manager was lost. Reconnecting'
+    : `agent ui has stopped${machine}; start it again there to reconnect`
   if (line.type === 'hello') linkFailure = undefined
   const told =
     line.type === 'end' ? { ...line, message: linkFailure ?? (line.message || ended) } : line
@@ -79,6 +82,12 @@ function drawNow(): void {
   isDrawingDue = false
   const [app, { overview }] = [document.getElementById('app'), known]
   if (app === null) return
+  if (login.reason !== undefined) {
+    app.classList.remove('is-grey')
+    document.title = 'Log in \u00b7 Skep'
+    draw(app, loginScreen(drawSoon))
+    return ask()
+  }
   if (overview === undefined) return draw(app, emptyFrame(known, place))
   statuses ??= statusesOf(overview, known.usage)
   chooseLogs(statuses)
@@ -124,7 +133,7 @@ function refocus(): void {
 
 /** Starts and stops request loops to match the current screen and the visibility of the tab. */
 function ask(): void {
-  const isLooking = !document.hidden && !isBuyingKey
+  const isLooking = !document.hidden && !isBuyingKey && login.reason === undefined
   const query = streamQueryOf(place)
   ensureLoop(
     'stream',

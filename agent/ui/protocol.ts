@@ -26,6 +26,8 @@ export const paths = {
   style: '/page.css',
   script: '/page.js',
   key: '/key',
+  login: '/login',
+  logout: '/logout',
   stream: '/stream',
   history: '/history',
   ports: '/ports',
@@ -40,6 +42,15 @@ export const paths = {
 } as const
 
 export const keyHeader = 'skep-key'
+
+/**
+ * All responses at the permanent address have this header. There, POST /login with `{ key }` takes
+ * the place of /key and sets a cookie, which POST /logout deletes.
+ */
+export const loginHeader = 'skep-login'
+
+/** The message for a request without that cookie. */
+export const notLoggedIn = 'log in with an access key'
 
 /**
  * Matches the 96-bit secret in the URL fragment of a login link. Fragments that select a screen

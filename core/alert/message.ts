@@ -12,8 +12,11 @@ import { limits } from '../base/limits.ts'
 import { encodeText, sanitizeText } from '../base/text.ts'
 import { minuteMs } from '../base/time.ts'
 import type { Alert, AlertMessage } from '../object/alert.ts'
+import { urlOfWebUi } from '../object/domains/web-ui.ts'
 import { hasLeft } from '../object/node.ts'
 import type { Condition, Conditions } from '../status/condition.ts'
+import { conditionFragment } from '../status/condition-link.ts'
+import { shortId } from '../status/overview.ts'
 import { formatAge, formatClock, formatHeadline } from '../status/wording.ts'
 import type { View } from '../store/view.ts'
 import { ruleOf } from './rules.ts'
@@ -60,7 +63,7 @@ export function textOf({ message, follows, help, command }: Condition): string {
 export function messageOf(
   alerts: readonly Alert[],
   options: {
-    readonly view: Pick<View, 'get'>
+    readonly view: Pick<View, 'get' | 'cluster'>
     readonly sender: Sender
     readonly target: SecretId
     readonly lateReason: string | undefined
@@ -87,11 +90,29 @@ export function messageOf(
     ...titleAndText(said),
     isUrgent: state === 'begun' && alerts.some(({ isUrgent }) => isUrgent),
     conditions: alerts.map(({ id }) => id),
+    ...linkTo(view, first),
   }
 }
 
+function linkTo(
+  view: Pick<View, 'get' | 'cluster'>,
+  problem: Pick<Alert, 'id' | 'kind' | 'subject' | 'serviceId' | 'nodeId'> | undefined,
+): Pick<AlertMessage, 'url'> {
+  const webUi = view.cluster()?.webUi
+  if (webUi === undefined) return {}
+  if (problem === undefined) return { url: urlOfWebUi(webUi) }
+  const { id, kind, subject, serviceId = '', nodeId = '' } = problem
+  const service = view.get('service', serviceId)?.spec.name
+  const node = view.get('node', nodeId) && shortId(nodeId)
+  return { url: urlOfWebUi(webUi) + conditionFragment({ id, kind, subject, service, node }) }
+}
+
 /** Builds a test alert that lists the current problems, or states that there are none. */
-export function statusMessage({ conditions, moreCount }: Conditions, sender: Sender): AlertMessage {
+export function statusMessage(
+  { conditions, moreCount }: Conditions,
+  sender: Sender,
+  view: Pick<View, 'get' | 'cluster'>,
+): AlertMessage {
   const headline = formatHeadline(conditions.length + moreCount)
   const [first] = conditions
   const texts = first === undefined ? [headline] : conditions.map(textOf)
@@ -105,6 +126,7 @@ export function statusMessage({ conditions, moreCount }: Conditions, sender: Sen
     text: joinWithin(texts, { separator: '\n', bytesMax: limits.alertTextBytesMax, moreCount }),
     isUrgent: conditions.some(({ isUrgent }) => isUrgent),
     conditions: conditions.map(({ id }) => id),
+    ...linkTo(view, first),
   }
 }
 

@@ -34,11 +34,12 @@ export function requestOf(format: string, message: AlertMessage | undefined): Al
  * Builds a request for https://docs.ntfy.sh/publish/. It uses X-Priority because proxies modify
  * HTTP's own Priority header (RFC 9218).
  */
-function ntfyRequest({ cluster, title, text, isUrgent }: AlertMessage): AlertRequest {
+function ntfyRequest({ cluster, title, text, isUrgent, url }: AlertMessage): AlertRequest {
   const headers = {
     ...plain,
     'X-Title': encodeHeader(sanitizeText(`${cluster}: ${title}`, 400)),
     ...(isUrgent ? { 'X-Priority': 'high' } : {}),
+    ...defined({ 'X-Click': url }),
   }
   return { method: 'POST', headers, body: text }
 }
@@ -68,6 +69,7 @@ function webhookBody(message: AlertMessage): string {
     urgent: message.isUrgent,
     title,
     conditions,
+    url: message.url,
   })
 }
 
@@ -75,8 +77,9 @@ function webhookBody(message: AlertMessage): string {
  * Escapes Slack's control characters, and breaks up the words with which Mattermost notifies a
  * whole channel. An alert can quote the output of any container.
  */
-function slackBody({ text }: AlertMessage): string {
-  const escaped = text.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('>', '&gt;')
+function slackBody({ text, url }: AlertMessage): string {
+  const lines = url === undefined ? text : `${text}\n${url}`
+  const escaped = lines.replaceAll('&', '&amp;').replaceAll('<', '&lt;').replaceAll('>', '&gt;')
   return JSON.stringify({ text: escaped.replaceAll(/@(?=channel|all|here)/gi, '@\u200b') })
 }
 

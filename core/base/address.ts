@@ -257,3 +257,9 @@ export function derivedMac(addresses: readonly string[]): string | undefined {
 export function plainAddress(cidr: string): string {
   return cidr.split('/', 1)[0] ?? cidr
 }
+
+/** Returns the name under which a client is counted. An IPv6 client usually controls a whole /64. */
+export function clientNetworkOf(address: string): string {
+  const ip = /^::ffff:/i.test(address) ? undefined : parseIp(address.replace(/%.*/, ''))
+  return ip?.version === 6 ? formatCidr(subnetOf({ ip, prefix: 64 })) : address
+}

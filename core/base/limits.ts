@@ -240,6 +240,10 @@ export const limits = {
    * is left in a terminal soon expires.
    */
   uiLinkMs: 10 * 60_000,
+  /** How long a login at the web UI's permanent address lasts. */
+  uiSessionMs: 7 * 24 * 60 * 60_000,
+  /** The login attempts of one client at one manager. A team may share one address. */
+  uiLoginsPerMinuteMax: 10,
   /** `agent ui` exits when no browser tab has been visible for this long. */
   uiUnseenMs: 60 * 60_000,
   /**

@@ -11,6 +11,7 @@ import { mayUseMac } from '../allocate/mac.ts'
 import { condensedRoutes } from '../allocate/routes.ts'
 import { plainAddress } from '../base/address.ts'
 import { isHostPort } from '../object/domains/host-route.ts'
+import { webUiName } from '../object/domains/web-ui.ts'
 import { isLeased } from '../object/lease.ts'
 import type { NodeDescription, UnavailablePort } from '../object/node.ts'
 import {
@@ -180,7 +181,7 @@ function ownEndpoint(draft: Draft, task: Task, report: TaskEndpoint): readonly T
  */
 function isPublished(draft: Draft, { port, protocol, service: name }: UnavailablePort): boolean {
   const service = draft.named('service', name)
-  if (service === undefined) return false
+  if (service === undefined) return name === webUiName && draft.cluster()?.webUi !== undefined
   if (isHostPort({ port, protocol }) && routesOfService(draft, service).length > 0) return true
   const { ports } = service.endpoint
   return ports.some((each) => each.publishedPort === port && each.protocol === protocol)

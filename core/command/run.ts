@@ -33,6 +33,7 @@ import {
 } from './domains/certificate.ts'
 import { setHostLabels } from './domains/host-labels.ts'
 import { rotateRoot } from './domains/host-root.ts'
+import { disableWebUi, enableWebUi, recordLogin } from './domains/web-ui.ts'
 import { addFloatingAddress, removeFloatingAddress } from './floating-address.ts'
 import { followImage, noteImageCheck } from './image-policy.ts'
 import { createToken, noteRejection, removeToken } from './join-token.ts'
@@ -154,6 +155,9 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'tasks.report': reportTasks,
   'upgrade.change': changeUpgrade,
   'host-labels.set': setHostLabels,
+  'web-ui.enable': enableWebUi,
+  'web-ui.disable': disableWebUi,
+  'web-ui.login': recordLogin,
   'address.add': addFloatingAddress,
   'address.remove': removeFloatingAddress,
   'acme.set': setAcme,

@@ -17,6 +17,7 @@ import {
   type SiteState,
   siteForDisk,
 } from '../dispatch/sites.ts'
+import { webUiId } from '../object/domains/web-ui.ts'
 import { ingressPolicyOf } from '../object/ingress-labels.ts'
 import { soleListeningPort } from '../object/task.ts'
 import { ownBackend } from './published-ports.ts'
@@ -226,6 +227,9 @@ function upstreamKey({ serviceId, port, peerIds }: Target): string {
   return port === listeningPort ? serviceId : `${serviceId}:${port}`
 }
 
+/** The traffic process passes the clients of this backend to its own agent. */
+const webUiBackend: IngressBackend = { taskId: webUiId, nodeId: webUiId, port: 443 }
+
 function upstreamOf(
   target: Target,
   known: {
@@ -253,7 +257,7 @@ function upstreamOf(
     key: upstreamKey(target),
     serviceName: service?.name ?? target.serviceName,
     policy: service?.policy ?? ingressPolicyOf(own.at(-1)?.task.serviceLabels ?? {}),
-    backends: [...here, ...there],
+    backends: target.serviceId === webUiId ? [webUiBackend] : [...here, ...there],
   }
 }
 

@@ -85,6 +85,8 @@ export const agentCapabilities = {
   'volume-copies': plugin,
   /** Only the built-in runtime announces this, because Docker has always had volume options. */
   'volume-options': plugin,
+  /** As a manager, the node serves the web UI and keeps services from claiming its domain. */
+  'web-ui': plugin,
 
   'floating-holder': field('floating'),
   'path-reports': field('paths'),

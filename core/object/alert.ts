@@ -121,4 +121,6 @@ export interface AlertMessage {
    * resolves the alert list the same IDs.
    */
   readonly conditions: readonly string[]
+  /** The screen of the web UI that shows the first problem, if the web UI has a permanent address. */
+  readonly url?: string
 }

@@ -4,6 +4,7 @@
 import { equal } from '../base/equal.ts'
 import type { ClusterId, NodeId } from '../base/id.ts'
 import type { StoredAlertState } from './alert.ts'
+import type { WebUi } from './domains/web-ui.ts'
 import type { FloatingAddress } from './floating-address.ts'
 import type { Annotations, Meta } from './meta.ts'
 import type { HeldData } from './swarm-hold.ts'
@@ -250,6 +251,8 @@ export interface Cluster extends Meta<ClusterId> {
    * only Skep's own labels are read.
    */
   readonly hostLabels?: HostLabels
+  /** The permanent address of the web UI. A leader from an older release does not serve it. */
+  readonly webUi?: WebUi
   /** Absent if the cluster has no floating addresses. */
   readonly floatingAddresses?: readonly FloatingAddress[]
   /**

@@ -81,6 +81,15 @@ const features: readonly Feature[] = [
     released: [],
   },
   {
+    name: 'web-ui',
+    label: 'the permanent address of the web UI',
+    key: 'labels',
+    // Only managers need it, and no task does.
+    isUsed: () => false,
+    runtimes: both,
+    released: [],
+  },
+  {
     name: 'volume-options',
     label: 'volume driver options',
     key: 'volumes',

@@ -79,6 +79,7 @@ function fieldsOf(message: AlertMessage): Readonly<Record<string, unknown>> {
     Cluster: message.cluster,
     Urgent: message.isUrgent,
     Conditions: message.conditions,
+    URL: message.url ?? '',
   }
 }
 

@@ -1,11 +1,9 @@
 // Maps a problem to the screen of the web UI that shows its object. The web UI's list of problems
-// and the links in alerts both use it. This file also runs in browsers, so it imports only types.
-
-import type { ConditionKind } from './kinds.ts'
+// and the links in alerts both use it. This file also runs in browsers, so it imports nothing.
 
 export interface LinkedCondition {
   readonly id: string
-  readonly kind: ConditionKind
+  readonly kind: string
   readonly subject: string
   /** The name of the affected service, if it still exists. */
   readonly service?: string | undefined

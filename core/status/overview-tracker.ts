@@ -13,7 +13,7 @@ import type { NodeId, ServiceId } from '../base/id.ts'
 import type { Applied } from '../store/change.ts'
 import type { View } from '../store/view.ts'
 import { clusterName } from './cluster-name.ts'
-import type { StatusContext } from './condition.ts'
+import type { Status, StatusContext } from './condition.ts'
 import { conditionsOf } from './conditions.ts'
 import { notesOf } from './notes.ts'
 import {
@@ -36,6 +36,8 @@ export interface OverviewInput extends StatusContext {
   /** The name of the node that answers the overview request. */
   readonly ownName: string
   readonly leaderId?: NodeId
+  /** Supplies the problems and notes if `view` contains only a part of the cluster. */
+  readonly findStatus?: () => Status
 }
 
 interface ReportedConditions {
@@ -130,7 +132,12 @@ export class OverviewTracker {
       leaderlessSinceMs !== undefined ||
       !equal(basis, this.#reportedBasis)
     if (steadyMs - this.#reportedAtMs < (isDirty ? conditionsMs : conditionsMsMax)) return {}
-    const { conditions, moreCount, transitions, notes = [] } = conditionsOf(view, input)
+    const {
+      conditions,
+      moreCount,
+      transitions,
+      notes = [],
+    } = input.findStatus?.() ?? conditionsOf(view, input)
     const told = {
       Conditions: conditions.map(conditionRow),
       MoreConditions: moreCount,
@@ -200,7 +207,8 @@ export class OverviewTracker {
 function clusterRow(input: OverviewInput, foundNotes: readonly string[]): ClusterRow {
   const { view, ownName, utcOffsetMs = 0, nowMs, leaderlessSinceMs, alone } = input
   const { bugs = fatalBugs } = input
-  const own = contain(bugs, 'the notes of the status', () => notesOf(view, input)) ?? []
+  const findNotes = () => (input.findStatus === undefined ? notesOf(view, input) : [])
+  const own = contain(bugs, 'the notes of the status', findNotes) ?? []
   const notes = [...own, ...foundNotes]
   const common = {
     AnsweredBy: ownName,

@@ -7,6 +7,13 @@ import type { ServiceId } from '../base/id.ts'
 import { changedKeys } from '../base/maps.ts'
 import { formatRoute, hostRoutesOf } from '../object/domains/host-labels.ts'
 import type { HostRoute, HttpsMode } from '../object/domains/host-route.ts'
+import {
+  isReservedByWebUi,
+  labelsOfWebUi,
+  type WebUi,
+  webUiId,
+  webUiName,
+} from '../object/domains/web-ui.ts'
 import { offlineLabel, offlineSecretsLabel, type Secret, versionLabel } from '../object/secret.ts'
 import type { Service, ServiceSpec } from '../object/service.ts'
 import { foreignReadings } from './foreign-hosts.ts'
@@ -22,7 +29,14 @@ export interface Host {
 
 export interface ServiceRoute {
   readonly route: HostRoute
-  readonly service: Service
+  readonly service: RouteOwner
+}
+
+/** A service, or the web UI. */
+export interface RouteOwner {
+  readonly id: ServiceId
+  readonly updatedAtMs: number
+  readonly spec: Pick<ServiceSpec, 'name' | 'labels'>
 }
 
 export type Hosts = ReadonlyMap<string, Host>
@@ -33,7 +47,7 @@ export type Hosts = ReadonlyMap<string, Host>
  */
 export function routesOfService(
   view: View,
-  service: Pick<Service, 'id' | 'spec'>,
+  service: Omit<RouteOwner, 'updatedAtMs'>,
 ): readonly HostRoute[] {
   const own = hostRoutesOf(service.spec.labels)
   const foreign = foreignReadings(view).get(service.id)?.routes
@@ -51,7 +65,7 @@ const answers = new WeakMap<object, { readonly basis: readonly object[]; readonl
 /** Returns all hosts, sorted by name. The same map is returned until its inputs change. */
 export function hostsOf(view: View): Hosts {
   const turn = view.turnOfHosts()
-  const [token] = turn
+  const token = turn[0] ?? view.cluster()?.webUi
   if (token === undefined) return noHosts
   const basis = [...turn, view.cluster() ?? noHosts]
   const had = answers.get(token)
@@ -78,8 +92,10 @@ function collectHosts(view: View): Hosts {
     .servicesWithHosts()
     .toSorted((a, b) => a.createdAtMs - b.createdAtMs || compare(a.id, b.id))
   const byName = new Map<string, ServiceRoute[]>()
-  for (const service of services) {
+  const webUi = view.cluster()?.webUi
+  for (const service of [...webUiOwner(view), ...services]) {
     for (const route of routesOfService(view, service)) {
+      if (service.id !== webUiId && isReservedByWebUi(webUi, route.name)) continue
       const all = byName.get(route.name)
       if (all === undefined) byName.set(route.name, [{ route, service }])
       else if (all.every((each) => each.route.path !== route.path)) all.push({ route, service })
@@ -90,6 +106,35 @@ function collectHosts(view: View): Hosts {
   for (const name of [...byName.keys()].sort())
     hosts.set(name, hostOf(name, byName.get(name) ?? []))
   return hosts
+}
+
+const webUiOwners = new WeakMap<WebUi, readonly RouteOwner[]>()
+
+/** Returns the owner of the web UI's route, or nothing while the web UI has no address. */
+export function webUiOwner(view: Pick<View, 'cluster'>): readonly RouteOwner[] {
+  const webUi = view.cluster()?.webUi
+  if (webUi === undefined) return []
+  const owner = webUiOwners.get(webUi) ?? [
+    {
+      id: webUiId,
+      updatedAtMs: webUi.sinceMs,
+      spec: { name: webUiName, labels: labelsOfWebUi(webUi) },
+    },
+  ]
+  webUiOwners.set(webUi, owner)
+  return owner
+}
+
+/** Returns the routes of services that are not served, because the web UI has reserved their name. */
+export function routesReservedBy(
+  view: View,
+  webUi: Pick<WebUi, 'domain'>,
+): readonly ServiceRoute[] {
+  return view.servicesWithHosts().flatMap((service) =>
+    routesOfService(view, service)
+      .filter(({ name }) => isReservedByWebUi(webUi, name))
+      .map((route) => ({ route, service })),
+  )
 }
 
 /**

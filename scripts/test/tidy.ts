@@ -181,6 +181,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
   'agent/peers': ['core/*', 'net/*', 'agent/base', 'agent/containers'],
   'agent/traffic': ['core/*', 'net/*', 'agent/base', 'agent/peers'],
   'agent/access': ['core/*', 'net/*', 'agent/base', 'agent/peers'],
+  'agent/web-ui': ['core/*', 'net/*', 'agent/base', 'agent/access', 'agent/peers', 'agent/traffic'],
   'agent/usage': ['core/*', 'net/*', 'agent/base', 'agent/containers', 'agent/peers'],
   'agent/outbound': ['core/*', 'net/balance', 'net/base', 'net/native', 'net/linux', 'agent/base'],
   'agent/certificates': ['core/*', 'net/*', 'agent/base', 'agent/outbound'],
@@ -225,6 +226,7 @@ export const mayImport: Readonly<Record<string, readonly string[]>> = {
     'agent/usage',
     'agent/outbound',
     'agent/traffic',
+    'agent/web-ui',
   ],
   'agent/api': [
     'core/*',
@@ -418,6 +420,7 @@ const nameRestrictions: readonly NameRestriction[] = [
       // This file renames a socket.
       'agent/traffic/mailbox.ts',
       ...['agent/containers/freezer.ts', 'agent/local/revision/child.ts'],
+      'agent/local/web-ui-process.ts',
       // This file writes to a pipe.
       'agent/containers/runtime/file-job-program.ts',
       // This file writes atomically and syncs, in a child process.

@@ -37,7 +37,10 @@ export async function sendTestAlert(call: ClusterRequestContext): Promise<void> 
     cluster: clusterName(view),
   }
   const notifier = new Notifier({ clock: systemClock, log })
-  const fault = await notifier.deliver(spec, statusMessage(conditionsOf(input.view, input), sender))
+  const fault = await notifier.deliver(
+    spec,
+    statusMessage(conditionsOf(input.view, input), sender, view),
+  )
   notifier.close()
   if (fault !== undefined) {
     throw new CodedError(

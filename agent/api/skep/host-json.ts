@@ -11,13 +11,18 @@ import { parseHostName } from '../../../core/object/domains/host-labels.ts'
 import { featuresOf } from '../../../core/object/domains/host-middleware.ts'
 import { type HostRoute, isHostPort } from '../../../core/object/domains/host-route.ts'
 import { nodeName } from '../../../core/object/node.ts'
-import type { Service } from '../../../core/object/service.ts'
 import { isUp } from '../../../core/object/task.ts'
 import { findOutdatedNodes } from '../../../core/status/domains/middleware-conditions.ts'
 import { foreignWarnings } from '../../../core/store/foreign-hosts.ts'
 import { blockReason } from '../../../core/store/host-passwords.ts'
 import { routePorts } from '../../../core/store/host-ports.ts'
-import { type Host, routesOfService, type ServiceRoute } from '../../../core/store/hosts.ts'
+import {
+  type Host,
+  type RouteOwner,
+  routesOfService,
+  type ServiceRoute,
+  webUiOwner,
+} from '../../../core/store/hosts.ts'
 import type { View } from '../../../core/store/view.ts'
 
 /** `Trouble` and `StandIn` are the former names of `Problem` and `Temporary`. */
@@ -145,10 +150,12 @@ function formatCertificate(status: CertificateStatus) {
  */
 export function formatWarnings(
   view: View,
-  isAsked: (service: Service) => boolean,
+  isAsked: (service: RouteOwner) => boolean,
 ): readonly object[] {
   const services = view.servicesWithHosts().filter(isAsked)
-  const routed = services.filter((service) => routesOfService(view, service).length > 0)
+  const routed = [...services, ...webUiOwner(view).filter(isAsked)].filter(
+    (service) => routesOfService(view, service).length > 0,
+  )
   const names = new Set(routed.map(({ spec }) => spec.name))
   const ofNodes = view.all('node').flatMap((node) => {
     const { deafPorts = [] } = node.description ?? {}

@@ -7,9 +7,8 @@ import { sanitizeText } from '../../../core/base/text.ts'
 import { clusterWithRoot } from '../../../core/command/domains/host-root.ts'
 import { nextRootGeneration } from '../../../core/object/cluster.ts'
 import { parseHostName } from '../../../core/object/domains/host-labels.ts'
-import type { Service } from '../../../core/object/service.ts'
 import { belongsTo } from '../../../core/object/stack.ts'
-import { type Host, hostsOf } from '../../../core/store/hosts.ts'
+import { type Host, hostsOf, type RouteOwner } from '../../../core/store/hosts.ts'
 import {
   checkFilters,
   matchesExactly,
@@ -36,7 +35,7 @@ export async function listHosts(call: ClusterRequestContext): Promise<void> {
   const view = await readView({ ...call, api: unscoped(call.api) })
   const stack = stackOf(call)
   const nowMs = call.api.backend.nowMs()
-  const isAsked = ({ id, spec }: Service): boolean =>
+  const isAsked = ({ id, spec }: RouteOwner): boolean =>
     (stack === undefined || belongsTo(spec, stack)) &&
     (matchesExactly(filters, 'service', id) || matchesExactly(filters, 'service', spec.name))
   const Hosts = [...hostsOf(view).values()]

@@ -14,7 +14,7 @@ import { OverviewTracker } from '../../../core/status/overview-tracker.ts'
 import { systemClock } from '../../base/clock.ts'
 import type { ControlApi } from '../backend.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
-import { createViewSource, type ViewSource } from './overview-source.ts'
+import { createClientSource, type ViewSource } from './overview-source.ts'
 
 const lineGapMsMin = 250
 const lookGapMsMax = 1_000
@@ -40,7 +40,7 @@ export async function followOverview(
   const { backend } = call.api
   const open = feeds.get(backend) ?? new Map<boolean, OverviewFeed>()
   feeds.set(backend, open)
-  const feed = open.get(hasServices) ?? new OverviewFeed(backend, { hasServices })
+  const feed = open.get(hasServices) ?? new OverviewFeed(call, { hasServices })
   open.set(hasServices, feed)
   try {
     await feed.serve(call)
@@ -74,10 +74,10 @@ class OverviewFeed {
   #caughtUpAtMs = Infinity
   #leaderId: string | undefined
 
-  constructor(backend: ControlApi, options: { readonly hasServices: boolean }) {
-    this.#viewSource = createViewSource(backend)
+  constructor(call: ClusterRequestContext, options: { readonly hasServices: boolean }) {
+    this.#viewSource = createClientSource(call)
     this.#tracker = new OverviewTracker(options)
-    this.#unwatch = backend.watch((applied) => {
+    this.#unwatch = call.api.backend.watch((applied) => {
       this.#tracker.note(applied)
       if (this.#readers.size > 0) this.#lookSoon()
       // A change to a node object may mean that a manager is back online, so the list of reachable

@@ -18,7 +18,10 @@ import { ownView } from '../../../core/status/own-view.ts'
 import { verdictOf } from '../../../core/status/verdict.ts'
 import type { View } from '../../../core/store/view.ts'
 import { localOffsetMs, zoneOffset } from '../../base/time-zones.ts'
+import { stackStatus } from '../access/stack-status.ts'
+import { stackView } from '../access/stack-view.ts'
 import type { ControlApi, OwnNode } from '../backend.ts'
+import { type ClusterRequestContext, stackOf, unscoped } from '../cluster-context.ts'
 import { withOwnClock } from './own-clock.ts'
 
 export interface ViewSource {
@@ -80,6 +83,18 @@ export function createViewSource(backend: ControlApi): ViewSource {
     now: () => inputOf(),
     examined: async () => inputOf(await backend.examineOwn()),
   }
+}
+
+/** Creates the data source for one client. The role `deploy` sees the nodes and its own stack. */
+export function createClientSource(call: ClusterRequestContext): ViewSource {
+  const [source, stack] = [createViewSource(unscoped(call.api).backend), stackOf(call)]
+  if (stack === undefined) return source
+  const narrow = (input: OverviewInput): OverviewInput => ({
+    ...input,
+    view: stackView(input.view, stack),
+    findStatus: () => stackStatus(input.view, stack, conditionsOf(input.view, input)),
+  })
+  return { ...source, now: () => narrow(source.now()), examined: async () => narrow(source.now()) }
 }
 
 /**

@@ -5,7 +5,7 @@ import type { ClusterRequestContext } from '../cluster-context.ts'
 import { readFlag, sendJson } from '../http/request-context.ts'
 import { staleHeader } from '../read-view.ts'
 import { followOverview } from './overview-feed.ts'
-import { createViewSource } from './overview-source.ts'
+import { createClientSource } from './overview-source.ts'
 
 /**
  * `follow=true` streams changes, and `services=false` omits services and tasks. Throws `bad-request`
@@ -14,7 +14,7 @@ import { createViewSource } from './overview-source.ts'
 export async function showOverview(call: ClusterRequestContext): Promise<void> {
   const hasServices = !call.query.has('services') || readFlag(call, 'services')
   if (readFlag(call, 'follow')) return followOverview(call, { hasServices })
-  const viewSource = createViewSource(call.api.backend)
+  const viewSource = createClientSource(call)
   await viewSource.catchUp()
   const input = await viewSource.examined()
   if (input.leaderlessSinceMs !== undefined) {

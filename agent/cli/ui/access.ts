@@ -1,4 +1,4 @@
-// Controls access to the web UI. A browser exchanges the secret of a one-time link for a key, and
+// Controls access to `agent ui`. A browser exchanges the secret of a one-time link for a key, and
 // then sends the key with every request.
 //
 //   makeLink --secret--> terminal --> browser --redeemLink (once, within 10 minutes)--> key --> enter (on every request)
@@ -6,14 +6,42 @@
 import { CodedError } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import type { Clock } from '../../base/clock.ts'
-import type { KeyResponse } from '../../ui/protocol.ts'
+import { type KeyResponse, keyHeader, paths } from '../../ui/protocol.ts'
 import { userIdOf } from './local-browser.ts'
-import type { PageRoute } from './server.ts'
+import type { PageRoute, PageRoutes, PageSite } from './server.ts'
+
+/** Returns the site of `agent ui`, whose browsers all share the same routes. */
+export function localSite(
+  access: Access,
+  {
+    files,
+    routes,
+    host,
+  }: Pick<PageSite, 'files'> & { readonly routes: PageRoutes; readonly host: string },
+): PageSite {
+  const message =
+    'the web UI must be opened by its IP address; use the link exactly as agent ui prints it, or give the web UI a domain with "agent ui enable DOMAIN"'
+  return {
+    files,
+    screen: ({ headers }) =>
+      isAllowedHost(headers.host ?? '', host) ? undefined : { status: 421, message },
+    openRoutes: new Map([[`POST ${paths.key}`, keyRoute(access)]]),
+    enter: async ({ headers }) => ({ routes, leave: access.enter(`${headers[keyHeader]}`) }),
+  }
+}
+
+/**
+ * Reports whether the Host header names this server. Other domain names are rejected to prevent DNS
+ * rebinding. Any port is accepted, because `ssh -L` can forward from a different port.
+ */
+function isAllowedHost(header: string, host: string): boolean {
+  const name = header.replace(/:\d{1,5}$/, '').toLowerCase()
+  return ['127.0.0.1', 'localhost', '[::1]', host.includes(':') ? `[${host}]` : host].includes(name)
+}
 
 /** Returns the route that exchanges the secret of a link for a session key. */
-export function keyRoute(access: Access): PageRoute {
+function keyRoute(access: Access): PageRoute {
   return {
-    isOpen: true,
     atOnceMax: limits.uiRequestsMax,
     handle: async (call) => {
       const { secret } = await call.readJson()

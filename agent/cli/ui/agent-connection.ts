@@ -26,7 +26,10 @@ export interface AgentConnection {
 }
 
 /** Prepares more connections to the agent of the given client. */
-export function openAgentConnection({ host, target }: ApiClient): AgentConnection {
+export function openAgentConnection({
+  host,
+  target,
+}: Pick<ApiClient, 'host' | 'target'>): AgentConnection {
   const login = target.type === 'program' ? sharedLogin(target.words) : undefined
   const connect = (): ApiClient =>
     new ApiClient(host, login === undefined ? target : { type: 'program', words: login.words })

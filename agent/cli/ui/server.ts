@@ -1,17 +1,17 @@
-// The HTTP server of `agent ui`. It applies these checks to every request, in order:
+// The HTTP server of the web UI. It applies these checks to every request, in order:
 //
-//   wrong Host? 421 -> static file? send it -> unknown route? 404 -> no key? 401 -> too many? 429 -> run the route
+//   wrong host or origin? -> static file? send it -> no session? 401 -> unknown route? 404 -> too many? 429 -> run the route
 
-import { createServer, type IncomingMessage, type ServerResponse } from 'node:http'
+import { createServer, type IncomingMessage, type Server, type ServerResponse } from 'node:http'
 import type { Socket } from 'node:net'
+import type { Duplex } from 'node:stream'
 import { acceptsGzip } from '../../../core/base/accept-encoding.ts'
 import type { HostPort } from '../../../core/base/address.ts'
 import { CodedError, errorCodes } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import { readText } from '../../../net/base/streams.ts'
 import { drained } from '../../base/drained.ts'
-import { type ErrorBody, keyHeader } from '../../ui/protocol.ts'
-import type { Access } from './access.ts'
+import type { ErrorBody } from '../../ui/protocol.ts'
 import { displayMessageOf } from './agent-connection.ts'
 
 export interface PageFile {
@@ -21,8 +21,6 @@ export interface PageFile {
 }
 
 export interface PageRoute {
-  /** True if the route can be used without a session key. */
-  readonly isOpen?: boolean
   readonly atOnceMax: number
   /** Handles the request. Throws a CodedError to reject it. */
   readonly handle: (call: PageCall) => Promise<void>
@@ -36,6 +34,7 @@ export interface PageCall {
   /** Reads the request body as a JSON object. Throws `bad-request` or `too-large`. */
   readonly readJson: () => Promise<Readonly<Record<string, unknown>>>
   readonly sendJson: (value: unknown) => void
+  readonly setHeader: (name: string, value: string) => void
   /**
    * Starts a response of JSON lines, and returns a function that sends one line. That function
    * resolves when the browser can accept more data. If the server shuts down, `last` is sent as the
@@ -44,13 +43,34 @@ export interface PageCall {
   readonly beginLines: <Line>(last?: Line) => (line: Line) => Promise<void>
 }
 
-export interface PageServerOptions {
-  readonly address: HostPort
+/** The routes, keyed by "METHOD /path". */
+export type PageRoutes = ReadonlyMap<string, PageRoute>
+
+/** What a server offers, and to whom. */
+export interface PageSite {
   /** The static files, keyed by URL path. */
   readonly files: ReadonlyMap<string, PageFile>
-  /** The routes, keyed by "METHOD /path". */
-  readonly routes: ReadonlyMap<string, PageRoute>
-  readonly access: Access
+  /** Returns the response to a request that must not be served, such as one for another host. */
+  readonly screen: (request: IncomingMessage, isFile: boolean) => Refusal | undefined
+  /** Further headers of all responses. */
+  readonly headers?: Readonly<Record<string, string>>
+  /** The routes that need no session. */
+  readonly openRoutes: PageRoutes
+  /** Admits a request to the routes of its session. Throws `unauthenticated`. */
+  readonly enter: (request: IncomingMessage) => Promise<Admission>
+}
+
+export interface Refusal extends ErrorBody {
+  readonly status: number
+  readonly location?: string
+}
+
+export interface Admission {
+  readonly routes: PageRoutes
+  /** Aborts when the session ends. */
+  readonly signal?: AbortSignal
+  /** Called when the request has finished. */
+  readonly leave?: () => void
 }
 
 export interface PageServer {
@@ -68,7 +88,8 @@ const policy = [
 const headersOfAll = new Map([
   ['Content-Security-Policy', policy],
   ['X-Content-Type-Options', 'nosniff'],
-  ['Referrer-Policy', 'no-referrer'],
+  // With `no-referrer`, some browsers would send "Origin: null" even to the page's own origin.
+  ['Referrer-Policy', 'same-origin'],
   ['Cross-Origin-Resource-Policy', 'same-origin'],
   ['Cache-Control', 'no-store'],
 ])
@@ -83,22 +104,17 @@ const closeGraceMs = 500
  * Starts the server, and resolves when browsers can connect. Rejects with the system error if it
  * cannot listen.
  */
-export async function startPageServer(options: PageServerOptions): Promise<PageServer> {
-  const server = createServer({ headersTimeout: requestMsMax, requestTimeout: requestMsMax })
+export async function startPageServer(site: PageSite, address: HostPort): Promise<PageServer> {
+  const { server, state } = createPageServer(site)
   server.maxConnections = limits.uiConnectionsMax
-  const state: ServerState = { ...options, running: new Map(), closing: new Set() }
-  server.on('request', (request, response) => {
-    response.on('error', () => response.destroy())
-    void answer(state, { request, response })
-  })
   await new Promise<void>((resolve, reject) => {
     // The error listener stays registered in order to ignore later errors, which only mean that a
     // connection could not be accepted.
-    server.on('error', reject).listen(options.address, resolve)
+    server.on('error', reject).listen(address, resolve)
   })
   const bound = server.address()
   return {
-    port: typeof bound === 'object' && bound !== null ? bound.port : options.address.port,
+    port: typeof bound === 'object' && bound !== null ? bound.port : address.port,
     close: async () => {
       const closed = new Promise((resolve) => server.close(resolve))
       for (const end of state.closing) end()
@@ -109,8 +125,40 @@ export async function startPageServer(options: PageServerOptions): Promise<PageS
   }
 }
 
-interface ServerState extends PageServerOptions {
-  readonly running: Map<PageRoute, number>
+/** Returns a function that serves one request on a connection that the caller has accepted. */
+export function servePageConnections(site: PageSite): (connection: Duplex) => void {
+  const { server } = createPageServer({
+    ...site,
+    headers: { ...site.headers, Connection: 'close' },
+  })
+  const requests = new WeakMap<Duplex, IncomingMessage>()
+  server.on('request', (request) => requests.set(request.socket, request))
+  return (connection) => {
+    // Node enforces its own timeouts only on a server that listens.
+    const timer = setTimeout(
+      () => requests.get(connection)?.complete || connection.destroy(),
+      requestMsMax,
+    )
+    connection.on('close', () => clearTimeout(timer)).on('finish', () => connection.destroy())
+    server.emit('connection', connection)
+  }
+}
+
+function createPageServer(site: PageSite): {
+  readonly server: Server
+  readonly state: ServerState
+} {
+  const server = createServer({ headersTimeout: requestMsMax, requestTimeout: requestMsMax })
+  const state: ServerState = { ...site, running: new WeakMap(), closing: new Set() }
+  server.on('request', (request, response) => {
+    response.on('error', () => response.destroy())
+    void answer(state, { request, response })
+  })
+  return { server, state }
+}
+
+interface ServerState extends PageSite {
+  readonly running: WeakMap<PageRoute, number>
   /**
    * Holds one function for each response in progress. Calling the function finishes that response.
    */
@@ -126,32 +174,33 @@ interface Exchange {
 async function answer(state: ServerState, exchange: Exchange): Promise<void> {
   const { request, response } = exchange
   response.setHeaders(headersOfAll)
+  response.setHeaders(new Map(Object.entries(state.headers ?? {})))
   const [path = '', search = ''] = (request.url ?? '').split(/\?(.*)/s)
+  const name = `${request.method} ${path}`
+  const gone = new AbortController()
+  response.on('close', () => gone.abort())
+  let admission: Admission | undefined
   try {
-    if (!isAllowedHost(request.headers.host ?? '', state.address)) {
-      const message =
-        'the web UI must be opened by its IP address; use the link exactly as agent ui prints it'
-      return sendJson(response, 421, { message })
-    }
     const isRead = request.method === 'GET' || request.method === 'HEAD'
     const file = isRead ? state.files.get(path) : undefined
+    const refusal = state.screen(request, file !== undefined)
+    if (refusal?.location !== undefined) response.setHeader('Location', refusal.location)
+    if (refusal !== undefined)
+      return sendJson(response, refusal.status, { message: refusal.message })
     if (file !== undefined) return sendFile(exchange, file)
-    const route = state.routes.get(`${request.method} ${path}`)
+    admission = state.openRoutes.has(name)
+      ? { routes: state.openRoutes }
+      : await state.enter(request)
+    const route = admission.routes.get(name)
     if (route === undefined) throw new CodedError('not-found', 'page not found')
-    await enterRoute(state, route, { ...exchange, search })
+    admission.signal?.addEventListener('abort', () => response.destroy(), { signal: gone.signal })
+    if (!gone.signal.aborted) await enterRoute(state, route, { ...exchange, search, gone })
   } catch (error) {
     if (!(error instanceof CodedError)) throw error
     refuse(exchange, error)
+  } finally {
+    admission?.leave?.()
   }
-}
-
-/**
- * Reports whether the Host header names this server. Other domain names are rejected to prevent DNS
- * rebinding. Any port is accepted, because `ssh -L` can forward from a different port.
- */
-function isAllowedHost(header: string, { host }: HostPort): boolean {
-  const name = header.replace(/:\d{1,5}$/, '').toLowerCase()
-  return ['127.0.0.1', 'localhost', '[::1]', host.includes(':') ? `[${host}]` : host].includes(name)
 }
 
 function sendFile({ request, response }: Exchange, file: PageFile): void {
@@ -169,14 +218,16 @@ function sendFile({ request, response }: Exchange, file: PageFile): void {
 }
 
 async function enterRoute(
-  { access, running, closing }: ServerState,
+  { running, closing }: ServerState,
   route: PageRoute,
-  { request, response, search }: Exchange & { readonly search: string },
+  {
+    request,
+    response,
+    search,
+    gone,
+  }: Exchange & { readonly search: string; readonly gone: AbortController },
 ): Promise<void> {
-  const leave = route.isOpen === true ? undefined : access.enter(`${request.headers[keyHeader]}`)
   const count = (by: number): void => void running.set(route, (running.get(route) ?? 0) + by)
-  const gone = new AbortController()
-  response.on('close', () => gone.abort())
   let lastLine: unknown
   const end = (): void => {
     if (lastLine !== undefined) response.end(lineOf(lastLine))
@@ -195,6 +246,7 @@ async function enterRoute(
       signal: gone.signal,
       readJson: () => readJson(request),
       sendJson: (value) => sendJson(response, 200, value),
+      setHeader: (name, value) => void response.setHeader(name, value),
       beginLines: (last) => {
         lastLine = last
         return beginLines(response)
@@ -204,7 +256,6 @@ async function enterRoute(
   } finally {
     closing.delete(end)
     count(-1)
-    leave?.()
   }
 }
 

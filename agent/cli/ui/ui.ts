@@ -1,6 +1,6 @@
 // Implements `agent ui`, which serves the web UI to browsers that have a login link. The command
 // exits when its terminal closes, or when no browser tab has been visible for an hour. It is an API
-// client like the other commands, so the daemon needs no web port, sessions or static files.
+// client like the other commands, and needs no setting in the cluster.
 
 import { hostname } from 'node:os'
 import { Writable } from 'node:stream'
@@ -15,13 +15,12 @@ import { CodedError, hasCode, shortReasonOf } from '../../../core/base/error.ts'
 import { limits } from '../../../core/base/limits.ts'
 import { formatHostPort } from '../../base/addresses.ts'
 import type { Clock } from '../../base/clock.ts'
-import { paths } from '../../ui/protocol.ts'
 import type { CliIo } from '../cli-io.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import type { FlagValues } from '../flags/flags.ts'
 import { readUint } from '../flags/number.ts'
 import { writeLine } from '../messages.ts'
-import { createAccess, keyRoute } from './access.ts'
+import { createAccess, localSite } from './access.ts'
 import { type AgentConnection, openAgentConnection } from './agent-connection.ts'
 import { hasBrowser, openBrowser } from './local-browser.ts'
 import { pageRoutes } from './routes.ts'
@@ -109,13 +108,13 @@ async function serve({ io, flags }: CommandContext, serving: Serving): Promise<v
   })
   const farewell = `agent ui has stopped on ${machine}; start it again there to reconnect`
   const { onSeen } = unseen
-  const routes = new Map(
-    pageRoutes({ io, clock, line, machine, canRun: isLocal, farewell, onSeen }),
-  )
-  routes.set(`POST ${paths.key}`, keyRoute(access))
+  const routes = pageRoutes({ io, clock, line, machine, canRun: isLocal, farewell, onSeen })
   let server: PageServer
   try {
-    server = await startPageServer({ address, files, routes, access })
+    server = await startPageServer(
+      localSite(access, { files, routes, host: address.host }),
+      address,
+    )
   } catch (cause) {
     unseen.stop()
     throw notListening(address, cause)

@@ -8,6 +8,7 @@
 // provide one, unless that node was unreachable altogether.
 
 import type { NodeId } from '../../../core/base/id.ts'
+import { webUiId } from '../../../core/object/domains/web-ui.ts'
 import type { MeshDialer } from '../../../net/balance/mesh/mesh.ts'
 import type { Clock } from '../../base/clock.ts'
 import type { NodeStreams } from '../../peers/node-streams.ts'
@@ -55,6 +56,7 @@ export class Mesh {
       silentNodes: createSilentNodes({ responds, clock }),
       responds,
       tunnelTo: (nodeId) => {
+        if (nodeId === webUiId) return undefined
         const tunnel = tunnels.tunnelTo(nodeId)
         if (tunnel === undefined || tunnel.isRetired) this.#want(nodeId)
         return tunnel

@@ -5,9 +5,7 @@
 // Without arguments, the command only shows that this executable can adopt a traffic process.
 
 import { hasCode, reasonOf } from '../../../core/base/error.ts'
-import { isLoadableByAll } from '../../../net/base/assets.ts'
 import { readTextIfAny, writeFileSync } from '../../../net/linux/kernel-files.ts'
-import { dropPrivileges, type KeptCapability } from '../../../net/linux/privileges.ts'
 import { receiveDescriptors } from '../../../net/linux/sockets/descriptor-passing.ts'
 import { preferThisThread } from '../../../net/linux/thread-priority.ts'
 import { watchPermanently } from '../../../net/native/ffi.ts'
@@ -15,12 +13,11 @@ import { systemClock } from '../../base/clock.ts'
 import { forbidCoreDumps } from '../../base/core-dump.ts'
 import { withoutSteps } from '../../base/date-watch.ts'
 import { startTrimming } from '../../base/memory.ts'
+import { becomeUnprivileged } from '../../base/unprivileged.ts'
 import { trafficName } from '../mailbox.ts'
 import { TrafficServer } from './traffic-server.ts'
 
 const mailboxFd = 3
-/** No distribution assigns this ID, which lies between systemd's dynamic users and the user 65534. */
-const userId = 65_529
 const checkMs = 500
 
 /** Serves until the process is no longer needed, and returns the exit code. */
@@ -42,9 +39,7 @@ export async function runTraffic([socketPath, build]: readonly string[]): Promis
   preferThisThread('high')
   try {
     // Low ports need the first capability, and connections from a client's address need the second.
-    const kept: KeptCapability[] = ['NET_BIND_SERVICE', 'NET_RAW']
-    // The npm package loads its source files on demand, possibly from root's home directory.
-    dropPrivileges(userId, isLoadableByAll() ? kept : [...kept, 'DAC_READ_SEARCH'])
+    becomeUnprivileged(['NET_BIND_SERVICE', 'NET_RAW'])
   } catch (error) {
     server.link.log('warn', 'traffic.privileges-kept', { reason: reasonOf(error) })
   }

@@ -81,7 +81,8 @@ export function writeAudit(
   })
 }
 
-function makeRoom(draft: Draft, authorId: string): void {
+/** Removes a record if one more record of this author would exceed a limit. */
+export function makeRoom(draft: Draft, authorId: string): void {
   const all = draft.all('audit')
   const own = all.filter((record) => record.authorId === authorId)
   if (own.length < recordsPerAuthorMax && all.length < recordsMax) return

@@ -8,9 +8,15 @@ import { CodedError } from '../../base/error.ts'
 import { changedKeys } from '../../base/maps.ts'
 import { isHsts } from '../../object/domains/host-middleware.ts'
 import { wildcardOver } from '../../object/domains/host-name.ts'
-import type { Service } from '../../object/service.ts'
 import { belongsTo } from '../../object/stack.ts'
-import { type Host, type Hosts, hostsAmong, hostsOf, nodesOfHost } from '../../store/hosts.ts'
+import {
+  type Host,
+  type Hosts,
+  hostsAmong,
+  hostsOf,
+  nodesOfHost,
+  type RouteOwner,
+} from '../../store/hosts.ts'
 import { formatGrants } from './grants.ts'
 import type { Scope } from './scope.ts'
 
@@ -44,7 +50,7 @@ const sharedSettings: readonly SharedSetting[] = [
 export function checkSharedHosts(before: Hosts, { view, stack }: Scope): void {
   const after = hostsOf(view)
   const grants = view.get('stack', stack)?.grants ?? []
-  const isForeign = ({ spec }: Service): boolean => !belongsTo(spec, stack)
+  const isForeign = ({ spec }: RouteOwner): boolean => !belongsTo(spec, stack)
   const names = changedKeys(before, after).filter((name) => !grants.includes(`host:${name}`))
   if (names.length === 0) return
   const without = hostsAmong(view, isForeign)

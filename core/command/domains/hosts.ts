@@ -14,11 +14,18 @@ import {
   hostSecretsOf,
 } from '../../object/domains/host-labels.ts'
 import type { HostRoute } from '../../object/domains/host-route.ts'
+import { isReservedByWebUi } from '../../object/domains/web-ui.ts'
 import { nodeName } from '../../object/node.ts'
 import type { Secret } from '../../object/secret.ts'
 import { type ServiceSpec, specsInUse } from '../../object/service.ts'
 import type { Draft } from '../../store/draft.ts'
-import { findTakenRoute, hostSecret, hostsOf } from '../../store/hosts.ts'
+import {
+  findTakenRoute,
+  hostSecret,
+  hostsOf,
+  type RouteOwner,
+  webUiOwner,
+} from '../../store/hosts.ts'
 import { requireCapability } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
 import { checkDnsLabel } from './dns-secret.ts'
@@ -37,6 +44,7 @@ export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | unde
   // in status messages instead.
   const routes = hostRoutesOf(spec.labels)
   if (routes.length === 0) return
+  checkUnreserved(draft, routes, id)
   const taken = findTakenRoute(draft, spec, id)
   if (taken !== undefined) {
     const text = `host ${formatRoute(taken.route)} is already used by service ${taken.service.spec.name}`
@@ -45,12 +53,33 @@ export function checkHosts(draft: Draft, spec: ServiceSpec, id: ServiceId | unde
   checkHostLimits(draft, routes, id)
   checkDnsLabel(draft, spec, id)
   const secret = hostSecretsOf(spec.labels)[hostHttpsLabel]
-  if (secret !== undefined && hostSecret(draft, secret) === undefined) {
-    const text = `label ${hostHttpsLabel}: secret not found: ${secret}; create it from the certificate chain and the key, as in "cat fullchain.pem key.pem | agent secret create ${secret} -"`
-    throw new CodedError('invalid-argument', text)
-  }
+  if (secret !== undefined) checkCertificateSecret(draft, secret, `label ${hostHttpsLabel}`)
   checkMiddleware(draft, spec, id)
   requireCapability(draft, 'domains')
+}
+
+/** Throws `invalid-argument` if the secret does not exist. The message starts with `setting`. */
+export function checkCertificateSecret(view: View, secret: string, setting: string): void {
+  if (hostSecret(view, secret) !== undefined) return
+  const text = `${setting}: secret not found: ${secret}; create it from the certificate chain and the key, as in "cat fullchain.pem key.pem | agent secret create ${secret} -"`
+  throw new CodedError('invalid-argument', text)
+}
+
+/** A service that already has a reserved name can still be updated. `status` reports its route. */
+function checkUnreserved(
+  view: View,
+  routes: readonly HostRoute[],
+  id: ServiceId | undefined,
+): void {
+  const webUi = view.cluster()?.webUi
+  const had = hostRoutesOf((id && view.get('service', id)?.spec.labels) || {})
+  const claimed = routes.find(
+    ({ name }) => isReservedByWebUi(webUi, name) && had.every((route) => route.name !== name),
+  )
+  if (webUi === undefined || claimed === undefined) return
+  const why = claimed.name === webUi.domain ? 'is' : `covers ${webUi.domain}, which is`
+  const text = `host ${claimed.name} ${why} the address of the web UI: use another name, or ask an administrator to move the web UI with "agent ui enable DOMAIN"`
+  throw new CodedError('already-exists', text)
 }
 
 function checkHostLimits(
@@ -102,8 +131,10 @@ function overrideWarnings(view: View, { labels }: ServiceSpec): readonly string[
  * from this secret, now or after a possible rollback.
  */
 export function hostSecretUsers(view: View, secret: Secret): readonly string[] {
-  const usesIt = ({ labels }: ServiceSpec): boolean =>
+  const usesIt = ({ labels }: RouteOwner['spec']): boolean =>
     Object.values(hostSecretsOf(labels)).some((name) => hostSecret(view, name)?.id === secret.id)
   const users = view.all('service').filter((service) => specsInUse(service).some(usesIt))
-  return users.map(({ spec }) => spec.name)
+  return [...users, ...webUiOwner(view).filter(({ spec }) => usesIt(spec))].map(
+    ({ spec }) => spec.name,
+  )
 }

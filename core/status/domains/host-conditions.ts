@@ -18,6 +18,7 @@ import { checkEach, describeService } from '../check.ts'
 import type { FoundCondition, StatusContext } from '../condition.ts'
 import { findAuthConditions } from './auth-conditions.ts'
 import { findMiddlewareConditions } from './middleware-conditions.ts'
+import { findWebUiConditions } from './web-ui-conditions.ts'
 
 /** A certificate is reported as a problem when it expires within this time. */
 const warnMs = 10 * dayMs
@@ -39,6 +40,7 @@ export function findHostConditions(
       ...findAuthConditions(view, service),
     ]),
     ...findMiddlewareConditions(view),
+    ...findWebUiConditions(view),
   ]
 }
 
@@ -60,7 +62,7 @@ function ofCertificate(
     : certificate?.trouble?.sinceMs
   const kind = isEnding ? 'certificate' : 'host'
   const isWithout = status.source !== 'root' && (endMs ?? 0) <= nowMs
-  const serviceId = routes.at(-1)?.service.id
+  const serviceId = view.get('service', routes.at(-1)?.service.id ?? '')?.id
   return [
     {
       id: `${kind}:${name}`,

@@ -6,14 +6,19 @@ import { formatRoute } from '../../object/domains/host-labels.ts'
 import { featuresOf } from '../../object/domains/host-middleware.ts'
 import { hasNewGuard } from '../../object/domains/host-route.ts'
 import { type Node, nodeName } from '../../object/node.ts'
-import type { Service } from '../../object/service.ts'
 import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
 import { blockReason } from '../../store/host-passwords.ts'
-import { hostsOf, nodesOfHost, offlineRule, type ServiceRoute } from '../../store/hosts.ts'
+import {
+  hostsOf,
+  nodesOfHost,
+  offlineRule,
+  type RouteOwner,
+  type ServiceRoute,
+} from '../../store/hosts.ts'
 import type { View } from '../../store/view.ts'
 import type { FoundCondition } from '../condition.ts'
 
-type ServiceFilter = (service: Service) => boolean
+type ServiceFilter = (service: RouteOwner) => boolean
 
 /** A message lists at most this many routes, so that it stays readable. */
 const namesMax = 3

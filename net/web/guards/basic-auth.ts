@@ -15,7 +15,7 @@
 
 import { isUtf8 } from 'node:buffer'
 import type { Worker } from 'node:worker_threads'
-import { formatCidr, parseIp, subnetOf } from '../../../core/base/address.ts'
+import { clientNetworkOf } from '../../../core/base/address.ts'
 import type { BasicAuth } from '../../../core/object/domains/host-route.ts'
 import { parsePasswordHash } from '../../../core/object/domains/password-hash.ts'
 import { startWorker } from '../../base/assets.ts'
@@ -124,7 +124,7 @@ export class PasswordChecker {
     const given = parseCredentials(request.authorization)
     if (given === undefined) return 'wrong'
     const { line, isUser } = this.#lineFor(request.auth, given.name)
-    const client = request.client.includes(':') ? networkOf(request.client) : request.client
+    const client = request.client.includes(':') ? clientNetworkOf(request.client) : request.client
     const key = this.#digest([client, line, given.name, given.password]).toString('latin1')
     if (this.#right.has(key)) {
       remember(this.#right, key, true)
@@ -265,12 +265,4 @@ function parseCredentials(
   const colon = text.indexOf(':')
   if (colon === -1 || !isUtf8(bytes)) return undefined
   return { name: text.slice(0, colon), password: text.slice(colon + 1) }
-}
-
-/**
- * Returns the /64 network of an IPv6 address, because a single client usually controls a whole /64.
- */
-function networkOf(address: string): string {
-  const ip = /^::ffff:/i.test(address) ? undefined : parseIp(address)
-  return ip === undefined ? address : formatCidr(subnetOf({ ip, prefix: 64 }))
 }

@@ -40,7 +40,10 @@ interface Story {
  */
 function play({ seconds, at, state = 'ready', isDeaf = false, respond, ...more }: Story) {
   const node = { status: { state }, spec: {} }
-  const view = { get: (_: string, id: string) => (id === '' ? undefined : node) } as unknown as View
+  const view = {
+    cluster: () => undefined,
+    get: (_: string, id: string) => (id === '' ? undefined : node),
+  } as unknown as View
   const outbox = new Outbox({ alerts: [], targets: [] })
   const told: [number, AlertMessage | undefined][] = []
   for (let second = 0; second <= seconds; second += 10) {

@@ -146,10 +146,11 @@ const forBoth = [
   ...['GET /skep/volumes', 'GET /skep/hosts', 'GET /skep/stacks/{name}/recipient'],
   ...['GET /skep/sources', 'GET /skep/stacks/{name}/grants'],
   ...['GET /skep/stacks/{name}/history', 'POST /skep/stacks/{name}/plan'],
+  ...['GET /events', 'GET /skep/usage', 'GET /skep/figures', 'GET /skep/overview'],
+  ...['GET /skep/rights', 'GET /skep/ui'],
 ]
 const forRead = [
-  ...['GET /events', 'GET /skep/metrics', 'GET /skep/usage', 'GET /skep/figures'],
-  ...['GET /skep/overview', 'GET /skep/upgrade', 'GET /skep/addresses'],
+  ...['GET /skep/metrics', 'GET /skep/upgrade', 'GET /skep/addresses'],
   ...['GET /skep/hosts/{name}', 'GET /skep/host-ca'],
 ]
 const forDeploy = [
@@ -206,6 +207,45 @@ t.test('each role may call exactly its own routes, and learns no secret', async 
     api.logged.find(({ event }) => event === 'access.refused'),
     { key: /^key\d/, address: '192.0.2.1', request: /^GET \//, reason: /role read may not use/ },
   )
+})
+
+t.test("the role deploy sees its own stack's problems, events and usage", async (t) => {
+  const { api } = await openSite(t)
+  for (const name of ['shop_stuck', 'bank_stuck']) {
+    const spec = service(name)
+    spec.TaskTemplate.Placement = { Constraints: ['node.labels.none==1'] }
+    await api.ask('POST', '/services/create', spec)
+  }
+  const ids = api.backend
+    .stale()
+    .view.all('service')
+    .map(({ id, spec }) => [id.slice(0, 12), spec.name])
+  const Services = ids.map(([ID, Name]) => ({ ID, Name }))
+  const Tasks = ids.map(([ServiceID, ID]) => ({ ServiceID, ID }))
+  const usage = async () => ({ Services, Tasks, Missed: [] })
+  api.backend.usage = async () => ({ now: usage, trends: usage })
+  const shop = await openKey(t, api, deploy)
+  const paths = ['/skep/overview', '/skep/usage?tasks=true', '/skep/usage?history=true']
+  await waitFor({ what: 'the problem', timeoutMs }, async () =>
+    /"Message":"bank_stuck/.test((await api.ask('GET', '/skep/overview')).body),
+  )
+  for (const path of paths) {
+    const { body } = await shop.ask('GET', path)
+    t.match(body, 'shop_stuck', path)
+    t.notMatch(
+      JSON.stringify({ ...JSON.parse(body), ...(/history/.test(path) && { Tasks: [] }) }),
+      'bank',
+      path,
+    )
+  }
+  t.match((await shop.ask('GET', '/skep/overview')).body, '"Message":"shop_stuck')
+  const events = dial(t, shop.socket, 'GET /events?tasks=true&since=1 HTTP/1.1\r\nHost: a\r\n\r\n')
+  await events.until(/shop_stuck/)
+  for (const name of ['bank_late', 'shop_late'])
+    await api.ask('POST', '/services/create', service(name))
+  t.notMatch(await events.until(/shop_late/), /bank|phone/)
+  t.equal((await shop.ask('GET', '/skep/usage?history=true&service=bank_web')).status, 404)
+  t.equal((await shop.ask('GET', '/skep/usage?history=true&node=self')).status, 403)
 })
 
 t.test('the role admin may call every route', async (t) => {

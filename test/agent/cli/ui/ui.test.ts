@@ -115,7 +115,7 @@ t.test('agent ui works as a separate process', async (t) => {
           waiting.add(new URL(to, new URL(path, ui.link)).pathname)
         }
       }
-      t.equal((await askPage(ui.link, { path: '/agent/main.ts' })).status, 404)
+      t.equal((await askPage(ui.link, { path: '/agent/main.ts' })).status, 401)
       const look = await (await openPage(await ui.pressEnter())).look()
       t.equal(await ui.stop('SIGINT'), 0)
       t.same(await look.next('last line', ({ type }) => type === 'end'), {

@@ -1,0 +1,55 @@
+// Implements `agent ui enable`, `agent ui disable` and `agent ui status`, which manage the permanent
+// address of the web UI.
+
+import { defined } from '../../../core/base/defined.ts'
+import { CodedError, hasCode } from '../../../core/base/error.ts'
+import { webUiId } from '../../../core/object/domains/web-ui.ts'
+import type { CommandContext } from '../command.ts'
+import { showHosts } from '../hosts/service-hosts.ts'
+import { writeLine, writeWarning } from '../messages.ts'
+
+interface AddressJson {
+  readonly Domain?: string
+  readonly Managers: readonly string[]
+}
+
+type Warned = { readonly Warnings?: readonly string[] | null } | undefined
+
+export async function manageAddress(context: CommandContext): Promise<undefined> {
+  const { api, io, flags, args } = context
+  const [verb, Domain] = args
+  const read = (): Promise<AddressJson> => api.get<AddressJson>('/skep/ui')
+  const before = await read().catch((cause: unknown) => {
+    if (!hasCode(cause, 'not-found', 'not-supported')) throw cause
+    const text = `the daemon at ${api.host} cannot serve the web UI at a domain: it is either Docker or an older agent; upgrade it`
+    throw new CodedError('not-supported', text, { cause })
+  })
+  if (verb === 'disable' && before.Domain !== undefined) {
+    await api.delete('/skep/ui')
+    return void writeLine(
+      io.stdout,
+      `The web UI is no longer served at ${before.Domain}, and its sessions have ended.`,
+    )
+  }
+  if (verb === 'enable') {
+    const HTTPS = flags.isSet('https') ? flags.text('https') : undefined
+    const answer = await api.post<Warned>('/skep/ui', { body: { Domain, ...defined({ HTTPS }) } })
+    for (const text of answer?.Warnings ?? []) writeWarning(io, text)
+  }
+  const now = verb === 'enable' ? await read() : before
+  if (now.Domain === undefined)
+    return void writeLine(
+      io.stdout,
+      'The web UI has no permanent address. To give it one, run: agent ui enable DOMAIN',
+    )
+  if (before.Domain !== undefined && before.Domain !== now.Domain)
+    writeLine(io.stdout, `The web UI has moved from ${before.Domain}, and its sessions have ended.`)
+  writeLine(io.stdout, `${now.Domain} must resolve only to managers: ${now.Managers.join(', ')}`)
+  await showHosts(context, [webUiId], { isQuiet: false })
+  if (verb === 'enable')
+    writeLine(
+      io.stdout,
+      'Users log in with an access key, such as one from: agent key create --role read NAME',
+    )
+  return undefined
+}

@@ -1,0 +1,32 @@
+// Loads the gateway to the web UI (agent/web-ui) when the first client of its domain arrives.
+
+import { CodedError } from '../../core/base/error.ts'
+import type { MuxStream } from '../../net/wire/mux-stream.ts'
+import { createKeyService } from '../access/key-service.ts'
+import { Feature } from '../base/feature.ts'
+import type { Gateway, GatewayOptions } from '../web-ui/gateway.ts'
+import type { NodeOptions } from './node-options.ts'
+
+/** Returns the function that serves a client. It throws if this node is not an unlocked manager. */
+export function createWebUi(
+  { clock, bugs, log, serveScoped }: NodeOptions,
+  { node, signal }: Pick<GatewayOptions, 'node' | 'signal'>,
+): (stream: MuxStream) => Promise<void> {
+  const feature = new Feature<Gateway>({
+    subject: 'the web UI',
+    clock,
+    bugs,
+    open: async (scope) => {
+      const { Gateway } = await import('../web-ui/gateway.ts')
+      const { admit } = createKeyService({ node, serveScoped, clock })
+      return new Gateway({ ...scope, node, admit, serveScoped, log })
+    },
+    close: (gateway) => gateway.close(),
+  })
+  signal.addEventListener('abort', () => void feature.close())
+  return async (stream) => {
+    if (node.stale().view.cluster()?.webUi === undefined)
+      throw new CodedError('unavailable', 'the web UI has no address')
+    await (await feature.load()).serve(stream)
+  }
+}

@@ -1,0 +1,145 @@
+// Connects the clients of the web UI's domain to the server process, and that process to the API. The
+// process runs only while the web UI is in use.
+
+import { once } from 'node:events'
+import type { Duplex } from 'node:stream'
+import { CodedError } from '../../core/base/error.ts'
+import type { CredentialId } from '../../core/base/id.ts'
+import type { Log } from '../../core/base/log-record.ts'
+import { minuteMs } from '../../core/base/time.ts'
+import type { Command } from '../../core/command/command.ts'
+import type { Author } from '../../core/object/access/author.ts'
+import { readText } from '../../net/base/streams.ts'
+import { readToken } from '../../net/secure/join-token.ts'
+import { anything, struct, text } from '../../net/wire/check.ts'
+import type { Mux } from '../../net/wire/mux.ts'
+import type { MuxStream } from '../../net/wire/mux-stream.ts'
+import { joinStreams } from '../../net/wire/stream-failure.ts'
+import type { KeyServiceParts } from '../access/key-service.ts'
+import { ownProgram, startWithDescriptor } from '../base/child.ts'
+import type { FeatureScope } from '../base/feature.ts'
+import { openLocalMux } from '../peers/local-mux.ts'
+import { asDuplex } from '../peers/stream-duplex.ts'
+import { meshKinds } from '../traffic/messages.ts'
+import { checkSession, makeSession } from './session.ts'
+
+export interface GatewayOptions extends FeatureScope {
+  readonly node: KeyServiceParts['node'] & {
+    readonly submit: (command: Command) => Promise<unknown>
+  }
+  /** Returns the ID of the access key with this secret. Throws `unauthenticated`. */
+  readonly admit: (secret: string) => Promise<CredentialId>
+  readonly serveScoped: (connection: Duplex, author: Author) => Promise<void>
+  readonly log: Log
+}
+
+interface ServerProcess {
+  readonly mux: Mux
+  readonly kill: () => void
+}
+
+/** This is longer than the period in which the process counts failed logins. */
+const idleMs = 5 * minuteMs
+const address = text(64)
+const readClient = struct('header', {
+  nodeId: anything,
+  header: struct('target', { client: struct('client', { address }) }),
+})
+/** `secret` is an access key in a login, and otherwise the token of a session. */
+const readClaim = struct('claim', { secret: text(4_096), address })
+
+export class Gateway {
+  readonly #options: GatewayOptions
+  #process: Promise<ServerProcess> | undefined
+  #clientCount = 0
+  #cancelIdle = (): void => undefined
+
+  constructor(options: GatewayOptions) {
+    this.#options = options
+  }
+
+  /** Serves a stream of the traffic process (agent/traffic/process/mesh-streams.ts). */
+  async serve(stream: MuxStream): Promise<void> {
+    if (stream.kind === meshKinds.ping) return stream.end()
+    const { client } = readClient(stream.header).header
+    this.#cancelIdle()
+    this.#clientCount++
+    try {
+      this.#process ??= this.#start()
+      await stream.write(new Uint8Array(1))
+      await joinStreams(stream, (await this.#process).mux.openStream('client', client))
+    } catch (error) {
+      if (error instanceof CodedError) throw error
+      this.#options.fail(error)
+      throw new CodedError('unavailable', 'the server of the web UI has failed')
+    } finally {
+      if (--this.#clientCount === 0)
+        this.#cancelIdle = this.#options.clock.after(idleMs, () => this.close())
+    }
+  }
+
+  async close(): Promise<void> {
+    const ending = this.#process
+    this.#process = undefined
+    const process = await ending?.catch(() => undefined)
+    process?.kill()
+    process?.mux.destroy()
+  }
+
+  async #start(): Promise<ServerProcess> {
+    const { clock, fail } = this.#options
+    const child = await startWithDescriptor([...ownProgram(), '__web-ui'], undefined)
+    const started = this.#process
+    const mux = openLocalMux({
+      input: child.output,
+      output: child.input,
+      isAgent: true,
+      clock,
+      onStream: (stream) => this.#serveApi(stream),
+      onRequest: (kind, body) => (kind === 'login' ? this.#logIn(body) : this.#authorOf(body)),
+      onFault: fail,
+    })
+    void Promise.allSettled([readText(child.reports), once(child.output, 'close')]).then(
+      ([report]) => {
+        const reason = (report.status === 'fulfilled' && report.value) || 'it was killed'
+        if (this.#process === started) fail(new Error(`the server process has ended: ${reason}`))
+      },
+    )
+    return { mux, kill: child.kill }
+  }
+
+  async #logIn(body: unknown): Promise<string> {
+    const { node, admit, log } = this.#options
+    const { secret: key, address } = readClaim(body)
+    const secret = readToken(key, 'SKEPKEY')?.secret
+    try {
+      if (secret === undefined) {
+        const problem =
+          'this is not an access key: paste the whole line that "agent key create" printed, which begins with SKEPKEY-1-'
+        throw new CodedError('unauthenticated', problem)
+      }
+      const id = await admit(secret)
+      // A login must work without a leader, because that is when the web UI is needed most.
+      log('info', 'web-ui.login', { key: node.stale().view.get('credential', id)?.name, address })
+      node.submit({ type: 'web-ui.login', id, address }).catch((error: unknown) => {
+        if (!(error instanceof CodedError)) this.#options.fail(error)
+      })
+      return makeSession(node.stale().view, id, node.leaderTime().nowMs)
+    } catch (error) {
+      if (!(error instanceof CodedError) || error.code !== 'unauthenticated') throw error
+      throw new CodedError(error.code, error.message.replace('check AGENT_KEY', 'check the key'))
+    }
+  }
+
+  #authorOf(claim: unknown): Author {
+    const { node } = this.#options
+    const { secret, address } = readClaim(claim)
+    const id = checkSession(node.stale().view, secret, node.leaderTime().nowMs)
+    return { type: 'key', id, address }
+  }
+
+  async #serveApi(stream: MuxStream): Promise<void> {
+    const author = this.#authorOf(stream.header)
+    await this.#options.serveScoped(asDuplex(stream, new Uint8Array(0)), author)
+  }
+}
