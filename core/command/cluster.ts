@@ -6,6 +6,7 @@ import { limits } from '../base/limits.ts'
 import { agentCapabilities } from '../object/agent-capability.ts'
 import { type Cluster, nameLabel } from '../object/cluster.ts'
 import type { Node } from '../object/node.ts'
+import { labelWarnings } from '../spec/ignored-labels.ts'
 import { validateCluster } from '../spec/validate.ts'
 import type { Draft } from '../store/draft.ts'
 import { allManagersSupport } from '../store/level.ts'
@@ -71,7 +72,9 @@ export function updateCluster(
     joinSecrets: { ...cluster.joinSecrets, ...command.rotate },
   })
   if (command.nextKey !== undefined) revokeTokens(draft)
-  return { id: cluster.id, warnings: [] }
+  const { labels } = command.spec
+  const warnings = labelWarnings({ place: 'cluster', owner: 'the cluster', labels })
+  return { id: cluster.id, warnings }
 }
 
 /**

@@ -18,6 +18,7 @@ import {
 } from '../object/access/credential.ts'
 import { isDnsName } from '../object/meta.ts'
 import type { Node } from '../object/node.ts'
+import { labelWarnings } from '../spec/ignored-labels.ts'
 import { throwFirst } from '../spec/problem.ts'
 import { checkLabels } from '../spec/validate.ts'
 import type { Draft } from '../store/draft.ts'
@@ -71,7 +72,8 @@ export function createToken(
     usedCount: 0,
     ...(lifetimeMs === undefined ? {} : { expiresAtMs: draft.nowMs + lifetimeMs }),
   })
-  return { id, warnings: [] }
+  const owner = `the nodes that join with token ${spec.name}`
+  return { id, warnings: labelWarnings({ place: 'node', owner, labels: spec.labels }) }
 }
 
 function validateToken(spec: JoinTokenSpec, lifetimeMs: number | undefined): void {

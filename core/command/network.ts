@@ -16,6 +16,7 @@ import type { Network } from '../object/network.ts'
 import { nodeName } from '../object/node.ts'
 import { specsInUse } from '../object/service.ts'
 import { isEnded, isWanted } from '../object/task.ts'
+import { objectLabelWarnings } from '../spec/ignored-labels.ts'
 import { validateNetwork } from '../spec/validate.ts'
 import type { Draft } from '../store/draft.ts'
 import type { Command, CommandAnswer } from './command.ts'
@@ -43,7 +44,8 @@ export function createNetwork(
     spec,
     ...allocateNetwork(draft, spec),
   })
-  return { id: network.id, warnings: nodesWithout(draft, network) }
+  const warnings = [...objectLabelWarnings('network', spec), ...nodesWithout(draft, network)]
+  return { id: network.id, warnings }
 }
 
 /**

@@ -19,6 +19,7 @@ import {
   nodeName,
   troubleKeyOf,
 } from '../object/node.ts'
+import { objectLabelWarnings } from '../spec/ignored-labels.ts'
 import { validateNode } from '../spec/validate.ts'
 import type { Draft } from '../store/draft.ts'
 import { epochOf, succeedsKey } from '../store/key-order.ts'
@@ -109,7 +110,10 @@ export function updateNode(
   draft.put<Node>({ ...node, spec: command.spec })
   return {
     id: node.id,
-    warnings: command.spec.role === node.spec.role ? [] : managerWarnings(draft),
+    warnings: [
+      ...objectLabelWarnings('node', { name: nodeName(node), labels: command.spec.labels }),
+      ...(command.spec.role === node.spec.role ? [] : managerWarnings(draft)),
+    ],
   }
 }
 

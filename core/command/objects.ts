@@ -6,6 +6,7 @@ import { type ConfigId, makeId, type SecretId } from '../base/id.ts'
 import { type Config, encryptedLabel, type Secret, versionLabel } from '../object/secret.ts'
 import { type ServiceSpec, specsInUse } from '../object/service.ts'
 import { backupPolicyOf } from '../object/volume/storage-labels.ts'
+import { objectLabelWarnings } from '../spec/ignored-labels.ts'
 import { validateConfig, validateSecret, validateSecretChange } from '../spec/validate.ts'
 import type { Draft } from '../store/draft.ts'
 import type { View } from '../store/view.ts'
@@ -45,7 +46,7 @@ export function createSecret(
   checkAuthSecret(draft, spec)
   checkAlertSecret(draft, spec)
   const { id } = draft.put<Secret>({ kind: 'secret', id: makeId<SecretId>(context.random), spec })
-  return { id, warnings: [] }
+  return { id, warnings: objectLabelWarnings('secret', spec) }
 }
 
 export function createConfig(
@@ -58,7 +59,7 @@ export function createConfig(
   checkTemplating(spec)
   checkName(draft, 'config', spec.name)
   const { id } = draft.put<Config>({ kind: 'config', id: makeId<ConfigId>(context.random), spec })
-  return { id, warnings: [] }
+  return { id, warnings: objectLabelWarnings('config', spec) }
 }
 
 function checkName(draft: Draft, kind: Kind, name: string): void {
@@ -82,7 +83,7 @@ export function updateSecret(
     refuseDefaultDnsSecret(draft, secret)
   }
   draft.put<Secret>({ ...secret, spec: { ...secret.spec, labels: command.spec.labels } })
-  return { id: secret.id, warnings: [] }
+  return { id: secret.id, warnings: objectLabelWarnings('secret', command.spec) }
 }
 
 export function updateConfig(
@@ -93,7 +94,7 @@ export function updateConfig(
   validateSecretChange('config', config.spec, command.spec)
   checkVersion(config, command.version)
   draft.put<Config>({ ...config, spec: { ...config.spec, labels: command.spec.labels } })
-  return { id: config.id, warnings: [] }
+  return { id: config.id, warnings: objectLabelWarnings('config', command.spec) }
 }
 
 /** Removes a secret. Throws `in-use`, with the names of the services, if any service refers to it. */

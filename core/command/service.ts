@@ -28,10 +28,11 @@ import { backupScheduleLabel, backupVerifyLabel } from '../object/volume/storage
 import { staysWithData } from '../object/volume/volume.ts'
 import { portsOf } from '../spec/bound-ports.ts'
 import { isNodeKey } from '../spec/constraint.ts'
+import { serviceLabelWarnings } from '../spec/ignored-labels.ts'
 import { imagePolicyObstacle } from '../spec/image-policy.ts'
 import { labelRowAt } from '../spec/label-table.ts'
 import { liftLabels, writtenLabels } from '../spec/lifted-labels.ts'
-import { misplacedLabelWarnings, serviceLabelFault } from '../spec/own-labels.ts'
+import { serviceLabelFault } from '../spec/own-labels.ts'
 import { protectionWarnings } from '../spec/protections.ts'
 import { validateReferences } from '../spec/references.ts'
 import { isSameService } from '../spec/same-service.ts'
@@ -129,7 +130,7 @@ export function serviceWarnings(view: View, spec: ServiceSpec): readonly string[
     }),
     ...volumeWarnings(view, spec),
     ...dockerPathWarnings(view, spec),
-    ...misplacedLabelWarnings(spec),
+    ...serviceLabelWarnings(spec),
     ...hostWarnings(view, spec),
   ]
 }

@@ -4,14 +4,17 @@ import { defined } from '../base/defined.ts'
 import { parseMemoryBytes } from '../base/quantity.ts'
 import { replicaPrefix, slotSuffix } from '../object/volume/replica-volumes.ts'
 import { cleanPath } from '../object/volume/task-storage.ts'
-import type { ComposeFile, ComposeService, ServiceVolume } from './compose-file.ts'
+import { labelRowAt } from '../spec/label-table.ts'
+import type { ComposeService, ServiceVolume } from './compose-file.ts'
 import { type DocumentPath, errorAt } from './place.ts'
-import { type Json, prune, stackLabels, volumeName } from './stack-json.ts'
-
-interface MountContext {
-  readonly stack: string
-  readonly file: ComposeFile
-}
+import {
+  type Json,
+  prune,
+  type SecretContext,
+  stackLabels,
+  volumeName,
+  withTargetSecret,
+} from './stack-json.ts'
 
 const mountTypes = ['volume', 'bind', 'tmpfs', 'image', 'cluster', 'npipe']
 
@@ -22,7 +25,7 @@ const mountTypes = ['volume', 'bind', 'tmpfs', 'image', 'cluster', 'npipe']
 export function mounts(
   service: ComposeService,
   place: DocumentPath,
-  around: MountContext,
+  around: SecretContext,
 ): readonly Json[] {
   const { tmpfs = [], volumes = [] } = service
   const covered = coveredTmpfs(service)
@@ -112,7 +115,7 @@ function sizeBytes(size: string, place: DocumentPath): number {
  * also keeps an anonymous volume when it restarts or recreates a container, so such a volume gets a
  * name that is derived from its service, target and replica.
  */
-function composeMount(written: ServiceVolume, place: DocumentPath, around: MountContext): Json {
+function composeMount(written: ServiceVolume, place: DocumentPath, around: SecretContext): Json {
   const { bind, volume: options, ...common } = written
   const { type = 'volume', source = '', target = '' } = common
   if (type === 'bind') return mount({ ...common, ...defined({ bind }) }, place, around)
@@ -123,7 +126,7 @@ function composeMount(written: ServiceVolume, place: DocumentPath, around: Mount
   return mount({ ...volume, type, source: name }, place, { ...around, file })
 }
 
-function mount(volume: ServiceVolume, place: DocumentPath, around: MountContext): Json {
+function mount(volume: ServiceVolume, place: DocumentPath, around: SecretContext): Json {
   const { type = 'volume', source = '' } = volume
   if (!mountTypes.includes(type)) {
     throw errorAt(place, `type must be volume, bind or tmpfs, not ${JSON.stringify(type)}`)
@@ -161,11 +164,8 @@ const recursion: Readonly<Record<string, Json>> = {
   readonly: { ReadOnlyForceRecursive: true },
 }
 
-function mountOptions(
-  volume: ServiceVolume,
-  place: DocumentPath,
-  { stack, file }: MountContext,
-): Json {
+function mountOptions(volume: ServiceVolume, place: DocumentPath, around: SecretContext): Json {
+  const { stack, file } = around
   const { type, source = '', bind, image, tmpfs } = volume
   if (type !== 'volume' || source === '') {
     return defined({
@@ -187,16 +187,19 @@ function mountOptions(
       `undefined volume ${JSON.stringify(source)}: define it in the top-level volumes section`,
     )
   }
-  const { nocopy, subpath, labels } = volume.volume ?? {}
+  const { nocopy, subpath } = volume.volume ?? {}
+  const labels = withTargetSecret({ ...named.labels, ...volume.volume?.labels }, around)
+  // An external volume is never created, but its mount can still ask for copies and backups.
+  const lifted = Object.entries(labels).filter(([label]) => labelRowAt(label, 'volume'))
   const own = prune({
-    Labels: stackLabels(stack, { ...named.labels, ...labels }),
+    Labels: stackLabels(stack, labels),
     DriverConfig: prune({ Name: named.driver, Options: named.driver_opts }),
   })
   return {
     Source: volumeName(stack, source, named),
     VolumeOptions: {
       ...prune({ NoCopy: nocopy, Subpath: subpath }),
-      ...(named.external === true ? {} : own),
+      ...(named.external === true ? prune({ Labels: Object.fromEntries(lifted) }) : own),
     },
   }
 }

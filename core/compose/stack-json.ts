@@ -5,6 +5,8 @@ import { limits } from '../base/limits.ts'
 import { parseDuration } from '../base/time.ts'
 import { isDnsName } from '../object/meta.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
+import { backupTargetLabel } from '../object/volume/storage-labels.ts'
+import type { ComposeFile } from './compose-file.ts'
 import { errorAt } from './place.ts'
 import { isZero } from './reader.ts'
 
@@ -24,6 +26,23 @@ type Texts = Readonly<Record<string, string>>
 /** Adds the stack's namespace label to an object's labels. */
 export function stackLabels(stack: string, labels: Texts = {}): Texts {
   return { ...labels, [namespaceLabel]: stack }
+}
+
+/** The secrets of a stack, as its file defines them and as the cluster names their current versions. */
+export interface SecretContext {
+  readonly stack: string
+  readonly file: ComposeFile
+  readonly secrets: ReadonlyMap<string, { readonly name: string }>
+}
+
+/** Translates a backup target of the form `secret:KEY` to the name of the file's secret KEY. */
+export function withTargetSecret(labels: Texts, { stack, file, secrets }: SecretContext): Texts {
+  const key = /^secret:(.+)/.exec(labels[backupTargetLabel] ?? '')?.[1] ?? ''
+  const current = secrets.get(key)?.name
+  if (current === undefined) return labels
+  // A trial knows a secret only by its key.
+  const name = current === key ? secretName(stack, key, file.secrets?.[key]) : current
+  return { ...labels, [backupTargetLabel]: name }
 }
 
 type Named = { readonly name?: string } | undefined

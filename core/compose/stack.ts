@@ -47,6 +47,7 @@ import {
   secretName,
   stackLabels,
   undefinedName,
+  withTargetSecret,
 } from './stack-json.ts'
 
 /**
@@ -187,7 +188,7 @@ export function stackService(key: string, around: ServiceContext): Json {
   const isJob = isImpliedJob(key, around)
   const ports = splitPorts(
     servicePorts(canPublishPorts(file, key) ? service : {}),
-    deploy.labels ?? {},
+    withTargetSecret(deploy.labels ?? {}, around),
   )
   return {
     Name: scopedName(stack, key),
@@ -288,7 +289,10 @@ function container(key: string, service: ComposeService, around: ServiceContext)
   return {
     ...prune({
       Image: around.image,
-      Labels: { ...stackLabels(around.stack, service.labels), ...projectLabels(key, around) },
+      Labels: {
+        ...stackLabels(around.stack, withTargetSecret(service.labels ?? {}, around)),
+        ...projectLabels(key, around),
+      },
       Command: entrypointOf(service),
       Args: service.command,
       Hostname: service.hostname,

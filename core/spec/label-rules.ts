@@ -4,10 +4,13 @@
 import { limits } from '../base/limits.ts'
 import { sanitizeText } from '../base/text.ts'
 import { dependenciesOf, dependsOnLabel } from '../object/dependency.ts'
+import { hostLabel } from '../object/domains/host-labels.ts'
 import { hostAccessOf } from '../object/host-access.ts'
 import { isJob, type ServiceSpec } from '../object/service.ts'
+import { copiesLabel } from '../object/volume/storage-labels.ts'
 import { cleanPath } from '../object/volume/task-storage.ts'
 import { pinnedTargets } from '../object/volume/volume.ts'
+import { portsOf } from './bound-ports.ts'
 import { cronFault } from './storage-rules.ts'
 
 type Fault = (value: string) => string | undefined
@@ -57,6 +60,21 @@ export function rebalanceFault(value: string, { mode }: ServiceSpec): string | u
 export function dependsOnFault(value: string, { name }: ServiceSpec): string | undefined {
   const isOwn = dependenciesOf({ [dependsOnLabel]: value }).some(({ service }) => service === name)
   return isOwn ? `service ${name} cannot wait for itself` : undefined
+}
+
+export function ingressObstacle(spec: ServiceSpec): string | undefined {
+  const hasDomain =
+    Boolean(spec.labels[hostLabel]) ||
+    Object.keys(spec.labels).some((label) => /^(traefik|caddy)/i.test(label))
+  return hasDomain || portsOf(spec).length > 0
+    ? undefined
+    : `it applies to published ports and domains, so publish a port or set ${hostLabel}`
+}
+
+export function intervalObstacle({ labels }: ServiceSpec): string | undefined {
+  return Number(labels[copiesLabel]) > 1
+    ? undefined
+    : `it applies to copies, so also set ${copiesLabel}=2`
 }
 
 export function pinFault(value: string, { task }: ServiceSpec): string | undefined {

@@ -1,5 +1,6 @@
-// Lists every label that begins with "skep." or "io.skep.". Validation (own-labels.ts), grants
-// (core/command/access/label-needs.ts), version gates and shell completion read this table.
+// Lists every label that begins with "skep." or "io.skep.". Validation (own-labels.ts), warnings
+// (ignored-labels.ts), grants (core/command/access/label-needs.ts), version gates and shell
+// completion read this table.
 // test/core/spec/label-table.test.ts compares it with the source and with docs/labels.md.
 
 import type { CapabilityOf } from '../object/agent-capability.ts'
@@ -22,6 +23,8 @@ import {
   eachItem,
   encryptionFault,
   hostAccessFault,
+  ingressObstacle,
+  intervalObstacle,
   oneOf,
   pinFault,
   rebalanceFault,
@@ -41,10 +44,22 @@ import {
 } from './storage-rules.ts'
 
 /**
- * `container` is the container of a service's spec. `engine` is a container, network or image in a
- * node's engine, to which the agent adds labels of its own.
+ * Every place that takes labels. `container` and `volume` are those of a service's spec, whereas the
+ * standalone ones are created without a service. `engine` holds the engine labels of a node.
  */
-export type LabelPlace = 'service' | 'container' | 'secret' | 'config' | 'cluster' | 'engine'
+export type LabelPlace =
+  | 'service'
+  | 'container'
+  | 'volume'
+  | 'secret'
+  | 'config'
+  | 'cluster'
+  | 'network'
+  | 'node'
+  | 'engine'
+  | 'image'
+  | 'standalone-container'
+  | 'standalone-volume'
 
 /** Names a function in label-needs.ts that computes the grants for a label's value. */
 export type GrantRule =
@@ -65,6 +80,7 @@ export type GrantRule =
   | 'recorded-paths'
 
 export interface LabelRow {
+  /** The places in which the label takes effect. */
   readonly places: readonly LabelPlace[]
   /**
    * Returns the reason why a value is invalid, or throws it as `invalid-argument`. The value is
@@ -73,6 +89,8 @@ export interface LabelRow {
   readonly fault?: (value: string) => string | undefined
   /** Works like `fault`, for a service label whose validity depends on the rest of the spec. */
   readonly serviceFault?: (value: string, spec: ServiceSpec, label: string) => string | undefined
+  /** Returns the reason why a valid label has no effect on this service, which causes a warning. */
+  readonly obstacle?: (spec: ServiceSpec) => string | undefined
   /** A `free` label cannot reach anything outside its stack, and needs no grant. */
   readonly grant: GrantRule | 'free'
   /** What the label protects. Removing such a label puts data at risk or exposes the service. */
@@ -89,12 +107,19 @@ const service = (row: Omit<LabelRow, 'places'>): LabelRow => ({ places: ['servic
 const hostOption = service({ serviceFault: hostOptionFault, grant: 'free' })
 const guard: LabelRow = { ...hostOption, protection: 'access' }
 /** `ingressLabelFaults` validates these labels together, and also rejects empty values. */
-const ingress = service({ grant: 'free' })
+const ingress = service({ obstacle: ingressObstacle, grant: 'free' })
+/** lifted-labels.ts makes a service label take effect in these other places. */
+const onContainer = { places: ['service', 'container'] } as const
+const onVolume = {
+  places: ['service', 'container', 'volume'],
+  capability: 'volume-groups',
+} as const
 /** These labels apply to the service's mounts, which need their own grants. */
-const copies = service({ grant: 'free', protection: 'copies', capability: 'volume-groups' })
-const backup = service({ grant: 'backup', protection: 'backups', capability: 'volume-groups' })
+const copies: LabelRow = { ...onVolume, grant: 'free', protection: 'copies' }
+const backup: LabelRow = { ...onVolume, grant: 'backup', protection: 'backups' }
 const hardware = service({ grant: 'device-items', capability: 'hardware-labels' })
-const engine: LabelRow = { places: ['engine'], grant: 'free', isInternal: true }
+/** The agent adds these labels to the containers, networks and images in its engine. */
+const engine: LabelRow = { places: [], grant: 'free', isInternal: true }
 
 const rows: Readonly<Record<string, LabelRow>> = {
   'skep.schedule': service({ serviceFault: scheduleFault, grant: 'free' }),
@@ -144,16 +169,22 @@ const rows: Readonly<Record<string, LabelRow>> = {
   }),
   'skep.update.schedule': service({ serviceFault: imageScheduleFault, grant: 'free' }),
 
-  'skep.volume.shared': service({ fault: booleanFault, grant: 'free' }),
-  'skep.volume.pin': service({ serviceFault: pinFault, grant: 'free', capability: 'pin-label' }),
+  // Each of these labels follows the labels that it requires.
+  'skep.volume.shared': { ...onContainer, fault: booleanFault, grant: 'free' },
+  'skep.volume.pin': {
+    ...onContainer,
+    serviceFault: pinFault,
+    grant: 'free',
+    capability: 'pin-label',
+  },
   'skep.volume.copies': { ...copies, serviceFault: copiesFault },
-  'skep.volume.interval': { ...copies, fault: intervalFault },
+  'skep.volume.interval': { ...copies, fault: intervalFault, obstacle: intervalObstacle },
   'skep.volume.failover': { ...copies, serviceFault: failoverFault },
   'skep.volume.pause': { ...copies, fault: pauseFault },
   'skep.backup.schedule': { ...backup, serviceFault: backupScheduleFault },
   'skep.backup.target': { ...backup, fault: backupTargetFault },
   'skep.backup.keep': { ...backup, fault: (value) => void parseRetention(value) },
-  'skep.backup.command': { ...backup, serviceFault: backupCommandFault },
+  'skep.backup.command': { ...backup, ...onContainer, serviceFault: backupCommandFault },
   'skep.backup.verify': { ...backup, serviceFault: backupVerifyFault },
 
   'skep.host': service({ serviceFault: hostFault, grant: 'host' }),
@@ -229,6 +260,11 @@ export function labelRowAt(label: string, ...places: readonly LabelPlace[]): Lab
 /** Returns the names of the labels whose rows satisfy the condition, in the table's order. */
 export function labelsWhere(isWanted: (row: LabelRow) => boolean): readonly string[] {
   return [...labelTable].filter(([, row]) => isWanted(row)).map(([label]) => label)
+}
+
+/** Returns the names of the labels that users can set in this place. */
+export function labelsAt(place: LabelPlace): readonly string[] {
+  return labelsWhere(({ places, isInternal }) => isInternal !== true && places.includes(place))
 }
 
 /** The labels that restrict who can reach a service. */

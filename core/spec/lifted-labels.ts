@@ -6,17 +6,13 @@ import { record, text } from '../base/loose-json.ts'
 import type { Labels } from '../object/meta.ts'
 import type { Mount, ServiceSpec } from '../object/service.ts'
 import {
-  backupCommandLabel,
   backupKeepLabel,
   backupScheduleLabel,
-  backupTargetLabel,
   backupVerifyLabel,
-  copiesLabel,
-  failoverLabel,
-  intervalLabel,
-  pauseLabel,
+  withTargetName,
 } from '../object/volume/storage-labels.ts'
-import { isNodeVolume, isPinned, pinLabel, sharedVolumesLabel } from '../object/volume/volume.ts'
+import { isNodeVolume, isPinned } from '../object/volume/volume.ts'
+import { labelsAt } from './label-table.ts'
 
 /** The service label that holds a `LiftRecord` as JSON. */
 export const liftedLabel = 'io.skep.lifted-labels'
@@ -29,14 +25,11 @@ interface LiftRecord {
 }
 
 // In these lists, a label follows the labels that it requires.
-/** A task's volumes are paused, copied and sent to the target together. */
-const groupLabels = [copiesLabel, intervalLabel, failoverLabel, pauseLabel, backupTargetLabel]
-const scheduleLabels = [backupScheduleLabel, backupKeepLabel, backupVerifyLabel]
 /** The labels that take effect in each place. */
-export const liftable = {
-  container: [pinLabel, sharedVolumesLabel, ...groupLabels, ...scheduleLabels, backupCommandLabel],
-  volume: [...groupLabels, ...scheduleLabels],
-}
+export const liftable = { container: labelsAt('container'), volume: labelsAt('volume') }
+const scheduleLabels = [backupScheduleLabel, backupKeepLabel, backupVerifyLabel]
+/** A task's volumes are paused, copied and sent to the target together. */
+const groupLabels = liftable.volume.filter((label) => !scheduleLabels.includes(label))
 
 /** The leader checks the whole spec for each label, and does nothing else in the meantime. */
 const labelledVolumesMax = 16
@@ -46,17 +39,22 @@ interface Lifting {
   /** Returns the reason why the service cannot have this label of the spec. */
   readonly faultOf: (spec: ServiceSpec, label: string) => string | undefined
   readonly warnings: string[]
+  readonly ignored: string[]
+}
+
+export interface Lifted {
+  readonly spec: ServiceSpec
+  readonly warnings: readonly string[]
+  /** The warnings about labels that do not take effect. */
+  readonly ignored: readonly string[]
 }
 
 /**
  * Lifts the labels of a spec, after `writtenLabels` was applied to it. A label that cannot take effect
  * causes only a warning, because released agents accept any label in these places.
  */
-export function liftLabels(
-  spec: ServiceSpec,
-  faultOf: Lifting['faultOf'],
-): { readonly spec: ServiceSpec; readonly warnings: readonly string[] } {
-  const lifting: Lifting = { spec, faultOf, warnings: [] }
+export function liftLabels(spec: ServiceSpec, faultOf: Lifting['faultOf']): Lifted {
+  const lifting: Lifting = { spec, faultOf, warnings: [], ignored: [] }
   const { labels: ofContainer = {}, mounts = [] } = spec.task.container
   let common = merge(lifting, spec.labels, {
     place: 'the container',
@@ -64,7 +62,7 @@ export function liftLabels(
   })
   const labelled = mounts.filter((mount) => hasUsableLabels(lifting, mount))
   for (const { source } of labelled.splice(labelledVolumesMax).slice(0, 1)) {
-    lifting.warnings.push(
+    lifting.ignored.push(
       `The labels on volume ${source} and the later volumes of service ${spec.name} are ignored, because at most ${labelledVolumesMax} volumes can have their own labels. Set them on the service instead.`,
     )
   }
@@ -89,10 +87,15 @@ export function liftLabels(
     [['', reset] as const, ...schedules].filter(([, each]) => !isEmpty(each)),
   )
   const lifted = changesOf(spec.labels, { ...common, ...borrowed })
-  const { warnings } = lifting
-  if (isEmpty(lifted) && isEmpty(volumes)) return { spec, warnings }
+  const { ignored } = lifting
+  const warnings = [...ignored, ...lifting.warnings]
+  if (isEmpty(lifted) && isEmpty(volumes)) return { spec, warnings, ignored }
   const note = JSON.stringify({ lifted, volumes } satisfies LiftRecord)
-  return { spec: { ...spec, labels: { ...spec.labels, ...lifted, [liftedLabel]: note } }, warnings }
+  return {
+    spec: { ...spec, labels: { ...spec.labels, ...lifted, [liftedLabel]: note } },
+    warnings,
+    ignored,
+  }
 }
 
 /** Returns a service's labels without those that were lifted and that no user has changed since. */
@@ -139,7 +142,7 @@ function sourceOf({ source, target, volume }: Mount, names: readonly string[]): 
 }
 
 /** Adds each label of the source that is valid and causes no conflict. */
-function merge({ spec, faultOf, warnings }: Lifting, base: Labels, source: LabelSource): Labels {
+function merge({ spec, faultOf, ignored }: Lifting, base: Labels, source: LabelSource): Labels {
   let labels = base
   for (const [label, value] of Object.entries(changesOf(base, source.labels))) {
     const next = { ...labels, [label]: value }
@@ -149,18 +152,18 @@ function merge({ spec, faultOf, warnings }: Lifting, base: Labels, source: Label
         : faultOf({ ...spec, labels: next }, label)?.replace(`label ${label}: `, '')
     if (fault === undefined) labels = next
     else
-      warnings.push(
+      ignored.push(
         `${label}=${value} on ${source.place} of service ${spec.name} is ignored: ${fault}.`,
       )
   }
   return labels
 }
 
-function hasUsableLabels({ spec, warnings }: Lifting, mount: Mount): boolean {
+function hasUsableLabels({ spec, ignored }: Lifting, mount: Mount): boolean {
   const { place, labels } = sourceOf(mount, liftable.volume)
   if (isEmpty(labels)) return false
   if (isNodeVolume(mount)) return true
-  warnings.push(
+  ignored.push(
     `The labels on ${place} of service ${spec.name} are ignored, because only a named volume on a local disk can have copies and backups.`,
   )
   return false
@@ -184,7 +187,8 @@ function mergeGroupLabels(lifting: Lifting, base: Labels, mount: Mount): Labels 
 
 /** Returns the labels with these names in the order of the names. An empty label counts as absent. */
 function pick(labels: Labels, names: readonly string[]): Labels {
-  return Object.fromEntries(names.flatMap((name) => (labels[name] ? [[name, labels[name]]] : [])))
+  const entries = names.flatMap((name) => (labels[name] ? [[name, labels[name]]] : []))
+  return withTargetName(Object.fromEntries(entries))
 }
 
 function changesOf(before: Labels, after: Labels): Labels {

@@ -1,21 +1,21 @@
 // Validates the labels that start with "skep.", which configure features that Swarm does not have.
 // They are checked whenever an object is created or updated, so that a typo is rejected instead of
-// ignored. label-table.ts lists the labels.
+// ignored. label-table.ts lists the labels, and ignored-labels.ts warns about the other mistakes.
 
 import { CodedError } from '../base/error.ts'
-import { closestName } from '../base/similar.ts'
 import { hasHostLabel } from '../object/domains/host-labels.ts'
-import { ingressLabelFaults, ingressPrefix } from '../object/ingress-labels.ts'
+import { ingressLabelFaults } from '../object/ingress-labels.ts'
 import type { Labels } from '../object/meta.ts'
 import type { ServiceSpec } from '../object/service.ts'
+import { labelAdvice } from './label-advice.ts'
 import {
   guardLabels,
   type LabelPlace,
   type LabelRow,
   labelRowAt,
   labelsWhere,
+  labelTable,
 } from './label-table.ts'
-import { liftable } from './lifted-labels.ts'
 import { invalid, type Problem } from './problem.ts'
 
 type Problems = Generator<Problem, void, undefined>
@@ -24,9 +24,10 @@ const ownPrefix = 'skep.'
 
 /** Validates a service's `skep.` labels. An empty value is accepted, except for a guard. */
 export function* checkServiceLabels(spec: ServiceSpec): Problems {
-  for (const fault of ingressLabelFaults(spec.labels)) yield invalid('Spec.Labels', fault)
-  const others = Object.entries(spec.labels).filter(([name]) => !name.startsWith(ingressPrefix))
-  yield* check('service', Object.fromEntries(others), spec)
+  yield* check('service', spec.labels, spec)
+  const known = Object.entries(spec.labels).filter(([name]) => labelTable.has(name))
+  for (const fault of ingressLabelFaults(Object.fromEntries(known)))
+    yield invalid('Spec.Labels', fault)
   yield* checkGuardLabels(spec)
 }
 
@@ -39,28 +40,6 @@ export function serviceLabelFault(spec: ServiceSpec, label: string): string | un
 /** Validates the `skep.` labels of a secret, a config or the cluster. */
 export function checkOwnLabels(kind: 'secret' | 'config' | 'cluster', labels: Labels): Problems {
   return check(kind, labels, undefined)
-}
-
-/**
- * Returns a warning for each `skep.` label on the service's container or volumes that has no effect
- * there. Released agents accept such labels, so they are not rejected.
- */
-export function misplacedLabelWarnings({ name, labels, task }: ServiceSpec): readonly string[] {
-  const { labels: ofContainer = {}, mounts = [] } = task.container
-  const warnings = (place: keyof typeof liftable, misplaced: Labels): readonly string[] =>
-    Object.keys(misplaced)
-      .filter((label) => label.startsWith(ownPrefix) && (labels[label] ?? '') === '')
-      .filter((label) => !liftable[place].includes(label))
-      .filter((label) => labelRowAt(label, 'container', 'engine') === undefined)
-      .map((label) => {
-        const remedy =
-          labelRowAt(label, 'service') === undefined
-            ? `It is not a service label either, so correct its name or remove it from service ${name}.`
-            : `Set it on service ${name} instead (--label, or deploy.labels in a stack).`
-        return `${label} has no effect as a ${place} label. ${remedy}`
-      })
-  const ofVolumes = mounts.flatMap(({ volume }) => warnings('volume', volume?.labels ?? {}))
-  return [...warnings('container', ofContainer), ...new Set(ofVolumes)]
 }
 
 function* check(place: LabelPlace, labels: Labels, spec: ServiceSpec | undefined): Problems {
@@ -96,19 +75,14 @@ function* checkGuardLabels({ labels, task }: ServiceSpec): Problems {
 }
 
 function unknownLabel(label: string, place: LabelPlace): string {
+  const advice = labelAdvice(label, place)
+  if (labelTable.has(label)) return `a ${place} cannot have this label; ${advice}`
   const known = labelsWhere(({ places }) => places.includes(place)).filter((each) =>
     each.startsWith(ownPrefix),
   )
-  const similar = closestName(label, known)
-  const elsewhere = labelRowAt(label, 'service', 'secret', 'config', 'cluster')?.places[0]
-  const hint =
-    (elsewhere && `it is a ${elsewhere} label`) ??
-    (similar === undefined
-      ? `the known labels are ${known.join(', ')}`
-      : `did you mean ${similar}?`)
   // Do not change the words "does not know this one". Both the current and older releases of `stack
   // deploy` look for them in the error message.
-  return `labels that begin with ${ownPrefix} are options of the agent, and it does not know this one; ${hint}`
+  return `labels that begin with ${ownPrefix} are options of the agent, and it does not know this one; ${advice ?? `the known labels are ${known.join(', ')}`}`
 }
 
 interface Setting {

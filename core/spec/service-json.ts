@@ -35,6 +35,7 @@ import type {
   UpdateConfig,
   UpdateStatus,
 } from '../object/service.ts'
+import { withTargetName } from '../object/volume/storage-labels.ts'
 import { compact, formatMeta, formatPort, formatVersion, portJson } from './common-json.ts'
 import { currentRollback } from './image-policy.ts'
 import { networkAttachmentsJson, taskTemplateJson } from './task-spec-json.ts'
@@ -139,7 +140,8 @@ function taskField(): Field<ServiceSpec['task'], never> {
 
 /** The codec for the body of POST /services/create and for Service.Spec. */
 export const serviceSpecJson: Codec<ServiceSpec> = mapped<Wire, ServiceSpec>(wireJson, {
-  parse({ networks, ...spec }) {
+  parse({ networks, ...written }) {
+    const spec = { ...written, labels: withTargetName(written.labels) }
     const { task } = spec
     const isSame = networks !== undefined && equal(networks, task.networks)
     if (networks === undefined || (task.networks.length > 0 && !isSame)) return spec

@@ -9,6 +9,7 @@ import type { RevisionOrigin, RevisionService, StackContent } from '../object/st
 import { isWithin } from '../object/volume/task-storage.ts'
 import { describeVolume } from '../object/volume/volume.ts'
 import { portsOf } from '../spec/bound-ports.ts'
+import { objectLabelWarnings, predictLabelWarnings } from '../spec/ignored-labels.ts'
 import { withoutProtections, withProtections } from '../spec/protections.ts'
 import {
   gainedData,
@@ -87,7 +88,15 @@ export function planDeployment(
     content,
     orphans: names,
     steps: plan.steps,
-    warnings: [...orphanWarnings(names), ...services.flatMap(keptWarnings), ...plan.warnings],
+    warnings: [
+      ...orphanWarnings(names),
+      ...services.flatMap(keptWarnings),
+      ...plan.warnings,
+      // These do not depend on a step, so that they last for as long as the files have the label.
+      ...services.flatMap(({ spec }) => predictLabelWarnings(spec)),
+      ...request.networks.flatMap((spec) => objectLabelWarnings('network', spec)),
+      ...request.files.flatMap((file) => objectLabelWarnings(file.kind, file)),
+    ],
     refusals: services.flatMap(({ spec }) => refusalsOf(spec, around)),
   }
 }

@@ -58,6 +58,15 @@ export interface Retention {
   readonly yearly: number
 }
 
+/**
+ * Returns the labels with the target's name in place of `secret:NAME`, the form in which other labels
+ * name a secret. Released agents understand only the name.
+ */
+export function withTargetName(labels: Labels): Labels {
+  const name = /^secret:(.+)/.exec(labels[backupTargetLabel] ?? '')?.[1]
+  return name === undefined ? labels : { ...labels, [backupTargetLabel]: name }
+}
+
 /** Reports whether the labels ask for copies or scheduled backups. */
 export function wantsGroup(labels: Labels): boolean {
   return Number(labels[copiesLabel]) > 1 || Boolean(labels[backupScheduleLabel])

@@ -211,7 +211,9 @@ t.test("an anonymous volume gets a lasting name only under Compose's rules", asy
   const service = { volumes: [{ type: 'volume', target: '/var/my-db/' }] }
   const sources = (['compose', 'swarm'] as const).map((rules) => {
     const file: ComposeFile = { version: '3', rules, services: { db: service } }
-    return mounts(service, ['services', 'db'], { stack: 'shop', file })[0]?.['Source']
+    return mounts(service, ['services', 'db'], { stack: 'shop', file, secrets: new Map() })[0]?.[
+      'Source'
+    ]
   })
   t.strictSame(sources, ['shop_db.var.my-2ddb.{{.Task.Slot}}', undefined])
 })

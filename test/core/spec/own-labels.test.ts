@@ -3,7 +3,7 @@
 import t from 'tap'
 import { hostAccessOf } from '../../../core/object/host-access.ts'
 import type { ServiceMode } from '../../../core/object/service.ts'
-import { checkOwnLabels, misplacedLabelWarnings } from '../../../core/spec/own-labels.ts'
+import { checkOwnLabels } from '../../../core/spec/own-labels.ts'
 import { findProblems } from '../../../core/spec/validate-service.ts'
 
 const replicated: ServiceMode = { type: 'replicated', replicas: 1 }
@@ -33,7 +33,7 @@ t.test('an unknown skep. label is rejected, and a similar label is suggested', a
   )
   t.match(problem({ 'skep.colour': 'red' }), /the known labels are skep.schedule, skep.devices, /)
   t.match(problem({ 'skep.ingres.prefer': 'local' }), /did you mean skep.ingress.prefer/)
-  t.match(problem({ 'skep.ingress.prefr': 'local' }), /unknown option for published ports/)
+  t.match(problem({ 'skep.ingress.prefr': 'local' }), /did you mean skep.ingress.prefer/)
   t.match(problem({ 'skep.on-disconnect': 'halt' }), /"halt" is neither keep nor stop/)
   t.match(problem({ 'skep.dns': 'starting' }), /"starting" is neither healthy nor all/)
   t.equal(problem({ 'skep.dns': 'all' }), undefined)
@@ -44,7 +44,10 @@ t.test('an unknown skep. label is rejected, and a similar label is suggested', a
     [...checkOwnLabels(...of)][0]?.message
   t.match(own('secret', { 'skep.offline': 'no' }), /"no" is neither true nor false/)
   t.equal(own('secret', { 'skep.offline': 'false' }), undefined)
-  t.match(own('config', { 'skep.offline': 'false' }), /it is a secret label/)
+  t.match(
+    own('config', { 'skep.offline': 'false' }),
+    /a config cannot have this label; it belongs on a secret/,
+  )
   t.match(own('config', { 'skep.unheard-of': 'x' }), /the known labels are skep.version-of/)
   t.match(own('cluster', { 'skep.link': 'slow' }), /"slow" is neither lan nor metered/)
 })
@@ -104,27 +107,4 @@ t.test('a dependency is a service name with an optional condition', async (t) =>
     if (want === undefined) t.equal(found, undefined, text)
     else t.match(found, want, text)
   }
-})
-
-t.test('a label on a container or a volume is accepted with a warning', async (t) => {
-  const volume = { labels: { 'skep.backup.command': '@daily' } }
-  const container = {
-    image: 'a',
-    labels: {
-      'skep.pull': 'never',
-      'skep.colour': 'red',
-      'skep.dns': 'all',
-      'io.skep.stack.image-id': 'sha256:1',
-      'skeptic.label': 'x',
-    },
-    mounts: ['/a', '/b'].map((target) => ({ type: 'volume', source: 'data', target, volume })),
-  }
-  const task = { container, networks: [], forceUpdate: 0 }
-  const spec = { name: 'a', labels: { 'skep.dns': 'all' }, mode: replicated, task }
-  t.strictSame([...findProblems(spec)], [])
-  t.strictSame(misplacedLabelWarnings(spec), [
-    'skep.pull has no effect as a container label. Set it on service a instead (--label, or deploy.labels in a stack).',
-    'skep.colour has no effect as a container label. It is not a service label either, so correct its name or remove it from service a.',
-    'skep.backup.command has no effect as a volume label. Set it on service a instead (--label, or deploy.labels in a stack).',
-  ])
 })

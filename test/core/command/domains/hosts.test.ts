@@ -188,5 +188,5 @@ t.test('host names are rejected until all managers support them', async (t) => {
 t.test('skep.host as a container label produces a warning', async (t) => {
   const container = { image: 'good', labels: { 'skep.host': 'shop.example' } }
   const { warnings } = open().submit({ type: 'service.create', spec: spec('good', { container }) })
-  t.match(warnings, [/skep.host has no effect as a container label\. .*deploy.labels/])
+  t.match(warnings, [/skep.host has no effect on the containers .*deploy.labels/])
 })
