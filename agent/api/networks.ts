@@ -8,11 +8,12 @@
 
 import { CodedError, hasCode } from '../../core/base/error.ts'
 import { asId, isId } from '../../core/base/id.ts'
-import { record, text } from '../../core/base/loose-json.ts'
+import { record, text, texts } from '../../core/base/loose-json.ts'
 import { shellWord } from '../../core/base/shell-word.ts'
 import type { NetworkState } from '../../core/dispatch/overlay.ts'
 import { composeProjectLabel } from '../../core/object/container-labels.ts'
 import { isNodeNetwork } from '../../core/object/network.ts'
+import { objectLabelWarnings } from '../../core/spec/ignored-labels.ts'
 import { isClusterNetwork, parseNetworkSpec } from '../../core/spec/network-json.ts'
 import { parseFilters, type QueryFilters } from '../../core/store/query.ts'
 import { isOlder } from '../base/api-version.ts'
@@ -22,8 +23,9 @@ import { type ClusterNetwork, clusterNetworks, fromView, noViewCodes } from './c
 import { composeDownCommand } from './compose-writers.ts'
 import { param, readBodyJson, readFlag, sendJson, sendNothing } from './http/request-context.ts'
 import { checkNetworkFilters, matchesNetwork, matchesPrune } from './network-filters.ts'
+import { parseObject } from './proxy/engine.ts'
 import { type EngineNetwork, engineNetworks, pruneEngine } from './proxy/engine-networks.ts'
-import { passThrough } from './proxy/pass-through.ts'
+import { passBody, passThrough } from './proxy/pass-through.ts'
 
 /** GET /networks lists the cluster's networks first, as Docker does. */
 export async function listNetworks(call: ClusterRequestContext): Promise<void> {
@@ -94,7 +96,13 @@ export async function createNetwork(call: ClusterRequestContext): Promise<void> 
       !isOlder(call.version, checkingVersion)
     const checked = { ...record(body), CheckDuplicate: true }
     const sent = isUnchecked ? Buffer.from(JSON.stringify(checked)) : bytes
-    return passThrough(engine, call.request, call.response, sent)
+    const ignored = objectLabelWarnings('network', { name, labels: texts(record(body)['Labels']) })
+    await passBody(engine, call, sent, async ({ status, body: made }) => {
+      if (status !== 201 || ignored.length === 0) return undefined
+      const answer = parseObject(made)
+      return { ...answer, Warning: [textOf(answer, 'Warning'), ...ignored].join(' ').trim() }
+    })
+    return
   }
   checkNotPredefined(name)
   await backend.read().catch((error: unknown) => {
@@ -103,7 +111,7 @@ export async function createNetwork(call: ClusterRequestContext): Promise<void> 
   const spec = parseNetworkSpec(body)
   await checkNetworkNames(call, [name])
   const { id, warnings } = await backend.submit({ type: 'network.create', spec })
-  sendJson(call, 201, { Id: id, Warning: warnings.join('; ') })
+  sendJson(call, 201, { Id: id, Warning: warnings.join(' ') })
 }
 
 /**
@@ -281,7 +289,17 @@ async function findNetwork(call: ClusterRequestContext, scope: string): Promise<
     }
     if (only !== undefined) return only
   }
+  if (scope === 'swarm' && !isRestricted(call)) await refuseLocalNetwork(call, term)
   throw fault ?? doubt ?? notFound(call, term)
+}
+
+/** Clients look up the networks of a service in the scope `swarm`, which has no local networks. */
+async function refuseLocalNetwork(call: ClusterRequestContext, term: string): Promise<void> {
+  const { list } = await reachableNetworks(call, '')
+  if (!list.some(({ name, helps }) => name === term && helps === undefined)) return
+  const word = shellWord(term)
+  const problem = `network ${term} not found in the cluster: it exists only on this node, so services cannot use it; run "agent network rm ${word}" and "agent network create --driver overlay ${word}"`
+  throw new CodedError('not-found', problem)
 }
 
 /** For the role `deploy`, the error is the same whether or not a network outside the stack exists. */

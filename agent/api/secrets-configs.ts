@@ -30,6 +30,7 @@ import {
   readObjectVersion,
   sendJson,
   sendNothing,
+  sendWarnings,
 } from './http/request-context.ts'
 import { readView } from './read-view.ts'
 
@@ -116,16 +117,16 @@ function handlersOf<Found extends Secret | Config>(kind: Kind<Found>): Handlers 
       // This call throws if the node is not a manager. It runs before the request is validated, so
       // that the client first learns that it has contacted the wrong node.
       backend.stale()
-      const { id } = await backend.submit(await kind.create(call, body))
-      sendJson(call, 201, { ID: id })
+      const { id, warnings } = await backend.submit(await kind.create(call, body))
+      sendJson(call, 201, { ID: id, ...(warnings.length > 0 && { Warnings: warnings }) })
     },
     update: async (call) => {
       const { backend } = call.api
       const body = await readJson(call)
       const version = readObjectVersion(call, kind.name)
       const found = kind.find(await backend.read(), param(call))
-      await backend.submit(await kind.update(call, { found, version }, body))
-      sendNothing(call)
+      const { warnings } = await backend.submit(await kind.update(call, { found, version }, body))
+      sendWarnings(call, warnings)
     },
     remove: async (call) => {
       const { backend } = call.api

@@ -142,7 +142,7 @@ export async function updateSwarm(call: ClusterRequestContext): Promise<void> {
     ...(isWorkerRotated || isCompromised ? { worker: backend.makeJoinSecret() } : {}),
     ...(isManagerRotated || isCompromised ? { manager: backend.makeJoinSecret() } : {}),
   }
-  await backend.submit({
+  const { warnings } = await backend.submit({
     type: 'cluster.update',
     version,
     spec,
@@ -153,7 +153,7 @@ export async function updateSwarm(call: ClusterRequestContext): Promise<void> {
       ? { nextKey: backend.makeClusterKey(cluster, { isSigned: !isCompromised }) }
       : {}),
   })
-  sendNothing(call)
+  sendWarnings(call, warnings)
 }
 
 /** POST /swarm/unlock decrypts the keys of a locked manager. */

@@ -7,7 +7,8 @@
 //   {"NetworkMode": "uber-net"}  ->  {"NetworkMode": HELPER, "EndpointsConfig": {HELPER: {address}}}
 
 import { CodedError, errorCodes, formatError, hasCode } from '../../../core/base/error.ts'
-import { list, record, text } from '../../../core/base/loose-json.ts'
+import { list, record, text, texts } from '../../../core/base/loose-json.ts'
+import { labelWarnings, type PlacedLabels } from '../../../core/spec/ignored-labels.ts'
 import { isOlder } from '../../base/api-version.ts'
 import { endpointMacVersion, endpointSettings } from '../../containers/docker/docker-network.ts'
 import { requireFields } from '../../containers/docker/field-versions.ts'
@@ -62,7 +63,9 @@ export async function createContainer(call: ClusterRequestContext): Promise<void
     const { first, others } = isOld ? onFirstNetwork(changed) : { first: changed, others: [] }
     const next = first === spec ? body : Buffer.from(JSON.stringify(first))
     const answer = await passBody(call.api.engine, call, next, async (made) => {
-      if (made.status === 201) await connectOthers(call, made, others)
+      if (made.status !== 201) return undefined
+      await connectOthers(call, made, others)
+      return withLabelWarnings(made, spec)
     })
     const id = answer.status === 201 ? text(parseObject(answer.body)?.['Id']) : ''
     await settle(given, id === '' ? undefined : { id })
@@ -71,6 +74,27 @@ export async function createContainer(call: ClusterRequestContext): Promise<void
     if (!(error instanceof Refusal)) throw error
     sendJson(call, error.status, { message: error.message })
   }
+}
+
+/** Returns the engine's response with warnings about the request's labels, if there are any. */
+function withLabelWarnings(made: RelayedResponse, spec: Json): Json | undefined {
+  const warnings = labelWarnings(
+    {
+      place: 'standalone-container',
+      owner: 'a standalone container',
+      labels: texts(spec['Labels']),
+    },
+    ...list(record(spec['HostConfig'])['Mounts']).map(
+      (mount): PlacedLabels => ({
+        place: 'standalone-volume',
+        owner: 'the volume of a standalone container',
+        labels: texts(record(record(mount)['VolumeOptions'])['Labels']),
+      }),
+    ),
+  )
+  if (warnings.length === 0) return undefined
+  const answer = parseObject(made.body) ?? {}
+  return { ...answer, Warnings: [...list(answer['Warnings']), ...warnings] }
 }
 
 /** POST /containers/{id}/exec forwards the request, and records which node owns the new exec ID. */

@@ -124,7 +124,7 @@ export interface RelayedResponse {
 /**
  * Forwards a request whose body has already been read and possibly changed. The response must be
  * short, because it is buffered. The `before` callback receives the response before the client
- * does.
+ * does, and may return a replacement for its JSON body.
  *
  * Throws `unavailable` if the engine is unreachable, and rethrows errors from the `before`
  * callback. In both cases, nothing has been sent to the client.
@@ -133,7 +133,7 @@ export async function passBody(
   engine: EngineProxy,
   { request, response }: Pick<RequestContext, 'request' | 'response'>,
   body: Buffer,
-  before?: (answer: RelayedResponse) => Promise<void>,
+  before?: (answer: RelayedResponse) => Promise<object | undefined>,
 ): Promise<RelayedResponse> {
   const path = await enginePath(engine, request)
   const headers = withBody(request, body)
@@ -146,12 +146,13 @@ export async function passBody(
   if (fault !== undefined) throw fault
   const status = answer.statusCode ?? 502
   const passed = { status, body: all.toString('utf8') }
-  await before?.(passed)
+  const replacement = await before?.(passed)
+  const sent = replacement === undefined ? all : Buffer.from(`${JSON.stringify(replacement)}\n`)
   response.writeHead(status, reasonPhraseOf(answer), [
     ...without(responseHeaders(answer), 'content-length'),
-    ...['Content-Length', String(all.length)],
+    ...['Content-Length', String(sent.length)],
   ])
-  response.end(all)
+  response.end(sent)
   return passed
 }
 

@@ -26,6 +26,7 @@ import {
   isRemoteVolume,
   type VolumePlace,
 } from '../../../core/object/volume/volume.ts'
+import { labelWarnings } from '../../../core/spec/ignored-labels.ts'
 import { protectionOf, storageJson } from '../../../core/status/volume/volume-json.ts'
 import { isInUse } from '../../../core/store/level.ts'
 import { checkFilters, parseFilters } from '../../../core/store/query.ts'
@@ -367,7 +368,14 @@ export async function createClusterVolume(call: ClusterRequestContext): Promise<
   const body = record(await readJson(call))
   const isChosen = (call.query.get('node') ?? '') !== ''
   const places = view?.get('volume', text(body['Name']))?.places ?? []
-  if (!isChosen && places.length > 0) return sendJson(call, 201, { Name: body['Name'] })
+  const labels = texts(body['Labels'])
+  const warnings = labelWarnings({
+    place: 'standalone-volume',
+    owner: 'a volume that is created by hand',
+    labels,
+  })
+  const notes = warnings.length === 0 ? {} : { Warnings: warnings }
+  if (!isChosen && places.length > 0) return sendJson(call, 201, { Name: body['Name'], ...notes })
   const member = all.find(({ isOwn }) => isChosen || isOwn)
   if (member === undefined) throw new CodedError('unavailable', 'this node is not in the cluster')
   const question = { method: 'POST', path: '/volumes/create', body } as const
@@ -375,7 +383,7 @@ export async function createClusterVolume(call: ClusterRequestContext): Promise<
   // time to find a volume driver.
   const made = await ask(call, member, question)
   if (member.id !== undefined) await awaitPlace(call, member.id, made)
-  sendJson(call, 201, { ...made, ...factsOf(view, member, made) })
+  sendJson(call, 201, { ...made, ...factsOf(view, member, made), ...notes })
 }
 
 /**

@@ -43,13 +43,17 @@ export async function createToken(call: ClusterRequestContext): Promise<void> {
   const { lifetimeNs, removeAfterNs, ...spec } = schema.parseAs(requestJson, await readJson(call))
   const toMs = (ns: number | undefined): number | undefined => ns && Math.round(ns / nsPerMs)
   const { secretHash, format } = backend.makeNamedToken()
-  const { id } = await backend.submit({
+  const { id, warnings } = await backend.submit({
     type: 'token.create',
     spec: { ...spec, ...defined({ removeAfterMs: toMs(removeAfterNs) }) },
     secretHash,
     ...defined({ lifetimeMs: toMs(lifetimeNs) }),
   })
-  sendJson(call, 201, { ID: id, Token: format() })
+  sendJson(call, 201, {
+    ID: id,
+    Token: format(),
+    ...(warnings.length > 0 && { Warnings: warnings }),
+  })
 }
 
 export async function listTokens(call: ClusterRequestContext): Promise<void> {

@@ -320,6 +320,15 @@ t.test('an invalid network is rejected with the reason', async (t) => {
   )
 })
 
+t.test('the lookup of a local network for a service recommends an overlay', async (t) => {
+  const { api } = await start(t)
+  t.match(
+    await refusal(api, 'GET', '/networks/mine?scope=swarm'),
+    /^404 network mine not found in the cluster: .*"agent network create --driver overlay mine"$/,
+  )
+  t.equal(await refusal(api, 'GET', '/networks/nope?scope=swarm'), '404 network nope not found')
+})
+
 t.test('without a leader, changes are not rejected on the basis of stale state', async (t) => {
   const { api, reached } = await start(t)
   await api.json('POST', '/networks/create', overlay('made', { Attachable: true }))
