@@ -8,7 +8,7 @@
 // names come from the API.
 
 import { CodedError } from '../../core/base/error.ts'
-import { labelsWhere } from '../../core/spec/label-table.ts'
+import { type LabelPlace, labelsAt } from '../../core/spec/label-table.ts'
 import { ApiClient, formatFilters } from './api.ts'
 import type {
   NetworkJson,
@@ -216,12 +216,18 @@ async function candidatesOf(cursor: CursorPosition, names: Names): Promise<reado
     .map(({ name, short }) => ({ value: name, description: short }))
 }
 
-/** Returns the labels that users set on the group's objects, if the flag takes a label. */
+/** The places that have the name of the group of commands whose --label sets their labels. */
+const labelPlaces: readonly LabelPlace[] = ['service', 'secret', 'config']
+
+/** Returns the labels that take effect where the flag puts them, if the flag takes a label. */
 function labelNames(group: string | undefined, { name }: Flag): readonly Candidate[] | undefined {
-  if (!/^label(-add|-rm)?$/.test(name)) return undefined
-  return labelsWhere(
-    ({ places, isInternal }) => isInternal !== true && places.some((place) => place === group),
-  ).map((label) => ({ value: name === 'label-rm' ? label : `${label}=` }))
+  if (!/^(container-)?label(-add|-rm)?$/.test(name)) return undefined
+  const place = name.startsWith('container')
+    ? 'container'
+    : labelPlaces.find((each) => each === group)
+  return (place === undefined ? [] : labelsAt(place)).map((label) => ({
+    value: name.endsWith('-rm') ? label : `${label}=`,
+  }))
 }
 
 /**
