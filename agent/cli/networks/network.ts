@@ -11,7 +11,7 @@ import { parseCsv } from '../flags/csv.ts'
 import type { FlagValues } from '../flags/flags.ts'
 import { invalid } from '../flags/invalid.ts'
 import { checkIp, cut, filtersOf, recordOf } from '../flags/key-value.ts'
-import { confirm, writeLine } from '../messages.ts'
+import { confirm, writeLine, writeWarning } from '../messages.ts'
 import { formatGoTime } from '../output/go-time.ts'
 import { inspectAll } from '../output/inspect.ts'
 import { formatLabels, type ListForm, listFormat, writeList } from '../output/list.ts'
@@ -46,6 +46,7 @@ export async function createNetwork({ api, args, flags, io }: CommandContext): P
       },
     },
   )
+  if (answer.Warning) writeWarning(io, answer.Warning)
   writeLine(io.stdout, answer.Id)
   return undefined
 }

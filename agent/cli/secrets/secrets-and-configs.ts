@@ -8,7 +8,7 @@ import type { ObjectJson } from '../api-json.ts'
 import { type CommandContext, exitError, forEachName, messageOf } from '../command.ts'
 import { invalid } from '../flags/invalid.ts'
 import { filtersOf, recordOf } from '../flags/key-value.ts'
-import { writeLine, writeWarning } from '../messages.ts'
+import { type WarningsJson, writeLine, writeWarning, writeWarnings } from '../messages.ts'
 import { inspectAll } from '../output/inspect.ts'
 import { formatLabels, type ListForm, listFormat, writeList } from '../output/list.ts'
 import { compareNatural } from '../output/natural-order.ts'
@@ -62,7 +62,7 @@ async function postObject(
   fields: object,
 ) {
   const template = flags.text('template-driver')
-  const answer = await api.post<{ readonly ID?: string }>(`/${kind}s/create`, {
+  const answer = await api.post<{ readonly ID?: string } & WarningsJson>(`/${kind}s/create`, {
     body: {
       Name: args[0] ?? '',
       Labels: recordOf(flags.all('label')),
@@ -70,6 +70,7 @@ async function postObject(
       ...(template === '' ? {} : { Templating: { Name: template } }),
     },
   })
+  writeWarnings(io, answer)
   writeLine(io.stdout, answer.ID)
 }
 

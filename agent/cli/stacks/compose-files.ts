@@ -18,6 +18,7 @@ import {
 import { withBuiltImages, withResolvedBuilds } from '../../../core/compose/service/build.ts'
 import { namespaceWarnings } from '../../../core/compose/service/namespaces.ts'
 import { mergeAsCompose } from '../../../core/compose/service/overrides.ts'
+import { unsentLabelWarnings } from '../../../core/compose/unsent-labels.ts'
 import type { CliIo } from '../cli-io.ts'
 import type { CommandContext } from '../command.ts'
 import { writeWarning } from '../messages.ts'
@@ -176,7 +177,8 @@ function warnOfSkippedServices(
  */
 export function writeIgnored(io: CliIo, loaded: LoadedFiles): void {
   const { file, stack } = loaded
-  for (const warning of namespaceWarnings(file)) writeWarning(io, loaded.locate(warning))
+  for (const warning of [...namespaceWarnings(file), ...unsentLabelWarnings(file, stack)])
+    writeWarning(io, loaded.locate(warning))
   const text = ignoredOptions(file, stack)
   if (text === '') return
   io.stderr.write(text)

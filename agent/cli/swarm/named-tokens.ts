@@ -7,7 +7,7 @@ import { type CommandContext, exitError, forEachName } from '../command.ts'
 import type { FlagValues } from '../flags/flags.ts'
 import { recordOf } from '../flags/key-value.ts'
 import { readInt } from '../flags/number.ts'
-import { writeLine, writeWarning } from '../messages.ts'
+import { type WarningsJson, writeLine, writeWarning, writeWarnings } from '../messages.ts'
 import { inspectAll } from '../output/inspect.ts'
 import { formatLabels, type ListForm, listFormat, writeList } from '../output/list.ts'
 
@@ -54,7 +54,11 @@ export async function createToken({ api, args, flags, io }: CommandContext): Pro
     ExpiresIn: durationNsOf(flags, 'expires'),
     RemoveAfter: durationNsOf(flags, 'remove-after'),
   }
-  const { Token } = await api.post<{ readonly Token: string }>('/skep/tokens/create', { body })
+  const answer = await api.post<{ readonly Token: string } & WarningsJson>('/skep/tokens/create', {
+    body,
+  })
+  writeWarnings(io, answer)
+  const { Token } = answer
   const advice = `To add a ${role} with the token ${body.Name}, run the following command:
 
     agent join ${Token}

@@ -9,7 +9,14 @@ import { formatFilters, type Query } from '../api.ts'
 import type { NodeJson, VolumeJson } from '../api-json.ts'
 import { type CommandContext, exitError, forEachName } from '../command.ts'
 import { filtersOf, recordOf } from '../flags/key-value.ts'
-import { confirm, writeLine, writePruned, writeWarning } from '../messages.ts'
+import {
+  confirm,
+  type WarningsJson,
+  writeLine,
+  writePruned,
+  writeWarning,
+  writeWarnings,
+} from '../messages.ts'
 import { nodeReference } from '../nodes/node-reference.ts'
 import { type InspectedObject, inspectAll } from '../output/inspect.ts'
 import { formatLabels, type ListForm, type ListRow, listFormat, writeList } from '../output/list.ts'
@@ -153,7 +160,7 @@ function formatUse({ State, Role, Tasks = [] }: VolumeJson): string {
 
 export async function createVolume(context: CommandContext): Promise<undefined> {
   const { api, args, flags, io } = context
-  const { Name } = await api.post<VolumeJson>('/skep/volumes/create', {
+  const answer = await api.post<VolumeJson & WarningsJson>('/skep/volumes/create', {
     query: await nodeQuery(context),
     body: {
       Name: args[0] ?? '',
@@ -162,12 +169,8 @@ export async function createVolume(context: CommandContext): Promise<undefined> 
       Labels: recordOf(flags.all('label')),
     },
   })
-  for (const label of Object.keys(recordOf(flags.all('label')))) {
-    if (!label.startsWith('skep.')) continue
-    const remedy = 'Set it on the service that mounts the volume instead.'
-    writeWarning(io, `${label} has no effect as a volume label. ${remedy}`)
-  }
-  writeLine(io.stdout, Name)
+  writeWarnings(io, answer)
+  writeLine(io.stdout, answer.Name)
   return undefined
 }
 

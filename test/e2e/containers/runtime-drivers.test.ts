@@ -79,7 +79,7 @@ await t.test('a tmpfs is shared across an agent restart, until its last user exi
   const misplaced = ['--label', 'skep.volume.copies=2']
   t.match(await agent.cli('volume', 'create', ...options, ...misplaced, 'memory'), {
     code: 0,
-    stderr: /skep.volume.copies has no effect as a volume label/,
+    stderr: /skep.volume.copies has no effect on a volume/,
   })
   t.equal(await mountCount(), 0)
   const flags = ['-v', 'memory:/data']
