@@ -267,7 +267,11 @@ async function responseError(status: number, text: string): Promise<CodedError> 
   if (message === '') message = `request returned status ${status} with no message`
   const { explainEngine } = await import('../../core/spec/pull-faults.ts')
   const words = withOwnCommands(explainEngine(message).text)
-  return new CodedError(codeOf(status), `${daemonPrefix}${words}`, { detail: { status } })
+  // Swarm has no errors about Skep's labels, so no script expects its prefixes before them.
+  const ofLabel = /^rpc error: code = \w+ desc = (.*\blabel skep\..*)/s.exec(words)?.[1]
+  return new CodedError(codeOf(status), ofLabel ?? `${daemonPrefix}${words}`, {
+    detail: { status },
+  })
 }
 
 /**
@@ -279,7 +283,7 @@ function withOwnCommands(message: string): string {
   return message.replace(/"docker swarm (init|join|leave|unlock)"/g, '"agent $1"')
 }
 
-/** The prefix of every error message that comes from the daemon. */
+/** The prefix of the error messages that come from the daemon. */
 export const daemonPrefix = 'Error response from daemon: '
 
 const codes: Readonly<Record<number, ErrorCode>> = {
