@@ -88,6 +88,8 @@ export interface FoundVolume {
   readonly directory?: string
   /** The host directory to which the volume's options bind it. */
   readonly device?: string
+  /** The name of a label that is meant for Skep. */
+  readonly ownLabel?: string
   /**
    * True if the volume's files are not on this node's disks. They are then on the network, in
    * memory, or managed by another volume driver.
@@ -505,7 +507,7 @@ export class VolumeKeeper implements NamedVolumes {
       present: names.flatMap((name) => {
         if (!there.has(name)) return []
         const createdAtMs = this.#creationTimes.get(name)
-        return [{ name, ...defined({ createdAtMs }) }]
+        return [{ name, ...defined({ createdAtMs, ownLabel: listed.get(name)?.ownLabel }) }]
       }),
       remote: cut(all.filter(isRemote)),
       missing: missing.toSorted(),

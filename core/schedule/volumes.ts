@@ -333,12 +333,12 @@ export function putPlace(draft: Draft, { name, nodeId, slot, isMade }: Claim): v
     .filter((each) => each !== place)
     .map((each) => ({ ...each, slots: each.slots.filter((one) => one !== slot) }))
   const slots = (place?.slots ?? []).filter((one) => one !== slot)
-  const { createdAtMs } = place ?? {}
+  const { createdAtMs, ownLabel } = place ?? {}
   const here: VolumePlace = {
     nodeId,
     slots: slot === undefined ? slots : [...slots, slot].slice(-limits.volumeSlotsMax),
     ...(isMade ? { isMade } : {}),
-    ...defined({ createdAtMs }),
+    ...defined({ createdAtMs, ownLabel }),
   }
   const id = known?.id ?? asId<VolumeId>(name)
   draft.put<Volume>({ kind: 'volume', id, name, places: [...others, here] })

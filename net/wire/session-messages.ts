@@ -73,7 +73,11 @@ import {
   storagePathsMax,
   type TaskStorage,
 } from '../../core/object/volume/task-storage.ts'
-import type { NodeVolumes, PresentVolume } from '../../core/object/volume/volume.ts'
+import {
+  type NodeVolumes,
+  ownLabelCharactersMax,
+  type PresentVolume,
+} from '../../core/object/volume/volume.ts'
 import type { Epoch } from '../../core/raft/types.ts'
 import {
   anything,
@@ -506,6 +510,7 @@ const volumeNames = list(volumeName, limits.volumesPerNodeMax, 'name')
 const presentVolume = struct<PresentVolume>('present', {
   name: volumeName,
   createdAtMs: optional(timeMs),
+  ownLabel: optional(text(ownLabelCharactersMax)),
 })
 
 const nodeVolumes = struct<NodeVolumes>('volumes', {

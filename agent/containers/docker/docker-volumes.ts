@@ -4,7 +4,7 @@ import { dirname } from 'node:path'
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { asId, type NodeId, type TaskId } from '../../../core/base/id.ts'
 import { list as array, record, text, texts } from '../../../core/base/loose-json.ts'
-import { isRemoteVolume, unnamedPattern } from '../../../core/object/volume/volume.ts'
+import { isRemoteVolume, ownLabelOf, unnamedPattern } from '../../../core/object/volume/volume.ts'
 import type { MountingContainer } from '../executor.ts'
 import { parseJsonLines } from '../json-lines.ts'
 import { nodeLabel, taskLabel } from '../labels.ts'
@@ -88,6 +88,7 @@ function found(value: unknown): readonly FoundVolume[] {
   return [
     {
       name,
+      ...ownLabelOf(texts(volume['Labels'])),
       home: directory === '' ? '' : dirname(directory),
       ...(isDirectory ? { directory } : boundDevice(options)),
     },

@@ -1,7 +1,7 @@
 // Gives agent/containers/volume-keeper.ts access to the named volumes of the embedded runtime.
 
 import { CodedError } from '../../../core/base/error.ts'
-import { isRemoteVolume } from '../../../core/object/volume/volume.ts'
+import { isRemoteVolume, ownLabelOf } from '../../../core/object/volume/volume.ts'
 import { createAsyncQueue } from '../../../net/base/async-queue.ts'
 import type { Clock } from '../../base/clock.ts'
 import { boundDevice, type FoundVolume, type VolumeSource } from '../volume-keeper.ts'
@@ -13,12 +13,12 @@ export function namedVolumesOf(
   clock: Pick<Clock, 'nowMs'>,
 ): VolumeSource {
   const found = (name: string): FoundVolume => {
-    const options = volumes.find(name)?.options ?? {}
+    const { options = {}, labels = {} } = volumes.find(name) ?? {}
     if (isRemoteVolume({ driver: 'local', options })) return { name, isRemote: true }
     const home = volumes.homeOf(name)
     return hasOptions(options)
-      ? { name, home, ...boundDevice(options) }
-      : { name, home, directory: volumes.directoryOf(name) }
+      ? { name, home, ...ownLabelOf(labels), ...boundDevice(options) }
+      : { name, home, ...ownLabelOf(labels), directory: volumes.directoryOf(name) }
   }
   return {
     list: async () =>

@@ -1,6 +1,7 @@
 // Implements the commands that track where volumes are stored. Nodes report their volumes, and
 // users remove them.
 
+import { defined } from '../../base/defined.ts'
 import { equal } from '../../base/equal.ts'
 import { CodedError } from '../../base/error.ts'
 import { asId, type NodeId, type VolumeId } from '../../base/id.ts'
@@ -116,7 +117,7 @@ function reviewPlaces(
 function putPresent(
   draft: Draft,
   nodeId: NodeId,
-  { name, createdAtMs }: PresentVolume,
+  { name, createdAtMs, ownLabel }: PresentVolume,
   hasRoom: boolean,
 ): boolean {
   const volume = draft.get('volume', name)
@@ -127,7 +128,7 @@ function putPresent(
   if (place !== undefined) {
     const isKnown = createdAtMs === undefined || place.createdAtMs === createdAtMs
     if (volume === undefined || isKnown) return false
-    const now = { ...place, ...time }
+    const now = { ...place, ...time, ...(place.isUnclaimed && defined({ ownLabel })) }
     putPlaces(
       draft,
       volume,
@@ -145,7 +146,7 @@ function putPresent(
   const before = isCopy ? undefined : same.find((each) => isGone(draft, each.nodeId))
   const here: VolumePlace =
     before === undefined
-      ? { nodeId, slots: [], isMade: true, isUnclaimed: true, ...time }
+      ? { nodeId, slots: [], isMade: true, isUnclaimed: true, ...time, ...defined({ ownLabel }) }
       : { ...before, nodeId, isMade: true }
   const id = asId<VolumeId>(name)
   const others = places.filter((each) => each !== before)

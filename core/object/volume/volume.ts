@@ -59,6 +59,8 @@ export interface VolumePlace {
    * reappears on another node.
    */
   readonly createdAtMs?: number
+  /** The `ownLabel` of a volume that the node had before any task used it. */
+  readonly ownLabel?: string
 }
 
 export interface Volume extends Meta<VolumeId> {
@@ -105,6 +107,16 @@ export interface PresentVolume {
    * cannot be determined.
    */
   readonly createdAtMs?: number
+  /** The name of a label that is meant for Skep. Older agents do not send this field. */
+  readonly ownLabel?: string
+}
+
+export const ownLabelCharactersMax = 64
+
+/** Returns the field `ownLabel` for a volume with these labels in the engine. */
+export function ownLabelOf(labels: Labels): Pick<PresentVolume, 'ownLabel'> {
+  const label = Object.keys(labels).find((each) => /^skep\.[\w.-]*$/i.test(each))
+  return label === undefined ? {} : { ownLabel: label.slice(0, ownLabelCharactersMax) }
 }
 
 /** A volume that a task uses on its node. Templates in the name have been expanded. */

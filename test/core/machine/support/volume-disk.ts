@@ -4,6 +4,7 @@
 
 import type { NodeId } from '../../../../core/base/id.ts'
 import type { ListedVolumes } from '../../../../core/machine/worker.ts'
+import type { Labels } from '../../../../core/object/meta.ts'
 import {
   checkData,
   contentOf,
@@ -14,6 +15,7 @@ import {
   withoutData,
 } from '../../../../core/object/volume/data-record.ts'
 import type { GroupOrder } from '../../../../core/object/volume/storage-order.ts'
+import { ownLabelOf } from '../../../../core/object/volume/volume.ts'
 
 /** Maps each slot to the last value that it wrote. */
 export type VolumeContent = Map<string, number>
@@ -26,6 +28,8 @@ export class VolumeDisk {
   readonly remote = new Set<string>()
   /** The volumes with which no task may start. */
   readonly reserved = new Set<string>()
+  /** The labels with which an operator has created a volume. */
+  readonly labels = new Map<string, Labels>()
   readonly #mounted = new Map<string, VolumeContent>()
   /** The volumes that were created in the empty mount point of an unmounted disk. */
   readonly #below = new Map<string, VolumeContent>()
@@ -129,7 +133,8 @@ export class VolumeDisk {
     const names = known.filter((name) => this.content(name) !== undefined)
     const missing = known.filter((name) => this.content(name) === undefined)
     const present = names.map((name) => {
-      return { name, createdAtMs: this.#births.get(this.content(name) ?? new Map()) ?? 0 }
+      const createdAtMs = this.#births.get(this.content(name) ?? new Map()) ?? 0
+      return { name, createdAtMs, ...ownLabelOf(this.labels.get(name) ?? {}) }
     })
     const reserved = [...this.reserved].map((name) => ({ name, reason: 'it is reserved' }))
     for (const name of this.data.keys()) this.check(name)
