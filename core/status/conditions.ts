@@ -21,6 +21,7 @@ import { findFloatingConditions } from './floating-status.ts'
 import { findImageConditions } from './image-conditions.ts'
 import { findKeyConditions } from './key-conditions.ts'
 import type { ConditionKind } from './kinds.ts'
+import { findLabelNotes } from './label-notes.ts'
 import { findMachineConditions } from './machine-conditions.ts'
 import { findMemberConditions } from './member-conditions.ts'
 import { findNodeConditions } from './node-conditions.ts'
@@ -72,6 +73,7 @@ const finders: readonly Finder[] = [
   { area: 'volumes', kinds: ['volume'], find: findVolumeConditions },
   { area: 'mounts', kinds: ['volume'], find: findStorageConditions },
   { area: 'storage labels', kinds: ['volume'], find: findUnprotectedConditions },
+  { area: 'labels', kinds: [], find: findLabelNotes },
   {
     area: 'volume copies and backups',
     kinds: ['volume-copy', 'volume-failover', 'volume-move', 'volume-backup'],
