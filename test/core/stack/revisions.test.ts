@@ -79,6 +79,18 @@ t.test(
   },
 )
 
+t.test('a repeated broken version keeps the target of "service rollback"', async (t) => {
+  for (const repeat of [
+    (site: Site) => site.deploy({ web: 'crash:100' }),
+    (site: Site) => site.change('web', { image: 'crash:100' }),
+  ]) {
+    const site = new Site().settle({ web: 'good:1' }).settle({ web: 'crash:100' })
+    repeat(site)
+    site.run(30).rollBackService('web')
+    t.strictSame(site.run(30).images(), { web: 'good:1' })
+  }
+})
+
 t.test('a deployment that exceeds its timeout is undone, also by a new leader', async (t) => {
   const site = new Site().settle({ web: 'good:1' })
   site.deploy({ web: 'good:2', db: 'slow:900000' }, { ...guarded, timeoutMs: 40_000 })
