@@ -40,7 +40,7 @@ export function loginScreen(redraw: () => void): Content {
           required: true,
         }),
         h('p', { class: 'bad', role: 'alert' }, reason && asSentence(reason)),
-        h('div', { class: 'do' }, h('button', { class: 'run', type: 'submit' }, 'Log in')),
+        h('button', { type: 'submit' }, 'Log in'),
         h('p', {}, 'An administrator creates a key with ', h('code', {}, 'agent key create'), '.'),
       ),
     ),

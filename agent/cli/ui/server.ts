@@ -304,6 +304,8 @@ function refuse({ request, response }: Exchange, error: CodedError): void {
   // The connection cannot be reused, because the rest of the request body is not read.
   if (request.method !== 'GET' && !request.complete) response.setHeader('Connection', 'close')
   const refusal: ErrorBody = { message: displayMessageOf(error) }
-  const status = error.code === 'resource-exhausted' ? 429 : errorCodes[error.code].status
+  const own = error.code === 'resource-exhausted' ? 429 : errorCodes[error.code].status
+  // The API client has no error code for a refusal by the key's role.
+  const status = error.detail['status'] === 403 ? 403 : own
   sendJson(response, status, refusal)
 }
