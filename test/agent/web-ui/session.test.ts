@@ -1,3 +1,5 @@
+// Tests the tokens of web UI sessions, and the limit on login attempts.
+
 import t from 'tap'
 import { limitLogins } from '../../../agent/cli/ui/login-limit.ts'
 import { checkSession, makeSession } from '../../../agent/web-ui/session.ts'
