@@ -2,7 +2,7 @@
 // as the engine's networks.
 
 import { CodedError } from '../../core/base/error.ts'
-import { parseTime } from '../../core/base/time.ts'
+import { nsPerMs, parseTime, readDuration } from '../../core/base/time.ts'
 import {
   checkFilters,
   matchesExactly,
@@ -90,18 +90,11 @@ export function matchesPrune(
     createdAtMs < untilMs && matchesLabels(filters, 'label', labels) && !isSpared(labels)
 }
 
-const unitMs: Readonly<Record<string, number>> = { h: 3_600_000, m: 60_000, s: 1_000, ms: 1 }
-
 /** Parses a timestamp, a Unix time in seconds, or a duration ("24h" means 24 hours ago). */
 function readUntil(text: string, nowMs: number): number {
-  const parts = [...text.matchAll(/(\d+(?:\.\d+)?)(ms|h|m|s)/g)]
-  if (parts.length > 0 && parts.map(([part]) => part).join('') === text) {
-    const sumMs = parts.reduce((sum, [, n = '0', unit = 's']) => {
-      return sum + Number(n) * (unitMs[unit] ?? 0)
-    }, 0)
-    return nowMs - sumMs
-  }
   if (/^\d+(\.\d+)?$/.test(text)) return Number(text) * 1_000
+  const agoNs = readDuration(text)
+  if (agoNs !== undefined) return nowMs - agoNs / nsPerMs
   const atMs = parseTime(text) ?? Date.parse(text)
   if (Number.isFinite(atMs)) return atMs
   throw new CodedError(

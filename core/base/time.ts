@@ -1,5 +1,5 @@
 // Parses and formats times and durations. Internally, times are milliseconds since 1970. As text,
-// times use RFC 3339 and durations use Go's syntax.
+// times use RFC 3339, and durations use Go's syntax with days, weeks and years as further units.
 
 import { CodedError } from './error.ts'
 
@@ -11,41 +11,57 @@ export const dayMs = 24 * hourMs
 /** A clock that shows a time before 2026-01-01 has not been set. */
 export const plausibleMsMin = 1_767_225_600_000
 
-const unitNs: Readonly<Record<string, number>> = {
-  ns: 1,
-  us: 1_000,
-  µs: 1_000,
-  μs: 1_000,
-  ms: nsPerMs,
-  s: nsPerSecond,
-  m: 60 * nsPerSecond,
-  h: 3_600 * nsPerSecond,
+const unitNs: ReadonlyMap<string, number> = new Map([
+  ['ns', 1],
+  ['us', 1_000],
+  ['µs', 1_000],
+  ['μs', 1_000],
+  ['ms', nsPerMs],
+  ['s', nsPerSecond],
+  ['m', minuteMs * nsPerMs],
+  ['h', hourMs * nsPerMs],
+  ['d', dayMs * nsPerMs],
+  ['w', 7 * dayMs * nsPerMs],
+  ['y', 365 * dayMs * nsPerMs],
+])
+
+/**
+ * Converts a duration ("1m30s", "1.5h", "7d", "-2ms", "0") to nanoseconds, or returns undefined if
+ * the text is invalid. This is the only parser of durations, which a tidy rule enforces.
+ */
+export function readDuration(text: string): number | undefined {
+  let rest = text.replace(/^[-+]/, '')
+  if (rest === '0') return 0
+  let total = 0
+  do {
+    const [part = '', number, name = ''] = /^(\d+(?:\.\d*)?|\.\d+)([^\d.]+)/.exec(rest) ?? []
+    const ns = unitNs.get(name)
+    if (ns === undefined) return undefined
+    total += Number(number) * ns
+    rest = rest.slice(part.length)
+  } while (rest !== '')
+  return Number.isFinite(total) ? (text.startsWith('-') ? -1 : 1) * Math.round(total) : undefined
+}
+
+/** Works like `readDuration`, but throws `invalid-argument`. */
+export function parseDuration(text: string): number {
+  const ns = readDuration(text)
+  if (ns === undefined) throw new CodedError('invalid-argument', notADuration(text))
+  return ns
+}
+
+/** Returns the error text for an invalid duration. */
+export function notADuration(text: string): string {
+  return `${JSON.stringify(text)} is not a duration: write a number and a unit, as in 90s, 1h30m or 7d (the units are ms, s, m for minutes, h, d, w and y)`
 }
 
 /**
- * Parses a duration ("1m30s", "1.5h", "-2ms", "0") into nanoseconds, like Go's time.ParseDuration.
- * Throws `invalid-argument` with Go's message.
+ * Rewrites a duration with days, weeks or years in hours, for Docker and for released agents. Any
+ * other text is returned unchanged.
  */
-export function parseDuration(text: string): number {
-  const invalid = (why: string): CodedError =>
-    new CodedError('invalid-argument', `time: ${why} duration ${JSON.stringify(text)}`)
-  const sign = text.startsWith('-') ? -1 : 1
-  let rest = text.replace(/^[-+]/, '')
-  if (rest === '0') return 0
-  if (rest === '') throw invalid('invalid')
-  let total = 0
-  while (rest !== '') {
-    const number = /^(\d+\.?\d*|\.\d+)/.exec(rest)?.[0]
-    if (number === undefined) throw invalid('invalid')
-    rest = rest.slice(number.length)
-    const unit = /^[^\d.]+/.exec(rest)?.[0]
-    if (unit === undefined) throw invalid('missing unit in')
-    const ns = unitNs[unit]
-    if (ns === undefined) throw invalid(`unknown unit ${JSON.stringify(unit)} in`)
-    total += Number(number) * ns
-    rest = rest.slice(unit.length)
-  }
-  return sign * Math.round(total)
+export function withGoUnits(text: string): string {
+  const ns = /[dwy]/.test(text) ? readDuration(text.trim()) : undefined
+  return ns === undefined ? text : formatDuration(ns).replace(/h0m0s$/, 'h')
 }
 
 /** Formats nanoseconds as Go's Duration.String does: "1m30s", "1.5s", "0s". */
@@ -63,7 +79,7 @@ export function formatDuration(ns: number): string {
 }
 
 function unit(name: 'h' | 'm'): number {
-  return unitNs[name] ?? 0
+  return unitNs.get(name) ?? 0
 }
 
 /**

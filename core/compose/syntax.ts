@@ -44,10 +44,7 @@ export const duration: Reader<string> = (value, spot) => {
   return writtenDuration(written, spot)
 }
 
-const writtenDuration = parsed(
-  (string) => formatDuration(parseDuration(string)),
-  'a duration such as 1m30s',
-)
+const writtenDuration = parsed((string) => formatDuration(parseDuration(string)))
 
 /** Reads a size and returns the number of bytes as a string, for example "52428800" for "50M". */
 export const size = parsed((string) => String(parseMemoryBytes(string)), 'a size such as 512M')

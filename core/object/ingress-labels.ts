@@ -3,7 +3,7 @@
 // understand its labels.
 
 import { formatCidr, ipBits, parseCidr, parseIp, subnetOf } from '../base/address.ts'
-import { nsPerMs, parseDuration } from '../base/time.ts'
+import { notADuration, nsPerMs, readDuration } from '../base/time.ts'
 import { defaultIngressPolicy, type IngressPolicy } from './ingress-policy.ts'
 import type { Labels } from './meta.ts'
 
@@ -102,7 +102,9 @@ export function ingressLabelFaults(labels: Labels): readonly string[] {
       return [`label ${name}=${text}: unknown option for published ports; the options are ${known}`]
     }
     if (rule.parse(text.trim()) !== undefined) return []
-    return [`label ${name}=${text}: invalid value, expected ${rule.allowed}`]
+    const fault = `label ${name}=${text}: invalid value, expected ${rule.allowed}`
+    const isMalformed = name.endsWith('-timeout') && readDuration(text.trim()) === undefined
+    return [isMalformed ? `${fault}; ${notADuration(text)}` : fault]
   })
 }
 
@@ -128,10 +130,6 @@ function parseMs(
   text: string,
   { least, most }: { readonly least: number; readonly most: number },
 ): number | undefined {
-  try {
-    const ms = Math.round(parseDuration(text) / nsPerMs)
-    return ms >= least && ms <= most ? ms : undefined
-  } catch {
-    return undefined
-  }
+  const ms = Math.round((readDuration(text) ?? Number.NaN) / nsPerMs)
+  return ms >= least && ms <= most ? ms : undefined
 }

@@ -7,6 +7,7 @@ import { type HostPort, parseNodeAddress } from '../base/address.ts'
 import { decodeBase64 } from '../base/base64.ts'
 import { CodedError } from '../base/error.ts'
 import { decodeText } from '../base/text.ts'
+import { nsPerSecond, readDuration } from '../base/time.ts'
 
 export interface DnsSettings {
   readonly provider: DnsProviderSettings
@@ -219,10 +220,12 @@ function readSeconds(
 ): number | undefined {
   const text = values.get(key)
   if (text === undefined) return undefined
-  const [, digits, unit] = /^(\d{1,9})([sm]?)$/.exec(text) ?? []
-  const seconds = Number(digits) * (unit === 'm' ? 60 : 1)
-  if (seconds >= min && seconds <= max) return seconds
-  throw invalidValue(key, `a number of seconds from ${min} to ${max}`)
+  const seconds = /^\d+$/.test(text)
+    ? Number(text)
+    : (readDuration(text) ?? Number.NaN) / nsPerSecond
+  if (Number.isInteger(seconds) && seconds >= min && seconds <= max) return seconds
+  // The error does not quote the value, which is part of a secret.
+  throw invalidValue(key, `a number of seconds from ${min} to ${max}, or a duration such as 2m`)
 }
 
 function required(values: Values, key: string): string {

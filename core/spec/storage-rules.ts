@@ -2,11 +2,17 @@
 // returns or throws the reason why a value is invalid.
 
 import { nextTime, parseCron } from '../base/cron.ts'
-import { CodedError } from '../base/error.ts'
-import { nsPerMs, parseDuration } from '../base/time.ts'
+import { notADuration, nsPerMs, parseDuration, readDuration } from '../base/time.ts'
 import { isJob, type ServiceSpec } from '../object/service.ts'
 import { keepsImageVolumes } from '../object/volume/replica-volumes.ts'
-import { backupScheduleLabel, copiesLabel, copiesMax } from '../object/volume/storage-labels.ts'
+import {
+  backupKeepLabel,
+  backupScheduleLabel,
+  copiesLabel,
+  copiesMax,
+  describeRetention,
+  parseRetention,
+} from '../object/volume/storage-labels.ts'
 import { pinLabel, staysWithData } from '../object/volume/volume.ts'
 
 export function copiesFault(value: string, spec: ServiceSpec): string | undefined {
@@ -51,6 +57,14 @@ export function backupVerifyFault(value: string, { labels }: ServiceSpec): strin
   return cronFault(value) ?? needs(Boolean(labels[backupScheduleLabel]), backupScheduleLabel)
 }
 
+/** Spells out a new, valid retention that has months, because "6m" means minutes in a duration. */
+export function retentionNotes(spec: ServiceSpec, before?: ServiceSpec): readonly string[] {
+  const text = spec.labels[backupKeepLabel] ?? ''
+  return text.includes('m') && text !== before?.labels[backupKeepLabel]
+    ? [`Service ${spec.name} keeps these backups: ${describeRetention(parseRetention(text))}.`]
+    : []
+}
+
 /** Returns or throws the reason why the text is not a cron expression that fires. */
 export function cronFault(value: string): string | undefined {
   return nextTime({ ...parseCron(value), zone: 0 }, 0) === undefined
@@ -70,12 +84,9 @@ function needs(isMet: boolean, label: string): string | undefined {
 }
 
 function durationFault(value: string, least: string, most: string): string | undefined {
-  try {
-    const ns = parseDuration(value)
-    if (ns >= parseDuration(least) && ns <= parseDuration(most) && ns % nsPerMs === 0)
-      return undefined
-  } catch (error) {
-    if (!(error instanceof CodedError)) throw error
-  }
-  return `"${value}" must be a duration from ${least} to ${most}, written with a unit as in 30s or 5m`
+  const ns = readDuration(value)
+  if (ns === undefined) return notADuration(value)
+  return ns >= parseDuration(least) && ns <= parseDuration(most) && ns % nsPerMs === 0
+    ? undefined
+    : `"${value}" must be a duration from ${least} to ${most}`
 }

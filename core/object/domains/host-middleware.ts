@@ -211,6 +211,7 @@ const hstsHeader = 'Strict-Transport-Security'
 const secondsPerDay = 86_400
 /** This is also the shortest duration that browsers accept for their preload lists. */
 const hstsDefaultSeconds = 365 * secondsPerDay
+const hstsSecondsMax = 9_999 * hstsDefaultSeconds
 
 export function isHsts({ name }: FixedHeader): boolean {
   return name.toLowerCase() === hstsHeader.toLowerCase()
@@ -232,16 +233,11 @@ function readHsts(text: string): string {
   return [`max-age=${seconds}`, ...given].join('; ')
 }
 
-/** Parses a number of seconds, a number of days, weeks or years, or a duration such as "1h30m". */
+/** Parses a number of seconds or a duration. Throws if the text is a number with an unknown unit. */
 function parseSeconds(text: string): number | undefined {
-  const unitSeconds: Readonly<Record<string, number>> = {
-    d: secondsPerDay,
-    w: 7 * secondsPerDay,
-    y: 365 * secondsPerDay,
-  }
-  const [, count, unit = ''] = /^(\d{1,10}(?=$)|\d{1,4}(?=[dwy]))([dwy]?)$/.exec(text) ?? []
-  if (count !== undefined) return Number(count) * (unitSeconds[unit] ?? 1)
-  return /^(?:\d{1,6}[hms]){1,3}$/.test(text) ? parseDuration(text) / nsPerSecond : undefined
+  if (/^\d+$/.test(text)) return text.length <= 10 ? Number(text) : undefined
+  const seconds = /^\d/.test(text) ? parseDuration(text) / nsPerSecond : Number.NaN
+  return seconds <= hstsSecondsMax ? Math.round(seconds) : undefined
 }
 
 function readSticky(text: string): StickyCookie {

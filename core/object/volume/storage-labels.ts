@@ -90,13 +90,13 @@ export function backupPolicyOf(labels: Labels): BackupPolicy {
   }
 }
 
-/** Parses counts such as "3 24h 7d 4w 6m 2y". Throws `invalid-argument`. */
+/** Parses counts such as "3 24h 7d 4w 6mo 2y", where 6m also means 6 months. Throws `invalid-argument`. */
 export function parseRetention(text: string): Retention {
   const counts = new Map<string, number>()
   for (const word of text.trim().split(/[\s,]+/)) {
-    const [, count, unit = ''] = /^([1-9]\d{0,4})([hdwmy]?)$/.exec(word) ?? []
+    const [, count, unit = ''] = /^([1-9]\d{0,4})([hdwmy]?)$/.exec(withShortMonths(word)) ?? []
     if (count === undefined || counts.has(unit)) {
-      const message = `"${text}" must list how many backups to keep, as in "${defaultRetention}": a number from 1 to 99999 for the latest backups, or with h, d, w, m or y for hourly to yearly backups, and each unit only once`
+      const message = `"${text}" must list how many backups to keep, as in "7d 4w 6mo": a number from 1 to 99999 for the latest backups, or with h, d, w, mo or y for hourly to yearly backups, and each unit only once`
       throw new CodedError('invalid-argument', message)
     }
     counts.set(unit, Number(count))
@@ -110,6 +110,18 @@ export function parseRetention(text: string): Retention {
     monthly: of('m'),
     yearly: of('y'),
   }
+}
+
+/** Rewrites "6mo" as "6m", which is the only spelling that released agents know. */
+export function withShortMonths(retention: string): string {
+  return retention.replace(/(?<=\d)mo\b/g, 'm')
+}
+
+/** Spells a retention out, as in "3 latest, 7 daily, 6 monthly". */
+export function describeRetention({ last, ...periods }: Retention): string {
+  return Object.entries({ latest: last, ...periods })
+    .flatMap(([kind, count]) => (count === 0 ? [] : `${count} ${kind}`))
+    .join(', ')
 }
 
 /**

@@ -1,7 +1,14 @@
 // Tests the parsing and formatting of RFC 3339 times and Go durations.
 
 import t from 'tap'
-import { formatDuration, formatTime, parseDuration, parseTime } from '../../../core/base/time.ts'
+import {
+  formatDuration,
+  formatTime,
+  notADuration,
+  parseDuration,
+  parseTime,
+  withGoUnits,
+} from '../../../core/base/time.ts'
 import { fc } from '../../support/fast-check.ts'
 
 t.test('times are parsed according to RFC 3339', async (t) => {
@@ -56,5 +63,21 @@ t.test('durations print as Go prints them', async (t) => {
   for (const [ns, want] of cases) {
     t.equal(formatDuration(ns), want)
     t.equal(parseDuration(want), ns)
+  }
+})
+
+t.test('a duration may have days, weeks and years, which convert to hours', async (t) => {
+  const cases = { '1d': '24h', '1.5d': '36h', '2w': '336h', '1y': '8760h', '1d30m': '24h30m0s' }
+  for (const [text, hours] of Object.entries(cases)) {
+    t.equal(withGoUnits(text), hours)
+    t.equal(parseDuration(text), parseDuration(hours))
+  }
+  for (const text of ['90m', 'yesterday', '']) t.equal(withGoUnits(text), text)
+})
+
+t.test('every invalid duration gets the same error, which names the units', async (t) => {
+  t.match(notADuration('6mo'), /^"6mo" is not a duration: .*m for minutes, h, d, w and y/)
+  for (const text of ['', '5', 'd', '6mo', '1h5', '1 d', '1constructor', `${'9'.repeat(400)}s`]) {
+    t.throws(() => parseDuration(text), { message: notADuration(text) }, text.slice(0, 20))
   }
 })

@@ -68,3 +68,8 @@ t.test('the DNSUPDATE keys work like the RFC2136 keys, unless a secret has other
   t.throws(() => read('DNSUPDATE_TSIG_KEY=k'), /has no DNSUPDATE_NAMESERVER/)
   for (const other of [server, 'CF_DNS_API_TOKEN=a']) t.same(read(renamed + other), read(other))
 })
+
+t.test('a time is a number of seconds or a duration', async (t) => {
+  for (const text of ['3600', '60m', '1h'])
+    t.equal(read(`${server}RFC2136_TTL=${text}`).ttlS, 3_600, text)
+})

@@ -64,7 +64,8 @@ t.test('invalid storage labels are refused with the reason', async (t) => {
   const cases = [
     ['skep.volume.copies', '4', /from 1 to 3/],
     ['skep.volume.copies', '2.0', /from 1 to 3/],
-    ['skep.volume.interval', 'fast', /from 1s to 24h, written with a unit/],
+    ['skep.volume.interval', 'fast', /is not a duration/],
+    ['skep.volume.interval', '2d', /from 1s to 24h/],
     ['skep.volume.interval', '0s', /from 1s to 24h/],
     ['skep.volume.failover', '5m', /without skep.volume.copies=2/],
     ['skep.volume.pause', '1h', /from 10ms to 10m/],
