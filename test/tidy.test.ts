@@ -148,6 +148,13 @@ const planted = [
     files: { 'agent/node/x.ts': "// X.\nconsole.log('here')\n" },
     want: 'agent/node/x.ts:2: console.log: the console is not allowed; use the logger',
   },
+  ...['/^(\\d+)([dwy])$/', '/(\\d+)(ms|h|m|s)/', '/^(\\d+)d/', '{ h: 3_600_000, m: 60_000 }'].map(
+    (code, at) => ({
+      name: `a second parser of durations, such as ${code}`,
+      files: { 'core/base/x.ts': `// X.\nconst x = ${code}\n` },
+      want: `core/base/x.ts:2: ${['[dwy])', '(ms|h|m|s)', '\\d+)d/', 'h: 3_600_000, m: 6'][at]}: parsing a duration without readDuration is allowed only in core/base/time.ts, ...`,
+    }),
+  ),
   {
     name: 'raw error text that bypasses reasonOf',
     files: { 'agent/node/x.ts': "// X.\nlog('warn', 'x.failed', { reason: String(error) })\n" },

@@ -483,6 +483,17 @@ const nameRestrictions: readonly NameRestriction[] = [
 /** Restrictions on external facilities that are recognized in string literals. */
 const textRestrictions: readonly NameRestriction[] = [
   {
+    // This matches the units in a regular expression, as in [hms], (s|m|h) or (\d+)d, and in a table.
+    pattern:
+      /\[[smhdwy]{2,}\][?+*)$]|\((\?:)?(ms|[smhdwy])(\|(ms|[smhdwy]))+\)|\\d[+*)?]+(ms|[mhdwy])[$/]|\b[mh]: (60|3_?600)[\d_]*\b.*\b[smhd]: \d|\b[dw]: .*(86_?400|[dD]ay)/,
+    what: 'parsing a duration without readDuration',
+    doors: [
+      ...['core/base/time.ts', 'core/spec/released-spelling.ts'],
+      // These files parse the counts of a retention, and name the units in help texts.
+      ...['core/object/volume/storage-labels.ts', 'agent/cli/flags/common-flags.ts'],
+    ],
+  },
+  {
     pattern: /'emptyDirectory'/,
     what: 'deleting a volume without a permit',
     doors: ['agent/volume/access/directory-moves.ts'],
