@@ -37,6 +37,7 @@ import { validateReferences } from '../spec/references.ts'
 import { isSameService } from '../spec/same-service.ts'
 import { makeServiceName } from '../spec/service-name.ts'
 import { withoutStop } from '../spec/stopped.ts'
+import { retentionNotes } from '../spec/storage-rules.ts'
 import { checkSupported } from '../spec/supported.ts'
 import { validateService, validateServiceChange } from '../spec/validate-service.ts'
 import type { Draft } from '../store/draft.ts'
@@ -98,12 +99,14 @@ export function createService(
   }
 }
 
-/** Tells the creator of a scheduled job why nothing runs yet. */
+/** Tells the creator of a scheduled job why nothing runs yet, and how a retention is understood. */
 export function scheduleNotes({ spec, job }: Service): readonly string[] {
   const next = job && nextRunDateMs(job)
-  return next === undefined
-    ? []
-    : [`Service ${spec.name} has a schedule and first runs at ${formatTime(next)}.`]
+  const first =
+    next === undefined
+      ? []
+      : [`Service ${spec.name} has a schedule and first runs at ${formatTime(next)}.`]
+  return [...first, ...retentionNotes(spec)]
 }
 
 /** Returns warnings about a valid spec that may not behave as the user expects. */
@@ -180,6 +183,7 @@ export function updateService(
     ...ofLabels,
     ...serviceWarnings(draft, spec),
     ...protectionWarnings(service.spec, spec),
+    ...retentionNotes(spec, service.spec),
     ...checkWriters(draft, {
       id: service.id,
       before: service.spec,

@@ -37,6 +37,7 @@ import type {
 } from '../object/service.ts'
 import { compact, formatMeta, formatPort, formatVersion, portJson } from './common-json.ts'
 import { currentRollback } from './image-policy.ts'
+import { withReleasedSpelling } from './released-spelling.ts'
 import { networkAttachmentsJson, taskTemplateJson } from './task-spec-json.ts'
 
 type ModeCase<Type extends ServiceMode['type']> = Omit<
@@ -139,7 +140,8 @@ function taskField(): Field<ServiceSpec['task'], never> {
 
 /** The codec for the body of POST /services/create and for Service.Spec. */
 export const serviceSpecJson: Codec<ServiceSpec> = mapped<Wire, ServiceSpec>(wireJson, {
-  parse({ networks, ...spec }) {
+  parse({ networks, ...written }) {
+    const spec = withReleasedSpelling(written)
     const { task } = spec
     const isSame = networks !== undefined && equal(networks, task.networks)
     if (networks === undefined || (task.networks.length > 0 && !isSame)) return spec
