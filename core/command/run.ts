@@ -5,6 +5,7 @@ import { CodedError } from '../base/error.ts'
 import { namespaceLabel } from '../object/name-scope.ts'
 import type { Draft } from '../store/draft.ts'
 import { forgetRemovedStack } from '../store/stack-history.ts'
+import { startAudit } from './access/audit.ts'
 import { runAuthored } from './access/authored.ts'
 import { createKey, removeKey } from './access/key.ts'
 import { allowGrants, denyGrants } from './access/stack.ts'
@@ -131,6 +132,7 @@ const runners: { readonly [Type in CommandType]: Runner<Type> } = {
   'token.rejected': noteRejection,
   'key.create': createKey,
   'key.remove': removeKey,
+  'audit.start': startAudit,
   'stack.allow': allowGrants,
   'stack.deny': denyGrants,
   'stack.upload': uploadPart,

@@ -10,6 +10,7 @@ import { grantsOfStack } from '../../../core/command/access/stack.ts'
 import { stateOfKey } from '../../../core/object/access/access-key.ts'
 import { compareAudit, describeAudit } from '../../../core/object/access/audit.ts'
 import { type AccessRole, accessRoles, type Rights } from '../../../core/object/access/author.ts'
+import { isInUse } from '../../../core/store/level.ts'
 import { type ClusterRequestContext, stackOf } from '../cluster-context.ts'
 import { param, readJson, sendJson, sendNothing } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
@@ -125,8 +126,15 @@ const changeGrants =
 export const allowGrants = changeGrants('stack.allow')
 export const denyGrants = changeGrants('stack.deny')
 
+export async function startAudit(call: ClusterRequestContext): Promise<void> {
+  const { warnings } = await call.api.backend.submit({ type: 'audit.start' })
+  sendJson(call, 200, { Warnings: warnings })
+}
+
 export async function listAudit(call: ClusterRequestContext): Promise<void> {
-  const records = (await readView(call)).all('audit').toSorted(compareAudit)
+  const view = await readView(call)
+  call.response.setHeader('Skep-Recording', String(isInUse(view, 'audit-trail')))
+  const records = view.all('audit').toSorted(compareAudit)
   const rows = records.map((record) => ({
     Time: new Date(record.createdAtMs).toISOString(),
     Who: record.who,

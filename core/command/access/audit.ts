@@ -1,18 +1,21 @@
 // Writes the audit trail. Each record is an object of its own, so a log entry adds one record and
 // removes at most one.
 
+import { present } from '../../base/assert.ts'
 import { defined } from '../../base/defined.ts'
 import { equal } from '../../base/equal.ts'
 import { type AuditId, makeId } from '../../base/id.ts'
 import type { Random } from '../../base/random.ts'
 import { sanitizeText } from '../../base/text.ts'
+import { trackVolumes } from '../../control/volume/volumes.ts'
 import { type AuditRecord, compareAudit } from '../../object/access/audit.ts'
 import type { Author } from '../../object/access/author.ts'
 import { nodeName } from '../../object/node.ts'
 import type { ClusterObject } from '../../object/object.ts'
 import type { Draft } from '../../store/draft.ts'
+import { isInUse, requireCapability } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
-import type { Command } from '../command.ts'
+import type { Command, CommandAnswer } from '../command.ts'
 import type { Edit, Outcome } from './edits.ts'
 
 /** Each author has its own limit, so that an author cannot push out the records of another. */
@@ -37,6 +40,18 @@ export function describeAuthor(view: View, author: Author): AuditOrigin {
     who: author.type === 'socket' ? 'local socket' : 'update policy',
     from,
   }
+}
+
+/** Raises the state level to that of the audit trail. Throws the error of `requireCapability`. */
+export function startAudit(draft: Draft): CommandAnswer {
+  const { id } = present(draft.cluster(), 'the cluster')
+  if (isInUse(draft, 'audit-trail')) return { id, warnings: [] }
+  // Existing volumes are adopted only while the state level is low.
+  trackVolumes(draft)
+  requireCapability(draft, 'audit-trail')
+  const warning =
+    'The cluster now uses state version 4 to store the audit trail. Skep 0.1.0 and early builds of 0.2.0 can no longer be its managers.'
+  return { id, warnings: [warning] }
 }
 
 /** Records the outcome of a command, unless the command has changed nothing. */

@@ -97,7 +97,7 @@ export function rightsOf(view: View, author: Author, nowMs: number): Rights {
  * socket is left alone unless the cluster has that level or the command raises the level anyway.
  */
 export function withAuthor(view: View, author: Author, command: Command): Command {
-  const isAudited = isInUse(view, 'audit-trail') || /^(key|stack)\./.test(command.type)
+  const isAudited = isInUse(view, 'audit-trail') || /^(audit|key|stack)\./.test(command.type)
   return author.type === 'socket' && !isAudited ? command : { type: 'authored', author, command }
 }
 

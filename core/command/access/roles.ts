@@ -52,6 +52,7 @@ export const authorOfCommand: {
   'token.rejected': 'admin',
   'key.create': 'admin',
   'key.remove': 'admin',
+  'audit.start': 'admin',
   'stack.allow': 'admin',
   'stack.deny': 'admin',
   'stack.follow': 'admin',

@@ -31,6 +31,7 @@ export type AccessCommand =
       readonly isHostAccessAllowed?: boolean
     }
   | { readonly type: 'key.remove'; readonly id: CredentialId }
+  | { readonly type: 'audit.start' }
   | { readonly type: 'stack.allow'; readonly stack: string; readonly grants: readonly string[] }
   | { readonly type: 'stack.deny'; readonly stack: string; readonly grants: readonly string[] }
 
