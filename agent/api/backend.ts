@@ -105,8 +105,8 @@ export interface ControlApi {
   }>
   /** Checks the source of a followed stack for a new revision. Throws if the check fails. */
   readonly pollSource: (stack: string) => Promise<void>
-  /** Implements POST /skep/backup/run and /skep/backup/forget. */
-  readonly stateBackups: () => Promise<Pick<StateBackups, 'run' | 'forget'>>
+  /** Implements /skep/backup/run, /skep/backup/stored and /skep/backup/forget. */
+  readonly stateBackups: () => Promise<Pick<StateBackups, 'run' | 'list' | 'forget'>>
   /**
    * Implements POST /skep/restore. This node takes the identity of the manager that is saved in the
    * backup, and becomes the only manager. The cluster starts a new epoch, as it does after every

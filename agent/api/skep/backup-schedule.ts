@@ -7,7 +7,11 @@ import { CodedError } from '../../../core/base/error.ts'
 import { record, text } from '../../../core/base/loose-json.ts'
 import { formatTime } from '../../../core/base/time.ts'
 import { stateBackupDueMs } from '../../../core/object/volume/state-backup.ts'
-import { defaultRetention, defaultTargetName } from '../../../core/object/volume/storage-labels.ts'
+import {
+  defaultRetention,
+  defaultTargetName,
+  withShortMonths,
+} from '../../../core/object/volume/storage-labels.ts'
 import { zoneOffset } from '../../base/time-zones.ts'
 import { formatUnlockKey, parseUnlockKey } from '../../storage/keystore.ts'
 import type { ClusterRequestContext } from '../cluster-context.ts'
@@ -46,7 +50,7 @@ export async function setSchedule(call: ClusterRequestContext): Promise<void> {
   const settings = {
     schedule,
     targetName: text(Target) || (before?.targetName ?? defaultTargetName),
-    keep: text(Keep) || (before?.keep ?? defaultRetention),
+    keep: withShortMonths(text(Keep)) || (before?.keep ?? defaultRetention),
     key: known ?? backend.makeUnlockKey(),
   }
   await backend.submit({ type: 'state-backup.set', settings })
@@ -61,6 +65,10 @@ export async function removeSchedule(call: ClusterRequestContext): Promise<void>
 export async function runBackup(call: ClusterRequestContext): Promise<void> {
   const backups = await call.api.backend.stateBackups()
   sendJson(call, 200, await backups.run(readAcceptance(call)))
+}
+
+export async function listStoredBackups(call: ClusterRequestContext): Promise<void> {
+  sendJson(call, 200, await (await call.api.backend.stateBackups()).list())
 }
 
 export async function forgetBackups(call: ClusterRequestContext): Promise<void> {

@@ -1,6 +1,7 @@
 // Explains the backups in one repository to a user: their origins, the choice for a restore or a
 // deletion, and the facts for `agent status`. core/object/volume/retention.ts makes the decisions.
 
+import { defined } from '../../../core/base/defined.ts'
 import { CodedError } from '../../../core/base/error.ts'
 import { formatTime } from '../../../core/base/time.ts'
 import { type BackupSurvey, originsMax } from '../../../core/object/volume/backup-survey.ts'
@@ -14,6 +15,7 @@ import { stateRepository } from '../../../core/object/volume/state-backup.ts'
 import { describeVolume } from '../../../core/object/volume/volume.ts'
 import { formatBytes, formatNames } from '../../../core/status/wording.ts'
 import { findSnapshot, type Listing, pathOf, type Snapshot } from '../restic/snapshots.ts'
+import type { BackupJson } from './messages.ts'
 
 /** A volume or the cluster state, and its repository. */
 export interface Subject {
@@ -154,4 +156,20 @@ function describeChoices(snapshots: readonly Snapshot[]): string {
       return `${describeBackup(each)} (origin ${originOf(each)}, node ${each.hostname}${size})`
     }),
   )
+}
+
+/** Returns the backups as the API lists them. Those of the current origin come last. */
+export function listedBackups({ snapshots, asker }: Catalog): readonly BackupJson[] {
+  const { current = [], other = [] } = Object.groupBy(snapshots, (each) =>
+    isCurrent(each, asker) ? 'current' : 'other',
+  )
+  return [...other, ...current].map((snapshot) => ({
+    ID: snapshot.id,
+    CreatedAt: formatTime(snapshot.timeMs),
+    Hostname: snapshot.hostname,
+    Type: snapshot.isStream ? 'command' : 'files',
+    ...defined({ Size: snapshot.sizeBytes }),
+    Origin: originOf(snapshot),
+    Current: isCurrent(snapshot, asker),
+  }))
 }

@@ -2,11 +2,9 @@
 // a deletion.
 
 import { present } from '../../../core/base/assert.ts'
-import { defined } from '../../../core/base/defined.ts'
 import { CodedError, reasonOf } from '../../../core/base/error.ts'
 import type { NodeId } from '../../../core/base/id.ts'
 import { shellWord } from '../../../core/base/shell-word.ts'
-import { formatTime } from '../../../core/base/time.ts'
 import {
   type BackupTarget,
   describeTarget,
@@ -30,7 +28,7 @@ import {
   chooseCompanion,
   describeBackup,
   isCurrent,
-  originOf,
+  listedBackups,
   type Subject,
 } from './catalog.ts'
 import type { KnownRepositories } from './known-repositories.ts'
@@ -218,22 +216,8 @@ class Operation {
   }
 
   async #list(): Promise<void> {
-    const [{ snapshots, asker }] = await this.#repositories.list()
-    const { current = [], other = [] } = Object.groupBy(snapshots, (each) =>
-      isCurrent(each, asker) ? 'current' : 'other',
-    )
-    for (const snapshot of [...other, ...current]) {
-      const Backup = {
-        ID: snapshot.id,
-        CreatedAt: formatTime(snapshot.timeMs),
-        Hostname: snapshot.hostname,
-        Type: snapshot.isStream ? 'command' : 'files',
-        ...defined({ Size: snapshot.sizeBytes }),
-        Origin: originOf(snapshot),
-        Current: isCurrent(snapshot, asker),
-      } as const
-      await this.#send({ Backup })
-    }
+    const [catalog] = await this.#repositories.list()
+    for (const Backup of listedBackups(catalog)) await this.#send({ Backup })
   }
 
   async #download(): Promise<void> {

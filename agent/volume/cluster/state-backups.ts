@@ -23,7 +23,8 @@ import { withDeadline } from '../../../net/base/abort.ts'
 import { createSemaphore } from '../../../net/base/semaphore.ts'
 import type { Clock } from '../../base/clock.ts'
 import { zoneOffset } from '../../base/time-zones.ts'
-import type { Acceptance } from '../backups/messages.ts'
+import { listedBackups } from '../backups/catalog.ts'
+import type { Acceptance, BackupJson } from '../backups/messages.ts'
 import { Repositories, type StoredBackups } from '../backups/repositories.ts'
 import type { BackupDirectories } from '../stores/directory-streams.ts'
 
@@ -48,6 +49,7 @@ export interface StateBackupsOptions {
 /** What a user's command prints. */
 export interface StateBackupJson {
   readonly ID?: string
+  readonly Backups?: readonly BackupJson[]
   readonly Messages: string[]
   readonly Warnings: string[]
 }
@@ -93,6 +95,12 @@ export class StateBackups {
   /** Makes a backup now. */
   run(acceptance: Acceptance = {}): Promise<StateBackupJson> {
     return this.#mutex.run(() => this.#run(acceptance), this.#options.signal)
+  }
+
+  async list(): Promise<StateBackupJson> {
+    const json: StateBackupJson = { Messages: [], Warnings: [] }
+    const [catalog] = await this.#use(await this.#read(), {}, json, (each) => each.list())
+    return { ...json, Backups: listedBackups(catalog) }
   }
 
   /** Deletes the backup or the origin that a user has named. */
