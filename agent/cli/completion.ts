@@ -244,7 +244,7 @@ function flagValues(
  * line, as in `[OPTIONS] SERVICE [SERVICE...]`.
  */
 async function argumentsOf(
-  { args }: CursorPosition,
+  { args, group }: CursorPosition,
   command: CliCommand,
   names: Names,
 ): Promise<readonly Candidate[]> {
@@ -252,14 +252,15 @@ async function argumentsOf(
   const form = forms[args.length] ?? (forms.at(-1)?.includes('...') === true ? forms.at(-1) : '')
   const found: Candidate[] = []
   for (const word of (form ?? '').replace(/[[\]().]/g, '').split('|')) {
-    const [kind = '', rest] = word.split('=')
+    const [placeholder = '', rest] = word.split('=')
+    const kind = placeholder === 'NAME' ? `${group?.toUpperCase()}_NAME` : placeholder
     if (kind === 'file') return files
     if (kind === '' || kind === '-') continue
     // Existing object names are not offered for a `create` command, because that command needs a
     // new name.
     if (lists[kind] === undefined) {
       if (/^[a-z-]+$/.test(kind)) found.push({ value: kind })
-    } else if (command.name !== 'create') {
+    } else if (command.name !== 'create' && command.name !== 'add') {
       const all = await names(kind)
       found.push(...all.map(({ value }) => ({ value: rest === undefined ? value : `${value}=` })))
     }
@@ -299,6 +300,10 @@ const lists: Readonly<Record<string, (api: ApiClient) => Promise<readonly string
       '/images/json',
       (one) => one.RepoTags?.[0],
     ),
+  KEY_NAME: (api) => namesAt<{ readonly Name: string }>(api, '/skep/keys', (one) => one.Name),
+  TOKEN_NAME: (api) => namesAt<{ readonly Name: string }>(api, '/skep/tokens', (one) => one.Name),
+  ADDRESS: (api) =>
+    namesAt<{ readonly Address: string }>(api, '/skep/addresses', (one) => one.Address),
   NETWORK: (api) => namesAt<NetworkJson>(api, '/networks', (one) => one.Name),
   // This key stands for the placeholder SERVICE.SLOT in a usage line. It has no dot, because
   // `argumentsOf` removes dots before the lookup.
