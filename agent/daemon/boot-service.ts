@@ -5,23 +5,20 @@
 //   sysvinit, OpenRC       a script in /etc/init.d        init-script.ts
 //   other, or a container  no service; the agent runs in the background until it is stopped
 
-import { installScript, removeScript, type ServicePlan, stopScript } from './init-script.ts'
 import {
-  hasSystemd,
-  isUnit,
-  type ScriptInit,
-  scriptInit,
-  scriptName,
-  scriptPid,
-} from './own-service.ts'
+  callScript,
+  hasScript,
+  installScript,
+  removeScript,
+  type ServicePlan,
+} from './init-script.ts'
+import { hasSystemd, isUnit, type ScriptInit, scriptInit, scriptPid } from './own-service.ts'
 import { unitName } from './service-unit.ts'
-import { installUnit, removeUnit, stopUnit, unitPid } from './unit-installer.ts'
+import { hasUnit, installUnit, removeUnit, startUnit, stopUnit, unitPid } from './unit-installer.ts'
 
 export interface BootService {
   /** The name of the service, for messages. */
   readonly name: string
-  /** The shell command that starts the service. */
-  readonly startLine: string
   /** The shell command that shows the log. It is absent if the agent logs to its own file. */
   readonly logLine?: string
   /**
@@ -29,6 +26,9 @@ export interface BootService {
    * fails.
    */
   readonly install: (plan: ServicePlan) => void
+  readonly isInstalled: () => boolean
+  /** Throws if a command of the init system fails. */
+  readonly start: () => void
   /** Returns the agent's process ID, or 0 if it is not running. */
   readonly pid: () => number
   /** Reports whether the process belongs to the service. */
@@ -42,9 +42,10 @@ export interface BootService {
 
 const unit: BootService = {
   name: unitName,
-  startLine: `systemctl start ${unitName}`,
   logLine: `journalctl -u ${unitName}`,
   install: ({ command }) => installUnit(command),
+  isInstalled: hasUnit,
+  start: startUnit,
   pid: unitPid,
   owns: isUnit,
   stop: stopUnit,
@@ -53,11 +54,12 @@ const unit: BootService = {
 function script(init: ScriptInit): BootService {
   return {
     name: `a service of ${init}`,
-    startLine: `service ${scriptName} start`,
     install: (plan) => installScript({ ...plan, init }),
+    isInstalled: hasScript,
+    start: () => callScript(init, 'start'),
     pid: scriptPid,
     owns: (pid) => scriptPid() === pid,
-    stop: () => stopScript(init),
+    stop: () => callScript(init, 'stop'),
   }
 }
 

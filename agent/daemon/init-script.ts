@@ -170,13 +170,13 @@ function writeAndEnable(plan: InitScriptPlan): void {
   run('sync')
 }
 
-export function stopScript(init: ScriptInit): void {
-  callScript(init, 'stop')
+export function hasScript(): boolean {
+  return existsSync(scriptPath)
 }
 
 /** Stops the agent and removes its script. Reports whether the script existed. */
 export function removeScript(): boolean {
-  if (!existsSync(scriptPath)) return false
+  if (!hasScript()) return false
   const init = scriptInit()
   if (init !== undefined) callScript(init, 'stop')
   if (init === 'OpenRC') run('rc-update', 'delete', scriptName, 'default')
@@ -189,7 +189,7 @@ export function removeScript(): boolean {
  * Runs the script. Under OpenRC, the script must be called through rc-service, because OpenRC
  * tracks the state of services.
  */
-function callScript(init: ScriptInit, verb: 'start' | 'stop'): void {
+export function callScript(init: ScriptInit, verb: 'start' | 'stop'): void {
   if (init === 'OpenRC') run('rc-service', scriptName, verb)
   else run(scriptPath, verb)
 }

@@ -1,13 +1,13 @@
 // Finds and stops the daemon that runs on this machine, on behalf of CLI commands.
 
-import { closeSync, openSync, readFileSync, readlinkSync, rmSync, statSync } from 'node:fs'
+import { closeSync, openSync, readFileSync, rmSync } from 'node:fs'
 import { CodedError } from '../../core/base/error.ts'
 import { codeOf } from '../../core/base/system-faults.ts'
 import { shutdownGraceSecondsMax } from '../../core/object/defaults.ts'
 import { ReturnRoutes } from '../../net/balance/return-routes.ts'
 import { lockOwner } from '../../net/linux/file.ts'
 import type { Clock } from '../base/clock.ts'
-import { defaultSocket } from '../base/daemon-flags.ts'
+import { defaultSocket, defaultStateDirectory } from '../base/daemon-flags.ts'
 import { formatShellWords } from '../base/shell.ts'
 import { isListening } from '../base/sockets.ts'
 import { writeVolatile } from '../base/volatile-file.ts'
@@ -17,6 +17,7 @@ import { endAllTraffic } from '../traffic/mailbox.ts'
 import { bootService } from './boot-service.ts'
 import { stopMarkOf } from './own-service.ts'
 import { trialMarkOf } from './replace/executable-paths.ts'
+import { saveStartFlags } from './start-flags.ts'
 
 const stopMsMax = 30_000
 /** The stop timeout is longer than the time that daemon.ts allows for stopping containers. */
@@ -47,7 +48,10 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
   }
   const found = bootService()
   const service = found?.owns(pid) === true ? found : undefined
-  const startLine = service?.startLine ?? startLineOf(pid)
+  const words = commandLine(pid).split('\0').slice(0, -1)
+  const flags = service === undefined ? words.slice(words.indexOf('daemon') + 1) : undefined
+  const isSaved = await saveStartFlags(stateDirectory, flags)
+  const startLine = formatShellWords(isSaved || service !== undefined ? startWords(options) : words)
   await writeVolatile(stopMarkOf(socketPath), '')
   try {
     if (service !== undefined) service.stop()
@@ -60,15 +64,12 @@ export async function stopWithContainers(options: StopOptions): Promise<void> {
   say(`To start the agent again, run: ${startLine}`)
 }
 
-/**
- * Returns a shell command that starts the daemon again in its current mode: either in the
- * background with a log file, or in the foreground.
- */
-function startLineOf(pid: number): string {
-  const line = formatShellWords(commandLine(pid).split('\0').slice(0, -1))
-  const output = readlinkSync(`/proc/${pid}/fd/2`)
-  if (!statSync(output, { throwIfNoEntry: false })?.isFile()) return line
-  return `setsid ${line} </dev/null >>${formatShellWords([output])} 2>&1 &`
+function startWords({ stateDirectory, socketPath }: StopOptions): readonly string[] {
+  return [
+    ...['agent', 'start'],
+    ...(stateDirectory === defaultStateDirectory ? [] : ['--state-dir', stateDirectory]),
+    ...(socketPath === defaultSocket ? [] : ['--socket', socketPath]),
+  ]
 }
 
 /**

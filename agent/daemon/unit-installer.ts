@@ -76,6 +76,15 @@ export function unitPid(): number {
   return Number(execFileSync('systemctl', words, { encoding: 'utf8' }))
 }
 
+export function hasUnit(): boolean {
+  return [unitPath, packagedPath].some((path) => existsSync(path))
+}
+
+/** Throws if systemctl fails. */
+export function startUnit(): void {
+  systemctl('start', unitName)
+}
+
 /**
  * Stops the service until it is started manually or at the next boot. Throws if systemctl fails.
  */
@@ -93,7 +102,7 @@ function writeUnit(text: string): void {
 
 /** Stops, disables and removes the unit. Reports whether the unit existed. */
 export function removeUnit(): boolean {
-  if (![unitPath, packagedPath].some((path) => existsSync(path))) return false
+  if (!hasUnit()) return false
   if (hasSystemd()) systemctl('disable', '--no-reload', '--now', unitName)
   for (const path of [unitPath, newPath, unitResultPath]) rmSync(path, { force: true })
   if (hasSystemd()) systemctl('daemon-reload')
