@@ -32,7 +32,7 @@ export type LocalCommands = readonly AnyCommand[]
 /** The names of the local commands that the client lacks, because they need an agent on its machine. */
 export const nodeCommandNames: readonly string[] = [
   ...['daemon', 'init', 'join', 'restore', 'service-unit'],
-  ...['uninstall', 'restart', 'stop', 'doctor', 'dial-stdio'],
+  ...['uninstall', 'restart', 'start', 'stop', 'doctor', 'dial-stdio'],
 ]
 
 /** The program name shown in help texts and errors. */
@@ -151,13 +151,14 @@ async function dispatch(invocation: Invocation): Promise<number> {
     return 0
   }
   const verbs = await found.loadCommands()
-  const command = findCommand(verbs, verb)
+  const phrased = words.length > 1 ? findCommand(verbs, `${verb} ${words[0]}`) : undefined
+  const command = phrased ?? findCommand(verbs, verb)
   if (command === undefined || command.type === 'group') {
     throw await unknownCommand({ path: resolved.path, commands: verbs }, verb)
   }
   return runCommand(invocation, {
     resolved: { command, path: `${resolved.path} ${command.name}` },
-    words,
+    words: words.slice(phrased === undefined ? 0 : 1),
     given: new Map([...start.values, ...inner.values]),
   })
 }

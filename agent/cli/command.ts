@@ -26,6 +26,7 @@ export interface ArgumentRule {
 export interface CliCommand {
   readonly type: 'command'
   readonly name: string
+  /** In a group, an alias may consist of two words. */
   readonly aliases?: readonly string[]
   /** The full names that the help lists as aliases of the command. */
   readonly aliasPaths?: readonly string[]
@@ -136,4 +137,9 @@ export function unlessFailing<T>(work: Promise<T>): Promise<T | undefined> {
 export function messageOf(error: unknown): string {
   if (error instanceof CodedError) return error.message
   throw error
+}
+
+/** Reports whether an argument asks a command without subcommands for a list, as in `login ls`. */
+export function isListVerb(word: string | undefined): boolean {
+  return word === 'ls' || word === 'list'
 }

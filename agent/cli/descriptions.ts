@@ -24,9 +24,9 @@ const ca =
  */
 export const descriptions: Readonly<Record<string, string>> = {
   audit:
-    'Lists the newest 200 changes of each author, oldest first. A record names the changed fields, but contains no values except images. Recording begins when the cluster uses its first access key, or another feature that older agents do not support.',
+    'Lists the newest 200 changes of each author, oldest first. A record names the changed fields, but contains no values except images. Recording begins with --start, or with the first feature that needs state version 4, such as a stack or an access key.',
   backup:
-    'Saves the cluster state, including services, secrets and configs. Run this command on a manager. The backup contains neither volume data nor images, so back up your volumes separately. It is encrypted with the key in --key-file, or else with the unlock key if autolock is enabled, or else with a new key that is printed once. With --schedule instead of FILE, the leader stores backups in a backup target, encrypted with the key in --key-file or with a new key. Use "agent restore" to restore a backup.',
+    'Saves the cluster state, including services, secrets and configs. Run this command on a manager. The backup contains neither volume data nor images, so back up your volumes separately. It is encrypted with the key in --key-file, or else with the unlock key if autolock is enabled, or else with a new key that is printed once. "ls" lists the scheduled backups, and "inspect" shows their schedule. With --schedule instead of FILE, the leader stores backups in a backup target, encrypted with the key in --key-file or with a new key. Use "agent restore" to restore a backup.',
   ca,
   'config create':
     'Stores a file in the cluster, so that services can mount it with --config. The content cannot be changed later. Use a secret for sensitive data.',
@@ -36,11 +36,12 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Deletes the containers, including the files that they wrote outside of volumes. --volumes also deletes their anonymous volumes.',
   'container run':
     'Runs a standalone container on this node. The cluster does not move or update such a container. To run an application in the cluster, use "agent service create".',
+  cp: 'CONTAINER can be a task on any node, such as web.1, or a service that has one task. A worker reaches only its own tasks.',
   daemon:
     'Runs the agent until it is stopped. You rarely need this command, because "agent init" and "agent join" install a system service that runs it, and they accept the same options.',
   doctor:
     'Checks whether this machine can run the agent and its containers. It changes nothing, and also works when the agent is not running. To check the whole cluster, use "agent status".',
-  exec: 'Runs a command in the container of a task, on whichever node the task runs. Run this command on a manager. Name the task by its ID, or by its service and slot, such as web.1. In the directory of a Compose project, the name of a service in the project is enough.',
+  exec: 'Runs a command in the container of a task, on whichever node the task runs. A worker reaches only its own tasks. Name the task by its ID, or by its service and slot, such as web.1. In the directory of a Compose project, the name of a service in the project is enough.',
   'port-forward':
     'Listens on 127.0.0.1 and forwards each connection to PORT in the container of a task, until you press Ctrl-C. The service needs no published port, and its program may listen on localhost only. LOCAL defaults to PORT, and 0 selects a free port. Run this command on a manager, through ssh://, or with an access key of the role admin.',
   'host ls':
@@ -54,7 +55,7 @@ export const descriptions: Readonly<Record<string, string>> = {
     'The key is shown only once, because the cluster stores only its hash. A client uses it through the variable AGENT_KEY and needs to reach only the cluster port of a manager. "agent ca --rotate" revokes all keys.',
   login:
     'Stores the credentials in the cluster, so that every node can pull private images from the registry. Run this command on a manager.',
-  logs: "With an argument, prints the logs of a service or task from all nodes. Without an argument, prints the log of this node's agent.",
+  logs: "With an argument, prints the logs of a service or task from all nodes. A worker shows only its own tasks. Without an argument, prints the log of this node's agent.",
   'network create':
     'Use --driver overlay for a network that connects services across nodes. The default driver, bridge, creates a network on this node only.',
   'network rm': 'A network can be removed only if no service, task or container uses it.',
@@ -111,7 +112,9 @@ export const descriptions: Readonly<Record<string, string>> = {
     'Lists the current problems of the cluster with their causes and suggested fixes. Exits with status 0 only if all nodes, apart from drained ones, are reachable and all services run as specified. A problem or a change in progress gives status 1, so you can use the command in scripts and health checks.',
   restart:
     'New connections and DNS queries wait until the agent is back. Requests in progress get up to two seconds to finish, and connections through published ports are then closed. The agent runs the executable that is installed now, with the same flags. A manager with autolock stays unlocked. The command returns when the agent is back. To restart the tasks of a service, use "agent service update --force SERVICE".',
-  stop: 'The node stays a member of the cluster, and other nodes take over its tasks where they can. The agent starts again at the next boot, or with "systemctl start skep". To stop a single service, use "agent service scale SERVICE=0".',
+  start:
+    'Starts the system service, or else starts the agent in the background with the flags that it had before. On a new machine, use "agent init" or "agent join" instead.',
+  stop: 'The node stays a member of the cluster, and other nodes take over its tasks where they can. The agent starts again at the next boot, or with "agent start". To stop a single service, use "agent service scale SERVICE=0".',
   'swarm ca': ca,
   'swarm import':
     'Copies the services, networks, configs, secrets and node labels of a Docker Swarm that runs on the same machines. Without arguments, all stacks and services are copied. The command checks everything first, and never changes the Swarm. It prints the commands that complete the move. You can run it again after an interruption.',

@@ -4,6 +4,7 @@
 
 import type { CommandContext } from './command.ts'
 import { withNames } from './object-names.ts'
+import { workerInfo } from './tasks/own-tasks.ts'
 
 interface Hint {
   /** The commands that the hint applies to, without the leading "agent". */
@@ -95,11 +96,22 @@ export async function explainError(
   const hasIds = commandsWithIds.test(command) || noPreviousSpec.test(message)
   const named = hasIds ? await withNames(api, message) : message
   const own = hints.filter(({ commands }) => commands.includes(command))
-  return named
+  const lines = named
     .replace(dockerRecovery, 'run "agent recover" on a remaining manager')
     .split('\n')
     .flatMap((line) => [line, ...own.flatMap((hint) => hintFor(hint, line))])
-    .join('\n')
+  return [...lines, ...(needsManager.test(message) ? await managerHint(api) : [])].join('\n')
+}
+
+const needsManager = /not a swarm manager|from a worker node|only managers can/
+
+async function managerHint(api: CommandContext['api']): Promise<readonly string[]> {
+  const managers = (await workerInfo(api))?.Swarm?.RemoteManagers ?? []
+  const hosts = managers.map(({ Addr = '' }) => Addr.replace(/:\d+$/, '')).toSorted()
+  if (hosts.length === 0) return []
+  return [
+    `This node is a worker. Run the command on a manager (${hosts.join(', ')}), or add "--host ssh://USER@${hosts[0]}".`,
+  ]
 }
 
 function hintFor({ pattern, text }: Hint, line: string): readonly string[] {

@@ -37,6 +37,7 @@ const tasks: Readonly<Record<string, readonly string[]>> = {
     'ps',
     'logs',
     'exec',
+    'cp',
     'port-forward',
     'events',
     'audit',
@@ -45,7 +46,15 @@ const tasks: Readonly<Record<string, readonly string[]>> = {
     'doctor',
   ],
   'Back up, recover and secure': ['backup', 'restore', 'reconnect', 'recover', 'unlock', 'ca'],
-  'Manage this machine': ['container', 'daemon', 'restart', 'service-unit', 'stop', 'uninstall'],
+  'Manage this machine': [
+    'container',
+    'daemon',
+    'restart',
+    'service-unit',
+    'start',
+    'stop',
+    'uninstall',
+  ],
 }
 
 /** Paragraphs are wrapped at this width even on a wider terminal, because long lines are hard to read. */

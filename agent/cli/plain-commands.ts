@@ -3,6 +3,7 @@
 
 import { auditCommand } from './access/access-commands.ts'
 import { type CliCommand, exactly } from './command.ts'
+import { copyCommand } from './containers/container-commands.ts'
 import { loginCommands } from './logins/login-commands.ts'
 import { clusterCommands } from './swarm/swarm-commands.ts'
 import { systemCommands } from './system/system-commands.ts'
@@ -25,6 +26,7 @@ export const plainCommands: readonly CliCommand[] = [
   ...loginCommands,
   ...taskCommands,
   ...systemCommands,
+  copyCommand,
   topCommand,
   auditCommand,
   upgradeCommand,

@@ -23,6 +23,10 @@ export const mistakes: readonly (readonly [commands: readonly string[], hint: st
     ['compose'],
     'Skep runs a Compose project as a stack. In the directory of the project, use\n"agent stack deploy", "agent stack ps", "agent stack logs", "agent stack run SERVICE COMMAND",\n"agent stack stop", "agent stack start", "agent stack restart" or "agent stack rm".\nTo run a command in a running service, use "agent exec -it SERVICE COMMAND".',
   ],
+  [
+    ['domain', 'domains', 'hosts', 'cert', 'certs', 'certificate'],
+    'To list the domains and their certificates, use "agent host ls".\nTo give a service a domain, use "agent service update --label-add skep.host=DOMAIN SERVICE".',
+  ],
   [['down'], 'To remove a stack, use "agent stack rm STACK".'],
   [
     ['build', 'image build'],

@@ -9,11 +9,18 @@ import { readText } from '../../net/base/streams.ts'
 import type { ApiClient } from '../cli/api.ts'
 import type { CommandContext } from '../cli/command.ts'
 import { writeLine } from '../cli/messages.ts'
+import { type ListForm, writeFormatted } from '../cli/output/list.ts'
 import { tarEnd, tarFile } from '../containers/images/tar/tar-writer.ts'
 import { examine } from '../doctor/examine.ts'
 import { type MachinePaths, readMachineFacts } from '../doctor/machine-facts.ts'
 
 export type DoctorPlaces = Omit<MachinePaths, 'agentWarnings'>
+
+const findingForm: ListForm = {
+  typeName: '*doctor.findingContext',
+  headings: { Level: 'LEVEL', Message: 'MESSAGE', Advice: 'ADVICE' },
+  table: 'table {{.Level}}\t{{.Message}}\t{{.Advice}}',
+}
 
 /**
  * Prints the findings, and returns exit code 1 if there is a problem. Warnings do not affect the
@@ -24,7 +31,16 @@ export async function runDoctor(call: CommandContext, places: DoctorPlaces): Pro
   const facts = await readMachineFacts({ ...places, agentWarnings })
   const findings = examine(facts)
   const text = formatFindings(findings)
-  call.io.stdout.write(text)
+  const format = call.flags.text('format')
+  const rows = findings.map((each) => ({
+    fields: {
+      Level: each.level === 'fault' ? 'problem' : 'warning',
+      Message: asSentence(each.text),
+      Advice: each.remedy,
+    },
+  }))
+  if (format === '') call.io.stdout.write(text)
+  else writeFormatted(call.io.stdout, { form: findingForm, format, rows })
   const path = call.flags.text('save')
   if (path !== '') {
     await call.io.writeFile(path, async () => {

@@ -15,6 +15,7 @@ import { isListening } from '../base/sockets.ts'
 import { type BootService, bootService, removeBootService } from '../daemon/boot-service.ts'
 import { logPathIn } from '../daemon/log-file.ts'
 import { stopMarkOf } from '../daemon/own-service.ts'
+import { saveStartFlags } from '../daemon/start-flags.ts'
 import { stopDaemon } from '../daemon/stop-daemon.ts'
 import { startInBackground } from '../daemon/unit-installer.ts'
 import { startableProgram } from './selinux.ts'
@@ -81,7 +82,8 @@ export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolea
   await options.check(parseDaemonConfig(formatDaemonFlags(flags)))
   const command = daemonCommand(flags)
   const service = serviceFor(options)
-  const logPath = logPathIn(flags['state-dir'] ?? defaultStateDirectory)
+  const stateDirectory = flags['state-dir'] ?? defaultStateDirectory
+  const logPath = logPathIn(stateDirectory)
   let pid = 0
   if (typeof service === 'string') {
     pid = startInBackground(command, logPath)
@@ -97,17 +99,36 @@ export async function ensureDaemon(options: EnsureDaemonOptions): Promise<boolea
     })
     say(`Started the agent as ${service.name}; it starts automatically at boot.`)
   }
+  const isBackground = typeof service === 'string'
+  await awaitDaemon(isBackground ? pid : service, { socketPath, logPath, clock })
+  await saveStartFlags(stateDirectory, isBackground ? formatDaemonFlags(flags) : undefined)
+  return true
+}
+
+/**
+ * Waits until the daemon listens. `runner` is its service, or its process ID if it has no service.
+ * Throws `unavailable` with the last lines of its log.
+ */
+export async function awaitDaemon(
+  runner: BootService | number,
+  { socketPath, logPath, clock }: { socketPath: string; logPath: string; clock: Clock },
+): Promise<void> {
+  const service = typeof runner === 'number' ? undefined : runner
+  let pid = typeof runner === 'number' ? runner : 0
   const startedMs = clock.steadyMs()
   while (!(await isListening(socketPath))) {
     const ms = clock.steadyMs() - startedMs
-    if (pid === 0 && typeof service !== 'string') pid = service.pid()
-    const isDead = !isAlive(pid) && (typeof service === 'string' || ms > startMsMax)
-    if (isDead || ms > slowStartMsMax) throw notStarted(socketPath, logPath, service)
+    if (pid === 0 && service !== undefined) pid = service.pid()
+    const isDead = !isAlive(pid) && (service === undefined || ms > startMsMax)
+    if (isDead || ms > slowStartMsMax) {
+      const where = service?.logLine ?? `${logPath}:\n${tailOf(logPath)}`
+      const text = `the agent did not start listening on ${socketPath}; see ${where}`
+      throw new CodedError('unavailable', text)
+    }
     // The polling interval grows over time, because frequent polling would delay the daemon's
     // startup on a slow machine.
     await clock.sleep(25 + ms / 20)
   }
-  return true
 }
 
 /**
@@ -139,19 +160,6 @@ function serviceFor(options: EnsureDaemonOptions): BootService | string {
   if (!options.isServiceWanted) return '--no-service'
   if (process.getuid?.() !== 0) return 'only root can install a service'
   return bootService() ?? 'no supported init system was found'
-}
-
-function notStarted(
-  socketPath: string,
-  logPath: string,
-  service: BootService | string,
-): CodedError {
-  const logLine = typeof service === 'string' ? undefined : service.logLine
-  const where = logLine ?? `${logPath}:\n${tailOf(logPath)}`
-  return new CodedError(
-    'unavailable',
-    `the agent did not start listening on ${socketPath}; see ${where}`,
-  )
 }
 
 function isAlive(pid: number): boolean {

@@ -12,11 +12,19 @@ import {
   defaultStateDirectory,
 } from '../base/daemon-flags.ts'
 import { ApiClient } from '../cli/api.ts'
-import type { LocalCommands } from '../cli/cli.ts'
-import { between, type CliCommand, type CommandContext, exitError, none } from '../cli/command.ts'
+import { globalFlags, type LocalCommands } from '../cli/cli.ts'
+import {
+  between,
+  type CliCommand,
+  type CommandContext,
+  exitError,
+  isListVerb,
+  none,
+} from '../cli/command.ts'
 import { hostDefault, keyHost } from '../cli/daemon-host.ts'
 import { checkFlagVersions } from '../cli/flag-versions.ts'
-import type { Flag, FlagValues } from '../cli/flags/flags.ts'
+import { confirmFlag, listFormatFlag } from '../cli/flags/common-flags.ts'
+import { type Flag, type FlagValues, flagValues, parseFlags } from '../cli/flags/flags.ts'
 import { parseNodeAddress } from '../cli/flags/swarm.ts'
 import { writeLine } from '../cli/messages.ts'
 import { dryRunFlag, initFlags, joinFlags, keyFileFlag } from '../cli/swarm/swarm-flags.ts'
@@ -147,12 +155,18 @@ async function joinLater(call: CommandContext): Promise<undefined> {
 const restoreCommandRow: CliCommand = {
   type: 'command',
   name: 'restore',
-  usage: '[OPTIONS] [FILE|BACKUP]',
+  usage: '[OPTIONS] [FILE|BACKUP|ls]',
   short: 'Restore a cluster from a backup, with this machine as its manager',
   arguments: between(0, 1),
   flags: [
     keyFileFlag,
-    { name: 'list', kind: 'bool', help: 'List the backups in the target, and restore nothing' },
+    {
+      name: 'list',
+      alias: 'ls',
+      kind: 'bool',
+      help: 'List the backups in the target, and restore nothing',
+    },
+    listFormatFlag,
     { name: 'target', kind: 'string', help: 'File that names the backup target to read from' },
     ...daemonFlagRows,
     serviceFlag,
@@ -164,7 +178,10 @@ const restoreCommandRow: CliCommand = {
     if (source === undefined && (args.length === 0 || flags.isOn('list'))) {
       throw exitError('give the FILE of a backup, or name a backup target with --target FILE', 1)
     }
-    if (flags.isOn('list')) return await source?.listStoredBackups(call)
+    if (source !== undefined && (flags.isOn('list') || isListVerb(args[0]))) {
+      return await source.listStoredBackups(call)
+    }
+    if (flags.isSet('format')) throw exitError('--format requires --target and --list', 125)
     const bytes = await (source?.readStoredBackup(call) ?? io.readFile(args[0] ?? ''))
     const { restoreSwarm } = await import('../cli/swarm/backup.ts')
     const run: CliCommand['run'] = (started) => restoreSwarm(started, bytes)
@@ -194,7 +211,7 @@ const uninstallRow: CliCommand = {
   short: 'Remove the agent, its containers and its state from this machine',
   arguments: none,
   flags: [
-    { name: 'force', short: 'f', kind: 'bool', help: 'Do not prompt for confirmation' },
+    { ...confirmFlag, short: 'f' },
     {
       name: 'remove-volumes',
       kind: 'bool',
@@ -238,6 +255,30 @@ const stopRow: CliCommand = {
   },
 }
 
+const startRow: CliCommand = {
+  type: 'command',
+  name: 'start',
+  usage: '[OPTIONS]',
+  short: 'Start the stopped agent and its containers on this machine',
+  arguments: none,
+  flags: stateFlagRows,
+  run: async (call) => {
+    const { startAgent } = await import('./start.ts')
+    await startAgent({
+      flags: socketValues(call),
+      parse: (words) => {
+        const flags = [...daemonFlagRows, ...globalFlags]
+        return daemonValues(
+          flagValues(flags, parseFlags(words, { flags, isInterspersed: true }).values),
+        )
+      },
+      clock: systemClock,
+      say: (line) => writeLine(call.io.stdout, line),
+    })
+    return undefined
+  },
+}
+
 const restartRow: CliCommand = {
   type: 'command',
   name: 'restart',
@@ -266,6 +307,7 @@ const doctorRow: CliCommand = {
       kind: 'string',
       help: 'Write a support report to this file (.tar.gz); the report contains no secrets',
     },
+    listFormatFlag,
     ...daemonFlagRows.filter(({ name }) =>
       ['state-dir', 'socket', 'listen-addr', 'docker-host'].includes(name),
     ),
@@ -327,6 +369,7 @@ export const localCommands: LocalCommands = [
   serviceUnitRow,
   uninstallRow,
   restartRow,
+  startRow,
   stopRow,
   doctorRow,
   ...portableCommands(examineWithoutAgent),

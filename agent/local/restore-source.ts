@@ -8,7 +8,8 @@ import { formatTime } from '../../core/base/time.ts'
 import { describeTarget, parseTarget } from '../../core/object/volume/backup-target.ts'
 import { stateRepository } from '../../core/object/volume/state-backup.ts'
 import { attempt, type CommandContext } from '../cli/command.ts'
-import { type Catalog, originOf } from '../volume/backups/catalog.ts'
+import { writeBackups } from '../cli/volumes/volume-backups.ts'
+import { type Catalog, listedBackups, originOf } from '../volume/backups/catalog.ts'
 import { Repositories } from '../volume/backups/repositories.ts'
 import type { Snapshot } from '../volume/restic/snapshots.ts'
 
@@ -28,7 +29,9 @@ export async function readStoredBackup(call: CommandContext): Promise<Uint8Array
 }
 
 export async function listStoredBackups(call: CommandContext): Promise<undefined> {
-  for (const each of (await openBackups(call)).catalog.snapshots) {
+  const { catalog } = await openBackups(call)
+  if (call.flags.text('format') !== '') return void writeBackups(call, listedBackups(catalog))
+  for (const each of catalog.snapshots) {
     call.io.stdout.write(
       `${describeSnapshot(each)} (origin ${originOf(each)}, node ${each.hostname})\n`,
     )

@@ -157,7 +157,7 @@ async function checkScript(t: Test, lab: Lab, machine: Machine, said: string): P
     before,
     'containers survive a crash and a restart of the agent',
   )
-  t.match(await machine.must('agent stop'), 'To start the agent again, run: service skep start')
+  t.match(await machine.must('agent stop'), 'To start the agent again, run: agent start')
   t.equal((await machine.run('pgrep -f "^sleep 1000000"')).code, 1)
   await machine.must('service skep start')
   await awaitKeeper(machine)

@@ -1,7 +1,8 @@
 // Defines `agent key`, `agent stack allow` and `agent audit`.
 
 import { atLeast, type CliCommand, exactly, none } from '../command.ts'
-import { listFormatFlag } from '../flags/common-flags.ts'
+import { durationUnits, filterFlag, listFormatFlag } from '../flags/common-flags.ts'
+import { inspectCommand } from '../system/system-commands.ts'
 
 const access = () => import('./access.ts')
 
@@ -21,8 +22,8 @@ export const keyCommands: readonly CliCommand[] = [
       { name: 'stack', kind: 'string', help: 'Stack that a deploy key may change' },
       {
         name: 'expires',
-        kind: 'string',
-        help: 'Duration after which the key expires (s|m|h|d) (default: never)',
+        kind: 'duration',
+        help: `Duration after which the key expires ${durationUnits} (default: never)`,
       },
       {
         name: 'allow-host-access',
@@ -33,6 +34,7 @@ export const keyCommands: readonly CliCommand[] = [
     ],
     run: async (context) => (await access()).createKey(context),
   },
+  inspectCommand('key', { placeholder: 'NAME', plural: 'access keys' }),
   {
     type: 'command',
     name: 'ls',
@@ -64,7 +66,10 @@ export const allowCommand: CliCommand = {
   usage: '[OPTIONS] STACK [GRANT...]',
   short: 'List, add or remove the grants that limit a deploy key or a followed stack',
   arguments: atLeast(1),
-  flags: [{ name: 'rm', kind: 'bool', help: 'Remove the grants instead of adding them' }],
+  flags: [
+    { name: 'rm', kind: 'bool', help: 'Remove the grants instead of adding them' },
+    listFormatFlag,
+  ],
   run: async (context) => (await access()).allowGrants(context),
 }
 
@@ -74,6 +79,19 @@ export const auditCommand: CliCommand = {
   usage: '[OPTIONS]',
   short: 'Show who has changed the cluster',
   arguments: none,
-  flags: [listFormatFlag],
-  run: async (context) => (await access()).showAudit(context),
+  flags: [
+    { ...filterFlag, help: 'Provide filter values ("who=", "from=", "action=", "kind=", "name=")' },
+    listFormatFlag,
+    {
+      name: 'since',
+      kind: 'string',
+      help: 'Show changes since a timestamp or a duration such as 7d',
+    },
+    { name: 'start', kind: 'bool', help: 'Start recording; this raises the state version to 4' },
+    { name: 'until', kind: 'string', help: 'Show changes until a time, in the formats of --since' },
+  ],
+  run: async (context) => {
+    const { showAudit, startAudit } = await import('./audit.ts')
+    return context.flags.isOn('start') ? startAudit(context) : showAudit(context)
+  },
 }

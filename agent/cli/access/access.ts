@@ -1,11 +1,13 @@
-// Implements `key create`, `key ls`, `key rm`, `stack allow` and `audit`.
+// Implements `key create`, `key ls`, `key rm` and `stack allow`.
 
 import { CodedError } from '../../../core/base/error.ts'
-import { type CommandContext, exitError, forEachName } from '../command.ts'
+import { parseDuration } from '../../../core/base/time.ts'
+import { type CommandContext, exitError, forEachName, isListVerb } from '../command.ts'
+import { given } from '../flags/flags.ts'
 import { explainOldAgent } from '../hosts/host-api.ts'
 import { type WarningsJson, writeLine, writeWarning, writeWarnings } from '../messages.ts'
-import { type ListForm, listFormat, writeList } from '../output/list.ts'
-import { durationNsOf } from '../swarm/named-tokens.ts'
+import { expiryFields, formatMinute, writeExpiry } from '../output/expiry.ts'
+import { type ListForm, listFormat, writeFormatted, writeList } from '../output/list.ts'
 
 export interface KeyJson {
   readonly ID: string
@@ -30,23 +32,17 @@ const keyForm: ListForm = {
     Stack: 'STACK',
     State: 'STATE',
     Created: 'CREATED',
+    CreatedAt: 'CREATED AT',
     Expires: 'EXPIRES',
+    ExpiresAt: 'EXPIRES AT',
   },
   table: 'table {{.Name}}\t{{.Role}}\t{{.Stack}}\t{{.State}}\t{{.Created}}\t{{.Expires}}',
 }
 
-const auditForm: ListForm = {
-  typeName: '*audit.auditContext',
-  headings: {
-    Time: 'TIME',
-    Who: 'WHO',
-    From: 'FROM',
-    Action: 'ACTION',
-    Kind: 'KIND',
-    Name: 'NAME',
-    What: 'WHAT',
-  },
-  table: 'table {{.Time}}\t{{.Who}}\t{{.From}}\t{{.What}}',
+const grantForm: ListForm = {
+  typeName: '*stack.grantContext',
+  headings: { Stack: 'STACK', Grant: 'GRANT' },
+  table: 'table {{.Grant}}',
 }
 
 const explained = <T>(answer: Promise<T>): Promise<T> => explainOldAgent(answer, 'access keys')
@@ -56,7 +52,7 @@ export async function createKey({ api, args, flags, io }: CommandContext): Promi
     Name: args[0],
     Role: flags.text('role') || undefined,
     Stack: flags.text('stack'),
-    ExpiresIn: durationNsOf(flags, 'expires'),
+    ExpiresIn: given(flags, 'expires', parseDuration),
     AllowHostAccess: flags.isOn('allow-host-access'),
   }
   const answer = await explained(
@@ -76,6 +72,7 @@ export async function createKey({ api, args, flags, io }: CommandContext): Promi
 
 Save the key now, because it cannot be shown again. To use it, set the variable AGENT_KEY.`
   writeLine(io.stdout, flags.isOn('quiet') ? answer.Key : advice)
+  writeExpiry(io, `Key ${body.Name}`, body.ExpiresIn)
   return undefined
 }
 
@@ -85,9 +82,8 @@ function describeGrants(grants: readonly string[]): string {
 
 export async function listKeys({ api, flags, io }: CommandContext): Promise<undefined> {
   const keys = await explained(api.get<readonly KeyJson[]>('/skep/keys'))
-  const date = (time: string): string => `${time.slice(0, 16).replace('T', ' ')} UTC`
-  const rows = keys.map(({ CreatedAt, ExpiresAt, ...key }) => ({
-    fields: { ...key, Created: date(CreatedAt), Expires: ExpiresAt ? date(ExpiresAt) : 'never' },
+  const rows = keys.map((key) => ({
+    fields: { ...key, Created: formatMinute(key.CreatedAt), ...expiryFields(key.ExpiresAt) },
   }))
   const format = flags.isOn('quiet')
     ? '{{.Name}}'
@@ -105,29 +101,23 @@ export async function removeKeys({ api, args, io }: CommandContext): Promise<und
 }
 
 export async function allowGrants({ api, args, flags, io }: CommandContext): Promise<undefined> {
-  const [stack = '', ...Grants] = args
+  // If a grant (KIND:VALUE) follows, "ls" is the name of a stack.
+  const isListing = args.length === 2 && isListVerb(args[0]) && !args[1]?.includes(':')
+  const [stack = '', ...Grants] = args.slice(isListing ? 1 : 0)
   const path = `/skep/stacks/${encodeURIComponent(stack)}`
   if (Grants.length === 0) {
     if (flags.isOn('rm')) throw exitError('--rm needs at least one grant after the stack', 125)
-    for (const grant of (await explained(api.get<GrantsJson>(`${path}/grants`))).Grants) {
-      writeLine(io.stdout, grant)
-    }
+    const listed = await explained(api.get<GrantsJson>(`${path}/grants`))
+    const rows = listed.Grants.map((Grant) => ({ fields: { Stack: stack, Grant } }))
+    const format = flags.text('format') || '{{.Grant}}'
+    writeFormatted(io.stdout, { form: grantForm, format, rows })
     return undefined
   }
+  if (flags.isSet('format')) throw exitError('--format lists the grants: omit GRANT', 125)
   const action = flags.isOn('rm') ? 'deny' : 'allow'
   const answer = await explained(api.post<GrantsJson>(`${path}/${action}`, { body: { Grants } }))
   writeWarnings(io, answer)
   writeLine(io.stdout, `Stack ${stack} ${describeGrants(answer.Grants)}`)
-  return undefined
-}
-
-export async function showAudit({ api, flags, io }: CommandContext): Promise<undefined> {
-  const records = await explained(api.get<readonly { readonly Time: string }[]>('/skep/audit'))
-  const rows = records.map((record) => ({
-    fields: { ...record, Time: `${record.Time.slice(0, 19)}Z` },
-  }))
-  const format = listFormat(auditForm, { format: flags.text('format'), isQuiet: false })
-  writeList(io.stdout, { form: auditForm, format, rows })
   return undefined
 }
 

@@ -2,6 +2,7 @@
 
 import { atLeast, type CliCommand, exactly, none } from '../command.ts'
 import { listFormatFlag } from '../flags/common-flags.ts'
+import { inspectCommand } from '../system/system-commands.ts'
 
 export const addressCommands: readonly CliCommand[] = [
   {
@@ -16,6 +17,7 @@ export const addressCommands: readonly CliCommand[] = [
     ],
     run: async (context) => (await import('./addresses.ts')).addAddress(context),
   },
+  inspectCommand('address', { placeholder: 'ADDRESS', plural: 'floating addresses' }),
   {
     type: 'command',
     name: 'ls',

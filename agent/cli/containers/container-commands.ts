@@ -3,6 +3,7 @@
 
 import { atLeast, type CliCommand, exactly, none } from '../command.ts'
 import {
+  confirmFlag,
   execFlags,
   filterFlag,
   inspectFormatFlag,
@@ -11,6 +12,7 @@ import {
   quietIdsFlag,
 } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
+import { withTaskNames } from '../tasks/task-commands.ts'
 import { runFlags } from './container-flags.ts'
 import type { ContainerVerb } from './containers.ts'
 
@@ -27,7 +29,7 @@ const stopFlags: readonly Flag[] = [
     name: 'timeout',
     alias: 'time',
     short: 't',
-    kind: 'int',
+    kind: 'seconds',
     help: 'Seconds to wait before killing the container',
   },
 ]
@@ -55,7 +57,38 @@ const detachKeysFlag: Flag = {
   help: 'Override the key sequence for detaching a container',
 }
 
-export const containerCommands: readonly CliCommand[] = [
+/** This is both `agent cp` and `agent container cp`. */
+export const copyCommand: CliCommand = {
+  type: 'command',
+  name: 'cp',
+  usage: '[OPTIONS] CONTAINER:PATH|file|- CONTAINER:PATH|file|-',
+  short:
+    'Copy files between a task or container and this machine (use "-" for a tar archive on stdin or stdout)',
+  arguments: exactly(2),
+  flags: [
+    {
+      name: 'archive',
+      short: 'a',
+      kind: 'bool',
+      help: 'Archive mode (copy all uid/gid information)',
+    },
+    {
+      name: 'follow-link',
+      short: 'L',
+      kind: 'bool',
+      help: 'Always follow symbol link in SRC_PATH',
+    },
+    {
+      name: 'quiet',
+      short: 'q',
+      kind: 'bool',
+      help: 'Do not print a summary of the copied files',
+    },
+  ],
+  run: async (context) => (await import('./copy.ts')).copyFiles(context),
+}
+
+const commands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'attach',
@@ -73,35 +106,6 @@ export const containerCommands: readonly CliCommand[] = [
       },
     ],
     run: async (context) => (await import('./run.ts')).attachContainer(context),
-  },
-  {
-    type: 'command',
-    name: 'cp',
-    usage: '[OPTIONS] CONTAINER:PATH|file|- CONTAINER:PATH|file|-',
-    short:
-      'Copy files between a container and this machine (use "-" for a tar archive on stdin or stdout)',
-    arguments: exactly(2),
-    flags: [
-      {
-        name: 'archive',
-        short: 'a',
-        kind: 'bool',
-        help: 'Archive mode (copy all uid/gid information)',
-      },
-      {
-        name: 'follow-link',
-        short: 'L',
-        kind: 'bool',
-        help: 'Always follow symbol link in SRC_PATH',
-      },
-      {
-        name: 'quiet',
-        short: 'q',
-        kind: 'bool',
-        help: 'Do not print a summary of the copied files',
-      },
-    ],
-    run: async (context) => (await import('./copy.ts')).copyFiles(context),
   },
   {
     type: 'command',
@@ -191,7 +195,7 @@ export const containerCommands: readonly CliCommand[] = [
     arguments: none,
     flags: [
       { name: 'filter', kind: 'filter', help: 'Provide filter values (e.g. "until=<timestamp>")' },
-      { name: 'force', short: 'f', kind: 'bool', help: 'Do not prompt for confirmation' },
+      { ...confirmFlag, short: 'f' },
     ],
     run: async (context) => (await import('./containers.ts')).pruneContainers(context),
   },
@@ -294,3 +298,8 @@ export const containerCommands: readonly CliCommand[] = [
     run: async (context) => (await import('./containers.ts')).waitForContainers(context),
   },
 ]
+
+export const containerCommands: readonly CliCommand[] = [
+  ...commands.map(withTaskNames),
+  copyCommand,
+].toSorted((a, b) => (a.name < b.name ? -1 : 1))

@@ -85,7 +85,7 @@ const rows: readonly Row[] = [
   ['shm-size', 'bytes', 'Size of /dev/shm'],
   ['sig-proxy', 'bool', 'Proxy received signals to the process', { default: 'true' }],
   ['stop-signal', 'string', 'Signal to stop the container'],
-  ['stop-timeout', 'int', 'Timeout (in seconds) to stop a container'],
+  ['stop-timeout', 'seconds', 'Timeout (in seconds) to stop a container'],
   ['sysctl', 'list', 'Sysctl options'],
   ['tmpfs', 'list', 'Mount a tmpfs directory'],
   ['tty', 'bool', 'Allocate a pseudo-TTY', { short: 't' }],

@@ -10,7 +10,7 @@ import { type FlagValues, given } from '../flags/flags.ts'
 import { invalid } from '../flags/invalid.ts'
 import { checkDnsSearch, checkExtraHost, checkIp, cut, recordOf } from '../flags/key-value.ts'
 import { parseMount } from '../flags/mount.ts'
-import { readInt } from '../flags/number.ts'
+import { readInt, readSeconds } from '../flags/number.ts'
 import { networkValues, parseNetwork } from '../flags/reference.ts'
 import { healthOf, prune, pruneZeros, ulimitsOf } from '../services/service-spec.ts'
 
@@ -70,7 +70,9 @@ export function buildContainer(sources: ContainerSources): ContainerJson {
       Volumes: Object.fromEntries(volumes.anonymous.map((path) => [path, {}])),
     }),
     // A timeout of 0 is meaningful, so it must not be removed as an empty value.
-    ...(flags.isSet('stop-timeout') ? { StopTimeout: readInt(flags.text('stop-timeout')) } : {}),
+    ...(flags.isSet('stop-timeout')
+      ? { StopTimeout: readSeconds(flags.text('stop-timeout')) }
+      : {}),
     HostConfig: {
       ...hostConfigOf(sources),
       ...prune({ Binds: volumes.binds, PortBindings: ports.bindings, NetworkMode: mode }),

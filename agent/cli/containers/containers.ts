@@ -5,7 +5,9 @@ import { hasCode } from '../../../core/base/error.ts'
 import { readText } from '../../../net/base/streams.ts'
 import { formatFilters, type Query } from '../api.ts'
 import { attempt, type CommandContext, exitError, forEachName, messageOf } from '../command.ts'
+import { given } from '../flags/flags.ts'
 import { filtersOf } from '../flags/key-value.ts'
+import { readSeconds } from '../flags/number.ts'
 import { parseTimestamp } from '../flags/timestamp.ts'
 import { confirm, writeLine, writePruned } from '../messages.ts'
 import { inspectAll } from '../output/inspect.ts'
@@ -14,13 +16,17 @@ import { copyBytes, copyFrames } from './conversation.ts'
 const pathOf = (name: string): string => `/containers/${encodeURIComponent(name)}`
 
 /** Runs `container logs`. */
-export async function showContainerLogs({
-  api,
-  args,
-  flags,
-  io,
-}: CommandContext): Promise<undefined> {
-  const path = pathOf(args[0] ?? '')
+export async function showContainerLogs(context: CommandContext): Promise<undefined> {
+  await copyContainerLogs(context, context.args[0] ?? '')
+  return undefined
+}
+
+export async function copyContainerLogs(
+  { api, flags, io }: CommandContext,
+  container: string,
+  signal = new AbortController().signal,
+): Promise<void> {
+  const path = pathOf(container)
   const { Config } = await api.get<{ readonly Config?: { readonly Tty?: boolean } }>(`${path}/json`)
   const time = async (name: string): Promise<string | undefined> =>
     flags.text(name) === ''
@@ -30,6 +36,7 @@ export async function showContainerLogs({
         )
   const isOn = (name: string): string | undefined => (flags.isOn(name) ? '1' : undefined)
   const answer = await api.stream('GET', `${path}/logs`, {
+    signal,
     query: {
       stdout: '1',
       stderr: '1',
@@ -42,7 +49,6 @@ export async function showContainerLogs({
     },
   })
   await (Config?.Tty === true ? copyBytes(answer.body, io.stdout) : copyFrames(answer.body, io))
-  return undefined
 }
 
 /** Runs `container inspect`. */
@@ -76,7 +82,7 @@ export async function signalContainers(
 ): Promise<undefined> {
   const query: Query = {
     signal: flags.text('signal') || undefined,
-    t: flags.isSet('timeout') ? flags.text('timeout') : undefined,
+    t: given(flags, 'timeout', readSeconds)?.toString(),
   }
   await forEachName(args, async (name) => {
     await api.post(`${pathOf(name)}/${verb}`, { query })

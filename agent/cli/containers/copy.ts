@@ -17,6 +17,7 @@ import { type CommandContext, exitError } from '../command.ts'
 import { cut } from '../flags/key-value.ts'
 import { writeLine } from '../messages.ts'
 import { formatDecimalBytes } from '../output/units.ts'
+import { containerOfName } from '../tasks/task-names.ts'
 import { copyBytes } from './conversation.ts'
 
 interface Place {
@@ -35,9 +36,11 @@ export async function copyFiles(context: CommandContext): Promise<undefined> {
   if (from.container !== undefined && to.container !== undefined) {
     throw exitError('copying between containers is not supported', 1)
   }
-  if (from.container !== undefined) await copyOut(context, pathOf(from.container), { from, to })
-  else if (to.container !== undefined) await copyIn(context, pathOf(to.container), { from, to })
-  else throw exitError('must specify at least one container source', 1)
+  const name = from.container ?? to.container
+  if (name === undefined) throw exitError('must specify at least one container source', 1)
+  const isChange = to.container !== undefined
+  const archive = pathOf(await containerOfName(context, name, { isChange, isServiceAllowed: true }))
+  await (isChange ? copyIn : copyOut)(context, archive, { from, to })
 }
 
 /** Parses both arguments by the rules of the system that has `directory`. */

@@ -102,7 +102,7 @@ export const nodeLogFlags = logFlags.filter(({ name }) =>
 export const availabilityHelp = 'Availability of the node ("active", "pause", "drain")'
 
 /** The units that are appended to the help text of a duration flag. */
-export const durationUnits = '(ns|us|ms|s|m|h)'
+export const durationUnits = '(ms|s|m|h|d|w|y)'
 
 /** The --quiet flag of commands that wait and show progress. */
 export const quietProgressFlag: Flag = {
@@ -123,4 +123,13 @@ export const registryAuthFlag: Flag = {
   name: 'with-registry-auth',
   kind: 'bool',
   help: 'Send registry authentication details to Swarm agents',
+}
+
+/** Skips a confirmation, and does nothing else. A --force that does more must not accept --yes. */
+export const confirmFlag: Flag = {
+  name: 'force',
+  alias: 'yes',
+  shortAlias: 'y',
+  kind: 'bool',
+  help: 'Do not prompt for confirmation (also --yes or -y)',
 }

@@ -21,7 +21,7 @@ import {
   parseFilter,
 } from './key-value.ts'
 import { parseMount } from './mount.ts'
-import { parseBool, parseFloat32, parseUint, readInt, readUint } from './number.ts'
+import { parseBool, parseFloat32, parseUint, readInt, readSeconds, readUint } from './number.ts'
 import { parsePorts } from './port.ts'
 import { parsePlacementPreference, parseUlimit } from './process.ts'
 import { parseCredentialSpec, parseFileReference, parseNetwork } from './reference.ts'
@@ -47,6 +47,7 @@ const kinds = {
   float: { shown: 'float', check: parseFloat32 },
   duration: { shown: 'duration', check: parseDuration },
   positiveDuration: { shown: 'duration', check: checkPositiveDuration },
+  seconds: { shown: 'seconds', check: readSeconds },
   decimal: { shown: 'decimal', check: parseNanoCpus },
   bytes: { shown: 'bytes', check: parseMemoryBytes },
   filter: { shown: 'filter', check: parseFilter },
@@ -82,8 +83,9 @@ export type FlagKind = keyof typeof kinds
 export interface Flag {
   readonly name: string
   readonly short?: string
-  /** An older name that Docker still accepts. The help text does not show it. */
+  /** Another name, such as an older one that Docker still accepts. The help does not list it. */
   readonly alias?: string
+  readonly shortAlias?: string
   readonly kind: FlagKind
   readonly help: string
   /** The default value as text. It is used when the flag is not given. */
@@ -213,7 +215,7 @@ class LineReader {
   readShort(word: string): void {
     for (let letters = word.slice(1); letters !== ''; letters = letters.slice(1)) {
       const letter = letters.charAt(0)
-      const flag = this.#flags.find((one) => one.short === letter)
+      const flag = this.#flags.find((one) => one.short === letter || one.shortAlias === letter)
       if (flag === undefined && letter === 'h') {
         this.#isHelp = true
         continue

@@ -3,6 +3,7 @@
 // expects, or throws Docker's error message.
 
 import { formatIp, parseIp } from '../../../core/base/address.ts'
+import { withGoUnits } from '../../../core/base/time.ts'
 import type { FilterValues } from '../api.ts'
 import { invalid } from './invalid.ts'
 
@@ -107,7 +108,8 @@ export function filtersOf(texts: readonly string[]): FilterValues {
   for (const filter of texts.map(parseFilter)) {
     if (filter === undefined) continue
     const values = filters[filter.name] ?? []
-    filters[filter.name] = values.includes(filter.value) ? values : [...values, filter.value]
+    const value = filter.name === 'until' ? withGoUnits(filter.value) : filter.value
+    filters[filter.name] = values.includes(value) ? values : [...values, value]
   }
   return filters
 }

@@ -1,6 +1,7 @@
 // Parses numeric and boolean flag values with the rules and error messages of Go's strconv package.
 
 import type { CodedError } from '../../../core/base/error.ts'
+import { nsPerSecond, parseDuration } from '../../../core/base/time.ts'
 import { invalid } from './invalid.ts'
 
 /**
@@ -40,6 +41,12 @@ const anyBase = { base: 0, bits: 64 } as const
 export const readUint = (text: string): number => parseUint(text, anyBase)
 /** Works like `readUint`, but allows a sign. */
 export const readInt = (text: string): number => parseInt64(text, anyBase)
+
+/** Parses a flag for which Docker takes whole seconds. It accepts a duration too, and rounds up. */
+export function readSeconds(text: string): number {
+  const isInteger = wholeNumber(text.replace(/^[-+]/, ''), 0) !== undefined
+  return isInteger ? readInt(text) : Math.ceil(parseDuration(text) / nsPerSecond)
+}
 
 function wholeNumber(text: string, base: 0 | 8 | 10): bigint | undefined {
   if (base === 10) return /^\d+$/.test(text) ? BigInt(text) : undefined

@@ -1,7 +1,7 @@
 // Parses times on the command line. A time is a duration ("42m" means 42 minutes ago), a full or
 // partial RFC 3339 date, or a Unix timestamp.
 
-import { nsPerMs, parseDuration } from '../../../core/base/time.ts'
+import { notADuration, nsPerMs, readDuration } from '../../../core/base/time.ts'
 import { invalid } from './invalid.ts'
 
 const form =
@@ -12,7 +12,7 @@ const form =
  * `invalid-argument`.
  */
 export function parseTimestamp(text: string, nowMs: number): string {
-  const ago = text === '0' ? undefined : durationOf(text)
+  const ago = text === '0' ? undefined : readDuration(text)
   if (ago !== undefined) return String(Math.floor((nowMs - ago / nsPerMs) / 1000))
   const parts = form.exec(text)
   if (parts !== null) {
@@ -24,15 +24,8 @@ export function parseTimestamp(text: string, nowMs: number): string {
     if (!Number.isNaN(ms)) return `${Math.floor(ms / 1000)}.${fraction.padEnd(9, '0')}`
   }
   if (/^\d+(\.\d+)?$/.test(text)) return text
+  if (/^[\d.]+[a-z]/i.test(text)) throw invalid(notADuration(text))
   throw invalid(`failed to parse value as time or duration: ${JSON.stringify(text)}`)
-}
-
-function durationOf(text: string): number | undefined {
-  try {
-    return parseDuration(text)
-  } catch {
-    return undefined
-  }
 }
 
 /**

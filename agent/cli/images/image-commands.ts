@@ -1,7 +1,7 @@
 // The command table of `agent image`.
 
 import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
-import { filterFlag } from '../flags/common-flags.ts'
+import { confirmFlag, filterFlag } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
 
 const quietFlag: Flag = {
@@ -91,7 +91,7 @@ export const imageCommands: readonly CliCommand[] = [
         kind: 'bool',
         help: 'Remove all unused images, not just dangling ones',
       },
-      { name: 'force', short: 'f', kind: 'bool', help: 'Do not prompt for confirmation' },
+      { ...confirmFlag, short: 'f' },
       { name: 'filter', kind: 'filter', help: 'Provide filter values (e.g. "until=<timestamp>")' },
     ],
     run: async (context) => (await import('./images.ts')).pruneImages(context),

@@ -4,9 +4,9 @@
 import { decodeTextFile } from '../../../core/base/text-file.ts'
 import { registryOf } from '../../../core/spec/registry-login.ts'
 import type { CliIo } from '../cli-io.ts'
-import { type CommandContext, exitError } from '../command.ts'
+import { type CommandContext, exitError, isListVerb } from '../command.ts'
 import { promptForSecret, writeLine, writeWarning } from '../messages.ts'
-import { type ListForm, writeList } from '../output/list.ts'
+import { type ListForm, writeFormatted } from '../output/list.ts'
 import { formatHumanDuration } from '../output/units.ts'
 
 interface LoginJson {
@@ -22,13 +22,20 @@ const passwordBytesMax = 64 * 1024
 
 const loginForm: ListForm = {
   typeName: '*login.loginContext',
-  headings: { Registry: 'REGISTRY', Username: 'USERNAME', Updated: 'UPDATED' },
+  headings: {
+    Registry: 'REGISTRY',
+    Username: 'USERNAME',
+    Updated: 'UPDATED',
+    UpdatedAt: 'UPDATED AT',
+  },
   table: 'table {{.Registry}}\t{{.Username}}\t{{.Updated}}',
 }
 
 export async function logIn(context: CommandContext): Promise<undefined> {
   const { api, args, flags, io } = context
-  if (flags.isOn('ls')) return await listLogins(context)
+  const hasCredentials = flags.isSet('username', 'password', 'password-stdin')
+  if (flags.isOn('ls') || (isListVerb(args[0]) && !hasCredentials)) return await listLogins(context)
+  if (flags.isSet('format')) throw exitError('--format requires ls or --ls', 125)
   const registry = registryOf(args[0] ?? '')
   await io.forbidCoreDumps?.()
   const login = await askForLogin(io, {
@@ -49,13 +56,13 @@ export async function logOut({ api, args, io }: CommandContext): Promise<undefin
   return undefined
 }
 
-async function listLogins({ api, io }: CommandContext): Promise<undefined> {
+async function listLogins({ api, flags, io }: CommandContext): Promise<undefined> {
   const logins = await api.get<readonly LoginJson[]>('/skep/logins')
   const rows = logins.map(({ Registry = '', Username = '', UpdatedAt = '' }) => {
     const age = formatHumanDuration(io.now() - Date.parse(UpdatedAt)).toLowerCase()
-    return { fields: { Registry, Username, Updated: `${age} ago` } }
+    return { fields: { Registry, Username, Updated: `${age} ago`, UpdatedAt } }
   })
-  writeList(io.stdout, { form: loginForm, format: loginForm.table, rows })
+  writeFormatted(io.stdout, { form: loginForm, format: flags.text('format'), rows })
   return undefined
 }
 

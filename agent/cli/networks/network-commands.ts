@@ -1,9 +1,10 @@
 // The command table of `agent network`.
 
 import { atLeast, type CliCommand, exactly, none } from '../command.ts'
-import { inspectFormatFlag, listFormatHelp } from '../flags/common-flags.ts'
+import { confirmFlag, inspectFormatFlag, listFormatHelp } from '../flags/common-flags.ts'
+import { withTaskNames } from '../tasks/task-commands.ts'
 
-export const networkCommands: readonly CliCommand[] = [
+const commands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'connect',
@@ -170,7 +171,7 @@ export const networkCommands: readonly CliCommand[] = [
     short: 'Remove all unused networks',
     arguments: none,
     flags: [
-      { name: 'force', short: 'f', kind: 'bool', help: 'Do not prompt for confirmation' },
+      { ...confirmFlag, short: 'f' },
       {
         name: 'filter',
         kind: 'filter',
@@ -193,7 +194,15 @@ export const networkCommands: readonly CliCommand[] = [
         kind: 'bool',
         help: 'Do not error if the network does not exist',
       },
+      {
+        name: 'yes',
+        short: 'y',
+        kind: 'bool',
+        help: 'Remove the ingress network without a prompt',
+      },
     ],
     run: async (context) => (await import('./network.ts')).removeNetworks(context),
   },
 ]
+
+export const networkCommands: readonly CliCommand[] = commands.map(withTaskNames)

@@ -240,7 +240,8 @@ export async function removeNetworks(context: CommandContext): Promise<undefined
   let hasFailed = false
   for (const name of args) {
     const path = `/networks/${encodeURIComponent(name)}`
-    if ((await isIngress(context, path)) && !(await confirm(io, ingressWarning))) continue
+    const isAsked = !flags.isOn('yes') && (await isIngress(context, path))
+    if (isAsked && !(await confirm(io, ingressWarning))) continue
     try {
       await api.delete(path)
       writeLine(io.stdout, name)

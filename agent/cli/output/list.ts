@@ -61,6 +61,10 @@ export function writeList(
   output.write(alignColumns(`${heading}\n${lines.join('')}`, listShape))
 }
 
+/** Works like `writeList` for a list without --quiet. `format` is the value of --format. */
+export const writeFormatted: typeof writeList = (output, list) =>
+  writeList(output, { ...list, format: listFormat(list.form, { ...list, isQuiet: false }) })
+
 function runRow(template: Template, row: Struct): string {
   return runTemplate(template, row, { functions: { json: rowJson } })
 }

@@ -48,8 +48,6 @@ const flagDefaults: Readonly<Record<string, string>> = {
   'endpoint-mode': 'vip',
 }
 
-const healthUnits = '(ms|s|m|h)'
-
 /** The flags that `service create` and `service update` share. */
 const commonFlags: readonly Flag[] = [
   detachFlag,
@@ -156,13 +154,13 @@ const commonFlags: readonly Flag[] = [
   flag('log-driver', 'string', 'Logging driver for service'),
   flag('log-opt', 'envList', 'Logging driver options'),
   flag('health-cmd', 'string', 'Command to run to check health', { since: '1.25' }),
-  flag('health-interval', 'positiveDuration', `Time between running the check ${healthUnits}`, {
+  flag('health-interval', 'positiveDuration', `Time between running the check ${durationUnits}`, {
     since: '1.25',
   }),
   flag(
     'health-timeout',
     'positiveDuration',
-    `Maximum time to allow one check to run ${healthUnits}`,
+    `Maximum time to allow one check to run ${durationUnits}`,
     {
       since: '1.25',
     },
@@ -173,13 +171,13 @@ const commonFlags: readonly Flag[] = [
   flag(
     'health-start-period',
     'positiveDuration',
-    `Start period for the container to initialize before counting retries towards unstable ${healthUnits}`,
+    `Start period for the container to initialize before counting retries towards unstable ${durationUnits}`,
     { since: '1.29' },
   ),
   flag(
     'health-start-interval',
     'positiveDuration',
-    `Time between running the check during the start period ${healthUnits}`,
+    `Time between running the check during the start period ${durationUnits}`,
     { since: '1.44' },
   ),
   flag('no-healthcheck', 'bool', 'Disable any container-specified HEALTHCHECK', { since: '1.25' }),

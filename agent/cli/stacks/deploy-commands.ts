@@ -1,7 +1,12 @@
 // Defines the `agent stack` commands that turn the files of a project into a stack.
 
 import { atLeast, between, type CliCommand } from '../command.ts'
-import { quietProgressFlag, registryAuthFlag, waitTimeoutFlag } from '../flags/common-flags.ts'
+import {
+  listFormatFlag,
+  quietProgressFlag,
+  registryAuthFlag,
+  waitTimeoutFlag,
+} from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
 import {
   composeFileFlag,
@@ -131,7 +136,7 @@ export const deployCommands: readonly CliCommand[] = [
       },
       waitTimeoutFlag,
       { name: 'wait', kind: 'bool', help: 'Wait for the services, as with --detach=false' },
-      { name: 'wait-timeout', kind: 'uint', help: 'Like --timeout, but in seconds' },
+      { name: 'wait-timeout', kind: 'seconds', help: 'Like --timeout, but in seconds' },
       ...planFlags,
       quietProgressFlag,
       {
@@ -156,6 +161,7 @@ export const deployCommands: readonly CliCommand[] = [
         kind: 'bool',
         help: 'Exit with status 1 if the deployment would change anything',
       },
+      listFormatFlag,
     ],
     run: async (context) => (await import('./stack-diff.ts')).diffStack(context),
   },

@@ -3,6 +3,8 @@
 import { allowCommand } from '../access/access-commands.ts'
 import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
 import {
+  confirmFlag,
+  durationUnits,
   listFlags,
   listFormatFlag,
   logFlags,
@@ -12,6 +14,7 @@ import {
 } from '../flags/common-flags.ts'
 import { runFlags } from '../services/run-flags.ts'
 import { detachFlag } from '../services/service-flags.ts'
+import { inspectCommand } from '../system/system-commands.ts'
 import { deployCommands } from './deploy-commands.ts'
 import { composeFileFlag, envFileFlag, profileFlag, projectNameFlag } from './project-flags.ts'
 import type { NameUse } from './project-names.ts'
@@ -19,6 +22,7 @@ import type { NameUse } from './project-names.ts'
 /** The commands that find the stack of the project in the current directory if none is named. */
 const nameUses: Readonly<Record<string, NameUse>> = {
   history: { isChange: false },
+  inspect: { isChange: false },
   logs: { isChange: false, rest: 'services' },
   ps: { isChange: false },
   restart: { isChange: true, rest: 'services' },
@@ -61,8 +65,19 @@ const commands: readonly CliCommand[] = [
         kind: 'string',
         help: 'Secret that contains a token or USER:PASSWORD for the URL',
       },
-      { name: 'every', kind: 'string', help: 'Interval between checks (s|m|h|d)', default: '5m' },
-      { name: 'yes', short: 'y', kind: 'bool', help: 'Do not prompt for confirmation' },
+      {
+        name: 'every',
+        kind: 'duration',
+        help: `Interval between checks ${durationUnits}`,
+        default: '5m',
+      },
+      {
+        name: 'yes',
+        short: 'y',
+        alias: 'force',
+        kind: 'bool',
+        help: 'Do not prompt for confirmation (also --force)',
+      },
       {
         name: 'allow-host-access',
         kind: 'bool',
@@ -79,6 +94,11 @@ const commands: readonly CliCommand[] = [
     arguments: between(0, 1),
     flags: [listFormatFlag],
     run: async (context) => (await import('./stack-revisions.ts')).listRevisions(context),
+  },
+  {
+    ...inspectCommand('stack', { placeholder: 'STACK', plural: 'stacks' }),
+    usage: '[OPTIONS] [STACK...]',
+    arguments: atLeast(0),
   },
   {
     type: 'command',
@@ -124,7 +144,7 @@ const commands: readonly CliCommand[] = [
     short: "Print the age public key with which the stack's secrets are encrypted",
     arguments: exactly(1),
     flags: [
-      { name: 'force', short: 'f', kind: 'bool', help: 'Do not prompt for confirmation' },
+      { ...confirmFlag, short: 'f' },
       {
         name: 'rotate',
         kind: 'bool',
@@ -157,7 +177,7 @@ const commands: readonly CliCommand[] = [
         help: 'Do not wait for stack removal',
         default: 'true',
       },
-      { name: 'force', kind: 'bool', help: 'With --volumes, do not prompt for confirmation' },
+      { ...confirmFlag, help: 'With --volumes, do not prompt for confirmation (also --yes or -y)' },
       {
         name: 'remove-orphans',
         kind: 'bool',

@@ -2,17 +2,27 @@
 
 import type { CommandContext } from '../command.ts'
 import { writeLine, writeWarning } from '../messages.ts'
-import { fetchPlan, refusalOf, writeChanges, writePlanWarnings } from './stack-plan.ts'
+import { type ListForm, writeFormatted } from '../output/list.ts'
+import { changesOf, fetchPlan, refusalOf, writeChanges, writePlanWarnings } from './stack-plan.ts'
 import { resolveStack } from './stack-resolve.ts'
 import { withOwnFlags } from './up-flags.ts'
+
+const changeForm: ListForm = {
+  typeName: '*stack.changeContext',
+  headings: { Action: 'ACTION', Kind: 'KIND', Name: 'NAME', Details: 'DETAILS', Orphan: 'ORPHAN' },
+  table: 'table {{.Action}}\t{{.Kind}}\t{{.Name}}\t{{.Orphan}}',
+}
 
 export async function diffStack(typed: CommandContext): Promise<number> {
   const context = withOwnFlags(typed)
   const { flags, io } = context
   const resolved = await resolveStack(context, { isPreview: true })
   const { plan } = await fetchPlan(context, resolved)
-  const count = writeChanges(io, io.stdout, plan)
-  if (count === 0) writeLine(io.stdout, `Nothing would change in stack ${resolved.loaded.stack}`)
+  const format = flags.text('format')
+  const rows = changesOf(plan).map((change) => ({ fields: { ...change } }))
+  if (format !== '') writeFormatted(io.stdout, { form: changeForm, format, rows })
+  else if (rows.length > 0) writeChanges(io, io.stdout, plan)
+  else writeLine(io.stdout, `Nothing would change in stack ${resolved.loaded.stack}`)
   writePlanWarnings(io, plan)
   if (plan.Refusals.length > 0) {
     writeWarning(
@@ -20,5 +30,5 @@ export async function diffStack(typed: CommandContext): Promise<number> {
       `This deployment would be refused:\n${refusalOf(resolved.loaded, plan).message}`,
     )
   }
-  return flags.isOn('exit-code') && count > 0 ? 1 : 0
+  return flags.isOn('exit-code') && rows.length > 0 ? 1 : 0
 }

@@ -1,10 +1,11 @@
 // Implements `stack follow`, `stack sync` and `stack unfollow`.
 
 import { sanitizeLines } from '../../../core/base/text.ts'
+import { parseDuration } from '../../../core/base/time.ts'
 import { defaultFiles, shortRevision } from '../../../core/object/stack-source.ts'
 import { type CommandContext, exitError, forEachName } from '../command.ts'
+import { given } from '../flags/flags.ts'
 import { confirm, writeLine, writeWarnings } from '../messages.ts'
-import { durationNsOf } from '../swarm/named-tokens.ts'
 import { checkStackName, type SourceJson, sourcePath } from './stack-list.ts'
 
 interface PreviewJson {
@@ -29,7 +30,7 @@ export async function followStack({ api, args, flags, io }: CommandContext): Pro
     Files: isSingleFile || files.length > 0 ? files : [defaultFiles],
     Env: Object.fromEntries(flags.all('env').map(parseVariable)),
     AuthSecret: flags.text('auth-secret'),
-    Interval: durationNsOf(flags, 'every'),
+    Interval: given(flags, 'every', parseDuration),
   }
   const preview = await api.post<PreviewJson>(`${sourcePath(stack)}/preview`, { body: source })
   const { Revision, RefName, Grants, HostAccess } = preview

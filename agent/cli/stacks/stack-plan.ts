@@ -69,26 +69,30 @@ const signs: Partial<Record<StepJson['Action'], readonly [string, Colour]>> = {
   remove: ['-', 'red'],
 }
 
+/** Returns the steps of a plan that change something. An orphan is removed only with --prune. */
+export function changesOf({
+  Steps,
+  Orphans,
+}: PlanJson): readonly (StepJson & { readonly Orphan: boolean })[] {
+  const steps = Steps.filter(({ Action }) => signs[Action] !== undefined)
+  return [
+    ...steps.map((step) => ({ ...step, Orphan: false })),
+    ...Orphans.map(
+      (Name) => ({ Action: 'remove', Kind: 'service', Name, Details: [], Orphan: true }) as const,
+    ),
+  ]
+}
+
 /** Prints the differences of a plan, and returns their number. */
-export function writeChanges(io: CliIo, output: CliOutput, { Steps, Orphans }: PlanJson): number {
-  const orphans = Orphans.map(
-    (name): StepJson => ({
-      Action: 'remove',
-      Kind: 'service',
-      Name: `${name} (with --prune)`,
-      Details: [],
-    }),
-  )
-  const texts = [...Steps, ...orphans].flatMap(({ Action, Kind, Name, Details }) => {
+export function writeChanges(io: CliIo, output: CliOutput, plan: PlanJson): number {
+  const texts = changesOf(plan).flatMap(({ Action, Kind, Name, Details, Orphan }) => {
     const [sign, colour] = signs[Action] ?? []
     if (colour === undefined) return []
     const isFile = Kind === 'secret' || Kind === 'config'
-    const remark =
-      Action === 'replace' ? 'its tasks are restarted' : isFile ? Details[0] : undefined
+    const detail = isFile ? Details[0] : Orphan ? 'with --prune' : undefined
+    const remark = Action === 'replace' ? 'its tasks are restarted' : detail
     const text = `${sign} ${Kind} ${Name}${remark === undefined ? '' : ` (${remark})`}`
-    const details = isFile
-      ? []
-      : Details.map((detail) => `    ${sanitizeText(detail, detail.length)}`)
+    const details = isFile ? [] : Details.map((each) => `    ${sanitizeText(each, each.length)}`)
     return [paint(io, output, { text, colour }), ...details].join('\n')
   })
   for (const text of texts) writeLine(output, text)

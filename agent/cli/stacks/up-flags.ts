@@ -2,7 +2,7 @@
 
 import { type CommandContext, exitError } from '../command.ts'
 import { type FlagValues, flagValues } from '../flags/flags.ts'
-import { readUint } from '../flags/number.ts'
+import { readSeconds } from '../flags/number.ts'
 import type { LoadedFiles } from './compose-files.ts'
 
 const conflicts = [
@@ -32,7 +32,12 @@ export function withOwnFlags(context: CommandContext): CommandContext {
   const paths = flags.all('file').map((path) => `"${path.replaceAll('"', '""')}"`)
   if (paths.length > 0) own.set('compose-file', paths)
   if (flags.isOn('wait')) own.set('detach', ['false'])
-  if (flags.isSet('wait-timeout')) own.set('timeout', [`${readUint(flags.text('wait-timeout'))}s`])
+  if (flags.isSet('wait-timeout')) {
+    const seconds = readSeconds(flags.text('wait-timeout'))
+    if (seconds < 0)
+      throw exitError(`--wait-timeout ${seconds}: the duration cannot be negative`, 125)
+    own.set('timeout', [`${seconds}s`])
+  }
   const added = flagValues([], own)
   const of = (flag: string): FlagValues => (own.has(flag) ? added : flags)
   return {

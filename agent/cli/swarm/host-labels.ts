@@ -45,7 +45,7 @@ export async function prepareHostLabels(context: CommandContext): Promise<() => 
   }
   if (found.Obstacle !== '') throw exitError(found.Obstacle, 1)
   const warning = `WARNING! All current and future routes in ${proxy} labels become public on ports 80 and 443 of all nodes. Passwords and IP allowlists in the proxy's own configuration no longer apply.`
-  if (!io.stdin.isTty) writeLine(io.stderr, warning)
+  if (!io.stdin.isTty || flags.isOn('force')) writeLine(io.stderr, warning)
   else if (!(await confirm(io, warning))) throw exitError('Nothing was changed.', 1)
   return set
 }

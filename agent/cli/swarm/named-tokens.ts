@@ -4,11 +4,11 @@ import { CodedError } from '../../../core/base/error.ts'
 import { parseDuration } from '../../../core/base/time.ts'
 import { formatNames } from '../../../core/status/wording.ts'
 import { type CommandContext, exitError, forEachName } from '../command.ts'
-import type { FlagValues } from '../flags/flags.ts'
+import { given } from '../flags/flags.ts'
 import { recordOf } from '../flags/key-value.ts'
 import { readInt } from '../flags/number.ts'
 import { writeLine, writeWarning } from '../messages.ts'
-import { inspectAll } from '../output/inspect.ts'
+import { expiryFields, writeExpiry } from '../output/expiry.ts'
 import { formatLabels, type ListForm, listFormat, writeList } from '../output/list.ts'
 
 interface TokenJson {
@@ -32,6 +32,7 @@ const tokenForm: ListForm = {
     State: 'STATE',
     UsesLeft: 'USES LEFT',
     Expires: 'EXPIRES',
+    ExpiresAt: 'EXPIRES AT',
     Labels: 'LABELS',
     Nodes: 'NODES',
   },
@@ -51,8 +52,8 @@ export async function createToken({ api, args, flags, io }: CommandContext): Pro
     Role: role,
     Labels: recordOf(flags.all('label')),
     MaxUses: flags.isSet('uses') ? readInt(flags.text('uses')) : undefined,
-    ExpiresIn: durationNsOf(flags, 'expires'),
-    RemoveAfter: durationNsOf(flags, 'remove-after'),
+    ExpiresIn: given(flags, 'expires', parseDuration),
+    RemoveAfter: given(flags, 'remove-after', parseDuration),
   }
   const { Token } = await api.post<{ readonly Token: string }>('/skep/tokens/create', { body })
   const advice = `To add a ${role} with the token ${body.Name}, run the following command:
@@ -61,20 +62,8 @@ export async function createToken({ api, args, flags, io }: CommandContext): Pro
 
 Save the token now, because it cannot be shown again. In a disk image or in cloud-init, add --defer.`
   writeLine(io.stdout, flags.isOn('quiet') ? Token : advice)
+  writeExpiry(io, `Token ${body.Name}`, body.ExpiresIn)
   return undefined
-}
-
-/** Parses a duration in Go's format, which may begin with a number of days. */
-export function durationNsOf(flags: FlagValues, name: string): number | undefined {
-  if (!flags.isSet(name)) return undefined
-  const text = flags.text(name)
-  try {
-    return parseDuration(text.replace(/^(\d+(?:\.\d+)?)d/, (_, days) => `${Number(days) * 24}h`))
-  } catch (error) {
-    if (!(error instanceof CodedError)) throw error
-    const problem = `invalid --${name} ${JSON.stringify(text)}: specify a duration such as 90m, 12h or 30d`
-    throw exitError(problem, 125)
-  }
 }
 
 export async function listTokens({ api, flags, io }: CommandContext): Promise<undefined> {
@@ -86,7 +75,7 @@ export async function listTokens({ api, flags, io }: CommandContext): Promise<un
       Role,
       State,
       UsesLeft: MaxUses === null ? 'unlimited' : `${MaxUses - Uses} of ${MaxUses}`,
-      Expires: ExpiresAt === null ? 'never' : `${ExpiresAt.slice(0, 16).replace('T', ' ')} UTC`,
+      ...expiryFields(ExpiresAt),
       Labels: formatLabels(Labels),
       Nodes: formatNames(Nodes.map(({ Hostname }) => Hostname)),
     },
@@ -95,19 +84,6 @@ export async function listTokens({ api, flags, io }: CommandContext): Promise<un
     ? '{{.Name}}'
     : listFormat(tokenForm, { format: flags.text('format'), isQuiet: false })
   writeList(io.stdout, { form: tokenForm, format, rows })
-  return undefined
-}
-
-export async function inspectTokens({ api, args, flags, io }: CommandContext): Promise<undefined> {
-  await inspectAll(io.stdout, {
-    names: args,
-    format: flags.text('format'),
-    type: 'any',
-    find: async (name) => {
-      const value = await api.get<TokenJson>(pathOf(name))
-      return { value, text: JSON.stringify(value) }
-    },
-  })
   return undefined
 }
 

@@ -4,7 +4,7 @@
 
 import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
 import { acceptanceFlags } from '../flags/acceptance-flags.ts'
-import { quietProgressFlag } from '../flags/common-flags.ts'
+import { confirmFlag, listFormatFlag, quietProgressFlag } from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
 import {
   caFlags,
@@ -172,6 +172,10 @@ export const swarmCommands: readonly CliCommand[] = [
         kind: 'string',
         help: 'Serve the host names in the labels of a reverse proxy, instead of that proxy ("traefik", "caddy", "none")',
       },
+      {
+        ...confirmFlag,
+        help: 'With --host-labels, do not prompt for confirmation (also --yes or -y)',
+      },
       ...swarmFlags,
     ],
     isHelpWithoutFlags: true,
@@ -217,7 +221,7 @@ export const clusterCommands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'backup',
-    usage: '[OPTIONS] [FILE]',
+    usage: '[OPTIONS] [FILE|ls|inspect]',
     short: 'Save the cluster state (not volume data) to a file or a backup target',
     arguments: between(0, 1),
     flags: [
@@ -227,7 +231,8 @@ export const clusterCommands: readonly CliCommand[] = [
         kind: 'string',
         help: 'Delete the stored backup or the origin of this name',
       },
-      { name: 'keep', kind: 'string', help: 'Scheduled backups to keep (initially "7d 4w 6m")' },
+      { name: 'keep', kind: 'string', help: 'Scheduled backups to keep (initially "7d 4w 6mo")' },
+      listFormatFlag,
       keyFileFlag,
       { name: 'now', kind: 'bool', help: 'Make a scheduled backup now' },
       { name: 'schedule', kind: 'string', help: 'Cron expression for automatic backups, or "off"' },
@@ -238,18 +243,6 @@ export const clusterCommands: readonly CliCommand[] = [
         help: 'Secret that names the target of scheduled backups (initially "backup")',
       },
     ],
-    run: async (context) =>
-      context.flags.isSet(
-        'accept-shrink',
-        'forget',
-        'keep',
-        'new-repository',
-        'now',
-        'schedule',
-        'show',
-        'target',
-      )
-        ? (await import('./backup-schedule.ts')).scheduleBackups(context)
-        : (await import('./backup.ts')).backupSwarm(context),
+    run: async (context) => (await import('./backup-schedule.ts')).runBackupCommand(context),
   },
 ]

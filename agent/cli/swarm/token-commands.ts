@@ -1,7 +1,8 @@
 // The command table of `agent token`.
 
 import { atLeast, type CliCommand, exactly, none } from '../command.ts'
-import { inspectFormatFlag, listFormatFlag } from '../flags/common-flags.ts'
+import { durationUnits, listFormatFlag } from '../flags/common-flags.ts'
+import { inspectCommand } from '../system/system-commands.ts'
 import { joinTokenCommand } from './swarm-commands.ts'
 
 const named = () => import('./named-tokens.ts')
@@ -41,27 +42,19 @@ export const tokenCommands: readonly CliCommand[] = [
       { name: 'uses', kind: 'int', help: 'Number of nodes that may join (default: no limit)' },
       {
         name: 'expires',
-        kind: 'string',
-        help: 'Duration after which the token expires (s|m|h|d) (default: never)',
+        kind: 'duration',
+        help: `Duration after which the token expires ${durationUnits} (default: never)`,
       },
       {
         name: 'remove-after',
-        kind: 'string',
-        help: "Remove the token's workers that are down for this long and have no volume (s|m|h|d)",
+        kind: 'duration',
+        help: `Remove the token's workers that are down for this long and have no volume ${durationUnits}`,
       },
       { name: 'quiet', short: 'q', kind: 'bool', help: 'Only display the token' },
     ],
     run: async (context) => (await named()).createToken(context),
   },
-  {
-    type: 'command',
-    name: 'inspect',
-    usage: '[OPTIONS] NAME [NAME...]',
-    short: 'Display detailed information on one or more join tokens',
-    arguments: atLeast(1),
-    flags: [inspectFormatFlag],
-    run: async (context) => (await named()).inspectTokens(context),
-  },
+  inspectCommand('token', { placeholder: 'NAME', plural: 'join tokens' }),
   {
     type: 'command',
     name: 'ls',

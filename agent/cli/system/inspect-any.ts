@@ -1,64 +1,88 @@
 // Implements `inspect`, which finds an object of any kind by its name or ID. It is the only command
 // that inspects tasks.
 
-import { hasCode } from '../../../core/base/error.ts'
+import { formatIp, parseIp } from '../../../core/base/address.ts'
+import { CodedError, hasCode } from '../../../core/base/error.ts'
 import type { ApiClient } from '../api.ts'
 import type { InfoJson } from '../api-json.ts'
 import { type CommandContext, exitError } from '../command.ts'
 import { type InspectedObject, inspectAll } from '../output/inspect.ts'
+import { containerOfName, taskOfName } from '../tasks/task-names.ts'
+
+/** Throws `not-found` if there is no such object. */
+type Finder = (context: CommandContext, name: string) => Promise<InspectedObject>
 
 interface Kind {
   readonly name: string
   /** The Go type name that appears in the error messages of --format templates. */
-  readonly type: string
-  /** The text that follows the object's name in the API path. */
-  readonly suffix?: string
+  readonly type?: string
+  /** The default asks Docker's route for the kind. */
+  readonly find?: Finder
   /** Whether only managers can look up objects of this kind. */
   readonly isOfCluster?: boolean
 }
 
-/** The kinds of object, in the order in which they are searched. */
+const at =
+  (start: string, end = ''): Finder =>
+  ({ api }, name) =>
+    api.getRaw(`${start}/${encodeURIComponent(name)}${end}`)
+
+const getContainer = at('/containers', '/json')
+
+/** The kinds of object, in the order in which they are searched. Skep's own kinds have no Go type. */
 const kinds: readonly Kind[] = [
-  { name: 'container', type: 'container.InspectResponse', suffix: '/json' },
-  { name: 'image', type: 'image.InspectResponse', suffix: '/json' },
+  { name: 'container', type: 'container.InspectResponse', find: findContainer },
+  { name: 'image', type: 'image.InspectResponse', find: at('/images', '/json') },
   { name: 'network', type: 'network.Inspect' },
   { name: 'volume', type: 'volume.Volume' },
   { name: 'service', type: 'swarm.Service', isOfCluster: true },
-  { name: 'task', type: 'swarm.Task', isOfCluster: true },
+  { name: 'task', type: 'swarm.Task', isOfCluster: true, find: findTask },
   { name: 'node', type: 'swarm.Node', isOfCluster: true },
   { name: 'secret', type: 'swarm.Secret', isOfCluster: true },
   { name: 'config', type: 'swarm.Config', isOfCluster: true },
+  { name: 'stack', find: findStack },
+  { name: 'host', find: at('/skep/hosts') },
+  { name: 'key', find: listed('/skep/keys', 'access key') },
+  { name: 'token', find: at('/skep/tokens') },
+  { name: 'address', find: listed('/skep/addresses', 'floating address') },
 ]
 
-export async function inspectAny({ api, args, flags, io }: CommandContext): Promise<undefined> {
-  const wanted = flags.text('type')
+export async function inspectAny(
+  context: CommandContext,
+  wanted = context.flags.text('type'),
+): Promise<undefined> {
   const only = kinds.find(({ name }) => name === wanted)
   if (wanted !== '' && only === undefined) {
     const known = kinds.map(({ name }) => name).join(', ')
     throw exitError(`${JSON.stringify(wanted)} is not a valid value for --type: use ${known}`, 1)
   }
-  await inspectAll(io.stdout, {
-    names: args,
-    format: flags.text('format'),
-    type: '',
-    isRawToo: true,
-    find: (name) => (only === undefined ? search(api, name) : get(api, only, name)),
+  await inspectAll(context.io.stdout, {
+    names: context.args,
+    format: context.flags.text('format'),
+    type: 'any',
+    isRawToo: only === undefined || only.type !== undefined,
+    find: (name) => (only === undefined ? search(context, name) : get(context, only, name)),
   })
   return undefined
 }
 
-async function search(api: ApiClient, name: string): Promise<InspectedObject> {
+async function search(context: CommandContext, name: string): Promise<InspectedObject> {
   for (const kind of kinds) {
     try {
-      return await get(api, kind, name)
+      // A name such as web.1 means the task, unless the user asks for a container.
+      const isContainer = kind.name === 'container'
+      return await get(context, isContainer ? { ...kind, find: getContainer } : kind, name)
     } catch (error) {
-      if (hasCode(error, 'unavailable') && kind.isOfCluster === true && (await isNoManager(api))) {
+      if (hasCode(error, 'unavailable') && kind.isOfCluster && (await isNoManager(context.api))) {
+        const own = await containerOfName(context, name, { isChange: false })
+        if (own !== name) return search(context, own)
         throw exitError(`No such object: ${name} (only managers can look up cluster objects)`, 1)
       }
-      // If the argument is not a valid image name, the search continues with the other kinds of
-      // object. The same argument may be a valid service name.
-      const isNoImage = kind.name === 'image' && hasCode(error, 'bad-request')
-      if (!hasCode(error, 'not-found') && !isNoImage) throw error
+      // The name of a service need not be a valid name for an image or a host. Skep's own kinds may
+      // also be unknown to the agent, or hidden from the user's role.
+      const isOptional = kind.name === 'image' || kind.type === undefined
+      const isSkipped = isOptional && hasCode(error, 'bad-request', 'not-supported')
+      if (!hasCode(error, 'not-found') && !isSkipped) throw error
     }
   }
   throw exitError(`No such object: ${name}`, 1)
@@ -74,7 +98,39 @@ async function isNoManager(api: ApiClient): Promise<boolean> {
   return swarm?.ControlAvailable !== true && swarm?.LocalNodeState !== 'locked'
 }
 
-async function get(api: ApiClient, kind: Kind, name: string): Promise<InspectedObject> {
-  const found = await api.getRaw(`/${kind.name}s/${encodeURIComponent(name)}${kind.suffix ?? ''}`)
-  return { ...found, type: kind.type }
+async function get(context: CommandContext, kind: Kind, name: string): Promise<InspectedObject> {
+  const { type = 'any', find = at(`/${kind.name}s`) } = kind
+  if (name === '')
+    throw new CodedError('bad-request', `invalid ${kind.name} name or ID: value is empty`)
+  return { ...(await find(context, name)), type }
+}
+
+async function findContainer(context: CommandContext, name: string): Promise<InspectedObject> {
+  return getContainer(context, await containerOfName(context, name, { isChange: false }))
+}
+
+async function findTask(context: CommandContext, name: string): Promise<InspectedObject> {
+  const task = name.includes('.') ? await taskOfName(context, name, { isChange: false }) : undefined
+  return at('/tasks')(context, task?.ID ?? name)
+}
+
+async function findStack({ api }: CommandContext, name: string): Promise<InspectedObject> {
+  return inspected(await (await import('../stacks/stack-inspect.ts')).describeStack(api, name))
+}
+
+/** Returns a finder for a kind that the API only lists. */
+function listed(path: string, what: string): Finder {
+  return async ({ api }, name) => {
+    const ip = parseIp(name)
+    const all = await api.get<readonly Readonly<Record<string, unknown>>[]>(path)
+    const found =
+      all.find(({ Name }) => Name === name) ??
+      all.find(({ ID, Address }) => ID === name || (ip !== undefined && Address === formatIp(ip)))
+    if (found === undefined) throw new CodedError('not-found', `${what} ${name} not found`)
+    return inspected(found)
+  }
+}
+
+function inspected(value: object): InspectedObject {
+  return { value, text: JSON.stringify(value) }
 }

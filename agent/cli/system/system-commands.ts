@@ -3,6 +3,22 @@
 import { atLeast, type CliCommand, none } from '../command.ts'
 import { filterFlag, inspectFormatFlag, inspectFormatHelp } from '../flags/common-flags.ts'
 
+/** Returns the `inspect` command of a group, which is `agent inspect` with a fixed --type. */
+export function inspectCommand(
+  type: string,
+  { placeholder, plural }: { readonly placeholder: string; readonly plural: string },
+): CliCommand {
+  return {
+    type: 'command',
+    name: 'inspect',
+    usage: `[OPTIONS] ${placeholder} [${placeholder}...]`,
+    short: `Display detailed information on one or more ${plural}`,
+    arguments: atLeast(1),
+    flags: [inspectFormatFlag],
+    run: async (context) => (await import('./inspect-any.ts')).inspectAny(context, type),
+  }
+}
+
 export const systemCommands: readonly CliCommand[] = [
   {
     type: 'command',

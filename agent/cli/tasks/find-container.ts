@@ -6,19 +6,27 @@ import type { Labels } from '../../../core/object/meta.ts'
 import type { ApiClient } from '../api.ts'
 import type { TaskJson } from '../api-json.ts'
 import { exitError } from '../command.ts'
+import { ownContainer } from './own-tasks.ts'
 import { isLive, slotTasks } from './slot-tasks.ts'
 import { nameResolver, taskName } from './task-list.ts'
 
 /**
  * Returns the ID or name of the container of the named task, which need not be healthy yet. The task
- * is absent if the name is a `container_name`. `use` explains in an error why the task must be live.
+ * is absent on a worker, and for a `container_name`. `use` explains in an error why the task must be live.
  */
 export async function findContainer(
   api: ApiClient,
   name: string,
   use: string,
 ): Promise<{ readonly id: string; readonly task?: TaskJson }> {
-  const task = await findTask(api, name)
+  let task: TaskJson | undefined
+  try {
+    task = await findTask(api, name)
+  } catch (error) {
+    const id = hasCode(error, 'unavailable') ? await ownContainer(api, name) : undefined
+    if (id === undefined) throw error
+    return { id }
+  }
   if (task === undefined) return { id: await findNamedContainer(api, name) }
   if (!isLive(task)) {
     throw new CodedError(
@@ -50,7 +58,8 @@ async function findNamedContainer(api: ApiClient, name: string): Promise<string>
   throw exitError(`no such task or slot: ${name}${hint}`, 1)
 }
 
-async function findTask(api: ApiClient, name: string): Promise<TaskJson | undefined> {
+/** Finds a task by its ID, its slot or its service. Throws if the name matches several tasks. */
+export async function findTask(api: ApiClient, name: string): Promise<TaskJson | undefined> {
   try {
     return await api.get<TaskJson>(`/tasks/${encodeURIComponent(name)}`)
   } catch (error) {

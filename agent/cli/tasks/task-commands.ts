@@ -57,3 +57,12 @@ const commands: readonly CliCommand[] = [
 ]
 
 export const taskCommands: readonly CliCommand[] = commands.map(withShortNames)
+
+/** Lets a command accept a task such as web.1 wherever its usage line says CONTAINER. */
+export function withTaskNames(command: CliCommand): CliCommand {
+  if (!command.usage.includes('CONTAINER')) return command
+  return {
+    ...command,
+    run: async (context) => (await import('./task-names.ts')).runWithTaskNames(command, context),
+  }
+}

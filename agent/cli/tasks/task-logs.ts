@@ -27,7 +27,14 @@ export async function showLogs(
   const { api, flags, io } = context
   if (flags.isOn('access')) return (await import('./access-log.ts')).showAccessLog(context, signal)
   const name = context.args[0] ?? ''
-  const source = await findSource(api, name)
+  let source: LogSource
+  try {
+    source = await findSource(api, name)
+  } catch (error) {
+    if (!hasCode(error, 'unavailable')) throw error
+    if (await (await import('./own-logs.ts')).showOwnLogs(context, signal)) return undefined
+    throw error
+  }
   const isRaw = flags.isOn('raw')
   if (source.isTty && !isRaw) throw exitError('tty service logs only supported with --raw', 1)
   const since = flags.text('since')

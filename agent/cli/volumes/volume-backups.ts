@@ -22,7 +22,7 @@ interface MessageJson {
   readonly Error?: string
 }
 
-interface BackupJson {
+export interface BackupJson {
   readonly ID: string
   readonly CreatedAt: string
   readonly Hostname: string
@@ -37,6 +37,7 @@ const backupForm: ListForm = {
   headings: {
     ID: 'ID',
     CreatedAt: 'CREATED AT',
+    Time: 'TIME',
     CreatedSince: 'CREATED',
     Node: 'NODE',
     Type: 'TYPE',
@@ -58,13 +59,19 @@ export async function forgetBackups(context: CommandContext): Promise<undefined>
 }
 
 export async function listBackups(context: CommandContext): Promise<undefined> {
-  const { api, flags, io } = context
+  const { api, io } = context
   const query = await queryOf(context)
   const { headers, body } = await api.stream('GET', pathOf(context, 'backups'), { query })
   const backups: readonly BackupJson[] = JSON.parse(Buffer.from(await readBytes(body)).toString())
   for (const warning of new URLSearchParams(headers['skep-warnings']).values()) {
     io.stderr.write(`WARNING: ${warning}\n`)
   }
+  writeBackups(context, backups)
+  return undefined
+}
+
+/** Lists backups of a volume or of the cluster state, in reverse order. */
+export function writeBackups({ flags, io }: CommandContext, backups: readonly BackupJson[]): void {
   const ageOf = (ms: number): string =>
     ms < -minuteMs ? 'In the future' : `${formatHumanDuration(ms)} ago`
   const rowOf = ({
@@ -79,6 +86,7 @@ export async function listBackups(context: CommandContext): Promise<undefined> {
     fields: {
       ID: ID.slice(0, 8),
       CreatedAt: `${CreatedAt.slice(0, 19).replace('T', ' ')} UTC`,
+      Time: CreatedAt,
       CreatedSince: ageOf(io.now() - (parseTime(CreatedAt) ?? 0)),
       Node: Hostname,
       Type,
@@ -89,7 +97,6 @@ export async function listBackups(context: CommandContext): Promise<undefined> {
   const how = { format: flags.text('format'), isQuiet: flags.isOn('quiet') }
   const rows = backups.map(rowOf).reverse()
   writeList(io.stdout, { form: backupForm, format: listFormat(backupForm, how), rows })
-  return undefined
 }
 
 export async function restoreVolume(context: CommandContext): Promise<undefined> {

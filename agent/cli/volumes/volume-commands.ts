@@ -2,7 +2,12 @@
 
 import { atLeast, between, type CliCommand, exactly, none } from '../command.ts'
 import { acceptanceFlags } from '../flags/acceptance-flags.ts'
-import { filterFlag, inspectFormatFlag, listFormatFlag } from '../flags/common-flags.ts'
+import {
+  confirmFlag,
+  filterFlag,
+  inspectFormatFlag,
+  listFormatFlag,
+} from '../flags/common-flags.ts'
 import type { Flag } from '../flags/flags.ts'
 
 const nodeFlag: Flag = {
@@ -44,6 +49,7 @@ export const volumeCommands: readonly CliCommand[] = [
   {
     type: 'command',
     name: 'backups',
+    aliases: ['backup ls', 'backup list'],
     usage: '[OPTIONS] VOLUME',
     short: 'List the backups of a volume',
     arguments: exactly(1),
@@ -168,7 +174,7 @@ export const volumeCommands: readonly CliCommand[] = [
         help: 'Remove all unused volumes, not just anonymous ones',
       },
       { name: 'filter', kind: 'filter', help: 'Provide filter values (e.g. "label=<label>")' },
-      { name: 'force', short: 'f', kind: 'bool', help: 'Do not prompt for confirmation' },
+      { ...confirmFlag, short: 'f' },
       nodeFlag,
     ],
     run: async (context) => (await import('./volumes.ts')).pruneVolumes(context),

@@ -70,7 +70,7 @@ t.test("usage errors have Docker's texts and exit codes", async (t) => {
     [
       '-H unix:///nowhere/agent.sock node ls',
       1,
-      'Cannot connect to the Skep agent at unix:///nowhere/agent.sock. Is the agent running?\n',
+      'Cannot connect to the Skep agent at unix:///nowhere/agent.sock. Is the agent running?\nOn a new machine, run "agent init" or "agent join TOKEN". To start a stopped agent, run "agent start".\n',
     ],
   ]
   for (const [line, exitCode, err] of cases) {
@@ -107,7 +107,8 @@ Examples:
     `
       --health-start-period duration       Start period for the container
                                            to initialize before counting
-                                           retries towards unstable (ms|s|m|h)
+                                           retries towards unstable
+                                           (ms|s|m|h|d|w|y)
 `,
   )
   t.match(out, '  -p, --publish port                       Publish a port as a node port\n')

@@ -40,7 +40,10 @@ t.test('an unreachable machine or agent causes an error', { skip }, async (t) =>
   t.match(err, /ssh exited with code 255/)
   t.equal(exitCode, 1)
   const ended = spawnSync('ssh', ['far', 'agent', '-H', 'unix:///nowhere', 'dial-stdio'])
-  t.match(String(ended.stderr), /^Cannot connect to the Skep agent at unix:\/\/\/nowhere\. .*\n$/)
+  t.match(
+    String(ended.stderr),
+    /^Cannot connect to the Skep agent at unix:\/\/\/nowhere\. .*\n.*\n$/,
+  )
   t.equal(ended.status, 1)
 })
 

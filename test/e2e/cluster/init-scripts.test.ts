@@ -100,9 +100,9 @@ async function live(t: Test, root: string): Promise<void> {
   await must(host, 'service skep restart')
   await waitFor({ what: 'an agent', timeoutMs: waitMs }, () => must(host, `${agent} info`))
   t.equal(await keeperPid(), before, 'restarting the agent does not restart containers')
-  t.match(await must(host, `${agent} stop`), 'To start the agent again, run: service skep start')
+  t.match(await must(host, `${agent} stop`), 'To start the agent again, run: agent start')
   t.equal(await must(host, 'cat /var/lib/skep/runtime/volumes/notes/_data/log'), 'told')
-  await must(host, 'service skep start')
+  t.match(await must(host, `${agent} start`), 'Started the agent as a service of')
   await keeperPid()
 
   await must(host, 'init 6')
