@@ -9,7 +9,6 @@ import {
   backupKeepLabel,
   backupScheduleLabel,
   backupVerifyLabel,
-  withTargetName,
 } from '../object/volume/storage-labels.ts'
 import { isNodeVolume, isPinned } from '../object/volume/volume.ts'
 import { labelsAt } from './label-table.ts'
@@ -187,8 +186,7 @@ function mergeGroupLabels(lifting: Lifting, base: Labels, mount: Mount): Labels 
 
 /** Returns the labels with these names in the order of the names. An empty label counts as absent. */
 function pick(labels: Labels, names: readonly string[]): Labels {
-  const entries = names.flatMap((name) => (labels[name] ? [[name, labels[name]]] : []))
-  return withTargetName(Object.fromEntries(entries))
+  return Object.fromEntries(names.flatMap((name) => (labels[name] ? [[name, labels[name]]] : [])))
 }
 
 function changesOf(before: Labels, after: Labels): Labels {

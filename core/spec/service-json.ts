@@ -35,9 +35,9 @@ import type {
   UpdateConfig,
   UpdateStatus,
 } from '../object/service.ts'
-import { withTargetName } from '../object/volume/storage-labels.ts'
 import { compact, formatMeta, formatPort, formatVersion, portJson } from './common-json.ts'
 import { currentRollback } from './image-policy.ts'
+import { withReleasedSpelling } from './released-spelling.ts'
 import { networkAttachmentsJson, taskTemplateJson } from './task-spec-json.ts'
 
 type ModeCase<Type extends ServiceMode['type']> = Omit<
@@ -141,7 +141,7 @@ function taskField(): Field<ServiceSpec['task'], never> {
 /** The codec for the body of POST /services/create and for Service.Spec. */
 export const serviceSpecJson: Codec<ServiceSpec> = mapped<Wire, ServiceSpec>(wireJson, {
   parse({ networks, ...written }) {
-    const spec = { ...written, labels: withTargetName(written.labels) }
+    const spec = withReleasedSpelling(written)
     const { task } = spec
     const isSame = networks !== undefined && equal(networks, task.networks)
     if (networks === undefined || (task.networks.length > 0 && !isSame)) return spec

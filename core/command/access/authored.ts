@@ -98,7 +98,7 @@ export function rightsOf(view: View, author: Author, nowMs: number): Rights {
  */
 export function withAuthor(view: View, author: Author, command: Command): Command {
   const isAudited =
-    isInUse(view, 'audit-trail') || /^(key\.|stack\.|web-ui\.enable)/.test(command.type)
+    isInUse(view, 'audit-trail') || /^(audit\.|key\.|stack\.|web-ui\.enable)/.test(command.type)
   return author.type === 'socket' && !isAudited ? command : { type: 'authored', author, command }
 }
 

@@ -13,9 +13,8 @@ import { nodeName } from '../../object/node.ts'
 import { matchesNode, parseConstraints } from '../../spec/constraint.ts'
 import type { Draft } from '../../store/draft.ts'
 import { routesReservedBy } from '../../store/hosts.ts'
-import { requireCapability } from '../../store/level.ts'
 import type { View } from '../../store/view.ts'
-import { describeAuthor, makeRoom } from '../access/audit.ts'
+import { describeAuthor, makeRoom, startAudit } from '../access/audit.ts'
 import type { Command, CommandAnswer } from '../command.ts'
 import type { CommandContext } from '../context.ts'
 import { checkDnsSecret } from './dns-secret.ts'
@@ -40,7 +39,7 @@ export function enableWebUi(
         : `service ${service.spec.name} serves ${route.name}, whose certificate would let workers pose as the web UI: choose a name that the wildcard does not cover, such as ui.${domain}`
     throw new CodedError('already-exists', text)
   }
-  requireCapability(draft, 'audit-trail')
+  const { warnings } = startAudit(draft)
   const isSame = before?.domain === domain
   // Workers may have the key of a certificate that a service has left behind.
   if (!isSame && draft.get('certificate', domain) !== undefined) draft.remove('certificate', domain)
@@ -49,7 +48,7 @@ export function enableWebUi(
     const sinceMs = isSame ? before.sinceMs : draft.nowMs
     draft.put<Cluster>({ ...cluster, webUi: { domain, https, sinceMs } })
   }
-  return { id: cluster.id, warnings: floatingWarnings(draft, domain) }
+  return { id: cluster.id, warnings: [...warnings, ...floatingWarnings(draft, domain)] }
 }
 
 export function disableWebUi(draft: Draft): CommandAnswer {
