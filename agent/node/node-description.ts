@@ -7,12 +7,14 @@ import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import { CodedError, reasonOf } from '../../core/base/error.ts'
 import type { Log } from '../../core/base/log-record.ts'
-import type {
-  MachineState,
-  NetworkDescription,
-  NodeDescription,
-  PathReport,
+import {
+  featurePluginType,
+  type MachineState,
+  type NetworkDescription,
+  type NodeDescription,
+  type PathReport,
 } from '../../core/object/node.ts'
+import type { UnansweredTask } from '../../core/object/port-check.ts'
 import type { PortReport } from '../../core/object/port-report.ts'
 import { reportedFeatures } from '../../core/schedule/features.ts'
 import type { TemplateHost } from '../../core/template/expand.ts'
@@ -30,6 +32,7 @@ export interface DescriptionKeeperOptions {
   readonly readNetwork: () => NetworkDescription
   /** Returns the status of the published ports on this node. */
   readonly ports: () => readonly PortReport[]
+  readonly unansweredTasks?: () => readonly UnansweredTask[]
   /**
    * Returns the disk state and the findings of `agent doctor`. It returns the same object until
    * something changes.
@@ -58,6 +61,9 @@ const retryMsMin = 250
 const retryMsMax = 5_000
 const networkCheckMs = 30_000
 const portCheckMs = 3_000
+/** The first checks after a change are faster, because the user's command is waiting for them. */
+const earlyPortChecks = { count: 10, pauseMs: 500 }
+const portChecks = { type: featurePluginType, name: 'port-checks' }
 /** The delay until the managers learn that a problem of the machine has begun or ended. */
 const machineCheckMs = 2_000
 
@@ -79,6 +85,7 @@ export class DescriptionKeeper {
   #isNetworkUnread = false
   #machine: MachineState | undefined
   #ports: PortDescription = {}
+  #earlyChecksLeft = 0
   #cancelFault: (() => void) | undefined
   #cancelNetworkCheck: (() => void) | undefined
   #cancelPortCheck: (() => void) | undefined
@@ -103,7 +110,7 @@ export class DescriptionKeeper {
     if (this.#engine === undefined) return undefined
     this.#network = this.#readNetwork()
     if (this.#network === undefined) return undefined
-    this.#ports = describePorts(this.#options.ports())
+    this.#ports = this.#describePorts()
     this.#machine = this.#options.machine()
     if (hasProblem(this.#machine)) this.#checkMachineSoon()
     const { engine } = this.#engine
@@ -128,7 +135,7 @@ export class DescriptionKeeper {
     const description = {
       ...this.#engine,
       ...defined({ network: this.#network, floating: this.#options.floating?.() }),
-      ...describePorts(this.#options.ports()),
+      ...this.#describePorts(),
     }
     return { description, fault: this.#fault }
   }
@@ -182,13 +189,27 @@ export class DescriptionKeeper {
    * the node has no published ports.
    */
   watchPorts(): void {
+    const isEarly = this.#earlyChecksLeft > 0
+    this.#earlyChecksLeft = earlyPortChecks.count
+    if (!isEarly) this.#schedulePortCheck()
+  }
+
+  #schedulePortCheck(): void {
     const { clock, ports, onChange } = this.#options
-    this.#cancelPortCheck ??= clock.after(portCheckMs, () => {
-      this.#cancelPortCheck = undefined
-      const reports = ports()
-      if (!equal(describePorts(reports), this.#ports)) onChange()
-      if (reports.length > 0) this.watchPorts()
+    const pauseMs = this.#earlyChecksLeft > 0 ? earlyPortChecks.pauseMs : portCheckMs
+    this.#cancelPortCheck?.()
+    this.#cancelPortCheck = clock.after(pauseMs, () => {
+      this.#earlyChecksLeft = Math.max(0, this.#earlyChecksLeft - 1)
+      const described = this.#describePorts()
+      const isNews = !equal(described, this.#ports)
+      this.#ports = described
+      if (isNews) onChange()
+      if (this.#earlyChecksLeft > 0 || ports().length > 0) this.#schedulePortCheck()
     })
+  }
+
+  #describePorts(): PortDescription {
+    return describePorts(this.#options.ports(), this.#options.unansweredTasks?.())
   }
 
   async close(): Promise<void> {
@@ -239,7 +260,7 @@ export class DescriptionKeeper {
       try {
         const answer = await executor.describe(signal)
         const port = listenPort()
-        const plugins = [...answer.engine.plugins, ...reportedFeatures(executor.kind)]
+        const plugins = [...answer.engine.plugins, ...reportedFeatures(executor.kind), portChecks]
         const next = {
           ...answer,
           engine: { ...answer.engine, plugins },

@@ -147,6 +147,7 @@ export class NodeWorker {
       onChange: parts.onChange,
       readNetwork: () => readNetwork(parts.identity()),
       ports: () => traffic.status(),
+      unansweredTasks: () => traffic.failures().unanswered,
       paths: () => this.paths.report,
       machine: options.machine,
       watchMachine: options.watchMachine,
@@ -398,6 +399,7 @@ export class NodeWorker {
           description.watchPorts()
         },
         drain: (taskId, deadlineMs) => traffic.drain(taskId, deadlineMs),
+        refusing: () => traffic.failures().refusing,
         whenServing: () => traffic.whenServing(),
       },
       store: (memory) => this.#store.store(memory),

@@ -1,19 +1,27 @@
-// Builds the part of a node's description that lists the published ports that are closed on the node.
+// Builds the part of a node's description that lists the published ports that are closed on the node,
+// and the tasks that do not answer its proxy.
 
 import {
   missingAddressesMax,
   type NodeDescription,
   unavailablePortsMax,
 } from '../../core/object/node.ts'
+import type { UnansweredTask } from '../../core/object/port-check.ts'
 import type { PortReport } from '../../core/object/port-report.ts'
 
-export type PortDescription = Pick<NodeDescription, 'deafPorts' | 'missingAddresses'>
+export type PortDescription = Pick<
+  NodeDescription,
+  'deafPorts' | 'missingAddresses' | 'unansweredTasks'
+>
 
 /**
  * A port whose address this node lacks is not listed as unavailable, because the address usually
  * belongs to another node. The managers report such a port only if no node has the address.
  */
-export function describePorts(reports: readonly PortReport[]): PortDescription {
+export function describePorts(
+  reports: readonly PortReport[],
+  unansweredTasks: readonly UnansweredTask[] = [],
+): PortDescription {
   const failed = reports.filter(({ state }) => state === 'failed')
   const missing = new Set(
     failed.flatMap(({ isAddressMissing, hostAddress }) => (isAddressMissing && hostAddress) || []),
@@ -33,6 +41,7 @@ export function describePorts(reports: readonly PortReport[]): PortDescription {
       reason,
     }))
   return {
+    ...(unansweredTasks.length === 0 ? {} : { unansweredTasks }),
     ...(deafPorts.length === 0 ? {} : { deafPorts }),
     ...(missing.size === 0 ? {} : { missingAddresses: [...missing].slice(0, missingAddressesMax) }),
   }

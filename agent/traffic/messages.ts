@@ -14,6 +14,7 @@
 import { type ErrorEvent, errorEvents } from '../../core/base/error-events.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
 import type { Level, LogFields } from '../../core/base/log-record.ts'
+import type { RefusingTask, TaskFailures } from '../../core/object/port-check.ts'
 import type { HostStats, IngressStatus, PortOverflow } from '../../net/balance/ingress.ts'
 import type { AccessBatch, AccessLine } from '../../net/balance/web/access-batch.ts'
 import type {
@@ -39,7 +40,7 @@ import {
   timeMs,
   union,
 } from '../../net/wire/check.ts'
-import { readTotals, reportShape } from '../../net/wire/port-report.ts'
+import { readTotals, reportShape, unansweredTasks } from '../../net/wire/port-report.ts'
 import type { HeldSocket } from './socket-holder.ts'
 import type { TableChange } from './tables.ts'
 
@@ -145,6 +146,8 @@ export interface Reply {
   readonly ports?: readonly IngressStatus[]
   /** The listening sockets, if they have changed since the last reply. */
   readonly sockets?: readonly HeldSocket[]
+  /** The failing tasks, if they have changed since the last reply. An older process omits them. */
+  readonly failures?: TaskFailures
   readonly statistics?: Statistics
 }
 
@@ -208,6 +211,19 @@ const statistics = struct<Statistics>('statistics', {
   residentBytes: count(),
 })
 
+const failures = struct<TaskFailures>('failures', {
+  refusing: list(
+    struct<RefusingTask>('task', {
+      taskId: id,
+      port: count(),
+      failures: count(),
+      connections: count(),
+    }),
+    rowsMax,
+  ),
+  unanswered: unansweredTasks,
+})
+
 const question = struct<AuthQuestion>('question', { url: long, fields: list(long, 10_000) })
 const step = oneOf('resume', 'abort')
 
@@ -236,6 +252,7 @@ const shapes: Parameters<typeof union<Report>>[1] = {
     sockets: optional(
       list(struct<HeldSocket>('socket', { name, fd: count(), inode: count() }), rowsMax),
     ),
+    failures: optional(failures),
     statistics: optional(statistics),
   },
   want: { nodeId: id },

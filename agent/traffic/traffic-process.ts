@@ -4,6 +4,7 @@
 import { CodedError } from '../../core/base/error.ts'
 import type { NodeId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
+import { noTaskFailures } from '../../core/object/port-check.ts'
 import type { IngressStatus } from '../../net/balance/ingress.ts'
 import type { AccessBatch } from '../../net/balance/web/access-batch.ts'
 import { type AskOutside, OutsideCalls } from '../../net/balance/web/outside-calls.ts'
@@ -68,6 +69,7 @@ export class TrafficProcess {
   isServing = false
   isIdle = false
   ports: readonly IngressStatus[] = []
+  failures = noTaskFailures
   readonly tunnels = new Map<string, TunnelFacts>()
   /** The time for which the process has not responded, and the part of it that shows a hang. */
   silence = { totalMs: 0, hungMs: 0 }
@@ -220,6 +222,7 @@ export class TrafficProcess {
         this.silence = { totalMs: 0, hungMs: 0 }
         this.isIdle = report.isIdle
         this.ports = report.ports ?? this.ports
+        this.failures = report.failures ?? this.failures
         if (report.sockets !== undefined) onSockets(report.sockets)
         this.#questions.get(report.id)?.(report)
         return void this.#questions.delete(report.id)

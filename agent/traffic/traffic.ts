@@ -10,6 +10,7 @@ import { CodedError } from '../../core/base/error.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { HostTable } from '../../core/dispatch/host-table.ts'
+import { noTaskFailures, type TaskFailures } from '../../core/object/port-check.ts'
 import { type IngressRow, type IngressStatus, keyOf } from '../../net/balance/ingress.ts'
 import { ReturnRoutes } from '../../net/balance/return-routes.ts'
 import { within } from '../../net/base/abort.ts'
@@ -208,6 +209,11 @@ export class Traffic {
   /** Returns the ports with the tasks of this node, as the listening process has last reported them. */
   status(): readonly IngressStatus[] {
     return this.#supervisor.front?.ports ?? []
+  }
+
+  /** Returns the tasks to which connections fail, as the listening process has last reported them. */
+  failures(): TaskFailures {
+    return this.#supervisor.front?.failures ?? noTaskFailures
   }
 
   /** Brings `status` up to date. */

@@ -3,14 +3,19 @@
 // polled often, and then less often over time. Polling stops once the container listens on exactly
 // one port and has been running for a while.
 
-import { formatIp, isLoopback } from '../../core/base/address.ts'
+import { formatIp } from '../../core/base/address.ts'
+import { defined } from '../../core/base/defined.ts'
 import { equal } from '../../core/base/equal.ts'
 import type { TaskId } from '../../core/base/id.ts'
 import { limits } from '../../core/base/limits.ts'
 import type { WatchedContainer } from '../../core/machine/worker-events.ts'
+import { isOnLoopback, type OpenSocket } from '../../core/object/port-check.ts'
 import { type Listening, listeningSettleMs } from '../../core/object/task.ts'
 import { usualResolvers } from '../../net/dns/redirect.ts'
-import { listeningSockets } from '../../net/linux/netlink/listening-sockets.ts'
+import {
+  listeningSockets,
+  unconnectedUdpSockets,
+} from '../../net/linux/netlink/listening-sockets.ts'
 import type { Clock } from '../base/clock.ts'
 
 export interface ListenerWatchOptions {
@@ -82,12 +87,27 @@ export class ListenerWatch {
   }
 }
 
+/** Returns the sockets of a container's programs, or undefined if the container has exited. */
+export function containerSockets(
+  pid: number,
+  protocol: OpenSocket['protocol'],
+): readonly OpenSocket[] | undefined {
+  const sockets = protocol === 'tcp' ? listeningSockets(pid) : unconnectedUdpSockets(pid)
+  return sockets?.flatMap(({ ip, port, isIp6Only }) => {
+    // Java binds IPv6 sockets to mapped IPv4 addresses.
+    const isMapped = ip.version === 6 && ip.value >> 32n === 0xffffn
+    const address = formatIp(isMapped ? { version: 4, value: ip.value & 0xffff_ffffn } : ip)
+    // Ignore the DNS sockets that the engine and the agent open inside the container's namespace.
+    if (usualResolvers.includes(address)) return []
+    return { port, protocol, address, ...defined({ isIp6Only }) }
+  })
+}
+
 function readListening(pid: number): Listening | undefined {
-  // Ignore the DNS sockets that the engine and the agent open inside the container's namespace.
-  const sockets = listeningSockets(pid)?.filter(({ ip }) => !usualResolvers.includes(formatIp(ip)))
+  const sockets = containerSockets(pid, 'tcp')
   if (sockets === undefined) return undefined
   const portsOf = (isHidden: boolean): readonly number[] => {
-    const ports = sockets.filter(({ ip }) => isLoopback(ip) === isHidden).map(({ port }) => port)
+    const ports = sockets.filter((each) => isOnLoopback(each) === isHidden).map(({ port }) => port)
     return [...new Set(ports)].sort((a, b) => a - b).slice(0, limits.listeningPortsMax)
   }
   const ports = portsOf(false)

@@ -20,6 +20,7 @@ import type {
 } from '../../core/machine/worker.ts'
 import type { LocalTask } from '../../core/object/host-access.ts'
 import { isLeased, stopGraceMsOf } from '../../core/object/lease.ts'
+import type { RefusingTask } from '../../core/object/port-check.ts'
 import type { FailureCause, Task, TaskReport } from '../../core/object/task.ts'
 import type { StorageOrders } from '../../core/object/volume/storage-order.ts'
 import type { NodeVolumes } from '../../core/object/volume/volume.ts'
@@ -35,6 +36,7 @@ import { ContainerExitWatcher } from './container-exit-watcher.ts'
 import { DownloadWatch } from './download-watch.ts'
 import { HealthWatch } from './health-watch.ts'
 import { ListenerWatch } from './listener-watch.ts'
+import { PortWatch } from './port-watch.ts'
 
 /** The parts of the ingress proxy that the worker uses. */
 export interface IngressPort {
@@ -43,6 +45,7 @@ export interface IngressPort {
   readonly drain: (taskId: TaskId, deadlineMs: number) => Promise<void>
   /** Resolves when the tables are in effect. */
   readonly whenServing?: () => Promise<void>
+  readonly refusing?: () => readonly RefusingTask[]
 }
 
 /** The component that measures the resource usage of containers. */
@@ -103,6 +106,7 @@ export class WorkerHost {
   readonly #reports = new Map<TaskId, TaskReport>()
   readonly #ends: ContainerExitWatcher
   readonly #listeners: ListenerWatch
+  readonly #ports: PortWatch
   readonly #health: HealthWatch
   readonly #downloads: DownloadWatch
   /** Tasks whose client connections are being drained. */
@@ -130,6 +134,13 @@ export class WorkerHost {
       clock: options.clock,
       onSeen: (container, listening) =>
         this.#dispatch({ type: 'listenersSeen', nowMs: this.#nowMs(), ...container, listening }),
+    })
+    this.#ports = new PortWatch({
+      clock: options.clock,
+      containers: () => options.machine.checkedContainers(),
+      refusing: () => options.ingress.refusing?.() ?? [],
+      onChecked: ({ taskId, pid }, check) =>
+        this.#dispatch({ type: 'portsChecked', nowMs: this.#nowMs(), taskId, pid, check }),
     })
     this.#health = new HealthWatch({
       executor: options.executor,
@@ -247,6 +258,7 @@ export class WorkerHost {
     this.#closing.abort()
     this.#ends.close()
     this.#listeners.close()
+    this.#ports.close()
     this.#cancelReport?.()
     this.#cancelTimer?.()
     for (const controller of this.#running.values()) controller.abort()
@@ -295,12 +307,15 @@ export class WorkerHost {
       case 'report':
         this.#volumes = effect.volumes ?? this.#volumes
         this.#queue(effect.reports, effect.isUrgent)
+        this.#ports.refresh()
         return
       case 'serve':
         this.#options.ingress.setTable(effect.rows, effect.nodes)
+        this.#ports.refresh()
         return
       case 'serveHosts':
         this.#options.ingress.setHosts(effect.table)
+        this.#ports.refresh()
         return
       case 'watchListeners':
         this.#listeners.set(effect.containers)

@@ -72,6 +72,7 @@ const statusRules: Rules<TaskStatus, TaskContext> = {
   addresses: own,
   // This field causes only warnings about the task's own service.
   storage: own,
+  portCheck: own,
   // Other nodes send this port number to the worker when they forward client connections to the
   // worker. An incorrect port number is harmless, because the worker itself chooses the destination
   // address.
@@ -112,6 +113,8 @@ const descriptionRules: Rules<NodeDescription, Draft> = {
   findings: own,
   missingAddresses: own,
   floating: own,
+  // This field causes only warnings, and contains no text.
+  unansweredTasks: own,
   deafPorts: (ports, draft) => {
     const published = ports.filter((port) => isPublished(draft, port))
     return published.length === 0 ? undefined : published

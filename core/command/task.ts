@@ -51,6 +51,7 @@ function isNewer(had: TaskStatus, said: TaskStatus): boolean {
   if (stateRank(said.state) > stateRank(had.state)) return true
   if (said.state !== had.state) return false
   if (said.storage !== undefined && !equal(said.storage, had.storage)) return true
+  if (!equal(said.portCheck, had.portCheck)) return true
   // A different container ID means that the node restarted the task while it was disconnected.
   const isOther = said.container !== undefined && said.container.id !== had.container?.id
   const isListeningNews = said.listening !== undefined && !equal(said.listening, had.listening)

@@ -135,6 +135,7 @@ const rules: Rules<Task> = {
     addresses: clear,
     endpoints: clear,
     listening: clear,
+    portCheck: clear,
     storage: clear,
   },
   desiredState: clear,

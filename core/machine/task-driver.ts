@@ -17,6 +17,7 @@ import type { TaskId } from '../base/id.ts'
 import { minuteMs } from '../base/time.ts'
 import type { FailedCheck } from '../object/failed-check.ts'
 import type { ImageDownload } from '../object/image-download.ts'
+import type { PortCheck } from '../object/port-check.ts'
 import type { PortConfig } from '../object/service.ts'
 import {
   type ContainerStatus,
@@ -386,6 +387,17 @@ export function listenersSeen(
   const isSettled = nowMs - (status.runningSinceMs ?? nowMs) > listeningSettleMs
   if (isSettled && listening.ports.includes(soleListeningPort(driver) ?? 0)) return driver
   return { ...driver, status: { ...status, listening } }
+}
+
+/** Records or clears the faulty ports of the container with this main process. */
+export function portsChecked(
+  driver: TaskDriver,
+  { pid, check }: { readonly pid: number; readonly check: PortCheck | undefined },
+): TaskDriver {
+  const { portCheck: before, ...status } = driver.status
+  if (pid !== driver.started?.container.pid || status.state !== 'running') return driver
+  if (equal(check, before)) return driver
+  return { ...driver, status: { ...status, ...defined({ portCheck: check }) } }
 }
 
 /** A task's container, as described in the list of containers that the executor returns. */

@@ -12,6 +12,7 @@ import type { FailedCheck } from '../object/failed-check.ts'
 import type { LocalTask } from '../object/host-access.ts'
 import type { ImageDownload } from '../object/image-download.ts'
 import type { IngressPolicy } from '../object/ingress-policy.ts'
+import type { PortCheck } from '../object/port-check.ts'
 import type { PortProtocol } from '../object/service.ts'
 import type { Listening, Task, TaskReport } from '../object/task.ts'
 import type { Reservation } from '../object/volume/reservation.ts'
@@ -120,6 +121,12 @@ export type WorkerEvent =
       readonly type: 'listenersSeen'
       readonly nowMs: number
       readonly listening: Listening
+    } & WatchedContainer)
+  /** The result of port-checks.ts for a container. It is undefined if all ports work. */
+  | ({
+      readonly type: 'portsChecked'
+      readonly nowMs: number
+      readonly check: PortCheck | undefined
     } & WatchedContainer)
 
 export type WorkerEffect =

@@ -29,6 +29,7 @@ import { noOrders, type StorageOrders } from '../object/volume/storage-order.ts'
 import type { NodeVolumes } from '../object/volume/volume.ts'
 import { decideRestart } from '../schedule/restart-policy.ts'
 import { OverlayView } from './overlay-view.ts'
+import { type CheckedContainer, checkedContainer } from './port-checks.ts'
 import { PublishedPorts } from './published-ports.ts'
 import { ServedHosts } from './served-hosts.ts'
 import { addressWait } from './task-addresses.ts'
@@ -47,6 +48,7 @@ import {
   newDriver,
   nextStep,
   type OperationName,
+  portsChecked,
   reassign,
   renew,
   restarted,
@@ -157,6 +159,12 @@ export class WorkerMachine {
     return [...this.#drivers.values()].flatMap(({ task, started, exit }) =>
       started === undefined || exit !== undefined ? [] : [{ task, container: started.container }],
     )
+  }
+
+  /** Returns the serving containers to which a published port or a domain leads. */
+  checkedContainers(): readonly CheckedContainer[] {
+    const { mesh } = this.#ports
+    return [...this.#drivers.values()].flatMap((driver) => checkedContainer(driver, mesh) ?? [])
   }
 
   /** Whether the engine's containers have been listed and matched with their tasks. */
@@ -307,6 +315,9 @@ export class WorkerMachine {
         return
       case 'listenersSeen':
         this.#update(event.taskId, (driver) => listenersSeen(driver, event, event.nowMs))
+        return
+      case 'portsChecked':
+        this.#update(event.taskId, (driver) => portsChecked(driver, event))
         return
       default:
         unreachable(event)

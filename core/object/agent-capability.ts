@@ -86,6 +86,9 @@ export const agentCapabilities = {
   /** Only the built-in runtime announces this, because Docker has always had volume options. */
   'volume-options': plugin,
 
+  /** The node keeps `portCheck` in the status of its tasks up to date. */
+  'port-checks': plugin,
+
   'floating-holder': field('floating'),
   'path-reports': field('paths'),
   'self-upgrade': field('executable'),

@@ -6,6 +6,7 @@ import type { CredentialId, NodeId } from '../base/id.ts'
 import { hourMs } from '../base/time.ts'
 import type { FloatingReport } from './floating-address.ts'
 import type { Labels, Meta } from './meta.ts'
+import type { UnansweredTask } from './port-check.ts'
 import type { ExecutableReport } from './upgrade.ts'
 import type { DataReport } from './volume/data-report.ts'
 
@@ -198,6 +199,8 @@ export interface NodeDescription {
   readonly network?: NetworkDescription
   /** The published ports on which the node cannot listen. Absent if there are none. */
   readonly deafPorts?: readonly UnavailablePort[]
+  /** The tasks, on any node, that do not answer this node's proxy. Absent if there are none. */
+  readonly unansweredTasks?: readonly UnansweredTask[]
   /**
    * The addresses that published ports are bound to and that the node does not have. This is normal
    * if another node has the address.

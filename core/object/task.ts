@@ -16,6 +16,7 @@ import type { ImageDownload } from './image-download.ts'
 import type { Labels, Meta } from './meta.ts'
 import type { NetworkAttachment } from './network.ts'
 import type { GenericResource } from './node.ts'
+import type { PortCheck } from './port-check.ts'
 import type { PortConfig, Service, TaskSpec } from './service.ts'
 import type { TaskStorage } from './volume/task-storage.ts'
 import type { TaskVolume } from './volume/volume.ts'
@@ -137,6 +138,11 @@ export interface TaskStatus {
    * port.
    */
   readonly listening?: Listening
+  /**
+   * Present while a published port or a domain leads to a port that does not work. Older workers
+   * never report it, and older managers ignore it.
+   */
+  readonly portCheck?: PortCheck
   /**
    * Where the container stores data outside named volumes. Absent until the container has started,
    * and if it has no such data. Older workers never report it, and older managers ignore it.

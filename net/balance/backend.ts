@@ -13,7 +13,9 @@
 // Client affinity uses rendezvous hashing. Every node makes the same choice without coordination.
 // When a task is added or removed, only that task's share of the clients moves.
 
+import { type FailureSeries, withFailure } from '../../core/base/failure-series.ts'
 import type { NodeId, TaskId } from '../../core/base/id.ts'
+import type { TaskProtocol } from '../../core/object/domains/host-route.ts'
 import { defaultIngressPolicy, type IngressPolicy } from '../../core/object/ingress-policy.ts'
 import type { PortTotals } from '../../core/object/port-report.ts'
 import type { HiddenReason } from './client-address.ts'
@@ -101,6 +103,8 @@ export interface TaskBackend {
   backoffUntilMs: number
   breaksInRow: number
   avoidedUntilMs: number
+  /** The web proxy's failed requests since the task's last valid response. */
+  unanswered: { readonly protocol: TaskProtocol; readonly series: FailureSeries } | undefined
 }
 
 /**
@@ -305,6 +309,12 @@ export function noteBreak(backend: TaskBackend, nowMs: number): void {
   backend.avoidedUntilMs = nowMs + Math.min(backoffMsMin * 2 ** beyond, backoffMsMax)
 }
 
+/** Records a connection of the web proxy on which the task has sent no valid response. */
+export function noteUnanswered(backend: TaskBackend, protocol: TaskProtocol, nowMs: number): void {
+  const before = backend.unanswered?.protocol === protocol ? backend.unanswered.series : undefined
+  backend.unanswered = { protocol, series: withFailure(before, nowMs) }
+}
+
 /** Reports whether the backend has no open connections and no connection attempts in progress. */
 export function isUnused(backend: TaskBackend): boolean {
   return backend.flows.size === 0 && backend.connecting === 0
@@ -415,5 +425,6 @@ function makeBackend(key: string, place: BackendAddress): TaskBackend {
     backoffUntilMs: 0,
     breaksInRow: 0,
     avoidedUntilMs: 0,
+    unanswered: undefined,
   }
 }

@@ -19,6 +19,7 @@ import type { TaskId } from '../../core/base/id.ts'
 import type { Log } from '../../core/base/log-record.ts'
 import type { HostTable } from '../../core/dispatch/host-table.ts'
 import { defaultIngressPolicy, type IngressPolicy } from '../../core/object/ingress-policy.ts'
+import type { TaskFailures } from '../../core/object/port-check.ts'
 import type { PortReport, PortTotals } from '../../core/object/port-report.ts'
 import { listenerKey, type PortProtocol } from '../../core/object/service.ts'
 import {
@@ -47,6 +48,7 @@ import {
   type ProtocolPort,
 } from './published-port.ts'
 import type { TaskConnector } from './task-connector.ts'
+import { taskFailuresOf } from './task-failures.ts'
 import { type HostPort, Hosts, type HostsOptions } from './web/hosts.ts'
 import type { Publisher, Scheme } from './web/web-messages.ts'
 
@@ -83,6 +85,8 @@ export interface Ingress {
    * 80 and 443, without statistics. The scope `local` omits the tasks of other nodes.
    */
   readonly status: (scope?: 'all' | 'local') => readonly IngressStatus[]
+  /** Returns the tasks to which TCP connections or requests currently fail. */
+  readonly failures: () => TaskFailures
   /** Returns the statistics of the services that have host names. */
   readonly hostStats: () => readonly HostStats[]
   /** Returns what each TCP port, including ports 80 and 443, has lost because it was full. */
@@ -215,6 +219,13 @@ class NodeIngress {
       },
       drain: (taskId, deadlineMs) => this.#drain(taskId, deadlineMs),
       status: (scope = 'all') => this.#status(scope),
+      failures: () => {
+        const owners = this.#owners().filter((owner) => !(owner instanceof UdpPort))
+        return taskFailuresOf(
+          owners.flatMap(({ pool }) => pool.all()),
+          this.#clock.nowMs(),
+        )
+      },
       hostStats: () => this.#hostUsage(),
       overflows: () => [...this.#entries.values()].flatMap(overflowOf),
       carry: async (to, client, onConnected) => {

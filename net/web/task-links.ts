@@ -42,6 +42,7 @@ export interface TaskLink {
   readonly taskId: TaskId
   /** The task's node. It is undefined if the task runs on this node. */
   readonly nodeId: NodeId | undefined
+  readonly protocol: TaskProtocol
   readonly connection: TaskConnection
   readonly stream: SocketStream
   /** True if the link has exceeded its service's idle timeout. */
@@ -210,6 +211,7 @@ export class TaskLinks {
     const link: TaskLink = {
       taskId,
       nodeId,
+      protocol,
       connection,
       stream,
       isTimedOut: false,
@@ -222,13 +224,16 @@ export class TaskLinks {
     return link
   }
 
-  #reportLink(id: number, { stream }: TaskLink, end: UseReport['end']): void {
+  #reportLink(id: number, link: TaskLink, end: UseReport['end']): void {
+    const { stream, hasAnswered, hasFailed, protocol } = link
     this.#report({
       type: 'used',
       id,
       bytesIn: stream.sentBytes,
       bytesOut: stream.receivedBytes,
       end,
+      hasAnswered,
+      failedProtocol: hasFailed ? protocol : undefined,
     })
     stream.sentBytes = 0
     stream.receivedBytes = 0

@@ -1,9 +1,17 @@
-// A node's report on its published ports, sent as JSON on a stream. Every field is validated, so that one faulty
+// A node's reports on its published ports and on the ports of its tasks. Every field is validated, so that one faulty
 // node cannot break the metrics of all the others.
 
+import { formatIp, parseIp } from '../../core/base/address.ts'
 import { CodedError } from '../../core/base/error.ts'
 import { limits } from '../../core/base/limits.ts'
 import { sanitizeText } from '../../core/base/text.ts'
+import {
+  type OpenSocket,
+  type PortCheck,
+  type PortFault,
+  portCheckItemsMax,
+  type UnansweredTask,
+} from '../../core/object/port-check.ts'
 import type { BackendReport, PortReport, PortTotals } from '../../core/object/port-report.ts'
 import {
   count,
@@ -78,6 +86,31 @@ export const reportShape: Shape<PortReport> = {
   totals: readTotals,
   backends: list(backend, limits.replicasMax),
 }
+
+const port = count(0, limits.portMax)
+const protocol = oneOf('tcp', 'udp')
+const address = refine(shown(textMax), (text) => {
+  const ip = parseIp(text)
+  if (ip === undefined) throw invalid('address', `is ${text}, must be an IP address`)
+  return formatIp(ip)
+})
+
+export const readPortCheck = struct<PortCheck>('portCheck', {
+  faults: list(
+    struct<PortFault>('fault', { port, protocol, isOpen: flag, isFailing: flag }),
+    portCheckItemsMax,
+  ),
+  sockets: list(
+    struct<OpenSocket>('socket', { port, protocol, address, isIp6Only: optional(flag) }),
+    portCheckItemsMax,
+  ),
+  hasOpenedAny: flag,
+})
+
+export const unansweredTasks = list(
+  struct<UnansweredTask>('task', { taskId: id, port, protocol: oneOf('http', 'https', 'h2c') }),
+  portCheckItemsMax,
+)
 
 const report = struct<PortReport>('report', reportShape)
 

@@ -97,6 +97,7 @@ import {
   union,
 } from './check.ts'
 import { readDataReport } from './data-messages.ts'
+import { readPortCheck, unansweredTasks } from './port-report.ts'
 import { readEpoch } from './raft-messages.ts'
 
 /** The size limit of a member table, including its signature. */
@@ -389,6 +390,7 @@ const nodeDescription = struct<NodeDescription>('description', {
   hasSlotAddresses: optional(flag),
   listenPort: optional(portNumber),
   deafPorts: optional(list(unavailablePort, unavailablePortsMax)),
+  unansweredTasks: optional(unansweredTasks),
   missingAddresses: optional(ipAddresses(missingAddressesMax)),
   floating: optional(list(floatingReport, floatingAddressesMax)),
   fullDisk: optional(struct<FullDisk>('fullDisk', { percent: count(0, 100), freeBytes: count() })),
@@ -496,6 +498,7 @@ const taskStatus = struct<TaskStatus>('status', {
   listening: optional(
     struct<Listening>('listening', { ports: listeningPorts, loopbackPorts: listeningPorts }),
   ),
+  portCheck: optional(readPortCheck),
   storage: optional(taskStorage),
 })
 

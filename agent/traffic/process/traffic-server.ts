@@ -55,7 +55,7 @@ export class TrafficServer {
   #isHolding = false
   #isProven = false
   /** What the current agent knows from earlier replies. */
-  #reported: Pick<Reply, 'ports' | 'sockets'> = {}
+  #reported: Pick<Reply, 'ports' | 'sockets' | 'failures'> = {}
 
   /** `clock.nowMs` must not be stepped. */
   constructor({ build, clock }: { readonly build: string; readonly clock: Clock }) {
@@ -180,12 +180,14 @@ export class TrafficServer {
     channel?.send({ type: 'reply', id, isIdle: this.#isIdle, ...news, ...defined({ statistics }) })
   }
 
-  #news(): Pick<Reply, 'ports' | 'sockets'> {
+  #news(): Pick<Reply, 'ports' | 'sockets' | 'failures'> {
     const before = this.#reported
     const ports = this.#ingress.status('local')
     const sockets = this.#sockets().map(({ name, fd }) => ({ name, fd, inode: fstatSync(fd).ino }))
-    this.#reported = { ports, sockets }
+    const failures = this.#ingress.failures()
+    this.#reported = { ports, sockets, failures }
     return {
+      ...(equal(failures, before.failures) ? {} : { failures }),
       ...(equal(ports, before.ports) ? {} : { ports }),
       ...(equal(sockets, before.sockets) ? {} : { sockets }),
     }

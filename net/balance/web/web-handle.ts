@@ -7,7 +7,13 @@ import type { Log } from '../../../core/base/log-record.ts'
 import type { HostTable } from '../../../core/dispatch/host-table.ts'
 import { hasAes } from '../../linux/features.ts'
 import type { SocketAddress } from '../../linux/sockets/socket-address.ts'
-import { type ClientFlow, noteBreak, noteResponse, type TaskBackend } from '../backend.ts'
+import {
+  type ClientFlow,
+  noteBreak,
+  noteResponse,
+  noteUnanswered,
+  type TaskBackend,
+} from '../backend.ts'
 import type { Overflow } from '../client-admission.ts'
 import type { Descriptors } from '../descriptors.ts'
 import type { RelayTools } from '../relay-tools.ts'
@@ -230,11 +236,13 @@ export class WebHandle {
     return true
   }
 
-  #recordUse({ id, bytesIn, bytesOut, end }: UseReport): void {
+  #recordUse({ id, bytesIn, bytesOut, end, hasAnswered, failedProtocol }: UseReport): void {
     const lent = this.#lent.get(id)
     if (end !== undefined) this.#lent.delete(id)
     if (lent?.joined === undefined) return lent?.pending?.cancel()
     const { backend, flow, release, isStream } = lent.joined
+    if (hasAnswered === true) backend.unanswered = undefined
+    else if (failedProtocol) noteUnanswered(backend, failedProtocol, this.#options.clock.nowMs())
     if (release === undefined) {
       backend.bytesIn += bytesIn
       backend.bytesOut += bytesOut

@@ -12,6 +12,7 @@
 import type { NodeId, TaskId } from '../../../core/base/id.ts'
 import type { Log } from '../../../core/base/log-record.ts'
 import type { HostSite } from '../../../core/dispatch/host-table.ts'
+import type { TaskProtocol } from '../../../core/object/domains/host-route.ts'
 import type { IngressPolicy } from '../../../core/object/ingress-policy.ts'
 import type { SocketAddress } from '../../linux/sockets/socket-address.ts'
 import type { Overflow } from '../client-admission.ts'
@@ -143,6 +144,10 @@ export interface UseReport {
    * first response. `aborted` means that the client gave up.
    */
   readonly end: 'closed' | 'aborted' | 'unanswered' | undefined
+  /** True if the task has sent a valid response on this connection. */
+  readonly hasAnswered?: boolean
+  /** The protocol in which a request on this connection has failed without any response. */
+  readonly failedProtocol?: TaskProtocol | undefined
 }
 
 export type WebReport =

@@ -7,7 +7,7 @@
 //    0: 0100007F:0BB8 00000000:0000 0A 00000000:00000000 00:00000000 00000000   0       0 51966
 //
 // These files list the listening sockets first. Reading stops after them, which skips the thousands
-// of connections that a server may have.
+// of connections that a server may have. The files for UDP have the same columns, but no order.
 
 import { closeSync } from 'node:fs'
 import { endianness } from 'node:os'
@@ -18,6 +18,7 @@ import { AF_INET, AF_INET6 } from '../constants.ts'
 import { openSync, readSync } from '../kernel-files.ts'
 import { closeNamespace, inNamespace, openNamespace } from '../namespace.ts'
 import { decodeIp } from '../sockets/ip-bytes.ts'
+import { parseAttributes } from './netlink-message.ts'
 import { NetlinkSocket } from './netlink-socket.ts'
 import { protocolNumbers } from './nft-value.ts'
 
@@ -25,13 +26,19 @@ export interface ListeningSocket {
   readonly ip: Ip
   readonly port: number
   readonly inode: string
+  /** Set for a socket on "::" that accepts no IPv4 clients. Only sock_diag reveals this. */
+  readonly isIp6Only?: true
 }
 
+const TCP_CLOSE = 7
 const TCP_LISTEN = 10
+const INET_DIAG_SKV6ONLY = 11
 const NETLINK_SOCK_DIAG = 4
 const SOCK_DIAG_BY_FAMILY = 20
 /** The size of struct inet_diag_req_v2. */
 const requestBytes = 56
+/** The size of struct inet_diag_msg, which the attributes follow. */
+const replyBytes = 72
 const chunkBytes = 4_096
 
 /**
@@ -75,22 +82,34 @@ function askFamily(socket: NetlinkSocket, family: number): readonly ListeningSoc
   const request = { type: SOCK_DIAG_BY_FAMILY, flags: 0, header, attributes: [] }
   // In struct inet_diag_msg, the port is at byte offset 4, the address at offset 8 and the inode at
   // offset 68.
-  return socket.dump('list listening sockets', request).flatMap((body) => {
-    const ip = parseIp(decodeIp(body.subarray(8, family === AF_INET ? 12 : 24)) ?? '')
-    return ip === undefined
-      ? []
-      : [{ ip, port: body.readUInt16BE(4), inode: `${body.readUInt32LE(68)}` }]
-  })
+  return socket
+    .dump('list listening sockets', request)
+    .flatMap((body): readonly ListeningSocket[] => {
+      const ip = parseIp(decodeIp(body.subarray(8, family === AF_INET ? 12 : 24)) ?? '')
+      if (ip === undefined) return []
+      const found = { ip, port: body.readUInt16BE(4), inode: `${body.readUInt32LE(68)}` }
+      const option = parseAttributes(body.subarray(replyBytes)).get(INET_DIAG_SKV6ONLY)
+      return [ip.value === 0n && option?.[0] === 1 ? { ...found, isIp6Only: true } : found]
+    })
 }
 
 /** Lists the sockets from /proc only. */
 export function readListeningSockets(pid: number | 'self'): readonly ListeningSocket[] | undefined {
-  const ip4 = readTable(`/proc/${pid}/net/tcp`)
-  // A kernel without IPv6 has no such file.
-  return ip4 && [...ip4, ...(readTable(`/proc/${pid}/net/tcp6`) ?? [])]
+  return readTables(`/proc/${pid}/net/tcp`, TCP_LISTEN)
 }
 
-function readTable(path: string): readonly ListeningSocket[] | undefined {
+/** Lists the UDP sockets that receive from any sender. Returns undefined like `listeningSockets`. */
+export function unconnectedUdpSockets(pid: number): readonly ListeningSocket[] | undefined {
+  return readTables(`/proc/${pid}/net/udp`, TCP_CLOSE)
+}
+
+function readTables(path: string, wanted: number): readonly ListeningSocket[] | undefined {
+  const ip4 = readTable(path, wanted)
+  // A kernel without IPv6 has no such file.
+  return ip4 && [...ip4, ...(readTable(`${path}6`, wanted) ?? [])]
+}
+
+function readTable(path: string, wanted: number): readonly ListeningSocket[] | undefined {
   let fd: number | undefined
   try {
     fd = openSync(path, 'r')
@@ -98,7 +117,10 @@ function readTable(path: string): readonly ListeningSocket[] | undefined {
     for (const line of linesOf(fd)) {
       const [, local = '', , state, , , , , , inode = ''] = line.trim().split(/\s+/)
       if (local === 'local_address') continue
-      if (Number.parseInt(state ?? '', 16) !== TCP_LISTEN) break
+      if (Number.parseInt(state ?? '', 16) !== wanted) {
+        if (wanted === TCP_LISTEN) break
+        continue
+      }
       const [address = '', port = ''] = local.split(':')
       const ip = parseAddress(address)
       if (ip !== undefined) sockets.push({ ip, port: Number.parseInt(port, 16), inode })

@@ -6,7 +6,9 @@ import { once } from 'node:events'
 import { createInterface } from 'node:readline'
 import t, { type Test } from 'tap'
 import { ListenerWatch } from '../../../agent/worker/listener-watch.ts'
+import { PortWatch } from '../../../agent/worker/port-watch.ts'
 import { asId, type TaskId } from '../../../core/base/id.ts'
+import type { PortCheck } from '../../../core/object/port-check.ts'
 import type { Listening } from '../../../core/object/task.ts'
 import {
   askListeningSockets,
@@ -18,12 +20,15 @@ t.setTimeout(120_000)
 
 /**
  * A program that reads "HOST PORT" lines. For each line, it listens on that address, connects to it
- * 100 times, and prints "done".
+ * 100 times, and prints "done". The host "udp" opens a UDP port, and "send" sends a datagram to one.
  */
 const program = `
 const net = require('node:net')
 require('node:readline').createInterface({ input: process.stdin }).on('line', (line) => {
   const [host, port] = line.split(' ')
+  const udp = require('node:dgram').createSocket('udp4')
+  if (host === 'udp') return udp.bind(+port, () => console.log('done'))
+  if (host === 'send') return udp.send('x', +port, () => udp.close(() => console.log('done')))
   let count = 0
   net.createServer(() => ++count === 100 && console.log('done')).listen({ host, port, ipv6Only: true }, () => {
     for (let at = 0; at < 100; at++) net.connect({ host, port })
@@ -99,7 +104,14 @@ t.test('sock_diag and the /proc fallback return the same sockets', async (t) => 
     asked?.map(({ port }) => port),
     [81, 82],
   )
-  t.strictSame(readListeningSockets(pid), asked)
+  t.same(
+    asked?.map(({ isIp6Only }) => isIp6Only),
+    [undefined, true],
+  )
+  t.strictSame(
+    readListeningSockets(pid),
+    asked?.map(({ isIp6Only: _, ...socket }) => socket),
+  )
 })
 
 t.test('a container that is no longer watched is not polled', async (t) => {
@@ -108,3 +120,37 @@ t.test('a container that is no longer watched is not polled', async (t) => {
   clock.advance(5_000)
   t.same(seen, [])
 })
+
+t.test(
+  'ports for the wrong IP version or protocol are found, and so are their UDP clients',
+  async (t) => {
+    const { child, clock, listen } = await openWatch(t)
+    await listen('::', 80)
+    await listen('udp', 53)
+    const tcp = [80, 53].map((port) => ({ port, protocol: 'tcp', isDirect: false }) as const)
+    const udp = [80, 53].map((port) => ({ port, protocol: 'udp', isDirect: true }) as const)
+    const container = { taskId: asId<TaskId>('task'), pid: child.pid ?? 0, addresses: ['10.0.0.2'] }
+    let check: PortCheck | undefined
+    const watch = new PortWatch({
+      clock,
+      containers: () => [{ ...container, targets: [...tcp, ...udp] }],
+      refusing: () => [],
+      onChecked: (_, result) => {
+        check = result
+      },
+    })
+    const faults = () => check?.faults.map((it) => `${it.port}/${it.protocol} ${it.isFailing}`)
+    watch.refresh()
+    clock.advance(60_000)
+    t.same(faults(), ['80/tcp false', '53/tcp false', '80/udp false'])
+    t.same(check?.sockets, [
+      { port: 53, protocol: 'udp', address: '0.0.0.0' },
+      { port: 80, protocol: 'tcp', address: '::', isIp6Only: true },
+    ])
+    for (let round = 0; round < 3; round++) {
+      await listen('send', 80)
+      clock.advance(20_000)
+    }
+    t.same(faults(), ['80/udp true', '80/tcp false', '53/tcp false'])
+  },
+)
