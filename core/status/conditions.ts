@@ -30,6 +30,7 @@ import { findSourceConditions } from './source-conditions.ts'
 import { findStackConditions } from './stack-conditions.ts'
 import { findTargetConditions } from './target-conditions.ts'
 import { findTokenConditions } from './token-conditions.ts'
+import { findTrafficConditions } from './traffic-conditions.ts'
 import { findTrustConditions } from './trust-conditions.ts'
 import { findUnprotectedConditions } from './unprotected-conditions.ts'
 import { findUpgradeConditions } from './upgrade-conditions.ts'
@@ -65,6 +66,7 @@ const finders: readonly Finder[] = [
     kinds: ['task-fails', 'task-waits', 'update', 'service'],
     find: findServiceConditions,
   },
+  { area: 'traffic', kinds: ['traffic', 'host'], find: findTrafficConditions },
   { area: "Docker's socket", kinds: ['service'], find: findSocketConditions },
   { area: 'image updates', kinds: ['image-update'], find: findImageConditions },
   { area: 'stacks', kinds: ['stack'], find: findStackConditions },

@@ -172,6 +172,16 @@ export const conditionKinds = {
       was: 'could not listen on a port',
     },
   },
+  /** The connections to a published port keep failing at a task. For a domain, the kind is `host`. */
+  traffic: {
+    summary: 'connections to a published port are failing',
+    // A port scan or a slow start is over before the delay ends (core/base/failure-series.ts).
+    alert: {
+      delayMs: 3 * minuteMs,
+      over: 'no longer has failing connections',
+      was: 'had failing connections',
+    },
+  },
   /** A floating address has no holder or several, or another machine uses it. */
   address: {
     summary: 'a floating address is not working',

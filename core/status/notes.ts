@@ -1,7 +1,10 @@
 // Finds the facts that `agent status` mentions although they are not problems: the checks that an
 // older agent makes impossible, the updates that were rolled back automatically, the tasks without a
-// route out, the nodes that an upgrade has left behind, and recent stalls and dropouts.
+// route out, the ports that a firewall blocks, the nodes that an upgrade has left behind, and recent
+// stalls and dropouts.
 
+import { blockedPortsOf } from '../object/blocked-ports.ts'
+import { nodeName } from '../object/node.ts'
 import type { Service } from '../object/service.ts'
 import type { View } from '../store/view.ts'
 import type { StatusContext } from './condition.ts'
@@ -14,7 +17,11 @@ import { formatNames } from './wording.ts'
 
 export function notesOf(view: View, context: StatusContext): readonly string[] {
   const { alone, managerVerdict, leaderReport } = context
-  const notes = [...pairNotes(view, context), ...floatingNotes(view, context)]
+  const notes = [
+    ...pairNotes(view, context),
+    ...floatingNotes(view, context),
+    ...firewallNotes(view),
+  ]
   if (alone?.type === 'worker' && managerVerdict?.type === 'unsupported') {
     notes.push(
       'The other nodes and their tasks were not checked, because the manager of this node runs an older version. Run "agent status" on a manager.',
@@ -38,6 +45,24 @@ export function notesOf(view: View, context: StatusContext): readonly string[] {
     if (losses) notes.push(`${losses.join(' ')} The next update of the service removes this note.`)
   }
   return [...notes, ...outboundNotes(view), ...upgradeNotes(view), ...strainNotes(view, context)]
+}
+
+/** A blocked port is no problem, because the operator may have closed it on purpose. */
+function firewallNotes(view: View): readonly string[] {
+  const blocked = view
+    .all('node')
+    .filter(({ status }) => status.state !== 'down')
+    .flatMap((node) =>
+      (node.description?.findings ?? []).flatMap(({ text, remedy }) => {
+        const ports = blockedPortsOf(text)
+        return ports === undefined ? [] : { name: nodeName(node), ports, remedy }
+      }),
+    )
+  const groups = Map.groupBy(blocked, ({ ports, remedy }) => `${ports} ${remedy}`)
+  return [...groups.values()].map((same) => {
+    const names = formatNames(same.map(({ name }) => name).sort())
+    return `The firewall on ${names} has no rule that allows the published ${same[0]?.ports}, so other machines may be unable to connect. Suggested fix there: ${same[0]?.remedy}`
+  })
 }
 
 /**

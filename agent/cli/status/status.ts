@@ -3,6 +3,7 @@
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
 import { sanitizeText } from '../../../core/base/text.ts'
+import { blockedPortsOf } from '../../../core/object/blocked-ports.ts'
 import {
   applyChange,
   type ConditionRow,
@@ -163,11 +164,14 @@ function below({ Kind, Follows, Help, Command }: ConditionRow): readonly string[
 
 /**
  * Summarizes the warnings from `agent doctor` in one line. One line is enough, because these
- * warnings do not count as problems and rarely change.
+ * warnings do not count as problems and rarely change. Blocked ports have their own note.
  */
 function warningLines(nodes: readonly NodeRow[]): readonly string[] {
   const names = nodes
-    .filter(({ State, Limits = [] }) => State !== 'down' && Limits.length > 0)
+    .filter(
+      ({ State, Limits = [] }) =>
+        State !== 'down' && Limits.some(({ Text }) => blockedPortsOf(Text) === undefined),
+    )
     .map(({ Name }) => Name)
   if (names.length === 0) return []
   const shown =
@@ -199,7 +203,7 @@ export async function warnOfTasks(
     throw error
   })
   const isAsked = ({ Kind, ServiceID = '-' }: ConditionRow['Follows'][number]): boolean =>
-    ['task-fails', 'task-waits', 'update', 'service'].includes(Kind) &&
+    ['task-fails', 'task-waits', 'update', 'service', 'traffic'].includes(Kind) &&
     serviceIds.some((id) => id.startsWith(ServiceID))
   const messages: string[] = []
   for (const row of Conditions) {
