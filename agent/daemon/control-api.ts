@@ -54,6 +54,7 @@ import type { Damages } from '../storage/damage.ts'
 import { formatUnlockKey, makeUnlockKey, parseUnlockKey } from '../storage/keystore.ts'
 import type { Traffic } from '../traffic/traffic.ts'
 import type { Embedded } from './embedded.ts'
+import { exposedPorts } from './firewall-watch.ts'
 import type { LocalNode } from './local-node.ts'
 import { nodeMetrics } from './metrics.ts'
 import { ownNode } from './own-node.ts'
@@ -173,7 +174,7 @@ export class LocalControlApi implements ControlApi {
 
   /** Returns the warnings of /info that the node description does not already contain. */
   #warnings(): readonly string[] {
-    const lacks = this.kernelLacks().filter(
+    const lacks = this.kernelLacks([]).filter(
       (text) => !text.startsWith('No overlay networks') && !this.#uncovered().includes(text),
     )
     return [...this.damages(), ...lacks]
@@ -417,7 +418,7 @@ export class LocalControlApi implements ControlApi {
     return this.#options.traffic.isServing
   }
 
-  kernelLacks(): readonly string[] {
+  kernelLacks(published = exposedPorts(this.#options.traffic.status())): readonly string[] {
     const nowMs = this.nowMs()
     if (this.#lacks === undefined || nowMs - this.#lacks.atMs > lacksKeptMs) {
       const { missing, limited } = linuxFeatures()
@@ -435,7 +436,7 @@ export class LocalControlApi implements ControlApi {
     return [
       ...this.#lacks.ofNetworks,
       ...this.#uncovered(),
-      ...this.#closedPorts(),
+      ...this.#closedPorts(published),
       ...this.#lacks.rest,
     ]
   }
@@ -449,20 +450,13 @@ export class LocalControlApi implements ControlApi {
 
   /**
    * Returns warnings about ports that the firewall blocks. It checks the manager's port and the
-   * published ports.
+   * given ports.
    */
-  #closedPorts(): readonly string[] {
+  #closedPorts(published: readonly number[]): readonly string[] {
     const { node } = this.#local
     if (node === undefined || !linuxFeatures().hasNftables) return []
     const own = node.isManager ? [parseHostPort(node.identity.listenAddress).port] : []
-    // A firewall rule is not needed for a port that other machines cannot reach on this node.
-    const reachable = this.#options.traffic
-      .status()
-      .filter(
-        ({ hostAddress = '', isAddressMissing }) =>
-          !isAddressMissing && !/^(127\.|::1$)/.test(hostAddress),
-      )
-    return closedPorts([...own, ...reachable.map(({ port }) => port)])
+    return closedPorts([...own, ...published])
   }
 
   damages(): readonly string[] {

@@ -35,6 +35,7 @@ import type { Fate } from '../traffic/messages.ts'
 import { Traffic } from '../traffic/traffic.ts'
 import type { Installation } from '../upgrade/contracts.ts'
 import { LocalControlApi } from './control-api.ts'
+import { watchFirewall } from './firewall-watch.ts'
 import { loadKernelModules } from './kernel-modules.ts'
 import { LocalNode } from './local-node.ts'
 import { initKind, isUnit } from './own-service.ts'
@@ -142,6 +143,7 @@ async function startParts(
     longestPauseMs: () => Math.max(longestPauseMs(), longestDiskStallMs()),
     stateDirectory: config.stateDirectory,
     init: initKind(),
+    firewall: watchFirewall(() => traffic.status(), clock.steadyMs),
     errors: () => {
       checkMemory()
       return [errors, damages, socketMounts, bugs].flatMap((each) => each.findings())

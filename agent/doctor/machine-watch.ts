@@ -30,6 +30,8 @@ export interface MachineWatchOptions {
   readonly clock: Pick<Clock, 'steadyMs'>
   /** Returns the errors of the running agent that have not ended. */
   readonly errors: () => readonly Finding[]
+  /** Returns the finding about blocked published ports. Without `isFresh`, it may be minutes old. */
+  readonly firewall?: (isFresh: boolean) => readonly Finding[]
   /** Returns the longest stall of the main thread or of a disk in the last hour. */
   readonly longestPauseMs: () => number
 }
@@ -97,7 +99,7 @@ export async function createMachineWatch(options: MachineWatchOptions): Promise<
   })
   const stateWith = (fullDisk: FullDisk | undefined, found: readonly Finding[]): MachineState => {
     const point = orAsBefore(undefined, () => findReadOnly([stateDirectory, ...otherDirectories]))
-    const all = [...errors(), ...found]
+    const all = [...errors(), ...found, ...(options.firewall?.(false) ?? [])]
     const pauseMs = longestPauseMs()
     return {
       ...(point === undefined
@@ -120,6 +122,7 @@ export async function createMachineWatch(options: MachineWatchOptions): Promise<
     examine: async (agentWarnings) => {
       await lookAtDisks()
       examinedAtMs = -Infinity
+      options.firewall?.(true)
       await lookAtDisks()
       try {
         const use = fullDisk && (await fullestOf([stateDirectory, ...otherDirectories]))

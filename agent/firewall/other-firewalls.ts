@@ -74,6 +74,15 @@ export function describeForwarding(): string {
  * that opens the port.
  */
 export function closedPorts(ports: readonly number[]): readonly string[] {
+  return findClosedPorts(ports).map(
+    ({ port, command }) =>
+      `this host's firewall has no rule that allows port ${port}; if the port is unreachable, open it with "${command}"`,
+  )
+}
+
+export function findClosedPorts(
+  ports: readonly number[],
+): readonly { readonly port: number; readonly command: string }[] {
   return withNftables((nftables) => {
     const tables = nftables.tables()
     const hasFirewalld = tables.some(({ table }) => table === firewalldTable.table)
@@ -86,10 +95,7 @@ export function closedPorts(ports: readonly number[]): readonly string[] {
     const open = hasFirewalld ? byFirewalld : commandFor(nftables, strict)
     return [...new Set(ports)]
       .filter((port) => !named.some(([from, to]) => from <= port && port <= to))
-      .map((port) => {
-        const command = open(port)
-        return `this host's firewall has no rule that allows port ${port}; if the port is unreachable, open it with "${command}"`
-      })
+      .map((port) => ({ port, command: open(port) }))
   })
 }
 

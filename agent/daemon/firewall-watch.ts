@@ -1,0 +1,58 @@
+// Finds the published ports that the host's firewall blocks, for the node's description.
+
+import { CodedError } from '../../core/base/error.ts'
+import { minuteMs } from '../../core/base/time.ts'
+import { blockedPortsFinding } from '../../core/object/blocked-ports.ts'
+import type { Finding } from '../../core/object/node.ts'
+import type { PortReport } from '../../core/object/port-report.ts'
+import { formatNames } from '../../core/status/wording.ts'
+import { linuxFeatures } from '../../net/linux/features.ts'
+import { findClosedPorts } from '../firewall/other-firewalls.ts'
+
+/** A large rule set is slow to read, so it is read rarely while it blocks nothing. */
+const keptMs = { open: 5 * minuteMs, blocked: 20_000 }
+const commandsMax = 3
+
+/** Returns the ports that need a firewall rule, because other machines could reach them here. */
+export function exposedPorts(reports: readonly PortReport[]): readonly number[] {
+  const exposed = reports.filter(
+    ({ hostAddress = '', isAddressMissing }) =>
+      !isAddressMissing && !/^(127\.|::1$)/.test(hostAddress),
+  )
+  return [...new Set(exposed.map(({ port }) => port))]
+}
+
+/** Returns a function that gives the finding, if any. Without `isFresh`, it may repeat a recent result. */
+export function watchFirewall(
+  reports: () => readonly PortReport[],
+  steadyMs: () => number,
+): (isFresh: boolean) => readonly Finding[] {
+  let last: { key: string; untilMs: number; findings: readonly Finding[] } = {
+    key: '',
+    untilMs: 0,
+    findings: [],
+  }
+  return (isFresh) => {
+    const ports = exposedPorts(reports())
+    const key = ports.join()
+    if (!isFresh && key === last.key && steadyMs() < last.untilMs) return last.findings
+    const findings = findingsOf(ports) ?? last.findings
+    last = { key, findings, untilMs: steadyMs() + keptMs[findings.length > 0 ? 'blocked' : 'open'] }
+    return findings
+  }
+}
+
+/** Returns undefined if the rules cannot be read. */
+function findingsOf(ports: readonly number[]): readonly Finding[] | undefined {
+  if (ports.length === 0 || !linuxFeatures().hasNftables) return []
+  try {
+    const closed = findClosedPorts(ports)
+    if (closed.length === 0) return []
+    const commands = closed.slice(0, commandsMax).map(({ command }) => command)
+    const names = formatNames(closed.map(({ port }) => `${port}`))
+    return [blockedPortsFinding(names, commands.join('; '))]
+  } catch (error) {
+    if (error instanceof CodedError) return undefined
+    throw error
+  }
+}
