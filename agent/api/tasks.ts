@@ -3,6 +3,7 @@
 import { isDirty } from '../../core/control/slots.ts'
 import type { Task } from '../../core/object/task.ts'
 import { formatTask } from '../../core/spec/task-json.ts'
+import { type NodeReports, nodeReportsOf, portWarnings } from '../../core/status/port-faults.ts'
 import { shownDownload } from '../../core/status/task-download.ts'
 import { shownError } from '../../core/status/task-messages.ts'
 import { findTask, parseFilters, tasksOf } from '../../core/store/query.ts'
@@ -15,10 +16,13 @@ import { readView } from './read-view.ts'
 export async function listTasks(call: ClusterRequestContext): Promise<void> {
   const filters = parseFilters(call.query.get('filters') ?? undefined)
   const view = await readView(call)
+  const reports = nodeReportsOf(view)
   sendJson(
     call,
     200,
-    tasksOf(view, filters, (task) => isUpToDate(view, task)).map((task) => format(view, task)),
+    tasksOf(view, filters, (task) => isUpToDate(view, task)).map((task) =>
+      format(view, task, reports),
+    ),
   )
 }
 
@@ -30,11 +34,14 @@ function isUpToDate(view: View, task: Task): boolean {
 /** GET /tasks/{id}. */
 export async function inspectTask(call: ClusterRequestContext): Promise<void> {
   const view = await readView(call)
-  sendJson(call, 200, format(view, findTask(view, param(call))))
+  sendJson(call, 200, format(view, findTask(view, param(call)), nodeReportsOf(view)))
 }
 
-function format(view: View, task: Task): unknown {
+function format(view: View, task: Task, reports: NodeReports): unknown {
   const error = shownError(view, task)
   const shown = error === undefined ? task : { ...task, status: { ...task.status, error } }
-  return formatTask(shown, (id) => view.get('network', id), shownDownload(view, task))
+  return formatTask(shown, (id) => view.get('network', id), {
+    download: shownDownload(view, task),
+    portWarnings: portWarnings(view, task, reports),
+  })
 }

@@ -315,6 +315,7 @@ export interface TaskJson {
     readonly Err?: string
     readonly FailedHealthCheck?: { readonly ExitCode: number; readonly Output: string }
     readonly ImageDownload?: { readonly Message: string }
+    readonly PortWarnings?: readonly string[]
     readonly PortStatus?: { readonly Ports?: readonly PortJson[] }
     readonly ContainerStatus?: {
       readonly ContainerID?: string

@@ -16,7 +16,11 @@ import {
 import { formatTaskNetwork } from './network-json.ts'
 import { taskSpecJson } from './task-spec-json.ts'
 
-type Download = ImageDownload & { readonly message: string }
+/** The texts that core/status derives for a task. */
+interface Explanations {
+  readonly download?: (ImageDownload & { readonly message: string }) | undefined
+  readonly portWarnings?: readonly string[]
+}
 
 /**
  * Formats the response to GET /tasks/{id}. `networkOf` looks up the task's networks. Networks that
@@ -25,7 +29,7 @@ type Download = ImageDownload & { readonly message: string }
 export function formatTask(
   task: Task,
   networkOf: (id: NetworkId) => Network | undefined = () => undefined,
-  download?: Download,
+  explanations: Explanations = {},
 ): unknown {
   const attachments = task.networks.flatMap(({ networkId, addresses }) => {
     const network = networkOf(networkId)
@@ -41,7 +45,7 @@ export function formatTask(
     ServiceID: task.serviceId,
     Slot: shownSlot(task) || undefined,
     NodeID: task.nodeId,
-    Status: formatStatus(task, download),
+    Status: formatStatus(task, explanations),
     DesiredState: task.desiredState,
     NetworksAttachments: attachments.length === 0 ? undefined : attachments,
     GenericResources: generic.length === 0 ? undefined : generic.map(genericResourceJson.format),
@@ -49,7 +53,7 @@ export function formatTask(
   })
 }
 
-function formatStatus({ status, note }: Task, download: Download | undefined): unknown {
+function formatStatus({ status, note }: Task, { download, portWarnings }: Explanations): unknown {
   const { container, ports, failedCheck } = status
   return compact({
     Timestamp: formatTime(status.atMs),
@@ -61,6 +65,7 @@ function formatStatus({ status, note }: Task, download: Download | undefined): u
       ExitCode: failedCheck.exitCode,
       Output: failedCheck.output,
     },
+    PortWarnings: portWarnings?.length ? portWarnings : undefined,
     ImageDownload:
       download &&
       compact({

@@ -38,9 +38,9 @@ export const documentedRoutes: readonly string[] = Object.keys(routes)
  * The paths have no array indexes.
  */
 const undocumented = [
-  // Agent, FailedHealthCheck and ImageDownload are Skep's own fields (see docs/api.md).
+  // These are Skep's own fields (see docs/api.md).
   /^(\[\]\.)?Agent$/,
-  /^(\[\]\.)?Status\.(FailedHealthCheck|ImageDownload)$/,
+  /^(\[\]\.)?Status\.(FailedHealthCheck|ImageDownload|PortWarnings)$/,
   /^(\[\]\.)?PreviousSpec$/,
   /^(\[\]\.)?Status\.PortStatus$/,
   /^(\[\]\.)?NetworksAttachments\[\]\.Network\./,

@@ -14,6 +14,7 @@ import { nodeName } from '../../../core/object/node.ts'
 import type { Service } from '../../../core/object/service.ts'
 import { isUp } from '../../../core/object/task.ts'
 import { findOutdatedNodes } from '../../../core/status/domains/middleware-conditions.ts'
+import { type NodeReports, routeProblem, withRemedy } from '../../../core/status/port-faults.ts'
 import { foreignWarnings } from '../../../core/store/foreign-hosts.ts'
 import { blockReason } from '../../../core/store/host-passwords.ts'
 import { routePorts } from '../../../core/store/host-ports.ts'
@@ -30,7 +31,11 @@ export type HostJson = ReturnType<typeof formatHost>
 export function formatHost(
   view: View,
   host: Host,
-  { nowMs, hasChain }: { readonly nowMs: number; readonly hasChain: boolean },
+  {
+    nowMs,
+    hasChain,
+    reports,
+  }: { readonly nowMs: number; readonly reports: NodeReports; readonly hasChain: boolean },
 ) {
   const status = certificateStatus(view, host.name, nowMs)
   const { served } = status
@@ -39,7 +44,7 @@ export function formatHost(
     DisplayName: writtenName(host),
     Routes: host.routes
       .toSorted((a, b) => (a.route.path < b.route.path ? -1 : 1))
-      .map((route) => formatRoute(view, route)),
+      .map((route) => formatRoute(view, route, reports)),
     Certificate: { ...formatCertificate(status), Chain: hasChain ? served?.chain : undefined },
   }
 }
@@ -65,10 +70,10 @@ function writtenName({ name, routes }: Host): string {
   return (parseHostName(lowered ?? '') === name ? lowered : written) ?? name
 }
 
-function formatRoute(view: View, { route, service }: ServiceRoute) {
+function formatRoute(view: View, { route, service }: ServiceRoute, reports: NodeReports) {
   const { ports, trouble: unreached, mayPass = false } = routePorts(view, { route, service })
   const blocked = blockReason(view, route)
-  const trouble = blocked ?? unreached ?? ''
+  const trouble = blocked ?? unreached ?? portTrouble(view, { route, service }, reports) ?? ''
   const isUnknown = ports.length === 0 && view.tasksOfService(service.id).some(isUp)
   return {
     Path: route.path,
@@ -85,6 +90,17 @@ function formatRoute(view: View, { route, service }: ServiceRoute) {
     Trouble: trouble,
     Pending: trouble === '' ? isUnknown : mayPass && blocked === undefined,
   }
+}
+
+function portTrouble(
+  view: View,
+  { route, service }: ServiceRoute,
+  reports: NodeReports,
+): string | undefined {
+  const [problem] = view
+    .tasksOfService(service.id)
+    .flatMap((task) => routeProblem(view, task, { route, reports }) ?? [])
+  return problem && withRemedy(problem)
 }
 
 /** Omits the values of request headers and the URL's query, because they may hold credentials. */

@@ -9,6 +9,7 @@ import { nextRootGeneration } from '../../../core/object/cluster.ts'
 import { parseHostName } from '../../../core/object/domains/host-labels.ts'
 import type { Service } from '../../../core/object/service.ts'
 import { belongsTo } from '../../../core/object/stack.ts'
+import { nodeReportsOf } from '../../../core/status/port-faults.ts'
 import { type Host, hostsOf } from '../../../core/store/hosts.ts'
 import {
   checkFilters,
@@ -39,10 +40,11 @@ export async function listHosts(call: ClusterRequestContext): Promise<void> {
   const isAsked = ({ id, spec }: Service): boolean =>
     (stack === undefined || belongsTo(spec, stack)) &&
     (matchesExactly(filters, 'service', id) || matchesExactly(filters, 'service', spec.name))
+  const reports = nodeReportsOf(view)
   const Hosts = [...hostsOf(view).values()]
     .map((host) => ({ ...host, routes: host.routes.filter(({ service }) => isAsked(service)) }))
     .filter(({ routes }) => routes.length > 0)
-    .map((host) => formatHost(view, host, { nowMs, hasChain: false }))
+    .map((host) => formatHost(view, host, { nowMs, hasChain: false, reports }))
     .filter((host) => matchesName(filters, host))
     .filter((host) => wantsTrouble === undefined || wantsTrouble === hasProblem(host))
   sendJson(call, 200, { Hosts, Warnings: formatWarnings(view, isAsked) })
@@ -57,7 +59,15 @@ function matchesName(filters: QueryFilters, { Name, DisplayName }: HostJson): bo
 export async function inspectHost(call: ClusterRequestContext): Promise<void> {
   const view = await readView(call)
   const nowMs = call.api.backend.nowMs()
-  sendJson(call, 200, formatHost(view, findHost(view, param(call)), { nowMs, hasChain: true }))
+  sendJson(
+    call,
+    200,
+    formatHost(view, findHost(view, param(call)), {
+      nowMs,
+      hasChain: true,
+      reports: nodeReportsOf(view),
+    }),
+  )
 }
 
 /**
