@@ -63,6 +63,7 @@ export const variantTests: readonly string[] = [
   'test/e2e/cluster/upgrade.test.ts',
   'test/e2e/containers/engines.test.ts',
   'test/e2e/examples.test.ts',
+  'test/e2e/monitoring/failing-traffic.test.ts',
   'test/e2e/network/ipv6-only.test.ts',
   'test/e2e/network/port-forward.test.ts',
   'test/e2e/services/building.test.ts',

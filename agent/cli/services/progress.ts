@@ -3,8 +3,10 @@
 // are stalled. Ending the wait never stops an update.
 
 import { CodedError } from '../../../core/base/error.ts'
+import { sanitizeText } from '../../../core/base/text.ts'
 import type { TaskJson } from '../api-json.ts'
 import { type CommandContext, exitError, throwAll } from '../command.ts'
+import { writeWarning } from '../messages.ts'
 import { writeContinuing } from '../output/progress-lines.ts'
 import { type PollEnding, pollWithinLimit } from '../wait-limit.ts'
 import { rollbackError, unconvergedError } from './deployment-errors.ts'
@@ -52,6 +54,8 @@ const noticeMs = { blocked: 3000, waiting: 60_000 }
 const leadMs = 10_000
 /** The time limit for reading the failed tasks after the wait has ended. */
 const lastReadMsMax = 5000
+/** A published range can have many closed ports. */
+const portWarningsMax = 3
 
 /** Waits for the services, at most for the command's --timeout. Pass the result to `checkWait`. */
 export async function waitOnServices(
@@ -74,6 +78,7 @@ export async function waitOnServices(
   })
   const ending = isStopped ? 'stopped' : polled
   if (!isStopped) for (const watch of watches) display.conclude(watch)
+  for (const watch of watches.filter(hasConverged)) warnOfPorts(context, watch)
   // If the caller's rollback has restored a failed service, that service appears to have converged.
   const suspects = watches.filter(
     (each) => !hasConverged(each) || (isStopped && each.change.isChanged),
@@ -95,6 +100,13 @@ export async function waitOnServices(
 export function checkWait({ ending, errors }: WaitResult): void {
   throwAll(errors)
   if (ending === 'interrupted') throw exitError('', 130)
+}
+
+/** A port that does not work never fails the wait, because it may be a spare or open later. */
+function warnOfPorts({ io }: CommandContext, watch: Watch): void {
+  for (const text of watch.portWarnings?.slice(0, portWarningsMax) ?? []) {
+    writeWarning(io, `${nameOf(watch)}: ${sanitizeText(text, text.length)}`)
+  }
 }
 
 /** Reads the services that have no verdict yet, and reports whether the wait is over. */

@@ -54,6 +54,8 @@ export interface Watch {
   /** Since when all tasks of the current spec have been running or complete. */
   settledAtMs?: number | undefined
   obstacle?: (Obstacle & { readonly sinceMs: number }) | undefined
+  /** The warnings about the published ports of one task, at the last poll. */
+  portWarnings?: readonly string[]
   hasSeenUpdate?: boolean
   /** The manager's reason for a rollback, which the manager discards when the rollback completes. */
   rollbackReason?: string
@@ -84,6 +86,10 @@ export function observe(watch: Watch, snapshot: ServiceSnapshot | undefined, now
   watch.earlierFailures ??= new Set(snapshot.tasks.filter(isFailure).map(({ ID }) => ID))
   watch.hasSeenUpdate ||= isUpdating(snapshot.service)
   watch.service = snapshot.service
+  // The other replicas usually have the same warnings.
+  watch.portWarnings = snapshot.tasks
+    .map(({ Status }) => Status?.PortWarnings ?? [])
+    .reduce((most, warnings) => (warnings.length > most.length ? warnings : most), [])
   try {
     watch.verdict = judge(watch, snapshot, nowMs)
   } catch (error) {
