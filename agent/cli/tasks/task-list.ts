@@ -78,8 +78,9 @@ export async function printTasks(
     previous = name
   }
   writeList(io.stdout, { form: taskForm, format, rows })
-  if (isQuiet || flags.text('format') !== '' || tasks.every((task) => fullError(task) === ''))
-    return
+  const isWell = (task: TaskJson): boolean =>
+    fullError(task) === '' && task.Status?.PortWarnings === undefined
+  if (isQuiet || flags.text('format') !== '' || tasks.every(isWell)) return
   const warnings = (await options.warn?.()) ?? []
   for (const note of isTruncated ? errorNotes(named, warnings) : []) writeLine(io.stderr, note)
 }
