@@ -10,33 +10,39 @@ export interface FailureSeries {
   readonly firstMs: number
   readonly lastMs: number
   readonly roundMs: number
-  readonly roundCount: number
+  /** The number of further rounds after which the series counts as failing. */
+  readonly roundsLeft: number
+}
+
+export interface SeriesRule {
+  readonly roundsMin: number
+  /** Until the series counts as failing, a longer pause starts a new series. */
+  readonly gapMsMax: number
 }
 
 /** A round outlasts the 10 seconds for which the ingress repeats the attempts of one client. */
 const roundMsMin = 15_000
-const roundsMin = 3
-const usualGapMsMax = 5 * minuteMs
+const usualRule: SeriesRule = { roundsMin: 3, gapMsMax: 5 * minuteMs }
 /** A series of this length is no scan, so it survives the pauses of a service with few clients. */
 const lastingMs = 3 * minuteMs
 
-/** Adds a failure. Until the series counts as failing, a pause of `gapMsMax` starts a new series. */
 export function withFailure(
   series: FailureSeries | undefined,
   nowMs: number,
-  gapMsMax = usualGapMsMax,
+  { roundsMin, gapMsMax } = usualRule,
 ): FailureSeries {
   const isContinued =
     series !== undefined &&
-    (series.roundCount < roundsMin ? nowMs - series.lastMs <= gapMsMax : isFailing(series, nowMs))
-  if (!isContinued) return { firstMs: nowMs, lastMs: nowMs, roundMs: nowMs, roundCount: 1 }
+    (series.roundsLeft > 0 ? nowMs - series.lastMs <= gapMsMax : isFailing(series, nowMs))
+  if (!isContinued)
+    return { firstMs: nowMs, lastMs: nowMs, roundMs: nowMs, roundsLeft: roundsMin - 1 }
   if (nowMs - series.roundMs < roundMsMin) return { ...series, lastMs: nowMs }
-  return { ...series, lastMs: nowMs, roundMs: nowMs, roundCount: series.roundCount + 1 }
+  return { ...series, lastMs: nowMs, roundMs: nowMs, roundsLeft: series.roundsLeft - 1 }
 }
 
 /** A short series ends soon after its last failure, so that a scan is over before its alert is due. */
 export function isFailing(series: FailureSeries | undefined, nowMs: number): boolean {
-  if (series === undefined || series.roundCount < roundsMin) return false
+  if (series === undefined || series.roundsLeft > 0) return false
   const lengthMs = series.lastMs - series.firstMs
   return nowMs - series.lastMs <= (lengthMs >= lastingMs ? hourMs : Math.max(lengthMs, minuteMs))
 }

@@ -7,7 +7,12 @@
 // so are those of UDP.
 
 import { equal } from '../base/equal.ts'
-import { type FailureSeries, isFailing, withFailure } from '../base/failure-series.ts'
+import {
+  type FailureSeries,
+  isFailing,
+  type SeriesRule,
+  withFailure,
+} from '../base/failure-series.ts'
 import { minuteMs } from '../base/time.ts'
 import { listeningPort, type MeshState } from '../dispatch/mesh.ts'
 import {
@@ -60,7 +65,7 @@ export interface PortState {
 /** Programs get ports from here upwards for their own queries, which is not listening. */
 const ephemeralPortMin = 32_768
 /** A closed port beside a working one is often a spare, which scanners visit every few minutes. */
-const spareGapMsMax = 75_000
+const spareRule: SeriesRule = { roundsMin: 6, gapMsMax: 75_000 }
 
 /** Returns the container of a serving task with the ports to check, if there are any. */
 export function checkedContainer(
@@ -99,9 +104,9 @@ export function checkPorts(
   const targets = container.targets.map((target): TargetState => {
     const [was, isOpen] = [earlier.get(keyOf(target)), open.has(keyOf(target))]
     const outcome = outcomeOf({ ...target, isOpen, wasOpen: was?.isOpen }, before?.sample, sample)
-    const gapMsMax = hasWorkingPort && !isOpen ? spareGapMsMax : undefined
+    const rule = hasWorkingPort && !isOpen ? spareRule : undefined
     const kept = outcome === 'works' ? undefined : was?.series
-    const series = outcome === 'fails' ? withFailure(kept, ageMs, gapMsMax) : kept
+    const series = outcome === 'fails' ? withFailure(kept, ageMs, rule) : kept
     return { ...target, isOpen, hasOpened: isOpen || was?.hasOpened === true, series }
   })
   const numbers = new Set(targets.map(({ port }) => port))

@@ -69,26 +69,25 @@ function conditionOf(
 ): readonly FoundCondition[] {
   const { upCount, nowMs, ...head } = about
   const failing = problems.filter(({ isFailing }) => isFailing)
-  const first =
-    failing.toSorted((a, b) => startEndMs(a) - startEndMs(b))[0] ??
-    problems.find(({ task, isSilent }) => !isSilent && !task.status.portCheck?.hasOpenedAny)
+  const unused = problems.filter(
+    ({ task, isSilent }) => !isSilent && !task.status.portCheck?.hasOpenedAny,
+  )
+  const shown = failing.length > 0 ? failing : unused
+  const [first] = shown.toSorted((a, b) => startEndMs(a) - startEndMs(b))
   if (first === undefined) return []
-  const { text, remedy, reportedMs } = first
-  const sinceMs = Math.max(reportedMs, Math.min(startEndMs(first), nowMs))
-  const common = { ...head, sinceMs, follows: [], help: remedy }
-  if (!first.isFailing) {
-    const title = `${head.subject} is unreachable`
-    return [{ ...common, title, message: `${title}: ${text}`, isUrgent: false, isNote: true }]
-  }
-  const count = new Set(failing.map((each) => each.task.id)).size
+  const count = new Set(shown.map(({ task }) => task.id)).size
   const share = count < upCount ? ` on ${count} of ${upCount} tasks` : ''
-  const title = `${head.subject} has failing connections`
+  const title = `${head.subject} ${first.isFailing ? 'has failing connections' : 'is unreachable'}`
   return [
     {
-      ...common,
+      ...head,
       title,
-      message: `${title}${share}: ${text}`,
+      message: `${title}${share}: ${first.text}`,
+      help: first.remedy,
+      follows: [],
+      sinceMs: Math.max(first.reportedMs, Math.min(startEndMs(first), nowMs)),
       isUrgent: count >= upCount,
+      isNote: !first.isFailing,
       expectedUntilMs: startEndMs(first),
     },
   ]

@@ -52,6 +52,16 @@ function run({ ports = [80], protocol, isDirect, sockets, fails }: Scenario) {
 
 const elsewhere = () => [tcp(81)]
 const cases: readonly (readonly [string, Scenario, string])[] = [
+  [
+    'a scan of a spare port for a minute is no failure',
+    { ports: [80, 81], sockets: elsewhere, fails: (s) => s > 100 && s < 170 },
+    '5 closed',
+  ],
+  [
+    'a second port can fail beside a working one',
+    { ports: [80, 81], sockets: elsewhere, fails: (s) => s % 60 === 0 },
+    '5 closed, 360 failing',
+  ],
   ['a dual-stack socket works', { sockets: () => [tcp(80, '::')], fails: never }, ''],
   ['the own address works', { sockets: () => [tcp(80, '172.18.0.2')], fails: never }, ''],
   ['another address is closed', { sockets: () => [tcp(80, '10.0.1.5')], fails: never }, '5 closed'],

@@ -32,6 +32,7 @@ const services = {
   wrong: service(web('0.0.0.0:80'), ['8081:8080']),
   local: service(web('127.0.0.1:80'), ['8082:80']),
   direct: service(web('0.0.0.0:80'), [{ target: 81, published: 8083, mode: 'host' }]),
+  bound: service(web('0.0.0.0:80'), [], { 'skep.ports': '127.0.0.1:8084:81' }),
   spare: service(web('0.0.0.0:80'), ['8085:80', '8086:443']),
   slow: service('sleep 999', ['8087:80']),
   taken: service(web('0.0.0.0:80'), ['8090:80']),
@@ -64,6 +65,7 @@ for (const variant of selectVariants(['built-in', 'docker', 'mixed'], ['built-in
     const requests = [
       ...[8081, 8082, 8085, 8087].map((port) => `http://${entry.address}:${port}`),
       `http://${n2.address}:8083`,
+      'http://127.0.0.1:8084',
       ...['site', 'ssh', 'rpc', 'tls'].map((name) => `-H Host:${name}.lan http://127.0.0.1`),
     ].map((request) => `curl -s -m 2 -o /dev/null ${request} &`)
     n1.start('clients', ['sh', '-c', `while :; do ${requests.join(' ')} sleep 3; done`])
@@ -79,6 +81,7 @@ for (const variant of selectVariants(['built-in', 'docker', 'mixed'], ['built-in
         /s_wrong: port 8081 forwards to container port 8080, but s_wrong\.1 listens on 0\.0\.0\.0:80\./,
         /s_local: .* only on 127\.0\.0\.1:80/,
         /s_direct: port 8083 /,
+        /s_bound: port 127\.0\.0\.1:8084 /,
         /s_spare: port 8086 /,
         /s_taken: n1 cannot listen on port 8090/,
         /site\.lan forwards to container port 81/,
@@ -95,10 +98,11 @@ for (const variant of selectVariants(['built-in', 'docker', 'mixed'], ['built-in
         return true
       })
     }
-    const lasting = ['s_wrong', 's_direct', 's_slow', 'ssh.lan', 'tls.lan']
+    const lasting = ['s_wrong', 's_direct', 's_bound', 's_slow', 'ssh.lan', 'tls.lan']
     await awaitSubjects(...lasting, 's_local', 'site.lan', 'rpc.lan')
     const { stdout } = await cluster.cli(0, 'status')
-    t.match(stdout, /1 change in progress:\ns_slow .* does not listen on any port/, stdout)
+    t.match(stdout, / in progress:\n(.*\n)*s_slow .* does not listen on any port/)
+    t.match((await cluster.cli(0, 'service', 'ps', 's_wrong')).stderr, /^WARNING: s_wrong has/)
 
     const relabel = (name: string, label: string) =>
       cluster.must(0, 'service', 'update', '--detach', `--label-add=${label}`, name)
