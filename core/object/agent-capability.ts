@@ -88,6 +88,9 @@ export const agentCapabilities = {
   /** As a manager, the node serves the web UI and keeps services from claiming its domain. */
   'web-ui': plugin,
 
+  /** The node keeps `portCheck` in the status of its tasks up to date. */
+  'port-checks': plugin,
+
   'floating-holder': field('floating'),
   'path-reports': field('paths'),
   'self-upgrade': field('executable'),

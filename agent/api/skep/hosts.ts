@@ -8,6 +8,7 @@ import { clusterWithRoot } from '../../../core/command/domains/host-root.ts'
 import { nextRootGeneration } from '../../../core/object/cluster.ts'
 import { parseHostName } from '../../../core/object/domains/host-labels.ts'
 import { belongsTo } from '../../../core/object/stack.ts'
+import { nodeReportsOf } from '../../../core/status/port-faults.ts'
 import { type Host, hostsOf, type RouteOwner } from '../../../core/store/hosts.ts'
 import {
   checkFilters,
@@ -38,10 +39,11 @@ export async function listHosts(call: ClusterRequestContext): Promise<void> {
   const isAsked = ({ id, spec }: RouteOwner): boolean =>
     (stack === undefined || belongsTo(spec, stack)) &&
     (matchesExactly(filters, 'service', id) || matchesExactly(filters, 'service', spec.name))
+  const reports = nodeReportsOf(view)
   const Hosts = [...hostsOf(view).values()]
     .map((host) => ({ ...host, routes: host.routes.filter(({ service }) => isAsked(service)) }))
     .filter(({ routes }) => routes.length > 0)
-    .map((host) => formatHost(view, host, { nowMs, hasChain: false }))
+    .map((host) => formatHost(view, host, { nowMs, hasChain: false, reports }))
     .filter((host) => matchesName(filters, host))
     .filter((host) => wantsTrouble === undefined || wantsTrouble === hasProblem(host))
   sendJson(call, 200, { Hosts, Warnings: formatWarnings(view, isAsked) })
@@ -56,7 +58,15 @@ function matchesName(filters: QueryFilters, { Name, DisplayName }: HostJson): bo
 export async function inspectHost(call: ClusterRequestContext): Promise<void> {
   const view = await readView(call)
   const nowMs = call.api.backend.nowMs()
-  sendJson(call, 200, formatHost(view, findHost(view, param(call)), { nowMs, hasChain: true }))
+  sendJson(
+    call,
+    200,
+    formatHost(view, findHost(view, param(call)), {
+      nowMs,
+      hasChain: true,
+      reports: nodeReportsOf(view),
+    }),
+  )
 }
 
 /**
