@@ -38,7 +38,7 @@ export function notesOf(view: View, context: StatusContext): readonly string[] {
     .map(({ spec }) => spec.name)
   if (names.length > 0) {
     notes.push(
-      `The last update of ${formatNames(names.sort())} failed and was rolled back. Run "agent service ps NAME" to see why. The next "agent service update" removes this note.`,
+      `The last update of ${formatNames(names.sort())} failed and was rolled back. Run "agent service ps ${names.slice(0, 4).join(' ')}" to see why. The next "agent service update" removes this note.`,
     )
   }
   for (const { losses } of view.all('service')) {
