@@ -14,10 +14,22 @@ import type { View } from '../../store/view.ts'
 import { groupOn, nameOfNode } from '../../store/volume-groups.ts'
 import { formatNames } from '../wording.ts'
 
+export interface DrainOutcome {
+  readonly text: string
+  /** The names of the slots that the text describes. */
+  readonly slots: readonly string[]
+  /** True if the tasks cannot run until the node is active again. */
+  readonly isStranded: boolean
+}
+
 export function drainNotices(view: View, node: Node): readonly string[] {
+  return drainOutcomes(view, node).map(({ text }) => text)
+}
+
+export function drainOutcomes(view: View, node: Node): readonly DrainOutcome[] {
   const all = volumeUses(view)
   const active = new Set(view.tasksOfNode(node.id).filter(isActive).map(slotName))
-  const describe = ({ task, names }: VolumeUse): string => {
+  const describe = ({ task, names }: VolumeUse): DrainOutcome => {
     const [slot, data] = [slotName(task), formatNames(names.map(describeVolume))]
     const group = groupOn(view, node.id, names)
     const policy = group && groupPolicyOf(view, group, all)
@@ -26,9 +38,11 @@ export function drainNotices(view: View, node: Node): readonly string[] {
       (group && policy && policy.copies > 1
         ? drainDestination(view, { group, uses: policy.uses })
         : undefined)
-    return toNodeId === undefined
-      ? `${slot} stops and waits for ${nodeName(node)}, because no other node can take over ${data}. To move the data, run "agent volume mv ${shellWord(names[0] ?? '')} NODE".`
-      : `${slot} stops briefly and moves to ${nameOfNode(view, toNodeId)} with ${data}.`
+    const text =
+      toNodeId === undefined
+        ? `${slot} stops and waits for ${nodeName(node)}, because no other node can take over ${data}. To move the data, run "agent volume mv ${shellWord(names[0] ?? '')} NODE".`
+        : `${slot} stops briefly and moves to ${nameOfNode(view, toNodeId)} with ${data}.`
+    return { text, slots: [slot], isStranded: toNodeId === undefined }
   }
   // A global service does not move, because it has its own data on each node.
   const uses = all.filter(({ task }) => task.slot !== 0 && active.has(slotName(task)))
@@ -36,7 +50,11 @@ export function drainNotices(view: View, node: Node): readonly string[] {
 }
 
 /** Names the tasks without data that share the home of their stack with one of the uses. */
-function describeFollowers(view: View, node: Node, uses: readonly VolumeUse[]): readonly string[] {
+function describeFollowers(
+  view: View,
+  node: Node,
+  uses: readonly VolumeUse[],
+): readonly DrainOutcome[] {
   const stackOf = ({ serviceId }: Task): string | undefined => {
     const spec = view.get('service', serviceId)?.spec
     return spec && stackHomeOf(spec) === node.id ? spec.labels[namespaceLabel] : undefined
@@ -49,6 +67,7 @@ function describeFollowers(view: View, node: Node, uses: readonly VolumeUse[]): 
   return [...stacks].flatMap((stack) => {
     const names = others.filter((task) => stackOf(task) === stack).map(slotName)
     if (names.length === 0) return []
-    return `The other tasks of stack ${stack} also stop, and run only where its data is: ${formatNames(names.sort())}.`
+    const text = `The other tasks of stack ${stack} also stop, and run only where its data is: ${formatNames(names.sort())}.`
+    return { text, slots: names, isStranded: false }
   })
 }
