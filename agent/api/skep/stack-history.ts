@@ -1,7 +1,10 @@
 // Serves GET /skep/stacks/{name}/history. The response has no specs and no registry credentials.
+// With `differences=1`, each revision is compared with the revision that is listed before it.
 
 import { formatHistory } from '../../../core/stack/history-json.ts'
 import { requireHistory } from '../../../core/stack/proposal.ts'
+import { revisionDifferences } from '../../../core/stack/revision-differences.ts'
+import { contentOf } from '../../../core/store/stack-history.ts'
 import { withoutOtherServices } from '../access/stack-backend.ts'
 import {
   type ClusterRequestContext,
@@ -10,8 +13,11 @@ import {
   stackParam,
   unscoped,
 } from '../cluster-context.ts'
-import { sendJson } from '../http/request-context.ts'
+import { readFlag, sendJson } from '../http/request-context.ts'
 import { readView } from '../read-view.ts'
+
+/** The number of changed objects that are listed for each revision. */
+const differencesMax = 50
 
 export async function showHistory(call: ClusterRequestContext): Promise<void> {
   const stack = stackParam(call)
@@ -21,5 +27,15 @@ export async function showHistory(call: ClusterRequestContext): Promise<void> {
   const shown = (text: string): string =>
     stackOf(call) === undefined ? text : withoutOtherServices(whole, stack, text)
   // Like the audit trail, the authors are shown only to administrators.
-  sendJson(call, 200, formatHistory(view, history, { shown, hasAuthors: !isRestricted(call) }))
+  const json = formatHistory(view, history, { shown, hasAuthors: !isRestricted(call) })
+  if (!readFlag(call, 'differences')) return sendJson(call, 200, json)
+  const contents = history.revisions.map((revision) => contentOf(view, revision))
+  const Revisions = json.Revisions.map((revision, at) => {
+    const [before, after] = [contents[at - 1], contents[at]]
+    if (before === undefined || after === undefined) return revision
+    const found = revisionDifferences(before, after, differencesMax + 1)
+    const Differences = found.slice(0, differencesMax)
+    return { ...revision, Differences, HasMoreDifferences: found.length > differencesMax }
+  })
+  sendJson(call, 200, { ...json, Revisions })
 }

@@ -1,0 +1,64 @@
+// Tests that the differences and warnings for the web UI contain no credentials.
+
+import t from 'tap'
+import { protectionWarnings } from '../../../core/spec/protections.ts'
+import { parseServiceSpec } from '../../../core/spec/service-json.ts'
+import { serviceDifferences } from '../../../core/stack/differences.ts'
+import { redactDifferences, redactWarning } from '../../../core/stack/redacted-differences.ts'
+
+function specWith(value: string, Image = 'web:1') {
+  const Options = { o: value }
+  const labels = ['backup.command', 'host.request-headers', 'host.forward-auth']
+  return parseServiceSpec({
+    Name: 'web',
+    Labels: {
+      ...Object.fromEntries(labels.map((label) => [`skep.${label}`, value])),
+      'skep.host': 'web.lan',
+      own: value,
+    },
+    TaskTemplate: {
+      ContainerSpec: {
+        Image,
+        Labels: { own: value },
+        Env: [`PASSWORD=${value}`],
+        Command: [value],
+        Args: ['-p', value, value],
+        Healthcheck: { Test: ['CMD', value] },
+        Mounts: [{ Type: 'volume', Target: '/d', VolumeOptions: { DriverConfig: { Options } } }],
+      },
+      LogDriver: { Name: 'splunk', Options },
+    },
+  })
+}
+
+const plain = parseServiceSpec({ Name: 'web', TaskTemplate: { ContainerSpec: { Image: 'web:1' } } })
+
+t.test('no value that may be a credential survives, whatever it contains', async (t) => {
+  for (const value of ['hunter2', 'a" -> "hunter2', 'a\nhunter2', 'a": hunter2', '" to "hunter2']) {
+    const spec = specWith(value)
+    for (const other of [plain, specWith('other')]) {
+      for (const [from, to] of [
+        [spec, other],
+        [other, spec],
+      ] as const) {
+        const warnings = protectionWarnings(from, to)
+        const texts = [
+          ...redactDifferences(serviceDifferences(from, to)),
+          ...warnings.map(redactWarning),
+        ]
+        t.notMatch(texts.join('\n'), 'hunter2')
+      }
+    }
+  }
+})
+
+t.test('a hidden field is still named, and an image keeps its value', async (t) => {
+  const lines = redactDifferences(serviceDifferences(specWith('a'), specWith('b', 'web:2')))
+  for (const line of [
+    'Labels.own: changed',
+    'TaskTemplate.ContainerSpec.Args: changed',
+    'TaskTemplate.ContainerSpec.Env: PASSWORD',
+    'TaskTemplate.ContainerSpec.Image: "web:1" -> "web:2"',
+  ])
+    t.equal(lines.filter((each) => each === line).length, 1, line)
+})
