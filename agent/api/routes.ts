@@ -52,6 +52,8 @@ const clusterVolumes = () => import('./skep/cluster-volumes.ts')
 const dial = () => import('./skep/dial.ts')
 const nodeLogs = () => import('./skep/node-log.ts')
 const placement = () => import('./skep/placement.ts')
+const previews = () => import('./skep/previews.ts')
+const requestCounts = () => import('./skep/request-counts.ts')
 const projectFiles = () => import('./skep/project-files.ts')
 const profile = () => import('./skep/profile.ts')
 const tasks = () => import('./tasks.ts')
@@ -100,6 +102,9 @@ export const routes: readonly ClusterRoute[] = [
   route('admin', 'POST /skep/recover', recoverSwarm),
   route('deploy', 'POST /skep/services/{id}/rebalance', lazy(services, 'rebalanceService')),
   route('deploy', 'POST /skep/services/check', lazy(placement, 'checkServices')),
+  route('deploy', 'GET /skep/services/{id}/preview', lazy(previews, 'previewService')),
+  route('admin', 'GET /skep/nodes/{id}/drain', lazy(previews, 'previewNodeDrain')),
+  route('any', 'GET /skep/services/{id}/requests', lazy(requestCounts, 'countRequests')),
   route('admin', 'POST /skep/paths/check', lazy(placement, 'checkPaths')),
   route('deploy', 'POST /skep/paths/find', lazy(placement, 'findPaths')),
   route('admin', 'POST /skep/stacks/{name}/files', lazy(projectFiles, 'receiveFiles')),

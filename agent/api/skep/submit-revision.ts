@@ -3,19 +3,15 @@
 // also come before the first change.
 
 import { CodedError, hasCode } from '../../../core/base/error.ts'
-import { seededRandom } from '../../../core/base/random.ts'
-import { executeStep, nextBatch, type StepContext } from '../../../core/command/stack/steps.ts'
-import { objectKinds } from '../../../core/object/object.ts'
+import { executeStep, nextBatch } from '../../../core/command/stack/steps.ts'
 import { revisionOf } from '../../../core/object/stack-revision.ts'
 import type { StackProposal } from '../../../core/stack/proposal.ts'
 import { allManagersSupport, isInUse } from '../../../core/store/level.ts'
 import { historyOf } from '../../../core/store/stack-history.ts'
-import { Store } from '../../../core/store/store.ts'
 import { systemClock } from '../../base/clock.ts'
-import { zoneOffset } from '../../base/time-zones.ts'
-import { withoutOtherServices } from '../access/stack-backend.ts'
-import { type ClusterRequestContext, stackOf, unscoped } from '../cluster-context.ts'
+import { type ClusterRequestContext, unscoped } from '../cluster-context.ts'
 import { submitWithTerms } from './acme.ts'
+import { openRehearsal } from './rehearsal.ts'
 
 interface Submission extends Pick<StackProposal, 'plan' | 'commands'> {
   readonly stack: string
@@ -64,25 +60,8 @@ export async function rehearse(
   call: ClusterRequestContext,
   { stack, plan }: Omit<Submission, 'commands'>,
 ): Promise<string[]> {
-  const { backend, access } = unscoped(call.api)
-  const { view } = backend.stale()
-  const store = new Store(zoneOffset)
-  store.restore(
-    0,
-    objectKinds.flatMap((kind) => (kind === 'audit' ? [] : view.all(kind))),
-  )
-  const context: StepContext = {
-    stack,
-    intent: 'deploy',
-    actor: {
-      rights: access?.rights ?? { role: 'admin' },
-      origin: { authorId: '', who: '', from: '' },
-    },
-    random: seededRandom(systemClock.randomBytes(16)),
-    hasQuorumWithout: () => false,
-  }
-  const shown = (text: string): string =>
-    stackOf(call) === undefined ? text : withoutOtherServices(view, stack, text)
+  const { backend } = call.api
+  const { store, context, run } = openRehearsal(call)
   const warnings: string[] = []
   // The indexes only need to exceed those of the copied objects.
   let index = 2 ** 52
@@ -90,11 +69,7 @@ export async function rehearse(
     if (step.type === 'service' && step.action === 'keep') continue
     if (index % 20 === 0) await systemClock.sleep(0, call.signal)
     const draft = store.draft({ index: ++index, nowMs: backend.leaderTime().nowMs })
-    try {
-      warnings.push(...executeStep(draft, step, context).map(shown))
-    } catch (error) {
-      throw error instanceof CodedError ? new CodedError(error.code, shown(error.message)) : error
-    }
+    warnings.push(...run(() => executeStep(draft, step, { ...context, stack, intent: 'deploy' })))
     store.apply(index, draft.changes())
   }
   return warnings

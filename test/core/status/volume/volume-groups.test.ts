@@ -5,6 +5,7 @@ import { encodeText } from '../../../../core/base/text.ts'
 import { dayMs, hourMs } from '../../../../core/base/time.ts'
 import type { VolumeGroup } from '../../../../core/object/volume/volume-group.ts'
 import { conditionsOf } from '../../../../core/status/conditions.ts'
+import { previewDrain } from '../../../../core/status/previews.ts'
 import { drainNotices } from '../../../../core/status/volume/drain-notices.ts'
 import { moveJson, storageJson } from '../../../../core/status/volume/volume-json.ts'
 import {
@@ -224,6 +225,18 @@ t.test('a drain names the tasks that move and the tasks that wait', async (t) =>
   t.match(notices({}), waits)
   t.match(notices({ labels: two, group: copy(1), n3: downFor(1) }), waits)
   t.strictSame(notices({ labels: two, group: copy(1) }, 'n3'), [])
+})
+
+t.test('a drain is risky only if no other node has a copy of the data', async (t) => {
+  const preview = (plan: Plan) => {
+    const view = site(plan)
+    return previewDrain({ before: view, after: view }, view.get('node', 'n2'))
+  }
+  t.match(preview({ labels: two, group: copy(1) }), {
+    Effects: [/^db\.1 stops briefly and moves to n3/],
+    Risks: { length: 0 },
+  })
+  t.match(preview({}).Risks, [/^db\.1 stops and waits for n2/])
 })
 
 t.test('each node of a group has its role and notes', async (t) => {
